@@ -1,6 +1,7 @@
 //! The address of a server as people write it.
 
 use std::net::{IpAddr, Ipv6Addr};
+use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
 
@@ -8,10 +9,13 @@ use crate::options::Options;
 
 /// The port of a server that is not configured otherwise.
 const PORT: u16 = 7311;
+/// The usual heartbeat with several hosts: waiting long for a silent one is useless then.
+const CLUSTER_HEARTBEAT: Duration = Duration::from_secs(2);
 
 /// Completes an address to `host:port`: the port is 7311 unless it is named, and `ringway://`,
 /// spaces around it and an IPv6 address without brackets are understood. `ringways://`, which
-/// stands for TLS, and a token before the host stay in the address.
+/// stands for TLS, and a token before the host stay in the address. Commas separate the hosts of a
+/// cluster.
 ///
 /// The error is a sentence that says what to write instead.
 ///
@@ -32,13 +36,18 @@ pub fn complete_address(text: &str) -> Result<String, String> {
     let address = address.strip_suffix('/').unwrap_or(address);
     match address.rsplit_once('@') {
         Some((token, host)) if !scheme.is_empty() => {
-            host_and_port(host).ok_or_else(wrong).map(|host| format!("{scheme}{token}@{host}"))
+            hosts_and_ports(host).ok_or_else(wrong).map(|host| format!("{scheme}{token}@{host}"))
         }
         _ => {
-            let host = host_and_port(address).ok_or_else(wrong)?;
+            let host = hosts_and_ports(address).ok_or_else(wrong)?;
             Ok(if scheme == "ringways://" { scheme.to_owned() + &host } else { host })
         }
     }
+}
+
+fn hosts_and_ports(hosts: &str) -> Option<String> {
+    let all: Option<Vec<_>> = hosts.split(',').map(|host| host_and_port(host.trim())).collect();
+    all.map(|all| all.join(","))
 }
 
 fn host_and_port(address: &str) -> Option<String> {
@@ -71,7 +80,7 @@ fn is_encrypted(scheme: &str) -> bool {
 /// Splits a URL into `host:port` and what the URL says about the options. Anything else is an
 /// address already. The certificates of all shards must have the name of the host that is given.
 pub fn resolve_url(address: &str, mut options: Options) -> (String, Options) {
-    let complete = match address.contains("://") {
+    let complete = match address.contains("://") || address.contains(',') {
         true => complete_address(address).unwrap_or_else(|_| address.to_owned()),
         false => address.to_owned(),
     };
@@ -87,14 +96,18 @@ pub fn resolve_url(address: &str, mut options: Options) -> (String, Options) {
             options.token = percent_decode_str(token).decode_utf8_lossy().into_owned();
         }
     }
+    if rest.contains(',') && options.heartbeat == Options::default().heartbeat {
+        options.heartbeat = CLUSTER_HEARTBEAT;
+    }
     if let Some(tls) = &mut options.tls {
         tls.name.get_or_insert_with(|| host(rest).to_owned());
     }
     (rest.to_owned(), options)
 }
 
-/// The host of `host:port`, without brackets.
+/// The first host of an address, without port and brackets.
 pub(crate) fn host(address: &str) -> &str {
+    let address = address.split_once(',').map_or(address, |(first, _)| first);
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     host.trim_matches(['[', ']'])
 }
@@ -124,6 +137,8 @@ mod tests {
             ("localhost", "localhost:7311"),
             (" queue.example.org:80\n", "queue.example.org:80"),
             ("127.0.0.1", "127.0.0.1:7311"),
+            ("a, b:1,::1", "a:7311,b:1,[::1]:7311"),
+            ("ringways://t@a,b", "ringways://t@a:7311,b:7311"),
             ("::1", "[::1]:7311"),
             ("[::1]", "[::1]:7311"),
             ("[::1]:9000", "[::1]:9000"),
@@ -139,9 +154,16 @@ mod tests {
 
     #[test]
     fn what_is_no_address_is_refused_with_an_example() {
-        for text in
-            ["", ":7311", "localhost:", "localhost:70000", "a b", "redis://localhost", "[x]:1"]
-        {
+        for text in [
+            "",
+            "a,",
+            ":7311",
+            "localhost:",
+            "localhost:70000",
+            "a b",
+            "redis://localhost",
+            "[x]:1",
+        ] {
             let sentence = complete_address(text).expect_err(text);
             assert!(sentence.contains("such as localhost:7311"), "{sentence}");
         }

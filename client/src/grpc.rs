@@ -106,34 +106,27 @@ impl Client {
     pub async fn connect(address: &str, options: &Options) -> Result<Self, Error> {
         let wrong = |sentence| invalid(Code::InvalidOption, sentence);
         let (address, options) = &resolve_url(address, options.clone());
-        let scheme = if options.tls.is_some() { "https" } else { "http" };
-        let mut endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
-            .map_err(|_| wrong("the address is not host:port"))?
-            .connect_timeout(options.connect_timeout)
-            .http2_keep_alive_interval(options.heartbeat)
-            .keep_alive_timeout(options.heartbeat)
-            .tcp_nodelay(true);
-        if let Some(tls) = &options.tls {
-            let unusable =
-                |source| Error::Connect { address: address.clone(), source: Arc::new(source) };
-            let configured = encryption(tls).and_then(|tls| {
-                endpoint.tls_config(tls).map_err(|error| io::Error::other(error.to_string()))
-            });
-            endpoint = configured.map_err(unusable)?;
-        }
+        let endpoints = address.split(',').map(|host| endpoint(host, options));
+        let endpoints = endpoints.collect::<Result<Vec<_>, _>>()?;
         let token = match &*options.token {
             "" => None,
             token => Some(format!("Bearer {token}").parse().map_err(|_| wrong("no such token"))?),
         };
         note(options.observer.as_ref(), Step::Connect);
-        // Resolving the name and trying the addresses may each take the time to connect.
-        let first = timeout(2 * options.connect_timeout, endpoint.connect()).await;
-        let first = first.map_err(|_| status::unanswered(address))?;
-        let first = first.map_err(|error| status::unreached(address, &error))?;
+        let mut first = Err(status::unanswered(address));
+        for endpoint in &endpoints {
+            // Resolving the name and trying the addresses may each take the time to connect.
+            if first.is_err()
+                && let Ok(outcome) = timeout(2 * options.connect_timeout, endpoint.connect()).await
+            {
+                first = outcome.map_err(|error| status::unreached(address, &error));
+            }
+        }
+        let mut channels = vec![first?];
         note(options.observer.as_ref(), Step::Connected);
-        // The other connections are made when they are needed.
-        let mut channels = vec![first];
-        channels.resize_with(CONNECTIONS, || endpoint.connect_lazy());
+        // The other connections are made when they are needed, at least one to each host.
+        let others = endpoints.iter().cycle().take(endpoints.len().max(CONNECTIONS - 1));
+        channels.extend(others.map(Endpoint::connect_lazy));
         let (next, options) = (AtomicUsize::new(0), options.clone());
         Ok(Self { pool: Arc::new(Pool { channels, next, token, options }), group: String::new() })
     }
@@ -311,4 +304,24 @@ impl Pool {
         }
         request
     }
+}
+
+/// Says how connections to one host are made.
+fn endpoint(address: &str, options: &Options) -> Result<Endpoint, Error> {
+    let scheme = if options.tls.is_some() { "https" } else { "http" };
+    let mut endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
+        .map_err(|_| invalid(Code::InvalidOption, "the address is not host:port"))?
+        .connect_timeout(options.connect_timeout)
+        .http2_keep_alive_interval(options.heartbeat)
+        .keep_alive_timeout(options.heartbeat)
+        .tcp_nodelay(true);
+    if let Some(tls) = &options.tls {
+        let unusable =
+            |source| Error::Connect { address: address.to_owned(), source: Arc::new(source) };
+        let configured = encryption(tls).and_then(|tls| {
+            endpoint.tls_config(tls).map_err(|error| io::Error::other(error.to_string()))
+        });
+        endpoint = configured.map_err(unusable)?;
+    }
+    Ok(endpoint)
 }

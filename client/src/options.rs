@@ -25,7 +25,8 @@ pub struct Options {
     /// hour.
     pub held_timeout: Duration,
     /// If no data arrives for this long while a request is in flight, the client sends a ping.
-    /// After twice this time it gives the connection up.
+    /// After twice this time it gives the connection up. If the address names several hosts, the
+    /// default of 15 s stands for 2 s.
     pub heartbeat: Duration,
     /// How long an unused connection stays open. Zero keeps connections open and disables their
     /// periodic checks. Without these checks the leases of deliveries that wait in the client are

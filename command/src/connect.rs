@@ -18,7 +18,7 @@ pub const EVERYWHERE: &str = "With every command";
 /// How to reach the plane.
 #[derive(clap::Args, Clone, Debug)]
 pub struct ServerArguments {
-    /// Where the plane listens
+    /// Where the plane listens; commas separate the hosts of a cluster
     #[arg(
         long,
         global = true,

@@ -6,6 +6,7 @@
 //! | `link` | how threads share a connection: a waiting thread reads for all of them |
 
 mod awake;
+mod hosts;
 pub(crate) mod link;
 pub(crate) mod socket;
 mod spin;

@@ -20,9 +20,19 @@ use crate::wire::inbox::Inbox;
 /// How long a connection may be silent before the kernel probes it.
 const KEEPALIVE: Duration = Duration::from_secs(15);
 
-/// Connects to the first address that accepts, and greets. Data that follows the welcome is in the
-/// inbox.
-pub(crate) fn greeted(address: &str, options: &Options) -> Result<(Stream, Inbox, Welcome), Error> {
+/// A new connection. Data that follows the welcome is in the inbox.
+pub(crate) type Greeted = (Stream, Inbox, Welcome);
+
+/// Connects to a server or to a cluster, and greets.
+pub(crate) fn greeted(address: &str, options: &Options) -> Result<Greeted, Error> {
+    match address.contains(',') {
+        true => super::hosts::greeted_by_any(address, options),
+        false => greeted_by(address, options),
+    }
+}
+
+/// Connects to the first address of a host that accepts, and greets.
+pub(super) fn greeted_by(address: &str, options: &Options) -> Result<Greeted, Error> {
     let greet = greeting::greet(options)?;
     let failed = |source| Error::Connect { address: address.to_owned(), source: Arc::new(source) };
     let encryption = options.tls.as_ref().map(|tls| Encryption::new(tls, address));
@@ -61,7 +71,7 @@ pub(crate) fn is_not_now(error: &io::Error) -> bool {
     matches!(error.kind(), WouldBlock | Interrupted | TimedOut)
 }
 
-fn reach(address: &str, options: &Options) -> io::Result<TcpStream> {
+pub(crate) fn reach(address: &str, options: &Options) -> io::Result<TcpStream> {
     let mut last = io::Error::new(io::ErrorKind::InvalidInput, "the name has no address");
     for resolved in resolve(address, options.connect_timeout)? {
         note(options.observer.as_ref(), Step::Connect);

@@ -2,9 +2,11 @@
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
+use std::time::Duration;
 
 use super::encryption::{Encryption, Wire};
-use crate::options::Tls;
+use crate::blocking::socket::reach;
+use crate::options::{Options, Tls};
 
 /// A TCP connection that is encrypted if the server needs that.
 #[derive(Debug)]
@@ -14,6 +16,20 @@ pub struct Socket {
 }
 
 impl Socket {
+    /// Connects to `host:port`, or to the first that accepts if commas separate several. Each read
+    /// waits for `timeout` at most.
+    ///
+    /// # Errors
+    /// No host accepts, or as [`Socket::new`].
+    pub fn connect(address: &str, options: &Options, timeout: Duration) -> io::Result<Self> {
+        let none = Err(io::ErrorKind::InvalidInput.into());
+        let hosts = address.split(',');
+        let stream = hosts
+            .fold(none, |found: io::Result<_>, host| found.or_else(|_| reach(host, options)))?;
+        stream.set_read_timeout(Some(timeout))?;
+        Self::new(stream, options.tls.as_ref(), address)
+    }
+
     /// Begins to use a connection, which must be in blocking mode. With `tls`, this waits for the
     /// end of the handshake. The certificate of the server must be for `address`.
     ///

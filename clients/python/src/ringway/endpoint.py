@@ -22,10 +22,12 @@ from ringway.errors import (
     Unreachable,
     UnsupportedVersion,
 )
-from ringway.settings import Settings, host_and_port
+from ringway.settings import Settings, host_and_port, hosts_of
 
 GREETING_SECONDS = 2
 """How long one address of a name may take to greet if there are further addresses."""
+CLUSTER_HEARTBEAT_SECONDS = 2
+"""The usual heartbeat with several hosts: waiting long for a silent one is useless then."""
 GOODBYE_SECONDS = 2
 """How long the last replies may take; the server allows itself one second."""
 
@@ -40,6 +42,7 @@ class Endpoint:
         self.is_connecting = False
         self.progress = asyncio.Event()
         self._settings = settings
+        self._hosts = hosts_of(settings.address)
         self._changed = changed
         self._loop = asyncio.get_running_loop()
         self._connection: _Connection | None = None
@@ -120,8 +123,9 @@ class Endpoint:
         self._task = None
 
     async def _connect(self) -> RingwayError | None:
-        """Tries the addresses in turn. Returns the error of the last one."""
+        """Tries the addresses in turn. Returns the reason of a server, or else the last error."""
         error: RingwayError | None = None
+        reason: RingwayError | None = None
         for address in list(self.addresses):
             limit = self._settings.connect_timeout / len(self.addresses)
             try:
@@ -136,8 +140,10 @@ class Endpoint:
                 # The next attempt starts with the address that has worked.
                 self.addresses.sort(key=lambda other: other != address)
                 return None
+            if isinstance(error, Unauthorized | TurnedAway):
+                reason = error
             self._hang_up()
-        return error
+        return reason or error
 
     async def _reach(self, address: str) -> None:
         """Connects to the first address of a host at which a Ringway server answers."""
@@ -163,7 +169,7 @@ class Endpoint:
     async def _greet(self, connection: _Connection, connected: socket.socket) -> None:
         tls = self._settings.tls
         # The certificates of all shards must have the name of the host that the program gave.
-        name = host_and_port(self._settings.address)[0] if tls else None
+        name = host_and_port(self._hosts[0])[0] if tls else None
         await self._loop.create_connection(
             lambda: connection, sock=connected, ssl=tls, server_hostname=name
         )
@@ -181,7 +187,10 @@ class Endpoint:
         """Checks a connection regularly: whether the peer answers, and whether it is still
         needed."""
         greeting = self.link.greeting
-        heartbeat = self._settings.heartbeat or (greeting.heartbeat if greeting else 15)
+        usual = greeting.heartbeat if greeting else 15
+        if len(self._hosts) > 1:
+            usual = min(usual, CLUSTER_HEARTBEAT_SECONDS)
+        heartbeat = self._settings.heartbeat or usual
         beat = min(heartbeat / 2, self._settings.idle / 2)
         while True:
             done, _ = await asyncio.wait([connection.ended], timeout=beat)
@@ -193,6 +202,7 @@ class Endpoint:
                 return ConnectionLost("it was idle")
             if not self.link.is_alive(now, heartbeat):
                 connection.close()
+                self.addresses.append(self.addresses.pop(0))
                 return ConnectionLost("the server does not answer")
             self.wake()
 

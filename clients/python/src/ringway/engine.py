@@ -27,7 +27,7 @@ from ringway.core.subscription import Subscription
 from ringway.core.ticket import Callback, Ticket, Waiter
 from ringway.endpoint import Endpoint
 from ringway.errors import ClientClosed, NoSuchLease, NoSuchQueue
-from ringway.settings import Settings
+from ringway.settings import Settings, hosts_of
 
 log = logging.getLogger("ringway")
 
@@ -70,7 +70,7 @@ class Engine:
         self.watchers: list[Callable[[State], None]] = []
         self._settings = settings
         self._loop = asyncio.get_running_loop()
-        self._first = Endpoint(settings, [settings.address], self._changed)
+        self._first = Endpoint(settings, hosts_of(settings.address), self._changed)
         self._first_shard = 0
         self._further: dict[int, Endpoint] = {}
         """The endpoints of further shards, by the number of the shard."""
@@ -271,7 +271,7 @@ class Engine:
     def _addresses_of(self, shard: int, greeting: Greeting) -> list[str]:
         """The shard's own address, if it has one, and the client's address."""
         own = [address for address in greeting.shards[shard : shard + 1] if address]
-        return [*own, self._settings.address]
+        return [*own, *hosts_of(self._settings.address)]
 
     def _greeted(self, greeting: Greeting) -> None:
         """Stores a greeting of the first endpoint. After a restart the server may have other

@@ -23,7 +23,7 @@ class Settings:
 
     address: str = f"127.0.0.1:{DEFAULT_PORT}"
     """``host:port``, ``host``, or ``[v6]:port``. ``ringway://`` may precede it, or ``ringways://``
-    for TLS, and ``token@`` after these."""
+    for TLS, and ``token@`` after these. Commas separate the hosts of a cluster."""
     token: bytes = b""
     """The token with which the server was started, if any."""
     timeout: float = 30
@@ -33,7 +33,7 @@ class Settings:
     """The timeout of one attempt to connect, including the greeting."""
     heartbeat: float = 0
     """The time without data after which the client sends a ping; 0 for the server's own
-    interval."""
+    interval, or for 2 s with several hosts."""
     idle: float = 60
     """The time without requests after which a connection is closed. The next request opens another
     one."""
@@ -61,6 +61,19 @@ def read_token(path: str | os.PathLike[str]) -> str:
     if not token:
         raise InvalidArgument(f"token_file: the first line of {path} is empty")
     return token
+
+
+def hosts_of(address: str) -> list[str]:
+    """The addresses of one host each. :class:`InvalidArgument` if one is invalid."""
+    hosts = [address]
+    if isinstance(address, str):
+        # A token may have commas.
+        front, at, rest = address.rpartition("@")
+        first, *others = rest.split(",")
+        hosts = [front + at + first, *others]
+    for host in hosts:
+        host_and_port(host)
+    return hosts
 
 
 def host_and_port(address: str) -> tuple[str, int]:

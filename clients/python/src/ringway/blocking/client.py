@@ -21,7 +21,7 @@ from ringway.core.records import NewMessage
 from ringway.core.replies import Binding, Listed, Published
 from ringway.engine import State
 from ringway.errors import InvalidArgument
-from ringway.settings import Settings, host_and_port, is_encrypted, read_token, token_of
+from ringway.settings import Settings, hosts_of, is_encrypted, read_token, token_of
 
 if TYPE_CHECKING:
     import ssl
@@ -56,7 +56,7 @@ def connect(
     """
     # Programs may pass an environment variable that is not set.
     address = Settings.address if address is None else address
-    host_and_port(address)
+    hosts_of(address)
     if token_file is not None and not token:
         token = read_token(token_file)
     context = tls if tls and not isinstance(tls, bool) else None

@@ -14,13 +14,19 @@ from ringway.core.fields import Fields
 WhenFull = Literal["reject", "drop-oldest", "hold"]
 Priorities = Literal["strict", "weighted"]
 SpreadOrder = Literal["relaxed", "per-key"]
-Level = Literal["memory", "written", "durable"]
+Level = Literal["memory", "written", "durable", "replicated"]
 
 _WHEN_FULL: tuple[WhenFull, ...] = ("reject", "drop-oldest", "hold")
 _PRIORITIES: tuple[Priorities, ...] = ("strict", "weighted")
 _SPREAD_ORDERS: tuple[SpreadOrder, ...] = ("relaxed", "per-key")
-_LEVELS: tuple[Level, ...] = ("memory", "written", "durable")
-_LEVEL_NUMBERS: dict[Level | None, int] = {None: 0, "written": 1, "durable": 2, "memory": 4}
+_LEVELS: tuple[Level, ...] = ("memory", "written", "durable", "replicated")
+_LEVEL_NUMBERS: dict[Level | None, int] = {
+    None: 0,
+    "written": 1,
+    "durable": 2,
+    "replicated": 3,
+    "memory": 4,
+}
 _CHOICES: dict[str, tuple[str, ...]] = {
     "when_full": _WHEN_FULL,
     "priorities": _PRIORITIES,
@@ -104,9 +110,9 @@ class Options:
     spread_order: SpreadOrder = "relaxed"
     """The order of a spread queue."""
     level: Level | None = None
-    """How safe messages are when a put returns. None leaves it to the server: durable if it stores
-    data, otherwise memory. A description has None, and ``stat()["level"]`` the number of the level:
-    0 memory, 1 written, 2 durable."""
+    """How safe messages are when a put returns. None leaves it to the server: replicated in a
+    cluster, durable if it stores data, otherwise memory. A description has None, and
+    ``stat()["level"]`` the number of the level: 0 memory, 1 written, 2 durable, 3 replicated."""
 
     def __post_init__(self) -> None:
         """Converts the values. :class:`InvalidArgument` for a wrong type or range."""
