@@ -29,3 +29,14 @@ groups:
         for: 5m
         annotations:
           summary: "Another process uses the CPU of shard {{ $labels.shard }} of {{ $labels.instance }}"
+  - name: cluster
+    rules:
+      - alert: RingwayMemberFailed
+        expr: ringway_member_reachable == 0 or ringway_member_disk_ok == 0
+        for: 2m
+        annotations:
+          summary: "{{ $labels.member }} is down, or its disk is full or stalled: see `ringway cluster ls`"
+      - alert: RingwayManyElections
+        expr: increase(ringway_elections_total[10m]) > 5
+        annotations:
+          summary: "The leader of {{ $labels.instance }} changes often: check the network and the disks"

@@ -88,6 +88,9 @@ fn line(event: &Event, lost: Option<u64>) -> Line<'_> {
         Happened::LoginRefused(why) => ("login-refused", None, Some(why)),
         Happened::Request(kind) => ("request", name(kind), None),
         Happened::Refused(kind, why) => ("refused", name(kind), Some(why)),
+        Happened::Cluster(change, why) => {
+            (why.map_or("request", |_| "refused"), Some(format!("cluster-{change}")), why)
+        }
     };
     Line {
         time: humantime::format_rfc3339_millis(SystemTime::now()).to_string(),

@@ -6,7 +6,8 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::failure::Failure;
 use crate::{
-    bench, cert, compare, data, demo, doctor, flow, load, queue, secrets, serve, token, top, work,
+    bench, cert, cluster, compare, data, demo, doctor, flow, load, queue, secrets, serve, token,
+    top, work,
 };
 
 /// What follows the list of commands in `--help`.
@@ -44,6 +45,8 @@ enum Command {
     Top(Box<top::TopArguments>),
     /// List, check and copy the directory of `serve --data`, also while a server uses it
     Data(data::DataArguments),
+    /// Create a cluster of three or five hosts, show its members and change them
+    Cluster(cluster::ClusterArguments),
     /// Make certificates for TLS
     Cert(cert::CertificateArguments),
     /// Create and revoke the tokens of users, and say what each of them may do
@@ -72,6 +75,7 @@ pub fn run() -> ExitCode {
         Command::Work(arguments) => work::run(*arguments),
         Command::Top(arguments) => top::run(*arguments),
         Command::Data(arguments) => data::run(&arguments),
+        Command::Cluster(arguments) => cluster::run(&arguments),
         Command::Cert(arguments) => cert::run(&arguments),
         Command::Token(arguments) => token::run(&arguments),
         Command::Doctor(arguments) => doctor::run(&arguments),
@@ -105,7 +109,9 @@ fn forgiving(command: clap::Command) -> clap::Command {
 /// script that asked for a document gets one.
 fn wrong(error: &clap::Error) -> ! {
     let arguments: Vec<_> = std::env::args_os().skip(1).collect();
-    let is_queue = arguments.first().is_some_and(|verb| verb == "queue" || verb == "flow");
+    let is_queue = arguments
+        .first()
+        .is_some_and(|verb| verb == "queue" || verb == "flow" || verb == "cluster");
     if is_queue && error.use_stderr() && arguments.iter().any(|flag| flag == "--json") {
         let text = error.to_string();
         let sentence = text.split("\n\n").next().unwrap_or_default();

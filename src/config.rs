@@ -4,12 +4,14 @@
 //! to write instead, and ends the program with code 2.
 
 mod addresses;
+mod cluster;
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringway_cluster::host::HostConfig;
 use ringway_gateway::{Gateway, GatewayConfig};
 use ringway_protocol::limits::{PAYLOAD_BYTES_MAX, SHARDS_MAX, TOKEN_BYTES_MAX};
 use ringway_protocol::options::{FullPolicy, QueueOptions};
@@ -35,6 +37,8 @@ pub struct Config {
     /// What the settings say of the plane. Its CPUs are those asked for, none for every allowed
     /// one; the number of its shards and how it receives are chosen later.
     pub plane: PlaneConfig,
+    /// `None` for a single host.
+    pub cluster: Option<HostConfig>,
     /// The file of the users, as far as it was read.
     pub users: Option<Users>,
     pub audit_log: Option<PathBuf>,
@@ -90,14 +94,15 @@ impl Config {
             ..PlaneConfig::default()
         };
         // Also if HTTP is off: it then answers HTTP clients with an HTTP error.
-        plane.gateway = Some(Arc::new(Gateway::new(GatewayConfig {
+        let gateway = Gateway::new(GatewayConfig {
             message_bytes_max: plane.message_bytes_max,
             request_ms: plane.frame_ms,
             heartbeat_ms: plane.heartbeat_ms,
             auto_declare: plane.auto_declare,
             names: http_names(&settings.http_names)?,
             ..GatewayConfig::default()
-        })));
+        });
+        plane.gateway = Some(Arc::new(gateway.clone()));
         let http = match plane.gateway_ports {
             GatewayPorts::Own(address) => address,
             GatewayPorts::All | GatewayPorts::None => listen,
@@ -105,6 +110,7 @@ impl Config {
         let is_reached = [listen, http].iter().any(|address| !address.ip().is_loopback());
         let is_exposed = is_reached && lacks(settings).is_some();
         Ok(Self {
+            cluster: cluster::check(settings, &plane, gateway)?,
             plane,
             users,
             audit_log: settings.audit_log.clone(),
@@ -338,6 +344,10 @@ mod tests {
             ("http_listen", "http_listen = '0.0.0.0:80'"),
             ("http_listen", "http_listen = '127.0.0.1:80'\nhttp = false"),
             ("http_names", "http_names = 'queue.example.com,http://queue'"),
+            ("--data", "cluster_listen = 'localhost'"),
+            ("--advertise", "cluster_listen = '0.0.0.0'\ndata = 'a'"),
+            ("secret", "cluster_listen = '0.0.0.0'\ndata = 'a'\nadvertise = 'b'"),
+            ("secret", "cluster_listen = 'localhost'\ndata = 'a'\ntoken = 'b'"),
             ("shards", "shards = 0"),
             ("shards", "shards = 257"),
             ("shard_ports", "shard_ports = 7311"),

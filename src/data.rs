@@ -9,6 +9,7 @@ use ringway_shards::machine::probe;
 use ringway_shards::storage::StorageError;
 use ringway_shards::storage::format::FileKind;
 use ringway_shards::storage::inspect::{Damage, OpenFile, Report, Snapshot};
+use ringway_shards::storage::replicated::CLUSTER;
 use serde_json::{Value, json};
 
 use crate::failure::{Failure, Outcome};
@@ -140,8 +141,13 @@ fn list(directory: &Path, json: bool) -> Printed {
         };
         let of_file = |file: &OpenFile| {
             let (kind, header) = (owner(file), file.stored.header);
+            let of = if header.owner == CLUSTER {
+                "cluster".to_owned()
+            } else {
+                format!("{kind} {}", header.owner)
+            };
             let figures = [file.entries(), file.end, file.stored.bytes];
-            row(name(file), format!("{kind} {}", header.owner), figures, Some(header.created_ms))
+            row(name(file), of, figures, Some(header.created_ms))
         };
         let mut rows: Vec<_> = files.iter().map(of_file).collect();
         rows.push(row("total".into(), String::new(), [entries, used_bytes, bytes], oldest_ms));
@@ -169,7 +175,7 @@ fn file_document(file: &OpenFile) -> Value {
     let header = file.stored.header;
     json!({
         "file": name(file),
-        (owner(file)): header.owner,
+        (owner(file)): (header.owner != CLUSTER).then_some(header.owner),
         "number": header.number,
         "entries": file.entries(),
         "used_bytes": file.end,

@@ -65,6 +65,14 @@ pub struct Flags {
     #[arg(long, value_name = "DIR", env = "RINGWAY_DATA")]
     data: Option<PathBuf>,
 
+    /// Address for the other hosts of a cluster, usually with port 7310; see `ringway cluster`
+    #[arg(long, value_name = "HOST:PORT", env = "RINGWAY_CLUSTER_LISTEN")]
+    cluster_listen: Option<String>,
+
+    /// File with the secret by which the hosts of a cluster recognize each other
+    #[arg(long, value_name = "FILE", env = "RINGWAY_CLUSTER_SECRET_FILE")]
+    cluster_secret_file: Option<PathBuf>,
+
     /// Number of shards, or auto for one on each CPU but two, which are left to clients
     /// [default: auto]
     #[arg(long, value_name = "N|auto", env = "RINGWAY_SHARDS")]

@@ -4,6 +4,7 @@ mod audit;
 mod bench;
 mod cert;
 mod cli;
+mod cluster;
 mod compare;
 mod config;
 mod data;

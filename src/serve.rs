@@ -7,6 +7,8 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use clap::Args;
+use ringway_cluster::host::{Host, HostConfig};
+use ringway_protocol::Rejection;
 use ringway_protocol::limits::SHARDS_MAX;
 use ringway_shards::encryption::Certificates;
 use ringway_shards::gateway::GatewayPorts;
@@ -14,6 +16,8 @@ use ringway_shards::machine::linux::LinuxConfig;
 use ringway_shards::machine::probe::{self, Probe, ProbeOptions, Severity};
 use ringway_shards::machine::{affinity, cgroup, clock, memory_use};
 use ringway_shards::plane::{Plane, PlaneConfig, StartError};
+use ringway_shards::storage::files::FileSizes;
+use ringway_shards::users::User;
 use sd_notify::NotifyState;
 
 use crate::audit::Log;
@@ -47,6 +51,44 @@ pub struct ServeArguments {
     /// line with a number sets the plane's wall clock so many seconds ahead of the host's
     #[arg(long, hide = true)]
     until_stdin_ends: bool,
+
+    /// Use log files of this size in a cluster, so that short tests see many checkpoints
+    #[arg(long, hide = true)]
+    cluster_log_bytes: Option<u64>,
+}
+
+/// A server that has started.
+enum Server {
+    Single(Plane),
+    OfCluster(Host),
+}
+
+impl Server {
+    fn start(
+        plane: PlaneConfig,
+        cluster: Option<HostConfig>,
+        log_bytes: Option<u64>,
+    ) -> Result<Self, StartError> {
+        let Some(mut cluster) = cluster else { return Plane::start(plane).map(Self::Single) };
+        if let Some(log_bytes) = log_bytes {
+            cluster.sizes = FileSizes { log_bytes, checkpoint_bytes: 4 * log_bytes };
+        }
+        Host::start(cluster, plane).map(Self::OfCluster)
+    }
+
+    fn answers(&self, time: Duration) -> bool {
+        match self {
+            Self::Single(plane) => plane.answers(time),
+            Self::OfCluster(host) => host.answers(time),
+        }
+    }
+
+    fn replace_users(&self, users: &[User]) -> Result<(), Rejection> {
+        match self {
+            Self::Single(plane) => plane.replace_users(users),
+            Self::OfCluster(host) => host.replace_users(users),
+        }
+    }
 }
 
 /// Serves until a signal, then drains.
@@ -87,7 +129,8 @@ pub fn run(arguments: &ServeArguments) -> Outcome {
     let spans = exporter.as_ref().map(|exporter| exporter.reports.clone());
     let capabilities = Some(privileges::needed(&settings));
     let plane = PlaneConfig { shards, cpus, linux, audit, spans, capabilities, ..config.plane };
-    let plane = Plane::start(plane).map_err(start_failure)?;
+    let server =
+        Server::start(plane, config.cluster, arguments.cluster_log_bytes).map_err(start_failure)?;
     // Threads that begin now have none of the privileges of the start.
     log.map(Log::begin).transpose().map_err(unwritten)?;
     exporter.map(Exporter::begin).transpose().map_err(|error| {
@@ -96,17 +139,28 @@ pub fn run(arguments: &ServeArguments) -> Outcome {
     if arguments.until_stdin_ends {
         follow_stdin();
     }
-    let announced = announce(&plane, config.port_file.as_deref())?;
+    let announced = announce(&server, config.port_file.as_deref())?;
     supervisor::tell(NotifyState::Ready);
-    let signal = supervisor::watch(&plane, || {
-        follow_users(&plane, config.users, |look| {
-            stop.wait(|| {
-                certificates.iter().for_each(reload);
-                look();
+    let signal = supervisor::watch(
+        |time| server.answers(time),
+        || {
+            follow_users(&server, config.users, |look| {
+                stop.wait(|| {
+                    certificates.iter().for_each(reload);
+                    look();
+                })
             })
-        })
-    });
+        },
+    );
     supervisor::tell(NotifyState::Stopping);
+    let plane = match server {
+        Server::Single(plane) => plane,
+        Server::OfCluster(host) => {
+            host.stop();
+            notice(format_args!("{signal}: this host has stopped"));
+            return Ok(());
+        }
+    };
     notice(format_args!("{signal}: draining for at most {}; again to end at once", settings.drain));
     let mut forecast = Forecast::new(config.drain);
     let watch = |plane: &Plane| {
@@ -122,7 +176,7 @@ pub fn run(arguments: &ServeArguments) -> Outcome {
 
 /// Gives the plane its users again when their file has changed, until `serve` returns. That gets a
 /// function which looks at the file at once.
-fn follow_users<R>(plane: &Plane, users: Option<Users>, serve: impl FnOnce(&dyn Fn()) -> R) -> R {
+fn follow_users<R>(server: &Server, users: Option<Users>, serve: impl FnOnce(&dyn Fn()) -> R) -> R {
     let Some(mut users) = users else { return serve(&|| ()) };
     let (now, looks) = mpsc::channel();
     std::thread::scope(|scope| {
@@ -134,7 +188,7 @@ fn follow_users<R>(plane: &Plane, users: Option<Users>, serve: impl FnOnce(&dyn 
                 let read = users.read();
                 let replaced = read.and_then(|users| {
                     let count = users.len() as u64;
-                    plane.replace_users(&users).map_err(|why| why.sentence.to_owned())?;
+                    server.replace_users(&users).map_err(|why| why.sentence.to_owned())?;
                     Ok(several(count, "user"))
                 });
                 match replaced {
@@ -211,7 +265,25 @@ fn start_failure(error: StartError) -> Failure {
 }
 
 /// The one line of a start, and the port file, which goes when this is dropped.
-fn announce(plane: &Plane, port_file: Option<&Path>) -> Result<PortFile, Failure> {
+fn announce(server: &Server, port_file: Option<&Path>) -> Result<PortFile, Failure> {
+    let address = match server {
+        Server::Single(plane) => {
+            describe(plane);
+            plane.address()
+        }
+        Server::OfCluster(Host { address, cluster_address, .. }) => {
+            notice(format_args!("serving on {address}: a host of a cluster at {cluster_address}"));
+            *address
+        }
+    };
+    let announced = PortFile { path: port_file.map(Path::to_owned) };
+    announced.write(&address.to_string()).map_err(|error| {
+        Failure::failed(format!("cannot write the port file: {error}"), "name a writable one")
+    })?;
+    Ok(announced)
+}
+
+fn describe(plane: &Plane) {
     let shards = plane.stats().len();
     let ports: Vec<_> =
         plane.shard_addresses().iter().map(|address| address.port().into()).collect();
@@ -232,11 +304,6 @@ fn announce(plane: &Plane, port_file: Option<&Path>) -> Result<PortFile, Failure
              start fewer with --shards, or allow more CPUs"
         );
     }
-    let announced = PortFile { path: port_file.map(Path::to_owned) };
-    announced.write(&plane.address().to_string()).map_err(|error| {
-        Failure::failed(format!("cannot write the port file: {error}"), "name a writable one")
-    })?;
-    Ok(announced)
 }
 
 /// A file that holds the address for as long as it is served.

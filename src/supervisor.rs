@@ -4,7 +4,6 @@
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
-use ringway_shards::plane::Plane;
 use sd_notify::{NotifyState, notify};
 
 /// Says that the server is in this state.
@@ -15,7 +14,7 @@ pub fn tell(state: NotifyState<'_>) {
 }
 
 /// Confirms to the watchdog that all shards answer, until `serve` returns.
-pub fn watch<R>(plane: &Plane, serve: impl FnOnce() -> R) -> R {
+pub fn watch<R>(answers: impl Fn(Duration) -> bool + Send, serve: impl FnOnce() -> R) -> R {
     let Some(time) = sd_notify::watchdog_enabled() else { return serve() };
     let (serving, ended) = channel::<()>();
     std::thread::scope(|scope| {
@@ -23,7 +22,7 @@ pub fn watch<R>(plane: &Plane, serve: impl FnOnce() -> R) -> R {
             // A third leaves time for a shard that answers late.
             let pause = time / 3;
             while ended.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
-                if plane.answers(pause.max(Duration::from_millis(1))) {
+                if answers(pause.max(Duration::from_millis(1))) {
                     tell(NotifyState::Watchdog);
                 } else {
                     log::error!("a shard has not answered for {pause:?}");

@@ -1,11 +1,12 @@
 //! One connection from its first byte to its last: which version of HTTP it speaks, within which
 //! limits, and how it ends.
 
-use crate::GatewayConfig;
+use crate::cluster::Cluster;
 use crate::following::Followed;
 use crate::queues::{Known, Queues};
 use crate::response::Body;
 use crate::transport::{Runtime, Socket};
+use crate::{Gateway, GatewayConfig};
 use crate::{browsers, grpc, http, misdirected};
 use ::http::{Request, Response, header};
 use futures_util::future::{Either, select};
@@ -21,6 +22,7 @@ use std::convert::Infallible;
 use std::future::{pending, poll_fn};
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Bytes of the headers of one request.
@@ -42,6 +44,7 @@ const GRPC: &[u8] = b"application/grpc";
 /// What all connections of one shard share.
 pub struct Shared {
     pub config: GatewayConfig,
+    pub cluster: Option<Arc<dyn Cluster>>,
     pub known: Known,
     pub followed: Followed,
 }
@@ -54,7 +57,7 @@ pub struct Server {
 }
 
 impl Server {
-    pub fn new(config: GatewayConfig, executor: &Handle) -> Self {
+    pub fn new(Gateway { config, cluster }: Gateway, executor: &Handle) -> Self {
         let runtime = Runtime::new(executor);
         let mut http1 = http1::Builder::new();
         http1
@@ -77,7 +80,7 @@ impl Server {
             .max_pending_accept_reset_streams(RESETS_MAX)
             .max_local_error_reset_streams(RESETS_MAX);
         let (known, followed) = Default::default();
-        Self { shared: Rc::new(Shared { config, known, followed }), http1, http2 }
+        Self { shared: Rc::new(Shared { config, cluster, known, followed }), http1, http2 }
     }
 }
 

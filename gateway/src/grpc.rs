@@ -5,6 +5,7 @@
 
 mod admin;
 mod call;
+mod cluster;
 mod deliveries;
 mod discovery;
 mod ingest;
@@ -79,6 +80,9 @@ async fn route(
     if service != "grpc.health.v1.Health" {
         queues.admit(&headers)?;
     }
+    if service != "ringway.v1.ClusterService" && !service.starts_with("grpc.") {
+        queues.check_leader()?;
+    }
     let queues = &*queues;
     drop(headers);
     let is_stream = matches!(method, "IngestStream" | "Publish" | "ServerReflectionInfo");
@@ -107,6 +111,9 @@ async fn route(
         }
         ("ringway.v1.WorkflowService", _) => {
             Box::pin(workflows::serve(queues, method, messages)).await
+        }
+        ("ringway.v1.ClusterService", _) => {
+            Box::pin(cluster::serve(queues, method, messages)).await
         }
         ("ringway.v1.QueueService", _) => Box::pin(admin::serve(queues, method, messages)).await,
         ("grpc.health.v1.Health", _) => Box::pin(discovery::health(queues, method, messages)).await,

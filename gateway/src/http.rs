@@ -3,6 +3,7 @@
 mod admin;
 mod body;
 mod browse;
+mod cluster;
 mod delivery;
 mod fields;
 mod follow;
@@ -98,7 +99,8 @@ async fn answer(
             response.headers_mut().insert(header::ALLOW, HeaderValue::from_static(methods));
             return Ok(response);
         }
-        _ => queues.admit(&head.headers)?,
+        Route::Cluster(_) => queues.admit(&head.headers)?,
+        _ => queues.check_leader().and_then(|()| queues.admit(&head.headers))?,
     }
     let queues = &*queues;
     // Nothing is done before all of the body is here, so no response comes before it.
@@ -131,6 +133,7 @@ async fn answer(
             let query = head.uri.query().unwrap_or_default();
             Box::pin(workflows::respond(queues, (&name, action), query, &body)).await
         }
+        Route::Cluster(change) => Box::pin(cluster::respond(queues, change, &body)).await,
         Route::Act(name, action) => act(queues, (&name, action), head, &body).await,
         _ => unreachable!("the others were answered"),
     }

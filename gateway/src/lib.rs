@@ -10,6 +10,7 @@
 
 mod browsers;
 mod budget;
+pub mod cluster;
 mod connection;
 mod delivery;
 mod following;
@@ -23,8 +24,10 @@ mod transport;
 
 pub use ringway_proto as proto;
 
+use cluster::Cluster;
 use ringway_shards::executor::Handle;
 use ringway_shards::gateway::Acceptor;
+use std::sync::Arc;
 
 /// What the gateway is told once.
 #[derive(Clone, Debug, Default)]
@@ -48,18 +51,24 @@ pub struct GatewayConfig {
 #[derive(Clone, Debug)]
 pub struct Gateway {
     config: GatewayConfig,
+    cluster: Option<Arc<dyn Cluster>>,
 }
 
 impl Gateway {
     /// A gateway for a plane.
     pub fn new(config: GatewayConfig) -> Self {
-        Self { config }
+        Self { config, cluster: None }
+    }
+
+    /// Lets the gateway serve requests about a cluster.
+    pub fn with_cluster(self, cluster: Arc<dyn Cluster>) -> Self {
+        Self { cluster: Some(cluster), ..self }
     }
 }
 
 impl ringway_shards::gateway::Gateway for Gateway {
     fn open(&self, executor: &Handle) -> Box<dyn Acceptor> {
-        Box::new(connection::Server::new(self.config.clone(), executor))
+        Box::new(connection::Server::new(self.clone(), executor))
     }
 
     fn answer_while_restoring(&self, path: &str, sentence: &str) -> Option<Vec<u8>> {

@@ -176,6 +176,7 @@ impl Queues {
         if self.session.is_draining() {
             return Err(Refused::new(Code::Draining, "the server is going down"));
         }
+        self.check_leader()?;
         self.session.turned_away().map_or(Ok(()), |why| Err(why.into()))
     }
 

@@ -151,12 +151,6 @@ impl QueueOptions {
         if self.wait_max_ms > WAIT_MS_MAX {
             return invalid("wait_max_ms must be at most 3,600,000 (1 hour)");
         }
-        if self.level == Level::Replicated {
-            return Err(Rejection::new(
-                Code::Unsupported,
-                "the level 'replicated' needs a cluster, which this version does not have",
-            ));
-        }
         self.check_times()
     }
 

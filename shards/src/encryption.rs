@@ -80,7 +80,8 @@ impl Certificates {
         Ok(())
     }
 
-    fn current(&self) -> Arc<ServerConfig> {
+    /// Returns the configuration with which connections begin now.
+    pub fn current(&self) -> Arc<ServerConfig> {
         Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
     }
 }

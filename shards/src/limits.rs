@@ -65,6 +65,13 @@ pub const WAITING_CONNECTIONS_MAX: usize = 1024;
 pub const LOG_BEHIND_BYTES_MAX: usize = 64 << 20;
 /// Nanoseconds after which written changes are synced, even if no reply waits for that.
 pub const LOG_SYNC_NS: u64 = 1_000_000_000;
+/// Proposals of a shard that wait for the cluster, after which changes wait for more: one is being
+/// synced, and one is on its way.
+pub const SMALL_PROPOSALS_IN_FLIGHT_MAX: usize = 2;
+/// Bytes of changes that are proposed in any case. Longer entries would delay heartbeats.
+pub const PROPOSAL_BYTES: usize = 256 << 10;
+/// Proposals of a shard that wait for the cluster: more than there are when puts are refused.
+pub const PROPOSAL_SLOTS: usize = 2 * LOG_BEHIND_BYTES_MAX / PROPOSAL_BYTES;
 
 /// Bytes that glommio may register for file I/O on each executor. Shards do no file I/O through it.
 pub const EXECUTOR_IO_MEMORY_BYTES: usize = 64 << 10;

@@ -3,38 +3,31 @@
 mod config;
 pub mod data;
 mod drive;
+mod ports;
+mod standby;
+mod start;
 mod start_error;
 mod waiting;
 
 pub use config::{PlaneConfig, first_id_number};
+pub use ports::Ports;
+pub use standby::{Sections, Standby};
 pub use start_error::StartError;
 
 use crate::gateway::GatewayPorts;
 use crate::lane::{Command, Lane, LaneError};
-use crate::machine::affinity;
 use crate::machine::doorbell::Doorbell;
-use crate::machine::executor::{self, ExecutorError, ExecutorHandle};
-use crate::machine::linux::LinuxSocket;
-use crate::machine::listeners::Listener;
-use crate::path::dispatch::Reception;
-use crate::path::handoff::Handoffs;
+use crate::machine::executor::{ExecutorError, ExecutorHandle};
 use crate::path::partitions::Partitions;
-use crate::path::queue::Quotas;
-use crate::shedding::Budget;
 use crate::stats::ShardStats;
 use crate::storage::files::FileThreads;
-use crate::storage::recovery::Progress;
 use crate::users::{Registry, User};
-use data::{Data, Restored};
-use drive::Refusal;
-use ringway_protocol::limits::SHARDS_MAX;
 use ringway_protocol::{QueueName, QueueOptions, Rejection};
-use rtrb::{Producer, RingBuffer};
+use rtrb::Producer;
 use std::net::SocketAddr;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
+use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
-use waiting::Waiting;
 
 /// The result of a drain.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -76,155 +69,10 @@ struct ShardHandle {
     thread: Option<ExecutorHandle<Vec<(String, u64)>>>,
 }
 
-/// Commands waiting for a shard: more than the lanes that a program opens at once.
-const COMMAND_SLOTS: usize = 64;
-/// Time between two reports of progress while queues are restored.
-const PROGRESS_PAUSE: Duration = Duration::from_secs(2);
 /// How often a drain checks whether the queues are empty.
 const DRAIN_LOOK: Duration = Duration::from_millis(5);
 
 impl Plane {
-    /// Binds the addresses and starts the shards, each pinned to its CPU. Returns when all of them
-    /// serve.
-    ///
-    /// # Errors
-    /// See [`StartError`].
-    pub fn start(mut config: PlaneConfig) -> Result<Self, StartError> {
-        if config.shards == 0 || config.shards > SHARDS_MAX {
-            return Err(StartError::Config("the number of shards must be 1 to 256"));
-        }
-        config.defaults.check().map_err(|why| StartError::Config(why.sentence))?;
-        let cpus = match &config.cpus[..] {
-            [] => affinity::order_for_shards(&affinity::allowed_cpus()?),
-            cpus => cpus.to_vec(),
-        };
-        let (shared, own) = config::bind(&config)?;
-        let capabilities = config.capabilities;
-        capabilities.iter().for_each(|it| it.with_locked_memory().keep());
-        let data = config.data.clone();
-        let data = data.map(|path| Data::open(&path, &mut config)).transpose()?;
-        let health = config.gateway.as_ref().filter(|_| config.gateway_ports != GatewayPorts::None);
-        let waiting = data
-            .as_ref()
-            .map(|data| Waiting::begin(shared.iter().chain(&own), health, data.progress()));
-        let waiting = waiting.transpose()?;
-        let address = shared[0].address();
-        let gateway_ports = match shared.get(1) {
-            Some(gateway) => GatewayPorts::Own(gateway.address()),
-            None => config.gateway_ports,
-        };
-        let shard_addresses: Vec<_> = own.iter().map(Listener::address).collect();
-        let wrong = |why: Rejection| StartError::Config(why.sentence);
-        let quotas = Quotas::new(&config.quotas, config.partitions().count()).map_err(wrong)?;
-        let users = Registry::new(config.users.as_deref(), quotas.clone()).map_err(wrong)?;
-        let quotas = users.table().quotas.clone().unwrap_or(quotas);
-        let reception = Reception {
-            token: config.token.clone(),
-            users: users.table(),
-            audit: config.audit.clone(),
-            addresses: config::advertised(&config, &shard_addresses),
-            heartbeat_ms: config.heartbeat_ms as u32,
-            connection_puts_max: config.connection_puts_max,
-        };
-        let budget = Arc::new(Budget::new(config::memory_budget(&config)));
-        let stats: Arc<[ShardStats]> = (0..config.shards).map(|_| ShardStats::default()).collect();
-        let doorbells: Vec<_> =
-            (0..config.shards).map(|_| Doorbell::new().map(Arc::new)).collect::<Result<_, _>>()?;
-        let partitions = config.partitions();
-        let mut plane = Self {
-            shards: Vec::new(),
-            stats,
-            address,
-            shard_addresses,
-            gateway_ports,
-            partitions,
-            cpus,
-            users: users.into(),
-            data: None,
-        };
-        // Declared after the plane, so that shards which still wait end before it joins them.
-        let (mut data, mut outcomes) = (data, Vec::new());
-        let mut listeners: Vec<Vec<Listener>> = (0..config.shards).map(|_| Vec::new()).collect();
-        own.into_iter().zip(&mut listeners).for_each(|(own, listeners)| listeners.push(own));
-        listeners[0].extend(shared);
-        let spin_ns = if plane.shares_cpus() { 0 } else { config.spin_ns };
-        for (shard, (handoffs, listeners)) in
-            Handoffs::connect(config.shards).into_iter().zip(listeners).enumerate()
-        {
-            let start = drive::ShardStart {
-                config: config::shard_config(
-                    &config,
-                    shard,
-                    (listeners.len(), gateway_ports),
-                    (reception.clone(), quotas.clone(), budget.clone()),
-                ),
-                linux: config.linux.clone(),
-                handoffs,
-                listeners,
-                doorbells: doorbells.clone(),
-                stats: plane.stats.clone(),
-                spin_ns,
-                gateway: config.gateway.clone(),
-                capabilities,
-                data: data.as_mut().map(Data::of_shard),
-            };
-            outcomes.push(plane.start_shard(shard, start)?);
-        }
-        let (mut restored, progress) = (Vec::new(), data.as_ref().map(Data::progress));
-        for (shard, outcome) in outcomes.into_iter().enumerate() {
-            restored.push(Self::await_start(shard, &outcome, progress)?);
-        }
-        capabilities.iter().for_each(|it| it.keep());
-        if let Some(data) = data {
-            let waiting = waiting.map_or_else(Vec::new, Waiting::end);
-            plane.data = Some(data.begin(restored, (&budget, waiting))?);
-        }
-        // All threads exist now, so the address space that they reserve is known.
-        budget.set_bytes(config::memory_budget(&config));
-        config::warn_of_less_memory(&config, budget.bytes());
-        Ok(plane)
-    }
-
-    fn start_shard(
-        &mut self,
-        shard: usize,
-        start: drive::ShardStart<LinuxSocket>,
-    ) -> Result<Receiver<Result<Restored, Refusal>>, StartError> {
-        let cpu = self.cpus[shard % self.cpus.len()];
-        self.stats[shard].cpu.set(cpu as u64);
-        let (commands, from_process) = RingBuffer::new(COMMAND_SLOTS);
-        let doorbell = start.doorbells[shard].clone();
-        let (ready, outcome) = sync_channel(1);
-        let name = format!("shard-{shard}");
-        let thread =
-            executor::spawn(&name, Some(cpu), move || drive::drive(start, from_process, ready))?;
-        let commands = Mutex::new(commands);
-        self.shards.push(ShardHandle { commands, doorbell, thread: Some(thread) });
-        Ok(outcome)
-    }
-
-    /// Waits until a shard can serve. If that takes long, writes the progress to the log.
-    fn await_start(
-        shard: usize,
-        outcome: &Receiver<Result<Restored, Refusal>>,
-        progress: Option<&Arc<Progress>>,
-    ) -> Result<Restored, StartError> {
-        let outcome = loop {
-            match outcome.recv_timeout(PROGRESS_PAUSE) {
-                Err(RecvTimeoutError::Timeout) => {
-                    progress.iter().for_each(|progress| log::warn!("{}", progress.sentence()));
-                }
-                outcome => break outcome,
-            }
-        };
-        match outcome {
-            Ok(Ok(restored)) => Ok(restored),
-            Ok(Err(Refusal::World(source))) => Err(StartError::World { shard, source }),
-            Ok(Err(Refusal::Data(error))) => Err(error.into()),
-            Err(_) => Err(ExecutorError::Lost { name: format!("shard-{shard}") }.into()),
-        }
-    }
-
     /// The plane's one address.
     pub fn address(&self) -> SocketAddr {
         self.address

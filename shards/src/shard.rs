@@ -27,6 +27,7 @@ use crate::path::partitions::Partitions;
 use crate::path::perform::Performer;
 use crate::path::queue::{Quotas, Store, StoreConfig};
 use crate::path::stores::Stores;
+use crate::replication::Proposer;
 use crate::reports::Reports;
 use crate::shard::turns::Turns;
 use crate::shedding::Budget;
@@ -112,6 +113,8 @@ pub struct Shard<W: World> {
     pub(crate) sessions: Sessions,
     /// Stores the changes of the queues, if the plane stores data.
     pub(crate) log: Option<Log>,
+    /// Has the changes replicated instead, if the plane leads a cluster.
+    pub(crate) proposer: Option<Box<Proposer>>,
     /// Slots with something to send, in turn.
     pub(crate) replying: VecDeque<u32>,
     /// Whether some of them have not had their turn.
@@ -152,8 +155,7 @@ impl<W: World> Shard<W> {
             seed: config.seed,
         };
         let mut stores = Stores::new(config.partitions, config.shard, store_config);
-        let message_bytes_max = config.message_bytes_max;
-        stores.iter_mut().for_each(|store| store.set_message_bytes_max(message_bytes_max));
+        stores.iter_mut().for_each(|store| store.set_message_bytes_max(config.message_bytes_max));
         config.quotas.iter().for_each(|quotas| stores.set_quotas(quotas));
         let executor = Executor::new();
         let Reception { token, users, audit, .. } = &config.reception;
@@ -181,6 +183,7 @@ impl<W: World> Shard<W> {
             executor,
             sessions,
             log: None,
+            proposer: None,
             replying: VecDeque::new(),
             replies_left: false,
             rearming: Vec::new(),
@@ -195,10 +198,9 @@ impl<W: World> Shard<W> {
             work: 0,
             config,
         };
-        shard.performer.now = read_clocks(&mut shard.world);
-        let (number, now) = (shard.config.first_id_number, shard.performer.now);
+        let (number, now) = (shard.config.first_id_number, read_clocks(&mut shard.world));
         shard.performer.stores.iter_mut().for_each(|store| store.begin_ids_at(number, now));
-        shard.performer.started_ms = shard.performer.now.ms();
+        (shard.performer.now, shard.performer.started_ms) = (now, now.ms());
         shard.performer.budget_bytes = shard.config.budget.bytes();
         shard
     }

@@ -177,6 +177,7 @@ const LEVELS: &[(&str, Level, &str)] = &[
     ("memory", Level::OnlyMemory, "In memory: messages are lost when the server ends"),
     ("written", Level::Written, "Once written: a power failure may lose the last second"),
     ("durable", Level::Durable, "Once synced to the disk: a power failure loses nothing"),
+    ("replicated", Level::Replicated, "Once a majority of the cluster has synced it"),
 ];
 const PRIORITIES: &[(&str, PriorityOrder, &str)] = &[
     ("strict", PriorityOrder::Strict, "A higher band first, always"),

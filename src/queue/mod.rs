@@ -31,7 +31,7 @@ use std::io::{self, Write};
 use clap::{Args, Subcommand};
 use ringway_client::{Code, Error};
 
-pub use self::session::{Session, SessionArguments, in_session};
+pub use self::session::{STARTS_WITHIN, Session, SessionArguments, in_session};
 use crate::failure::{Failure, Outcome};
 use crate::output;
 use crate::text::several;

@@ -15,7 +15,7 @@ use crate::failure::{Failure, Outcome};
 use crate::output::print_document;
 
 /// How long a server may take from its start until it listens.
-const STARTS_WITHIN: Duration = Duration::from_secs(1);
+pub const STARTS_WITHIN: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// How to reach the plane, and how to answer.

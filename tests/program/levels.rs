@@ -72,7 +72,7 @@ fn http_has_the_same_levels() {
     }
     assert!(ask("POST", "written/alter", r#"{"ttl_ms": 1000}"#).starts_with("HTTP/1.1 20"));
     assert_eq!(shown(&server, "written"), "written");
-    assert!(ask("PUT", "other", r#"{"level": "replicated"}"#).starts_with("HTTP/1.1 400"));
+    assert!(ask("PUT", "other", r#"{"level": "replicated"}"#).contains("needs a cluster"));
 }
 
 /// Most of these names belong to other partitions, so a new queue gets the messages.

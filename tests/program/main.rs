@@ -4,6 +4,7 @@ mod bench;
 mod blocked;
 mod browser;
 mod check;
+mod cluster;
 mod command;
 mod crowds;
 mod data;

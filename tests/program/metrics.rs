@@ -75,6 +75,7 @@ fn the_figures_of_shards_and_queues_are_there() {
     assert_eq!(found["ringway_pool_jobs_total{queue=\"jobs\",host=\"here\",pid=\"7\"}"], 12.0);
 
     let alerts = include_str!("../../deploy/alerts.yml");
+    let (alerts, _) = alerts.split_once("name: cluster").expect("a cluster has further ones");
     let queries = queries_of_the_dashboard();
     let is_name = |letter: char| letter.is_ascii_lowercase() || letter == '_';
     let words = queries.iter().flat_map(|query| query.split(|letter| !is_name(letter)));

@@ -73,6 +73,15 @@ fn the_commands_about_security_work_as_printed() {
 }
 
 #[test]
+fn the_commands_about_clusters_work_as_printed() {
+    // Other addresses of loopback, so that a server of the user is not in the way.
+    let commands = script(include_str!("../../docs/cluster.md")).replace("127.0.0.", "127.73.0.");
+    let printed = run_commands(&format!("{commands}wait\n"), "127.73.0.1");
+    assert!(printed.contains("127.73.0.1:7310\tfollower\tdown"), "{printed}");
+    assert!(printed.ends_with("jobs\t300\t0\n"), "{printed}");
+}
+
+#[test]
 fn the_commands_about_queues_work_as_printed() {
     let server = Server::start(&["--shards", "1"]);
     let commands = script(include_str!("../../docs/queues.md"));

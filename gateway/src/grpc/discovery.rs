@@ -28,8 +28,13 @@ use tonic_reflection::pb::v1::{
 /// Nanoseconds between two looks at the status for a client that watches it.
 const WATCH_NS: u64 = 500_000_000;
 /// Services with a status; no name at all means the whole server.
-const SERVICES: [&str; 4] =
-    ["", "ringway.v1.IngestService", "ringway.v1.QueueService", "ringway.v1.WorkflowService"];
+const SERVICES: [&str; 5] = [
+    "",
+    "ringway.v1.IngestService",
+    "ringway.v1.QueueService",
+    "ringway.v1.WorkflowService",
+    "ringway.v1.ClusterService",
+];
 
 /// Answers a call of `grpc.health.v1`: serving, or not while the server goes down.
 pub async fn health(

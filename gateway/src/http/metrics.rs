@@ -3,6 +3,7 @@
 //! Tables say how the figures of the native protocol are called here. Names of queues are the only
 //! text of users, and no name has a character with a meaning in this format.
 
+mod cluster;
 mod durations;
 mod workers;
 
@@ -195,6 +196,7 @@ pub async fn respond(queues: &Queues, wanted: &Wanted) -> Result<Response<Body>,
     let subjects = &subjects.collect::<Vec<_>>();
     Writer { label: "queue", subjects }.write(&mut text, OF_QUEUE, pause).await;
     workers::write(&mut text, queues).await;
+    cluster::write(&mut text, queues).await;
     Ok(of_type(TYPE, StatusCode::OK, Body::new(text)))
 }
 

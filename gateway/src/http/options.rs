@@ -104,7 +104,7 @@ options! {
 }
 
 /// The levels that a queue can have. If none is named, the server chooses.
-const LEVELS: [Level; 3] = [Level::OnlyMemory, Level::Written, Level::Durable];
+const LEVELS: [Level; 4] = [Level::OnlyMemory, Level::Written, Level::Durable, Level::Replicated];
 
 fn level_word(level: &Level) -> &'static str {
     level.promised().as_str()
@@ -151,7 +151,6 @@ mod tests {
         for wrong in ["[]", "{", r#"{"leese_ms": 5}"#, r#"{"priority": "odd"}"#] {
             assert!(read(wrong.as_bytes()).is_err(), "{wrong}");
         }
-        assert!(read(br#"{"level": "replicated"}"#).is_err(), "that needs a cluster");
         assert!(read(br#"{"puts_paused": true}"#).is_err(), "a queue is declared before that");
     }
 

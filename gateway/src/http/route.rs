@@ -5,7 +5,7 @@
 
 use super::problem::Problem;
 use super::text::unescape;
-use super::workflows;
+use super::{cluster, workflows};
 use ::http::{Method, StatusCode};
 
 /// What is done to a queue.
@@ -51,6 +51,8 @@ pub enum Route {
     Act(String, Action),
     /// Do something with a workflow.
     Workflow(String, workflows::Action),
+    /// Show the cluster, after the change with this name.
+    Cluster(Option<&'static str>),
 }
 
 const QUEUES: &str = "/v1/queues";
@@ -77,6 +79,11 @@ impl Route {
             "/readyz" => (read(method, Route::Ready), READ),
             "/metrics" => (read(method, Route::Metrics), READ),
             "/openapi.json" => (read(method, Route::Description), READ),
+            "/v1/cluster" => (read(method, Route::Cluster(None)), READ),
+            _ if cluster::change(path).is_some() => (
+                (method == Method::POST).then(|| Route::Cluster(cluster::change(path))),
+                "POST, OPTIONS",
+            ),
             "*" => (None, ALL),
             _ if is_of_workflows(path) => of_workflow(method, &path[WORKFLOWS.len()..]),
             _ => match path.strip_prefix(QUEUES) {

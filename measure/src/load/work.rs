@@ -41,6 +41,8 @@ pub enum StorageLevel {
     Written,
     /// When the messages are synced to disk.
     Durable,
+    /// When a majority of the cluster has synced the messages.
+    Replicated,
 }
 
 impl From<StorageLevel> for Level {
@@ -49,6 +51,7 @@ impl From<StorageLevel> for Level {
             StorageLevel::Memory => Self::OnlyMemory,
             StorageLevel::Written => Self::Written,
             StorageLevel::Durable => Self::Durable,
+            StorageLevel::Replicated => Self::Replicated,
         }
     }
 }

@@ -134,6 +134,11 @@ impl Session {
         Ok(())
     }
 
+    /// Refuses a user who may not see the cluster, or not make the change with this name.
+    pub fn check_cluster(&self, change: Option<&'static str>) -> Result<(), Rejection> {
+        self.state.shared.gate.check_cluster((self.user, self.state.visitor.address), change)
+    }
+
     /// Returns the refusal with which this connection is turned away, if it is. The gateway answers
     /// the first request with it and then ends the connection. The shard ends it after a second in
     /// any case.

@@ -17,12 +17,12 @@ impl Capabilities {
     pub const FILES_OF_OTHERS: Self = Self(CapabilitySet::DAC_OVERRIDE);
 
     /// Returns these and the one for locked memory, which io_uring may need for its buffers.
-    pub(crate) fn with_locked_memory(self) -> Self {
+    pub fn with_locked_memory(self) -> Self {
         Self(self.0 | CapabilitySet::IPC_LOCK)
     }
 
     /// Gives up all other capabilities of the calling thread, for ever.
-    pub(crate) fn keep(self) {
+    pub fn keep(self) {
         let keep = || -> io::Result<()> {
             let mut sets = capabilities(None)?;
             sets.effective &= self.0;

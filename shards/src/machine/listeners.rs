@@ -56,6 +56,14 @@ impl Listener {
         self.socket.try_clone()
     }
 
+    /// Returns another listener on the same socket.
+    ///
+    /// # Errors
+    /// If the process has no descriptor left.
+    pub fn duplicate(&self) -> io::Result<Self> {
+        Ok(Self { socket: self.try_clone()?, address: self.address })
+    }
+
     /// Returns the address, with the actual port.
     pub fn address(&self) -> SocketAddr {
         self.address

@@ -138,7 +138,7 @@ impl<W: World> Shard<W> {
     fn accept_socket(&mut self, listener: u32, socket: W::Socket) {
         let arrivals = &mut self.listeners.arrivals;
         if arrivals.is_limited()
-            && let Some(address) = self.world.peer_address(&socket)
+            && let Some(address) = self.config.reception.client(self.world.peer_address(&socket))
             && !arrivals.admit(address.ip(), self.performer.now.ns)
         {
             return self.refuse_socket(socket, TOO_FAST);

@@ -9,7 +9,7 @@ mod reception;
 mod served;
 mod spread;
 
-pub use reception::{NOT_A_GREETING, Reception};
+pub use reception::{NOT_A_GREETING, Proxy, Reception};
 pub use served::Served;
 
 use crate::limits::WAIT_BYTES_MAX;

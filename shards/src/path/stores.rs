@@ -7,7 +7,7 @@ use super::journal::Journal;
 use super::partitions::Partitions;
 use super::queue::{Answer, Quotas, Store, StoreConfig, Stored, Taken};
 use crate::world::Now;
-use ringway_protocol::{QueueId, Rejection};
+use ringway_protocol::{Level, QueueId, Rejection};
 use std::rc::Rc;
 
 /// The stores of one shard.
@@ -29,7 +29,9 @@ impl Stores {
         if numbers.is_empty() {
             numbers.push(shard);
         }
-        let count = numbers.len();
+        // Each host of a cluster must be able to hold what another one with more shards has made.
+        let is_replicated = config.defaults.level == Level::Replicated;
+        let count = if is_replicated { partitions.count() } else { numbers.len() };
         let config = StoreConfig {
             queues_max: config.queues_max.div_ceil(count),
             leases_max: config.leases_max.div_ceil(count),

@@ -1,6 +1,5 @@
 //! The configuration of a plane, and the part of it that each shard gets.
 
-use super::StartError;
 use crate::encryption::Certificates;
 use crate::gateway::{Gateway, GatewayPorts};
 use crate::limits;
@@ -8,10 +7,9 @@ use crate::machine::affinity;
 use crate::machine::capabilities::Capabilities;
 use crate::machine::clock;
 use crate::machine::linux::LinuxConfig;
-use crate::machine::listeners::Listener;
 use crate::machine::memory_use::{self, LimitedBy, MemoryUse};
 use crate::machine::probe;
-use crate::path::dispatch::Reception;
+use crate::path::dispatch::{Proxy, Reception};
 use crate::path::partitions::Partitions;
 use crate::path::queue::ids::{FIRST_NUMBER, NS_PER_NUMBER};
 use crate::path::queue::{Quota, Quotas};
@@ -24,7 +22,6 @@ use ringway_protocol::QueueOptions;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// The configuration of a plane. [`Default`] has one shard for each allowed CPU, on 127.0.0.1 and
 /// free ports.
@@ -98,6 +95,8 @@ pub struct PlaneConfig {
     pub gateway: Option<Arc<dyn Gateway>>,
     /// Where it does; port 0 takes a free one.
     pub gateway_ports: GatewayPorts,
+    /// Passes connections of clients on to the plane, if it is part of a cluster.
+    pub proxy: Option<Arc<dyn Proxy>>,
     /// Sizes of rings and buffers, and how to receive.
     pub linux: LinuxConfig,
 }
@@ -136,12 +135,28 @@ impl Default for PlaneConfig {
             capabilities: None,
             gateway: None,
             gateway_ports: GatewayPorts::All,
+            proxy: None,
             linux: LinuxConfig::default(),
         }
     }
 }
 
 impl PlaneConfig {
+    /// The memory budget of the plane. It is computed at the start, and again when all threads
+    /// exist, because each of them reserves address space.
+    pub fn memory_budget(&self) -> u64 {
+        let Some(limit) = memory_use::limit(MemoryUse::open().usage()) else {
+            return self.memory_bytes.unwrap_or(u64::MAX);
+        };
+        // These limits count addresses, and freed memory may keep its addresses.
+        let is_of_addresses = matches!(limit.by, LimitedBy::AddressSpace | LimitedBy::Data);
+        let usable = if is_of_addresses { limits::ADDRESSES_PERCENT } else { 100 };
+        let percent = |percent| limit.bytes / 100 * usable / 100 * percent;
+        self.memory_bytes.map_or(percent(limits::MEMORY_PERCENT), |told| {
+            told.min(percent(limits::MEMORY_PERCENT_MAX))
+        })
+    }
+
     /// Which shard runs which partition.
     pub(super) fn partitions(&self) -> Partitions {
         Partitions::new(self.partitions.unwrap_or(self.shards), self.shards)
@@ -163,21 +178,6 @@ pub(super) fn advertised(config: &PlaneConfig, addresses: &[SocketAddr]) -> Vec<
     let mut texts: Vec<_> = addresses.iter().map(text).collect();
     texts.resize(config.shards, String::new());
     texts
-}
-
-/// The memory budget of the plane. It is computed at the start, and again when all threads exist,
-/// because each of them reserves address space.
-pub(super) fn memory_budget(config: &PlaneConfig) -> u64 {
-    let Some(limit) = memory_use::limit(MemoryUse::open().usage()) else {
-        return config.memory_bytes.unwrap_or(u64::MAX);
-    };
-    // These limits count addresses, and freed memory may keep its addresses.
-    let is_of_addresses = matches!(limit.by, LimitedBy::AddressSpace | LimitedBy::Data);
-    let usable = if is_of_addresses { limits::ADDRESSES_PERCENT } else { 100 };
-    let percent = |percent| limit.bytes / 100 * usable / 100 * percent;
-    config.memory_bytes.map_or(percent(limits::MEMORY_PERCENT), |told| {
-        told.min(percent(limits::MEMORY_PERCENT_MAX))
-    })
 }
 
 /// Logs a warning if the budget is smaller than the configured one.
@@ -230,29 +230,4 @@ pub(super) fn shard_config(
         greeting_ms: config.greeting_ms,
         frame_ms: config.frame_ms,
     }
-}
-
-/// The listeners whose connections are distributed over the shards, the plane's own first, and the
-/// listeners of single shards.
-pub(super) fn bind(config: &PlaneConfig) -> Result<(Vec<Listener>, Vec<Listener>), StartError> {
-    let heartbeat = Duration::from_millis(config.heartbeat_ms);
-    let bind = |address: SocketAddr| {
-        Listener::bind(address, heartbeat).map_err(|source| StartError::Bind { address, source })
-    };
-    let mut shared = vec![bind(config.listen)?];
-    if let GatewayPorts::Own(address) = config.gateway_ports {
-        shared.push(bind(address)?);
-    }
-    let Some(first) = config.shard_listen else { return Ok((shared, Vec::new())) };
-    let own = (0..config.shards).map(|shard| {
-        let mut address = first;
-        if first.port() != 0 {
-            let port = usize::from(first.port()) + shard;
-            let port = u16::try_from(port)
-                .map_err(|_| StartError::Config("the shards' ports run past 65535"))?;
-            address.set_port(port);
-        }
-        bind(address)
-    });
-    Ok((shared, own.collect::<Result<_, _>>()?))
 }

@@ -6,12 +6,14 @@ use super::{PlaneConfig, StartError};
 use crate::machine::clock;
 use crate::machine::linux::LinuxSocket;
 use crate::path::queue::{GroupsOfPart, StoreConfig};
+use crate::replication::Proposer;
 use crate::shedding::Budget;
 use crate::storage::StorageError;
 use crate::storage::files::{FileSizes, FileThreads, open_files};
 use crate::storage::folder::{Folder, StoredFile, random};
 use crate::storage::log::Log;
 use crate::storage::recovery::Progress;
+use crate::storage::replicated::CLUSTER;
 use ringway_protocol::{Level, QueueId};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -20,7 +22,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 
 /// Partitions of a new data directory: enough for as many shards, and few enough that each has many
 /// changes to write together.
-const PARTITIONS: usize = 16;
+pub const PARTITIONS: usize = 16;
 
 /// An open data directory whose queues are not restored yet.
 pub struct Data {
@@ -79,9 +81,22 @@ impl Known {
 /// What a shard gets when all shards have restored their queues.
 pub struct Begin {
     /// Where it stores changes from now on.
-    pub log: Log,
+    pub destination: Destination,
     /// What all shards have to know.
     pub known: Arc<Known>,
+}
+
+/// Where a shard stores its changes.
+pub enum Destination {
+    /// In its own log.
+    Log(Box<Log>),
+    /// In the logs of a majority of the hosts.
+    Cluster {
+        /// Passes the changes on.
+        proposer: Proposer,
+        /// The first number for ids, which is above those of earlier leaders.
+        first_id_number: u64,
+    },
 }
 
 impl Data {
@@ -94,7 +109,10 @@ impl Data {
         config.seed = folder.seed();
         config.defaults.level = Level::Durable;
         let store = StoreConfig::for_checkpoints(config.defaults, config.seed);
-        let files = folder.files()?.into();
+        let files: Arc<[StoredFile]> = folder.files()?.into();
+        if files.iter().any(|file| file.header.owner == CLUSTER) {
+            return Err(StorageError::OfCluster(path.to_owned()));
+        }
         Ok(Self {
             folder: Arc::new(folder),
             files,
@@ -141,8 +159,9 @@ impl Data {
             restored.iter().zip(files).zip(begins)
         {
             let log = Log::new(files, file, restored.last.iter().copied());
+            let destination = Destination::Log(Box::new(log));
             // A shard that has ended meanwhile is reported when its thread is joined.
-            let _ = begin.send((Begin { log, known: known.clone() }, connections));
+            let _ = begin.send((Begin { destination, known: known.clone() }, connections));
         }
         Ok(threads)
     }

@@ -9,6 +9,7 @@ use crate::machine::linux::{LinuxConfig, LinuxWorld, StartError};
 use crate::machine::listeners::Listener;
 use crate::path::handoff::Handoffs;
 use crate::plane::data::{Restored, ShardData};
+use crate::plane::standby::Feed;
 use crate::shard::{Life, Shard, ShardConfig, Turn};
 use crate::stats::ShardStats;
 use crate::storage::StorageError;
@@ -28,7 +29,14 @@ pub struct ShardStart<S> {
     pub spin_ns: u64,
     pub gateway: Option<Arc<dyn Gateway>>,
     pub capabilities: Option<Capabilities>,
-    pub data: Option<ShardData>,
+    pub source: Source,
+}
+
+/// Where a shard gets its queues from before it serves.
+pub enum Source {
+    Nothing,
+    Data(ShardData),
+    Leader(Feed),
 }
 
 /// Why a shard did not start.
@@ -63,24 +71,11 @@ pub async fn drive(
             return refuse(&ready, Refusal::World(StartError::Doorbell(error)));
         }
     };
-    let budget = start.config.budget.clone();
     let mut shard = Shard::new(start.config, world, start.handoffs, start.stats);
     shard.listen_to(commands);
     start.gateway.iter().for_each(|gateway| shard.open_gateway(&**gateway));
-    // The process waits for one of these messages. If it has stopped waiting, the shard stops with
-    // its first command.
-    if let Some(data) = start.data {
-        budget.continue_in_files(data.folder.path());
-        match shard.restore(&data.folder, &data.files, &data.progress) {
-            Ok(restored) => drop(ready.send(Ok(restored))),
-            Err(error) => return refuse(&ready, Refusal::Data(error)),
-        }
-        // Another shard may have failed to start.
-        let Ok((begin, waiting)) = data.begin.recv() else { return Vec::new() };
-        shard.begin_to_serve(begin);
-        waiting.into_iter().for_each(|connection| shard.take_on(connection));
-    } else {
-        let _ = ready.send(Ok(Restored::default()));
+    if restore(&mut shard, start.source, &ready).is_none() {
+        return Vec::new();
     }
     loop {
         let turn = shard.turn();
@@ -102,6 +97,37 @@ pub async fn drive(
         }
         event.yield_if_due(shard.now_ns()).await.expect(DEAF);
     }
+}
+
+/// Brings the queues of a shard into their last state. Returns `None` if it must not serve, for
+/// example because another shard has failed to start.
+fn restore(
+    shard: &mut Shard<LinuxWorld>,
+    source: Source,
+    ready: &SyncSender<Result<Restored, Refusal>>,
+) -> Option<()> {
+    match source {
+        Source::Nothing => ready.send(Ok(Restored::default())).ok()?,
+        Source::Data(data) => {
+            shard.config.budget.continue_in_files(data.folder.path());
+            let restored = shard.restore(&data.folder, &data.files, &data.progress);
+            ready.send(restored.map_err(Refusal::Data)).ok()?;
+            let (begin, waiting) = data.begin.recv().ok()?;
+            shard.begin_to_serve(begin);
+            waiting.into_iter().for_each(|connection| shard.take_on(connection));
+        }
+        Source::Leader(feed) => {
+            shard.config.budget.continue_in_files(&feed.folder);
+            ready.send(Ok(Restored::default())).ok()?;
+            for (partition, changes) in feed.sections.into_iter().flatten() {
+                let applied = shard.stores().at(partition.into()).apply(&changes);
+                applied.expect("the leader has made these changes to the same state");
+            }
+            ready.send(Ok(shard.restored(feed.created_ms))).ok()?;
+            shard.begin_to_serve(feed.begin.recv().ok()?);
+        }
+    }
+    Some(())
 }
 
 fn refuse(ready: &SyncSender<Result<Restored, Refusal>>, why: Refusal) -> Vec<(String, u64)> {

@@ -22,14 +22,17 @@ impl<W: World> Shard<W> {
             || !self.closing.is_empty()
             || self.operations.have_work(journal.committed())
             || self.log.as_ref().is_some_and(|log| log.has_work(&self.performer.stores))
+            || self.proposer.as_ref().is_some_and(|it| it.has_work(&self.performer.stores))
+            || self.must_hand_over()
             || (self.operations.has_spent() && !self.stalled.is_empty())
     }
 
-    /// Returns true if the disk is writing or syncing. A thread of the kernel does that on the same
+    /// Returns true if the disk is writing or syncing. The thread that does this may need the same
     /// CPU, so the shard should not spin.
     #[inline]
     pub fn waits_for_disk(&self) -> bool {
         self.log.as_ref().is_some_and(Log::waits_for_disk)
+            || self.proposer.as_ref().is_some_and(|proposer| !proposer.is_quiet())
     }
 
     /// Whoever drives the shard has let its thread sleep.

@@ -66,14 +66,19 @@ impl<W: World> Shard<W> {
         }
     }
 
-    /// Whether the shard was told to stop and nothing is under way.
+    /// Whether the shard was told to stop and nothing is under way, or its host has lost the lead
+    /// of a cluster, so that its waiting replies can never be sent.
     pub(super) fn has_ended(&self) -> bool {
+        if self.proposer.as_ref().is_some_and(|proposer| proposer.is_deposed()) {
+            return true;
+        }
         self.life == Life::Stopping
             && self.connections.is_empty()
             && self.closing.is_empty()
             && !self.listeners.any_armed()
             && !self.handoffs.has_unsent(u64::MAX)
             && self.log.as_ref().is_none_or(Log::is_quiet)
+            && self.proposer.as_ref().is_none_or(|proposer| proposer.is_quiet())
             && (self.operations.is_empty() || self.stops_by_ns <= Some(self.performer.now.ns))
     }
 }

@@ -1,9 +1,9 @@
-//! Restores the queues of a shard from the data directory.
+//! Restores the queues of a shard from the data directory, or from the leader of a cluster.
 
 use super::{Shard, read_clocks};
 use crate::path::operations::among::Change;
 use crate::path::queue::{GroupsOfPart, Store};
-use crate::plane::data::{Begin, Known, Restored};
+use crate::plane::data::{Begin, Destination, Known, Restored};
 use crate::storage::StorageError;
 use crate::storage::folder::{Folder, StoredFile};
 use crate::storage::recovery::{Progress, recover};
@@ -23,6 +23,12 @@ impl<W: World> Shard<W> {
     ) -> Result<Restored, StorageError> {
         let stores = &mut self.performer.stores;
         let last = recover(folder, files, self.config.shard, (stores, progress))?;
+        Ok(Restored { last, ..self.restored(folder.created_ms()) })
+    }
+
+    /// Returns what all shards have to know about the changes that this one has applied.
+    pub(crate) fn restored(&mut self, created_ms: u64) -> Restored {
+        let stores = &self.performer.stores;
         let time_ns = stores.iter().map(Store::time_ns).max().unwrap_or(0);
         let mut known = Known::default();
         for store in stores.iter() {
@@ -42,14 +48,21 @@ impl<W: World> Shard<W> {
             let groups = |part| Some((part, store.groups_of_part(part).ok()?));
             known.parts.extend(parts.into_iter().filter_map(groups));
         }
-        self.performer.data_created_ms = Some(folder.created_ms());
-        Ok(Restored { last, known, time_ns })
+        self.performer.data_created_ms = Some(created_ms);
+        Restored { last: Vec::new(), known, time_ns }
     }
 
     /// Begins to serve the restored queues, and stores their changes.
     pub fn begin_to_serve(&mut self, begin: Begin) {
         self.performer.now = read_clocks(&mut self.world);
         self.performer.started_ms = self.performer.now.ms();
+        match begin.destination {
+            Destination::Log(log) => self.log = Some(*log),
+            Destination::Cluster { proposer, first_id_number } => {
+                self.proposer = Some(Box::new(proposer));
+                self.config.first_id_number = first_id_number;
+            }
+        }
         let (now, number) = (self.performer.now, self.config.first_id_number);
         self.performer.stores.iter_mut().for_each(|store| {
             store.tell_time(now);
@@ -60,7 +73,7 @@ impl<W: World> Shard<W> {
             let change = Change::decode(change).expect("this process has encoded it");
             change.apply(&mut self.performer);
         }
-        self.store_in(begin.log);
+        self.performer.stores.iter_mut().for_each(Store::record_changes);
         self.align_parts(&begin.known);
         self.end_lost_parts();
         self.performer.resume_workflows();

@@ -2,7 +2,6 @@
 //! on are safe.
 
 use super::{Life, Shard};
-use crate::storage::log::Log;
 use crate::world::{Purpose, World};
 use ringway_protocol::{Code, Rejection};
 
@@ -14,14 +13,16 @@ const BEHIND: Rejection =
     Rejection::new(Code::Overloaded, "the disk of the server is slower than the puts");
 
 impl<W: World> Shard<W> {
-    /// Stores all changes from now on.
-    pub fn store_in(&mut self, log: Log) {
-        self.performer.stores.iter_mut().for_each(|store| store.record_changes());
-        self.log = Some(log);
-    }
-
-    /// Notes which changes have reached the disk.
+    /// Notes which changes have reached the disk, or the disks of a majority.
     pub(super) fn note_stored(&mut self) {
+        if let Some(proposer) = &mut self.proposer {
+            proposer.note_committed(&self.performer.stores);
+        }
+        if self.must_hand_over() {
+            self.stop();
+            // Puts that have arrived are still stored: clients would not repeat refused ones.
+            self.performer.draining = false;
+        }
         let Self { log: Some(log), performer, world, completions, .. } = self else { return };
         let is_of_disk = |purpose| purpose == Some(Purpose::Disk);
         let stored = completions.iter().filter(|it| is_of_disk(it.token.purpose()));
@@ -35,9 +36,14 @@ impl<W: World> Shard<W> {
         }
     }
 
-    /// Gives the changes of this turn to the log, which starts a write unless one is under way.
-    /// Without a log, replies may leave at once.
+    /// Gives the changes of this turn to the cluster, or to the log, which starts a write unless
+    /// one is under way. Without either, replies may leave at once.
     pub(super) fn commit(&mut self) {
+        if let Some(proposer) = &mut self.proposer {
+            proposer.propose(self.config.shard, &mut self.performer.stores);
+            self.performer.not_stored = refusal(proposer.is_full(), proposer.is_behind());
+            return;
+        }
         let Self { log: Some(log), performer, world, .. } = self else {
             let journal = self.performer.stores.journal();
             return journal.commit(journal.appended());
@@ -46,10 +52,17 @@ impl<W: World> Shard<W> {
         // At its end, a shard syncs without waiting for more changes.
         let now_ns = if self.life < Life::Stopping { performer.now.ns } else { u64::MAX };
         log.advance(world, now_ns);
-        performer.not_stored = match (log.is_full(), log.is_behind()) {
-            (true, _) => Some(FULL),
-            (_, true) => Some(BEHIND),
-            _ => None,
-        };
+        performer.not_stored = refusal(log.is_full(), log.is_behind());
     }
+
+    /// Returns true if the shard has to stop, because another host of the cluster will lead.
+    #[inline]
+    pub(super) fn must_hand_over(&self) -> bool {
+        self.proposer.as_ref().is_some_and(|it| it.must_stop()) && self.life < Life::Stopping
+    }
+}
+
+/// Returns why no further messages can be stored.
+fn refusal(is_full: bool, is_behind: bool) -> Option<Rejection> {
+    is_full.then_some(FULL).or(is_behind.then_some(BEHIND))
 }

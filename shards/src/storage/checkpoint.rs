@@ -5,26 +5,22 @@
 //! needs the memory of one partition at a time.
 
 use super::StorageError;
+use super::checkpoint_writer::CheckpointWriter;
 use super::entries::{Current, Entries};
 use super::files::{FileSizes, Shared};
-use super::folder::{Folder, StoredFile, checkpoint_name, last_checkpoint, publish, unfinished};
-use super::format::{
-    ENTRY_HEADER_BYTES, EntryHeader, FILE_HEADER_BYTES, FileHeader, FileKind, VERSION, begin_entry,
-    end_entry, seal_entries,
-};
+use super::folder::{Folder, StoredFile, last_checkpoint, unfinished};
+use super::format::{ENTRY_HEADER_BYTES, EntryHeader, FILE_HEADER_BYTES, FileKind};
 use super::reading::Reader;
-use crate::machine::clock;
 use crate::path::queue::{Store, StoreConfig};
 use ringway_protocol::Rejection;
 use std::fs::{self, File};
-use std::io::{BufWriter, Write};
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, SystemTime};
 
 /// Log files that are kept to be used again: a few more than become checkpoints at once.
-const SPARE_FILES_MAX: usize = 12;
+pub const SPARE_FILES_MAX: usize = 12;
 /// How long the checkpoints of a full disk pause, in units of the time that the last ones took.
 const PAUSES_WHILE_FULL: u32 = 4;
 /// File systems note the time of a change with this precision or better.
@@ -209,42 +205,7 @@ fn replay(
 /// how many bytes it has.
 fn write(folder: &Folder, last: EntryHeader, store: &Store) -> Result<u64, StorageError> {
     let EntryHeader { index: number, term, partition, .. } = last;
-    let name = checkpoint_name(partition, number);
-    let header = FileHeader {
-        version: VERSION,
-        kind: FileKind::Checkpoint,
-        owner: partition,
-        shards: folder.partitions() as u16,
-        number,
-        folder: folder.id(),
-        created_ms: clock::wall_ns() / 1_000_000,
-    };
-    let new = folder.path().join(unfinished(&name));
-    let written = File::create(&new).and_then(|file| {
-        let mut file = BufWriter::with_capacity(1 << 20, file);
-        file.write_all(&header.encode())?;
-        let (seed, mut index, mut entry) = (header.seed(), 0, Vec::new());
-        let mut add = |changes: &[u8]| {
-            index += 1;
-            entry.clear();
-            let start = begin_entry(&mut entry);
-            entry.extend_from_slice(changes);
-            let header = EntryHeader { index, partition, term, ..EntryHeader::default() };
-            end_entry(&mut entry, start, header);
-            seal_entries(&mut entry, seed, 0);
-            file.write_all(&entry)
-        };
-        store.write_state(&mut add)?;
-        // The end of the checkpoint.
-        add(&[])?;
-        let file = file.into_inner().map_err(std::io::IntoInnerError::into_error)?;
-        file.sync_all()?;
-        file.metadata().map(|metadata| metadata.len())
-    });
-    let bytes = written.map_err(|error| {
-        let _ = fs::remove_file(&new);
-        StorageError::at(&new)(error)
-    })?;
-    publish(folder.path(), &name)?;
-    Ok(bytes)
+    let mut writer = CheckpointWriter::create(folder, partition, (number, term))?;
+    writer.add_store(partition, store)?;
+    writer.finish().map(|stored| stored.bytes)
 }

@@ -13,9 +13,8 @@
 use super::StorageError;
 use super::checkpoint::Checkpointing;
 use super::entries::Entries;
-use super::folder::{Folder, StoredFile, log_name, publish, unfinished};
-use super::format::{FILE_HEADER_BYTES, FileHeader, FileKind, VERSION};
-use crate::machine::clock;
+use super::folder::{Folder, StoredFile, file_name, publish, unfinished};
+use super::format::{FILE_HEADER_BYTES, FileHeader, FileKind};
 use crate::path::queue::StoreConfig;
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
@@ -69,6 +68,33 @@ pub struct Prepared {
 impl Prepared {
     /// Where the first entry goes.
     pub const START: u64 = FILE_HEADER_BYTES as u64;
+
+    /// Creates a log file of so many bytes, or uses a `spare` one of this length again.
+    ///
+    /// # Errors
+    /// See [`StorageError`].
+    pub fn create(
+        folder: &Path,
+        header: FileHeader,
+        bytes: u64,
+        spare: Option<PathBuf>,
+    ) -> Result<Self, StorageError> {
+        let name = file_name(&header);
+        let new = folder.join(unfinished(&name));
+        let reused = spare.map(|spare| begin_again(&spare, &new, &header)).transpose();
+        let created = reused.and_then(|file| match file.flatten() {
+            Some(file) => Ok(file),
+            None => create_with_zeros(&new, &header, bytes),
+        });
+        let created = created.inspect_err(|_| {
+            // What is left of it would take the room that is missing.
+            let _ = fs::remove_file(&new);
+        });
+        let file = Arc::new(created.map_err(StorageError::at(&new))?);
+        publish(folder, &name)?;
+        let stored = StoredFile { path: folder.join(name), header, bytes };
+        Ok(Self { file, stored, seed: header.seed() })
+    }
 }
 
 /// What the threads and the shards share.
@@ -166,7 +192,7 @@ pub fn open_files(
         Preparing { folder, sizes, shared: shared.clone(), number, asked, to_shards, unserved };
     let mut of_shards = Vec::new();
     for (shard, prepared) in prepared.into_iter().enumerate() {
-        let first = preparing.prepare_first(shard)?;
+        let first = as_large_as_fits(sizes.log_bytes, |bytes| preparing.prepare(shard, bytes))?;
         let _ = asks.send(shard);
         let (shared, asks) = (shared.clone(), asks.clone());
         of_shards.push((ShardFiles { shard, shared, asks, prepared }, first));
@@ -212,46 +238,30 @@ impl Preparing {
         }
     }
 
-    /// Creates the first file of a shard. If the disk is almost full, a smaller one has to do, so
-    /// that consumers can free room.
-    fn prepare_first(&mut self, shard: usize) -> Result<Prepared, StorageError> {
-        let mut bytes = self.sizes.log_bytes;
-        loop {
-            match self.prepare(shard, bytes) {
-                Err(error) if error.is_full() && bytes / 2 >= FIRST_BYTES_MIN => bytes /= 2,
-                outcome => return outcome,
-            }
-        }
-    }
-
     fn prepare(&mut self, shard: usize, bytes: u64) -> Result<Prepared, StorageError> {
-        let number = self.number;
-        let (folder, name) = (self.folder.path(), log_name(shard, number));
-        let header = FileHeader {
-            version: VERSION,
-            kind: FileKind::Log,
-            owner: shard as u16,
-            shards: self.to_shards.len() as u16,
-            number,
-            folder: self.folder.id(),
-            created_ms: clock::wall_ns() / 1_000_000,
-        };
-        let new = folder.join(unfinished(&name));
+        let header = self.folder.header(FileKind::Log, shard as u16, self.number);
+        let header = FileHeader { shards: self.to_shards.len() as u16, ..header };
         let spare = self.shared.spare.lock().unwrap_or_else(PoisonError::into_inner).pop();
-        let reused = spare.map(|spare| begin_again(&spare, &new, &header)).transpose();
-        let created = reused.and_then(|file| match file.flatten() {
-            Some(file) => Ok(file),
-            None => create_with_zeros(&new, &header, bytes),
-        });
-        let created = created.inspect_err(|_| {
-            // What is left of it would take the room that is missing.
-            let _ = fs::remove_file(&new);
-        });
-        let file = Arc::new(created.map_err(StorageError::at(&new))?);
-        publish(folder, &name)?;
+        let prepared = Prepared::create(self.folder.path(), header, bytes, spare)?;
         self.number += 1;
-        let stored = StoredFile { path: folder.join(name), header, bytes };
-        Ok(Prepared { file, stored, seed: header.seed() })
+        Ok(prepared)
+    }
+}
+
+/// Creates the first log file of a run with `create`. If the disk is almost full, a smaller one has
+/// to do, so that consumers can free room.
+///
+/// # Errors
+/// See [`StorageError`].
+pub fn as_large_as_fits(
+    mut bytes: u64,
+    mut create: impl FnMut(u64) -> Result<Prepared, StorageError>,
+) -> Result<Prepared, StorageError> {
+    loop {
+        match create(bytes) {
+            Err(error) if error.is_full() && bytes / 2 >= FIRST_BYTES_MIN => bytes /= 2,
+            outcome => return outcome,
+        }
     }
 }
 

@@ -2,7 +2,9 @@
 //! server out.
 
 use super::StorageError;
-use super::format::{BadHeader, FILE_HEADER_BYTES, FileHeader, FileKind, VERSION};
+use super::format::{BadHeader, CLUSTER_VERSION, FILE_HEADER_BYTES, FileHeader, FileKind, VERSION};
+use super::replicated::CLUSTER;
+use crate::machine::clock;
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::DirBuilderExt;
@@ -144,6 +146,13 @@ impl Folder {
         self.settings.folder
     }
 
+    /// Returns the header of a file that is created now.
+    pub fn header(&self, kind: FileKind, owner: u16, number: u64) -> FileHeader {
+        let version = if owner == CLUSTER { CLUSTER_VERSION } else { VERSION };
+        let created_ms = clock::wall_ns() / 1_000_000;
+        FileHeader { version, kind, owner, number, created_ms, ..self.settings }
+    }
+
     fn names(&self) -> Result<Vec<String>, StorageError> {
         names(&self.path)
     }
@@ -201,6 +210,18 @@ pub fn last_checkpoint(files: &[StoredFile], partition: u16) -> Option<&StoredFi
 
 /// How the names of log files and checkpoints end.
 pub(super) const SUFFIX: &str = ".ringway";
+
+/// The name of the file with this header.
+pub fn file_name(header: &FileHeader) -> String {
+    let FileHeader { kind, owner, number, .. } = *header;
+    match (kind, owner) {
+        (FileKind::Settings, _) => SETTINGS.to_owned(),
+        (FileKind::Log, CLUSTER) => format!("log-{number:010}-cluster{SUFFIX}"),
+        (FileKind::Log, shard) => log_name(shard.into(), number),
+        (FileKind::Checkpoint, CLUSTER) => format!("checkpoint-cluster-{number}{SUFFIX}"),
+        (FileKind::Checkpoint, partition) => checkpoint_name(partition, number),
+    }
+}
 
 /// The name of a log file.
 pub fn log_name(shard: usize, number: u64) -> String {

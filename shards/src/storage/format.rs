@@ -20,25 +20,25 @@
 //! The checksum covers everything after it, and begins with the checksum of the file's header. So
 //! the content of a message cannot pass for an entry. `index` counts the entries of a partition
 //! from 1. `durable` is the highest index of the partition that was known to be durable when the
-//! entry was written: synced here, and in a cluster by a majority. `synced` is how much of the file
-//! was durable then, in units of 8 bytes: if something before that is not valid, it was changed
-//! later. `more` entries follow that belong to the same turn: either all of them count or none. An
-//! entry of a checkpoint has the number of its part as index, and the last one has no changes.
+//! entry was written. `synced` is how much of the file was durable then, in units of 8 bytes: if
+//! something before that is not valid, it was changed later. `more` entries follow that belong to
+//! the same turn: either all of them count or none. An entry of a checkpoint has the number of its
+//! part as index, and the last one has no changes.
 
 use ringway_protocol::bytes::{Append, Reader};
 
 /// The first bytes of each file.
 const MAGIC: [u8; 8] = *b"ringway\n";
-/// The version of the format that this code writes.
+/// The version of the format that a single host writes.
 pub const VERSION: u16 = 3;
+/// The newest version, which only [hosts of a cluster](super::replicated) write.
+pub const CLUSTER_VERSION: u16 = 4;
 /// Bytes of a file's header.
 pub const FILE_HEADER_BYTES: usize = 64;
 /// Bytes of an entry's header.
 pub const ENTRY_HEADER_BYTES: usize = 40;
 /// Where the header of an entry has `synced`.
 const SYNCED_AT: usize = 32;
-/// In a cluster, this bit of the partition's number marks an entry with the vote of this host.
-pub const VOTE: u16 = 1 << 15;
 /// Entries begin at multiples of this.
 pub const ALIGNMENT: usize = 8;
 
@@ -110,7 +110,7 @@ impl FileHeader {
         let short = "a header has all of its fields";
         let mut reader = Reader::new(&covered[8..]);
         let version = reader.u16().expect(short);
-        if version > VERSION {
+        if version > CLUSTER_VERSION {
             return Err(BadHeader::Newer(version));
         }
         let kind = match reader.u8().expect(short) {

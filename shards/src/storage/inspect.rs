@@ -11,8 +11,10 @@
 //! nearly the same time.
 
 mod open_file;
+mod replica;
 
 pub use self::open_file::OpenFile;
+pub use self::replica::{Found, Replica};
 use super::StorageError;
 use super::entries::Current;
 use super::folder::{Folder, SETTINGS, SUFFIX, StoredFile, create, names, sync_folder};
@@ -150,6 +152,9 @@ impl Snapshot {
     pub fn check(&self) -> Report {
         let mut report = Report { damages: self.unreadable.clone(), ..Report::default() };
         let damaged = self.check_ends(&mut report);
+        if self.is_of_cluster() {
+            return self.check_replica(report);
+        }
         for partition in 0..self.settings.shards {
             for replaced in self.checkpoints(partition).rev().skip(1) {
                 report.add(replaced.read_checkpoint(|_, _| Ok(())));
@@ -289,6 +294,7 @@ impl From<StorageError> for Damage {
             StorageError::Io { path, .. }
             | StorageError::InUse(path)
             | StorageError::File(path)
+            | StorageError::OfCluster(path)
             | StorageError::Foreign(path) => Self { path, offset: 0, what: text },
         }
     }

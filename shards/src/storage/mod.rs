@@ -13,12 +13,15 @@
 //! | `log` | one shard's log: gathers entries, writes them, and counts what is safe |
 //! | `files` | threads that prepare log files and start checkpoints |
 //! | `checkpoint` | replays full log files into a scratch store, and writes its state |
+//! | `checkpoint_writer` | writes the file of a checkpoint |
 //! | `entries` | reads the entries of a file, and the parts of a checkpoint |
 //! | `reading` | finds the valid entries of a log file, and the place of the first invalid one |
 //! | `recovery` | applies checkpoints and log files to the stores of a shard |
+//! | `replicated` | what the files of a cluster's host add to the format |
 //! | `inspect` | lists, checks and copies the files, also while a server uses them |
 
 pub mod checkpoint;
+pub mod checkpoint_writer;
 pub mod entries;
 pub mod files;
 pub mod folder;
@@ -27,6 +30,7 @@ pub mod inspect;
 pub mod log;
 pub mod reading;
 pub mod recovery;
+pub mod replicated;
 
 use ringway_protocol::Rejection;
 use std::io;
@@ -55,6 +59,9 @@ pub enum StorageError {
     /// The directory has files, but it is no data directory.
     #[error("{}: this directory has other files: choose an empty one", .0.display())]
     Foreign(PathBuf),
+    /// A host of a cluster has written the directory.
+    #[error("{}: this data directory belongs to a cluster: add --cluster-listen", .0.display())]
+    OfCluster(PathBuf),
     /// A later version has written the file.
     #[error("{}: format version {version} needs a later version of ringway", path.display())]
     Newer {
@@ -80,13 +87,13 @@ pub enum StorageError {
 
 impl StorageError {
     /// Returns true if the disk or a quota has no room.
-    pub(crate) fn is_full(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         let Self::Io { source, .. } = self else { return false };
         matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
     }
 
     /// Adds the path to an error of the operating system.
-    pub(crate) fn at(path: &Path) -> impl FnOnce(io::Error) -> Self {
+    pub fn at(path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_owned();
         move |source| Self::Io { path, source }
     }

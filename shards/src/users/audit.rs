@@ -16,6 +16,8 @@ pub enum Happened {
     Request(Kind),
     /// A request was refused.
     Refused(Kind, Rejection),
+    /// A change of the cluster, which has this name, was allowed or refused.
+    Cluster(&'static str, Option<Rejection>),
 }
 
 /// An event for the audit log.

@@ -32,6 +32,10 @@ const NOT_TAKE: Rejection =
     Rejection::new(Code::Forbidden, "the user lacks the permission 'take' for this queue");
 const NOT_ADMINISTER: Rejection =
     Rejection::new(Code::Forbidden, "the user lacks the permission 'administer' for this queue");
+const NOT_CHANGE_CLUSTER: Rejection = Rejection::new(
+    Code::Forbidden,
+    "changing the cluster needs the permission 'operate', and 'administer' for all queues",
+);
 const NOT_OPERATE: Rejection =
     Rejection::new(Code::Forbidden, "the user lacks the permission 'operate'");
 
@@ -255,6 +259,21 @@ impl Gate {
             }
             None => {}
         }
+    }
+
+    /// Refuses to show the cluster to a user without the permission `operate`. A change, which has
+    /// a name for the audit log, also needs the permission to administer all queues.
+    pub fn check_cluster(
+        &self,
+        (user, address): (UserId, Option<IpAddr>),
+        change: Option<&'static str>,
+    ) -> Result<(), Rejection> {
+        let may_see = self.check(user, Some(Permission::Operate), "");
+        let Some(change) = change else { return may_see };
+        let is_allowed = may_see.is_ok() && self.may(user, Permission::Administer, "");
+        let refusal = (!is_allowed).then_some(NOT_CHANGE_CLUSTER);
+        self.record(Happened::Cluster(change, refusal), user, address, String::new());
+        refusal.map_or(Ok(()), Err)
     }
 
     fn record(&self, what: Happened, user: UserId, address: Option<IpAddr>, queue: String) {

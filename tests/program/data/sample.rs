@@ -9,9 +9,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use ringway_client::{Client, GroupFlags, NewMessage, Paused, Retry, Start, TakeOptions};
-use ringway_shards::storage::format::VERSION;
+use ringway_shards::storage::format::{CLUSTER_VERSION, VERSION};
 
 use super::{Data, batch_of, drain, wait_for_message, write_checkpoints};
+use crate::cluster::{Cluster, ask};
 
 /// A time that is later than all tests: the year 2100, in seconds since 1970.
 const YEAR_2100: Duration = Duration::from_secs(4_102_444_800);
@@ -127,6 +128,52 @@ fn the_directories_of_all_versions_are_opened() {
             check_workflows(&server.client());
         }
     }
+}
+
+#[test]
+fn the_directory_of_a_cluster_is_opened() {
+    let data = Data::new();
+    copy(&sample(CLUSTER_VERSION), data.path());
+    let server = data.serve(&["--shards", "1", "--cluster-listen", "127.0.0.1:0"]);
+    assert!(ask(&server.address, "ls").one_line(1).contains("another --cluster-listen"));
+    ask(&server.address, "recover --accept-data-loss").well();
+    check(&server.client());
+    check_workflows(&server.client());
+}
+
+#[test]
+fn the_queues_of_a_single_host_continue_in_a_cluster() {
+    let mut cluster = Cluster::new(&[]);
+    fs::create_dir(cluster.data(0)).expect("the test's own folder");
+    copy(&sample(VERSION), cluster.data(0).as_ref());
+    cluster.grow_to(3);
+    cluster.kill(0);
+    check(&cluster.client());
+    check_workflows(&cluster.client());
+}
+
+/// All of it reaches the next leader through the log.
+#[test]
+fn everything_continues_on_the_next_leader() {
+    let mut cluster = Cluster::of(3, &[]);
+    [fill_checkpoints, fill_workflows, fill_logs].iter().for_each(|fill| fill(&cluster.client()));
+    cluster.kill(cluster.leader());
+    check(&cluster.client());
+    check_workflows(&cluster.client());
+}
+
+#[test]
+#[ignore = "writes the directory of a new version, which must never change"]
+fn the_sample_of_a_cluster_is_written() {
+    let mut cluster = Cluster::new(&[]);
+    let server = crate::command::Server::start(&["--data", &cluster.data(0)]);
+    fill_checkpoints(&server.client());
+    fill_workflows(&server.client());
+    drop(server);
+    cluster.grow_to(3);
+    fill_logs(&cluster.client());
+    let sample = sample(CLUSTER_VERSION).display().to_string();
+    crate::command::run(&["data", "backup", &cluster.data(0), &sample]).well();
 }
 
 /// Run it only if the directory is missing: `cargo test --test program -- --ignored the_sample`.

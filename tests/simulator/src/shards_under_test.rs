@@ -18,7 +18,7 @@ use ringway_shards::path::handoff::Handoffs;
 use ringway_shards::path::partitions::Partitions;
 use ringway_shards::path::queue::StoreConfig;
 use ringway_shards::path::queue::ids::{FIRST_NUMBER, NS_PER_NUMBER};
-use ringway_shards::plane::data::{Begin, Known};
+use ringway_shards::plane::data::{Begin, Destination, Known};
 use ringway_shards::shard::{Life, Shard, ShardConfig, Turn};
 use ringway_shards::shedding::Budget;
 use ringway_shards::stats::ShardStats;
@@ -250,7 +250,8 @@ impl Data {
         let known = Known::of_all(&mut restored);
         for ((shard, restored), (files, file)) in shards.iter_mut().zip(restored).zip(of_shards) {
             let log = Log::new(files, file, restored.last.into_iter());
-            shard.begin_to_serve(Begin { log, known: known.clone() });
+            let destination = Destination::Log(Box::new(log));
+            shard.begin_to_serve(Begin { destination, known: known.clone() });
         }
         Ok(())
     }

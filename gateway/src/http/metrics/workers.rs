@@ -88,7 +88,7 @@ fn write_all(text: &mut String, pools: &[Pool]) {
 }
 
 /// A text as the value of a label. Every client may put reports, so they can have any text.
-fn escaped(text: &str) -> String {
+pub fn escaped(text: &str) -> String {
     text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }
 

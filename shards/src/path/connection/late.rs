@@ -28,6 +28,7 @@ impl<W: World> Shard<W> {
         };
         let Some(slot) = connections.slots().find(is_late) else { return false };
         let address = connections.at(slot).and_then(|it| world.peer_address(&it.socket));
+        let address = self.config.reception.client(address);
         let address = address.map_or_else(|| "a client".to_owned(), |it| it.to_string());
         let Late { queue, messages, .. } = late;
         log::warn!(

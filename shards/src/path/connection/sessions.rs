@@ -44,7 +44,8 @@ impl<S> Connection<S> {
         let [Some(a), Some(b), Some(c), Some(d)] = first else { return };
         let first = [a, b, c, d];
         if self.address.is_none() && sessions.gate().needs_addresses() {
-            self.address = world.peer_address(&self.socket).map(|address| address.ip());
+            let client = config.reception.client(world.peer_address(&self.socket));
+            self.address = client.map(|address| address.ip());
         }
         let lacks_encryption = config.certificates.is_some() && self.encryption.is_none();
         if lacks_encryption

@@ -10,6 +10,7 @@ use crate::users::{Audit, Credentials, Table};
 use ringway_protocol::greeting::{Greet, Welcome};
 use ringway_protocol::limits::{FRAME_BYTES_MAX, PAYLOAD_BYTES_MAX, TAKE_MESSAGES_MAX};
 use ringway_protocol::{Code, Frame, Header, Kind, Rejection};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// Refuses a connection whose first frame is not a greeting.
@@ -33,6 +34,24 @@ pub struct Reception {
     pub heartbeat_ms: u32,
     /// Messages that a connection may put per second; 0 for no limit.
     pub connection_puts_max: u32,
+    /// Passes connections of clients on to the plane, if it is part of a cluster.
+    pub proxy: Option<Arc<dyn Proxy>>,
+}
+
+/// A part of this process that connects to the plane on behalf of clients.
+pub trait Proxy: std::fmt::Debug + Send + Sync {
+    /// Returns the address of the client if a connection from `peer` is one of the proxy.
+    fn client(&self, peer: SocketAddr) -> Option<SocketAddr>;
+
+    /// Returns why the plane greets no client, if it only stands in for a leader.
+    fn refusal(&self) -> Option<Rejection>;
+}
+
+impl Reception {
+    /// Returns the address of the client whose connection comes from `peer`.
+    pub fn client(&self, peer: Option<SocketAddr>) -> Option<SocketAddr> {
+        self.proxy.as_ref().zip(peer).and_then(|(proxy, peer)| proxy.client(peer)).or(peer)
+    }
 }
 
 impl<S> Dispatcher<'_, S> {
@@ -69,6 +88,9 @@ impl<S> Dispatcher<'_, S> {
         }
         let greet = Greet::decode(frame.body)?;
         let version = greet.agree()?;
+        if let Some(why) = self.reception.proxy.as_ref().and_then(|proxy| proxy.refusal()) {
+            return Err(why);
+        }
         let (gate, address) = (&self.performer.gate, connection.address);
         let names = if gate.is_open() { Vec::new() } else { connection.names() };
         let (user, seat) =

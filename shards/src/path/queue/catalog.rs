@@ -198,12 +198,15 @@ impl Catalog {
         usual: Level,
     ) -> Result<QueueOptions, Rejection> {
         let has_journal = self.defaults.level != Level::Memory;
+        let unsupported = |sentence| Err(Rejection::new(Code::Unsupported, sentence));
         let level = match options.level {
             Level::Memory => usual,
             Level::OnlyMemory if !has_journal => Level::Memory,
             Level::Written | Level::Durable if !has_journal => {
-                let sentence = "the server keeps messages in memory only: start it with --data";
-                return Err(Rejection::new(Code::Unsupported, sentence));
+                unsupported("the server keeps messages in memory only: start it with --data")?
+            }
+            Level::Replicated if self.defaults.level != Level::Replicated => {
+                unsupported("the level 'replicated' needs a cluster: see docs/cluster.md")?
             }
             level => level,
         };

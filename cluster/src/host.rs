@@ -1,0 +1,226 @@
+//! A host of a cluster: the threads and sockets around its node and its plane.
+//!
+//! | thread | file | purpose |
+//! |---|---|---|
+//! | `cluster` | `drive`, `network` | runs the node, and its connections to other nodes |
+//! | `log-writes`, `log-files`, `checkpoints` | `drive` | do the node's jobs |
+//! | `planes` | `planes` | starts the shards, gives them entries, and replaces them |
+//! | `proxy` | `proxy` | passes clients on while this host does not lead |
+//!
+//! `handshake` begins each connection between hosts. While there is no leader, a small plane
+//! without queues stands in for it: it tells clients why, in each protocol, and lets operators
+//! reach the node.
+
+mod drive;
+mod handshake;
+mod network;
+mod planes;
+mod proxy;
+
+pub use handshake::Credentials;
+
+use crate::limits::{PIECE_BYTES, QUEUED_ENVELOPES_MAX};
+use crate::node::{NO_MAJORITY, Node, NodeConfig, Route};
+use drive::Event;
+use planes::Planes;
+use proxy::{Clients, Proxy};
+use ringway_gateway::Gateway;
+use ringway_gateway::cluster::{Answer, Cluster, Request};
+use ringway_protocol::Rejection;
+use ringway_shards::gateway::GatewayPorts;
+use ringway_shards::machine::clock;
+use ringway_shards::machine::listeners::Listener;
+use ringway_shards::path::dispatch;
+use ringway_shards::plane::data::PARTITIONS;
+use ringway_shards::plane::{Plane, PlaneConfig, Ports, StartError};
+use ringway_shards::storage::files::FileSizes;
+use ringway_shards::storage::folder::{Folder, random};
+use ringway_shards::users::User;
+use std::io;
+use std::net::SocketAddr;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+
+/// What a host needs beside the configuration of its plane.
+#[derive(Clone, Debug)]
+pub struct HostConfig {
+    /// Where it listens for other hosts; port 0 takes a free one.
+    pub listen: SocketAddr,
+    /// The name or IP address under which they reach it, without the port.
+    pub name: String,
+    /// How hosts recognize each other.
+    pub credentials: Credentials,
+    /// The sizes of its files.
+    pub sizes: FileSizes,
+    /// Serves HTTP and gRPC, and with them the requests of operators.
+    pub gateway: Gateway,
+}
+
+/// A running host. Its threads end with the process.
+#[derive(Debug)]
+pub struct Host {
+    /// Where clients connect.
+    pub address: SocketAddr,
+    /// Where other hosts do.
+    pub cluster_address: String,
+    handle: Handle,
+    planes: Arc<Planes>,
+    stand_in: Plane,
+    node: JoinHandle<()>,
+}
+
+/// Lets a plane and its gateway reach the rest of the host.
+#[derive(Clone, Debug)]
+struct Handle {
+    events: mpsc::Sender<Event>,
+    route: watch::Receiver<Route>,
+    clients: Clients,
+    stands_in: bool,
+}
+
+impl Host {
+    /// Binds all addresses, reads the data directory, and takes part in its cluster, if it has one.
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    pub fn start(config: HostConfig, mut plane: PlaneConfig) -> Result<Self, StartError> {
+        let path = plane.data.take().ok_or(StartError::Config("a cluster needs --data"))?;
+        let ports = Ports::bind(&plane)?;
+        let listener = Listener::bind(config.listen, Duration::from_millis(plane.heartbeat_ms))
+            .map_err(|source| StartError::Bind { address: config.listen, source })?;
+        plane.capabilities.iter().for_each(|it| it.with_locked_memory().keep());
+        let now_ms = clock::wall_ns() / 1_000_000;
+        let folder = Arc::new(Folder::open(&path, PARTITIONS, (now_ms, random()))?);
+        let address = ports.shared[0].address();
+        let cluster_address = format!("{}:{}", config.name, listener.address().port());
+        let advertised = plane.advertise.as_ref().map(|name| format!("{name}:{}", address.port()));
+        let node = Node::open(NodeConfig {
+            folder: folder.clone(),
+            address: cluster_address.clone(),
+            clients: advertised.unwrap_or_else(|| address.to_string()),
+            shards: plane.shards,
+            sizes: config.sizes,
+            piece_bytes: PIECE_BYTES,
+            run: random()[0],
+        })?;
+        let (events, inbox) = mpsc::channel(QUEUED_ENVELOPES_MAX);
+        let (routes, route) = watch::channel(node.route());
+        let handle = Handle { events, route, clients: Clients::default(), stands_in: false };
+        let (accepting, requests) = mpsc::unbounded_channel();
+        // Only this thread keeps the privilege that new shards need, so it starts first.
+        let of_leader = handle.clone().attach(plane.clone(), &config.gateway);
+        let planes = Planes::new(of_leader, ports.duplicate()?, path, accepting);
+        let orders = planes.start(handle.events.clone())?;
+        let of_stand_in = Handle { stands_in: true, ..handle.clone() };
+        let stand_in = Plane::start(of_stand_in.attach(without_queues(&plane), &config.gateway))?;
+        let proxy = Proxy::new(&handle, &config.credentials, (ports, &stand_in), &plane);
+        let proxy = proxy.start(requests)?;
+        let memory_bytes = plane.memory_budget();
+        let workers = drive::start_workers(&folder, (config.sizes, memory_bytes), &handle.events)?;
+        let network = network::Network::new(config.credentials, handle.events.clone());
+        let driver = drive::Driver { node, inbox, routes, workers, orders, network };
+        let node = driver.start(listener, proxy)?;
+        Ok(Self { address, cluster_address, handle, planes, stand_in, node })
+    }
+
+    /// Replaces the users: see [`Plane::replace_users`].
+    ///
+    /// # Errors
+    /// As there.
+    pub fn replace_users(&self, users: &[User]) -> Result<(), Rejection> {
+        self.stand_in.replace_users(users)?;
+        self.planes.replace_users(users)
+    }
+
+    /// Returns true if the node answers within this time, and so do the shards of a leader.
+    pub fn answers(&self, time: Duration) -> bool {
+        let (reply, answer) = std::sync::mpsc::channel();
+        self.handle.ask(Request::Status, reply);
+        answer.recv_timeout(time).is_ok() && self.planes.answer(time)
+    }
+
+    /// Lets another host lead if this one does, and stops the node.
+    pub fn stop(self) {
+        // The node ends only after this, or with the process.
+        let _ = self.handle.events.blocking_send(Event::Stop);
+        let _ = self.node.join();
+    }
+}
+
+impl Handle {
+    fn attach(self, plane: PlaneConfig, gateway: &Gateway) -> PlaneConfig {
+        let handle = Arc::new(self);
+        let gateway = Arc::new(gateway.clone().with_cluster(handle.clone()));
+        PlaneConfig { gateway: Some(gateway), proxy: Some(handle), ..plane }
+    }
+}
+
+impl Cluster for Handle {
+    fn ask(&self, request: Request, reply: std::sync::mpsc::Sender<Answer>) {
+        // If the node is too busy, the gateway sees that `reply` was dropped.
+        let _ = self.events.try_send(Event::Ask(request, reply));
+    }
+}
+
+impl dispatch::Proxy for Handle {
+    fn client(&self, peer: SocketAddr) -> Option<SocketAddr> {
+        self.clients.behind(peer)
+    }
+
+    fn refusal(&self) -> Option<Rejection> {
+        self.stands_in.then(|| match *self.route.borrow() {
+            Route::Refuse(why) => why,
+            _ => NO_MAJORITY,
+        })
+    }
+}
+
+/// Returns the configuration of the plane that stands in for a leader.
+fn without_queues(plane: &PlaneConfig) -> PlaneConfig {
+    let listen = SocketAddr::from(([127, 0, 0, 1], 0));
+    let gateway_ports = match plane.gateway_ports {
+        GatewayPorts::Own(_) => GatewayPorts::Own(listen),
+        other => other,
+    };
+    PlaneConfig {
+        listen,
+        gateway_ports,
+        shard_listen: None,
+        shards: 1,
+        spin_ns: 0,
+        ..plane.clone()
+    }
+}
+
+/// Starts a thread. If it fails, the process ends, so that the other hosts continue without it.
+fn spawn<E: std::fmt::Display>(
+    name: &str,
+    run: impl FnOnce() -> Result<(), E> + Send + 'static,
+) -> io::Result<JoinHandle<()>> {
+    thread::Builder::new().name(name.to_owned()).spawn(|| {
+        match catch_unwind(AssertUnwindSafe(run)) {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => {
+                eprintln!(
+                    "ringway: {error}; this host ends, so that the others continue without it"
+                );
+                std::process::exit(1);
+            }
+            Err(_) => std::process::abort(),
+        }
+    })
+}
+
+fn runtime() -> io::Result<tokio::runtime::Runtime> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build()
+}
+
+/// Lets the current runtime accept on a listener. All handles of the socket stop blocking.
+fn without_blocking(listener: &Listener) -> io::Result<tokio::net::TcpListener> {
+    let socket = listener.try_clone()?;
+    socket.set_nonblocking(true)?;
+    tokio::net::TcpListener::from_std(socket.into())
+}

@@ -1,0 +1,124 @@
+//! The thread of the node, and those that do its jobs.
+
+use super::network::Network;
+use super::proxy::Tunnels;
+use super::{runtime, spawn, without_blocking};
+use crate::jobs::{Done, Job, Worker};
+use crate::limits::TICK;
+use crate::node::{Node, Order, Output, Route};
+use crate::wire::Envelope;
+use ringway_gateway::cluster::{Answer, Request};
+use ringway_shards::machine::listeners::Listener;
+use ringway_shards::shedding::Budget;
+use ringway_shards::storage::StorageError;
+use ringway_shards::storage::files::FileSizes;
+use ringway_shards::storage::folder::Folder;
+use std::future::poll_fn;
+use std::io;
+use std::sync::Arc;
+use std::sync::mpsc::{Sender, channel};
+use std::task::{Context, Poll};
+use std::thread::JoinHandle;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Interval, MissedTickBehavior};
+
+/// What other threads and tasks tell the node.
+#[derive(Debug)]
+pub enum Event {
+    Received(Envelope),
+    /// The connection to an address has failed, for a reason.
+    Unreachable(String, String),
+    Done(Done),
+    Ask(Request, Sender<Answer>),
+    Stop,
+}
+
+/// A node with its inputs and outputs.
+pub struct Driver {
+    pub node: Node,
+    pub inbox: mpsc::Receiver<Event>,
+    pub routes: watch::Sender<Route>,
+    pub workers: Vec<Sender<Job>>,
+    pub orders: Sender<Order>,
+    pub network: Network,
+}
+
+impl Driver {
+    /// Starts the thread, which ends when the node has stopped.
+    pub fn start(mut self, listener: Listener, tunnels: Tunnels) -> io::Result<JoinHandle<()>> {
+        let runtime = runtime()?;
+        spawn("cluster", move || {
+            let outcome = runtime.block_on(async {
+                self.network.accept(without_blocking(&listener)?, tunnels);
+                let mut ticks = tokio::time::interval(TICK);
+                // A process that was stopped must hear of the leader before it asks for votes.
+                ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+                poll_fn(|context| self.turn(context, &mut ticks)).await;
+                io::Result::Ok(())
+            });
+            // The lookup of a name must not delay the end.
+            runtime.shutdown_background();
+            outcome
+        })
+    }
+
+    fn turn(&mut self, context: &mut Context<'_>, ticks: &mut Interval) -> Poll<()> {
+        let node = &mut self.node;
+        while ticks.poll_tick(context).is_ready() {
+            node.tick();
+        }
+        // Tokio ends this loop after 128 events.
+        while let Poll::Ready(Some(event)) = self.inbox.poll_recv(context) {
+            match event {
+                Event::Received(envelope) => node.receive(envelope),
+                Event::Unreachable(address, why) => node.unreachable(&address, &why),
+                Event::Done(done) => node.done(done),
+                Event::Ask(request, reply) => node.ask(request, reply),
+                Event::Stop => node.stop(),
+            }
+        }
+        let Output { envelopes, jobs, orders } = node.advance(context.waker());
+        // These threads end only with the process.
+        jobs.into_iter().for_each(|job| _ = self.workers[job.worker()].send(job));
+        orders.into_iter().for_each(|order| _ = self.orders.send(order));
+        envelopes.into_iter().for_each(|(to, envelope)| self.network.send(to, envelope));
+        let route = node.route();
+        if *self.routes.borrow() != route {
+            match &route {
+                Route::Wait => log::warn!("the cluster has no leader at the moment"),
+                Route::Here => log::warn!("this host leads the cluster in term {}", node.vote().0),
+                Route::Leader(address) => log::warn!("{address} leads the cluster"),
+                Route::Refuse(why) => log::error!("{}", why.sentence),
+            }
+            self.routes.send_replace(route);
+        }
+        if node.has_stopped() { Poll::Ready(()) } else { Poll::Pending }
+    }
+}
+
+/// Starts the threads for jobs. Messages of a checkpoint continue in files if the process needs
+/// much of `memory_bytes`.
+pub fn start_workers(
+    folder: &Arc<Folder>,
+    (sizes, memory_bytes): (FileSizes, u64),
+    events: &mpsc::Sender<Event>,
+) -> io::Result<Vec<Sender<Job>>> {
+    let names: [_; Job::WORKERS] = ["log-writes", "log-files", "checkpoints"];
+    let start = |name| {
+        let ((to, jobs), folder, events) = (channel(), folder.clone(), events.clone());
+        spawn(name, move || -> Result<(), StorageError> {
+            Arc::new(Budget::new(memory_bytes)).continue_in_files(folder.path());
+            let mut worker = Worker::new(folder, sizes.log_bytes);
+            for job in jobs {
+                // The node may have stopped.
+                worker
+                    .run(job)?
+                    .into_iter()
+                    .for_each(|it| _ = events.blocking_send(Event::Done(it)));
+            }
+            Ok(())
+        })?;
+        Ok(to)
+    };
+    names.into_iter().map(start).collect()
+}

@@ -1,0 +1,195 @@
+//! The connections between nodes. Each carries messages in one direction, each after its length
+//! (u32, little-endian). A slow host only fills its own queue.
+
+use super::drive::Event;
+use super::handshake::{Credentials, Purpose, Stream, send};
+use super::proxy::Tunnels;
+use crate::limits::{
+    APPEND_BYTES, ENVELOPE_BYTES_MAX, HANDSHAKES_MAX, QUEUED_ENVELOPES_MAX, TICK, UNCONFIRMED,
+};
+use crate::wire::Envelope;
+use bytes::BufMut;
+use prost::Message;
+use std::collections::BTreeMap;
+use std::io::{self, Error, ErrorKind};
+use std::sync::Arc;
+use tokio::io::{AsyncRead, AsyncReadExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+
+/// The connections of a node.
+pub struct Network {
+    shared: Shared,
+    /// By address.
+    queues: BTreeMap<String, mpsc::Sender<Envelope>>,
+}
+
+#[derive(Clone)]
+struct Shared {
+    credentials: Credentials,
+    events: mpsc::Sender<Event>,
+}
+
+impl Network {
+    pub fn new(credentials: Credentials, events: mpsc::Sender<Event>) -> Self {
+        Self { shared: Shared { credentials, events }, queues: BTreeMap::new() }
+    }
+
+    /// Accepts connections of other hosts from now on.
+    pub fn accept(&self, listener: TcpListener, tunnels: Tunnels) {
+        let (shared, handshakes) = (self.shared.clone(), Arc::new(Semaphore::new(HANDSHAKES_MAX)));
+        tokio::spawn(async move {
+            while let Ok(handshake) = handshakes.clone().acquire_owned().await {
+                let Ok((socket, peer)) = listener.accept().await else {
+                    // Descriptors or memory are short.
+                    tokio::time::sleep(TICK).await;
+                    continue;
+                };
+                let served = shared.clone().serve(socket, handshake, tunnels.clone());
+                tokio::spawn(async move {
+                    served.await.unwrap_or_else(|why| log::info!("connection of {peer}: {why}"));
+                });
+            }
+        });
+    }
+
+    /// Sends a message, or drops it if too many wait.
+    pub fn send(&mut self, address: String, envelope: Envelope) {
+        let queue = self.queues.entry(address).or_insert_with_key(|address| {
+            let (queue, queued) = mpsc::channel(QUEUED_ENVELOPES_MAX);
+            tokio::spawn(self.shared.clone().stay_connected(address.clone(), queued));
+            queue
+        });
+        let _ = queue.try_send(envelope);
+    }
+}
+
+impl Shared {
+    async fn serve(
+        self,
+        mut socket: TcpStream,
+        handshake: OwnedSemaphorePermit,
+        tunnels: Tunnels,
+    ) -> io::Result<()> {
+        if self.credentials.greet(&mut socket, Purpose::Node).await? == Purpose::Tunnel {
+            return socket.into_std().map(|socket| tunnels.serve(socket, handshake));
+        }
+        let mut stream = BufReader::new(self.credentials.accept(socket).await?);
+        drop(handshake);
+        while self.events.send(Event::Received(read(&mut stream).await?)).await.is_ok() {}
+        Ok(())
+    }
+
+    /// Connects whenever there is a message and no connection.
+    async fn stay_connected(self, address: String, mut queued: mpsc::Receiver<Envelope>) {
+        let mut reported = String::new();
+        while let Some(first) = queued.recv().await {
+            let why =
+                match self.credentials.connect(&address, Purpose::Node, Some(UNCONFIRMED)).await {
+                    Ok(stream) => write_all(stream, first, &mut queued).await.to_string(),
+                    Err(error) => error.to_string(),
+                };
+            if why != reported {
+                log::warn!("no connection to {address}: {why}");
+                reported.clone_from(&why);
+            }
+            while queued.try_recv().is_ok() {}
+            // The node may have stopped.
+            let _ = self.events.send(Event::Unreachable(address.clone(), why)).await;
+            tokio::time::sleep(TICK / 2).await;
+        }
+    }
+}
+
+/// Sends messages until the connection ends. Returns the reason.
+async fn write_all(
+    mut stream: Stream,
+    first: Envelope,
+    queued: &mut mpsc::Receiver<Envelope>,
+) -> Error {
+    let (mut next, mut bytes) = (first, Vec::new());
+    loop {
+        bytes.clear();
+        write(&next, &mut bytes);
+        while bytes.len() < APPEND_BYTES as usize
+            && let Ok(envelope) = queued.try_recv()
+        {
+            write(&envelope, &mut bytes);
+        }
+        if let Err(error) = send(&mut stream, &bytes).await {
+            return error;
+        }
+        tokio::select! {
+            Some(envelope) = queued.recv() => next = envelope,
+            // The other side never sends, so this notices the end of its process at once.
+            _ = stream.read_u8() => return Error::other("the connection has ended"),
+        }
+    }
+}
+
+fn write(envelope: &Envelope, bytes: &mut Vec<u8>) {
+    bytes.put_u32_le(envelope.encoded_len() as u32);
+    envelope.encode(bytes).expect("a vector grows");
+}
+
+/// Reads a message into memory of its own, in which its entries stay.
+async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Envelope> {
+    let length = stream.read_u32_le().await? as usize;
+    if length > ENVELOPE_BYTES_MAX {
+        return Err(Error::other("a message is too long"));
+    }
+    let mut bytes = Vec::with_capacity(length).limit(length);
+    while bytes.has_remaining_mut() {
+        if stream.read_buf(&mut bytes).await? == 0 {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
+    }
+    Ok(Envelope::decode(bytes::Bytes::from(bytes.into_inner()))?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::{Body, Raft, entry};
+    use proptest::prelude::*;
+    use raft::eraftpb::{self, MessageType};
+
+    fn append() -> (eraftpb::Message, Vec<u8>) {
+        let entries = vec![entry((8, 2), "changes".into(), "".into())].into();
+        let msg_type = MessageType::MsgAppend;
+        let message =
+            eraftpb::Message { msg_type, term: 2, index: 7, entries, ..Default::default() };
+        let (body, mut bytes) = (Raft::of(message.clone()).map(Body::Raft), Vec::new());
+        write(&Envelope { body, address: "a:1".into(), ..Envelope::default() }, &mut bytes);
+        (message, bytes)
+    }
+
+    fn understood(mut bytes: &[u8]) -> Option<eraftpb::Message> {
+        let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
+        let Body::Raft(raft) = runtime.block_on(read(&mut bytes)).ok()?.body? else { return None };
+        raft.into_message(0, 0)
+    }
+
+    #[test]
+    fn fields_of_later_versions_are_ignored() {
+        let (message, mut bytes) = append();
+        bytes[0] += 3;
+        bytes.extend([0xf8, 0x07, 1]);
+        assert_eq!(understood(&bytes), Some(message));
+        assert!((0..bytes.len()).all(|end| understood(&bytes[..end]).is_none()));
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(20_000))]
+        #[test]
+        fn changed_bytes_give_consecutive_entries_or_nothing(changes: [(usize, u8); 2]) {
+            let (_, mut bytes) = append();
+            let length = bytes.len();
+            changes.into_iter().for_each(|(at, byte)| bytes[at % length] = byte);
+            if let Some(message) = understood(&bytes) {
+                let mut entries = (message.index + 1..).zip(&message.entries);
+                prop_assert!(entries.all(|(index, entry)| entry.index == index));
+            }
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! Carries out the node's orders for the shards.
+
+use super::drive::Event;
+use super::proxy::Accepting;
+use super::spawn;
+use crate::checkpoint::Checkpoint;
+use crate::jobs::Done;
+use crate::node::Order;
+use ringway_protocol::{Level, Rejection};
+use ringway_shards::plane::{Plane, PlaneConfig, Ports, Standby, StartError};
+use ringway_shards::replication::Proposer;
+use ringway_shards::users::User;
+use std::io;
+use std::path::PathBuf;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
+
+/// The planes that a host has one after the other.
+#[derive(Debug)]
+pub struct Planes {
+    current: Mutex<Current>,
+    ports: Ports,
+    folder: PathBuf,
+    proxy: mpsc::UnboundedSender<Accepting>,
+}
+
+#[derive(Debug)]
+struct Current {
+    config: PlaneConfig,
+    leading: Option<Plane>,
+}
+
+impl Planes {
+    pub fn new(
+        mut config: PlaneConfig,
+        ports: Ports,
+        folder: PathBuf,
+        proxy: mpsc::UnboundedSender<Accepting>,
+    ) -> Arc<Self> {
+        config.defaults.level = Level::Replicated;
+        Arc::new(Self { current: Current { config, leading: None }.into(), ports, folder, proxy })
+    }
+
+    /// Starts the thread, and returns where it takes orders.
+    pub fn start(self: &Arc<Self>, events: mpsc::Sender<Event>) -> io::Result<Sender<Order>> {
+        let ((to, orders), planes) = (channel(), self.clone());
+        spawn("planes", move || planes.run(&orders, &events)).map(|_| to)
+    }
+
+    pub fn replace_users(&self, users: &[User]) -> Result<(), Rejection> {
+        let mut current = self.current();
+        current.leading.iter().try_for_each(|plane| plane.replace_users(users))?;
+        current.config.users = Some(users.to_vec());
+        Ok(())
+    }
+
+    /// Returns false if this host leads and a shard does not answer in time.
+    pub fn answer(&self, time: Duration) -> bool {
+        self.current().leading.as_ref().is_none_or(|plane| plane.answers(time))
+    }
+
+    fn run(
+        &self,
+        orders: &Receiver<Order>,
+        events: &mpsc::Sender<Event>,
+    ) -> Result<(), StartError> {
+        let (mut standby, follows) = (None, "the shards were restored, and do not lead");
+        for order in orders {
+            let number = match order {
+                Order::Restore(number, checkpoint) => {
+                    // The old shards free their memory first.
+                    drop(standby.take());
+                    standby = Some(self.restore(&checkpoint)?);
+                    number
+                }
+                Order::Apply(number, entries) => {
+                    let mut sections = Vec::new();
+                    for entry in entries {
+                        sections.append(&mut entry.sections()?);
+                    }
+                    standby.as_ref().expect(follows).apply(sections);
+                    number
+                }
+                Order::Lead(proposers) => {
+                    self.lead(standby.take().expect(follows), proposers)?;
+                    continue;
+                }
+            };
+            // The node may have stopped.
+            let _ = events.blocking_send(Event::Done(Done::Applied(number)));
+        }
+        Ok(())
+    }
+
+    fn restore(&self, checkpoint: &Checkpoint) -> Result<Standby, StartError> {
+        let deposed = self.current().leading.take();
+        if let Some(plane) = deposed {
+            for (queue, messages) in plane.stop()?.left_over {
+                log::warn!("{queue} has lost {messages} messages, because its level is memory");
+            }
+            self.let_proxy_accept(true);
+        }
+        let roster = &checkpoint.roster;
+        let (partitions, seed) = (Some(roster.partitions as usize), roster.seed);
+        let config = PlaneConfig { partitions, seed, ..self.current().config.clone() };
+        let standby =
+            Standby::start(&config, self.ports.duplicate()?, (&self.folder, roster.created_ms))?;
+        for section in checkpoint.sections() {
+            standby.apply(vec![section?]);
+        }
+        Ok(standby)
+    }
+
+    fn lead(&self, standby: Standby, proposers: Vec<Proposer>) -> Result<(), StartError> {
+        self.let_proxy_accept(false);
+        let mut current = self.current();
+        if let Some(users) = &current.config.users {
+            // They may have changed since the shards started.
+            standby.plane().replace_users(users).map_err(|why| StartError::Config(why.sentence))?;
+        }
+        current.leading = Some(standby.lead(proposers)?);
+        Ok(())
+    }
+
+    /// Returns when the proxy has begun or stopped to accept. It ends only with the process.
+    fn let_proxy_accept(&self, accepts: bool) {
+        let (done, is_done) = oneshot::channel();
+        let _ = self.proxy.send(Accepting { accepts, done });
+        let _ = is_done.blocking_recv();
+    }
+
+    fn current(&self) -> MutexGuard<'_, Current> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,22 @@
+//! Replicates the queues of a plane to three or five hosts, with one Raft group.
+//!
+//! The shards of the leader carry out requests and propose their changes. Replies leave when a
+//! majority has synced them. The shards of the other hosts apply the committed changes, so that
+//! each of them can take over at once. `docs/decisions/0015-cluster.md` has the reasons.
+//!
+//! | part | purpose |
+//! |---|---|
+//! | [`node`] | makes all decisions; it has no thread, socket or clock |
+//! | [`mod@log`], [`checkpoint`] | what a node stores |
+//! | [`jobs`] | what a node has other threads write to the disk |
+//! | [`roster`], [`wire`] | the members, and what they send each other |
+//! | [`host`] | the threads and sockets around a node and its plane |
+
+pub mod checkpoint;
+pub mod host;
+pub mod jobs;
+pub mod limits;
+pub mod log;
+pub mod node;
+pub mod roster;
+pub mod wire;

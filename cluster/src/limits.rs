@@ -1,0 +1,49 @@
+//! The times and sizes of a cluster, each with its reason.
+
+use std::time::Duration;
+
+/// The unit of time of a node, and the pause between two heartbeats of the leader.
+pub const TICK: Duration = Duration::from_millis(100);
+/// A follower asks for votes after so many ticks without the leader, or up to twice as many.
+pub const ELECTION_TICKS: u64 = 5;
+/// Ticks between two reports of a host to all others, and between two attempts at anything.
+pub const REPEAT_TICKS: u64 = 10;
+/// Ticks of silence after which a host counts as unreachable: two reports may be lost.
+pub const SILENT_TICKS: u64 = 3 * REPEAT_TICKS;
+/// Ticks that requests wait for a majority before they are refused: several elections.
+pub const MAJORITY_TICKS: u64 = 50;
+/// Ticks that a write may take before the disk counts as stalled. Busy disks need up to a second.
+pub const STALLED_TICKS: u64 = 20;
+/// Ticks that the shards get for their last replies before another host leads.
+pub const PARTING_TICKS: u64 = 2;
+
+/// Members of a cluster. The leader sends each change to all of them.
+pub const MEMBERS_MAX: usize = 9;
+/// Bytes of entries in one message to a follower, unless a single entry has more.
+pub const APPEND_BYTES: u64 = 256 << 10;
+/// Such messages that a follower has not answered: 16 MiB.
+pub const APPENDS_IN_FLIGHT_MAX: usize = 64;
+/// Bytes that wait for the disk, after which a node accepts no more entries.
+pub const UNWRITTEN_BYTES_MAX: usize = 32 << 20;
+/// Bytes of written entries that stay in memory for slow followers. Older ones are read again.
+pub const CACHED_BYTES_MAX: usize = 32 << 20;
+/// Bytes of a checkpoint that are sent at once, and of entries that the shards get at once.
+pub const PIECE_BYTES: usize = 1 << 20;
+/// Checkpoints after which a follower replaces its shards. They fire no timers, so they keep memory
+/// that a leader frees. Replacing them costs about as much as writing the checkpoint.
+pub const CHECKPOINTS_PER_RESTORE: u64 = 4;
+/// Bytes of a message between hosts: more than a shard can gather for one entry.
+pub const ENVELOPE_BYTES_MAX: usize = 1 << 30;
+/// Messages that wait for the connection to a host. Further ones are dropped, and Raft repeats
+/// them.
+pub const QUEUED_ENVELOPES_MAX: usize = 4 * APPENDS_IN_FLIGHT_MAX;
+
+/// Time for connecting to a host and proving the secret.
+pub const HANDSHAKE: Duration = Duration::from_secs(2);
+/// Connections that have not proved the secret yet.
+pub const HANDSHAKES_MAX: usize = 256;
+/// Time after which a connection between nodes ends if the other host confirms no bytes. Without
+/// it, TCP would pause for minutes after a long partition.
+pub const UNCONFIRMED: Duration = Duration::from_secs(3);
+/// Bytes of the secret at least, so that a recorded proof does not help to guess it.
+pub const SECRET_BYTES_MIN: usize = 16;

@@ -1,0 +1,214 @@
+//! The Raft log of a host: a checkpoint, and the entries after it.
+//!
+//! Raft's core sees an entry as soon as it is appended, and [`files`] has it written. Only the
+//! newest entries stay in memory. For the others, the log knows the place in the files.
+
+mod files;
+mod open;
+mod payload;
+
+pub use payload::Payload;
+pub(crate) use payload::{damaged, read_entry};
+
+use crate::checkpoint::Checkpoint;
+use crate::limits::{CACHED_BYTES_MAX, PIECE_BYTES};
+use crate::roster::Roster;
+use crate::wire;
+use bytes::Bytes;
+use files::Files;
+use prost::Message;
+use raft::eraftpb::{Entry, HardState, Snapshot};
+use raft::{GetEntriesContext, RaftState, StorageError};
+use ringway_shards::storage::format::ENTRY_HEADER_BYTES;
+use ringway_shards::storage::replicated::{CHANGES, DISCARD, MEMBERS};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+/// What the log knows of each entry.
+#[derive(Clone, Copy, Debug)]
+struct Slot {
+    term: u32,
+    /// Bytes of its sections.
+    length: u32,
+    /// The number of its log file; 0 until it is written.
+    file: u32,
+    offset: u32,
+}
+
+/// The Raft log.
+///
+/// Invariant: each entry is cached or written.
+#[derive(Debug, Default)]
+pub(crate) struct Log {
+    /// `None` until the host is a member.
+    pub checkpoint: Option<Arc<Checkpoint>>,
+    slots: VecDeque<Slot>,
+    /// The sections of the last entries.
+    cached: VecDeque<Bytes>,
+    cached_bytes: usize,
+    /// The encoded rosters among the entries, by index.
+    rosters: BTreeMap<u64, Bytes>,
+    /// The term, the vote and the commit index. Each write stores them.
+    pub state: HardState,
+    pub files: Files,
+}
+
+impl Log {
+    /// Returns the index of the last entry that the checkpoint includes.
+    pub fn base(&self) -> u64 {
+        self.checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.index)
+    }
+
+    /// Returns the index of the last entry.
+    pub fn last(&self) -> u64 {
+        self.base() + self.slots.len() as u64
+    }
+
+    /// Returns the roster after the entry with this index.
+    pub fn roster_at(&self, index: u64) -> Roster {
+        match self.rosters.range(..=index).next_back() {
+            Some((_, roster)) => Roster::decode(&**roster).expect("it was checked on arrival"),
+            None => self.checkpoint.as_ref().map(|it| it.roster.clone()).unwrap_or_default(),
+        }
+    }
+
+    /// Returns where the sections of an entry after the checkpoint are.
+    pub fn payload(&self, index: u64) -> Payload {
+        let Slot { length, file, offset, .. } = self.slots[(index - self.base() - 1) as usize];
+        match self.cached.len().checked_sub((self.last() - index + 1) as usize) {
+            Some(place) => Payload::Memory(self.cached[place].clone()),
+            None if length == 0 => Payload::Memory(Bytes::new()),
+            None => Payload::File { file: self.files.numbered(file), offset, length },
+        }
+    }
+
+    /// Returns true if the entries in memory are enough for one order to the shards.
+    pub fn has_cached_piece(&self) -> bool {
+        self.cached_bytes >= PIECE_BYTES
+    }
+
+    /// Appends an entry. It replaces the one with its index and all after it.
+    pub fn append(&mut self, entry: &Entry) {
+        self.truncate(entry.index);
+        assert_eq!(entry.index, self.last() + 1, "the log has no gap");
+        let term = u32::try_from(entry.term).expect("fewer than four billion elections");
+        self.slots.push_back(Slot { term, length: entry.data.len() as u32, file: 0, offset: 0 });
+        self.cached.push_back(entry.data.clone());
+        self.cached_bytes += entry.data.len();
+        if entry.context.is_empty() {
+            self.files.queue(CHANGES, (entry.index, term), entry.data.clone());
+        } else {
+            self.rosters.insert(entry.index, entry.context.clone());
+            self.files.queue(MEMBERS, (entry.index, term), entry.context.clone());
+        }
+    }
+
+    /// Discards the entries from this index on.
+    pub fn discard(&mut self, index: u64) {
+        assert!(index > self.state.commit, "committed entries stay");
+        self.truncate(index);
+        self.files.queue(DISCARD, (index, 0), Bytes::new());
+    }
+
+    /// Notes that the write under way is synced.
+    pub fn written(&mut self) {
+        let first = self.base() + 1;
+        for (header, file, offset) in self.files.written() {
+            let slot =
+                header.index.checked_sub(first).and_then(|it| self.slots.get_mut(it as usize));
+            // The entry may have been replaced meanwhile.
+            if let Some(slot) = slot.filter(|slot| slot.term == header.term) {
+                (slot.file, slot.offset) = (file, offset);
+            }
+        }
+    }
+
+    /// Frees the memory of written entries up to this index, and of later ones if there are many.
+    pub fn evict(&mut self, unneeded: u64) {
+        while let Some(oldest) = self.slots.get(self.slots.len() - self.cached.len())
+            && oldest.file != 0
+            && (self.last() - (self.cached.len() as u64) < unneeded
+                || self.cached_bytes > CACHED_BYTES_MAX)
+        {
+            self.cached_bytes -= self.cached.pop_front().map_or(0, |it| it.len());
+        }
+    }
+
+    /// Lets the log begin after a newer checkpoint. Returns the one before.
+    pub fn compact(&mut self, checkpoint: Checkpoint) -> Option<Arc<Checkpoint>> {
+        self.slots.drain(..(checkpoint.index.min(self.last()) - self.base()) as usize);
+        let included = self.cached.len().saturating_sub(self.slots.len());
+        self.cached_bytes -= self.cached.drain(..included).map(|it| it.len()).sum::<usize>();
+        self.rosters = self.rosters.split_off(&(checkpoint.index + 1));
+        self.state.commit = self.state.commit.max(checkpoint.index);
+        if self.state.term < checkpoint.term.into() {
+            (self.state.term, self.state.vote) = (checkpoint.term.into(), 0);
+        }
+        self.checkpoint.replace(Arc::new(checkpoint))
+    }
+
+    fn truncate(&mut self, index: u64) {
+        while self.last() >= index && self.slots.pop_back().is_some() {
+            self.cached_bytes -= self.cached.pop_back().map_or(0, |it| it.len());
+            self.rosters.remove(&(self.last() + 1));
+        }
+    }
+}
+
+impl raft::Storage for Log {
+    fn initial_state(&self) -> raft::Result<RaftState> {
+        Ok(RaftState::new(self.state.clone(), self.roster_at(self.state.commit).for_core()))
+    }
+
+    fn entries(
+        &self,
+        low: u64,
+        high: u64,
+        bytes_max: impl Into<Option<u64>>,
+        context: GetEntriesContext,
+    ) -> raft::Result<Vec<Entry>> {
+        if low <= self.base() {
+            return Err(StorageError::Compacted.into());
+        }
+        // In all other cases, the core only looks for changes of the roster.
+        let is_for_follower = context.can_async();
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let bytes_max = bytes_max.into().unwrap_or(u64::MAX);
+        for index in low..high {
+            let payload =
+                if is_for_follower { self.payload(index) } else { Payload::Memory(Bytes::new()) };
+            bytes += (ENTRY_HEADER_BYTES + payload.bytes()) as u64;
+            if bytes > bytes_max && index > low {
+                break;
+            }
+            let sections = payload.read().unwrap_or_else(|error| panic!("{error}"));
+            let roster = self.rosters.get(&index).cloned().unwrap_or_default();
+            entries.push(wire::entry((index, self.term(index)?), sections, roster));
+        }
+        Ok(entries)
+    }
+
+    fn term(&self, index: u64) -> raft::Result<u64> {
+        let term = match index.checked_sub(self.base()).ok_or(StorageError::Compacted)? {
+            0 => self.checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.term),
+            after => self.slots.get(after as usize - 1).ok_or(StorageError::Unavailable)?.term,
+        };
+        Ok(term.into())
+    }
+
+    fn first_index(&self) -> raft::Result<u64> {
+        Ok(self.base() + 1)
+    }
+
+    fn last_index(&self) -> raft::Result<u64> {
+        Ok(self.last())
+    }
+
+    /// Only names the checkpoint. The node sends its content.
+    fn snapshot(&self, _: u64, _: u64) -> raft::Result<Snapshot> {
+        let mut snapshot = Snapshot::default();
+        snapshot.mut_metadata().index = self.base();
+        snapshot.mut_metadata().term = self.term(self.base())?;
+        Ok(snapshot)
+    }
+}

@@ -1,0 +1,181 @@
+//! The log files of a host: what is written next, and which files are needed.
+//!
+//! At most one write is under way. Entries that arrive meanwhile are part of the next one. The
+//! next file is always being prepared; if the disk has no room for it, the current one is the
+//! reserve for takes and acknowledgements.
+
+use crate::jobs::{Job, Write};
+use crate::limits::{REPEAT_TICKS, STALLED_TICKS, UNWRITTEN_BYTES_MAX};
+use bytes::Bytes;
+use raft::eraftpb::HardState;
+use ringway_shards::storage::StorageError;
+use ringway_shards::storage::files::Prepared;
+use ringway_shards::storage::format::{ENTRY_HEADER_BYTES, EntryHeader};
+use ringway_shards::storage::replicated::VOTE;
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// Bytes of the entry that ends a write.
+const VOTE_BYTES: usize = ENTRY_HEADER_BYTES + 16;
+
+/// A file with entries.
+#[derive(Debug)]
+pub struct Used {
+    pub file: Arc<Prepared>,
+    /// The highest index in it.
+    pub last: u64,
+}
+
+/// The file after the current one.
+#[derive(Debug, Default)]
+enum Next {
+    #[default]
+    Missing,
+    Preparing,
+    Ready(Prepared),
+    /// The next attempt follows after so many ticks.
+    Failed(u64),
+}
+
+/// An entry of a write, with the number of its file and its offset.
+type Placed = (EntryHeader, u32, u32);
+
+#[derive(Debug, Default)]
+pub struct Files {
+    /// Oldest first. The last one is the current one.
+    used: VecDeque<Used>,
+    /// Where the next write begins; `None` before the first one of this run, which gets a new file.
+    at: Option<u64>,
+    next: Next,
+    /// The highest number of a file.
+    number: u64,
+    /// The number of synced writes since the directory was created.
+    pub writes: u64,
+    /// Whether the last attempt to create a file has failed.
+    pub is_full: bool,
+    /// The entries of the next write, if one is needed, and their bytes.
+    queued: Option<Vec<(EntryHeader, Bytes)>>,
+    queued_bytes: usize,
+    under_way: Option<Vec<Placed>>,
+    /// Ticks in which a write was needed and none has completed.
+    waited_ticks: u64,
+}
+
+impl Files {
+    pub fn new(used: VecDeque<Used>, number: u64, writes: u64) -> Self {
+        Self { used, number, writes, ..Self::default() }
+    }
+
+    /// Adds an entry of a [kind](ringway_shards::storage::replicated) to the next write.
+    pub fn queue(&mut self, kind: u16, (index, term): (u64, u32), content: Bytes) {
+        let (partition, length, more) = (kind, content.len() as u32, u16::from(kind != VOTE));
+        let header = EntryHeader { length, index, term, partition, more, ..EntryHeader::default() };
+        self.queued_bytes += header.bytes();
+        self.queued.get_or_insert_default().push((header, content));
+    }
+
+    /// Asks for another write, even without entries.
+    pub fn queue_vote(&mut self) {
+        self.queued.get_or_insert_default();
+    }
+
+    /// Returns what [`Files::writes`] will be when everything that is queued is synced.
+    pub fn writes_needed(&self) -> u64 {
+        self.writes + u64::from(self.under_way.is_some()) + u64::from(self.queued.is_some())
+    }
+
+    pub fn is_synced(&self) -> bool {
+        self.writes == self.writes_needed()
+    }
+
+    /// Returns how many more bytes should be queued at most.
+    pub fn room(&self) -> usize {
+        UNWRITTEN_BYTES_MAX.saturating_sub(self.queued_bytes)
+    }
+
+    pub fn is_stalled(&self) -> bool {
+        self.waited_ticks >= STALLED_TICKS
+    }
+
+    /// Returns the files with entries, oldest first.
+    pub fn used(&self) -> &VecDeque<Used> {
+        &self.used
+    }
+
+    pub fn numbered(&self, number: u32) -> Arc<Prepared> {
+        let place =
+            self.used.binary_search_by_key(&number.into(), |it| it.file.stored.header.number);
+        self.used[place.expect("a file stays while it has entries of the log")].file.clone()
+    }
+
+    pub fn tick(&mut self) {
+        self.waited_ticks += u64::from(!self.is_synced());
+        if let Next::Failed(ticks) = self.next {
+            self.next = ticks.checked_sub(1).map_or(Next::Missing, Next::Failed);
+        }
+    }
+
+    /// Adds the jobs that are due. The checkpoint includes the entries up to `base`.
+    pub fn advance(&mut self, state: &HardState, base: u64, jobs: &mut Vec<Job>) {
+        if self.under_way.is_none() {
+            // The last file has the vote.
+            while self.used.len() > 1
+                && let Some(used) = self.used.pop_front_if(|used| used.last <= base)
+            {
+                jobs.push(Job::Retire(used.file));
+            }
+            jobs.extend(self.begin_write(state).map(Job::Write));
+        }
+        // The directory of a single host stays as it is until the host becomes a member.
+        if matches!(self.next, Next::Missing) && (base > 0 || !self.is_synced()) {
+            (self.next, self.number) = (Next::Preparing, self.number + 1);
+            jobs.push(Job::Prepare { number: self.number, is_first: self.at.is_none() });
+        }
+    }
+
+    pub fn prepared(&mut self, outcome: Result<Prepared, StorageError>) {
+        match (&outcome, std::mem::replace(&mut self.is_full, outcome.is_err())) {
+            (Ok(_), true) => log::warn!("the data directory has room again"),
+            (Err(error), false) => log::error!("no log file can be created: {error}"),
+            _ => {}
+        }
+        self.next = outcome.map_or(Next::Failed(REPEAT_TICKS), Next::Ready);
+    }
+
+    /// Notes that the write under way is synced. Returns its entries.
+    pub fn written(&mut self) -> Vec<Placed> {
+        (self.writes, self.waited_ticks) = (self.writes + 1, 0);
+        self.under_way.take().expect("a write was under way")
+    }
+
+    fn begin_write(&mut self, state: &HardState) -> Option<Write> {
+        self.queued.as_ref()?;
+        let at = self.room_for((self.queued_bytes + VOTE_BYTES) as u64)?;
+        let current = self.used.back_mut()?;
+        let (file, mut end, mut placed) = (current.file.clone(), at, Vec::new());
+        for (header, _) in self.queued.iter().flatten() {
+            placed.push((*header, file.stored.header.number as u32, end as u32));
+            end += header.bytes() as u64;
+            current.last = current.last.max(header.index);
+        }
+        let vote = [state.vote, state.commit].map(u64::to_le_bytes).concat();
+        self.queue(VOTE, (self.writes + 1, state.term as u32), vote.into());
+        self.at = Some(end + VOTE_BYTES as u64);
+        (self.under_way, self.queued_bytes) = (Some(placed), 0);
+        Some(Write { file, at, entries: self.queued.take()? })
+    }
+
+    /// Returns the offset for so many bytes in the current file, which may be a new one. Bytes that
+    /// fit no file make a new one longer.
+    fn room_for(&mut self, bytes: u64) -> Option<u64> {
+        if let (Some(at), Some(current)) = (self.at, self.used.back())
+            && at + bytes <= current.file.stored.bytes
+        {
+            return Some(at);
+        }
+        let Next::Ready(file) = &self.next else { return None };
+        self.used.push_back(Used { file: Arc::new(file.clone()), last: 0 });
+        self.next = Next::Missing;
+        Some(Prepared::START)
+    }
+}

@@ -1,0 +1,231 @@
+//! One host's part in a cluster: messages, ticks and results go in, and [`Output`] comes out.
+//!
+//! | file | purpose |
+//! |---|---|
+//! | `consensus` | drives Raft's core, and holds messages back until the disk has caught up |
+//! | `serving` | gives committed entries to the shards, or takes their proposals |
+//! | `handover` | moves the lead to another host |
+//! | `peers` | what the node knows of other hosts |
+//! | `members` | how the leader adds and removes hosts |
+//! | `checkpoints`, `transfer` | when checkpoints are written; how a follower gets the leader's |
+//! | `requests`, `status` | what operators ask for |
+
+mod checkpoints;
+mod consensus;
+mod handover;
+mod members;
+mod peers;
+mod requests;
+mod serving;
+mod status;
+mod transfer;
+
+pub use serving::Order;
+pub(crate) use status::NO_MAJORITY;
+pub use status::Route;
+
+use crate::jobs::{Done, Job, OUTDATED};
+use crate::log::Log;
+use crate::roster::Roster;
+use crate::wire::{Body, Envelope};
+use raft::{RawNode, StateRole};
+use ringway_protocol::Rejection;
+use ringway_shards::storage::StorageError;
+use ringway_shards::storage::files::FileSizes;
+use ringway_shards::storage::folder::Folder;
+use ringway_shards::storage::replicated::CLUSTER;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::task::Waker;
+
+/// What a node is told once.
+#[derive(Clone, Debug)]
+pub struct NodeConfig {
+    /// The data directory. Its id is that of the node.
+    pub folder: Arc<Folder>,
+    /// Where other hosts reach this one.
+    pub address: String,
+    /// Where clients do.
+    pub clients: String,
+    /// The number of shards of this host.
+    pub shards: usize,
+    /// The sizes of the files.
+    pub sizes: FileSizes,
+    /// Bytes of a checkpoint that are sent at once.
+    pub piece_bytes: usize,
+    /// A random number, another one for each start.
+    pub run: u64,
+}
+
+/// What a node needs to have done.
+#[derive(Debug, Default)]
+pub struct Output {
+    /// Messages, with the addresses of their recipients.
+    pub envelopes: Vec<(String, Envelope)>,
+    /// Work for the disk.
+    pub jobs: Vec<Job>,
+    /// Work for the shards.
+    pub orders: Vec<Order>,
+}
+
+/// One host's part in a cluster.
+pub struct Node {
+    config: NodeConfig,
+    core: RawNode<Log>,
+    /// The last roster that is committed.
+    roster: Roster,
+    /// Why this host takes no part in its cluster.
+    excluded: Option<Rejection>,
+    /// Whether the directory has queues that were stored without a cluster.
+    has_own_queues: bool,
+    writes_at_start: u64,
+    /// Ticks since the start, and when the node last knew a leader.
+    now: u64,
+    led_at: u64,
+    /// The commit index at the last tick, and since when a later entry has waited for a majority.
+    committed: (u64, u64),
+    held: VecDeque<consensus::Held>,
+    /// The numbers of the writes that store the current term and vote, and that the roster is
+    /// committed.
+    vote_write: u64,
+    roster_write: u64,
+    peers: BTreeMap<u64, peers::Peer>,
+    shards: serving::Shards,
+    handover: Option<handover::Handover>,
+    /// When the process was told to end.
+    stopped_at: Option<u64>,
+    checkpoints: checkpoints::Checkpoints,
+    transfers: transfer::Transfers,
+    requests: Vec<requests::Pending>,
+    output: Output,
+}
+
+impl Node {
+    /// Continues with what the data directory has.
+    ///
+    /// # Errors
+    /// See [`StorageError`].
+    pub fn open(config: NodeConfig) -> Result<Self, StorageError> {
+        let (log, id) = (Log::open(&config.folder)?, config.folder.id());
+        let roster = log.roster_at(log.state.commit);
+        let has_moved = roster.member(id).is_some() && !roster.at(&config.address).contains(&id);
+        let is_outdated = config.folder.path().join(OUTDATED).exists();
+        let excluded =
+            is_outdated.then_some(status::OUTDATED).or(has_moved.then_some(status::MOVED));
+        excluded.iter().for_each(|why| log::error!("{}", why.sentence));
+        Ok(Self {
+            has_own_queues: config.folder.files()?.iter().any(|it| it.header.owner != CLUSTER),
+            writes_at_start: log.files.writes,
+            core: consensus::start(id, log),
+            shards: serving::Shards::new(config.run),
+            config,
+            roster,
+            excluded,
+            now: 0,
+            led_at: 0,
+            committed: (0, 0),
+            held: VecDeque::new(),
+            vote_write: 0,
+            roster_write: 0,
+            peers: BTreeMap::new(),
+            handover: None,
+            stopped_at: None,
+            checkpoints: checkpoints::Checkpoints::default(),
+            transfers: transfer::Transfers::default(),
+            requests: Vec::new(),
+            output: Output::default(),
+        })
+    }
+
+    /// Handles a message of another host.
+    pub fn receive(&mut self, envelope: Envelope) {
+        if !self.takes_part() || !self.admit(&envelope) {
+            return;
+        }
+        let Envelope { from, body: Some(body), .. } = envelope else { return };
+        match body {
+            Body::Raft(message) => self.step(from, message),
+            Body::Report(report) => self.peers.entry(from).or_default().report = report,
+            Body::Piece(piece) => self.receive_piece(from, piece),
+            Body::Wanted(wanted) => self.send_wanted(from, &wanted),
+            Body::Join(join) => self.add_member(from, join),
+            Body::JoinRefused(why) => self.fail_join(None, &why),
+            Body::Removed(()) => self.exclude(status::REMOVED),
+            Body::Outdated(run) if run == self.config.run => self.exclude(status::OUTDATED),
+            Body::Outdated(_) => {}
+        }
+    }
+
+    /// Handles the result of a job or an order.
+    pub fn done(&mut self, done: Done) {
+        match done {
+            Done::Written => self.core.mut_store().written(),
+            Done::Prepared(file) => {
+                self.core.mut_store().files.prepared(file);
+                // The leader has to know of a full disk before puts use up its reserve.
+                self.report_now();
+            }
+            Done::Checkpoint(checkpoint) => self.adopt(checkpoint),
+            Done::Received => self.piece_stored(),
+            Done::Applied(order) => self.shards.applied(order),
+        }
+    }
+
+    /// Lets a [tick](crate::limits::TICK) pass.
+    pub fn tick(&mut self) {
+        self.now += 1;
+        self.core.mut_store().files.tick();
+        if self.takes_part() {
+            self.change_members();
+            self.watch_disks();
+            self.tick_core();
+            self.report_to_peers();
+            self.repeat_pieces();
+        }
+    }
+
+    /// Does everything that follows from the calls since the last one. The shards wake `waker` when
+    /// they have a proposal.
+    pub fn advance(&mut self, waker: &Waker) -> Output {
+        self.propose();
+        self.hand_over();
+        self.run_core();
+        self.answer_requests();
+        self.run_core();
+        self.serve(waker);
+        self.plan_checkpoint();
+        let log = self.core.mut_store();
+        log.files.advance(&log.state, log.base(), &mut self.output.jobs);
+        std::mem::take(&mut self.output)
+    }
+
+    /// Returns the term, and the id of the host that has this node's vote in it, or 0.
+    pub fn vote(&self) -> (u64, u64) {
+        (self.core.raft.term, self.core.raft.vote)
+    }
+
+    /// Returns true if this node was elected in its term.
+    pub fn is_leader(&self) -> bool {
+        self.core.raft.state == StateRole::Leader
+    }
+
+    fn id(&self) -> u64 {
+        self.core.raft.id
+    }
+
+    fn log(&self) -> &Log {
+        self.core.store()
+    }
+
+    fn takes_part(&self) -> bool {
+        self.excluded.is_none() && !self.checkpoints.is_founding
+    }
+
+    fn exclude(&mut self, why: Rejection) {
+        if why == status::OUTDATED {
+            self.output.jobs.push(Job::MarkOutdated);
+        }
+        self.excluded = Some(why);
+        self.step_down();
+    }
+}

@@ -1,0 +1,102 @@
+//! Moves the lead to another host: on request, before this host ends or leaves, and when its disk
+//! is full or stalled. The shards first answer the requests that they have carried out.
+
+use super::Node;
+use super::serving::Role;
+use crate::limits::{ELECTION_TICKS, PARTING_TICKS, REPEAT_TICKS};
+
+/// A move of the lead that has begun.
+#[derive(Clone, Copy, Debug)]
+pub struct Handover {
+    /// `None` if the process ends and no other host can lead.
+    to: Option<u64>,
+    /// The tick at which the shards stop.
+    at: u64,
+    is_asked: bool,
+}
+
+impl Node {
+    /// Begins the end of the process.
+    pub fn stop(&mut self) {
+        self.stopped_at.get_or_insert(self.now);
+    }
+
+    /// Returns true if the process can end. An old leader waits for the next, which may need its
+    /// vote.
+    pub fn has_stopped(&self) -> bool {
+        let is_needed = match self.handover {
+            Some(Handover { to, is_asked, .. }) => to.is_some() || !is_asked,
+            None => self.is_leader(),
+        };
+        self.stopped_at.is_some_and(|at| !is_needed || self.now - at > 2 * REPEAT_TICKS)
+    }
+
+    /// Begins to move the lead, after a moment in which the answer to a request can leave.
+    pub(super) fn move_lead(&mut self, to: u64) {
+        let (to, at) = (Some(to), self.now + PARTING_TICKS);
+        self.handover.get_or_insert(Handover { to, at, is_asked: false });
+    }
+
+    /// Returns true if a member can take over now.
+    pub(super) fn can_lead(&self, id: u64) -> bool {
+        let stays = self.roster.member(id).is_some_and(|it| it.is_voter && !it.is_leaving);
+        stays && self.has_good_disk(id) && self.has_caught_up(id)
+    }
+
+    /// Returns the other member that can take over soonest.
+    pub(super) fn successor(&self) -> Option<u64> {
+        let others = self.roster.voters().map(|voter| voter.id).filter(|id| *id != self.id());
+        others.filter(|id| self.can_lead(*id)).max_by_key(|id| self.copied_by(*id))
+    }
+
+    /// Hands over if the own disk is bad, and has puts refused while too many disks are full.
+    pub(super) fn watch_disks(&mut self) {
+        if !self.is_leader() {
+            return;
+        }
+        if !self.has_good_disk(self.id())
+            && self.handover.is_none()
+            && let Some(to) = self.successor()
+        {
+            log::warn!("the disk is full or stalled, so another host will lead");
+            self.move_lead(to);
+        }
+        if let Role::Leading(leading) = &self.shards.role {
+            let is_full = |id| self.report_of(id).is_full;
+            let has_room = self.roster.has_majority(|id| self.is_reachable(id) && !is_full(id));
+            let is_any_full = self.roster.voters().any(|voter| is_full(voter.id));
+            let refuses = is_full(self.id()) || (is_any_full && !has_room);
+            leading.shards.iter().for_each(|shard| shard.set_full(refuses));
+        }
+    }
+
+    pub(super) fn hand_over(&mut self) {
+        if self.stopped_at.is_some() && self.is_leader() && self.handover.is_none() {
+            self.handover = Some(Handover { to: self.successor(), at: self.now, is_asked: false });
+        }
+        let Some(Handover { to, at, is_asked }) = self.handover else { return };
+        let has_failed = self.now > at + PARTING_TICKS + ELECTION_TICKS;
+        if has_failed || self.leader().is_some_and(|leader| leader != self.id()) {
+            self.core.raft.abort_leader_transfer();
+            self.handover = None;
+            return;
+        }
+        if self.now < at || is_asked {
+            return;
+        }
+        if let Role::Leading(leading) = &self.shards.role {
+            leading.shards.iter().for_each(|shard| shard.stop());
+            if self.now < at + PARTING_TICKS && !leading.shards.iter().all(|it| it.has_ended()) {
+                return;
+            }
+            self.shards.role = Role::Outdated;
+        }
+        to.into_iter().for_each(|to| self.core.transfer_leader(to));
+        self.handover = Some(Handover { to, at, is_asked: true });
+    }
+
+    fn has_good_disk(&self, id: u64) -> bool {
+        let report = self.report_of(id);
+        !report.is_full && !report.is_stalled
+    }
+}

@@ -1,0 +1,128 @@
+//! What a node knows of other hosts, and whose messages it accepts.
+//!
+//! Raft relies on a host never forgetting what it has stored. So each message says how many writes
+//! the log of its sender has. A host that starts with fewer, for example from a backup, is
+//! excluded by each host that has heard of more.
+
+use super::Node;
+use crate::limits::{REPEAT_TICKS, SILENT_TICKS};
+use crate::wire::{Body, Envelope, Report};
+
+/// Another host.
+#[derive(Debug, Default)]
+pub struct Peer {
+    address: String,
+    /// When its last message arrived; `None` if the connection has failed since.
+    heard_at: Option<u64>,
+    run: u64,
+    writes: u64,
+    pub report: Report,
+}
+
+impl Node {
+    /// Notes that the connection to an address has failed.
+    pub fn unreachable(&mut self, address: &str, why: &str) {
+        for (id, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.address == address) {
+            peer.heard_at = None;
+            self.core.report_unreachable(*id);
+        }
+        self.fail_join(Some(address), &format!("cannot reach {address}: {why}"));
+    }
+
+    /// Notes the sender of a message. Returns false if the message has to be ignored.
+    pub(super) fn admit(&mut self, envelope: &Envelope) -> bool {
+        let Envelope { cluster, from, to, run, ref address, .. } = *envelope;
+        let is_foreign = self.roster.cluster != 0 && ![0, self.roster.cluster].contains(&cluster);
+        if is_foreign || ![0, self.id()].contains(&to) {
+            return false;
+        }
+        if self.roster.removed.contains(&from) {
+            // The others may need that host until a voter knows of the removal for good.
+            let votes = self.roster.voters().any(|voter| voter.id == self.id());
+            if votes && self.log().files.writes >= self.roster_write {
+                self.send_to(address.clone(), from, Body::Removed(()));
+            }
+            return false;
+        }
+        let peer = self.peers.entry(from).or_default();
+        if peer.run != run && envelope.writes_at_start < peer.writes {
+            self.send_to(address.clone(), from, Body::Outdated(run));
+            return false;
+        }
+        (peer.run, peer.heard_at) = (run, Some(self.now));
+        peer.writes = peer.writes.max(envelope.writes);
+        peer.address.clone_from(address);
+        true
+    }
+
+    pub(super) fn is_reachable(&self, id: u64) -> bool {
+        let heard_at = self.peers.get(&id).and_then(|peer| peer.heard_at);
+        id == self.id() || heard_at.is_some_and(|at| self.now - at < SILENT_TICKS)
+    }
+
+    /// Returns the id of the leader, unless there is none or it is out of reach.
+    pub(super) fn leader(&self) -> Option<u64> {
+        Some(self.core.raft.leader_id).filter(|id| self.is_reachable(*id))
+    }
+
+    /// A host that is behind knows newer members only from their messages.
+    pub(super) fn address_of(&self, id: u64) -> Option<&String> {
+        let member = self.roster.member(id).map(|member| &member.address);
+        member.or_else(|| self.peers.get(&id).map(|peer| &peer.address))
+    }
+
+    /// Returns the last known state of a host.
+    pub(super) fn report_of(&self, id: u64) -> Report {
+        if id != self.id() {
+            return self.peers.get(&id).map(|peer| peer.report.clone()).unwrap_or_default();
+        }
+        let log = self.log();
+        let files = log.files.used().iter().map(|used| &used.file.stored);
+        let files = files.chain(log.checkpoint.iter().map(|checkpoint| &checkpoint.stored));
+        Report {
+            last_term: self.core.raft.raft_log.last_term(),
+            last_index: self.core.raft.raft_log.last_index(),
+            is_full: log.files.is_full,
+            is_stalled: log.files.is_stalled(),
+            disk_bytes: files.map(|file| file.bytes).sum(),
+            clients: self.config.clients.clone(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+        }
+    }
+
+    pub(super) fn report_to_peers(&mut self) {
+        if self.now % REPEAT_TICKS == 1 {
+            self.report_now();
+        }
+    }
+
+    pub(super) fn report_now(&mut self) {
+        if !self.takes_part() {
+            return;
+        }
+        let others = self.roster.members.iter().map(|it| it.id).filter(|id| *id != self.id());
+        for id in others.collect::<Vec<_>>() {
+            self.send(id, Body::Report(self.report_of(self.id())));
+        }
+    }
+
+    pub(super) fn send(&mut self, to: u64, body: Body) {
+        if let Some(address) = self.address_of(to) {
+            self.send_to(address.clone(), to, body);
+        }
+    }
+
+    pub(super) fn send_to(&mut self, address: String, to: u64, body: Body) {
+        let envelope = Envelope {
+            cluster: self.roster.cluster,
+            from: self.id(),
+            to,
+            address: self.config.address.clone(),
+            run: self.config.run,
+            writes_at_start: self.writes_at_start,
+            writes: self.log().files.writes,
+            body: Some(body),
+        };
+        self.output.envelopes.push((address, envelope));
+    }
+}

@@ -1,0 +1,188 @@
+//! What operators ask a node for. A request waits until it has taken effect, or its time is over.
+
+use super::Node;
+use crate::limits::{MAJORITY_TICKS, PARTING_TICKS};
+use crate::wire::{Body, Join};
+use ringway_gateway::cluster::{Answer, Refusal, Request};
+use ringway_proto::JoinClusterRequest;
+use ringway_protocol::Code;
+use ringway_shards::storage::StorageError;
+use std::sync::mpsc::Sender;
+
+/// A request without its answer.
+#[derive(Debug)]
+pub struct Pending {
+    request: Request,
+    reply: Sender<Answer>,
+    asked_at: u64,
+    /// When the node last did something for it.
+    tried_at: Option<u64>,
+}
+
+/// Whether a request has taken effect.
+type Progress = Result<bool, Refusal>;
+
+fn conflict(sentence: impl Into<String>) -> Refusal {
+    (Code::Conflict, sentence.into())
+}
+
+impl Node {
+    /// Takes a request of an operator.
+    pub fn ask(&mut self, request: Request, reply: Sender<Answer>) {
+        self.requests.push(Pending { request, reply, asked_at: self.now, tried_at: None });
+    }
+
+    pub(super) fn answer_requests(&mut self) {
+        for mut pending in std::mem::take(&mut self.requests) {
+            let is_late = self.now - pending.asked_at > MAJORITY_TICKS;
+            let answer = match self.carry_out(&pending.request, &mut pending.tried_at) {
+                Ok(true) => Ok(self.status()),
+                Ok(false) if is_late && !self.checkpoints.is_founding => {
+                    Err(self.too_late(&pending.request))
+                }
+                Ok(false) => {
+                    self.requests.push(pending);
+                    continue;
+                }
+                Err(refusal) => Err(refusal),
+            };
+            // The client may be gone.
+            let _ = pending.reply.send(answer);
+        }
+    }
+
+    /// Refuses the requests to join, or only those that name this member.
+    pub(super) fn fail_join(&mut self, member: Option<&str>, why: &str) {
+        self.fail(why, |request| {
+            matches!(request, Request::Join(join) if member.is_none_or(|it| it == join.member))
+        });
+    }
+
+    pub(super) fn fail_founding(&mut self, error: &StorageError) {
+        self.fail(&error.to_string(), |it| matches!(it, Request::Init | Request::Recover(_)));
+    }
+
+    fn fail(&mut self, why: &str, has_failed: impl Fn(&Request) -> bool) {
+        for pending in self.requests.extract_if(.., |pending| has_failed(&pending.request)) {
+            let _ = pending.reply.send(Err(conflict(why)));
+        }
+    }
+
+    fn carry_out(&mut self, request: &Request, tried_at: &mut Option<u64>) -> Progress {
+        let is_member = self.roster.cluster != 0 || self.leader().is_some();
+        match request {
+            Request::Status => Ok(true),
+            _ if self.checkpoints.is_founding => Ok(false),
+            Request::Init | Request::Recover(_) if tried_at.is_some() => Ok(true),
+            Request::Recover(recover) => {
+                self.check_recovery(recover.accept_data_loss)?;
+                self.found(tried_at)
+            }
+            _ if self.excluded.is_some() => Err(conflict(self.refusal().sentence)),
+            Request::Init | Request::Join(_) if is_member => match tried_at {
+                Some(_) => Ok(true),
+                None => Err(conflict("this host is a member of a cluster already")),
+            },
+            Request::Init => self.found(tried_at),
+            Request::Join(join) => self.join(join, tried_at),
+            Request::Leave(_) | Request::Lead(_) if !self.is_leader() => {
+                Err((Code::Draining, self.refusal().sentence.to_owned()))
+            }
+            Request::Leave(leave) => self.leave(&leave.member, tried_at),
+            Request::Lead(lead) => self.lead(&lead.member),
+        }
+    }
+
+    fn found(&mut self, tried_at: &mut Option<u64>) -> Progress {
+        // A leader without a majority steps down within a second.
+        let is_idle = self.checkpoints.busy_since.is_none() && self.log().files.is_synced();
+        if is_idle && !self.is_leader() {
+            self.found_cluster();
+            *tried_at = Some(self.now);
+        }
+        Ok(false)
+    }
+
+    fn check_recovery(&self, accepts_loss: bool) -> Result<(), Refusal> {
+        if self.roster.cluster == 0 {
+            return Err(conflict("this host has no data of a cluster: use `ringway cluster init`"));
+        }
+        let has_majority = self.roster.has_majority(|id| self.is_reachable(id));
+        if self.excluded.is_none()
+            && (has_majority || self.leader().is_some_and(|id| id != self.id()))
+        {
+            return Err(conflict("the cluster has a majority, so it needs no recovery"));
+        }
+        let end = |id| (self.report_of(id).last_term, self.report_of(id).last_index);
+        let left = self.roster.members.iter().filter(|member| self.is_reachable(member.id));
+        if let Some(best) =
+            left.max_by_key(|it| end(it.id)).filter(|it| end(it.id) > end(self.id()))
+        {
+            return Err(conflict(format!("{} has newer data: recover there", best.address)));
+        }
+        let warning = "changes that only the lost hosts have will be gone, even if they were \
+            acknowledged, and these hosts must never start with their data again: confirm that \
+            with --accept-data-loss";
+        if accepts_loss { Ok(()) } else { Err(conflict(warning)) }
+    }
+
+    fn join(&mut self, request: &JoinClusterRequest, tried_at: &mut Option<u64>) -> Progress {
+        if self.has_own_queues {
+            return Err(conflict(
+                "this host has stored queues without a cluster, and would lose them: start it with \
+                 an empty data directory, or keep them with `ringway cluster init`",
+            ));
+        }
+        if tried_at.is_none_or(|at| self.now - at >= PARTING_TICKS) {
+            let (address, replaces) = (self.config.address.clone(), request.replaces.clone());
+            let join = Join { id: self.id(), address, replaces };
+            self.send_to(request.member.clone(), 0, Body::Join(join));
+            *tried_at = Some(self.now);
+        }
+        Ok(false)
+    }
+
+    fn leave(&mut self, address: &str, tried_at: &mut Option<u64>) -> Progress {
+        let ids = match self.members_at(address) {
+            Err(_) if tried_at.is_some() => return Ok(true),
+            ids => ids.map_err(conflict)?,
+        };
+        let roster = self.roster.clone().with_leaving(&ids);
+        if roster == self.roster {
+            return Ok(true);
+        }
+        let mut rest = roster.clone();
+        rest.members.retain(|member| !member.is_leaving);
+        if !rest.has_majority(|id| self.is_reachable(id)) {
+            return Err(conflict(format!("without {address}, no majority would be reachable")));
+        }
+        if self.may_change_roster() {
+            self.propose_roster(&roster);
+            *tried_at = Some(self.now);
+        }
+        Ok(false)
+    }
+
+    fn lead(&mut self, address: &str) -> Progress {
+        let ids = self.members_at(address).map_err(conflict)?;
+        if ids.contains(&self.id()) {
+            return Ok(true);
+        }
+        let to = ids.into_iter().find(|id| self.can_lead(*id) && self.handover.is_none());
+        Ok(to.inspect(|to| self.move_lead(*to)).is_some())
+    }
+
+    fn too_late(&self, request: &Request) -> Refusal {
+        conflict(match request {
+            Request::Join(JoinClusterRequest { member, .. }) => format!(
+                "no leader has answered: the cluster of {member} needs a majority, and has to \
+                 reach this host at {}",
+                self.config.address
+            ),
+            Request::Lead(lead) => {
+                format!("{} is unreachable or behind, or its disk is full or stalled", lead.member)
+            }
+            _ => "another change or a checkpoint is under way: try again".to_owned(),
+        })
+    }
+}

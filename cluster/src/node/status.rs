@@ -1,0 +1,115 @@
+//! What a node says about its cluster: to operators, and to the clients that connect to its host.
+
+use super::Node;
+use crate::limits::MAJORITY_TICKS;
+use crate::roster::Member;
+use ringway_proto::{ClusterMember, ClusterStatus};
+use ringway_protocol::{Code, Rejection};
+
+/// Released clients know this code, and try again or elsewhere.
+const fn unavailable(sentence: &'static str) -> Rejection {
+    Rejection::new(Code::Draining, sentence)
+}
+
+const NO_MEMBER: Rejection = unavailable(
+    "this host is no member of a cluster yet: run `ringway cluster init` or `ringway cluster join`",
+);
+pub const NO_MAJORITY: Rejection = unavailable(
+    "this host reaches no majority of its cluster: `ringway cluster ls` shows the missing hosts",
+);
+pub const REMOVED: Rejection =
+    unavailable("this host has left its cluster: it needs an empty data directory to join again");
+pub const OUTDATED: Rejection = unavailable(
+    "the data directory of this host has lost changes that it had confirmed: start the host with \
+     an empty one, and run `ringway cluster join`",
+);
+pub const MOVED: Rejection = unavailable(
+    "the data directory belongs to a member with another --cluster-listen: use the address that \
+     `ringway cluster ls` shows, or an empty directory and `ringway cluster replace`",
+);
+
+/// What happens to the connections of clients.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Route {
+    /// They wait for an election.
+    Wait,
+    /// The shards of this host serve them.
+    Here,
+    /// They are passed on to the leader with this address.
+    Leader(String),
+    /// They can only ask about the cluster, and get this refusal otherwise.
+    Refuse(Rejection),
+}
+
+impl Node {
+    /// Returns what happens to the connections of clients now.
+    pub fn route(&self) -> Route {
+        let may_wait = self.roster.cluster != 0 && self.now - self.led_at < MAJORITY_TICKS;
+        match self.leader().and_then(|leader| self.address_of(leader)) {
+            _ if self.excluded.is_some() => Route::Refuse(self.refusal()),
+            Some(_) if self.is_leader() => Route::Here,
+            Some(address) => Route::Leader(address.clone()),
+            None if may_wait => Route::Wait,
+            None => Route::Refuse(self.refusal()),
+        }
+    }
+
+    /// Returns the cluster as this node sees it.
+    pub fn status(&self) -> ClusterStatus {
+        let leader = self.leader().and_then(|leader| self.address_of(leader));
+        let is_member = self.roster.cluster != 0 && self.excluded != Some(REMOVED);
+        let members = self.roster.members.iter().filter(|_| is_member);
+        ClusterStatus {
+            host: self.config.address.clone(),
+            problem: leader.map_or(self.refusal().sentence, |_| "").to_owned(),
+            cluster_id: if is_member {
+                format!("{:016x}", self.roster.cluster)
+            } else {
+                String::new()
+            },
+            term: self.core.raft.term,
+            leader: leader.cloned().unwrap_or_default(),
+            members: members.map(|member| self.status_of(member)).collect(),
+        }
+    }
+
+    /// Returns why this host serves no queues while it knows no leader.
+    pub(super) fn refusal(&self) -> Rejection {
+        self.excluded.unwrap_or(if self.roster.cluster == 0 { NO_MEMBER } else { NO_MAJORITY })
+    }
+
+    fn status_of(&self, member: &Member) -> ClusterMember {
+        let report = self.report_of(member.id);
+        let lag = if self.is_leader() {
+            // A new leader knows a host that is down only from its last report.
+            let copied = Some(self.copied_by(member.id)).filter(|copied| *copied > 0);
+            self.core.raft.raft_log.committed.saturating_sub(copied.unwrap_or(report.last_index))
+        } else {
+            let ends = self.roster.members.iter().map(|other| self.report_of(other.id).last_index);
+            ends.max().unwrap_or(0) - report.last_index
+        };
+        let role = match member {
+            Member { is_leaving: true, .. } => "leaving",
+            Member { is_voter: false, .. } => "joining",
+            _ if self.leader() == Some(member.id) => "leader",
+            _ => "follower",
+        };
+        let disk = match (report.is_full, report.is_stalled) {
+            _ if report.version.is_empty() => "",
+            (true, _) => "full",
+            (_, true) => "stalled",
+            _ => "ok",
+        };
+        ClusterMember {
+            address: member.address.clone(),
+            id: format!("{:016x}", member.id),
+            role: role.to_owned(),
+            reachable: self.is_reachable(member.id),
+            clients: report.clients,
+            lag,
+            disk: disk.to_owned(),
+            disk_bytes: report.disk_bytes,
+            version: report.version,
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! The members of a cluster, and the settings that all of them share.
+//!
+//! Each change is an entry of the Raft log with the whole new roster. It adds, promotes or removes
+//! at most one member, so a majority of the old voters and one of the new always overlap.
+
+use raft::eraftpb::{ConfChange, ConfChangeType, ConfState};
+
+/// A cluster. The default is that of a host which is no member.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Roster {
+    /// Identifies the cluster; never 0.
+    #[prost(fixed64, tag = 1)]
+    pub cluster: u64,
+    /// The seed of stored hashes.
+    #[prost(fixed64, tag = 2)]
+    pub seed: u64,
+    /// The number of partitions.
+    #[prost(uint32, tag = 3)]
+    pub partitions: u32,
+    /// When the queues were created, in milliseconds since 1970.
+    #[prost(uint64, tag = 4)]
+    pub created_ms: u64,
+    /// In the order in which they joined.
+    #[prost(message, repeated, tag = 5)]
+    pub members: Vec<Member>,
+    /// The ids of earlier members. Raft's core must not see an id again.
+    #[prost(fixed64, repeated, tag = 6)]
+    pub removed: Vec<u64>,
+}
+
+/// A host of a cluster.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Member {
+    /// The id of its data directory, so a host that has lost its disk is another member.
+    #[prost(fixed64, tag = 1)]
+    pub id: u64,
+    /// Where other hosts reach it.
+    #[prost(string, tag = 2)]
+    pub address: String,
+    /// False until it has caught up.
+    #[prost(bool, tag = 3)]
+    pub is_voter: bool,
+    /// Whether the leader has to remove it.
+    #[prost(bool, tag = 4)]
+    pub is_leaving: bool,
+    /// The members that leave when this one becomes a voter.
+    #[prost(fixed64, repeated, tag = 5)]
+    pub replaces: Vec<u64>,
+}
+
+impl Roster {
+    /// Returns the member with this id.
+    pub fn member(&self, id: u64) -> Option<&Member> {
+        self.members.iter().find(|member| member.id == id)
+    }
+
+    /// Returns the ids of the members with this address: two while a host replaces itself.
+    pub fn at(&self, address: &str) -> Vec<u64> {
+        let found = self.members.iter().filter(|it| it.address.eq_ignore_ascii_case(address));
+        found.map(|member| member.id).collect()
+    }
+
+    /// Returns the members that vote.
+    pub fn voters(&self) -> impl Iterator<Item = &Member> + Clone {
+        self.members.iter().filter(|member| member.is_voter)
+    }
+
+    /// Returns true if more than half of the voters have a property.
+    pub fn has_majority(&self, has: impl Fn(u64) -> bool) -> bool {
+        2 * self.voters().filter(|voter| has(voter.id)).count() > self.voters().count()
+    }
+
+    /// Returns the roster without a member.
+    pub fn without(mut self, id: u64) -> Self {
+        self.members.retain(|member| member.id != id);
+        self.removed.push(id);
+        self
+    }
+
+    /// Returns the roster in which these members have to leave.
+    pub fn with_leaving(mut self, ids: &[u64]) -> Self {
+        self.members.iter_mut().for_each(|member| member.is_leaving |= ids.contains(&member.id));
+        self
+    }
+
+    pub(crate) fn for_core(&self) -> ConfState {
+        let ids =
+            |votes| self.members.iter().filter(move |it| it.is_voter == votes).map(|it| it.id);
+        (ids(true), ids(false)).into()
+    }
+
+    /// Returns what Raft's core has to know about the step to the `next` roster.
+    pub(crate) fn change_to(&self, next: &Self) -> Option<ConfChange> {
+        let votes = |roster: &Self, id| roster.member(id).map(|member| member.is_voter);
+        let mut ids = self.members.iter().chain(&next.members).map(|member| member.id);
+        let node_id = ids.find(|id| votes(self, *id) != votes(next, *id))?;
+        let change_type = match votes(next, node_id) {
+            Some(true) => ConfChangeType::AddNode,
+            Some(false) => ConfChangeType::AddLearnerNode,
+            None => ConfChangeType::RemoveNode,
+        };
+        Some(ConfChange { change_type, node_id, ..ConfChange::default() })
+    }
+}

@@ -1,0 +1,250 @@
+//! What nodes send each other, as Protocol Buffers. A node ignores fields and bodies that it does
+//! not know, so hosts of different versions work together during an upgrade.
+//!
+//! Messages of Raft's core have a type of their own here. So the format does not depend on that
+//! crate, and its parser, which has a security advisory, never gets bytes from the network.
+
+use crate::roster::Roster;
+use bytes::Bytes;
+use raft::eraftpb::{self, EntryType, MessageType};
+
+/// A message between two nodes. It may be lost.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Envelope {
+    /// The cluster of the sender; 0 if it has none yet.
+    #[prost(fixed64, tag = 1)]
+    pub cluster: u64,
+    /// The id of the sender.
+    #[prost(fixed64, tag = 2)]
+    pub from: u64,
+    /// The id of the recipient; 0 if the sender only knows its address.
+    #[prost(fixed64, tag = 3)]
+    pub to: u64,
+    /// The address of the sender.
+    #[prost(string, tag = 4)]
+    pub address: String,
+    /// Another number after each start of the sender.
+    #[prost(fixed64, tag = 5)]
+    pub run: u64,
+    /// How many writes the log of the sender had at its start.
+    #[prost(uint64, tag = 6)]
+    pub writes_at_start: u64,
+    /// How many it has now.
+    #[prost(uint64, tag = 7)]
+    pub writes: u64,
+    /// The content.
+    #[prost(oneof = "Body", tags = "8, 9, 10, 11, 12, 13, 14, 15")]
+    pub body: Option<Body>,
+}
+
+/// The content of an [`Envelope`].
+#[derive(Clone, PartialEq, prost::Oneof)]
+pub enum Body {
+    /// For Raft's core.
+    #[prost(message, tag = 8)]
+    Raft(Raft),
+    /// The state of the sender.
+    #[prost(message, tag = 9)]
+    Report(Report),
+    /// A piece of the leader's checkpoint.
+    #[prost(message, tag = 10)]
+    Piece(Piece),
+    /// Asks for the piece with this `index` and `offset`, or with [`END`] for none.
+    #[prost(message, tag = 11)]
+    Wanted(Piece),
+    /// A host wants to become a member.
+    #[prost(message, tag = 12)]
+    Join(Join),
+    /// Why the recipient cannot become a member.
+    #[prost(string, tag = 13)]
+    JoinRefused(String),
+    /// The recipient is no member any more.
+    #[prost(message, tag = 14)]
+    Removed(()),
+    /// This run of the recipient has fewer writes than an earlier one.
+    #[prost(fixed64, tag = 15)]
+    Outdated(u64),
+}
+
+/// The state of a host.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Report {
+    /// The term of its last entry.
+    #[prost(uint64, tag = 1)]
+    pub last_term: u64,
+    /// The index of its last entry.
+    #[prost(uint64, tag = 2)]
+    pub last_index: u64,
+    /// Whether its disk has no room for another log file.
+    #[prost(bool, tag = 3)]
+    pub is_full: bool,
+    /// Whether a write takes too long.
+    #[prost(bool, tag = 4)]
+    pub is_stalled: bool,
+    /// Bytes of its files.
+    #[prost(uint64, tag = 5)]
+    pub disk_bytes: u64,
+    /// Its address for clients.
+    #[prost(string, tag = 6)]
+    pub clients: String,
+    /// Its version of Ringway.
+    #[prost(string, tag = 7)]
+    pub version: String,
+}
+
+/// The offset after the last piece of a checkpoint.
+pub const END: u64 = u64::MAX;
+
+/// Some parts of a checkpoint.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Piece {
+    /// The term of the leader that sends it.
+    #[prost(uint64, tag = 1)]
+    pub leader_term: u64,
+    /// The index of the last entry that the checkpoint includes.
+    #[prost(uint64, tag = 2)]
+    pub index: u64,
+    /// The term of that entry.
+    #[prost(uint32, tag = 3)]
+    pub term: u32,
+    /// Where the piece begins; 0 for the first one.
+    #[prost(uint64, tag = 4)]
+    pub offset: u64,
+    /// Where the next one begins, or [`END`].
+    #[prost(uint64, tag = 5)]
+    pub next: u64,
+    /// The partition of each part.
+    #[prost(uint32, repeated, tag = 6)]
+    pub partitions: Vec<u32>,
+    /// The parts.
+    #[prost(bytes = "bytes", repeated, tag = 7)]
+    pub parts: Vec<Bytes>,
+}
+
+/// A host that wants to become a member.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Join {
+    /// Its id.
+    #[prost(fixed64, tag = 1)]
+    pub id: u64,
+    /// Its address.
+    #[prost(string, tag = 2)]
+    pub address: String,
+    /// The address of the member that it replaces; empty for none.
+    #[prost(string, tag = 3)]
+    pub replaces: String,
+}
+
+/// The kinds of the core's messages that hosts exchange. The position is the number on the wire.
+const KINDS: [MessageType; 9] = [
+    MessageType::MsgAppend,
+    MessageType::MsgAppendResponse,
+    MessageType::MsgHeartbeat,
+    MessageType::MsgHeartbeatResponse,
+    MessageType::MsgRequestPreVote,
+    MessageType::MsgRequestPreVoteResponse,
+    MessageType::MsgRequestVote,
+    MessageType::MsgRequestVoteResponse,
+    MessageType::MsgTimeoutNow,
+];
+
+/// The fields of [`eraftpb::Message`] that a cluster uses.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Raft {
+    #[prost(uint32, tag = 1)]
+    kind: u32,
+    #[prost(uint64, tag = 2)]
+    term: u64,
+    #[prost(uint64, tag = 3)]
+    log_term: u64,
+    #[prost(uint64, tag = 4)]
+    index: u64,
+    #[prost(uint64, tag = 5)]
+    commit: u64,
+    #[prost(uint64, tag = 6)]
+    commit_term: u64,
+    #[prost(bool, tag = 7)]
+    reject: bool,
+    #[prost(uint64, tag = 8)]
+    reject_hint: u64,
+    #[prost(bytes = "bytes", tag = 9)]
+    context: Bytes,
+    /// They follow the entry with `index`.
+    #[prost(message, repeated, tag = 10)]
+    entries: Vec<Entry>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct Entry {
+    #[prost(uint64, tag = 1)]
+    term: u64,
+    #[prost(bytes = "bytes", tag = 2)]
+    sections: Bytes,
+    #[prost(bytes = "bytes", tag = 3)]
+    roster: Bytes,
+}
+
+/// Returns an entry for Raft's core, which has either sections or an encoded roster.
+pub(crate) fn entry((index, term): (u64, u64), sections: Bytes, roster: Bytes) -> eraftpb::Entry {
+    let entry_type =
+        if roster.is_empty() { EntryType::EntryNormal } else { EntryType::EntryConfChange };
+    eraftpb::Entry {
+        entry_type,
+        term,
+        index,
+        data: sections,
+        context: roster,
+        ..Default::default()
+    }
+}
+
+impl Raft {
+    /// Converts a message of the core. Returns `None` if it is not for another host.
+    pub fn of(message: eraftpb::Message) -> Option<Self> {
+        let kind = KINDS.iter().position(|kind| *kind == message.msg_type)? as u32;
+        let eraftpb::Message { term, log_term, index, commit, commit_term, .. } = message;
+        let eraftpb::Message { reject, reject_hint, context, entries, .. } = message;
+        let entry =
+            |it: eraftpb::Entry| Entry { term: it.term, sections: it.data, roster: it.context };
+        let entries = entries.into_iter().map(entry).collect();
+        Some(Self {
+            kind,
+            term,
+            log_term,
+            index,
+            commit,
+            commit_term,
+            reject,
+            reject_hint,
+            context,
+            entries,
+        })
+    }
+
+    /// Converts it for the core. Returns `None` if this version does not understand it.
+    pub fn into_message(self, from: u64, to: u64) -> Option<eraftpb::Message> {
+        let msg_type = *KINDS.get(self.kind as usize)?;
+        let Self { term, log_term, index, commit, commit_term, .. } = self;
+        let Self { reject, reject_hint, context, entries, .. } = self;
+        let entries = (1..).zip(entries).map(|(after, Entry { term, sections, roster })| {
+            <Roster as prost::Message>::decode(&*roster).ok()?;
+            Some(entry((index.checked_add(after)?, term), sections, roster))
+        });
+        let entries = entries.collect::<Option<_>>()?;
+        Some(eraftpb::Message {
+            msg_type,
+            to,
+            from,
+            term,
+            log_term,
+            index,
+            entries,
+            commit,
+            commit_term,
+            reject,
+            reject_hint,
+            context,
+            ..Default::default()
+        })
+    }
+}

@@ -1,0 +1,56 @@
+//! Clusters of three and five hosts under one seed: the real nodes, files and queues, with
+//! simulated clocks, networks and disks.
+//!
+//! `SEEDS=1000` tries more seeds, and `SEED=7` begins with that one.
+
+mod clients;
+mod faults;
+mod host;
+mod shards;
+mod world;
+
+use std::collections::BTreeMap;
+use std::panic::catch_unwind;
+
+use world::{Bug, World};
+
+fn number(name: &str) -> Option<u64> {
+    std::env::var(name).ok().map(|text| text.parse().expect("a number"))
+}
+
+#[test]
+fn clusters_keep_what_they_have_acknowledged() {
+    let seeds = number("SEEDS").unwrap_or(if number("SEED").is_some() { 1 } else { 60 });
+    let mut happened = BTreeMap::<_, u64>::new();
+    for seed in (number("SEED").unwrap_or(1)..).take(seeds as usize) {
+        let counts = catch_unwind(|| World::run(seed, None));
+        let counts = counts.unwrap_or_else(|_| panic!("to repeat this: SEED={seed}"));
+        counts.into_iter().for_each(|(what, count)| *happened.entry(what).or_default() += count);
+    }
+    println!("{seeds} seeds: {happened:#?}");
+    let expected = ["checkpoints", "erased disks", "outdated disks", "pieces", "torn writes"];
+    for what in expected.into_iter().chain(["hosts that left", "replaced entries"]) {
+        assert!(seeds < 60 || happened.contains_key(what), "there were no {what}");
+    }
+}
+
+#[test]
+fn a_seed_repeats_its_run() {
+    assert_eq!(World::run(3, None), World::run(3, None));
+}
+
+#[test]
+fn planted_bugs_are_found() {
+    let bugs = [
+        (Bug::VoteForgotten, "has forgotten its vote"),
+        (Bug::ConfirmedBeforeSync, "is lost"),
+        (Bug::OldLeaderDelivers, "at the same time"),
+    ];
+    for (bug, verdict) in bugs {
+        let mut failures =
+            (1..=60).filter_map(|seed| catch_unwind(|| World::run(seed, Some(bug))).err());
+        let is_found =
+            failures.any(|it| it.downcast_ref::<String>().is_some_and(|it| it.contains(verdict)));
+        assert!(is_found, "{bug:?}");
+    }
+}

@@ -1,0 +1,177 @@
+//! The hosts, the network between them, and the course of a run.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use prost::Message;
+use ringway_checker::chance::{Chance, Rate};
+use ringway_cluster::wire::Envelope;
+use ringway_gateway::cluster::Request;
+use ringway_proto::JoinClusterRequest;
+
+use crate::clients::Clients;
+use crate::host::Host;
+
+/// Faults in each run.
+const FAULTS: u32 = 25;
+/// Milliseconds within which a cluster without faults is whole, and its queues are empty.
+const RECOVERY_MS: u64 = 120_000;
+
+/// A planted bug.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Bug {
+    VoteForgotten,
+    ConfirmedBeforeSync,
+    OldLeaderDelivers,
+}
+
+pub type Counts = BTreeMap<&'static str, u64>;
+
+/// What all hosts have in common.
+pub struct Shared {
+    pub now_ms: u64,
+    pub chance: Chance,
+    pub bug: Option<Bug>,
+    pub clients: Clients,
+    /// The hash of the queues after each entry.
+    pub states: BTreeMap<u64, u64>,
+    /// The id of the leader of each term.
+    pub leaders: BTreeMap<u64, u64>,
+    counts: Counts,
+}
+
+impl Shared {
+    pub fn count(&mut self, what: &'static str) {
+        *self.counts.entry(what).or_default() += 1;
+    }
+}
+
+pub struct World {
+    pub shared: Shared,
+    pub hosts: Vec<Host>,
+    /// Directions in which nothing arrives.
+    pub cut: BTreeSet<(usize, usize)>,
+    /// The longest delay of messages to each host.
+    pub delays_ms: Vec<usize>,
+    /// How often a message is lost, and how often it arrives twice.
+    pub loss: Rate,
+    /// When a host was last asked to leave.
+    pub left_ms: u64,
+    /// Messages with their recipients, by the time of their arrival.
+    in_flight: BTreeMap<u64, Vec<(usize, Vec<u8>)>>,
+}
+
+impl World {
+    /// Panics if a rule is broken.
+    pub fn run(seed: u64, bug: Option<Bug>) -> Counts {
+        let (clients, states, leaders, counts) = Default::default();
+        let chance = Chance::new(seed);
+        let mut shared = Shared { now_ms: 0, chance, bug, clients, states, leaders, counts };
+        let count = shared.chance.pick(&[3, 3, 5]);
+        let hosts = (0..count).map(|number| Host::new(number, &mut shared)).collect();
+        let (cut, loss, left_ms, in_flight) = Default::default();
+        let mut world =
+            Self { shared, hosts, cut, delays_ms: vec![2; count], loss, left_ms, in_flight };
+        world.pass(10);
+        world.hosts[0].ask(Request::Init);
+        world.until("the cluster is created", |world| world.leader().is_some());
+        for _ in 0..FAULTS {
+            let pause = world.shared.chance.pick(&[20, 300, 1_000, 2_000, 4_000]);
+            world.pass(pause);
+            world.cause_fault();
+        }
+        world.heal();
+        world.until("the cluster is whole", Self::is_whole);
+        world.shared.clients.puts_no_more = true;
+        let is_empty = |world: &Self| world.leader().is_some_and(|it| world.hosts[it].is_empty());
+        world.until("the queues are empty", is_empty);
+        world.shared.counts.insert("messages", world.shared.clients.check_all_delivered());
+        world.shared.counts.insert("leaders", world.shared.leaders.len() as u64);
+        world.shared.counts
+    }
+
+    pub fn pass(&mut self, ms: u64) {
+        let end = self.shared.now_ms + ms;
+        while self.shared.now_ms < end {
+            self.step();
+        }
+    }
+
+    pub fn until(&mut self, what: &str, is_reached: impl Fn(&Self) -> bool) {
+        let end = self.shared.now_ms + RECOVERY_MS;
+        while !is_reached(self) {
+            let all = || self.hosts.iter().map(Host::status).collect::<Vec<_>>();
+            assert!(self.shared.now_ms < end, "it never happens that {what}: {:#?}", all());
+            self.pass(50);
+        }
+    }
+
+    /// Returns the host that serves in the newest term.
+    pub fn leader(&self) -> Option<usize> {
+        let (term, _) = self.shared.leaders.last_key_value()?;
+        self.hosts.iter().position(|host| host.served_term() == Some(*term))
+    }
+
+    /// Returns true if exactly the current hosts vote.
+    pub fn is_whole(&self) -> bool {
+        let status = self.leader().and_then(|leader| self.hosts[leader].status());
+        let members = status.map(|status| status.members).unwrap_or_default();
+        let votes = |host: &Host| {
+            let member = members.iter().find(|it| it.id == format!("{:016x}", host.id));
+            member.is_some_and(|it| {
+                ["leader", "follower"].contains(&&*it.role) && it.lag < 5 && it.reachable
+            })
+        };
+        members.len() == self.hosts.len() && self.hosts.iter().all(votes)
+    }
+
+    fn step(&mut self) {
+        self.shared.now_ms += self.shared.chance.between(1, 10);
+        while let Some(due) =
+            self.in_flight.first_entry().filter(|it| *it.key() <= self.shared.now_ms)
+        {
+            for (to, bytes) in due.remove() {
+                self.hosts[to].receive(Envelope::decode(&*bytes).expect("it was encoded"));
+            }
+        }
+        for from in 0..self.hosts.len() {
+            for (address, envelope) in self.hosts[from].turn(&mut self.shared) {
+                self.send(from, &address, &envelope);
+            }
+        }
+        if self.shared.chance.once_in(30) {
+            self.operate();
+        }
+    }
+
+    fn send(&mut self, from: usize, address: &str, envelope: &Envelope) {
+        let to = self.hosts.iter().position(|host| host.address == address).expect("a host");
+        let chance = &mut self.shared.chance;
+        if self.cut.contains(&(from, to)) || chance.happens(self.loss) {
+            return;
+        }
+        if !self.hosts[to].is_running() && chance.once_in(2) {
+            return self.hosts[from].refused_by(address);
+        }
+        for _ in 0..=u8::from(chance.happens(self.loss)) {
+            let at = self.shared.now_ms + chance.magnitude(self.delays_ms[to]) as u64;
+            self.in_flight.entry(at).or_default().push((to, envelope.encode_to_vec()));
+        }
+    }
+
+    /// Does for one host what its status tells an operator to do.
+    fn operate(&mut self) {
+        let [one, other] = [0; 2].map(|_| self.shared.chance.below(self.hosts.len()));
+        let (member, host) = (self.hosts[other].address.clone(), &mut self.hosts[one]);
+        let problem = host.status().map(|status| status.problem).unwrap_or_default();
+        if problem.contains("no member of a cluster yet") {
+            host.ask(Request::Join(JoinClusterRequest { member, replaces: String::new() }));
+        } else if problem.contains("has left") {
+            self.shared.count("hosts that left");
+            host.erase(&mut self.shared);
+        } else if problem.contains("has lost changes") {
+            assert!(host.is_outdated, "{} is excluded without a reason", host.address);
+            self.shared.count("outdated disks");
+            host.erase(&mut self.shared);
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! Connects a shard with the thread that replicates its changes, while this host leads a cluster.
+//!
+//! The shard proposes the changes of its turns over a ring, and learns up to which position a
+//! majority of the hosts has synced them. It knows nothing else about the cluster.
+
+use crate::limits::{
+    LOG_BEHIND_BYTES_MAX, PROPOSAL_BYTES, PROPOSAL_SLOTS, SMALL_PROPOSALS_IN_FLIGHT_MAX,
+};
+use crate::machine::doorbell::Doorbell;
+use crate::path::stores::Stores;
+use crate::storage::replicated::add_section;
+use bytes::Bytes;
+use rtrb::{Consumer, Producer, RingBuffer};
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+use std::task::Waker;
+
+/// The changes of one or more whole turns of a shard.
+#[derive(Debug)]
+pub struct Proposal {
+    /// The position of the last change in the journal of the shard.
+    pub position: u64,
+    /// A [section](crate::storage::replicated) for each turn and partition.
+    pub sections: Bytes,
+}
+
+/// What the cluster tells a shard. No value guards other memory, so relaxed accesses suffice; the
+/// doorbell orders them with the sleep of the shard.
+#[derive(Debug, Default)]
+struct Shared {
+    committed: AtomicU64,
+    is_full: AtomicBool,
+    must_stop: AtomicBool,
+    is_deposed: AtomicBool,
+    doorbell: OnceLock<Arc<Doorbell>>,
+}
+
+/// The end of a shard.
+#[derive(Debug)]
+pub struct Proposer {
+    ring: Producer<Proposal>,
+    shared: Arc<Shared>,
+    cluster: Waker,
+    /// Changes that are not proposed yet, and the position of the last one.
+    gathered: Vec<u8>,
+    position: u64,
+    /// The positions and lengths of the proposals that are not committed, and the sum of the
+    /// lengths.
+    in_flight: VecDeque<(u64, usize)>,
+    in_flight_bytes: usize,
+}
+
+/// The end of the cluster. Dropping it deposes the shard, which then ends without another reply.
+#[derive(Debug)]
+pub struct Proposals {
+    ring: Consumer<Proposal>,
+    shared: Arc<Shared>,
+}
+
+/// Creates both ends. `cluster` is woken for each proposal.
+pub fn connect(cluster: Waker) -> (Proposer, Proposals) {
+    let ((ring, from_shard), shared) = (RingBuffer::new(PROPOSAL_SLOTS), Arc::<Shared>::default());
+    let proposals = Proposals { ring: from_shard, shared: shared.clone() };
+    let (gathered, position, in_flight, in_flight_bytes) = Default::default();
+    (Proposer { ring, shared, cluster, gathered, position, in_flight, in_flight_bytes }, proposals)
+}
+
+impl Proposer {
+    /// Lets the cluster wake the shard.
+    pub(crate) fn wake_with(&self, doorbell: Arc<Doorbell>) {
+        self.shared.doorbell.get_or_init(|| doorbell);
+    }
+
+    /// Tells the journal what the cluster has committed.
+    pub fn note_committed(&mut self, stores: &Stores) {
+        let committed = self.shared.committed.load(Relaxed);
+        while let Some((_, bytes)) = self.in_flight.pop_front_if(|(last, _)| *last <= committed) {
+            self.in_flight_bytes -= bytes;
+        }
+        stores.journal().commit(committed);
+    }
+
+    /// Takes the changes that the stores of a shard have recorded, and proposes them. While earlier
+    /// proposals are in flight, few changes wait for more.
+    pub fn propose(&mut self, shard: usize, stores: &mut Stores) {
+        if self.position != stores.journal().appended() {
+            self.position = stores.journal().appended();
+            for (partition, store) in stores.partitions().of_shard(shard).zip(stores.iter_mut()) {
+                if store.has_changes() {
+                    let changes = |out: &mut Vec<u8>| _ = store.append_changes(out);
+                    add_section(&mut self.gathered, partition as u16, changes);
+                }
+            }
+        }
+        let (position, bytes) = (self.position, self.gathered.len());
+        let proposed = self.in_flight.back().map_or(stores.journal().committed(), |last| last.0);
+        let most =
+            if bytes < PROPOSAL_BYTES { SMALL_PROPOSALS_IN_FLIGHT_MAX } else { PROPOSAL_SLOTS };
+        if position > proposed && self.in_flight.len() < most {
+            let next = Vec::with_capacity(bytes.min(2 * PROPOSAL_BYTES));
+            let sections = std::mem::replace(&mut self.gathered, next).into();
+            let pushed = self.ring.push(Proposal { position, sections });
+            pushed.expect("the ring has a slot for each proposal in flight");
+            self.in_flight.push_back((position, bytes));
+            self.in_flight_bytes += bytes;
+            self.cluster.wake_by_ref();
+        }
+    }
+
+    /// Returns true if there are new changes or commits, or if the shard is deposed.
+    #[inline]
+    pub fn has_work(&self, stores: &Stores) -> bool {
+        let journal = stores.journal();
+        journal.appended() != self.position
+            || journal.committed() != self.shared.committed.load(Relaxed)
+            || self.is_deposed()
+    }
+
+    /// Returns true if all proposals are committed.
+    pub fn is_quiet(&self) -> bool {
+        self.in_flight.is_empty()
+    }
+
+    /// Returns true if so much waits for a majority that no more puts should be accepted.
+    pub fn is_behind(&self) -> bool {
+        self.gathered.len() + self.in_flight_bytes > LOG_BEHIND_BYTES_MAX
+    }
+
+    /// Returns true if too many disks of the cluster are full.
+    pub fn is_full(&self) -> bool {
+        self.shared.is_full.load(Relaxed)
+    }
+
+    /// Returns true if another host is about to lead. Changes are committed for a moment longer.
+    pub fn must_stop(&self) -> bool {
+        self.shared.must_stop.load(Relaxed)
+    }
+
+    /// Returns true if nothing is committed any more.
+    pub fn is_deposed(&self) -> bool {
+        self.shared.is_deposed.load(Relaxed)
+    }
+}
+
+impl Proposals {
+    /// Takes the next proposal.
+    pub fn take(&mut self) -> Option<Proposal> {
+        self.ring.pop().ok()
+    }
+
+    /// Lets the replies leave that depend on changes up to this position.
+    pub fn commit(&self, position: u64) {
+        self.shared.committed.store(position, Relaxed);
+        self.wake();
+    }
+
+    /// Lets the shard refuse puts, or accept them again.
+    pub fn set_full(&self, is_full: bool) {
+        if self.shared.is_full.swap(is_full, Relaxed) != is_full {
+            self.wake();
+        }
+    }
+
+    /// Lets the shard answer the requests that it has carried out, and end its connections.
+    pub fn stop(&self) {
+        self.shared.must_stop.store(true, Relaxed);
+        self.wake();
+    }
+
+    /// Returns true if the shard has ended.
+    pub fn has_ended(&self) -> bool {
+        self.ring.is_abandoned()
+    }
+
+    fn wake(&self) {
+        self.shared.doorbell.get().into_iter().for_each(|doorbell| _ = doorbell.ring_if_parked());
+    }
+}
+
+impl Drop for Proposals {
+    fn drop(&mut self) {
+        self.shared.is_deposed.store(true, Relaxed);
+        self.wake();
+    }
+}

@@ -1,0 +1,211 @@
+//! `ringway cluster`: creates a cluster, shows its members and changes them.
+
+mod http;
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use clap::{Args, Subcommand};
+use ringway_client::complete_address;
+use ringway_gateway::proto::{ClusterMember, ClusterStatus};
+use serde_json::json;
+
+use crate::connect::{EVERYWHERE, ServerArguments};
+use crate::failure::{Failure, Outcome};
+use crate::output::{print_document, print_rows};
+use crate::units::Size;
+use http::Server;
+
+/// The usual port of `--cluster-listen`.
+const PORT: u16 = 7310;
+/// The pause between two looks whether a change is complete.
+const LOOK: Duration = Duration::from_millis(100);
+/// How long a change may take, unless it copies the queues to a host.
+const PATIENCE: Duration = Duration::from_secs(20);
+/// The time between two notes that a host is still catching up.
+const NOTE: Duration = Duration::from_secs(5);
+
+const EXAMPLES: &str = "\
+Examples:
+  ringway serve --data queues --cluster-listen HOST   on each host
+  ringway cluster init                                on the first host
+  ringway cluster join FIRST                          on each other host
+  ringway cluster ls                                  on any host
+
+A MEMBER is the address of a host's --cluster-listen; the port is 7310 unless it is named.
+Each command waits until its change is complete, and then lists the members.
+Exit codes: 0 done; 1 it failed, or the host serves no queues; 2 wrong usage.";
+
+#[derive(Args)]
+#[command(after_help = EXAMPLES)]
+pub struct ClusterArguments {
+    #[command(flatten)]
+    server: ServerArguments,
+
+    /// Print one JSON document
+    #[arg(long, global = true, help_heading = EVERYWHERE)]
+    json: bool,
+
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Subcommand)]
+enum Verb {
+    /// List the members with their roles, their lag and their disks
+    Ls,
+    /// Create a cluster whose only member is this host; it keeps its queues
+    Init,
+    /// Let this host join a cluster; its data directory must be new
+    Join {
+        /// Any member of the cluster
+        #[arg(value_parser = member_address)]
+        member: String,
+    },
+    /// Let this host join a cluster in place of another one
+    Replace {
+        /// The member that leaves when this host has caught up; it may be down
+        #[arg(value_parser = member_address)]
+        old: String,
+        /// Any member that is running
+        #[arg(long, value_name = "MEMBER", value_parser = member_address)]
+        via: String,
+    },
+    /// Remove a member, which may be down
+    Leave {
+        /// The member that leaves
+        #[arg(value_parser = member_address)]
+        member: String,
+    },
+    /// Let another member lead
+    Lead {
+        /// The next leader
+        #[arg(value_parser = member_address)]
+        member: String,
+    },
+    /// Create a new cluster from the data of this host, after the majority is lost for good
+    Recover {
+        /// Confirm that changes are lost which only the other hosts have
+        #[arg(long)]
+        accept_data_loss: bool,
+    },
+}
+
+/// Completes the address of a member to `host:port`.
+pub fn member_address(text: &str) -> Result<String, String> {
+    let wrong = || format!("'{text}' is not an address: write HOST:PORT, such as localhost:{PORT}");
+    let complete = complete_address(text).ok().filter(|_| !text.contains(['/', ',']));
+    let complete = complete.ok_or_else(wrong)?;
+    match complete.strip_suffix(":7311") {
+        Some(host) if complete != text.trim() => Ok(format!("{host}:{PORT}")),
+        _ => Ok(complete),
+    }
+}
+
+/// Carries out one verb.
+pub fn run(arguments: &ClusterArguments) -> Outcome {
+    let server = Server::new(&arguments.server);
+    let status = match server.and_then(|server| carry_out(&server, &arguments.verb)) {
+        Err(failure) if arguments.json => {
+            return print_document(&failure.document()).and(Err(failure));
+        }
+        status => status?,
+    };
+    if arguments.json {
+        print_document(&json!(status))?;
+    } else if !status.members.is_empty() {
+        let heading = ["member", "role", "state", "clients", "version", "disk", "stored", "lag"];
+        print_rows(&heading, 6, status.members.iter().map(row))?;
+    }
+    match arguments.verb {
+        Verb::Ls if !status.problem.is_empty() => {
+            Err(Failure::failed(status.problem, http::MANUAL))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn carry_out(server: &Server, verb: &Verb) -> Result<ClusterStatus, Failure> {
+    let has_leader = |status: &ClusterStatus| !status.leader.is_empty();
+    match verb {
+        Verb::Ls => server.status(),
+        Verb::Init => wait(server, server.change("init", &json!({}))?, has_leader),
+        Verb::Recover { accept_data_loss } => {
+            let request = json!({ "accept_data_loss": accept_data_loss });
+            wait(server, server.change("recover", &request)?, has_leader)
+        }
+        Verb::Join { member } => join(server, member, ""),
+        Verb::Replace { old, via } => join(server, via, old),
+        Verb::Leave { member } => {
+            let status = server.change("leave", &json!({ "member": member }))?;
+            wait(server, status, |status| roles(status, member).is_empty())
+        }
+        Verb::Lead { member } => {
+            let status = server.change("lead", &json!({ "member": member }))?;
+            wait(server, status, |status| status.leader.eq_ignore_ascii_case(member))
+        }
+    }
+}
+
+fn join(server: &Server, member: &str, old: &str) -> Result<ClusterStatus, Failure> {
+    let status = server.change("join", &json!({ "member": member, "replaces": old }))?;
+    let host = status.host.clone();
+    wait(server, status, |status| {
+        let is_replaced = old.eq_ignore_ascii_case(&host) || roles(status, old).is_empty();
+        is_replaced && matches!(roles(status, &host)[..], ["follower" | "leader"])
+    })
+}
+
+fn roles<'a>(status: &'a ClusterStatus, address: &str) -> Vec<&'a str> {
+    let found = status.members.iter().filter(|member| member.address.eq_ignore_ascii_case(address));
+    found.map(|member| &*member.role).collect()
+}
+
+/// Returns the first status in which a change is complete.
+fn wait(
+    server: &Server,
+    mut status: ClusterStatus,
+    is_complete: impl Fn(&ClusterStatus) -> bool,
+) -> Result<ClusterStatus, Failure> {
+    let mut since = Instant::now();
+    while !is_complete(&status) {
+        let copies = |it: &&ClusterMember| it.role == "joining" && it.reachable && it.disk == "ok";
+        if let Some(member) = status.members.iter().find(copies).filter(|_| since.elapsed() > NOTE)
+        {
+            eprintln!("{} is catching up; that continues if you press Ctrl-C", member.address);
+            since = Instant::now();
+        }
+        if since.elapsed() > PATIENCE {
+            let remedy = "`ringway cluster ls` shows which host is missing or behind";
+            return Err(Failure::failed("the change has begun, but is not complete", remedy));
+        }
+        thread::sleep(LOOK);
+        // A connection ends when another host begins to lead.
+        status = server.status().unwrap_or(status);
+    }
+    Ok(status)
+}
+
+fn row(member: &ClusterMember) -> Vec<String> {
+    let ClusterMember { address, role, clients, version, disk, .. } = member.clone();
+    let state = if member.reachable { "up" } else { "down" }.to_owned();
+    let stored = Size(member.disk_bytes.next_multiple_of(1 << 20)).to_string();
+    vec![address, role, state, clients, version, disk, stored, member.lag.to_string()]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::member_address;
+
+    #[test]
+    fn members_have_their_own_usual_port() {
+        let cases =
+            [(" a ", "a:7310"), ("a:7311", "a:7311"), ("a:1", "a:1"), ("::1", "[::1]:7310")];
+        for (text, complete) in cases {
+            assert_eq!(member_address(text).as_deref(), Ok(complete));
+        }
+        for wrong in ["", "a,b", "ringway://a", "a:port"] {
+            assert!(member_address(wrong).expect_err(wrong).contains("localhost:7310"));
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! The settings of a cluster's host.
+
+use std::net::ToSocketAddrs;
+
+use ringway_cluster::host::{Credentials, HostConfig};
+use ringway_cluster::limits::SECRET_BYTES_MIN;
+use ringway_gateway::Gateway;
+use ringway_shards::plane::PlaneConfig;
+use ringway_shards::storage::files::FileSizes;
+
+use crate::cluster::member_address;
+use crate::failure::Failure;
+use crate::settings::Settings;
+use crate::text;
+
+const MAKE_SECRET: &str = "give all hosts the same file with --cluster-secret-file; \
+    `head -c 32 /dev/urandom | base64` makes a secret";
+
+/// Returns `None` for a single host.
+pub fn check(
+    settings: &Settings,
+    plane: &PlaneConfig,
+    gateway: Gateway,
+) -> Result<Option<HostConfig>, Failure> {
+    let wrong =
+        |sentence: &str, remedy| Failure::usage(format!("cluster_listen: {sentence}"), remedy);
+    if settings.cluster_listen.is_empty() {
+        return match settings.cluster_secret_file {
+            Some(_) => Err(wrong("there is a secret for a cluster, but no address", "add one")),
+            None => Ok(None),
+        };
+    }
+    if settings.data.is_none() {
+        return Err(wrong("a host of a cluster needs a data directory", "add --data DIR"));
+    }
+    if !settings.http {
+        let remedy = "leave http on; --http-listen can keep it on loopback";
+        return Err(wrong("`ringway cluster` needs HTTP", remedy));
+    }
+    let example = "write the address at which the other hosts reach this one";
+    let address = member_address(&settings.cluster_listen).map_err(|why| wrong(&why, example))?;
+    let listen = address.to_socket_addrs().ok().and_then(|mut found| found.next());
+    let listen = listen.ok_or_else(|| wrong(&format!("'{address}' has no address"), example))?;
+    let name = match (listen.ip().is_unspecified(), &plane.advertise) {
+        (false, _) => address.rsplit_once(':').unwrap_or_default().0.to_owned(),
+        (true, Some(name)) => name.clone(),
+        (true, None) => {
+            return Err(wrong(
+                "other hosts cannot connect to it",
+                "name this host with --advertise",
+            ));
+        }
+    };
+    let (secret, is_reached) = (secret(settings)?, !listen.ip().is_loopback());
+    let checks_clients =
+        !plane.token.is_empty() || plane.users.is_some() || settings.client_ca.is_some();
+    if secret.is_empty() && (checks_clients || (is_reached && !settings.insecure)) {
+        return Err(wrong(
+            "without a secret, any program could join and read all queues",
+            MAKE_SECRET,
+        ));
+    }
+    if is_reached && plane.certificates.is_none() && !settings.insecure {
+        let remedy = "add --cert and --key, or accept that with --insecure";
+        return Err(wrong("messages between hosts would not be encrypted", remedy));
+    }
+    let credentials = Credentials::new(secret.as_bytes(), plane.certificates.clone());
+    Ok(Some(HostConfig { listen, name, credentials, sizes: FileSizes::default(), gateway }))
+}
+
+/// Line endings and spaces do not count, so the file may be copied with any editor.
+fn secret(settings: &Settings) -> Result<String, Failure> {
+    let Some(path) = &settings.cluster_secret_file else { return Ok(String::new()) };
+    let wrong = |why: String| {
+        Failure::usage(format!("cluster_secret_file: {}: {why}", path.display()), MAKE_SECRET)
+    };
+    let text = text::read(path).map_err(|error| wrong(error.to_string()))?;
+    let secret: String = text.split_whitespace().collect();
+    if secret.len() < SECRET_BYTES_MIN {
+        return Err(wrong(format!("the secret has fewer than {SECRET_BYTES_MIN} characters")));
+    }
+    Ok(secret)
+}

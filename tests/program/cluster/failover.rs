@@ -1,0 +1,136 @@
+//! Hosts end, hang and return, and clients continue.
+
+use std::time::Duration;
+
+use ringway_client::{Batch, Client, Code, NewMessage, Options, QueueOptions, TakeOptions, grpc};
+
+use super::{Cluster, curl, until};
+use crate::command::run;
+
+#[test]
+fn puts_are_stored_once_while_leaders_are_killed() {
+    Cluster::of(3, &[]).under_load(|cluster, more| {
+        for _ in 0..3 {
+            let leader = cluster.leader();
+            cluster.kill(leader);
+            more();
+            run(&["data", "check", &cluster.data(leader)]).well();
+            cluster.start(leader);
+        }
+    });
+}
+
+#[test]
+fn five_hosts_survive_the_loss_of_two() {
+    Cluster::of(5, &[]).under_load(|cluster, more| {
+        cluster.kill(cluster.leader());
+        more();
+        cluster.kill(cluster.leader());
+    });
+}
+
+#[test]
+fn a_rolling_restart_fails_no_put() {
+    Cluster::of(3, &[]).under_load(|cluster, more| {
+        for _ in 0..3 {
+            let leader = cluster.leader();
+            cluster.server(leader).signal("TERM");
+            let (status, said) = cluster.servers[leader].take().expect("it runs").ended();
+            let after = said.rsplit("this host leads").next().unwrap_or_default();
+            assert!(status.success() && after.contains(":7310 leads the cluster"), "{said}");
+            cluster.start(leader);
+            more();
+        }
+    });
+}
+
+#[test]
+fn leases_keys_and_spread_queues_continue() {
+    let mut cluster = Cluster::of(3, &[]);
+    let client = cluster.client();
+    let jobs = client.declare("jobs", None).expect("declared");
+    let options = QueueOptions { spread: 4, ..QueueOptions::default() };
+    let results = client.declare("results", Some(options)).expect("declared");
+    let mut batch = Batch::default();
+    for payload in ["first", "second"] {
+        batch.add(&NewMessage::new(payload).key("key")).expect("there is room");
+        client.put(results, &[payload]).expect("put");
+    }
+    client.put_batch(jobs, &batch).expect("put");
+    let one = TakeOptions { messages_max: 1, ..TakeOptions::default() };
+    let first = client.take(jobs, &one).expect("taken");
+    cluster.kill(cluster.leader());
+    assert!(client.take(jobs, &one).expect("taken").is_empty(), "the key is busy");
+    assert_eq!(client.ack(&first, &[first.all()]).expect("settled").settled, 1);
+    for queue in [jobs, results, results] {
+        assert_eq!(client.take(queue, &one).expect("taken").count(), 1);
+    }
+}
+
+#[test]
+fn a_leader_that_was_stopped_delivers_nothing() {
+    let cluster = Cluster::of(3, &[]);
+    let (leader, client) = (cluster.leader(), cluster.client());
+    let of_old = cluster.server(leader).client();
+    let queue = of_old.declare("jobs", None).expect("declared");
+    client.put(queue, &["only"]).expect("put");
+    cluster.server(leader).signal("STOP");
+    let late = std::thread::spawn(move || of_old.take(queue, &TakeOptions::default()));
+    assert_eq!(client.take(queue, &TakeOptions::default()).expect("it finds the next").count(), 1);
+    cluster.server(leader).signal("CONT");
+    assert!(late.join().expect("it ends").expect("it is repeated").is_empty());
+}
+
+#[test]
+fn followers_serve_all_protocols_and_a_minority_says_why_not() {
+    let mut cluster = Cluster::of(3, &[]);
+    let (address, url) =
+        (format!("{}:7311", cluster.ip(2)), format!("http://{}:7311", cluster.ip(2)));
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().expect("built");
+    let options = Options { connect_timeout: Duration::from_secs(20), ..Options::default() };
+    let over_grpc =
+        runtime.block_on(grpc::Client::connect(&cluster.address(), &options)).expect("up");
+    runtime.block_on(over_grpc.declare("jobs", None)).expect("declared");
+    let put = || curl(&format!("{url}/v1/queues/jobs/messages"), &["-d", "hello"]);
+    assert!(put().contains(r#""level":"replicated""#));
+    let metrics = curl(&format!("{url}/metrics"), &[]);
+    assert_eq!(metrics.matches("\nringway_member_reachable{").count(), 3);
+    let alerts = include_str!("../../../deploy/alerts.yml").split([' ', '(', '[']);
+    for metric in alerts.filter(|word| word.starts_with("ringway_")) {
+        assert!(metrics.contains(&format!("# TYPE {metric} ")), "there is no metric {metric}");
+    }
+    cluster.kill(0);
+    assert!(!runtime.block_on(over_grpc.declare("jobs", None)).expect("another host answers"));
+
+    cluster.kill(1);
+    until("the host gives up", || cluster.ask(2, "ls").stderr.contains("no majority"));
+    let refused = put();
+    assert!(refused.contains(" 503 ") && refused.contains("no majority"), "{refused}");
+    assert!(curl(&format!("{url}/readyz"), &[]).contains(" 503 "));
+    assert!(curl(&format!("{url}/healthz"), &[]).contains(" 200 "));
+    let refused = Client::connect(&cluster.address(), &options).expect_err("there is no leader");
+    assert!(refused.code() == Some(Code::Draining) && refused.to_string().contains("no majority"));
+    let refused = runtime.block_on(async {
+        grpc::Client::connect(&address, &options).await?.declare("a", None).await
+    });
+    assert!(refused.expect_err("there is no leader").to_string().contains("no majority"));
+
+    cluster.start(0);
+    until("it serves again", || cluster.server(2).queue(&["ls"]).stdout == "jobs\t1\t0\n");
+}
+
+#[test]
+fn changes_of_the_leader_leave_no_threads_behind() {
+    let cluster = Cluster::of(3, &[]);
+    let threads = || {
+        std::fs::read_dir(format!("/proc/{}/task", cluster.server(0).pid()))
+            .expect("it runs")
+            .count()
+    };
+    let before = threads();
+    for host in [1, 0].repeat(4) {
+        cluster.ask(2, &format!("lead {}", cluster.ip(host))).well();
+    }
+    until("the old shards have ended", || threads() <= before);
+}

@@ -1,0 +1,100 @@
+//! Hosts join, leave and are replaced, and operators make mistakes.
+
+use std::fs;
+
+use super::{Cluster, ask, until};
+use crate::command::{Server, run};
+
+#[test]
+fn all_hosts_are_replaced_under_load() {
+    Cluster::of(3, &[]).under_load(|cluster, more| {
+        // The leader, while it runs.
+        cluster.start(3);
+        let members =
+            cluster.ask(3, &format!("replace {} --via {}", cluster.ip(0), cluster.ip(1))).well();
+        assert!(members.lines().count() == 3 && !members.contains(&cluster.ip(0)), "{members}");
+        until("it knows", || cluster.ask(0, "ls").stderr.contains("has left its cluster"));
+        more();
+        // A host that has lost its disk.
+        cluster.erase(1);
+        cluster.start(1);
+        assert_eq!(cluster.ask(1, &format!("join {}", cluster.ip(3))).well().lines().count(), 3);
+        more();
+        // In two steps, and at its own request.
+        cluster.start(4);
+        assert_eq!(cluster.ask(4, &format!("join {}", cluster.ip(1))).well().lines().count(), 4);
+        cluster.ask(2, &format!("leave {}", cluster.ip(2))).well();
+        cluster.kill(2);
+        assert_eq!(cluster.ask(4, &format!("lead {}", cluster.ip(4))).well().lines().count(), 3);
+    });
+}
+
+#[test]
+fn a_minority_is_recovered_only_on_purpose() {
+    let mut cluster = Cluster::of(3, &[]);
+    assert!(cluster.ask(1, "recover --accept-data-loss").one_line(1).contains("has a majority"));
+    // So the last host has all that was acknowledged.
+    cluster.kill(1);
+    cluster.server(2).queue(&["declare", "jobs"]).well();
+    cluster.server(2).queue_with_input(&["put", "jobs"], b"kept\n").well();
+    cluster.kill(0);
+    assert!(cluster.ask(2, "recover").one_line(1).contains("--accept-data-loss"));
+    assert_eq!(cluster.ask(2, "recover --accept-data-loss").well().lines().count(), 1);
+    // A host of the old cluster does not disturb the new one.
+    cluster.start(0);
+    cluster.erase(1);
+    cluster.start(1);
+    assert_eq!(cluster.ask(1, &format!("join {}", cluster.ip(2))).well().lines().count(), 2);
+    assert_eq!(cluster.server(1).queue(&["take", "jobs", "--ack"]).well(), "kept\n");
+}
+
+#[test]
+fn outdated_and_damaged_directories_are_refused() {
+    let mut cluster = Cluster::of(3, &[]);
+    run(&["data", "backup", &cluster.data(2), &cluster.data(3)]).well();
+    cluster.under_load(|_, _| ());
+    cluster.erase(2);
+    fs::rename(cluster.data(3), cluster.data(2)).expect("the test's own folder");
+    cluster.start(2);
+    until("it is excluded", || cluster.ask(2, "ls").stderr.contains("has lost changes"));
+
+    cluster.kill(1);
+    let data = cluster.data(1);
+    let serve = ["serve", "--listen", "127.0.0.1:0", "--log", "off", "--data", &data];
+    assert!(run(&serve).one_line(78).contains("add --cluster-listen"));
+    for file in fs::read_dir(&data).expect("it is there").flatten() {
+        if file.file_name().to_string_lossy().starts_with("checkpoint") {
+            let mut bytes = fs::read(file.path()).expect("it is there");
+            bytes.iter_mut().skip(110).take(1).for_each(|byte| *byte ^= 1);
+            fs::write(file.path(), bytes).expect("the test's own file");
+        }
+    }
+    let refused = run(&[&serve[..], &["--cluster-listen", &cluster.ip(1)]].concat());
+    assert!(refused.one_line(78).contains("damaged at byte 64"));
+}
+
+#[test]
+fn mistakes_are_explained() {
+    let mut cluster = Cluster::of(1, &[]);
+    let single = Server::start(&["--shards", "1", "--data", &cluster.data(2)]);
+    assert!(ask(&single.address, "init").one_line(1).contains("--cluster-listen"));
+    drop(single);
+    (1..3).for_each(|host| cluster.start(host));
+    let [first, second, _, absent] = [0, 1, 2, 3].map(|host| cluster.ip(host));
+    for (host, words, expected) in [
+        (0, "init".to_owned(), "already"),
+        (0, format!("leave {first}"), "no majority would be"),
+        (0, format!("lead {absent}"), "the members are"),
+        (1, "ls".to_owned(), "`ringway cluster init`"),
+        (1, "recover".to_owned(), "no data of a cluster"),
+        (1, format!("join {absent}"), "Connection refused"),
+        (1, format!("join {first}:7311"), "--cluster-listen"),
+        (1, format!("join {second}"), "there first"),
+        (1, format!("replace {absent} --via {first}"), "the members are"),
+        (2, format!("join {first}"), "would lose them"),
+        (3, "ls".to_owned(), "--address"),
+    ] {
+        let said = cluster.ask(host, &words).one_line(1);
+        assert!(said.contains(expected), "{words}: {said}");
+    }
+}

@@ -1,0 +1,162 @@
+//! Clusters of real processes, each on an address of loopback.
+
+mod failover;
+mod members;
+mod security;
+
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use ringway_client::{Client, Level, Options, QueueOptions, TakeOptions};
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::command::{Finished, Server, run};
+
+/// Longer than anything here takes on a slow and busy machine.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// Hosts that a test can have.
+const HOSTS: usize = 5;
+
+pub struct Cluster {
+    servers: [Option<Server>; HOSTS],
+    folder: TempDir,
+    /// The first three parts of its addresses, which no other cluster has.
+    network: String,
+    flags: Vec<String>,
+}
+
+/// Runs `ringway cluster`.
+pub fn ask(address: &str, words: &str) -> Finished {
+    let words: Vec<_> = words.split_whitespace().collect();
+    run(&[&["cluster", "--address", address], &words[..]].concat())
+}
+
+fn until(what: &str, mut is_reached: impl FnMut() -> bool) {
+    let began = Instant::now();
+    while !is_reached() {
+        assert!(began.elapsed() < PATIENCE, "it never happens that {what}");
+        thread::sleep(Duration::from_millis(20));
+    }
+}
+
+fn curl(url: &str, arguments: &[&str]) -> String {
+    let mut command = std::process::Command::new("curl");
+    command.args(["-sSi", "-m", "30", url]).args(arguments);
+    Finished::new(command.output().expect("curl is there")).well()
+}
+
+impl Cluster {
+    /// Starts no host yet. Each will get these flags.
+    pub fn new(flags: &[&str]) -> Self {
+        static NUMBER: AtomicU32 = AtomicU32::new(1);
+        let network =
+            format!("127.{}.{}", 100 + std::process::id() % 150, NUMBER.fetch_add(1, Relaxed));
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let flags = flags.iter().map(ToString::to_string).collect();
+        Self { servers: Default::default(), folder, network, flags }
+    }
+
+    pub fn of(hosts: usize, flags: &[&str]) -> Self {
+        let mut cluster = Self::new(flags);
+        cluster.grow_to(hosts);
+        cluster
+    }
+
+    /// Creates the cluster. Each host joins through the one before.
+    pub fn grow_to(&mut self, hosts: usize) {
+        self.start(0);
+        self.ask(0, "init").well();
+        for host in 1..hosts {
+            self.start(host);
+            self.ask(host, &format!("join {}", self.ip(host - 1))).well();
+        }
+    }
+
+    fn ip(&self, host: usize) -> String {
+        format!("{}.{}", self.network, host + 1)
+    }
+
+    pub fn data(&self, host: usize) -> String {
+        self.folder.path().join(host.to_string()).display().to_string()
+    }
+
+    /// The hosts have different numbers of shards.
+    fn start(&mut self, host: usize) {
+        let (ip, data, shards) = (self.ip(host), self.data(host), (1 + host % 3).to_string());
+        let mut flags = vec!["--listen", &ip, "--cluster-listen", &ip, "--data", &data];
+        flags.extend(["--shards", &shards, "--spin=0s", "--cluster-log-bytes=131072"]);
+        flags.extend(self.flags.iter().map(String::as_str));
+        self.servers[host] = Some(Server::start(&flags));
+    }
+
+    pub fn kill(&mut self, host: usize) {
+        self.servers[host] = None;
+    }
+
+    fn erase(&mut self, host: usize) {
+        self.kill(host);
+        std::fs::remove_dir_all(self.data(host)).expect("the test's own folder");
+    }
+
+    fn server(&self, host: usize) -> &Server {
+        self.servers[host].as_ref().expect("it runs")
+    }
+
+    fn ask(&self, host: usize, words: &str) -> Finished {
+        ask(&self.ip(host), words)
+    }
+
+    fn address(&self) -> String {
+        (0..HOSTS).map(|host| self.ip(host)).collect::<Vec<_>>().join(",")
+    }
+
+    pub fn client(&self) -> Client {
+        Client::new(&self.address(), &Options::default())
+    }
+
+    pub fn leader(&self) -> usize {
+        let status = ask(&self.address(), "ls --json").well();
+        let status: Value = serde_json::from_str(&status).expect("a document");
+        let leads = |host: &usize| status["leader"] == format!("{}:7310", self.ip(*host));
+        (0..HOSTS).find(leads).expect("a host leads")
+    }
+
+    /// Does something while a client with the usual options puts numbers. No put may fail, and each
+    /// number must be stored once. `act` gets a function that waits for further puts.
+    fn under_load(&mut self, act: impl FnOnce(&mut Self, &dyn Fn())) {
+        let (client, ends, count) = (self.client(), AtomicBool::new(false), AtomicU64::new(0));
+        let options = QueueOptions { dedup_ms: 600_000, ..QueueOptions::default() };
+        let queue = client.declare("numbers", Some(options)).expect("declared");
+        let (began, payload) = (Instant::now(), |number| format!("{number:01000}"));
+        thread::scope(|scope| {
+            let producer = scope.spawn(|| {
+                while !ends.load(Relaxed) && began.elapsed() < 2 * PATIENCE {
+                    let placed = client.put(queue, &[payload(count.load(Relaxed))]);
+                    assert_eq!(placed.expect("the client continues").level, Level::Replicated);
+                    count.fetch_add(1, Relaxed);
+                }
+            });
+            let more = || {
+                let enough = count.load(Relaxed) + 300;
+                until("puts continue", || count.load(Relaxed) > enough || producer.is_finished());
+            };
+            more();
+            act(self, &more);
+            more();
+            ends.store(true, Relaxed);
+        });
+        let all = TakeOptions { messages_max: 500, acknowledged: true, ..TakeOptions::default() };
+        let mut numbers = 0..count.into_inner();
+        while let Some(taken) =
+            Some(client.take(queue, &all).expect("taken")).filter(|it| !it.is_empty())
+        {
+            for message in taken.messages() {
+                let number = numbers.next().expect("no message is there twice");
+                assert!(message.record.payload == payload(number).as_bytes(), "{number} is next");
+            }
+        }
+        assert!(numbers.is_empty(), "{numbers:?} are lost");
+    }
+}
