@@ -28,11 +28,39 @@ pub enum Fault {
     Data,
     /// The server may use hardly more memory than it does.
     Memory,
+    /// All hosts of a cluster are killed at once.
+    KillAll,
+    /// A host reaches neither other hosts nor clients.
+    Unplug,
+    /// A host reaches its clients, but no other host.
+    Isolate,
+    /// Nothing gets from one host to one other.
+    CutLink,
+    /// The disk of a host is full.
+    FullDisk,
+    /// A host is killed, loses its disk and joins again.
+    EraseDisk,
+    /// A host leaves, and joins again with an empty disk.
+    Leave,
 }
 
 impl Fault {
-    /// Each of them.
-    pub const ALL: [Fault; 11] = [
+    /// The faults of a cluster.
+    pub const OF_CLUSTER: [Fault; 10] = [
+        Fault::KillServer,
+        Fault::StopServer,
+        Fault::DrainServer,
+        Fault::KillAll,
+        Fault::Unplug,
+        Fault::Isolate,
+        Fault::CutLink,
+        Fault::FullDisk,
+        Fault::EraseDisk,
+        Fault::Leave,
+    ];
+
+    /// The faults of a single server.
+    pub const OF_SERVER: [Fault; 11] = [
         Fault::KillClient,
         Fault::StopClient,
         Fault::Cut,
@@ -60,6 +88,13 @@ impl Fault {
             Fault::Descriptors => "limits on descriptors lowered",
             Fault::Data => "limits on data lowered",
             Fault::Memory => "limits on memory lowered",
+            Fault::KillAll => "whole clusters killed",
+            Fault::Unplug => "hosts unplugged",
+            Fault::Isolate => "hosts cut off from the others",
+            Fault::CutLink => "links between two hosts cut",
+            Fault::FullDisk => "disks filled",
+            Fault::EraseDisk => "disks erased",
+            Fault::Leave => "hosts that left and joined",
         }
     }
 }

@@ -10,9 +10,11 @@
 //! | `round/crash` | the server is killed, and stored queues outlive it |
 //! | `fault` | their names, and which is next |
 //! | `ground`, `server`, `room` | the server, the way to it, and what is done to it |
+//! | `cluster` | rounds with a cluster in place of the server |
 //! | `member` | a client's process, from inside and from outside |
 //! | `tally`, `recovery`, `report` | figures, causes and the verdict |
 
+mod cluster;
 mod fault;
 mod ground;
 mod member;
@@ -103,6 +105,9 @@ struct Settings {
     /// Shards of the server; where it stores its queues, each start has so many at most
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u16).range(1..=64))]
     shards: u16,
+    /// Use a cluster of 3 or 5 hosts, each in a network namespace
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=7))]
+    hosts: u16,
     /// The program that serves [default: `ringway` beside this one]
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
@@ -127,6 +132,12 @@ fn main() -> ExitCode {
         member::run(&arguments);
         return ExitCode::SUCCESS;
     }
+    if settings.hosts > 1
+        && let Err(why) = cluster::enter_namespaces()
+    {
+        eprintln!("{why}");
+        return ExitCode::FAILURE;
+    }
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let seed = settings.seed.unwrap_or(since.as_secs());
     let mut report = Report::new(seed);
@@ -138,7 +149,7 @@ fn main() -> ExitCode {
         report.violations.push(sentence);
     }
     print!("{report}");
-    if report.violations.is_empty() || settings.plant.is_some() {
+    if report.violations.is_empty() || settings.plant.is_some() || settings.hosts > 1 {
         // It is missing if no server has stored anything there.
         let _ = fs::remove_dir_all(&temporary);
     } else {
@@ -160,11 +171,14 @@ fn run(settings: &Settings, seed: u64, data: &Path, report: &mut Report) -> Resu
             .map_err(|error| format!("this program does not know where it is: {error}"))?
             .with_file_name("ringway"),
     };
+    if settings.hosts > 1 {
+        return cluster::run((settings, program, seed), &interrupted, report);
+    }
     let (shards, data, more) = (settings.shards, data.to_owned(), settings.serve.clone());
     let mut ground = Ground::new(Recipe { program, shards, data, more }, true)?;
     let mut faults = settings.only.clone();
     if faults.is_empty() {
-        faults = Fault::ALL.to_vec();
+        faults = Fault::OF_SERVER.to_vec();
     }
     if let Err(why) = &ground.room {
         println!("without limits on memory: {why}");

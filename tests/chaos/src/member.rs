@@ -159,6 +159,34 @@ impl Drop for Member {
     }
 }
 
+/// Waits until each member has had another answer.
+pub fn await_work(members: &[Member]) -> Result<(), String> {
+    let (since_ns, began) = (now_ns(), Instant::now());
+    while let Some(member) = members.iter().find(|member| !member.has_worked_since(since_ns)) {
+        if began.elapsed() > PATIENCE / 2 {
+            return Err(format!("client {} does nothing any more", member.number));
+        }
+        thread::sleep(Duration::from_millis(1));
+    }
+    Ok(())
+}
+
+/// Lets all members finish. Returns their histories, and a sentence for each that ends badly.
+pub fn dismiss_all(mut members: Vec<Member>) -> (Vec<Noted>, Vec<String>) {
+    let (mut all, mut wrong) = (Vec::new(), Vec::new());
+    members.iter_mut().for_each(Member::dismiss);
+    for member in members {
+        let (number, (status, noted)) = (member.number, member.end());
+        all.extend(noted);
+        match status {
+            None => wrong.push(format!("client {number} does not end")),
+            Some(status) if status.success() => {}
+            Some(status) => wrong.push(format!("client {number} ended with {status}")),
+        }
+    }
+    (all, wrong)
+}
+
 /// What a process that is gone had asked has an unknown outcome.
 fn end_sessions(history: &mut Vec<Noted>) {
     let (mut open, at_ns) = (BTreeSet::new(), now_ns());

@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::PathBuf;
 use std::thread;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ringway_chaos::crew::{self, Plant};
 use ringway_chaos::history::{History, Noted, judge, now_ns};
@@ -17,13 +17,10 @@ use ringway_checker::{Answer, Ask, Event, Push};
 use ringway_client::{Level, QueueId};
 
 use crate::ground::Ground;
-use crate::member::Member;
+use crate::member::{self, Member};
 use crate::recovery::{Recoveries, Relief, recoveries};
 use crate::tally::Tally;
 use crate::{PLACES, SLACK};
-
-/// Longer than a client needs to find its server again on a slow and busy host.
-const PATIENCE: Duration = Duration::from_secs(30);
 
 /// One round, from its first client to its judgement.
 pub struct Round<'g> {
@@ -206,41 +203,17 @@ impl<'g> Round<'g> {
         violations.extend(found.iter().map(ToString::to_string));
         let tally = Tally::of(&noted, &self.killed);
         let recoveries = recoveries(&noted, &self.reliefs);
-        let kept = if violations.is_empty() { None } else { self.keep(&noted) };
+        let kept = if violations.is_empty() { None } else { keep(&self.prefix, &noted) };
         Outcome { tally, recoveries, violations, kept }
-    }
-
-    /// Without faults every client works again.
-    fn wait_for_work(&mut self) {
-        let (since_ns, began) = (now_ns(), Instant::now());
-        for member in &self.members {
-            while !member.has_worked_since(since_ns) {
-                if began.elapsed() > PATIENCE {
-                    self.wrong.push(format!("client {} does nothing any more", member.number));
-                    break;
-                }
-                thread::sleep(Duration::from_millis(1));
-            }
-        }
     }
 
     fn calm(&mut self) -> Result<(), String> {
         self.look()?;
         self.set_clock(0)?;
-        self.wait_for_work();
-        self.members.iter_mut().for_each(Member::dismiss);
-        for member in std::mem::take(&mut self.members) {
-            let number = member.number;
-            let (status, noted) = member.end();
-            self.noted.extend(noted);
-            match status {
-                None => self.wrong.push(format!("client {number} does not end")),
-                Some(status) if !status.success() => {
-                    self.wrong.push(format!("client {number} ended with {status}"));
-                }
-                Some(_) => {}
-            }
-        }
+        self.wrong.extend(member::await_work(&self.members).err());
+        let (noted, wrong) = member::dismiss_all(std::mem::take(&mut self.members));
+        self.noted.extend(noted);
+        self.wrong.extend(wrong);
         // What was on its way to the server arrives, or never will.
         thread::sleep(HALF_OPEN + Duration::from_millis(100));
         Ok(())
@@ -262,16 +235,16 @@ impl<'g> Round<'g> {
         }
         queues.into_iter().try_for_each(|queue| direct.delete(queue).map(drop)).map_err(failed)
     }
+}
 
-    /// Writes the history of a round that was violated to a file, a line an event.
-    fn keep(&self, noted: &[Noted]) -> Option<PathBuf> {
-        let name = format!("ringway-{}.jsonl", self.prefix.trim_end_matches('/').replace('/', "-"));
-        let path = std::env::temp_dir().join(name);
-        let mut file = BufWriter::new(File::create(&path).ok()?);
-        for noted in noted {
-            serde_json::to_writer(&mut file, noted).ok()?;
-            file.write_all(b"\n").ok()?;
-        }
-        file.flush().ok().map(|()| path)
+/// Writes the history of a round that was violated to a file, a line an event.
+pub fn keep(prefix: &str, noted: &[Noted]) -> Option<PathBuf> {
+    let name = format!("ringway-{}.jsonl", prefix.trim_end_matches('/').replace('/', "-"));
+    let path = std::env::temp_dir().join(name);
+    let mut file = BufWriter::new(File::create(&path).ok()?);
+    for noted in noted {
+        serde_json::to_writer(&mut file, noted).ok()?;
+        file.write_all(b"\n").ok()?;
     }
+    file.flush().ok().map(|()| path)
 }

@@ -38,11 +38,6 @@ impl Server {
         room: Option<&Room>,
     ) -> Result<Self, String> {
         let mut command = Command::new(program);
-        for (name, _) in std::env::vars_os() {
-            if name.to_string_lossy().starts_with("RINGWAY_") {
-                command.env_remove(name);
-            }
-        }
         command.args(["serve", "--until-stdin-ends", "--advertise", HOST, "--heartbeat", "1s"]);
         command.args(["--drain", DRAIN, "--listen", &address.to_string()]);
         // A round reads what a drained server leaves behind, in the words for people.
@@ -51,12 +46,25 @@ impl Server {
         if let Some(data) = data {
             command.arg("--data").arg(data);
         }
+        Self::run(command, room)
+    }
+
+    /// Starts a command that serves until its stdin ends.
+    pub fn run(mut command: Command, room: Option<&Room>) -> Result<Self, String> {
+        for (name, _) in std::env::vars_os() {
+            if name.to_string_lossy().starts_with("RINGWAY_") {
+                command.env_remove(name);
+            }
+        }
         // Ctrl-C must reach this process alone: a server that drains by itself would be a fault
         // that the seed did not choose.
         command.process_group(0);
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
         let mut child = command.spawn().map_err(|error| {
-            format!("{} does not start ({error}): build it, or name it", program.display())
+            format!(
+                "{} does not start ({error}): build it, or name it",
+                command.get_program().display()
+            )
         })?;
         // It has hardly begun: nearly all of its memory is yet to come.
         room.map_or(Ok(()), |room| room.take_in(child.id()))?;

@@ -39,3 +39,15 @@ fn what_is_lost_or_doubled_is_found() {
         assert!(!good && said.contains(&format!("  {verdict}: ")), "{plant}: {said}");
     }
 }
+
+#[test]
+fn a_cluster_keeps_the_contract_while_hosts_fail() {
+    let script = "mount -t tmpfs none /run && ip netns add a && ip -n a link add b type bridge";
+    let trial = ["--map-root-user", "--net", "--mount", "sh", "-c", script];
+    if !Command::new("unshare").args(trial).output().is_ok_and(|it| it.status.success()) {
+        return println!("skipped: this user cannot create network namespaces with `ip`");
+    }
+    let (good, said) =
+        run(&["--hosts", "3", "--clients", "2", "--duration", "25s", "--every", "300ms"]);
+    assert!(good, "{said}");
+}

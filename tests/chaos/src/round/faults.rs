@@ -71,6 +71,7 @@ impl Round<'_> {
             Fault::Descriptors => self.fewer_descriptors(),
             Fault::Data => self.less_data(),
             Fault::Memory => self.less_memory(),
+            _ => Err(format!("the fault {fault:?} needs a cluster: add --hosts 3")),
         }
     }
 

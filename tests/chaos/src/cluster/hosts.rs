@@ -1,0 +1,123 @@
+//! The hosts of a cluster: each has a network namespace and a small disk of its own.
+//!
+//! The whole run is inside new namespaces for the network and for mounts, so it sends nothing to
+//! other hosts, and all that it creates ends with it.
+
+use std::path::PathBuf;
+use std::process::Command;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+
+use crate::server::Server;
+
+/// Small files and disks, so that each minute has checkpoints, and a disk is full at once.
+const LOG_BYTES: &str = "1048576";
+const DISK: &str = "size=256m";
+/// Longer than a host needs to catch up on a slow and busy machine.
+const PATIENCE: Duration = Duration::from_secs(90);
+
+pub struct Hosts {
+    program: PathBuf,
+    more: Vec<String>,
+    pub servers: Vec<Server>,
+}
+
+/// Runs a line of the shell, and returns what it prints.
+pub fn shell(line: &str) -> Result<String, String> {
+    let line = format!("PATH=$PATH:/usr/sbin:/sbin; {line}");
+    finish(Command::new("sh").args(["-ec", &line]))
+}
+
+fn finish(command: &mut Command) -> Result<String, String> {
+    let output = command.output().map_err(|error| format!("{command:?}: {error}"))?;
+    match output.status.success() {
+        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+        false => Err(format!("{command:?}: {}", String::from_utf8_lossy(&output.stderr))),
+    }
+}
+
+pub fn ip(host: usize) -> String {
+    format!("192.0.2.{}", 10 + host)
+}
+
+pub fn disk(host: usize) -> String {
+    format!("/run/disk{host}")
+}
+
+impl Hosts {
+    /// Creates the hosts and their cluster.
+    pub fn create(program: PathBuf, more: Vec<String>, count: usize) -> Result<Self, String> {
+        shell(
+            "mount -t tmpfs none /run; head -c 32 /dev/urandom | base64 >/run/secret
+            ip link set lo up; ip link add switch up type bridge
+            ip address add 192.0.2.1/24 dev switch",
+        )?;
+        let mut hosts = Self { program, more, servers: Vec::new() };
+        for host in 0..count {
+            let (ip, disk, inside) = (ip(host), disk(host), format!("ip -n host{host}"));
+            shell(&format!(
+                "mkdir {disk}; mount -t tmpfs -o {DISK} none {disk}; ip netns add host{host}
+                ip link add cable{host} up master switch type veth peer name eth netns host{host}
+                {inside} link set lo up; {inside} link set eth up
+                {inside} address add {ip}/24 dev eth"
+            ))?;
+            hosts.servers.push(hosts.serve(host, 1)?);
+            hosts.ask(
+                host,
+                &if host == 0 { "init".to_owned() } else { format!("join {}", self::ip(0)) },
+            )?;
+        }
+        Ok(hosts)
+    }
+
+    /// The address for clients.
+    pub fn address(&self) -> String {
+        (0..self.servers.len()).map(ip).collect::<Vec<_>>().join(",")
+    }
+
+    pub fn serve(&self, host: usize, shards: u64) -> Result<Server, String> {
+        let mut command = Command::new("nsenter");
+        command.arg(format!("--net=/run/netns/host{host}")).arg(&self.program);
+        command.args(["serve", "--until-stdin-ends", "--log-format", "text", "--insecure"]);
+        command.args(["--listen", &ip(host), "--cluster-listen", &ip(host), "--heartbeat", "1s"]);
+        command.args(["--data", &format!("{}/queues", disk(host)), "--spin", "0s"]);
+        command.args(["--cluster-secret-file", "/run/secret", "--cluster-log-bytes", LOG_BYTES]);
+        command.args(["--shards", &shards.to_string()]).args(&self.more);
+        Server::run(command, None)?.serving()
+    }
+
+    /// Runs `ringway cluster` on a host, and returns the status.
+    pub fn ask(&self, host: usize, words: &str) -> Result<Value, String> {
+        let mut command = Command::new(&self.program);
+        command.args(["cluster", "--json", "--address", &ip(host)]).args(words.split(' '));
+        serde_json::from_str(&finish(&mut command)?).map_err(|error| error.to_string())
+    }
+
+    /// Waits until all hosts vote and have caught up. Returns the leader.
+    pub fn whole(&mut self) -> Result<usize, String> {
+        let began = Instant::now();
+        loop {
+            if let Some(host) = self.servers.iter_mut().position(Server::has_ended) {
+                return Err(format!("host {host} ended by itself: {}", self.servers[host].said()));
+            }
+            let status = self.ask(0, "ls");
+            match status.as_ref().ok().and_then(|status| self.leader_of_all(status)) {
+                Some(leader) => return Ok(leader),
+                None if began.elapsed() < PATIENCE => thread::sleep(Duration::from_millis(100)),
+                None => return Err(format!("the cluster does not become whole: {status:?}")),
+            }
+        }
+    }
+
+    fn leader_of_all(&self, status: &Value) -> Option<usize> {
+        let is_well = |it: &Value| {
+            let votes = it["role"] == "leader" || it["role"] == "follower";
+            votes && it["reachable"] == true && it["disk"] == "ok" && it["lag"].as_u64() < Some(50)
+        };
+        let (members, count) = (status["members"].as_array()?, self.servers.len());
+        let leader = (0..count).find(|host| status["leader"] == format!("{}:7310", ip(*host)));
+        leader.filter(|_| members.len() == count && members.iter().all(is_well))
+    }
+}

@@ -1,0 +1,140 @@
+//! `--hosts`: the same clients and the same checker, with a cluster in place of the server.
+
+mod faults;
+mod hosts;
+
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
+
+use ringway_chaos::crew;
+use ringway_chaos::history::{History, judge, now_ns};
+use ringway_checker::Event;
+use ringway_checker::chance::Chance;
+use ringway_client::{Client, Level, Options};
+
+use crate::fault::{Deck, Fault};
+use crate::member::{self, Member};
+use crate::recovery::{Relief, recoveries};
+use crate::report::Report;
+use crate::round::{Outcome, keep};
+use crate::tally::Tally;
+use crate::{PLACES, SLACK, Settings, pause};
+use hosts::Hosts;
+
+/// Says that this process has namespaces of its own.
+const INSIDE: &str = "CHAOS_HAS_NAMESPACES";
+
+/// Starts this program again in namespaces of its own, unless it has them.
+pub fn enter_namespaces() -> Result<(), String> {
+    if std::env::var_os(INSIDE).is_some() {
+        return Ok(());
+    }
+    let mut command = Command::new("unshare");
+    command.args((!rustix::process::geteuid().is_root()).then_some("--map-root-user"));
+    command.args(["--net", "--mount"]).args(std::env::args_os()).env(INSIDE, "yes");
+    Err(format!("unshare does not start: {}", command.exec()))
+}
+
+struct Run<'a> {
+    settings: &'a Settings,
+    seed: u64,
+    hosts: Hosts,
+    chance: Chance,
+    deck: Deck,
+    interrupted: &'a AtomicBool,
+    report: &'a mut Report,
+    began: Instant,
+}
+
+/// Round after round until the time is over. An error ends the run, and is a violation.
+pub fn run(
+    (settings, program, seed): (&Settings, PathBuf, u64),
+    interrupted: &AtomicBool,
+    report: &mut Report,
+) -> Result<(), String> {
+    let hosts = Hosts::create(program, settings.serve.clone(), settings.hosts.into())?;
+    let faults = if settings.only.is_empty() { &Fault::OF_CLUSTER[..] } else { &settings.only };
+    let (chance, deck, began) = (Chance::new(seed), Deck::new(faults.to_vec()), Instant::now());
+    let mut run = Run { settings, seed, hosts, chance, deck, interrupted, report, began };
+    let end = began + *settings.duration;
+    for number in (1..).take_while(|_| Instant::now() < end && !interrupted.load(Ordering::Relaxed))
+    {
+        let outcome = run.round(number, end.min(Instant::now() + *settings.round));
+        let outcome = outcome.inspect_err(|_| run.print_logs())?;
+        println!("{:8.1} s  {}", began.elapsed().as_secs_f64(), run.report.add(number, outcome));
+    }
+    Ok(())
+}
+
+impl Run<'_> {
+    fn round(&mut self, number: u64, until: Instant) -> Result<Outcome, String> {
+        let (prefix, address) = (format!("chaos/{}/{number}/", self.seed), self.hosts.address());
+        let clients = u64::from(self.settings.clients);
+        let first = number * (clients + 1);
+        let (history, direct) =
+            (History::kept(first), || Client::new(&address, &Options::default()));
+        let wall_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+        history.note(Event::Clock { at_ns: now_ns(), wall_ms: wall_ms as u64 });
+        let failed = |error| format!("the cluster fails without a fault: {error}");
+        let mut queues = Vec::new();
+        for place in PLACES {
+            let (name, promise) =
+                (format!("{prefix}{}", place.name), (place.remembers, place.lease_ms));
+            let declare =
+                || crew::declare_at(Level::Replicated, &direct(), &name, promise, &history);
+            queues.push(crew::insist(declare).map_err(failed)?);
+        }
+        let members =
+            (1..=clients).map(|it| Member::start(&address, &prefix, self.seed, first + it));
+        let members = members.collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())?;
+        let reliefs = self.cause_faults(&members, until)?;
+        let (mut noted, mut violations) = member::dismiss_all(members);
+        let direct = direct();
+        if let Some(plant) = self.settings.plant {
+            crew::harm(plant, &direct, queues[0], &history).map_err(failed)?;
+        }
+        crew::sweep(&direct, &queues, &history)?;
+        for queue in queues {
+            history.note(Event::Gone {
+                queue: queue.0,
+                group: 0,
+                dropped: 0,
+                expired: 0,
+                at_end: true,
+            });
+            direct.delete(queue).map_err(failed)?;
+        }
+        noted.extend(history.take());
+        violations.extend(judge(&mut noted, SLACK).iter().map(ToString::to_string));
+        let kept = if violations.is_empty() { None } else { keep(&prefix, &noted) };
+        let (tally, recoveries) = (Tally::of(&noted, &[]), recoveries(&noted, &reliefs));
+        Ok(Outcome { tally, recoveries, violations, kept })
+    }
+
+    fn cause_faults(&mut self, members: &[Member], until: Instant) -> Result<Vec<Relief>, String> {
+        let mut reliefs = Vec::new();
+        while pause(*self.settings.every, &mut self.chance, until, self.interrupted) {
+            let (fault, leader) = (self.deck.draw(&mut self.chance), self.hosts.whole()?);
+            let any = self.chance.below(self.hosts.servers.len());
+            let host = if self.chance.once_in(2) { leader } else { any };
+            let (seconds, name) = (self.began.elapsed().as_secs_f64(), fault.name());
+            println!("{seconds:8.1} s  {name}: host {host}, while host {leader} leads");
+            *self.report.faults.entry(fault).or_default() += 1;
+            faults::cause((fault, host), &mut self.hosts, &mut self.chance, || {
+                member::await_work(members)
+            })?;
+            reliefs.push(Relief::now(fault, members.iter().map(|member| member.number)));
+        }
+        self.hosts.whole()?;
+        member::await_work(members).map(|()| reliefs)
+    }
+
+    fn print_logs(&self) {
+        for (host, server) in self.hosts.servers.iter().enumerate() {
+            println!("host {host} said:\n{}", server.said());
+        }
+    }
+}
