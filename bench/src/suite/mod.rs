@@ -13,6 +13,7 @@
 //! | `lanes` | messages from a thread of this process to a shard |
 //! | `delayed` | ten million messages that are not due yet, on one thread |
 //! | `stored` | synced writes, and restarts with stored messages |
+//! | `cluster` | three hosts on this machine |
 //! | `pools` | worker pools: threads and Python processes |
 //! | `workflows` | the state and the steps of workflows |
 //! | `engines` | workflow engines under the same load, if they are installed |
@@ -25,6 +26,7 @@
 //! | `gateways` | HTTP and gRPC on our shards, beside the same services on Tokio |
 
 mod clients;
+mod cluster;
 mod crowd;
 mod delayed;
 mod engines;

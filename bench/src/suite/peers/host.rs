@@ -93,6 +93,8 @@ pub(in crate::suite) enum Safety {
     Written,
     /// It syncs the message.
     Synced,
+    /// Two of three servers sync the message.
+    Replicated,
 }
 
 /// A running server of the host.
@@ -121,6 +123,7 @@ impl HostServer {
             Safety::Memory => program.memory,
             Safety::Written => program.written,
             Safety::Synced => program.synced,
+            Safety::Replicated => return Err(Failure::Failed(format!("{name} runs alone here"))),
         };
         let folder = (!stores.is_empty()).then(|| Folder::on_disk(bench)).transpose()?;
         if let Some(folder) = &folder {

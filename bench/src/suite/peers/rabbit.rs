@@ -1,11 +1,16 @@
-//! RabbitMQ: classic queues, publisher confirms, and consumers that acknowledge.
+//! RabbitMQ: classic or quorum queues, publisher confirms, and consumers that acknowledge.
 //!
 //! Each connection has a queue of its own, so that it gets as many messages as it has put. The
 //! server confirms and acknowledges many messages at once where it can.
 
 use std::collections::BTreeSet;
-use std::fs;
+use std::fs::{self, OpenOptions};
+use std::hash::{BuildHasher, RandomState};
+use std::io::Write;
 use std::net::{Ipv4Addr, TcpStream};
+use std::os::unix::fs::OpenOptionsExt;
+use std::process::Command;
+use std::sync::LazyLock;
 
 use super::amqp::{call, expect, message, method, next, payload, text};
 use super::early::Early;
@@ -22,6 +27,15 @@ const SERVER: &str = "/usr/lib/rabbitmq/bin/rabbitmq-server";
 const HELLO: (&str, &str) = ("AMQP\0\0\u{9}\u{1}", "\u{1}\0\0");
 /// The one channel of a connection; methods of the connection itself have channel 0.
 const CHANNEL: u16 = 1;
+/// The settings of further members of a cluster.
+const JOINS_FIRST: &str = "cluster_formation.peer_discovery_backend = classic_config
+cluster_formation.classic_config.nodes.1 = ringway0@localhost
+";
+/// The secret by which they know each other.
+static COOKIE: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(0));
+/// The options of a classic queue and of a quorum queue, as tables.
+const CLASSIC: &[u8] = b"\0\0\0\0";
+const QUORUM: &[u8] = b"\0\0\0\x18\x0cx-queue-typeS\0\0\0\x06quorum";
 
 /// RabbitMQ with the protocol AMQP 0.9.1.
 pub(super) struct Rabbit {
@@ -35,36 +49,21 @@ pub(super) struct Rabbit {
 
 impl Peer for Rabbit {
     /// Starts Erlang's register of names as well: the server would start one that outlives it.
-    fn start(bench: &Bench, _: Safety) -> Result<HostServer, Failure> {
+    fn start(bench: &Bench, safety: Safety) -> Result<HostServer, Failure> {
         need(SERVER, "rabbitmq-server")?;
-        let (folder, names, port) = (Folder::on_disk(bench)?, free_port()?, free_port()?);
+        let names = free_port()?;
         let mut register = pinned(bench.cpus.client, "epmd");
         register.env("ERL_EPMD_ADDRESS", "127.0.0.1").args(["-port", &names.to_string()]);
         let listens = || TcpStream::connect((Ipv4Addr::LOCALHOST, names)).is_ok();
         let register = HostServer::spawn("epmd", register, names, listens)?;
-
-        let mut server = pinned(bench.cpus.server, SERVER);
-        fs::create_dir_all(folder.data())?;
-        for name in ["HOME", "RABBITMQ_MNESIA_BASE", "RABBITMQ_LOG_BASE"] {
-            server.env(name, folder.data());
-        }
-        // Files that do not exist: the host's own server may have settings.
-        for name in ["CONFIG_FILE", "CONF_ENV_FILE", "ENABLED_PLUGINS_FILE"] {
-            server.env(format!("RABBITMQ_{name}"), folder.data().join("none"));
-        }
-        server.envs([
-            ("ERL_EPMD_ADDRESS", "127.0.0.1"),
-            ("ERL_EPMD_PORT", &names.to_string()),
-            ("RABBITMQ_NODENAME", "ringway@localhost"),
-            ("RABBITMQ_NODE_IP_ADDRESS", "127.0.0.1"),
-            ("RABBITMQ_NODE_PORT", &port.to_string()),
-            ("RABBITMQ_DIST_PORT", &free_port()?.to_string()),
-            ("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", "-kernel inet_dist_use_interface {127,0,0,1}"),
-            // The script becomes the server, so the child's id is the server's.
-            ("RUNNING_UNDER_SYSTEMD", "true"),
-        ]);
-        let server = HostServer::spawn("rabbitmq-server", server, port, || answers(port, HELLO))?;
-        Ok(server.with(Some(folder), Some(register)))
+        let members = if safety == Safety::Replicated { 3 } else { 1 };
+        (0..members).try_fold(register, |before, member| {
+            // The members of a cluster share all CPUs, as ours do.
+            let server =
+                if members == 1 { pinned(bench.cpus.server, SERVER) } else { Command::new(SERVER) };
+            let folder = Folder::on_disk(bench)?;
+            Ok(start_member(server, (member, names), &folder)?.with(Some(folder), Some(before)))
+        })
     }
 
     fn open(wire: &mut Wire) -> Result<Self, Failure> {
@@ -87,7 +86,9 @@ impl Peer for Rabbit {
 
     fn prepare(&mut self, wire: &mut Wire, run: &PeerRun) -> Result<(), Failure> {
         let is_durable = u8::from(run.safety != Safety::Memory) << 1;
-        (0..run.connections).try_for_each(|number| declare(wire, number, is_durable).map(|_| ()))
+        let options = if run.safety == Safety::Replicated { QUORUM } else { CLASSIC };
+        (0..run.connections)
+            .try_for_each(|number| declare(wire, number, is_durable, options).map(|_| ()))
     }
 
     fn join(&mut self, wire: &mut Wire, number: u32, run: &PeerRun) -> Result<(), Failure> {
@@ -142,7 +143,7 @@ impl Peer for Rabbit {
         Counts { put, settled }: Counts,
     ) -> Result<(), Failure> {
         const ONLY_ASKS: u8 = 1;
-        let left = (0..run.connections).map(|number| declare(wire, number, ONLY_ASKS));
+        let left = (0..run.connections).map(|number| declare(wire, number, ONLY_ASKS, CLASSIC));
         let left = left.sum::<Result<u64, Failure>>()?;
         if left == put - settled {
             return Ok(());
@@ -151,15 +152,52 @@ impl Peer for Rabbit {
     }
 }
 
+/// Starts a server that finds the others in the register at the port `names`.
+fn start_member(
+    mut server: Command,
+    (member, names): (u32, u16),
+    folder: &Folder,
+) -> Result<HostServer, Failure> {
+    fs::create_dir_all(folder.data())?;
+    for name in ["HOME", "RABBITMQ_MNESIA_BASE", "RABBITMQ_LOG_BASE"] {
+        server.env(name, folder.data());
+    }
+    // Files that do not exist: the host's own server may have settings.
+    for name in ["CONFIG_FILE", "CONF_ENV_FILE", "ENABLED_PLUGINS_FILE"] {
+        server.env(format!("RABBITMQ_{name}"), folder.data().join("none"));
+    }
+    if member > 0 {
+        let settings = folder.data().join("member.conf");
+        fs::write(&settings, JOINS_FIRST)?;
+        server.env("RABBITMQ_CONFIG_FILE", settings);
+    }
+    let mut cookie = OpenOptions::new();
+    let cookie = cookie.write(true).create_new(true).mode(0o400);
+    write!(cookie.open(folder.data().join(".erlang.cookie"))?, "{}", *COOKIE)?;
+    let port = free_port()?;
+    server.envs([
+        ("ERL_EPMD_ADDRESS", "127.0.0.1"),
+        ("ERL_EPMD_PORT", &names.to_string()),
+        ("RABBITMQ_NODENAME", &format!("ringway{member}@localhost")),
+        ("RABBITMQ_NODE_IP_ADDRESS", "127.0.0.1"),
+        ("RABBITMQ_NODE_PORT", &port.to_string()),
+        ("RABBITMQ_DIST_PORT", &free_port()?.to_string()),
+        ("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", "-kernel inet_dist_use_interface {127,0,0,1}"),
+        // The script becomes the server, so the child's id is the server's.
+        ("RUNNING_UNDER_SYSTEMD", "true"),
+    ]);
+    HostServer::spawn("rabbitmq-server", server, port, || answers(port, HELLO))
+}
+
 /// The name of a connection's queue.
 fn queue(number: u32) -> Vec<u8> {
     text(&format!("q{number}"))
 }
 
 /// Makes a queue, and returns how many messages are ready in it.
-fn declare(wire: &mut Wire, number: u32, flags: u8) -> Result<u64, Failure> {
+fn declare(wire: &mut Wire, number: u32, flags: u8, options: &[u8]) -> Result<u64, Failure> {
     let queue = queue(number);
-    let arguments = [b"\0\0", &queue[..], &[flags], b"\0\0\0\0"].concat();
+    let arguments = [b"\0\0", &queue[..], &[flags], options].concat();
     let told = call(wire, CHANNEL, (50, 10), &arguments)?;
     let count = told.get(queue.len()..).and_then(<[u8]>::first_chunk);
     let count = count.ok_or_else(|| unexpected("a short answer", "a count of messages"))?;

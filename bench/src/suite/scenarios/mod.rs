@@ -6,6 +6,7 @@
 //! compares the same work on all systems.
 
 mod client;
+mod cluster;
 mod gateways;
 mod peers;
 mod pools;
@@ -45,6 +46,7 @@ pub fn scenarios() -> impl Iterator<Item = &'static Scenario> {
         .chain(work::SCENARIOS)
         .chain(semantics::SCENARIOS)
         .chain(stored::SCENARIOS)
+        .chain(cluster::SCENARIOS)
         .chain(client::SCENARIOS)
         .chain(gateways::SCENARIOS)
         .chain(pools::SCENARIOS)

@@ -13,7 +13,8 @@ use ringway_measure::runner::target::Target::*;
 
 /// Messages of half of the batches in flight. The server has one write under way, and the requests
 /// that arrive meanwhile are the next one.
-const IN_A_WRITE: usize = (BATCHES.batch * BATCHES.pipeline * BATCHES.connections / 2) as usize;
+pub(super) const IN_A_WRITE: usize =
+    (BATCHES.batch * BATCHES.pipeline * BATCHES.connections / 2) as usize;
 /// Two seconds for a GiB.
 const RESTORED_BYTES_PER_SECOND: f64 = (1 << 30) as f64 / 2.0;
 

@@ -1,0 +1,96 @@
+//! Replicated queues: beside what the network and the disk need, and beside RabbitMQ.
+
+use super::BATCHES;
+use super::stored::IN_A_WRITE;
+use crate::suite::cluster::{self, Replicated};
+use crate::suite::peers::host::Safety;
+use crate::suite::peers::{PeerRun, System};
+use crate::suite::subjects::Part;
+use ringway_measure::floors::ClientWait::{Blocking, Polling};
+use ringway_measure::floors::epoll::{self, ServerWait::Sleeping};
+use ringway_measure::runner::bare::{EpollEcho, of_latency};
+use ringway_measure::runner::figure::Figure::*;
+use ringway_measure::runner::load_run::LoadRun;
+use ringway_measure::runner::scenario::{Scenario, row, stated};
+use ringway_measure::runner::target::Target::*;
+
+/// The load sleeps while it waits, since the hosts need its CPU.
+const ONE: Replicated = Replicated {
+    run: LoadRun { wait: "block", ..LoadRun::ROUND_TRIP },
+    in_memory: false,
+    watched: 0,
+};
+const MANY: Replicated = Replicated { run: LoadRun { wait: "block", ..BATCHES }, ..ONE };
+const MEGABYTE: LoadRun = LoadRun { batch: 20, message_bytes: 50_000, ..ONE.run };
+/// As many messages on their way as ours has.
+const QUORUM: PeerRun = PeerRun {
+    connections: 8,
+    pipeline: 1024,
+    batch: 256,
+    safety: Safety::Replicated,
+    takes: false,
+};
+
+/// What is measured of a cluster.
+pub(super) const SCENARIOS: &[Scenario] = &[
+    Scenario::new(
+        "cluster, in memory",
+        &Replicated { in_memory: true, ..ONE },
+        &[row("replicated put of 100 B, files in memory: p50", P50Ns, AtMost(40e3))],
+    )
+    .beside(&EpollEcho(Sleeping, Blocking)),
+    Scenario::new(
+        "cluster, 1 MB in memory",
+        &Replicated { run: MEGABYTE, in_memory: true, ..ONE },
+        &[row("replicated put of 1 MB, files in memory: p50", P50Ns, AtMost(445e3))],
+    )
+    .beside(&Part::new("epoll echo of 1 MB", |bench| {
+        Ok(of_latency(epoll::echo(bench.cpus, Sleeping, Polling, 1_000_000, bench.duration)?))
+    })),
+    Scenario::new(
+        "cluster, one at a time",
+        &ONE,
+        &[row("replicated put, one at a time: p50", P50Ns, TimesAtMost(1.25))],
+    )
+    .beside(&Part::new("a sync and a round trip", cluster::sync_and_round_trip)),
+    Scenario::new(
+        "cluster, batches",
+        &MANY,
+        &[row("replicated put, batches of 256", MessagesPerSecond, TimesAtLeast(0.8))],
+    )
+    .beside(&Part::new("three writers that sync", |bench| {
+        cluster::three_writers(bench, IN_A_WRITE)
+    })),
+    Scenario::new(
+        "cluster, RabbitMQ",
+        &MANY,
+        &[row("the same against RabbitMQ", MessagesPerSecond, TimesAtLeast(5.0))],
+    )
+    .beside(&Part::new("quorum queues with three members", |bench| {
+        System::RabbitMq.measure(QUORUM, bench)
+    })),
+    Scenario::new(
+        "cluster, leader and follower",
+        &MANY,
+        &[stated("the same: CPU time of the leader for a message", ServerCpuNsPerMessage)],
+    )
+    .beside(&Replicated { watched: 1, ..MANY }),
+    Scenario::new(
+        "cluster, failover",
+        &Part::new("failover", cluster::failover),
+        &[
+            row("from kill -9 of the leader to the next acknowledgement: p99", P99Ns, AtMost(2e9)),
+            stated("the same: p50", P50Ns),
+        ],
+    )
+    .once(),
+    Scenario::new(
+        "cluster, idle",
+        &Part::new("idle cluster", cluster::idle),
+        &[
+            row("idle leader of 16 partitions: share of a core", CpuPercent, AtMost(0.1)),
+            stated("the same: resident", ResidentBytes),
+        ],
+    )
+    .once(),
+];
