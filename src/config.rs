@@ -108,9 +108,11 @@ impl Config {
             GatewayPorts::All | GatewayPorts::None => listen,
         };
         let is_reached = [listen, http].iter().any(|address| !address.ip().is_loopback());
-        let is_exposed = is_reached && lacks(settings).is_some();
+        let cluster = cluster::check(settings, &plane, gateway)?;
+        let is_open = cluster.as_ref().is_some_and(|host| cluster::is_exposed(host, settings));
+        let is_exposed = is_open || (is_reached && lacks(settings).is_some());
         Ok(Self {
-            cluster: cluster::check(settings, &plane, gateway)?,
+            cluster,
             plane,
             users,
             audit_log: settings.audit_log.clone(),

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::process::ExitCode;
 use std::sync::atomic::AtomicBool;
 
-use ringway_client::{Options, resolve_url};
+use ringway_client::{Client, Options, resolve_url};
 use ringway_measure::check;
 use ringway_measure::load::{LoadError, Settings, run as run_load, text};
 use ringway_measure::scenario::{self, Played};
@@ -80,13 +80,20 @@ pub struct LoadArguments {
     json: bool,
 }
 
+/// A load stays with one host of a cluster: the first that serves, or else the last.
+fn one_of(hosts: &str, options: &Options) -> String {
+    let Some((others, last)) = hosts.rsplit_once(',') else { return hosts.to_owned() };
+    others.split(',').find(|host| Client::connect(host, options).is_ok()).unwrap_or(last).to_owned()
+}
+
 /// Runs the load. 0 if everything asked for was done, 1 if something was refused or failed or
 /// violated a promise, 2 if the options make no sense.
 pub fn run(mut arguments: LoadArguments) -> ExitCode {
     let Settings { address, token, .. } = &arguments.settings;
     match arguments.connect.options(address, token) {
         Ok(options) => {
-            let (address, Options { token, tls, .. }) = resolve_url(address, options);
+            let (hosts, options) = resolve_url(address, options);
+            let (address, Options { token, tls, .. }) = (one_of(&hosts, &options), options);
             arguments.settings = Settings { address, token, tls, ..arguments.settings };
         }
         Err(failure) => return failure.report(),

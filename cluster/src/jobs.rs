@@ -17,7 +17,7 @@ use ringway_shards::storage::replicated::CLUSTER;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// A file that marks a directory which has lost writes.
@@ -37,6 +37,8 @@ pub enum Job {
     },
     /// Deletes a log file, or keeps it to use it again.
     Retire(Arc<Prepared>),
+    /// Deletes the log files that are kept.
+    DeleteSpare,
     /// Deletes another file.
     Delete(PathBuf),
     /// Notes that the directory has lost writes.
@@ -81,8 +83,8 @@ impl Job {
     pub fn worker(&self) -> usize {
         match self {
             Self::Write(_) => 0,
-            Self::Prepare { .. } | Self::Retire(_) | Self::Delete(_) | Self::MarkOutdated => 1,
             Self::Checkpoint(_) | Self::Receive(_) => 2,
+            _ => 1,
         }
     }
 }
@@ -138,9 +140,10 @@ impl Worker {
                 })
             }
             Job::Retire(file) => return self.retire(&file).map(|()| None),
-            Job::Delete(path) => {
-                return fs::remove_file(&path).map(|()| None).map_err(StorageError::at(&path));
+            Job::DeleteSpare => {
+                return self.spare.drain(..).try_for_each(|it| delete(&it)).map(|()| None);
             }
+            Job::Delete(path) => return delete(&path).map(|()| None),
             Job::MarkOutdated => return self.folder.create(OUTDATED, b"").map(|()| None),
             Job::Checkpoint(plan) => {
                 self.receiving = None;
@@ -172,7 +175,7 @@ impl Worker {
             fs::rename(&stored.path, &spare).map_err(StorageError::at(&stored.path))?;
             self.spare.push(spare);
         } else {
-            fs::remove_file(&stored.path).map_err(StorageError::at(&stored.path))?;
+            delete(&stored.path)?;
         }
         // If a power failure kept this file but not the next one, writes would seem to be missing.
         sync_folder(self.folder.path())
@@ -192,4 +195,8 @@ impl Worker {
         self.receiving = Some(writer);
         Ok(None)
     }
+}
+
+fn delete(path: &Path) -> Result<(), StorageError> {
+    fs::remove_file(path).map_err(StorageError::at(path))
 }

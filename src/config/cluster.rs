@@ -68,6 +68,12 @@ pub fn check(
     Ok(Some(HostConfig { listen, name, credentials, sizes: FileSizes::default(), gateway }))
 }
 
+/// Returns true if other hosts can reach the cluster's port although TLS or the secret is missing.
+pub fn is_exposed(host: &HostConfig, settings: &Settings) -> bool {
+    let is_secured = settings.cert.is_some() && settings.cluster_secret_file.is_some();
+    !host.listen.ip().is_loopback() && !is_secured
+}
+
 /// Line endings and spaces do not count, so the file may be copied with any editor.
 fn secret(settings: &Settings) -> Result<String, Failure> {
     let Some(path) = &settings.cluster_secret_file else { return Ok(String::new()) };

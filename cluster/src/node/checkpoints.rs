@@ -82,7 +82,8 @@ impl Node {
                 if due == 0 {
                     log::error!("cannot write a checkpoint: {error}");
                 }
-                // Attempts on a full disk get a fifth of the time.
+                // Attempts on a full disk get a fifth of the time, and the room of spare files.
+                self.output.jobs.push(Job::DeleteSpare);
                 let took = busy_since.map_or(0, |since| self.now - since);
                 self.checkpoints.due = self.now + REPEAT_TICKS + 4 * took;
                 return self.fail_founding(&error);

@@ -24,7 +24,7 @@ use crate::shards::{PARTITIONS, Shards};
 use crate::world::{Bug, Shared};
 
 /// Little, so that a run has many files and checkpoints.
-const SIZES: FileSizes = FileSizes { log_bytes: 8 << 10, checkpoint_bytes: 24 << 10 };
+pub const SIZES: FileSizes = FileSizes { log_bytes: 8 << 10, checkpoint_bytes: 24 << 10 };
 /// A disk writes so many bytes completely or not at all.
 const SECTOR_BYTES: usize = 64;
 

@@ -6,6 +6,7 @@
 mod clients;
 mod faults;
 mod host;
+mod scripted;
 mod shards;
 mod world;
 

@@ -61,8 +61,8 @@ pub struct World {
 }
 
 impl World {
-    /// Panics if a rule is broken.
-    pub fn run(seed: u64, bug: Option<Bug>) -> Counts {
+    /// Creates a cluster of one host, which the others begin to join.
+    pub fn new(seed: u64, bug: Option<Bug>) -> Self {
         let (clients, states, leaders, counts) = Default::default();
         let chance = Chance::new(seed);
         let mut shared = Shared { now_ms: 0, chance, bug, clients, states, leaders, counts };
@@ -74,6 +74,12 @@ impl World {
         world.pass(10);
         world.hosts[0].ask(Request::Init);
         world.until("the cluster is created", |world| world.leader().is_some());
+        world
+    }
+
+    /// Panics if a rule is broken.
+    pub fn run(seed: u64, bug: Option<Bug>) -> Counts {
+        let mut world = Self::new(seed, bug);
         for _ in 0..FAULTS {
             let pause = world.shared.chance.pick(&[20, 300, 1_000, 2_000, 4_000]);
             world.pass(pause);

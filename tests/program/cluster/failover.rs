@@ -102,6 +102,7 @@ fn followers_serve_all_protocols_and_a_minority_says_why_not() {
     }
     cluster.kill(0);
     assert!(!runtime.block_on(over_grpc.declare("jobs", None)).expect("another host answers"));
+    run(&["load", "--address", &cluster.address(), "--duration", "200ms", "--rate", "1000"]).well();
 
     cluster.kill(1);
     until("the host gives up", || cluster.ask(2, "ls").stderr.contains("no majority"));

@@ -1,0 +1,98 @@
+//! Cases that random faults seldom cause, or whose outcome they do not judge.
+
+use std::sync::Arc;
+use std::task::Waker;
+
+use prost::Message as _;
+use raft::eraftpb::{Entry, Message, MessageType};
+use ringway_cluster::jobs::Worker;
+use ringway_cluster::node::{Node, NodeConfig};
+use ringway_cluster::roster::Roster;
+use ringway_cluster::wire::{Body, END, Envelope, Piece, Raft};
+use ringway_gateway::cluster::Request;
+use ringway_proto::LeaveClusterRequest;
+use ringway_shards::storage::folder::Folder;
+use ringway_shards::storage::inspect::Snapshot;
+use ringway_shards::storage::replicated::MEMBERS;
+
+use crate::host::{Host, SIZES};
+use crate::world::World;
+
+#[test]
+fn a_leader_with_a_bad_disk_hands_over_and_delays_no_put_afterwards() {
+    let faults: [fn(&mut Host); 2] =
+        [|host| host.stalled_until_ms = u64::MAX, |host| host.full_until_ms = u64::MAX];
+    for (seed, fault) in (1..=6).zip(faults.into_iter().cycle()) {
+        let mut world = World::new(seed, None);
+        world.until("the cluster is whole", World::is_whole);
+        let old = world.leader().expect("it is whole");
+        fault(&mut world.hosts[old]);
+        world.pass(5_000);
+        assert!(world.leader().is_some_and(|new| new != old), "seed {seed}");
+        let entries = world.shared.states.len();
+        world.pass(1_000);
+        assert!(world.shared.states.len() > entries + 5, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_host_stays_while_the_cluster_needs_it_after_a_failure() {
+    for seed in 1..=6 {
+        let mut world = World::new(seed, None);
+        world.until("the cluster is whole", World::is_whole);
+        // The leader does not know yet that these hosts are gone.
+        (1..=world.hosts.len() / 2).for_each(|host| world.hosts[host].erase(&mut world.shared));
+        let member = world.hosts.last().expect("a host").address.clone();
+        world.hosts[0].ask(Request::Leave(LeaveClusterRequest { member }));
+        world.pass(5_000);
+        world.until("the cluster is whole again", World::is_whole);
+    }
+}
+
+#[test]
+fn a_checkpoint_ends_later_entries_of_an_earlier_leader() {
+    let path = tempfile::tempdir().expect("a temporary folder");
+    let folder = Arc::new(Folder::open(path.path(), 1, (0, [7, 7])).expect("it is empty"));
+    let mut worker = Worker::new(folder.clone(), SIZES.log_bytes);
+    let (address, clients) = Default::default();
+    let config =
+        NodeConfig { folder, address, clients, shards: 1, sizes: SIZES, piece_bytes: 1, run: 1 };
+    let mut node = Node::open(config).expect("it is empty");
+    // Returns the index of the checkpoint, and the number of entries after it.
+    let mut receive = |from, body| {
+        node.receive(Envelope { cluster: 1, from, to: 7, body, ..Envelope::default() });
+        while let Some(jobs) = Some(node.advance(Waker::noop()).jobs).filter(|it| !it.is_empty()) {
+            let done = jobs.into_iter().filter_map(|job| worker.run(job).expect("the disk works"));
+            done.for_each(|done| node.done(done));
+        }
+        let files = Snapshot::open(path.path()).expect("it is readable");
+        let replica = files.replica().expect("it is intact");
+        (replica.checkpoint.map(|file| file.entries()), replica.entries.len())
+    };
+    let append = |term, count| {
+        let (msg_type, entries) =
+            (MessageType::MsgAppend, vec![Entry { term, ..Entry::default() }; count].into());
+        Raft::of(Message { msg_type, term, index: 1, log_term: 1, entries, ..Message::default() })
+            .map(Body::Raft)
+    };
+    let checkpoint = |term: u32, index| {
+        let parts = vec![Roster { cluster: 1, ..Roster::default() }.encode_to_vec().into()];
+        let (leader_term, partitions) = (term.into(), vec![MEMBERS.into()]);
+        Some(Body::Piece(Piece {
+            leader_term,
+            index,
+            term,
+            offset: 0,
+            next: END,
+            partitions,
+            parts,
+        }))
+    };
+    receive(1, append(1, 0));
+    receive(1, checkpoint(1, 1));
+    assert_eq!(receive(1, append(1, 8)), (Some(1), 8));
+    receive(2, append(2, 0));
+    assert_eq!(receive(2, checkpoint(2, 5)), (Some(1), 3));
+    receive(2, append(2, 0));
+    assert_eq!(receive(2, checkpoint(2, 5)), (Some(5), 0));
+}
