@@ -12,7 +12,7 @@ use ringway_bench::overload::peers::{Place, play};
 use ringway_bench::overload::{scenarios::SCENARIOS, soak};
 use ringway_bench::scale::Scale;
 use ringway_bench::suite::replaced;
-use ringway_bench::suite::scenarios::{peers, scenarios};
+use ringway_bench::suite::scenarios::{of_readme, peers, scenarios};
 use ringway_measure::floors::CpuPair;
 use ringway_measure::floors::cpus::pin_to;
 use ringway_measure::live::Live;
@@ -45,6 +45,9 @@ struct Arguments {
     /// Measure the same work on other message systems instead
     #[arg(long, conflicts_with = "overload")]
     peers: bool,
+    /// Measure only what the table of the README has
+    #[arg(long, conflicts_with_all = ["overload", "peers", "scale"])]
+    readme: bool,
     /// Measure how speed grows with the number of shards instead
     #[arg(long, conflicts_with_all = ["overload", "peers", "soak", "only", "list", "rounds", "rate",
           "json", "server_cpu", "client_cpu"])]
@@ -105,6 +108,8 @@ fn measure(arguments: &Arguments) -> Result<bool, Box<dyn std::error::Error>> {
         chosen(SCENARIOS.iter(), &arguments.only)
     } else if arguments.peers {
         chosen(peers(), &arguments.only)
+    } else if arguments.readme {
+        chosen(of_readme(), &arguments.only)
     } else {
         chosen(scenarios(), &arguments.only)
     };
@@ -155,7 +160,7 @@ fn measure(arguments: &Arguments) -> Result<bool, Box<dyn std::error::Error>> {
         println!("A quick run shows that everything works; its figures mean nothing.\n");
     }
     println!("{}", report.text(stdout().is_terminal()));
-    if !arguments.overload && !arguments.peers {
+    if !arguments.overload && !arguments.peers && !arguments.readme {
         println!("\n{}", replaced::text(&measured, stdout().is_terminal()));
     }
     if let Some(file) = &arguments.json {

@@ -3,11 +3,13 @@
 //! | file | what |
 //! |---|---|
 //! | `keeper` | a server that keeps bodies and answers their chunks |
+//! | `puts` | a server that keeps and answers single puts |
 //! | `spsc` | `rtrb` on one thread and across two cores |
 //! | `ids` | a hash of an id, and a cache line written |
 //! | `scattered` | records that come in one order and go in another, on one thread |
 
 pub(super) mod ids;
 pub(super) mod keeper;
+pub(super) mod puts;
 pub(super) mod scattered;
 pub(super) mod spsc;

@@ -64,7 +64,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
     Scenario::new(
         "cluster, RabbitMQ",
         &MANY,
-        &[row("the same against RabbitMQ", MessagesPerSecond, TimesAtLeast(5.0))],
+        &[row("replicated put in batches, against RabbitMQ", MessagesPerSecond, TimesAtLeast(5.0))],
     )
     .beside(&Part::new("quorum queues with three members", |bench| {
         System::RabbitMq.measure(QUORUM, bench)

@@ -16,7 +16,7 @@ mod stored;
 mod work;
 mod workflows;
 
-use super::floors::spsc;
+use super::floors::{puts, spsc};
 use super::subjects::Part;
 use super::{in_process, lanes, redis};
 use crate::queue_figures::Work;
@@ -52,6 +52,20 @@ pub fn scenarios() -> impl Iterator<Item = &'static Scenario> {
         .chain(pools::SCENARIOS)
         .chain(secured::SCENARIOS)
         .chain(workflows::SCENARIOS)
+}
+
+/// The scenarios of the table in the README, in its order.
+pub fn of_readme() -> impl Iterator<Item = &'static Scenario> {
+    const NAMES: [&str; 7] = [
+        "put, pipelined",
+        "put, batches",
+        "leases, Redis streams",
+        "stored, Redis",
+        "cluster, RabbitMQ",
+        "round trip, polling",
+        "idle",
+    ];
+    NAMES.into_iter().filter_map(|name| scenarios().find(|scenario| scenario.name == name))
 }
 
 /// The same work on other message systems, in the order of the report.
@@ -163,6 +177,12 @@ const PLANE: &[Scenario] = &[
     )
     .beside(&Part::new("Redis lpush, -c 50 -P 64", |bench| redis::lpush(bench, 64, 1.3 * MILLION))),
     Scenario::new(
+        "put, minimal server",
+        &Part::new("single puts", puts::ours),
+        &[row("the same against a minimal put server", MessagesPerSecond, TimesAtLeast(0.85))],
+    )
+    .beside(&Part::new("minimal put server", puts::minimal)),
+    Scenario::new(
         "put, 50 connections",
         &LoadRun { connections: 50, ..LoadRun::ROUND_TRIP },
         &[row(
@@ -233,6 +253,13 @@ mod tests {
     use ringway_measure::floors::CpuPair;
     use ringway_measure::runner::subject::Bench;
     use std::time::Duration;
+
+    #[test]
+    fn each_row_of_the_readme_has_its_scenario() {
+        let readme = include_str!("../../../../README.md").lines();
+        let rows = readme.skip_while(|line| !line.starts_with("| | Ringway |")).skip(2);
+        assert_eq!(rows.take_while(|line| line.starts_with('|')).count(), of_readme().count());
+    }
 
     #[test]
     fn names_are_told_apart_and_ratios_have_a_reference() {
