@@ -14,7 +14,7 @@ use ringway_shards::storage::reading::Reader;
 use tempfile::TempDir;
 
 use super::image::Image;
-use super::stage::{PARTITIONS, TestPlane, TestShard, open, put_in};
+use super::stage::{PARTITIONS, TestPlane, TestShard, fast_folder, open, put_in, setting};
 
 /// A disk writes so many bytes completely or not at all.
 const SECTOR: usize = 512;
@@ -30,7 +30,7 @@ fn begin_turn(shard: &mut TestShard, payload: &[u8]) {
 /// A log with as many turns as payloads. Each turn was durable before the next one began, except
 /// for the last `together` turns: the first of them was written alone, and the others in one write.
 fn log(payloads: &[&[u8]], together: usize) -> (TempDir, Image) {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let folder = fast_folder();
     let mut plane = TestPlane::start(folder.path(), 1, 1);
     let shard = &mut plane.shards[0];
     for (number, payload) in payloads.iter().enumerate() {
@@ -43,6 +43,23 @@ fn log(payloads: &[&[u8]], together: usize) -> (TempDir, Image) {
     drop(plane);
     let file = files(folder.path()).remove(0);
     (folder, Image::of(file))
+}
+
+/// A log with at least `LOG_KIB` KiB of entries, whose payloads have different lengths.
+fn long_log() -> (TempDir, Image) {
+    let (folder, bytes) = (fast_folder(), setting("LOG_KIB", 4) << 10);
+    let mut plane = TestPlane::start_with(folder.path(), 1, 1, bytes + bytes / 8 + 1_024);
+    let (shard, mut number) = (&mut plane.shards[0], setting("SEED", 1));
+    while shard.log.written_bytes() < bytes {
+        begin_turn(shard, &vec![number as u8; (number * 149 % (bytes / 32)) as usize]);
+        while shard.complete() {}
+        assert!(shard.is_committed(), "the file has room");
+        number += 1;
+    }
+    drop(plane);
+    let image = Image::of(files(folder.path()).remove(0));
+    println!("{} entries in {} bytes", image.entries.len(), image.end());
+    (folder, image)
 }
 
 fn files(folder: &Path) -> Vec<StoredFile> {
@@ -59,12 +76,18 @@ fn place_of(error: StorageError) -> (PathBuf, u64) {
 
 #[test]
 fn each_changed_bit_of_a_log_is_found() {
-    let (_folder, image) = log(&[b"one", b"two", b"three", b"four"], 0);
+    let (folder, image) = long_log();
     let mut bytes = image.bytes.clone();
-    for at in FILE_HEADER_BYTES..image.end() {
+    let path = folder.path().join(log_name(0, 1));
+    for at in 0..image.end() {
         for bit in 0..8 {
             bytes[at] ^= 1 << bit;
-            image.check(&bytes, 0);
+            if at < FILE_HEADER_BYTES {
+                fs::write(&path, &bytes).expect("the test's own file");
+                read_header(&path).expect_err("the header has changed");
+            } else {
+                image.check(&bytes, 0);
+            }
             bytes[at] ^= 1 << bit;
         }
     }
@@ -92,7 +115,7 @@ fn damage_is_found_if_only_another_partition_has_later_entries() {
 
 #[test]
 fn a_log_that_is_cut_off_ends_with_its_last_complete_turn() {
-    let (folder, image) = log(&[b"one", b"two", b"three", b"four"], 0);
+    let (folder, image) = long_log();
     for length in FILE_HEADER_BYTES..=image.end() {
         image.check(&image.bytes[..length], 0);
     }

@@ -1,6 +1,7 @@
 //! A log file whose bytes a test can change, and what must be read from it then.
 
 use std::fs;
+use std::io::Write;
 use std::ops::Range;
 
 use ringway_shards::storage::StorageError;
@@ -53,7 +54,10 @@ impl Image {
     /// Reads the log with these bytes instead of its own. Returns how many entries were applied,
     /// which must be the first ones of each partition, unchanged.
     pub fn read(&self, bytes: &[u8]) -> Result<usize, StorageError> {
-        fs::write(&self.file.path, bytes).expect("the test's own file");
+        // Emptying the file first would free its pages and allocate them again.
+        let file = fs::File::options().write(true).open(&self.file.path);
+        file.and_then(|mut file| file.write_all(bytes).and(file.set_len(bytes.len() as u64)))
+            .expect("the test's own file");
         let (mut reader, mut applied) = (Reader::new(0..PARTITIONS as u16), [0; PARTITIONS]);
         let mut apply = |header: EntryHeader, changes: &[u8]| {
             let count = &mut applied[usize::from(header.partition)];

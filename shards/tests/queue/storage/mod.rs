@@ -9,12 +9,14 @@
 //! | `directory` | directories that must not be opened, and other numbers of shards |
 //! | `checkpoints` | a crash between any two steps of a checkpoint |
 //! | `writes` | short and failed writes, and a full disk |
+//! | `power` | random work that ends with a power cut or an error of the disk |
 //! | `times` | when messages come after a restart |
 
 mod checkpoints;
 mod damage;
 mod directory;
 mod image;
+mod power;
 mod replaced;
 mod stage;
 mod times;

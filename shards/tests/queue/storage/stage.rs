@@ -17,6 +17,7 @@ use ringway_shards::storage::folder::Folder;
 use ringway_shards::storage::log::Log;
 use ringway_shards::storage::recovery::{Progress, recover};
 use ringway_shards::world::{Disk, Now};
+use tempfile::TempDir;
 
 use crate::blobs::stage::{SECOND, take};
 use crate::support::real::follower::contents;
@@ -29,7 +30,7 @@ pub const LOG_BYTES: u64 = 16 << 10;
 
 /// What an operation of the disk does instead of succeeding.
 pub enum Fault {
-    /// Writes only so many bytes.
+    /// Writes at most so many bytes.
     Short(usize),
     /// Does nothing but return this error number.
     Error(i32),
@@ -51,12 +52,43 @@ pub struct TestDisk {
     /// The result of the operation under way.
     result: Option<i32>,
     written: Vec<u8>,
+    /// The writes that are not synced, oldest first: the file, the offset and the bytes before.
+    unsynced: Vec<(Arc<File>, u64, Vec<u8>)>,
+    /// The file of the last sync.
+    syncing: Option<Arc<File>>,
 }
 
 impl TestDisk {
     fn begin(&mut self, operation: Operation, result: i32) {
         self.operations.push(operation);
         assert!(self.result.replace(result).is_none(), "one operation at a time");
+    }
+
+    /// Ends the operation under way, and returns its result.
+    fn end(&mut self) -> Option<i32> {
+        let (result, syncing) = (self.result.take()?, self.syncing.take());
+        match (self.operations.last(), syncing) {
+            _ if result < 0 => {}
+            (_, Some(synced)) => self.unsynced.retain(|(file, ..)| !Arc::ptr_eq(file, &synced)),
+            // A write syncs its own bytes only.
+            (Some(Operation::Write { syncs: true, .. }), _) => drop(self.unsynced.pop()),
+            _ => {}
+        }
+        Some(result)
+    }
+
+    /// Gives each sector that is not synced its old content if `is_lost` returns true.
+    pub fn cut_power(&mut self, sector_bytes: u64, mut is_lost: impl FnMut() -> bool) {
+        while let Some((file, mut at, before)) = self.unsynced.pop() {
+            let mut rest = &before[..];
+            while !rest.is_empty() {
+                let length = rest.len().min((sector_bytes - at % sector_bytes) as usize);
+                if is_lost() {
+                    file.write_all_at(&rest[..length], at).expect("the test's own file");
+                }
+                (at, rest) = (at + length as u64, &rest[length..]);
+            }
+        }
     }
 }
 
@@ -66,16 +98,21 @@ impl Disk for TestDisk {
         let rest = &bytes[done..];
         let result = match self.faults.pop_front() {
             None => rest.len() as i32,
-            Some(Fault::Short(length)) => length as i32,
+            Some(Fault::Short(length)) => length.min(rest.len()) as i32,
             Some(Fault::Error(number)) => -number,
         };
         let length = usize::try_from(result).unwrap_or(0);
+        let mut before = vec![0; length];
+        // Bytes after the end of the file count as zeros.
+        file.read_at(&mut before, at).expect("the test's own file");
+        self.unsynced.push((file.clone(), at, before));
         file.write_all_at(&rest[..length], at).expect("the test's own file");
         self.begin(Operation::Write { at, length: rest.len(), syncs }, result);
         self.written = bytes;
     }
 
-    fn sync_file(&mut self, _: &Arc<File>) {
+    fn sync_file(&mut self, file: &Arc<File>) {
+        self.syncing = Some(file.clone());
         let result = match self.faults.pop_front() {
             Some(Fault::Error(number)) => -number,
             _ => 0,
@@ -108,7 +145,7 @@ impl TestShard {
     /// Completes the operation under way, which may begin the next one. Returns false if there was
     /// none.
     pub fn complete(&mut self) -> bool {
-        let Some(result) = self.disk.result.take() else { return false };
+        let Some(result) = self.disk.end() else { return false };
         if let Some(position) = self.log.completed(result, &mut self.disk, self.now.ns) {
             self.stores.journal().commit(position);
         }
@@ -138,6 +175,11 @@ pub struct TestPlane {
 impl TestPlane {
     /// Starts a plane. The number of the start decides its time and the ids that it creates.
     pub fn start(path: &Path, shards: usize, start: u64) -> Self {
+        Self::start_with(path, shards, start, LOG_BYTES)
+    }
+
+    /// Starts a plane whose log files have this size.
+    pub fn start_with(path: &Path, shards: usize, start: u64, log_bytes: u64) -> Self {
         let folder = Arc::new(open(path).expect("a valid directory"));
         let now = at(start * SECOND);
         let mut restored = Vec::new();
@@ -151,7 +193,7 @@ impl TestPlane {
             }
             restored.push((stores, last));
         }
-        let sizes = FileSizes { log_bytes: LOG_BYTES, checkpoint_bytes: 1 };
+        let sizes = FileSizes { log_bytes, checkpoint_bytes: 1 };
         let scratch = StoreConfig::for_checkpoints(config().defaults, folder.seed());
         let (preparing, checkpointing, files) =
             open_files(&folder, shards, (sizes, scratch)).expect("there is room");
@@ -212,6 +254,16 @@ fn config() -> StoreConfig {
         waits_max: 100,
         seed: 1,
     }
+}
+
+/// Returns a count or a seed that `make night` sets, or `usual`.
+pub fn setting(variable: &str, usual: u64) -> u64 {
+    std::env::var(variable).map_or(usual, |text| text.parse().expect("a number"))
+}
+
+/// A temporary folder, in memory if possible. On a disk, writing would take most of the time.
+pub fn fast_folder() -> TempDir {
+    tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a temporary folder")
 }
 
 /// Opens a data directory, or creates it.
