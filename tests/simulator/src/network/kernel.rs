@@ -164,7 +164,7 @@ impl Network {
     ) {
         let said_end = self.connections[connection].to_client.is_ending();
         assert!(!said_end, "shard {shard} sends {token:?} after it has shut its end down");
-        let mut bytes: Vec<u8> = outgoing.slices().flatten().copied().collect();
+        let mut bytes = outgoing.slices().collect::<Vec<_>>().concat();
         assert!(!bytes.is_empty(), "shard {shard} sends nothing with {token:?}");
         if let Some(canary) = self.canary {
             let once_in_five = self.chance.once_in(5);
@@ -239,7 +239,7 @@ impl Network {
         // A cancel's own completion has no operation.
         let Some(index) = kernel.operations.iter().position(ended) else { return };
         if let Work::Send { outgoing, bytes, .. } = kernel.operations.remove(index).work {
-            let now: Vec<u8> = outgoing.slices().flatten().copied().collect();
+            let now = outgoing.slices().collect::<Vec<_>>().concat();
             let same = now == bytes || self.canary.is_some();
             assert!(same, "the bytes of {token:?} changed while they were being sent");
             kernel.returned.insert(token.0, outgoing);

@@ -1,6 +1,7 @@
 //! One direction of a connection: bytes on their way, bytes that have arrived, and the end.
 
 use std::collections::VecDeque;
+use std::io::Read;
 
 /// A byte pipe of finite size.
 ///
@@ -77,7 +78,9 @@ impl Pipe {
 
     /// Takes the first bytes that arrived.
     pub fn read(&mut self, length: usize) -> Vec<u8> {
-        self.arrived.drain(..length).collect()
+        let mut bytes = vec![0; length];
+        self.arrived.read_exact(&mut bytes).expect("so many have arrived");
+        bytes
     }
 
     /// Lets the reader read these bytes again: a planted bug.
