@@ -252,6 +252,13 @@ impl Checker {
         }
     }
 
+    /// Returns true if a publish without a reply may have stored a message in a queue. If the queue
+    /// was bound after the request, it has no holding for the message before the history ends.
+    fn may_be_published(&self, queue: u64, message: u64) -> bool {
+        let is_bound = |topic| self.topics.get(topic).is_some_and(|it| it.contains_key(&queue));
+        self.unseen_publishes.iter().any(|it| it.messages.contains(&message) && is_bound(&it.topic))
+    }
+
     /// Returns the queues that a dead letter may come from. Several queues may have had the name of
     /// its queue, one after the other.
     fn origins_of(&self, dead: u64, message: u64, letter: &Letter) -> Vec<u64> {
@@ -265,6 +272,7 @@ impl Checker {
                 Some(_) => {}
                 None if queue.holdings.contains_key(&message) => may_be.push(*origin),
                 None if !queue.moved_from.is_empty() => may_be.push(*origin),
+                None if self.may_be_published(*origin, message) => may_be.push(*origin),
                 None => {}
             }
         }

@@ -57,12 +57,13 @@ fn main() -> ExitCode {
     }));
     println!("commit {}, {}", output("git", &["rev-parse", "HEAD"]), output("uname", &["-sr"]));
     let started = Instant::now();
-    let (mut events, mut messages) = (0, 0);
+    let (mut events, mut messages, mut faults) = (0, 0, 0);
     for seed in seed..seed.saturating_add(seeds) {
         match run(seed, options) {
             Ok(report) => {
                 events += report.events;
                 messages += report.messages;
+                faults += report.completion_faults();
                 if seeds == 1 {
                     println!("{report:#?}");
                 }
@@ -76,7 +77,8 @@ fn main() -> ExitCode {
     }
     let seconds = started.elapsed().as_secs_f64();
     println!(
-        "seeds {seed} to {}: passed in {seconds:.1} s, {events} events, {messages} messages",
+        "seeds {seed} to {}: passed in {seconds:.1} s, {events} events, {messages} messages, \
+         {faults} faults of completions",
         seed.saturating_add(seeds - 1)
     );
     ExitCode::SUCCESS

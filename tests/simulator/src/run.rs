@@ -95,6 +95,20 @@ pub struct Report {
     pub tally: BTreeMap<&'static str, u64>,
 }
 
+impl Report {
+    /// Returns how many completions ended early, were short, had no buffer or raced with a cancel.
+    pub fn completion_faults(&self) -> u64 {
+        let names = [
+            "multishots that ended with data",
+            "receives that ended without data",
+            "receives without a buffer",
+            "short sends",
+            "cancels that raced",
+        ];
+        names.iter().filter_map(|name| self.tally.get(name)).sum()
+    }
+}
+
 /// A run that found something.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Failure {

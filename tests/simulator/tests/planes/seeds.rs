@@ -7,7 +7,7 @@ use ringway_simulator::run::{Options, Report, run};
 
 const SEEDS: u64 = 100;
 /// Further seeds, which have found faults.
-const MORE: [u64; 7] = [408, 564, 591, 5_270, 6_640, 7_072, 9_144];
+const MORE: [u64; 8] = [408, 564, 591, 5_270, 6_640, 7_072, 9_144, 9_192];
 
 /// Everything that must have gone wrong, or been used, somewhere in the seeds, or they test less
 /// than they say.
@@ -76,10 +76,11 @@ const COMPLETION_FAULTS_MIN: u64 = 10_000;
 #[test]
 fn a_hundred_seeds_pass_and_try_everything() {
     let mut tally: BTreeMap<&str, u64> = BTreeMap::new();
-    let mut shards = [0; 5];
+    let (mut shards, mut faults) = ([0; 5], 0);
     for seed in (0..SEEDS).chain(MORE) {
         let report = run(seed, Options::default()).unwrap_or_else(|failure| panic!("{failure}"));
         shards[report.shards] += 1;
+        faults += report.completion_faults();
         for (name, count) in report.tally {
             *tally.entry(name).or_default() += count;
         }
@@ -89,14 +90,6 @@ fn a_hundred_seeds_pass_and_try_everything() {
         assert!(tally.get(name).is_some_and(|times| *times > 0), "no seed had {name}: {tally:?}");
     }
     assert!(shards[1..].iter().all(|runs| *runs > 0), "1 to 4 shards: {shards:?}");
-    let of_completions = [
-        "multishots that ended with data",
-        "receives that ended without data",
-        "receives without a buffer",
-        "short sends",
-        "cancels that raced",
-    ];
-    let faults: u64 = of_completions.iter().map(|name| tally[name]).sum();
     assert!(faults >= COMPLETION_FAULTS_MIN, "only {faults} faults of completions");
 }
 
