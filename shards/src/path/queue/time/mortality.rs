@@ -253,10 +253,23 @@ impl Store {
             if expired {
                 self.end_expired((slot, group), piece, true, now);
             } else {
+                self.watch_returned(slot, &piece);
                 keep(self, piece);
             }
         }
         self.stretches = stretches;
+    }
+
+    /// Checks a queue earlier if returned messages expire before its next check, which was planned
+    /// without them.
+    fn watch_returned(&mut self, slot: u32, piece: &Piece) {
+        let queue = self.catalog.at(slot);
+        let Some(timer) = queue.lifetimes else { return };
+        let put_ms = self.segments[piece.segment].put_at_ms(piece.sequence);
+        let at_ns = put_ms.saturating_add(queue.options.ttl_ms).saturating_mul(1_000_000);
+        if at_ns < self.wheel.deadline_ns(timer) {
+            self.wheel.rearm(timer, at_ns);
+        }
     }
 
     /// Arms the timer that checks a queue with a time to live, unless it is armed.

@@ -109,6 +109,8 @@ impl Model {
                 // Messages that are due within the same tick of the clock are ordered by their
                 // puts.
                 let tick_ns = if matches!(event, Event::Due(..)) { 1 << 20 } else { 1 };
+                // The queue's time to live is checked for one priority after the other.
+                let at = if self.is_by_queue(*at, event) { u64::MAX } else { *at };
                 (self.rank(event), at.div_ceil(tick_ns), self.turn(event), event.clone())
             };
             let Some((at, event)) = past.min_by_key(order) else { return };
@@ -121,6 +123,13 @@ impl Model {
                 }
             }
         }
+    }
+
+    /// Returns true if a message expires because of the time to live of its queue.
+    fn is_by_queue(&self, at_ns: u64, event: &Event) -> bool {
+        let Event::Expires(number, sequence) = event else { return false };
+        let queue = self.queue(*number);
+        at_ns == queue.messages[sequence].put_ns + queue.options.ttl_ms * 1_000_000
     }
 
     /// The order of leases that end at the same time.

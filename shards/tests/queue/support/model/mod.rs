@@ -220,9 +220,9 @@ impl Model {
     }
 
     /// Records which queues were in use before or after a command, or were named by a successful
-    /// put, take or subscription.
+    /// put, take or subscription. A move is a take from its source.
     fn note_use(&mut self, words: &Words<'_>, used: &[usize], is_refused: bool) {
-        let uses = ["put", "take", "subscribe"].contains(&words.verb) && !is_refused;
+        let uses = ["put", "take", "move", "subscribe"].contains(&words.verb) && !is_refused;
         let named = uses.then(|| self.find(words.word(0))).flatten();
         let now_ns = self.clock.ns;
         for number in self.queues_in_use().iter().chain(used).chain(&named) {
