@@ -38,6 +38,11 @@ pub fn without_settings(mut command: Command) -> Command {
     command
 }
 
+/// Returns a count or a seed that `make night` sets, or `usual`.
+pub fn setting(variable: &str, usual: u64) -> u64 {
+    std::env::var(variable).map_or(usual, |text| text.parse().expect("a number"))
+}
+
 /// Runs the program to its end.
 pub fn run(arguments: &[&str]) -> Finished {
     let output = ringway().args(arguments).output().expect("the program starts");

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use ringway_client::{Client, Code, Error, Options, QueueId, TakeOptions};
 
-use crate::command::Server;
+use crate::command::{Server, setting};
 
 /// Longer than a signal or the start of a load takes on a busy host.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -180,15 +180,21 @@ fn a_second_signal_ends_at_once() {
 
 /// FAULTS row 34 under load: every message that was acknowledged is either acknowledged by a
 /// consumer or counted as left over, clients see refusals and no protocol error, the code is 0.
+/// Every other server has a data directory, where the next one must find the messages left over.
 #[test]
 fn sigterm_under_load_loses_nothing_silently() {
-    for _ in 0..5 {
-        drain_under_load();
+    for round in 0..setting("SIGTERMS", 5) {
+        drain_under_load(round % 2 == 1);
     }
 }
 
-fn drain_under_load() {
-    let server = Server::start(&["--shards", "2", "--drain", "10s"]);
+fn drain_under_load(has_data: bool) {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let mut flags = vec!["--shards", "2", "--drain", "10s"];
+    if has_data {
+        flags.extend(["--data", folder.path().to_str().expect("a plain path")]);
+    }
+    let server = Server::start(&flags);
     let names: Vec<String> = (0..4).map(|number| format!("load/{number}")).collect();
     for name in &names {
         server.client().declare(name, None).expect("declared");
@@ -225,6 +231,14 @@ fn drain_under_load() {
         .sum();
     let (put, settled) = (put.into_inner(), settled.into_inner());
     assert!(put > 0 && settled > 0, "put {put}, settled {settled}");
+    if has_data {
+        let server = Server::start(&flags);
+        let client = server.client();
+        let stat = |name: &String| client.open(name).and_then(|queue| client.stat_queue(queue));
+        let kept: u64 = names.iter().map(|name| stat(name).expect("stored").sum("messages")).sum();
+        assert_eq!((settled + kept, lost), (put, 0), "settled {settled}, kept {kept}: {said}");
+        return;
+    }
     // The last acknowledgement of each consumer may have been carried out without its reply.
     assert!(settled + lost <= put, "put {put}, settled {settled}, lost {lost}");
     assert_eq!(put - settled, lost, "put {put}, settled {settled}, lost {lost}: {said}");

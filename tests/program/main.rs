@@ -18,6 +18,7 @@ mod hostile;
 mod hosts;
 mod http;
 mod http2;
+mod idle;
 mod levels;
 mod memory;
 mod metrics;

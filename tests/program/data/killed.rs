@@ -9,10 +9,13 @@ use std::time::{Duration, Instant};
 use ringway_client::{Client, Level, Options, QueueOptions, TakeOptions, Taken};
 
 use super::Data;
-use crate::command::ringway;
+use crate::command::{ringway, setting};
 
-/// How often each test kills the server.
-const ROUNDS: u64 = 5;
+/// How often the server of one directory is killed.
+const ROUNDS: u64 = 30;
+/// With one in so many seeds the log files keep their length. Starts take longer then, and the
+/// server is also killed while it writes checkpoints and uses files again.
+const SEEDS_PER_LONG_LOGS: u64 = 10;
 /// How long a lease lasts, so that messages of a lost reply return soon.
 const LEASE: Duration = Duration::from_millis(200);
 
@@ -111,7 +114,7 @@ fn check(seed: u64, level: Level) {
     let reply_timeout = Duration::from_millis(200);
     let options = Options { reply_timeout, held_timeout: Duration::ZERO, ..Options::default() };
     for round in 0..ROUNDS {
-        let server = data.serve(&["--shards", "1"]);
+        let server = data.serve(&["--shards", if random.below(8) == 0 { "2" } else { "1" }]);
         if round == 0 {
             let options = QueueOptions { level, ..QueueOptions::default() };
             server.client().declare("jobs", Some(options)).expect("declared");
@@ -128,7 +131,7 @@ fn check(seed: u64, level: Level) {
             thread::sleep(time);
             // Requests that are in flight now are lost.
             load.ends.store(true, Relaxed);
-            data.kill(server);
+            if seed.is_multiple_of(SEEDS_PER_LONG_LOGS) { drop(server) } else { data.kill(server) }
         });
     }
     let server = data.serve(&["--shards", "1"]);
@@ -150,15 +153,24 @@ fn check(seed: u64, level: Level) {
     assert!(puts.stored.len() as u64 > ROUNDS, "only {} messages were put", puts.stored.len());
 }
 
+/// Does half of the `SIGKILLS`, since there are two levels.
+fn check_seeds(level: Level) {
+    let first = setting("SEED", 1);
+    for seed in first..first + setting("SIGKILLS", 60).div_ceil(2 * ROUNDS) {
+        println!("{level:?}: seed {seed}");
+        check(seed, level);
+    }
+}
+
 #[test]
 fn durable_messages_survive() {
-    check(1, Level::Durable);
+    check_seeds(Level::Durable);
 }
 
 /// The operating system keeps what was written when only the process ends.
 #[test]
 fn written_messages_survive() {
-    check(2, Level::Written);
+    check_seeds(Level::Written);
 }
 
 #[test]

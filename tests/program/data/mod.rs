@@ -23,7 +23,9 @@ use tempfile::TempDir;
 use crate::command::{Server, run};
 
 /// Bytes that are examined at once.
-const BLOCK: usize = 1 << 20;
+const BLOCK: usize = 64 << 10;
+/// A block that was not used.
+static EMPTY: [u8; BLOCK] = [0; BLOCK];
 /// Bytes of the header of a log file.
 const HEADER_BYTES: usize = 64;
 /// Zeros that stay at the end of a log file, because its last change can end with some.
@@ -80,7 +82,10 @@ fn shorten_logs(folder: &Path) {
             let start = end.saturating_sub(BLOCK);
             let block = &mut block[..end - start];
             file.read_exact_at(block, start as u64).expect("it has these bytes");
-            if let Some(last) = block.iter().rposition(|byte| *byte != 0) {
+            // Without optimization, comparing is much faster than searching.
+            if *block != EMPTY[..block.len()]
+                && let Some(last) = block.iter().rposition(|byte| *byte != 0)
+            {
                 end = start + last + 1;
                 break;
             }
