@@ -121,7 +121,7 @@ impl Checker {
                 let next = unseen.partition_point(|(_, end_ns)| *end_ns < asked_ns);
                 unseen.get(next).is_none_or(|(from_ns, _)| *from_ns > seen_ns)
             });
-            self.passed_over(line);
+            self.passed_over(line, self.queues[&queue].waited_for.contains(&group));
         }
     }
 
@@ -135,7 +135,7 @@ impl Checker {
         plain.then_some(wait)
     }
 
-    fn passed_over(&self, line: Line) {
+    fn passed_over(&self, line: Line, is_waited_for: bool) {
         let Line { mut waits, mut begins } = line;
         waits.sort_by_key(|wait| wait.put_ns);
         begins.sort_by_key(|place| self.deliveries[*place].asked_ns);
@@ -143,7 +143,7 @@ impl Checker {
         // taken.
         let mut last_ns = [0_u64; SCHEDULED as usize];
         let mut next = 0;
-        for place in begins {
+        for &place in &begins {
             let delivery = &self.deliveries[place];
             while next < waits.len() && waits[next].put_ns <= delivery.asked_ns {
                 let Wait { taken_ns, band, .. } = waits[next];
@@ -154,7 +154,14 @@ impl Checker {
             let lower = band(self.copies[delivery.copy].sequence);
             let higher =
                 (lower + 1..SCHEDULED).find(|band| last_ns[*band as usize] >= delivery.seen_ns);
-            if let Some(higher) = higher {
+            // The first messages are reserved for waiting consumers. These may then get only some
+            // of them, because of their limits of bytes.
+            let reserves = |other: &usize| {
+                let Delivery { asked_ns, seen_ns, copy, .. } = self.deliveries[*other];
+                let overlaps = asked_ns <= delivery.seen_ns && delivery.asked_ns <= seen_ns;
+                is_waited_for && overlaps && band(self.copies[copy].sequence) > lower
+            };
+            if let Some(higher) = higher.filter(|_| !begins.iter().any(reserves)) {
                 let name = self.called(delivery.copy);
                 let sentence = format!("{name} came while one of band {higher} was there");
                 self.violation(Verdict::Order, sentence);
