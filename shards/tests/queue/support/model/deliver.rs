@@ -278,7 +278,7 @@ impl Queue {
             !follow.contains(sequence)
                 && follow.iter().any(behind)
                 && !group_state.pending[sequence].is_suspect()
-                && self.is_ready(group_state, *sequence, &[])
+                && self.is_ready(group_state, *sequence, follow)
                 && !self.could_be_held_back(group_state, *sequence, [false; SCHEDULED])
         };
         let left: Vec<u64> = group_state.pending.keys().copied().filter(in_front).collect();
