@@ -81,6 +81,10 @@ chaos: ## real processes under faults, and their history judged: make chaos DURA
 	@$${CARGO_TARGET_DIR:-target}/release/ringway-chaos --duration $(DURATION) \
 	  $(if $(SEED),--seed $(SEED)) $(ARGS)
 
+.PHONY: night
+night: ## the tests with faults at much larger counts: make night ROWS="kills cuts" SEED=7
+	@SEED=$(SEED) scripts/night.sh $(ROWS)
+
 fuzz: ## feed each parser hostile bytes: make fuzz RUNS=10000000
 	@RUNS=$(RUNS) scripts/fuzz.sh
 

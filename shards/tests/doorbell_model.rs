@@ -27,6 +27,8 @@ mod without_fences {
     pub mod parked;
 }
 
+use std::sync::atomic::AtomicU64;
+
 use loom::model::Builder;
 use loom::sync::atomic::{AtomicUsize, Ordering};
 use loom::sync::{Arc, Condvar, Mutex};
@@ -71,9 +73,11 @@ impl Ring {
 }
 
 macro_rules! model {
-    ($model:expr, $flag:path, callers: $callers:expr, items: $items:expr) => {
+    ($model:expr, $flag:path, callers: $callers:expr, items: $items:expr) => {{
+        static SCHEDULES: AtomicU64 = AtomicU64::new(0);
         // Deadlock is how a lost wake-up shows: loom panics when no thread can go on.
         $model.check(|| {
+            SCHEDULES.fetch_add(1, Ordering::Relaxed);
             let plane = Arc::new((
                 <$flag>::new(),
                 Event::new(),
@@ -102,8 +106,9 @@ macro_rules! model {
                 parked.unpark();
                 taken = pushed();
             }
-        })
-    };
+        });
+        println!("{} schedules", SCHEDULES.load(Ordering::Relaxed));
+    }};
 }
 
 #[test]
