@@ -67,6 +67,7 @@ impl<W: World> Shard<W> {
         self.performer.stores.iter_mut().for_each(|store| {
             store.tell_time(now);
             store.lead();
+            store.count_all_as_used(now);
             store.continue_ids_at(number);
         });
         for change in &begin.known.changes {

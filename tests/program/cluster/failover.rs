@@ -135,3 +135,17 @@ fn changes_of_the_leader_leave_no_threads_behind() {
     }
     until("the old shards have ended", || threads() <= before);
 }
+
+#[test]
+fn a_queue_whose_consumer_waits_is_not_idle_for_the_next_leader() {
+    let cluster = Cluster::of(2, &[]);
+    cluster.server(0).queue(&["declare", "replies", "--idle", "3s"]).well();
+    let client = cluster.client();
+    let queue = client.declare("replies", None).expect("declared");
+    let waiting = TakeOptions { wait: Duration::from_millis(3500), ..TakeOptions::default() };
+    assert!(client.take(queue, &waiting).expect("it exists").is_empty());
+    cluster.ask(0, &format!("lead {}", cluster.ip(1))).well();
+    let exists = || cluster.server(1).queue(&["ls"]).well().contains("replies");
+    assert!(exists());
+    until("it is deleted", || !exists());
+}

@@ -220,7 +220,7 @@ impl Catalog {
         part: u8,
         now_ns: u64,
     ) -> Result<QueueId, Rejection> {
-        if self.len() == self.queues_max {
+        if self.len() >= self.queues_max {
             let sentence = "the shard has as many queues as it may have";
             return Err(Rejection::new(Code::ResourceExhausted, sentence));
         }

@@ -329,6 +329,12 @@ impl Store {
         }
     }
 
+    /// Lets the idle time of all queues begin again. The journal does not say which ones had
+    /// waiting consumers, and these need a moment to connect again.
+    pub fn count_all_as_used(&mut self, now: Now) {
+        self.catalog.iter_mut().for_each(|queue| queue.used_ns = now.ns);
+    }
+
     /// Deletes a queue if it was idle for long enough, and arms its timer again otherwise.
     pub(in crate::path::queue) fn look_at_use(&mut self, slot: u32, now: Now) {
         let queue = self.catalog.at_mut(slot);

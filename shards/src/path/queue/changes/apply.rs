@@ -312,7 +312,8 @@ impl Store {
             count += messages.count;
         }
         let left = count - settled.iter().map(|(_, count)| count).sum::<u32>();
-        if left == 0 || self.leases.is_full() {
+        // The limit for leases does not apply: the other store may have had a higher one.
+        if left == 0 {
             return Err(UNFIT);
         }
         let holder = self.catalog.at_mut(slot).groups.at_mut(group);

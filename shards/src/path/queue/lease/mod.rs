@@ -204,7 +204,7 @@ impl Leases {
 
     #[inline]
     pub fn is_full(&self) -> bool {
-        self.slots.len() == self.active_max
+        self.slots.len() >= self.active_max
     }
 
     /// Creates a lease of at least one piece and inserts it at the front of its group's list.
