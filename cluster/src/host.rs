@@ -19,7 +19,7 @@ mod proxy;
 
 pub use handshake::Credentials;
 
-use crate::limits::{PIECE_BYTES, QUEUED_ENVELOPES_MAX};
+use crate::limits::{DESCRIPTORS_PER_CLIENT, PIECE_BYTES, QUEUED_ENVELOPES_MAX};
 use crate::node::{NO_MAJORITY, Node, NodeConfig, Route};
 use drive::Event;
 use planes::Planes;
@@ -28,8 +28,8 @@ use ringway_gateway::Gateway;
 use ringway_gateway::cluster::{Answer, Cluster, Request};
 use ringway_protocol::Rejection;
 use ringway_shards::gateway::GatewayPorts;
-use ringway_shards::machine::clock;
 use ringway_shards::machine::listeners::Listener;
+use ringway_shards::machine::{clock, probe};
 use ringway_shards::path::dispatch;
 use ringway_shards::plane::data::PARTITIONS;
 use ringway_shards::plane::{Plane, PlaneConfig, Ports, StartError};
@@ -88,6 +88,9 @@ impl Host {
     /// See [`StartError`].
     pub fn start(config: HostConfig, mut plane: PlaneConfig) -> Result<Self, StartError> {
         let path = plane.data.take().ok_or(StartError::Config("a cluster needs --data"))?;
+        // The log must not run out of descriptors. The plane that stands in has one more shard.
+        let fit = probe::connections_that_fit(plane.shards + 1) / DESCRIPTORS_PER_CLIENT;
+        plane.connections_max = plane.connections_max.min(fit).max(1);
         let ports = Ports::bind(&plane)?;
         let listener = Listener::bind(config.listen, Duration::from_millis(plane.heartbeat_ms))
             .map_err(|source| StartError::Bind { address: config.listen, source })?;

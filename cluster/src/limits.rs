@@ -29,6 +29,9 @@ pub const UNWRITTEN_BYTES_MAX: usize = 32 << 20;
 pub const CACHED_BYTES_MAX: usize = 32 << 20;
 /// Bytes of a checkpoint that are sent at once, and of entries that the shards get at once.
 pub const PIECE_BYTES: usize = 1 << 20;
+/// Entries after which a checkpoint is due, however large the last one was. Each needs memory, and
+/// the node sends no heartbeats while it lists them for the checkpoint.
+pub const CHECKPOINT_ENTRIES: u64 = 1 << 20;
 /// Checkpoints after which a follower replaces its shards. They fire no timers, so they keep memory
 /// that a leader frees. Replacing them costs about as much as writing the checkpoint.
 pub const CHECKPOINTS_PER_RESTORE: u64 = 4;
@@ -38,6 +41,9 @@ pub const ENVELOPE_BYTES_MAX: usize = 1 << 30;
 /// them.
 pub const QUEUED_ENVELOPES_MAX: usize = 4 * APPENDS_IN_FLIGHT_MAX;
 
+/// File descriptors that the leader needs for a client of another host: the tunnel, and both ends
+/// of the connection to the shards.
+pub const DESCRIPTORS_PER_CLIENT: usize = 3;
 /// Time for connecting to a host and proving the secret.
 pub const HANDSHAKE: Duration = Duration::from_secs(2);
 /// Connections that have not proved the secret yet.

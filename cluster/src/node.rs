@@ -82,6 +82,8 @@ pub struct Node {
     /// Ticks since the start, and when the node last knew a leader.
     now: u64,
     led_at: u64,
+    /// When another host last sent something as the leader.
+    followed_at: u64,
     /// The commit index at the last tick, and since when a later entry has waited for a majority.
     committed: (u64, u64),
     held: VecDeque<consensus::Held>,
@@ -123,6 +125,7 @@ impl Node {
             excluded,
             now: 0,
             led_at: 0,
+            followed_at: 0,
             committed: (0, 0),
             held: VecDeque::new(),
             vote_write: 0,
@@ -139,7 +142,9 @@ impl Node {
 
     /// Handles a message of another host.
     pub fn receive(&mut self, envelope: Envelope) {
-        if !self.takes_part() || !self.admit(&envelope) {
+        // An excluded host has to know the others, so that it can refuse a needless recovery.
+        let is_report = matches!(envelope.body, Some(Body::Report(_)));
+        if !(self.takes_part() || is_report) || !self.admit(&envelope) {
             return;
         }
         let Envelope { from, body: Some(body), .. } = envelope else { return };

@@ -169,7 +169,10 @@ fn wait(
 ) -> Result<ClusterStatus, Failure> {
     let mut since = Instant::now();
     while !is_complete(&status) {
-        let copies = |it: &&ClusterMember| it.role == "joining" && it.reachable && it.disk == "ok";
+        // A host reports its disk only after it has the checkpoint.
+        let copies = |it: &&ClusterMember| {
+            it.role == "joining" && it.reachable && matches!(&*it.disk, "ok" | "")
+        };
         if let Some(member) = status.members.iter().find(copies).filter(|_| since.elapsed() > NOTE)
         {
             eprintln!("{} is catching up; that continues if you press Ctrl-C", member.address);

@@ -218,6 +218,7 @@ impl Tunnels {
         runtime.spawn(async move {
             let mut tunnel = proxy.credentials.accept(TcpStream::from_std(socket)?).await?;
             drop(handshake);
+            let _seat = proxy.connections.try_acquire().map_err(Error::other)?;
             let port = tunnel.read_u16_le().await?;
             let mut client = vec![0; tunnel.read_u8().await?.into()];
             tunnel.read_exact(&mut client).await?;

@@ -3,7 +3,7 @@
 use super::{Node, status};
 use crate::checkpoint::{Checkpoint, Plan};
 use crate::jobs::{Job, OUTDATED};
-use crate::limits::REPEAT_TICKS;
+use crate::limits::{CHECKPOINT_ENTRIES, REPEAT_TICKS};
 use crate::roster::{Member, Roster};
 use raft::Storage;
 use ringway_shards::storage::StorageError;
@@ -28,10 +28,12 @@ impl Node {
         let (Some(before), Some(newest)) = (&log.checkpoint, full.clone().next()) else { return };
         let bytes: u64 = full.clone().map(|used| used.file.stored.bytes).sum();
         let enough = self.config.sizes.checkpoint_bytes.max(before.stored.bytes);
+        let entries = newest.last.saturating_sub(before.index);
+        let times_due = (bytes / enough).max(entries / CHECKPOINT_ENTRIES);
         // Entries that a follower still needs stay, up to a limit.
-        let index = if log.files.is_full || bytes / 2 >= enough {
+        let index = if log.files.is_full || times_due >= 2 {
             self.core.raft.raft_log.applied
-        } else if bytes >= enough && self.copied_by_all() >= newest.last {
+        } else if times_due == 1 && self.copied_by_all() >= newest.last {
             self.copied_by_all()
         } else {
             return;

@@ -42,6 +42,10 @@ impl Node {
     pub(super) fn step(&mut self, from: u64, message: Raft) {
         let Some(message) = message.into_message(from, self.id()) else { return };
         let raft = &self.core.raft;
+        let leads = matches!(message.msg_type, MessageType::MsgHeartbeat | MessageType::MsgAppend);
+        if leads && message.term >= raft.term {
+            self.followed_at = self.now;
+        }
         match message.msg_type {
             // A heartbeat only commits entries that this host has confirmed.
             MessageType::MsgHeartbeat

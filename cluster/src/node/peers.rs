@@ -62,7 +62,9 @@ impl Node {
 
     /// Returns the id of the leader, unless there is none or it is out of reach.
     pub(super) fn leader(&self) -> Option<u64> {
-        Some(self.core.raft.leader_id).filter(|id| self.is_reachable(*id))
+        // The core of a host that cannot ask for votes does not forget a leader by itself.
+        let still_leads = self.is_leader() || self.now - self.followed_at < SILENT_TICKS;
+        Some(self.core.raft.leader_id).filter(|id| still_leads && self.is_reachable(*id))
     }
 
     /// A host that is behind knows newer members only from their messages.

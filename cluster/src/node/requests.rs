@@ -1,7 +1,7 @@
 //! What operators ask a node for. A request waits until it has taken effect, or its time is over.
 
 use super::Node;
-use crate::limits::{MAJORITY_TICKS, PARTING_TICKS};
+use crate::limits::{MAJORITY_TICKS, PARTING_TICKS, SILENT_TICKS};
 use crate::wire::{Body, Join};
 use ringway_gateway::cluster::{Answer, Refusal, Request};
 use ringway_proto::JoinClusterRequest;
@@ -74,6 +74,8 @@ impl Node {
             Request::Status => Ok(true),
             _ if self.checkpoints.is_founding => Ok(false),
             Request::Init | Request::Recover(_) if tried_at.is_some() => Ok(true),
+            // The others have to report first.
+            Request::Recover(_) if is_member && self.now < SILENT_TICKS => Ok(false),
             Request::Recover(recover) => {
                 self.check_recovery(recover.accept_data_loss)?;
                 self.found(tried_at)
@@ -107,10 +109,8 @@ impl Node {
         if self.roster.cluster == 0 {
             return Err(conflict("this host has no data of a cluster: use `ringway cluster init`"));
         }
-        let has_majority = self.roster.has_majority(|id| self.is_reachable(id));
-        if self.excluded.is_none()
-            && (has_majority || self.leader().is_some_and(|id| id != self.id()))
-        {
+        let counts = |id| self.is_reachable(id) && (id != self.id() || self.excluded.is_none());
+        if self.roster.has_majority(counts) || self.leader().is_some_and(|id| id != self.id()) {
             return Err(conflict("the cluster has a majority, so it needs no recovery"));
         }
         let end = |id| (self.report_of(id).last_term, self.report_of(id).last_index);

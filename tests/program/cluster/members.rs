@@ -57,8 +57,11 @@ fn outdated_and_damaged_directories_are_refused() {
     fs::rename(cluster.data(3), cluster.data(2)).expect("the test's own folder");
     cluster.start(2);
     until("it is excluded", || cluster.ask(2, "ls").stderr.contains("has lost changes"));
-
+    assert!(cluster.ask(2, "recover --accept-data-loss").one_line(1).contains("has a majority"));
     cluster.kill(1);
+    until("it misses a host", || !cluster.ask(2, "recover").stderr.contains("has a majority"));
+    assert!(cluster.ask(2, "recover --accept-data-loss").one_line(1).contains("has newer data"));
+
     let data = cluster.data(1);
     let serve = ["serve", "--listen", "127.0.0.1:0", "--log", "off", "--data", &data];
     assert!(run(&serve).one_line(78).contains("add --cluster-listen"));
