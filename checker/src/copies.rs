@@ -277,8 +277,11 @@ impl Checker {
             }
         }
         // Several queues may have stored the message at the same sequence. Prefer one where the
-        // stated reason is possible, then the one with the fewest dead letters.
-        there.sort_by_key(|(_, copy)| (!self.may_have_died(copy, letter), copy.letters.len()));
+        // stated reason is possible, then the one with the fewest dead letters, then one that a
+        // consumer has received.
+        there.sort_by_key(|(_, copy)| {
+            (!self.may_have_died(copy, letter), copy.letters.len(), copy.courses.is_empty())
+        });
         match there.first() {
             Some((origin, copy)) if may_be.is_empty() || self.may_have_died(copy, letter) => {
                 vec![*origin]
