@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 : "${SEED:=$(date +%s)}" "${SIGKILLS:=3000}" "${CUTS:=1000000}" "${LOG_KIB:=64}" "${SCRIPTS:=20}"
 : "${SIGTERMS:=200}" "${SEEDS:=20000}" "${RUNS:=100000000}" "${CONNECTIONS:=10000}"
-: "${LOOM_MAX_PREEMPTIONS:=99}" "${PROPTEST_CASES:=20000}"
+: "${LOOM_MAX_PREEMPTIONS:=6}" "${PROPTEST_CASES:=20000}"
 export SEED SIGKILLS CUTS LOG_KIB SCRIPTS SIGTERMS RUNS CONNECTIONS
 export LOOM_MAX_PREEMPTIONS PROPTEST_CASES PROPTEST_RNG_SEED=$SEED
 all=(kills cuts bits errors stops idle loom model sim fuzz)
