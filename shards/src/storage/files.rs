@@ -226,6 +226,7 @@ impl Preparing {
                     let _ = self.to_shards[shard].send(prepared);
                 }
                 Err(error) => {
+                    error.end_if_disk_failed();
                     if !self.shared.is_full.swap(true, Ordering::Relaxed) {
                         log::error!(
                             "puts are refused, because no log file can be created: {error}"

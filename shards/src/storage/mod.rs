@@ -92,6 +92,18 @@ impl StorageError {
         matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
     }
 
+    /// Ends the process if the disk has failed, as a failed write to a log does. A file system can
+    /// become read-only after such a failure.
+    pub fn end_if_disk_failed(&self) {
+        if let Self::Io { source, .. } = self
+            && matches!(source.raw_os_error(), Some(libc::EIO | libc::EROFS))
+        {
+            let _ =
+                io::Write::write_fmt(&mut io::stderr(), format_args!("cannot write to {self}\n"));
+            std::process::abort();
+        }
+    }
+
     /// Adds the path to an error of the operating system.
     pub fn at(path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_owned();
