@@ -224,6 +224,7 @@ mod tests {
             users: Some(PathBuf::new()),
             audit_log: Some(PathBuf::new()),
             otlp: Some(String::new()),
+            cluster_secret_file: Some(PathBuf::new()),
             ..Settings::default()
         });
         let known = known.expect("plain values");

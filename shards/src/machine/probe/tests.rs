@@ -337,7 +337,9 @@ fn too_little_locked_memory_is_named_with_both_figures() {
         let options = ProbeOptions::new(12, 100);
         let probe = Probe::run(&options);
         let sentence = probe.fatal().expect("12 shards do not fit into 600 KiB").to_string();
-        let needed = limits::needed_memlock_bytes(&options, true) / 1024;
+        let version = kernel::version(&Host::read());
+        let rings_count = version.is_none_or(|it| kernel::RINGS_ARE_LOCKED.contains(it));
+        let needed = limits::needed_memlock_bytes(&options, rings_count) / 1024;
         assert!(sentence.contains("600 KiB"), "{sentence}");
         assert!(sentence.contains(&format!("{needed} KiB for 12 shards")), "{sentence}");
         assert!(sentence.contains(&format!("ulimit -l {needed}")), "{sentence}");

@@ -300,8 +300,7 @@ impl Store {
         (id, ends_ns): (LeaseId, u64),
         messages: List<'_, Piece>,
     ) -> Result<(), Rejection> {
-        let mut pieces = Vec::new();
-        let (mut count, mut settled) = (0, Vec::new());
+        let (mut count, mut pieces, mut settled) = (0, Vec::new(), Vec::new());
         for messages in messages.iter() {
             if messages.is_settled() {
                 settled.push((count, messages.count));
