@@ -77,12 +77,19 @@ impl Driver {
                 Event::Stop => node.stop(),
             }
         }
-        let Output { envelopes, jobs, orders } = node.advance(context.waker());
+        // A client that connects after the answer to `init` or `recover` must not be refused.
+        self.publish_route();
+        let Output { envelopes, jobs, orders } = self.node.advance(context.waker());
         // These threads end only with the process.
         jobs.into_iter().for_each(|job| _ = self.workers[job.worker()].send(job));
         orders.into_iter().for_each(|order| _ = self.orders.send(order));
         envelopes.into_iter().for_each(|(to, envelope)| self.network.send(to, envelope));
-        let route = node.route();
+        self.publish_route();
+        if self.node.has_stopped() { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    fn publish_route(&self) {
+        let (node, route) = (&self.node, self.node.route());
         if *self.routes.borrow() != route {
             match &route {
                 Route::Wait => log::warn!("the cluster has no leader at the moment"),
@@ -92,7 +99,6 @@ impl Driver {
             }
             self.routes.send_replace(route);
         }
-        if node.has_stopped() { Poll::Ready(()) } else { Poll::Pending }
     }
 }
 
