@@ -153,7 +153,8 @@ fn thousands_of_calls_whose_deadlines_are_over_at_once_leave_nothing_behind() {
     for (queue, name) in queues.into_iter().zip(*b"abcd") {
         client.put(queue, &[b"hello"]).expect("put");
         let stream = streams.next().expect("there are more");
-        raw.send(&call(stream, path, &[], &[0x0a, 1, name]));
+        // It waits, since the end of the last calls may still be on its way to the other shard.
+        raw.send(&call(stream, path, &[], &[0x0a, 1, name, 0x20, 0xe0, 0xd4, 3]));
         raw.answered(1);
         let taken = client.take(queue, &Default::default()).expect("asked");
         assert_eq!(taken.count(), 0, "the call has it");
