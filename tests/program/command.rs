@@ -169,6 +169,21 @@ impl Server {
         assert!(status.success(), "{line}");
     }
 
+    /// Sends SIGSTOP, and waits for its effect: on a busy host, threads continue for a while.
+    pub fn suspend(&self) {
+        self.signal("STOP");
+        let runs = |thread: std::fs::DirEntry| {
+            let status = std::fs::read_to_string(thread.path().join("status"));
+            status.is_ok_and(|status| !status.contains("State:\tT"))
+        };
+        let deadline = Instant::now() + PATIENCE;
+        let threads = format!("/proc/{}/task", self.pid());
+        while std::fs::read_dir(&threads).expect("it exists").flatten().any(runs) {
+            assert!(Instant::now() < deadline, "the server does not stop");
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    }
+
     /// Waits for the end: its status, and what it said on stderr.
     pub fn ended(mut self) -> (ExitStatus, String) {
         let deadline = Instant::now() + PATIENCE;

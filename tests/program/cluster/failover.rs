@@ -74,7 +74,7 @@ fn a_leader_that_was_stopped_delivers_nothing() {
     let of_old = cluster.server(leader).client();
     let queue = of_old.declare("jobs", None).expect("declared");
     client.put(queue, &["only"]).expect("put");
-    cluster.server(leader).signal("STOP");
+    cluster.server(leader).suspend();
     let late = std::thread::spawn(move || of_old.take(queue, &TakeOptions::default()));
     assert_eq!(client.take(queue, &TakeOptions::default()).expect("it finds the next").count(), 1);
     cluster.server(leader).signal("CONT");
