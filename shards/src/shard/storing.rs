@@ -48,7 +48,7 @@ impl<W: World> Shard<W> {
             let journal = self.performer.stores.journal();
             return journal.commit(journal.appended());
         };
-        log.gather(&mut performer.stores);
+        log.gather(&mut performer.stores, || world.now_ns());
         // At its end, a shard syncs without waiting for more changes.
         let now_ns = if self.life < Life::Stopping { performer.now.ns } else { u64::MAX };
         log.advance(world, now_ns);

@@ -13,17 +13,18 @@
 //!
 //! Entries follow, each with a header of 40 bytes, and padded to a multiple of 8 bytes:
 //! ```text
-//!  0          4        8       16        24     28          30     32       36  40
-//!  | checksum | length | index | durable | term | partition | more | synced | 0 | changes ...
-//!  | u32      | u32    | u64   | u64     | u32  | u16       | u16  | u32    |   |
+//!  0          4        8       16        24     28          30     32       36     40
+//!  | checksum | length | index | durable | term | partition | more | synced | made | changes ...
+//!  | u32      | u32    | u64   | u64     | u32  | u16       | u16  | u32    | u32  |
 //! ```
 //! The checksum covers everything after it, and begins with the checksum of the file's header. So
 //! the content of a message cannot pass for an entry. `index` counts the entries of a partition
 //! from 1. `durable` is the highest index of the partition that was known to be durable when the
 //! entry was written. `synced` is how much of the file was durable then, in units of 8 bytes: if
 //! something before that is not valid, it was changed later. `more` entries follow that belong to
-//! the same turn: either all of them count or none. An entry of a checkpoint has the number of its
-//! part as index, and the last one has no changes.
+//! the same turn: either all of them count or none. `made` orders the turns of all shards for a
+//! backup. An entry of a checkpoint has the number of its part as index, and the last one has no
+//! changes.
 
 use ringway_protocol::bytes::{Append, Reader};
 
@@ -157,6 +158,9 @@ pub struct EntryHeader {
     pub more: u16,
     /// How much of the file was durable, in units of [`ALIGNMENT`] bytes.
     pub synced: u32,
+    /// When the last change of the turn had been made: the lower bits of the monotonic clock in
+    /// microseconds. It is 0 where the order of the shards does not matter.
+    pub made_us: u32,
 }
 
 impl EntryHeader {
@@ -177,13 +181,14 @@ pub fn begin_entry(out: &mut Vec<u8>) -> usize {
 /// checksum and `synced` are added by [`seal_entries`], when the file is known.
 pub fn end_entry(out: &mut Vec<u8>, start: usize, header: EntryHeader) {
     let length = (out.len() - start - ENTRY_HEADER_BYTES) as u32;
-    let EntryHeader { index, durable, term, partition, more, .. } = header;
-    let mut fields = Vec::with_capacity(SYNCED_AT - 4);
+    let EntryHeader { index, durable, term, partition, more, made_us, .. } = header;
+    let mut fields = Vec::with_capacity(ENTRY_HEADER_BYTES - 4);
     fields.u32s([length]);
     fields.u64s([index, durable]);
     fields.u32s([term]);
     fields.u16s([partition, more]);
-    out[start + 4..start + SYNCED_AT].copy_from_slice(&fields);
+    fields.u32s([0, made_us]);
+    out[start + 4..start + ENTRY_HEADER_BYTES].copy_from_slice(&fields);
     out.resize(out.len().next_multiple_of(ALIGNMENT), 0);
 }
 
@@ -210,7 +215,7 @@ pub fn first_entry(bytes: &[u8], seed: u32) -> Option<(EntryHeader, &[u8])> {
     let (checksum, length) = (reader.u32().ok()?, reader.u32().ok()?);
     let (index, durable) = (reader.u64().ok()?, reader.u64().ok()?);
     let (term, partition, more) = (reader.u32().ok()?, reader.u16().ok()?, reader.u16().ok()?);
-    let synced = reader.u32().ok()?;
+    let (synced, made_us) = (reader.u32().ok()?, reader.u32().ok()?);
     if index == 0 || rest.len() < length as usize {
         return None;
     }
@@ -218,7 +223,7 @@ pub fn first_entry(bytes: &[u8], seed: u32) -> Option<(EntryHeader, &[u8])> {
     if crc32c::crc32c_append(seed, &bytes[4..end]) != checksum {
         return None;
     }
-    let header = EntryHeader { length, index, durable, term, partition, more, synced };
+    let header = EntryHeader { length, index, durable, term, partition, more, synced, made_us };
     Some((header, &rest[..length as usize]))
 }
 

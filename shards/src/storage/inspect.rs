@@ -7,8 +7,11 @@
 //!
 //! The logs are read from the newest file to the oldest. If a file has an entry, the files before
 //! it are complete, so no entry is missing between two files. Only entries up to these ends count.
-//! The last round reads only what is new since the round before, so the logs of all shards end at
-//! nearly the same time.
+//!
+//! The logs of all shards must end at the same time. Otherwise a message that moves to another
+//! shard could have left one log without having arrived in the other. So the last round only keeps
+//! entries that are not newer than the newest one of the round before. Each entry that they rely on
+//! is older still, and was written before the last round began.
 
 mod open_file;
 mod replica;
@@ -25,8 +28,9 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-/// Rounds after which it does not matter that a server still appends to its logs.
-const ROUNDS: u32 = 10;
+/// Rounds after which it does not matter that a server still appends to its logs. The second one
+/// only finds recent entries, whose times can be compared although they have few bits.
+const ROUNDS: u32 = 2;
 /// Rounds after which the files change too often to get a state of them.
 const ROUNDS_MAX: u32 = 1_000;
 
@@ -84,18 +88,33 @@ impl Snapshot {
     fn with_settings(path: &Path, settings: FileHeader) -> Result<Self, StorageError> {
         let (files, unreadable) = (Vec::new(), Vec::new());
         let mut snapshot = Self { path: path.to_owned(), settings, files, unreadable };
+        let mut before_us = None;
         for round in 0..ROUNDS_MAX {
             let has_changed = snapshot.list()?;
-            let logs = snapshot.files.iter_mut().rev().filter(|file| file.is(FileKind::Log));
-            // Each of them is read, even if one has grown.
-            let has_grown = logs.map(|log| u32::from(log.read_on())).sum::<u32>() > 0;
-            if !has_changed && (!has_grown || round >= ROUNDS) {
+            let newest_us = snapshot.read_on();
+            if !has_changed && (newest_us.is_none() || round >= ROUNDS) {
+                snapshot.end_at(before_us);
                 return Ok(snapshot);
             }
+            before_us = newest_us;
         }
         let source =
             io::Error::other("its files change too often: try again when there is less load");
         Err(StorageError::Io { path: path.to_owned(), source })
+    }
+
+    /// Reads what was appended to the logs. Returns the time of the newest such entry.
+    fn read_on(&mut self) -> Option<u32> {
+        let logs = self.files.iter_mut().rev().filter(|file| file.is(FileKind::Log));
+        let newer = |one, other| if is_after(one, other) { one } else { other };
+        logs.filter_map(OpenFile::read_on).reduce(newer)
+    }
+
+    /// Forgets the entries of the last round that are newer than `until_us`. Without a time no log
+    /// had grown in the round before, so they all ended at the same time there.
+    fn end_at(&mut self, until_us: Option<u32>) {
+        let is_late = |made_us| until_us.is_none_or(|until_us| is_after(made_us, until_us));
+        self.files.iter_mut().for_each(|file| file.forget_new(is_late));
     }
 
     /// Opens new files and closes those that were deleted. Returns true if there were any.
@@ -279,6 +298,11 @@ impl Snapshot {
         changed.map_err(StorageError::at(target))?;
         sync_folder(&target.join(".."))
     }
+}
+
+/// Compares the lower bits of two times that are near each other.
+fn is_after(one_us: u32, other_us: u32) -> bool {
+    one_us.wrapping_sub(other_us).cast_signed() > 0
 }
 
 impl From<StorageError> for Damage {

@@ -25,6 +25,15 @@ struct Sequence {
     durable: u64,
 }
 
+impl Sequence {
+    /// Counts another entry, and returns its header.
+    fn next(&mut self, more: u16, made_us: u32) -> EntryHeader {
+        self.last += 1;
+        let Self { partition, last: index, durable, .. } = *self;
+        EntryHeader { index, durable, term: 1, partition, more, made_us, ..EntryHeader::default() }
+    }
+}
+
 /// The operation under way.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Step {
@@ -60,6 +69,8 @@ pub struct Log {
     /// The position up to which changes were gathered.
     position: u64,
     gathered: Vec<u8>,
+    /// When changes were last gathered: see [`EntryHeader::made_us`].
+    made_us: u32,
     next: Option<Batch>,
     step: Step,
     under_way: Option<Batch>,
@@ -91,6 +102,7 @@ impl Log {
             sequences: last.map(sequence).collect(),
             position: 0,
             gathered: Vec::new(),
+            made_us: 0,
             next: None,
             step: Step::Idle,
             under_way: None,
@@ -152,26 +164,24 @@ impl Log {
         sync_ns.into_iter().chain(self.retry_ns).min()
     }
 
-    /// Takes the changes that the stores have recorded since the last call.
-    pub fn gather(&mut self, stores: &mut Stores) {
+    /// Takes the changes that the stores have recorded since the last call. `clock` must read the
+    /// time again: since the turn began, another shard may have stored what these changes rely on.
+    pub fn gather(&mut self, stores: &mut Stores, clock: impl FnOnce() -> u64) {
         let position = stores.journal().appended();
         if position == self.position {
             return;
         }
-        self.position = position;
+        (self.position, self.made_us) = (position, (clock() / 1_000) as u32);
         let mut must_sync = self.next.is_some_and(|next| next.must_sync);
         let mut more = stores.iter().filter(|store| store.has_changes()).count() as u16;
         for (store, sequence) in stores.iter_mut().zip(&mut self.sequences) {
             if !store.has_changes() {
                 continue;
             }
-            (more, sequence.last) = (more - 1, sequence.last + 1);
+            more -= 1;
             let start = begin_entry(&mut self.gathered);
             must_sync |= store.append_changes(&mut self.gathered);
-            let Sequence { partition, last: index, durable, .. } = *sequence;
-            let header =
-                EntryHeader { index, durable, term: 1, partition, more, ..EntryHeader::default() };
-            end_entry(&mut self.gathered, start, header);
+            end_entry(&mut self.gathered, start, sequence.next(more, self.made_us));
         }
         self.next = Some(Batch { position, must_sync });
     }
@@ -261,11 +271,8 @@ impl Log {
     /// later, it shows that they are missing.
     fn mention_all(&mut self) {
         for sequence in &mut self.sequences {
-            sequence.last += 1;
-            let Sequence { partition, last: index, durable, .. } = *sequence;
             let start = begin_entry(&mut self.gathered);
-            let header = EntryHeader { index, durable, term: 1, partition, ..Default::default() };
-            end_entry(&mut self.gathered, start, header);
+            end_entry(&mut self.gathered, start, sequence.next(0, self.made_us));
         }
     }
 

@@ -22,6 +22,8 @@ pub struct OpenFile {
     pub end: u64,
     /// The offsets and headers of the entries of a log file.
     pub(super) places: Vec<(u64, EntryHeader)>,
+    /// How many of them were known before the last call of `read_on`.
+    known: usize,
 }
 
 impl OpenFile {
@@ -38,7 +40,7 @@ impl OpenFile {
         let bytes = file.metadata().map_err(StorageError::at(path))?.len();
         let end = if header.kind == FileKind::Log { FILE_HEADER_BYTES as u64 } else { bytes };
         let stored = StoredFile { path: path.to_owned(), header, bytes };
-        Ok(Self { stored, file, end, places: Vec::new() })
+        Ok(Self { stored, file, end, places: Vec::new(), known: 0 })
     }
 
     /// Returns the number of entries that a log file has, or that a checkpoint includes.
@@ -58,14 +60,24 @@ impl OpenFile {
         partition.checked_rem(self.stored.header.shards) == Some(self.stored.header.owner)
     }
 
-    /// Reads the complete turns that were appended to a log file since the last call. Returns true
-    /// if there are any.
-    pub(super) fn read_on(&mut self) -> bool {
+    /// Reads the complete turns that were appended to a log file since the last call. Returns when
+    /// the last of them was made.
+    pub(super) fn read_on(&mut self) -> Option<u32> {
         let mut places = Vec::new();
         let visit = |offset, header| places.push((offset, header));
-        let end = self.entries_from(self.end).complete_turns(visit);
-        self.places.append(&mut places);
-        std::mem::replace(&mut self.end, end) < end
+        self.end = self.entries_from(self.end).complete_turns(visit);
+        self.known = self.places.len();
+        self.places.extend_from_slice(&places);
+        places.last().map(|(_, header)| header.made_us)
+    }
+
+    /// Forgets the last turns that the last call of `read_on` has found, as far as they are late.
+    pub(super) fn forget_new(&mut self, is_late: impl Fn(u32) -> bool) {
+        while self.places.len() > self.known
+            && let Some((offset, _)) = self.places.pop_if(|(_, header)| is_late(header.made_us))
+        {
+            self.end = offset;
+        }
     }
 
     /// Returns true if an entry was lost after the valid ones of a log file. `last` has the index

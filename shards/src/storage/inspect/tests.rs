@@ -83,7 +83,7 @@ impl Directory {
             entries.extend_from_slice(changes);
             let (partition, index, durable) = (PARTITION.into(), self.last + 1, self.last);
             let entry = EntryHeader { index, durable, term: 1, partition, ..Default::default() };
-            end_entry(&mut entries, start, entry);
+            end_entry(&mut entries, start, EntryHeader { made_us: made_us(index), ..entry });
             self.last += 1;
         }
         seal_entries(&mut entries, header.seed(), 0);
@@ -104,6 +104,20 @@ impl Directory {
         assert_eq!(report.partitions.len(), PARTITIONS);
         (report.damages, report.partitions[usize::from(PARTITION)])
     }
+}
+
+/// The time of an entry. Its bits overflow after the third one.
+fn made_us(index: u64) -> u32 {
+    (index as u32).wrapping_sub(4)
+}
+
+/// Lets a log file have only the first `length` of these bytes. It stays the same file, as when a
+/// server appends to it.
+fn write_until(path: &Path, all: &[u8], length: usize) {
+    let mut bytes = all.to_vec();
+    bytes[length..].fill(0);
+    let file = fs::OpenOptions::new().write(true).open(path).expect("it is there");
+    std::os::unix::fs::FileExt::write_all_at(&file, &bytes, 0).expect("there is room");
 }
 
 fn flip(path: &Path, offset: usize) {
@@ -176,13 +190,7 @@ fn entries_that_a_server_appends_meanwhile_do_not_count() {
     let (mut directory, changes) = (Directory::new(), changes(5));
     let (path, offsets) = directory.add_log(1, &changes);
     let all = fs::read(&path).expect("it is there");
-    let write = |entries: usize| {
-        let mut bytes = all.clone();
-        bytes[offsets[entries]..].fill(0);
-        // The file stays the same, as when a server appends to it.
-        let file = fs::OpenOptions::new().write(true).open(&path).expect("it is there");
-        std::os::unix::fs::FileExt::write_all_at(&file, &bytes, 0).expect("there is room");
-    };
+    let write = |entries: usize| write_until(&path, &all, offsets[entries]);
     write(2);
     let snapshot = directory.open();
     write(5);
@@ -193,6 +201,24 @@ fn entries_that_a_server_appends_meanwhile_do_not_count() {
     snapshot.copy_to(copy.path()).expect("it is whole");
     let report = Snapshot::open(copy.path()).expect("it has settings").check();
     assert_eq!(report.partitions[usize::from(PARTITION)], recoverable(2, 1, true));
+}
+
+#[test]
+fn a_log_ends_at_the_time_that_another_shard_had_reached() {
+    let (mut directory, changes) = (Directory::new(), changes(5));
+    let (path, offsets) = directory.add_log(1, &changes);
+    let all = fs::read(&path).expect("it is there");
+    for (of_other, entries) in [(None, 2), (Some(1), 2), (Some(3), 3), (Some(4), 4), (Some(9), 6)] {
+        write_until(&path, &all, offsets[2]);
+        let mut snapshot = directory.open();
+        write_until(&path, &all, all.len());
+        assert_eq!(snapshot.read_on(), Some(made_us(6)));
+        snapshot.end_at(of_other.map(made_us));
+        let copy = tempfile::tempdir().expect("a temporary directory");
+        let report = snapshot.copy_to(copy.path()).expect("it is whole");
+        let expected = recoverable(entries, entries - 1, true);
+        assert_eq!(report.partitions[usize::from(PARTITION)], expected, "{of_other:?}");
+    }
 }
 
 #[test]

@@ -138,7 +138,7 @@ impl TestShard {
     /// Changes the stores as one turn does, and begins to write if no operation is under way.
     pub fn begin_turn(&mut self, change: impl FnOnce(&mut Stores)) {
         change(&mut self.stores);
-        self.log.gather(&mut self.stores);
+        self.log.gather(&mut self.stores, || self.now.ns);
         self.log.advance(&mut self.disk, self.now.ns);
     }
 
