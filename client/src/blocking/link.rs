@@ -286,7 +286,7 @@ impl ThreadLink {
         let Reader { inbox, wakers, .. } = &mut *reader;
         let mut mux = self.shared.mux();
         let result = loop {
-            match inbox.next_arrived() {
+            match inbox.next_arrived(|header| mux.place_for(header)) {
                 Ok(Some(arrived)) => match mux.accept(arrived) {
                     Ok(waker) => wakers.extend(waker),
                     Err(loss) => break Err(loss),

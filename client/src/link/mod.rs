@@ -29,6 +29,7 @@ use crate::error::{Error, Loss};
 use crate::observer::{Step, note};
 use crate::options::Options;
 use crate::wire::mux::{Call, Mux, Ticket};
+use crate::wire::place::Place;
 
 /// The part of a connection that does not depend on the kind of client.
 #[derive(Debug)]
@@ -162,6 +163,12 @@ impl<L: Link> Begun<L> {
             link.nudge();
         }
         Some(Self { link, ticket: Some(ticket), kind: call.kind, chunk_since })
+    }
+
+    /// Names the memory for the chunk with which the reply will end. If the reply has begun to
+    /// arrive already, or is short, it contains the chunk itself.
+    pub fn set_place(&self, place: Place) {
+        self.link.shared().mux().set_place(self.ticket.expect("the reply was not read"), place);
     }
 
     /// Whether the connection has no other requests in flight than chunks of long payloads.

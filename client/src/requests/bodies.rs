@@ -4,6 +4,7 @@
 //! megabyte, however long the payload is. `window` decides how many.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 
 use ringway_protocol::copy;
@@ -22,8 +23,10 @@ use crate::link::{Begun, Link};
 use crate::new_message::NewMessage;
 use crate::placed::Placed;
 use crate::taken::{Message, Taken};
+use crate::wire::arrived::frame_of;
 use crate::wire::mux::Call;
 use crate::wire::outbox::Outbox;
+use crate::wire::place::{Payload, Place};
 
 /// Bytes of a chunk. With its frame it fits into one piece of a host's TCP, which is a little less
 /// than 64 KiB. A chunk of 64 KiB was cut in two, with a hundred bytes in the second piece.
@@ -66,28 +69,15 @@ client_methods! {
 
     /// Like [`Client::echo`], but replaces the content of `echoed` and reuses its memory.
     fn echo_into(&self, body: &[u8], echoed: &mut Vec<u8>) -> Result<(), Error> {
-        echoed.clear();
-        let mut add = |reply: Reply<'_>| {
-            let Reply::Echo(bytes) = reply else { return None };
-            copy::append(echoed, bytes);
-            Some(())
-        };
         if body.len() <= CHUNK_BYTES_MAX {
+            echoed.clear();
+            let add = |reply: Reply<'_>| chunk_of(reply).map(|bytes| copy::append(echoed, bytes));
             return self.call(&Request::Echo(body), add).await;
         }
-        let (mut rest, mut in_flight, mut window) = (body, VecDeque::new(), Window::new());
-        loop {
-            while !rest.is_empty() && window.has_room(in_flight.len()) {
-                let (chunk, later) = rest.split_at(rest.len().min(CHUNK_BYTES));
-                rest = later;
-                let begun = self.begin(To::Any, &Request::Echo(&[]), chunk);
-                in_flight.push_back((Request::Echo(chunk), begun));
-            }
-            let Some((request, begun)) = in_flight.pop_front() else { return Ok(()) };
-            let reply = self.complete(&mut window, begun, To::Any, &request).await?;
-            understand(&reply, &mut add)?;
-            self.keep_room(To::Any, reply);
-        }
+        let mut memory = std::mem::take(echoed);
+        memory.resize(body.len(), 0);
+        *echoed = self.fill(memory, (To::Any, 0), |range| Request::Echo(&body[range])).await?;
+        Ok(())
     }
 }
 
@@ -209,12 +199,56 @@ impl<L: Link> Hub<L> {
         let Some((blob, length)) = message.record.blob() else {
             return Ok(message.record.payload.to_vec());
         };
-        let mut body = Vec::with_capacity(usize::try_from(length).unwrap_or(0));
-        let mut streamed = Streamed::new(self, taken.queue, (blob, length));
-        while let Some(chunk) = streamed.next().await? {
-            copy::append(&mut body, chunk);
+        let (queue, owner) = (taken.queue, To::Partition(blob.partition()));
+        let download = |range: Range<usize>| {
+            let (offset, length) = (range.start as u64, CHUNK_BYTES as u32);
+            Request::Download(Download { queue, blob, offset, length })
+        };
+        let too_long = |_| Error::Unusable("the payload does not fit into memory".to_owned());
+        let memory = vec![0; usize::try_from(length).map_err(too_long)?];
+        self.fill(memory, (owner, DOWNLOADED_AT - HEADER_BYTES), download).await
+    }
+
+    /// Fills memory with chunks. `ask` returns the request for one, whose reply has so many bytes
+    /// before the chunk.
+    async fn fill<'b>(
+        &self,
+        memory: Vec<u8>,
+        (to, prefix_bytes): (To<'_>, usize),
+        ask: impl Fn(Range<usize>) -> Request<'b>,
+    ) -> Result<Vec<u8>, Error> {
+        let (length, payload) = (memory.len(), Payload::new(memory));
+        let (mut asked, mut in_flight, mut window) = (0, VecDeque::new(), Window::new());
+        loop {
+            while asked < length && window.has_room(in_flight.len()) {
+                let range = asked..length.min(asked + CHUNK_BYTES);
+                let begun = match ask(range.clone()) {
+                    Request::Echo(chunk) => self.begin(to, &Request::Echo(&[]), chunk),
+                    request => self.begin(to, &request, &[]),
+                };
+                if let Some(begun) = &begun {
+                    let (payload, range) = (payload.clone(), range.clone());
+                    begun.set_place(Place { payload, range, prefix_bytes });
+                }
+                asked = range.end;
+                in_flight.push_back((range, begun));
+            }
+            let Some((range, begun)) = in_flight.pop_front() else {
+                return Ok(std::mem::take(&mut *payload.lock()));
+            };
+            let reply = self.complete(&mut window, begun, to, &ask(range.clone())).await?;
+            let announced = frame_of(&reply).map(|frame| frame.header.length as usize);
+            understand(&reply, |reply| {
+                // The chunk is empty if it was read into its place.
+                let chunk = chunk_of(reply)?;
+                let is_expected = announced == Some(prefix_bytes + range.len());
+                if is_expected && !chunk.is_empty() {
+                    copy::over(&mut payload.lock()[range.clone()], chunk);
+                }
+                is_expected.then_some(())
+            })?;
+            self.keep_room(to, reply);
         }
-        Ok(body)
     }
 
     /// Lets the connection reuse the memory of a reply.
@@ -253,6 +287,13 @@ impl<L: Link> Hub<L> {
         let call = Call { kind: request.kind(), queue: QueueId(0), write: &write };
         let sent = self.send((to, Again::Harmless), &call, self.deadline());
         sent.await.map(|(_, reply)| reply)
+    }
+}
+
+fn chunk_of(reply: Reply<'_>) -> Option<&[u8]> {
+    match reply {
+        Reply::Echo(bytes) | Reply::Downloaded { bytes, .. } => Some(bytes),
+        _ => None,
     }
 }
 

@@ -155,7 +155,7 @@ impl Wire {
     /// Stores received frames and wakes the tasks that wait for them.
     fn distribute(&self, inbox: &mut Inbox) -> Result<(), Loss> {
         let mut mux = self.shared.mux();
-        while let Some(arrived) = inbox.next_arrived().map_err(Loss::of)? {
+        while let Some(arrived) = inbox.next_arrived(|it| mux.place_for(it)).map_err(Loss::of)? {
             if let Some(waker) = mux.accept(arrived)? {
                 waker.wake();
             }

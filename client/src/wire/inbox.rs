@@ -4,16 +4,18 @@
 //! allocate.
 //!
 //! A long frame that is incomplete gets memory of its own, and the next reads go there. A caller
-//! that keeps the frame takes that memory instead of copying it.
+//! that keeps the frame takes that memory instead of copying it. If the caller has named a
+//! [`Place`] for the end of the frame, those bytes go there instead.
 
 use std::io::{self, IoSliceMut, Read};
 
 use ringway_protocol::Rejection;
 use ringway_protocol::copy;
-use ringway_protocol::frame::{self, Frame, HEADER_BYTES, Split};
+use ringway_protocol::frame::{self, Frame, HEADER_BYTES, Header, Split};
 use ringway_protocol::limits::FRAME_BYTES_MAX;
 
 use super::arrived::Arrived;
+use super::place::Place;
 
 /// Initial buffer size: enough for about two thousand acknowledgements.
 const INBOX_BYTES: usize = 64 << 10;
@@ -40,13 +42,24 @@ pub struct Inbox {
     /// A long frame, header and body, and how much of it was received; 0 if there is none.
     long: Vec<u8>,
     long_received: usize,
+    /// Where the end of the long frame goes, which `long` then leaves out.
+    place: Option<Place>,
+    /// Whether the last frame was long and had a caller, so that the next one is probably too.
+    expects_long: bool,
 }
 
 impl Default for Inbox {
     fn default() -> Self {
-        let (long, long_received) = (Vec::new(), 0);
-        let bytes = vec![0; INBOX_BYTES];
-        Self { bytes, consumed: 0, received: 0, cut_short: false, long, long_received }
+        Self {
+            bytes: vec![0; INBOX_BYTES],
+            consumed: 0,
+            received: 0,
+            cut_short: false,
+            long: Vec::new(),
+            long_received: 0,
+            place: None,
+            expects_long: false,
+        }
     }
 }
 
@@ -67,11 +80,15 @@ impl Inbox {
         if self.received == self.bytes.len() {
             self.bytes.resize(self.bytes.len() * 2, 0);
         }
-        let count = source.read(&mut self.bytes[self.received..])?;
+        let end = match self.expects_long {
+            true => self.bytes.len().min(self.received + BEHIND_BYTES),
+            false => self.bytes.len(),
+        };
+        let count = source.read(&mut self.bytes[self.received..end])?;
         self.received += count;
-        assert!(self.received <= self.bytes.len(), "a read stays within its buffer");
-        self.cut_short = self.received == self.bytes.len();
-        if self.cut_short && self.bytes.len() < INBOX_BYTES_GROWN {
+        assert!(self.received <= end, "a read stays within its buffer");
+        (self.cut_short, self.expects_long) = (self.received == end, false);
+        if self.received == self.bytes.len() && self.bytes.len() < INBOX_BYTES_GROWN {
             self.bytes.resize(self.bytes.len() * 2, 0);
         }
         Ok(count)
@@ -81,15 +98,29 @@ impl Inbox {
     fn fill_long(&mut self, source: &mut impl Read) -> io::Result<usize> {
         debug_assert!(self.consumed == self.received, "all before the long frame is read");
         (self.consumed, self.received) = (0, 0);
-        let (rest, behind) = (&mut self.long[self.long_received..], &mut self.bytes);
-        let lacking = rest.len();
-        let mut room = [IoSliceMut::new(rest), IoSliceMut::new(&mut behind[..BEHIND_BYTES])];
-        let count = source.read_vectored(&mut room)?;
+        let lacking = self.long_bytes() - self.long_received;
+        let mut payload = self.place.as_ref().map(|place| (place.payload.lock(), &place.range));
+        let placed = match &mut payload {
+            // The caller only takes its memory back early if it has given up this connection.
+            Some((memory, range)) => {
+                memory.get_mut(range.start..range.end).ok_or(io::ErrorKind::ConnectionAborted)?
+            }
+            None => &mut [],
+        };
+        let own = self.long_received.min(self.long.len());
+        let behind = &mut self.bytes[..BEHIND_BYTES];
+        let room = [&mut self.long[own..], &mut placed[self.long_received - own..], behind];
+        let count = source.read_vectored(&mut room.map(IoSliceMut::new))?;
         assert!(count <= lacking + BEHIND_BYTES, "a read stays within its buffers");
         self.long_received += count.min(lacking);
         self.received = count.saturating_sub(lacking);
         self.cut_short = count >= lacking;
         Ok(count)
+    }
+
+    /// Bytes of the long frame.
+    fn long_bytes(&self) -> usize {
+        self.long.len() + self.place.as_ref().map_or(0, |place| place.range.len())
     }
 
     /// Whether the last read took all available data, since it left room in the buffer.
@@ -101,34 +132,56 @@ impl Inbox {
     /// The next complete frame, or `None` if more bytes are needed.
     #[inline]
     pub fn next_frame(&mut self) -> Result<Option<Frame<'_>>, Rejection> {
-        Ok(self.next_arrived()?.map(Arrived::into_frame))
+        Ok(self.next(None::<fn(Header) -> _>)?.map(Arrived::into_frame))
     }
 
-    /// The next complete frame. One with memory of its own lends that to the caller.
+    /// The next complete frame. One with memory of its own lends that to the caller. `place_for`
+    /// is asked for a long frame that has begun; such a frame then lacks the bytes in its place.
     #[inline]
-    pub(crate) fn next_arrived(&mut self) -> Result<Option<Arrived<'_>>, Rejection> {
+    pub(crate) fn next_arrived(
+        &mut self,
+        place_for: impl FnOnce(Header) -> Option<Place>,
+    ) -> Result<Option<Arrived<'_>>, Rejection> {
+        self.next(Some(place_for))
+    }
+
+    #[inline]
+    fn next(
+        &mut self,
+        place_for: Option<impl FnOnce(Header) -> Option<Place>>,
+    ) -> Result<Option<Arrived<'_>>, Rejection> {
         if self.long_received > 0 {
-            let is_whole = self.long_received == self.long.len();
-            self.long_received = if is_whole { 0 } else { self.long_received };
-            return Ok(is_whole.then_some(Arrived::Apart(&mut self.long)));
+            if self.long_received < self.long_bytes() {
+                return Ok(None);
+            }
+            (self.long_received, self.place, self.expects_long) = (0, None, place_for.is_some());
+            return Ok(Some(Arrived::Apart(&mut self.long)));
         }
-        match frame::split(&self.bytes[self.consumed..self.received], FRAME_BYTES_MAX)? {
+        let begun = &self.bytes[self.consumed..self.received];
+        match frame::split(begun, FRAME_BYTES_MAX)? {
             Split::Frame(frame) => {
                 self.consumed += HEADER_BYTES + frame.body.len();
+                self.expects_long = frame.body.len() >= LONG_BYTES && place_for.is_some();
                 debug_assert!(self.consumed <= self.received);
                 Ok(Some(Arrived::Here(frame)))
             }
-            Split::NeedMore(total) => {
-                if total >= LONG_BYTES {
-                    let begun = &self.bytes[self.consumed..self.received];
-                    // Keeps the old content, which is overwritten, so that memory is zeroed only
-                    // once.
-                    self.long.resize(total, 0);
-                    copy::over(&mut self.long, begun);
-                    (self.long_received, self.consumed) = (begun.len(), self.received);
+            Split::NeedMore(total) if total >= LONG_BYTES => {
+                let header = begun.first_chunk().map(Header::decode);
+                self.place = place_for.zip(header).and_then(|(find, header)| find(header));
+                let own = total - self.place.as_ref().map_or(0, |place| place.range.len());
+                let (start, placed) = begun.split_at(own.min(begun.len()));
+                // Keeps the old content, which is overwritten, so that memory is zeroed only once.
+                self.long.resize(own, 0);
+                copy::over(&mut self.long, start);
+                if let Some(Place { payload, range, .. }) = &self.place
+                    && let Some(memory) = payload.lock().get_mut(range.clone())
+                {
+                    copy::over(memory, placed);
                 }
+                (self.long_received, self.consumed) = (begun.len(), self.received);
                 Ok(None)
             }
+            Split::NeedMore(_) => Ok(None),
         }
     }
 
@@ -141,7 +194,8 @@ impl Inbox {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringway_protocol::frame::{Header, Kind};
+    use crate::wire::place::Payload;
+    use ringway_protocol::frame::Kind;
     use ringway_protocol::reply;
 
     /// A source that returns at most `piece` bytes for each read.
@@ -175,6 +229,33 @@ mod tests {
                 }
             }
             assert_eq!(seen, bodies, "in reads of {piece}");
+        }
+    }
+
+    #[test]
+    fn chunks_go_to_their_places_whatever_the_size_of_the_reads() {
+        const CHUNK: usize = 60_000;
+        let sent: Vec<u8> = (0..4 * CHUNK).map(|at| (at % 251) as u8).collect();
+        let mut bytes = Vec::new();
+        for (number, chunk) in sent.chunks(CHUNK).enumerate() {
+            let header = Header::request(Kind::Download, 0, number as u32);
+            frame::write(&mut bytes, header, |out| out.extend([b"a prefix", chunk].concat()));
+        }
+        for piece in [1usize, 17, 23, 25, 1000, CHUNK + 24, 65_536, usize::MAX] {
+            let payload = Payload::new(vec![0; sent.len()]);
+            let range = |it: Header| it.request as usize * CHUNK..(it.request as usize + 1) * CHUNK;
+            let place =
+                |it| Some(Place { payload: payload.clone(), range: range(it), prefix_bytes: 8 });
+            let (mut inbox, mut source, mut placed) = (Inbox::default(), Pieces(&bytes, piece), 0);
+            while inbox.fill(&mut source).unwrap() > 0 {
+                while let Some(arrived) = inbox.next_arrived(place).unwrap() {
+                    let Frame { header, body } = arrived.frame();
+                    let chunk = body.strip_prefix(b"a prefix").unwrap();
+                    copy::over(&mut payload.lock()[range(header)], chunk);
+                    placed += usize::from(chunk.is_empty());
+                }
+            }
+            assert!(*payload.lock() == sent && placed >= 3, "{placed} in reads of {piece}");
         }
     }
 

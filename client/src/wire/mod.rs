@@ -8,6 +8,7 @@
 //! | `inbox` | received bytes, split into frames |
 //! | `mux` | the requests in flight, and the assignment of replies to them |
 //! | `outbox` | encoded requests that wait to be sent |
+//! | `place` | the caller's memory for a chunk of a long payload |
 //! | `socket` | a connection for programs that speak the protocol themselves |
 
 pub(crate) mod arrived;
@@ -16,4 +17,5 @@ pub(crate) mod greeting;
 pub(crate) mod inbox;
 pub(crate) mod mux;
 pub(crate) mod outbox;
+pub(crate) mod place;
 pub(crate) mod socket;

@@ -127,7 +127,7 @@ impl Mux {
         let slot = &mut self.slots[index];
         slot.phase = Phase::Free;
         slot.generation = (slot.generation + 1) & (u32::MAX >> SLOT_BITS);
-        slot.waker = None;
+        (slot.waker, slot.place) = (None, None);
         slot.pushed.clear();
         self.free.push(index as u32);
     }

@@ -4,10 +4,12 @@ use std::collections::VecDeque;
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
-use ringway_protocol::frame::Kind;
+use ringway_protocol::frame::{Header, Kind, REPLY};
 use ringway_protocol::{LeaseId, QueueId, Reply};
 
+use super::{Mux, SLOT_BITS, Ticket};
 use crate::wire::arrived::frame_of;
+use crate::wire::place::Place;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Phase {
@@ -50,6 +52,8 @@ pub(super) struct Slot {
     pub is_woken: bool,
     /// The reply, header and body. The buffer is reused.
     pub reply: Vec<u8>,
+    /// Where the end of the reply goes, if that is a chunk.
+    pub place: Option<Place>,
     /// The unread deliveries of a subscription.
     pub pushed: VecDeque<Pushed>,
 }
@@ -64,6 +68,24 @@ impl Slot {
     }
 }
 
+impl Mux {
+    /// Names the memory for the chunk with which the reply to a request will end.
+    pub fn set_place(&mut self, ticket: Ticket, place: Place) {
+        let index = self.index(ticket);
+        self.slots[index].place = Some(place);
+    }
+
+    /// Takes the place for a reply that has begun to arrive, unless it is not the expected chunk.
+    pub fn place_for(&mut self, header: Header) -> Option<Place> {
+        let slot = self.slots.get_mut((header.request & ((1 << SLOT_BITS) - 1)) as usize)?;
+        let is_awaited = slot.phase == Phase::Waiting
+            && slot.generation == header.request >> SLOT_BITS
+            && (header.kind, header.code) == (slot.kind as u8 | REPLY, 0);
+        let length = header.length as usize;
+        slot.place.take_if(|place| is_awaited && place.prefix_bytes + place.range.len() == length)
+    }
+}
+
 impl Default for Slot {
     fn default() -> Self {
         Self {
@@ -75,6 +97,7 @@ impl Default for Slot {
             waker: None,
             is_woken: false,
             reply: Vec::new(),
+            place: None,
             pushed: VecDeque::new(),
         }
     }
