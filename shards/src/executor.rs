@@ -9,7 +9,7 @@
 //! `docs/decisions/0011-gateway.md` explains why these futures are not further tasks of that
 //! executor.
 
-use crate::limits::TIMERS_PER_CALL_MAX;
+use crate::limits::{GATEWAY_NS, TIMERS_PER_CALL_MAX};
 use crate::machine::clock::monotonic_ns;
 use crate::world::Now;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -78,6 +78,14 @@ impl Executor {
             };
             first.remove().wake();
         }
+    }
+
+    /// Runs woken futures for a short while before their stage of the turn, which then handles what
+    /// they have requested.
+    pub fn run_early(&mut self, now: Now) {
+        self.begin_turn(now, Some(GATEWAY_NS));
+        self.run();
+        self.handle.run_again();
     }
 
     /// Runs woken futures until all of them wait or their share of the turn is over.

@@ -167,10 +167,15 @@ impl Sessions {
         self.native_ns = now.ns;
     }
 
+    /// Returns true if no connection of the native protocol is busy.
+    pub fn are_alone(&self, now: Now) -> bool {
+        now.ns.saturating_sub(self.native_ns) > GATEWAY_ALONE_AFTER_NS
+    }
+
     /// Updates the state of the shard for its sessions. Returns how many nanoseconds of this turn
     /// the futures may use; `None` means no limit.
     pub fn begin_turn(&self, now: Now, is_draining: bool, sheds_puts: bool) -> Option<u64> {
-        let is_alone = now.ns.saturating_sub(self.native_ns) > GATEWAY_ALONE_AFTER_NS;
+        let is_alone = self.are_alone(now);
         self.shared.is_alone.set(is_alone);
         self.shared.is_draining.set(is_draining);
         self.shared.sheds_puts.set(sheds_puts);

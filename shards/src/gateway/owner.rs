@@ -38,9 +38,18 @@ impl SessionOwner {
         }
     }
 
+    /// Lets the future read bytes where they are while `run` runs it, if it waits for bytes.
+    /// Returns the rest.
+    pub(crate) fn lend<'b>(&self, mut received: &'b [u8], run: impl FnOnce()) -> &'b [u8] {
+        let Some(reader) = self.0.bytes.borrow_mut().reader.take() else { return received };
+        reader.wake();
+        self.0.lent.lend(&mut received, run);
+        received
+    }
+
     pub(crate) fn receive(&self, received: &[u8]) {
         let mut bytes = self.0.bytes.borrow_mut();
-        if bytes.finished {
+        if bytes.finished || received.is_empty() {
             return;
         }
         if bytes.read > 0 {

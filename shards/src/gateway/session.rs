@@ -7,6 +7,7 @@ use crate::limits::{SESSION_READ_BESIDE_BYTES, SESSION_READ_BYTES_MAX, SESSION_W
 use crate::path::origin::{Identity, UserId};
 use crate::stats::ShardStats;
 use crate::users::{Credentials, Seat, is_same};
+use crate::world::{Lend, Loan};
 use ringway_protocol::{BlobId, LeaseId, QueueId, Rejection, Request, copy};
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
@@ -44,7 +45,16 @@ pub(super) struct State {
     /// True if the shard was called and has not handled this session since.
     pub called: Cell<bool>,
     pub bytes: RefCell<Bytes>,
+    /// Received bytes that are still in the shard's buffer. No earlier ones are unread then.
+    pub lent: Loan<Unread>,
     pub requests: RefCell<Requests>,
+}
+
+/// The rest of a receive buffer.
+pub(super) struct Unread;
+
+impl Lend for Unread {
+    type Lent<'a> = &'a [u8];
 }
 
 #[derive(Debug, Default)]
@@ -108,8 +118,9 @@ impl Session {
         (turned_away, visitor): (Option<Rejection>, Visitor),
     ) -> Self {
         let user = if shared.gate.is_open() { UserId::CLIENT } else { UserId::UNKNOWN };
-        let (logins, called, bytes, requests) = Default::default();
-        let state = State { peer, shared, turned_away, visitor, logins, called, bytes, requests };
+        let (logins, called, bytes, lent, requests) = Default::default();
+        let state =
+            State { peer, shared, turned_away, visitor, logins, called, bytes, lent, requests };
         Self { state: Rc::new(state), user }
     }
 
@@ -191,7 +202,11 @@ impl Session {
     /// Passes received bytes to `take`, which returns how many of them it has read. At the end of
     /// the stream this is ready without a call of `take`.
     pub fn poll_read(&self, context: &Context<'_>, take: impl FnOnce(&[u8]) -> usize) -> Poll<()> {
-        let shared = &self.state.shared;
+        let State { shared, lent, .. } = &*self.state;
+        if lent.is_lent() && lent.with(|unread| !unread.is_empty()) {
+            lent.with(|unread| *unread = &unread[take(unread)..]);
+            return Poll::Ready(());
+        }
         let bytes = &mut *self.state.bytes.borrow_mut();
         if bytes.read == bytes.received.len() {
             if bytes.ended || bytes.cut {

@@ -24,11 +24,22 @@ impl<L> Default for Loan<L> {
     }
 }
 
+impl<L> std::fmt::Debug for Loan<L> {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.debug_struct("Loan").finish_non_exhaustive()
+    }
+}
+
 impl<L: Lend> Loan<L> {
     /// Lends `value` while `run` runs. Code in `run` accesses it with [`Loan::with`].
     pub fn lend<'a, R>(&self, value: &mut L::Lent<'a>, run: impl FnOnce() -> R) -> R {
         let _restore = self.replace(ptr::from_mut(value).cast());
         run()
+    }
+
+    /// Returns true if [`Loan::with`] can be called now.
+    pub fn is_lent(&self) -> bool {
+        !self.value.get().is_null()
     }
 
     /// Calls `reach` with the value that is lent now.

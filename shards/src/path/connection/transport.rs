@@ -3,6 +3,7 @@
 //! Without TLS, a protocol reads received bytes in the buffer that the kernel has filled, and
 //! messages are sent directly from their segments. `encrypted` has what TLS adds.
 
+use crate::limits::SMALL_BUFFER_BYTES;
 use crate::path::connection::{Connection, Phase, Receiving, Sending};
 use crate::path::dispatch::Dispatcher;
 use crate::shard::Shard;
@@ -83,7 +84,12 @@ impl<W: World> Shard<W> {
             }
         }
         if let Some(session) = &connection.session {
-            session.receive(bytes);
+            let mut rest = bytes;
+            if bytes.len() > SMALL_BUFFER_BYTES && sessions.are_alone(performer.now) {
+                // The futures read a long payload from this buffer, which saves a copy.
+                rest = session.lend(bytes, || self.executor.run_early(performer.now));
+            }
+            session.receive(rest);
             self.hold_back(slot);
             return self.fit_buffers(slot, buffer.size, length);
         }
