@@ -9,10 +9,10 @@
 use crate::bytes::{Append, Reader};
 use crate::code::{Code, Level, Rejection};
 use crate::copy;
-use crate::frame::{self, Header, Kind};
+use crate::frame::{self, HEADER_BYTES, Header, Kind};
 use crate::id::QueueId;
-use crate::limits::PUT_STRETCHES_MAX;
-use crate::record::Records;
+use crate::limits::{PAYLOAD_BYTES_MAX, PUT_STRETCHES_MAX};
+use crate::record::{RECORD_HEADER_BYTES, Records};
 use crate::request::queue_id;
 
 /// What stands before the records of a put without a producer.
@@ -90,6 +90,39 @@ impl<'a> Put<'a> {
             out.u64s([id, sequence]);
         }
         copy::append(out, self.records.as_bytes());
+    }
+}
+
+/// The most common request: a put of one message without attributes and without a producer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct SinglePut<'a> {
+    /// The stream and the number of the request.
+    pub ids: (u32, u32),
+    /// The queue, which may not exist.
+    pub queue: QueueId,
+    /// The message in wire format.
+    pub record: &'a [u8],
+}
+
+impl<'a> SinglePut<'a> {
+    /// Returns the frame at the front of `bytes` and the bytes after it, if it is a complete and
+    /// valid put of this kind. This is much faster than decoding any request.
+    #[inline]
+    pub fn split(bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
+        const START_BYTES: usize = HEADER_BYTES + PUT_PREFIX_BYTES;
+        let (words, _) = bytes.first_chunk::<{ START_BYTES + RECORD_HEADER_BYTES }>()?.as_chunks();
+        let [start, ids, queue, count, payload_bytes] =
+            std::array::from_fn(|at| u64::from_le_bytes(words[at]));
+        // Any other field of these words is 0 in such a put.
+        if count != 1 || queue == 0 || payload_bytes > PAYLOAD_BYTES_MAX as u64 {
+            return None;
+        }
+        let record_bytes = RECORD_HEADER_BYTES + payload_bytes as usize;
+        if start != (Kind::Put as u64) << 32 | (PUT_PREFIX_BYTES + record_bytes) as u64 {
+            return None;
+        }
+        let (record, rest) = bytes[START_BYTES..].split_at_checked(record_bytes)?;
+        Some((Self { ids: (ids as u32, (ids >> 32) as u32), queue: QueueId(queue), record }, rest))
     }
 }
 
@@ -255,4 +288,41 @@ pub fn put(
 pub fn receipt(out: &mut Vec<u8>, (stream, request): (u32, u32), receipt: &Receipt<'_>) {
     let header = Header::reply(Kind::Put, Code::Ok, stream, request);
     frame::write(out, header, |out| receipt.encode(out));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::limits::FRAME_BYTES_MAX;
+    use crate::{Request, Split, Tags, record};
+
+    /// What the usual decoding finds, if that is a single put.
+    fn decoded(bytes: &[u8]) -> Option<(SinglePut<'_>, &[u8])> {
+        let Split::Frame(frame) = frame::split(bytes, FRAME_BYTES_MAX).ok()? else { return None };
+        let Request::Put(put) = Request::decode(frame).ok()? else { return None };
+        let (ids, record) = ((frame.header.stream, frame.header.request), put.records.as_bytes());
+        let is_single = (put.producer, put.records.count()) == (None, 1);
+        let rest = &bytes[HEADER_BYTES + frame.body.len()..];
+        (is_single && put.records.tags() == Tags::NONE)
+            .then_some((SinglePut { ids, queue: put.queue, record }, rest))
+    }
+
+    #[test]
+    fn a_single_put_is_read_as_any_request_whichever_bit_is_changed() {
+        for payload in [0, 5, PAYLOAD_BYTES_MAX, PAYLOAD_BYTES_MAX + 1] {
+            let mut bytes = Vec::new();
+            frame::write(&mut bytes, Header::request(Kind::Put, 3, 7), |out| {
+                put_prefix(out, QueueId(1), 1);
+                record::write(out, &[], &vec![1; payload]);
+            });
+            assert_eq!(SinglePut::split(&bytes).is_some(), payload <= PAYLOAD_BYTES_MAX);
+            assert_eq!(SinglePut::split(&bytes[..bytes.len() - 1]), None);
+            bytes.extend_from_slice(b"the next frame");
+            for bit in 0..8 * 48 {
+                bytes[bit / 8] ^= 1 << (bit % 8);
+                assert!(SinglePut::split(&bytes) == decoded(&bytes), "{payload} bytes, bit {bit}");
+                bytes[bit / 8] ^= 1 << (bit % 8);
+            }
+        }
+    }
 }

@@ -16,7 +16,7 @@ pub use crate::browse::{Browse, MessageState, Sequences, encode_remove};
 pub use crate::group::{ChangeGroup, DEFAULT_GROUP_NAME, GroupFlags, GroupOperation, Start};
 pub use crate::moving::{HeaderFilter, Move, Transfer, encode_transfer};
 pub use crate::push::{Credit, Subscribe};
-pub use crate::put::{PUT_PREFIX_BYTES, Producer, Put, put_prefix};
+pub use crate::put::{PUT_PREFIX_BYTES, Producer, Put, SinglePut, put_prefix};
 pub use crate::settle::{BACK_OFF, DEAD_LETTER, Range, Ranges, Settle, encode_nack, encode_settle};
 pub use crate::take::Take;
 

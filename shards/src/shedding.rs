@@ -183,7 +183,7 @@ impl<W: World> Shard<W> {
 impl Performer {
     /// Refuses requests that add to a queue, while the server is draining or has no memory for the
     /// queue.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn may_add_to(&self, queue: QueueId) -> Result<(), Rejection> {
         self.may_put()?;
         if let Some(why) = self.not_stored

@@ -137,6 +137,10 @@ fn serve_all(
 ) -> Result<(usize, Flow), Rejection> {
     let mut consumed = 0;
     while consumed < bytes.len() {
+        if let together @ 1.. = server.serve_together(&bytes[consumed..]) {
+            consumed += together;
+            continue;
+        }
         let Split::Frame(frame) = split(&bytes[consumed..], *body_bytes_max)? else {
             break;
         };

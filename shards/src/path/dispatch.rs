@@ -8,6 +8,7 @@ mod promise;
 mod reception;
 mod served;
 mod spread;
+mod together;
 
 pub use reception::{NOT_A_GREETING, Proxy, Reception};
 pub use served::Served;

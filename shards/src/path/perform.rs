@@ -3,6 +3,7 @@
 mod administer;
 mod answers;
 mod chunks;
+mod gathered;
 mod give;
 mod lanes;
 mod look;
@@ -14,6 +15,7 @@ mod workflows;
 
 pub use answers::AnswerEffect;
 pub use chunks::download_bytes;
+pub use gathered::Gathered;
 pub use push::TOO_MUCH;
 pub use workflows::{StepElsewhere, is_for_workflows};
 
@@ -74,6 +76,8 @@ pub struct Performer {
     /// Whether the replies that were written since the last [`Performer::take_position`] report no
     /// change that has to be committed first. The caller sets it before it performs a request.
     pub needs_no_commit: bool,
+    /// Single puts that are stored together.
+    pub gathered: Gathered,
     taken: Taken,
     stored: Stored,
     verdicts: Vec<RangeVerdict>,
@@ -153,6 +157,7 @@ impl Performer {
             steps_elsewhere: Vec::new(),
             not_stored: None,
             needs_no_commit: false,
+            gathered: Gathered::default(),
             taken: Taken::default(),
             stored: Stored::new(),
             verdicts: Vec::new(),
@@ -294,7 +299,7 @@ impl Performer {
     }
 
     /// Writes the receipt of the batch that was just stored.
-    #[inline]
+    #[inline(always)]
     fn write_receipt(&mut self, asker: Asker, out: &mut Outgoing) {
         let ids = asker.ids();
         if self.stored.is_plain() {
@@ -358,7 +363,7 @@ impl Performer {
         if leased { Performed::Delivered(queue) } else { Performed::Answered }
     }
 
-    #[inline]
+    #[inline(always)]
     fn settle(
         &mut self,
         asker: Asker,

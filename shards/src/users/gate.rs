@@ -244,6 +244,15 @@ impl Gate {
         account.pay([messages.into(), bytes as u64], &mut advances[number], self.now_ns.get())
     }
 
+    /// Returns the messages and bytes for which [`Gate::pay`] certainly succeeds.
+    pub fn advance(&self, user: UserId) -> [u64; 2] {
+        let table = self.table.borrow();
+        let (Some(number), Some(account)) = (user.number(), table.get(user)) else {
+            return [u64::MAX; 2];
+        };
+        account.certain(self.advances.borrow().get(number).copied().unwrap_or_default())
+    }
+
     /// Tells the audit log about a request.
     pub fn record_request(
         &self,

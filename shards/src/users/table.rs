@@ -75,6 +75,13 @@ impl Account {
         Ok(())
     }
 
+    /// Returns the messages and bytes for which [`Account::pay`] succeeds with this advance.
+    pub fn certain(&self, [messages, bytes]: [u64; 2]) -> [u64; 2] {
+        let Limits { messages_per_second, bytes_per_second, .. } = self.limits;
+        [(messages_per_second, messages), (bytes_per_second, bytes)]
+            .map(|(limit, advance)| if limit == 0 { u64::MAX } else { advance })
+    }
+
     /// Counts a connection, unless the user has as many as it may have.
     pub fn seat(&self) -> Result<Seat, Rejection> {
         let (limit, connections) = (self.limits.connections, &self.usage.connections);

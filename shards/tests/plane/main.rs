@@ -3,6 +3,7 @@
 //! | file | what it tries |
 //! |---|---|
 //! | `embedded` | requests and lanes on any number of shards |
+//! | `together` | single puts that arrive together |
 //! | `administration` | looking into queues, changing and deleting them |
 //! | `bindings`, `moving`, `redrive`, `transfer` | requests about several queues |
 //! | `spread*`, `growing` | queues that are spread over several shards |
@@ -30,5 +31,6 @@ mod spread;
 mod spread_among;
 mod spread_opening;
 mod spread_push;
+mod together;
 mod transfer;
 mod workflows;

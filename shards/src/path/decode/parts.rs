@@ -12,6 +12,12 @@ pub trait Serve {
     /// Serves a complete frame.
     fn serve(&mut self, frame: Frame<'_>) -> Flow;
 
+    /// Serves several frames at the front of `bytes` at once, if they allow that. Returns their
+    /// bytes, or 0.
+    fn serve_together(&mut self, _: &[u8]) -> usize {
+        0
+    }
+
     /// Stores a part of a chunk whose frame is not complete yet, and returns its blob. Returns
     /// `None` if the chunk must be served as a complete frame.
     fn store_part(&mut self, _: &Upload<'_>) -> Option<BlobId> {

@@ -22,6 +22,11 @@ impl<S> Serve for Served<'_, S> {
         self.dispatcher.dispatch(self.connection, self.peer, frame)
     }
 
+    #[inline]
+    fn serve_together(&mut self, bytes: &[u8]) -> usize {
+        self.dispatcher.put_together(self.connection, bytes)
+    }
+
     fn store_part(&mut self, part: &Upload<'_>) -> Option<BlobId> {
         let (connection, gate) = (&*self.connection, &self.dispatcher.performer.gate);
         let may_go_on = connection.phase == Phase::Ready

@@ -55,9 +55,12 @@ impl Performer {
     /// the queue of these messages.
     #[inline]
     pub(super) fn may_refer(&self, user: UserId, put: &Put<'_>) -> Result<(), Rejection> {
-        if user.number().is_none() || !put.records.tags().meets(Tags::BLOB) {
-            return Ok(());
-        }
+        let refers = user.number().is_some() && put.records.tags().meets(Tags::BLOB);
+        if refers { self.check_references(user, put) } else { Ok(()) }
+    }
+
+    #[cold]
+    fn check_references(&self, user: UserId, put: &Put<'_>) -> Result<(), Rejection> {
         let store = self.stores.get(put.queue);
         for (blob, _) in put.records.iter().filter_map(|record| record.blob()) {
             // If the message repeats an earlier one, its blob may be gone.

@@ -6,7 +6,7 @@ use ringway_protocol::{Kind, QueueId, Tags};
 
 impl Performer {
     /// Counts the messages of the batch that was just stored.
-    #[inline]
+    #[inline(always)]
     pub(super) fn note_put(&mut self, put: &Put<'_>) {
         self.count_put();
         let Self { traces: Some(traces), stores, stored, .. } = self else { return };

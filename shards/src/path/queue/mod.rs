@@ -93,6 +93,7 @@ pub use self::admin::moving::{Return, named_queue};
 pub use self::blobs::NO_SUCH_BLOB;
 pub use self::groups::of_parts::GroupsOfPart;
 pub use self::lease::consumers::{Consumer, Late};
+pub use self::put::bounds::Wanted;
 pub use self::put::placements::{Admission, Stored};
 pub use self::put::prepared::NO_BLOBS;
 pub use self::quota::{Quota, Quotas};

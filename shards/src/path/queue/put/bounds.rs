@@ -9,14 +9,14 @@
 
 use ringway_protocol::record::record_bytes;
 use ringway_protocol::request::Put;
-use ringway_protocol::{Code, FullPolicy, QueueOptions, Records, Rejection, Tags};
+use ringway_protocol::{Code, QueueId, QueueOptions, Records, Rejection, Tags};
 
 use super::free::make_room;
 use crate::limits::SEGMENT_BYTES;
 use crate::path::origin::Origin;
 use crate::path::queue::catalog::Queue;
 use crate::path::queue::changes::Change;
-use crate::path::queue::log::piece::{FreeRun, walk};
+use crate::path::queue::log::piece::walk;
 use crate::path::queue::log::segments::Segments;
 use crate::path::queue::{Admission, Store, Stored};
 use crate::world::Now;
@@ -53,6 +53,16 @@ impl Store {
     ) -> Result<(), Rejection> {
         let outcome = self.store(put, false, now, stored);
         outcome.or_else(|why| self.hold_or_refuse(put, None, now, why).map(|_| ()))
+    }
+
+    /// Returns how many more messages without attributes fit into a queue as it is, or `None` if a
+    /// put needs more checks than its limits.
+    pub fn room(&self, queue: QueueId) -> Option<Wanted> {
+        let queue = self.catalog.get(queue).ok().filter(|queue| !queue.is_careful())?;
+        Some(Wanted {
+            messages: queue.options.messages_max.saturating_sub(queue.logs.live()),
+            bytes: queue.options.bytes_max.saturating_sub(queue.used_bytes()),
+        })
     }
 
     /// Appends a batch, all of it or nothing. `first` is true if the batch does not have to wait
@@ -167,7 +177,7 @@ impl Queue {
     }
 
     /// Returns true if a put fits the queue's limits for certain. It may also fit if this returns
-    /// false: see [`find_room`].
+    /// false: see [`find_room`](super::free::find_room).
     #[inline]
     pub(super) fn has_room(&self, wanted: Wanted) -> bool {
         self.logs.live() + wanted.messages <= self.options.messages_max
@@ -184,7 +194,8 @@ impl Queue {
 
 /// What a put adds to its queue, as far as the queue has limits for it.
 #[derive(Clone, Copy, Default, Debug)]
-pub(in crate::path::queue) struct Wanted {
+pub struct Wanted {
+    /// The number of messages.
     pub messages: u64,
     /// The bytes of the records, and of blobs that do not count for the queue yet.
     pub bytes: u64,
@@ -195,32 +206,6 @@ impl Wanted {
     #[inline]
     pub fn of(records: &Records<'_>) -> Self {
         Self { messages: records.count().into(), bytes: records.as_bytes().len() as u64 }
-    }
-}
-
-/// Finds room for a put. Returns the messages that must be dropped before it is stored. Drops kept
-/// messages if necessary, but none that a group needs.
-pub(super) fn find_room(
-    queue: &mut Queue,
-    segments: &mut Segments,
-    wanted: Wanted,
-) -> Result<Vec<FreeRun>, Rejection> {
-    queue.could_hold(wanted)?;
-    let drops = queue.options.full_policy == FullPolicy::DropOldest;
-    let excess = |queue: &Queue| Wanted {
-        messages: (queue.logs.counted() + wanted.messages)
-            .saturating_sub(queue.options.messages_max),
-        bytes: (queue.used_bytes() + wanted.bytes).saturating_sub(queue.options.bytes_max),
-    };
-    let mut over = excess(queue);
-    if over.bytes > 0 && (drops || over.messages == 0 && over.bytes <= queue.logs.kept().bytes) {
-        queue.give_kept_up(segments, wanted.bytes);
-        over = excess(queue);
-    }
-    match (over, drops) {
-        (Wanted { messages: 0, bytes: 0 }, _) => Ok(Vec::new()),
-        (_, true) => queue.oldest_to_drop(segments, over).ok_or(FULL),
-        (_, false) => Err(FULL),
     }
 }
 

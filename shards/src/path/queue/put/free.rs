@@ -10,9 +10,9 @@
 //! dropped first, and no more than necessary. Messages that a replay brought back are dropped only
 //! if the others do not make enough room, since they count only towards the limit on bytes.
 
-use ringway_protocol::Rejection;
+use ringway_protocol::{FullPolicy, Rejection};
 
-use super::bounds::{Wanted, find_room};
+use super::bounds::{FULL, Wanted};
 use crate::path::queue::catalog::Queue;
 use crate::path::queue::groups::Group;
 use crate::path::queue::log::Log;
@@ -184,10 +184,16 @@ impl Queue {
                 let next = self.next_free(segments, (priority, at), most, &mut search);
                 let Some(mut place) = next else { break };
                 let segment = &segments[place.slot];
-                let records = segment.from(segment.offset_of(place.sequence));
+                let offset = segment.offset_of(place.sequence);
+                let records = segment.from(offset);
                 // The first records with at least so many bytes are enough.
-                let most = if over.messages == 0 { over.bytes as usize - 1 } else { usize::MAX };
-                let (mut count, mut bytes) = walk(records, place.count, most);
+                let most = if over.messages == 0 { over.bytes - 1 } else { u64::MAX };
+                let most = u32::try_from(most).unwrap_or(u32::MAX);
+                let (mut count, mut bytes) = match segment.is_compacted() {
+                    true => walk(records, place.count, most as usize),
+                    // Old records are in no cache, so reading each length would be slow.
+                    false => segment.within((place.sequence, offset), (place.count, most)),
+                };
                 if count < place.count {
                     let (_, last) = walk(&records[bytes as usize..], 1, usize::MAX);
                     (count, bytes) = (count + 1, bytes + last);
@@ -260,6 +266,32 @@ impl Group {
         // Delayed and set-aside messages can belong to any priority.
         let kinds = [returned, delayed, aside].into_iter().flatten();
         kinds.filter(move |(first, ..)| priority_of(*first) == priority_of(sequence))
+    }
+}
+
+/// Finds room for a put. Returns the messages that must be dropped before it is stored. Drops kept
+/// messages if necessary, but none that a group needs.
+pub(super) fn find_room(
+    queue: &mut Queue,
+    segments: &mut Segments,
+    wanted: Wanted,
+) -> Result<Vec<FreeRun>, Rejection> {
+    queue.could_hold(wanted)?;
+    let drops = queue.options.full_policy == FullPolicy::DropOldest;
+    let excess = |queue: &Queue| Wanted {
+        messages: (queue.logs.counted() + wanted.messages)
+            .saturating_sub(queue.options.messages_max),
+        bytes: (queue.used_bytes() + wanted.bytes).saturating_sub(queue.options.bytes_max),
+    };
+    let mut over = excess(queue);
+    if over.bytes > 0 && (drops || over.messages == 0 && over.bytes <= queue.logs.kept().bytes) {
+        queue.give_kept_up(segments, wanted.bytes);
+        over = excess(queue);
+    }
+    match (over, drops) {
+        (Wanted { messages: 0, bytes: 0 }, _) => Ok(Vec::new()),
+        (_, true) => queue.oldest_to_drop(segments, over).ok_or(FULL),
+        (_, false) => Err(FULL),
     }
 }
 

@@ -15,7 +15,8 @@ use ringway_protocol::request::{Put, Settle};
 use ringway_protocol::{Code, QueueId, Records, Rejection, Tags};
 
 use super::admit::PAUSED;
-use super::bounds::{FULL, Wanted, find_room};
+use super::bounds::{FULL, Wanted};
+use super::free::find_room;
 use crate::path::queue::lease::Found;
 use crate::path::queue::{Store, Stored};
 use crate::world::Now;

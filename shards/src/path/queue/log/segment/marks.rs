@@ -7,6 +7,9 @@ use crate::world::Now;
 /// Minimum number of messages between two marks, unless a batch provides its own marks.
 const MARK_MESSAGES: u32 = 32;
 
+/// Messages whose lengths are read faster than a mark is found.
+const READ_MESSAGES_MAX: u32 = 8;
+
 /// The number of bits for a message's index in its segment.
 const FIRST_BITS: u32 = 20;
 
@@ -66,6 +69,9 @@ impl Marks {
         (index, offset): (u32, u32),
         (messages_max, bytes_max): (u32, u32),
     ) -> (u32, u32) {
+        if messages_max <= READ_MESSAGES_MAX {
+            return (0, 0);
+        }
         let after = self.marks.partition_point(|mark| {
             mark.messages.saturating_sub(index) <= messages_max
                 && mark.bytes.saturating_sub(offset) <= bytes_max
