@@ -9,8 +9,6 @@ mod http2;
 mod load;
 mod requests;
 
-use std::fmt;
-
 use ringway_client::{Client, FullPolicy, Options, QueueOptions};
 
 use super::in_process::on_cpu;
@@ -70,6 +68,14 @@ impl Subject for GatewayRun {
             load.measure(server.id(), bench.duration)
         })
     }
+
+    fn name(&self) -> String {
+        let server = match self.ask {
+            Ask::Ingest(_) | Ask::IngestStream(_) => "tonic",
+            Ask::Http1 | Ask::Http2 => "hyper",
+        };
+        format!("{server} on Tokio, {} x {}", self.connections, self.pipeline)
+    }
 }
 
 impl GatewayRun {
@@ -94,16 +100,5 @@ impl GatewayRun {
         let options = QueueOptions { bytes_max: 64 << 20, full_policy, ..QueueOptions::default() };
         client.declare(QUEUE, Some(options)).map_err(failed)?;
         Ok(server)
-    }
-}
-
-impl fmt::Display for GatewayRun {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { connections, pipeline, .. } = self;
-        let what = match self.ask {
-            Ask::Ingest(_) | Ask::IngestStream(_) => "tonic on Tokio",
-            Ask::Http1 | Ask::Http2 => "hyper on Tokio",
-        };
-        write!(out, "{what}, {connections} x {pipeline}")
     }
 }

@@ -56,7 +56,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
     Scenario::new(
         "client, large echo",
         &ClientRun("large echo", |bench, address| echo(bench, address, MEGABYTE)),
-        &[row("client: 1 MB there and back: p50", P50Ns, TimesAtMost(1.25))],
+        &[row("client: 1 MB there and back: p50", P50Ns, TimesAtMost(1.15))],
     )
     .beside(&Part::new("busy epoll echo of 1000000 B", |bench| {
         Ok(of_latency(epoll::echo(bench.cpus, Busy, Polling, MEGABYTE, bench.duration)?))

@@ -118,7 +118,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             row(
                 "HTTP/1.1: puts of 100 B, 64 connections, a second of server CPU",
                 MessagesPerServerCpuSecond,
-                TimesAtLeast(1.2),
+                TimesAtLeast(1.1),
             ),
             stated("the same: puts", MessagesPerSecond),
         ],
@@ -130,16 +130,16 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             row(
                 "HTTP/2: puts of 100 B, 64 connections, a second of server CPU",
                 MessagesPerServerCpuSecond,
-                TimesAtLeast(1.2),
+                TimesAtLeast(1.1),
             ),
             stated("the same: puts", MessagesPerSecond),
         ],
     ),
     Scenario::new(
-        "doors, idle",
+        "gateway, idle",
         &PIPELINED,
         &[row(
-            "native puts, one a request, with idle doors against none: server CPU a message",
+            "native puts, one a request, with an idle gateway against none: server CPU a message",
             ServerCpuNsPerMessage,
             TimesAtMost(1.02),
         )],

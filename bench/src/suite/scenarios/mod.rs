@@ -16,7 +16,7 @@ mod stored;
 mod work;
 mod workflows;
 
-use super::floors::{puts, spsc};
+use super::floors::{keeper, paced, puts, relay, spsc};
 use super::subjects::Part;
 use super::{in_process, lanes, redis};
 use crate::queue_figures::Work;
@@ -35,6 +35,11 @@ const MILLION: f64 = 1e6;
 const BATCHES: LoadRun = LoadRun { batch: 256, pipeline: 8, connections: 4, ..LoadRun::ROUND_TRIP };
 /// One message a request, as `redis-benchmark -c 50 -P 64` sends them.
 const PIPELINED: LoadRun = LoadRun { pipeline: 64, connections: 50, ..LoadRun::ROUND_TRIP };
+/// The same from a load that is as simple as that one: `ringway load` would be the bottleneck.
+const SINGLE_PUTS: Part = Part::new("single puts", puts::ours);
+/// One request at a time to a queue of the other shard.
+const TO_OTHER_SHARD: LoadRun =
+    LoadRun { shards: 2, load_flags: &["--route", "other"], ..LoadRun::ROUND_TRIP };
 /// Two shards on the server's one CPU, so that neither spins and CPU time is work alone; the load
 /// has the other CPU to itself.
 const TWO_SHARDS: LoadRun = LoadRun { shards: 2, ..BATCHES };
@@ -112,7 +117,7 @@ const PLANE: &[Scenario] = &[
         &[row(
             "lane, pipelined puts from another core, batches of 256, payload copied",
             MessagesPerSecond,
-            AtLeast(50.0 * MILLION),
+            TimesAtLeast(0.8),
         )],
     )
     .beside(&Part::new("rtrb, chunks of 256", spsc::chunked)),
@@ -122,7 +127,7 @@ const PLANE: &[Scenario] = &[
         &[row(
             "the same with a queue of 4 MiB, which fits into the caches",
             MessagesPerSecond,
-            AtLeast(50.0 * MILLION),
+            TimesAtLeast(0.8),
         )],
     )
     .beside(&Part::new("rtrb, chunks of 256", spsc::chunked)),
@@ -141,10 +146,16 @@ const PLANE: &[Scenario] = &[
                 MessagesPerSecond,
                 AtLeast(20.0 * MILLION),
             ),
-            row("the same, bytes", BytesPerSecond, TimesAtLeast(0.7)),
+            row("the same, bytes", BytesPerSecond, TimesAtLeast(0.95)),
         ],
     )
     .beside(&EpollSink),
+    Scenario::new(
+        "put, batches kept",
+        &BATCHES,
+        &[stated("the same against a server that only keeps and answers", BytesPerSecond)],
+    )
+    .beside(&Part::new("bare server that keeps and answers", keeper::keep)),
     Scenario::new(
         "operations, batches",
         &LoadRun { op: "put-take", ..BATCHES },
@@ -165,7 +176,7 @@ const PLANE: &[Scenario] = &[
     ),
     Scenario::new(
         "put, pipelined",
-        &PIPELINED,
+        &SINGLE_PUTS,
         &[
             row(
                 "TCP put, one message a request, 50 connections, pipeline 64",
@@ -178,7 +189,7 @@ const PLANE: &[Scenario] = &[
     .beside(&Part::new("Redis lpush, -c 50 -P 64", |bench| redis::lpush(bench, 64, 1.3 * MILLION))),
     Scenario::new(
         "put, minimal server",
-        &Part::new("single puts", puts::ours),
+        &SINGLE_PUTS,
         &[row("the same against a minimal put server", MessagesPerSecond, TimesAtLeast(0.85))],
     )
     .beside(&Part::new("minimal put server", puts::minimal)),
@@ -212,7 +223,10 @@ const PLANE: &[Scenario] = &[
     .beside(&EpollEcho(Sleeping, Blocking)),
     Scenario::new(
         "open loop",
-        &OpenLoop { run: LoadRun { pipeline: 64, ..LoadRun::ROUND_TRIP }, share: 0.7 },
+        &OpenLoop {
+            run: LoadRun { pipeline: paced::PIPELINE, ..LoadRun::ROUND_TRIP },
+            share: paced::SHARE,
+        },
         &[
             row(
                 "one connection, open loop at 70 % of its highest rate: p99.9 / p50",
@@ -221,9 +235,26 @@ const PLANE: &[Scenario] = &[
             ),
             stated("the same: rate", MessagesPerSecond),
             stated("the same: p50", P50Ns),
-            stated("the same: maximum", MaxNs),
+            stated("the same: p99.9", P999Ns),
         ],
-    ),
+    )
+    .beside(&Part::new("busy epoll echo", paced::echo).lasting(|it| it.duration + it.open_loop)),
+    Scenario::new(
+        "other shard, latency",
+        &TO_OTHER_SHARD,
+        &[row(
+            "put to a queue of the other shard, both shards on one CPU: p50",
+            P50Ns,
+            TimesAtMost(2.0),
+        )],
+    )
+    .beside(&LoadRun { load_flags: &["--shard-aware"], ..TO_OTHER_SHARD }),
+    Scenario::new(
+        "other shard, relay",
+        &TO_OTHER_SHARD,
+        &[stated("the same against an echo through two threads", P50Ns)],
+    )
+    .beside(&Part::new("echo through two threads on one CPU", relay::echo)),
     Scenario::new(
         "other shard",
         &Extra(

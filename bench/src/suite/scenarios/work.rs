@@ -144,10 +144,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         "leases, Redis streams, singly",
         &LEASED_SINGLY,
         &[
-            stated(
-                "leases, one message a request, against Redis streams with a group",
-                MessagesPerServerCpuSecond,
-            ),
+            at_least("leases, one message a request, against Redis streams with a group", 20.0),
             CPU,
             RATE,
         ],
