@@ -5,6 +5,8 @@
 
 #[path = "tidy/language.rs"]
 mod language;
+#[path = "tidy/links.rs"]
+mod links;
 #[path = "tidy/source.rs"]
 mod source;
 
@@ -56,6 +58,7 @@ const BESIDE_THE_WAY: &[(&str, &str)] = &[
     ("dispatch/reception.rs", "the greeting"),
     ("dispatch/served.rs", "a connection and its dispatcher: one small type"),
     ("dispatch/spread.rs", "queues that lie on several shards"),
+    ("dispatch/together.rs", "single puts that are stored as one batch"),
     ("operations/", "requests that several shards carry out"),
     ("handoff/", "requests to a queue of another shard"),
     ("mod.rs", "names the stages"),
@@ -65,6 +68,7 @@ const BESIDE_THE_WAY: &[(&str, &str)] = &[
     ("stores.rs", "a shard with several partitions"),
     ("perform/answers.rs", "takes that waited"),
     ("perform/chunks.rs", "messages over 64 KiB"),
+    ("perform/gathered.rs", "single puts that are stored as one batch"),
     ("perform/give.rs", "messages that are moved"),
     ("perform/lanes.rs", "messages for threads of this process"),
     ("perform/look.rs", "messages that are shown, or removed one by one"),
