@@ -7,7 +7,6 @@ pub(super) mod bodies;
 pub(super) mod overhead;
 pub(super) mod recovery;
 
-use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Barrier};
 use std::thread;
@@ -45,11 +44,9 @@ impl Subject for ClientRun {
         let address = server.address();
         on_cpu(bench.cpus.client, || (self.1)(bench, address).map_err(failed))
     }
-}
 
-impl fmt::Display for ClientRun {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(self.0)
+    fn name(&self) -> String {
+        self.0.to_owned()
     }
 }
 

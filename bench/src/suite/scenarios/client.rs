@@ -21,7 +21,7 @@ const BODIES: ClientRun =
     ClientRun("bodies", |bench, address| bodies::put(bench, address, 200_000));
 /// What more callers stand beside.
 const TEN_CALLERS: ClientRun =
-    ClientRun("client, Callers(10)", |bench, address| callers(bench, address, 10));
+    ClientRun("10 threads", |bench, address| callers(bench, address, 10));
 
 /// What is measured of the client.
 pub(super) const SCENARIOS: &[Scenario] = &[
@@ -118,7 +118,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             stated("the same: p50", P50Ns),
         ],
     )
-    .beside(&ClientRun("client, Small { beside_a_body: false }", bodies::alone)),
+    .beside(&ClientRun("without the body", bodies::alone)),
     Scenario::new(
         "client, return",
         &Part::new("return", |bench| recovery::measure(bench, 100)),
