@@ -1,12 +1,12 @@
 //! Requests: decoding allocates nothing, and encoding an accepted request again gives the same
-//! bytes.
+//! bytes. The short way for single puts accepts only what the usual one accepts.
 
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
 use ringway_fuzz::{bounded, bytes_of, one_frame};
 use ringway_protocol::Request;
-use ringway_protocol::request::{Put, Settle};
+use ringway_protocol::request::{Put, Settle, SinglePut};
 
 /// Limits that the server relies on after decoding.
 fn within_limits(request: &Request<'_>) {
@@ -49,9 +49,15 @@ fn within_limits(request: &Request<'_>) {
 
 fuzz_target!(|input: &[u8]| {
     let Some(frame) = one_frame(input) else { return };
-    let Ok(request) = bounded(0, || Request::decode(frame)) else { return };
+    let (decoded, bytes) = (bounded(0, || Request::decode(frame)), bytes_of(frame));
+    if let Some((single, rest)) = SinglePut::split(&bytes) {
+        let Ok(Request::Put(put)) = decoded else { panic!("{single:?} is {decoded:?}") };
+        assert_eq!((single.queue, single.record), (put.queue, put.records.as_bytes()));
+        assert!(rest.is_empty() && put.producer.is_none() && put.records.count() == 1);
+    }
+    let Ok(request) = decoded else { return };
     let mut written = Vec::new();
     request.encode(frame.header.stream, frame.header.request, &mut written);
-    assert_eq!(written, bytes_of(frame), "{request:?}");
+    assert_eq!(written, bytes, "{request:?}");
     bounded(0, || within_limits(&request));
 });
