@@ -26,10 +26,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-/// The pause of the threads between two checks whether there is something to do.
-const PAUSE: Duration = Duration::from_millis(20);
-/// How often a thread pauses after an error before it tries again.
-const PAUSES_AFTER_ERROR: u32 = 25;
+/// The pause of a thread that has nothing to do, or after an error.
+const PAUSE: Duration = Duration::from_millis(500);
 
 /// Bytes of zeros that are written at once to a new file. The kernel caches them as one unit. Later
 /// writes to larger or smaller units are up to twice as slow.
@@ -239,6 +237,12 @@ impl Preparing {
         }
     }
 
+    /// Waits a while for a shard to ask for a file, unless one has, and then does a step.
+    fn wait_and_step(&mut self) -> bool {
+        self.unserved = self.unserved.or_else(|| self.asked.recv_timeout(PAUSE).ok());
+        self.step()
+    }
+
     fn prepare(&mut self, shard: usize, bytes: u64) -> Result<Prepared, StorageError> {
         let header = self.folder.header(FileKind::Log, shard as u16, self.number);
         let header = FileHeader { shards: self.to_shards.len() as u16, ..header };
@@ -314,12 +318,12 @@ impl FileThreads {
     ) -> std::io::Result<Self> {
         let shared = preparing.shared.clone();
         let mut threads = Self { shared, threads: Vec::new() };
-        threads.add("log-files", || {}, move || preparing.step())?;
+        threads.add("log-files", || {}, move || preparing.wait_and_step())?;
         threads.add("checkpoints", begin, move || checkpointing.step())?;
         Ok(threads)
     }
 
-    /// Starts a thread that calls `step` again and again, with longer pauses if it returns false.
+    /// Starts a thread that calls `step` again and again, with a pause if it returns false.
     fn add(
         &mut self,
         name: &str,
@@ -330,11 +334,8 @@ impl FileThreads {
         let run = move || {
             begin();
             while !shared.ends.load(Ordering::Relaxed) {
-                let pauses = if step() { 1 } else { PAUSES_AFTER_ERROR };
-                for _ in 0..pauses {
-                    if !shared.ends.load(Ordering::Relaxed) {
-                        thread::sleep(PAUSE);
-                    }
+                if !step() {
+                    thread::park_timeout(PAUSE);
                 }
             }
         };
@@ -347,6 +348,7 @@ impl Drop for FileThreads {
     fn drop(&mut self) {
         self.shared.ends.store(true, Ordering::Relaxed);
         for thread in self.threads.drain(..) {
+            thread.thread().unpark();
             // If it has panicked, the standard hook has reported it.
             let _ = thread.join();
         }
