@@ -27,9 +27,10 @@ for part in level=4 inline-8bit-counters pc-table trace-compares stack-depth; do
 done
 # Sanitizers are for nightly compilers only; the variable makes a stable one accept them.
 [[ -z $SANITIZER ]] || { flags+=" -Zsanitizer=$SANITIZER"; export RUSTC_BOOTSTRAP=1; }
-host=$(rustc -vV | sed -n 's/^host: //p')
+host=$(rustc -vV | sed -n 's/^host: //p') features=
+[[ $TARGETS != *changes* ]] || features=ringway-shards
 RUSTFLAGS=$flags cargo build --quiet --release --locked --manifest-path fuzz/Cargo.toml \
-    --target-dir fuzz/target --target "$host"
+    --target-dir fuzz/target --target "$host" --features "$features"
 
 # Feeds one target. Each uses one core, so as many go at a time as there are.
 feed() {

@@ -8,11 +8,11 @@ use bytes::Bytes;
 use ringway_shards::storage::StorageError;
 use ringway_shards::storage::checkpoint::SPARE_FILES_MAX;
 use ringway_shards::storage::checkpoint_writer::CheckpointWriter;
-use ringway_shards::storage::files::{Prepared, as_large_as_fits};
 use ringway_shards::storage::folder::{Folder, file_name, sync_folder, unfinished};
 use ringway_shards::storage::format::{
     EntryHeader, FileKind, begin_entry, end_entry, seal_entries,
 };
+use ringway_shards::storage::log_file::{Fill, Prepared, as_large_as_fits};
 use ringway_shards::storage::replicated::CLUSTER;
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -34,6 +34,8 @@ pub enum Job {
         number: u64,
         /// Whether it is the first one of this run, which may be smaller than usual.
         is_first: bool,
+        /// How its room is reserved, if no old file can be used.
+        fill: Fill,
     },
     /// Deletes a log file, or keeps it to use it again.
     Retire(Arc<Prepared>),
@@ -128,10 +130,11 @@ impl Worker {
                 self.write(&write).map_err(StorageError::at(&write.file.stored.path))?;
                 Done::Written
             }
-            Job::Prepare { number, is_first } => {
+            Job::Prepare { number, is_first, fill } => {
                 let header = self.folder.header(FileKind::Log, CLUSTER, number);
-                let mut create =
-                    |bytes| Prepared::create(self.folder.path(), header, bytes, self.spare.pop());
+                let mut create = |bytes| {
+                    Prepared::create(self.folder.path(), header, (bytes, fill), self.spare.pop())
+                };
                 let bytes = self.log_bytes;
                 Done::Prepared(if is_first {
                     as_large_as_fits(bytes, create)

@@ -7,24 +7,26 @@ use libfuzzer_sys::fuzz_target;
 use ringway_fuzz::bounded;
 use ringway_protocol::{Pattern, QueueName};
 
+/// Returns the words of a text, and the separators between them, which wildcards do not match.
+fn tokens(text: &str) -> Vec<&str> {
+    let (mut tokens, mut start) = (Vec::with_capacity(2 * text.len() + 1), 0);
+    for (at, _) in text.bytes().enumerate().filter(|(_, byte)| matches!(byte, b'.' | b'/')) {
+        tokens.extend([&text[start..at], &text[at..=at]]);
+        start = at + 1;
+    }
+    tokens.push(&text[start..]);
+    tokens
+}
+
 /// Compares a pattern and a name token by token.
 fn matches_by_tokens(pattern: &str, name: &str) -> bool {
-    // Separators are tokens as well, which wildcards do not match.
-    let cut = |text| -> Vec<String> {
-        let apart = |c| match c {
-            '.' | '/' => format!("\0{c}\0"),
-            c => String::from(c),
-        };
-        let text: String = str::chars(text).map(apart).collect();
-        text.split('\0').map(str::to_owned).collect()
-    };
-    let (wanted, given) = (cut(pattern), cut(name));
+    let (wanted, given) = (tokens(pattern), tokens(name));
     for (index, token) in wanted.iter().enumerate() {
         let Some(word) = given.get(index) else { return false };
-        let alike = match token.as_str() {
+        let alike = match *token {
             ">" => return !word.is_empty() || given.len() > index + 1,
             "*" => !word.is_empty(),
-            literal => literal == word,
+            literal => literal == *word,
         };
         if !alike {
             return false;

@@ -57,6 +57,9 @@ pub const LOG_FILE_BYTES: u64 = 64 << 20;
 /// Bytes of full log files after which they become checkpoints. More would make a start longer, and
 /// less would write the same messages more often.
 pub const CHECKPOINT_BYTES: u64 = 512 << 20;
+/// Bytes of a checkpoint or of a new log file that are synced at once. A sync of a log can wait for
+/// as many: 5 ms on a disk that writes 400 MB/s.
+pub const SYNC_STEP_BYTES: usize = 2 << 20;
 /// Connections that wait at each port while queues are restored. Further ones stay in the kernel's
 /// backlog.
 pub const WAITING_CONNECTIONS_MAX: usize = 1024;

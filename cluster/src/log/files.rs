@@ -9,8 +9,8 @@ use crate::limits::{REPEAT_TICKS, STALLED_TICKS, UNWRITTEN_BYTES_MAX};
 use bytes::Bytes;
 use raft::eraftpb::HardState;
 use ringway_shards::storage::StorageError;
-use ringway_shards::storage::files::Prepared;
 use ringway_shards::storage::format::{ENTRY_HEADER_BYTES, EntryHeader};
+use ringway_shards::storage::log_file::{Fill, Prepared};
 use ringway_shards::storage::replicated::VOTE;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -51,6 +51,10 @@ pub struct Files {
     number: u64,
     /// The number of synced writes since the directory was created.
     pub writes: u64,
+    /// What `writes` was when the current file began.
+    writes_before: u64,
+    /// How the next file is filled.
+    fill: Fill,
     /// Whether the last attempt to create a file has failed.
     pub is_full: bool,
     /// The entries of the next write, if one is needed, and their bytes.
@@ -129,7 +133,11 @@ impl Files {
         // The directory of a single host stays as it is until the host becomes a member.
         if matches!(self.next, Next::Missing) && (base > 0 || !self.is_synced()) {
             (self.next, self.number) = (Next::Preparing, self.number + 1);
-            jobs.push(Job::Prepare { number: self.number, is_first: self.at.is_none() });
+            jobs.push(Job::Prepare {
+                number: self.number,
+                is_first: self.at.is_none(),
+                fill: self.fill,
+            });
         }
     }
 
@@ -174,6 +182,8 @@ impl Files {
             return Some(at);
         }
         let Next::Ready(file) = &self.next else { return None };
+        let syncs = self.writes - std::mem::replace(&mut self.writes_before, self.writes);
+        self.fill = self.at.map_or(Fill::Zeros, |bytes| Fill::for_writes(bytes, syncs));
         self.used.push_back(Used { file: Arc::new(file.clone()), last: 0 });
         self.next = Next::Missing;
         Some(Prepared::START)

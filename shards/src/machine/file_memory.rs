@@ -108,11 +108,7 @@ impl MemoryFile {
             return Err(io::ErrorKind::StorageFull.into());
         }
         // Without reserved room, a full disk would end the process at the first write to a page.
-        // SAFETY: this changes only the file.
-        let result = unsafe { libc::posix_fallocate(file.as_raw_fd(), 0, bytes as libc::off_t) };
-        if result != 0 {
-            return Err(io::Error::from_raw_os_error(result));
-        }
+        reserve(&file, bytes as u64)?;
         let (access, shared) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_SHARED);
         // SAFETY: the kernel chooses an unused place. The mapping keeps the file.
         let start =
@@ -128,6 +124,18 @@ impl Drop for MemoryFile {
     fn drop(&mut self) {
         // SAFETY: mapped in `create` with this length. Each block holds the file, so none is left.
         unsafe { libc::munmap(self.start.as_ptr().cast(), self.bytes) };
+    }
+}
+
+/// Reserves room on the disk for the first `bytes` of a file. Bytes that it did not have are zeros.
+///
+/// # Errors
+/// For example if the disk is full.
+pub fn reserve(file: &File, bytes: u64) -> io::Result<()> {
+    // SAFETY: this changes only the file.
+    match unsafe { libc::posix_fallocate(file.as_raw_fd(), 0, bytes as libc::off_t) } {
+        0 => Ok(()),
+        error => Err(io::Error::from_raw_os_error(error)),
     }
 }
 

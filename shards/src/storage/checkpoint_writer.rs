@@ -3,6 +3,7 @@
 use super::StorageError;
 use super::folder::{Folder, StoredFile, file_name, publish, unfinished};
 use super::format::{EntryHeader, FileHeader, FileKind, begin_entry, end_entry, seal_entries};
+use super::paced::Paced;
 use crate::path::queue::Store;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
@@ -13,7 +14,7 @@ use std::path::PathBuf;
 pub struct CheckpointWriter {
     folder: PathBuf,
     path: PathBuf,
-    file: BufWriter<File>,
+    file: BufWriter<Paced>,
     header: FileHeader,
     term: u32,
     parts: u64,
@@ -35,7 +36,7 @@ impl CheckpointWriter {
         let folder = folder.path().to_owned();
         let path = folder.join(unfinished(&file_name(&header)));
         let file = File::create(&path).map_err(StorageError::at(&path))?;
-        let file = BufWriter::with_capacity(1 << 20, file);
+        let file = BufWriter::with_capacity(1 << 20, Paced::new(file));
         let mut writer = Self { folder, path, file, header, term, parts: 0, entry: Vec::new() };
         writer.file.write_all(&header.encode()).map_err(StorageError::at(&writer.path))?;
         Ok(writer)
@@ -56,8 +57,7 @@ impl CheckpointWriter {
     pub fn finish(mut self) -> Result<StoredFile, StorageError> {
         let written = self.write(self.header.owner, &[]).and_then(|()| {
             self.file.flush()?;
-            self.file.get_ref().sync_all()?;
-            self.file.get_ref().metadata()
+            self.file.get_ref().finish()?.metadata()
         });
         let bytes = written.map_err(StorageError::at(&self.path))?.len();
         let name = file_name(&self.header);

@@ -1,8 +1,7 @@
 //! Reads the entries of a file one after the other, with little memory.
 
 use super::StorageError;
-use super::folder::StoredFile;
-use super::format::{ENTRY_HEADER_BYTES, EntryHeader, FILE_HEADER_BYTES, first_entry};
+use super::format::{ENTRY_HEADER_BYTES, EntryHeader, FILE_HEADER_BYTES, StoredFile, first_entry};
 use ringway_protocol::Rejection;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};

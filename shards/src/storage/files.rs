@@ -1,25 +1,18 @@
 //! The log files of a plane: creates them before they are needed, and turns full ones into
 //! checkpoints.
 //!
-//! A log file is filled with zeros before it is used for the first time. Then a write changes
-//! nothing but its content, and syncing it takes about half of the time. A file that checkpoints
-//! have replaced is used again, because filling it would double the bytes that the disk writes.
-//! Its old entries are invalid in the new file, since their checksums begin with another value. A
-//! backup that still reads the old entries has locked the file, which is then deleted instead.
-//!
 //! The first file of a shard is followed by a second one that is ready. If the disk has no room for
 //! a third, puts are refused, and takes and acknowledgements use what is left of the second.
 
 use super::StorageError;
 use super::checkpoint::Checkpointing;
 use super::entries::Entries;
-use super::folder::{Folder, StoredFile, file_name, publish, unfinished};
-use super::format::{FILE_HEADER_BYTES, FileHeader, FileKind};
+use super::folder::{Folder, StoredFile};
+use super::format::{FileHeader, FileKind};
+use super::log_file::{Fill, Prepared, as_large_as_fits};
 use crate::path::queue::StoreConfig;
-use std::fs::{self, File, OpenOptions};
-use std::io::Write;
-use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::fs::{self, File};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -28,12 +21,6 @@ use std::time::Duration;
 
 /// The pause of a thread that has nothing to do, or after an error.
 const PAUSE: Duration = Duration::from_millis(500);
-
-/// Bytes of zeros that are written at once to a new file. The kernel caches them as one unit. Later
-/// writes to larger or smaller units are up to twice as slow.
-const ZEROS_BYTES: usize = 64 << 10;
-/// The least room for a first log file.
-const FIRST_BYTES_MIN: u64 = 1 << 20;
 
 /// The sizes of the files.
 #[derive(Clone, Copy, Debug)]
@@ -52,49 +39,6 @@ impl Default for FileSizes {
     }
 }
 
-/// A log file that is ready for its first entry.
-#[derive(Clone, Debug)]
-pub struct Prepared {
-    /// The open file.
-    pub file: Arc<File>,
-    /// Its name, header and length.
-    pub stored: StoredFile,
-    /// The value with which the checksums of its entries begin.
-    pub seed: u32,
-}
-
-impl Prepared {
-    /// Where the first entry goes.
-    pub const START: u64 = FILE_HEADER_BYTES as u64;
-
-    /// Creates a log file of so many bytes, or uses a `spare` one of this length again.
-    ///
-    /// # Errors
-    /// See [`StorageError`].
-    pub fn create(
-        folder: &Path,
-        header: FileHeader,
-        bytes: u64,
-        spare: Option<PathBuf>,
-    ) -> Result<Self, StorageError> {
-        let name = file_name(&header);
-        let new = folder.join(unfinished(&name));
-        let reused = spare.map(|spare| begin_again(&spare, &new, &header)).transpose();
-        let created = reused.and_then(|file| match file.flatten() {
-            Some(file) => Ok(file),
-            None => create_with_zeros(&new, &header, bytes),
-        });
-        let created = created.inspect_err(|_| {
-            // What is left of it would take the room that is missing.
-            let _ = fs::remove_file(&new);
-        });
-        let file = Arc::new(created.map_err(StorageError::at(&new))?);
-        publish(folder, &name)?;
-        let stored = StoredFile { path: folder.join(name), header, bytes };
-        Ok(Self { file, stored, seed: header.seed() })
-    }
-}
-
 /// What the threads and the shards share.
 #[derive(Debug, Default)]
 pub(super) struct Shared {
@@ -107,21 +51,25 @@ pub(super) struct Shared {
     pub spare: Mutex<Vec<PathBuf>>,
 }
 
+/// A shard that needs a file, and how a new one is filled.
+type Ask = (usize, Fill);
+
 /// The log files of one shard. The next one is always being prepared.
 #[derive(Debug)]
 pub struct ShardFiles {
     shard: usize,
     shared: Arc<Shared>,
-    asks: Sender<usize>,
+    asks: Sender<Ask>,
     prepared: Receiver<Prepared>,
 }
 
 impl ShardFiles {
-    /// Returns the next file if it is ready. `before` is not written to any more.
-    pub fn next(&mut self, before: &Prepared) -> Option<Prepared> {
+    /// Returns the next file if it is ready. `before` is not written to any more; it has had so
+    /// many `syncs`.
+    pub fn next(&mut self, before: &Prepared, syncs: u64) -> Option<Prepared> {
         let next = self.prepared.try_recv().ok()?;
         // The thread ends with the process.
-        let _ = self.asks.send(self.shard);
+        let _ = self.asks.send((self.shard, Fill::for_writes(before.stored.bytes, syncs)));
         let mut closed = self.shared.closed.lock().unwrap_or_else(PoisonError::into_inner);
         closed.push(before.stored.clone());
         Some(next)
@@ -142,10 +90,10 @@ pub struct Preparing {
     shared: Arc<Shared>,
     /// The number of the next file.
     number: u64,
-    asked: Receiver<usize>,
+    asked: Receiver<Ask>,
     to_shards: Vec<Sender<Prepared>>,
     /// The shard whose file could not be created.
-    unserved: Option<usize>,
+    unserved: Option<Ask>,
 }
 
 /// The log files of a shard, and the first one.
@@ -190,8 +138,9 @@ pub fn open_files(
         Preparing { folder, sizes, shared: shared.clone(), number, asked, to_shards, unserved };
     let mut of_shards = Vec::new();
     for (shard, prepared) in prepared.into_iter().enumerate() {
-        let first = as_large_as_fits(sizes.log_bytes, |bytes| preparing.prepare(shard, bytes))?;
-        let _ = asks.send(shard);
+        let ask = (shard, Fill::Zeros);
+        let first = as_large_as_fits(sizes.log_bytes, |bytes| preparing.prepare(ask, bytes))?;
+        let _ = asks.send(ask);
         let (shared, asks) = (shared.clone(), asks.clone());
         of_shards.push((ShardFiles { shard, shared, asks, prepared }, first));
     }
@@ -210,18 +159,18 @@ impl Preparing {
     /// no shard is left.
     pub fn step(&mut self) -> bool {
         loop {
-            let shard = match self.unserved.take().ok_or(()).or_else(|()| self.asked.try_recv()) {
-                Ok(shard) => shard,
+            let ask = match self.unserved.take().ok_or(()).or_else(|()| self.asked.try_recv()) {
+                Ok(ask) => ask,
                 Err(TryRecvError::Empty) => return true,
                 Err(TryRecvError::Disconnected) => return false,
             };
-            match self.prepare(shard, self.sizes.log_bytes) {
+            match self.prepare(ask, self.sizes.log_bytes) {
                 Ok(prepared) => {
                     if self.shared.is_full.swap(false, Ordering::Relaxed) {
                         log::warn!("the data directory has room again: puts are accepted");
                     }
                     // A shard that has stopped needs no file.
-                    let _ = self.to_shards[shard].send(prepared);
+                    let _ = self.to_shards[ask.0].send(prepared);
                 }
                 Err(error) => {
                     error.end_if_disk_failed();
@@ -230,7 +179,7 @@ impl Preparing {
                             "puts are refused, because no log file can be created: {error}"
                         );
                     }
-                    self.unserved = Some(shard);
+                    self.unserved = Some(ask);
                     return false;
                 }
             }
@@ -243,59 +192,14 @@ impl Preparing {
         self.step()
     }
 
-    fn prepare(&mut self, shard: usize, bytes: u64) -> Result<Prepared, StorageError> {
+    fn prepare(&mut self, (shard, fill): Ask, bytes: u64) -> Result<Prepared, StorageError> {
         let header = self.folder.header(FileKind::Log, shard as u16, self.number);
         let header = FileHeader { shards: self.to_shards.len() as u16, ..header };
         let spare = self.shared.spare.lock().unwrap_or_else(PoisonError::into_inner).pop();
-        let prepared = Prepared::create(self.folder.path(), header, bytes, spare)?;
+        let prepared = Prepared::create(self.folder.path(), header, (bytes, fill), spare)?;
         self.number += 1;
         Ok(prepared)
     }
-}
-
-/// Creates the first log file of a run with `create`. If the disk is almost full, a smaller one has
-/// to do, so that consumers can free room.
-///
-/// # Errors
-/// See [`StorageError`].
-pub fn as_large_as_fits(
-    mut bytes: u64,
-    mut create: impl FnMut(u64) -> Result<Prepared, StorageError>,
-) -> Result<Prepared, StorageError> {
-    loop {
-        match create(bytes) {
-            Err(error) if error.is_full() && bytes / 2 >= FIRST_BYTES_MIN => bytes /= 2,
-            outcome => return outcome,
-        }
-    }
-}
-
-/// Gives a file that was used before another name and header. Returns `None` and deletes the file
-/// if a backup still reads it.
-fn begin_again(spare: &Path, new: &Path, header: &FileHeader) -> std::io::Result<Option<File>> {
-    let file = OpenOptions::new().read(true).write(true).open(spare)?;
-    if file.try_lock().is_err() {
-        return fs::remove_file(spare).map(|()| None);
-    }
-    fs::rename(spare, new)?;
-    file.write_all_at(&header.encode(), 0)?;
-    file.sync_all()?;
-    file.unlock()?;
-    Ok(Some(file))
-}
-
-fn create_with_zeros(path: &Path, header: &FileHeader, bytes: u64) -> std::io::Result<File> {
-    let mut file =
-        OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path)?;
-    file.write_all(&header.encode())?;
-    let (zeros, mut left) = ([0; ZEROS_BYTES], bytes as usize - FILE_HEADER_BYTES);
-    while left > 0 {
-        let some = left.min(zeros.len());
-        file.write_all(&zeros[..some])?;
-        left -= some;
-    }
-    file.sync_all()?;
-    Ok(file)
 }
 
 /// The threads of an open data directory. Dropping this ends them; all shards must have stopped.

@@ -12,6 +12,8 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
+pub use super::format::StoredFile;
+
 /// The file with the settings. Its lock is held while a server uses the directory.
 pub(super) const SETTINGS: &str = "settings";
 /// How long to wait for another server to end, and the pause between two attempts.
@@ -27,17 +29,6 @@ pub struct Folder {
     settings: FileHeader,
     /// Keeps the lock.
     _lock: File,
-}
-
-/// A log file or a checkpoint.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct StoredFile {
-    /// Where it is.
-    pub path: PathBuf,
-    /// Its header.
-    pub header: FileHeader,
-    /// Its length in bytes.
-    pub bytes: u64,
 }
 
 impl Folder {

@@ -27,6 +27,7 @@
 //! changes.
 
 use ringway_protocol::bytes::{Append, Reader};
+use std::path::PathBuf;
 
 /// The first bytes of each file.
 const MAGIC: [u8; 8] = *b"ringway\n";
@@ -72,6 +73,17 @@ pub struct FileHeader {
     pub folder: u64,
     /// When the file was created, in milliseconds since 1970.
     pub created_ms: u64,
+}
+
+/// A log file or a checkpoint.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct StoredFile {
+    /// Where it is.
+    pub path: PathBuf,
+    /// Its header.
+    pub header: FileHeader,
+    /// Its length in bytes.
+    pub bytes: u64,
 }
 
 /// Why bytes are no header of a file.
@@ -182,14 +194,16 @@ pub fn begin_entry(out: &mut Vec<u8>) -> usize {
 pub fn end_entry(out: &mut Vec<u8>, start: usize, header: EntryHeader) {
     let length = (out.len() - start - ENTRY_HEADER_BYTES) as u32;
     let EntryHeader { index, durable, term, partition, more, made_us, .. } = header;
-    let mut fields = Vec::with_capacity(ENTRY_HEADER_BYTES - 4);
-    fields.u32s([length]);
-    fields.u64s([index, durable]);
-    fields.u32s([term]);
-    fields.u16s([partition, more]);
-    fields.u32s([0, made_us]);
-    out[start + 4..start + ENTRY_HEADER_BYTES].copy_from_slice(&fields);
-    out.resize(out.len().next_multiple_of(ALIGNMENT), 0);
+    // The fields are encoded after the changes, and then moved to their place.
+    let end = out.len();
+    out.u32s([length]);
+    out.u64s([index, durable]);
+    out.u32s([term]);
+    out.u16s([partition, more]);
+    out.u32s([0, made_us]);
+    out.copy_within(end.., start + 4);
+    out.truncate(end);
+    out.resize(end.next_multiple_of(ALIGNMENT), 0);
 }
 
 /// Completes the headers of all entries in `entries`, for a file with this seed, of which `synced`

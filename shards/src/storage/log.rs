@@ -4,8 +4,9 @@
 //! that must be durable are synced before the replies that depend on them leave; changes of queues
 //! with the level `written` are synced within a second.
 
-use super::files::{Prepared, ShardFiles};
+use super::files::ShardFiles;
 use super::format::{EntryHeader, begin_entry, end_entry, seal_entries};
+use super::log_file::Prepared;
 use crate::limits::{LOG_BEHIND_BYTES_MAX, LOG_SYNC_NS};
 use crate::path::stores::Stores;
 use crate::world::Disk;
@@ -64,6 +65,8 @@ pub struct Log {
     at: u64,
     /// Where the part of the file ends that is synced.
     synced: u64,
+    /// How often the file was synced.
+    syncs: u64,
     /// By the place of the partition in its shard.
     sequences: Vec<Sequence>,
     /// The position up to which changes were gathered.
@@ -98,6 +101,7 @@ impl Log {
             files,
             at: Prepared::START,
             synced: Prepared::START,
+            syncs: 0,
             file,
             sequences: last.map(sequence).collect(),
             position: 0,
@@ -204,12 +208,12 @@ impl Log {
                 // A file is complete before the next one begins.
                 return self.sync(disk);
             }
-            let Some(file) = self.files.next(&self.file) else {
+            let Some(file) = self.files.next(&self.file, self.syncs) else {
                 self.retry_ns = Some(now_ns.saturating_add(RETRY_NS));
                 return;
             };
             (self.at, self.file, self.retry_ns) = (Prepared::START, file, None);
-            self.synced = Prepared::START;
+            (self.synced, self.syncs) = (Prepared::START, 0);
             self.mention_all();
         }
         (self.next, self.under_way) = (None, Some(next));
@@ -259,7 +263,7 @@ impl Log {
         if is_synced {
             self.sync_ns = Some(now_ns.saturating_sub(self.began_ns));
             self.sequences.iter_mut().for_each(|sequence| sequence.durable = sequence.written);
-            self.synced = self.at;
+            (self.synced, self.syncs) = (self.at, self.syncs + 1);
         }
         self.step = Step::Idle;
         let batch = self.under_way.take();

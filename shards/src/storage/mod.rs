@@ -14,104 +14,28 @@
 //! | `files` | threads that prepare log files and start checkpoints |
 //! | `checkpoint` | replays full log files into a scratch store, and writes its state |
 //! | `checkpoint_writer` | writes the file of a checkpoint |
+//! | `log_file` | creates a log file |
+//! | `paced` | syncs long files in steps |
 //! | `entries` | reads the entries of a file, and the parts of a checkpoint |
 //! | `reading` | finds the valid entries of a log file, and the place of the first invalid one |
 //! | `recovery` | applies checkpoints and log files to the stores of a shard |
 //! | `replicated` | what the files of a cluster's host add to the format |
+//! | `error` | why a directory cannot be used |
 //! | `inspect` | lists, checks and copies the files, also while a server uses them |
 
 pub mod checkpoint;
 pub mod checkpoint_writer;
 pub mod entries;
+mod error;
 pub mod files;
 pub mod folder;
 pub mod format;
 pub mod inspect;
 pub mod log;
+pub mod log_file;
+mod paced;
 pub mod reading;
 pub mod recovery;
 pub mod replicated;
 
-use ringway_protocol::Rejection;
-use std::io;
-use std::path::{Path, PathBuf};
-
-/// Why a data directory cannot be used.
-#[derive(Debug, thiserror::Error)]
-pub enum StorageError {
-    /// The operating system refused something.
-    #[error("{}: {source}", path.display())]
-    Io {
-        /// The file or directory.
-        path: PathBuf,
-        /// The error.
-        source: io::Error,
-    },
-    /// Another process uses the directory.
-    #[error(
-        "{}: another server is using this data directory: stop it, or choose another directory",
-        .0.display()
-    )]
-    InUse(PathBuf),
-    /// This is a file.
-    #[error("{}: this is a file: name a directory", .0.display())]
-    File(PathBuf),
-    /// The directory has files, but it is no data directory.
-    #[error("{}: this directory has other files: choose an empty one", .0.display())]
-    Foreign(PathBuf),
-    /// A host of a cluster has written the directory.
-    #[error("{}: this data directory belongs to a cluster: add --cluster-listen", .0.display())]
-    OfCluster(PathBuf),
-    /// A later version has written the file.
-    #[error("{}: format version {version} needs a later version of ringway", path.display())]
-    Newer {
-        /// The file.
-        path: PathBuf,
-        /// Its version.
-        version: u16,
-    },
-    /// Stored bytes were changed or lost.
-    #[error(
-        "{}: damaged at byte {offset}: {what}; `ringway data check` says what can be recovered",
-        path.display()
-    )]
-    Damaged {
-        /// The file.
-        path: PathBuf,
-        /// The place of the first invalid byte.
-        offset: u64,
-        /// What is wrong.
-        what: String,
-    },
-}
-
-impl StorageError {
-    /// Returns true if the disk or a quota has no room.
-    pub fn is_full(&self) -> bool {
-        let Self::Io { source, .. } = self else { return false };
-        matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
-    }
-
-    /// Ends the process if the disk has failed, as a failed write to a log does. A file system can
-    /// become read-only after such a failure.
-    pub fn end_if_disk_failed(&self) {
-        if let Self::Io { source, .. } = self
-            && matches!(source.raw_os_error(), Some(libc::EIO | libc::EROFS))
-        {
-            let _ =
-                io::Write::write_fmt(&mut io::stderr(), format_args!("cannot write to {self}\n"));
-            std::process::abort();
-        }
-    }
-
-    /// Adds the path to an error of the operating system.
-    pub fn at(path: &Path) -> impl FnOnce(io::Error) -> Self {
-        let path = path.to_owned();
-        move |source| Self::Io { path, source }
-    }
-
-    fn unfit(path: &Path, offset: u64, why: Rejection) -> Self {
-        let what = format!("a valid entry cannot be applied: {why}");
-        Self::Damaged { path: path.to_owned(), offset, what }
-    }
-}
+pub use error::StorageError;

@@ -11,10 +11,9 @@
 
 use super::StorageError;
 use super::entries::{self, Current, read_checkpoint};
-use super::folder::StoredFile;
 use super::format::{
     ALIGNMENT, ENTRY_HEADER_BYTES, EntryHeader, FILE_HEADER_BYTES, FileHeader, FileKind,
-    first_entry,
+    StoredFile, first_entry,
 };
 use ringway_protocol::Rejection;
 use std::collections::BTreeMap;
@@ -120,20 +119,34 @@ impl Reader {
     /// # Errors
     /// See [`StorageError`].
     pub fn log(&mut self, file: &StoredFile, apply: Apply<'_>) -> Result<(), StorageError> {
-        let (mut bytes, seed) = (std::mem::take(&mut self.bytes), file.header.seed());
-        read(file, &mut bytes)?;
+        let mut bytes = std::mem::take(&mut self.bytes);
+        let outcome = read(file, &mut bytes).and_then(|()| self.log_in_memory(file, &bytes, apply));
+        self.bytes = bytes;
+        outcome
+    }
+
+    /// Like [`Reader::log`], for a file whose `bytes` were read already.
+    ///
+    /// # Errors
+    /// See [`StorageError`].
+    pub fn log_in_memory(
+        &mut self,
+        file: &StoredFile,
+        bytes: &[u8],
+        apply: Apply<'_>,
+    ) -> Result<(), StorageError> {
+        let seed = file.header.seed();
         let begin = |(number, it): (&u16, &Partition)| (*number, Current::new(it.durable));
         let mut found: BTreeMap<_, _> = self.partitions.iter().map(begin).collect();
-        let end = complete_turns(&bytes, seed, |at, header| {
+        let end = complete_turns(bytes, seed, |at, header| {
             if let Some(current) = found.get_mut(&header.partition) {
                 current.add(header, at);
             }
         });
         for (partition, current) in found {
-            self.add(file, &bytes, (partition, current), apply)?;
+            self.add(file, bytes, (partition, current), apply)?;
         }
-        self.check_rest(file, &bytes, end)?;
-        self.bytes = bytes;
+        self.check_rest(file, bytes, end)?;
         let FileHeader { shards, owner, .. } = file.header;
         for partition in self.partitions.keys().filter(|it| *it % shards.max(1) == owner) {
             // A file without entries may not have been used.
