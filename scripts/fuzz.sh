@@ -5,12 +5,13 @@
 # A failure leaves the input under fuzz/artifacts and prints how to run it again.
 #
 #   RUNS       inputs for each target (1,000,000)
+#   BYTES      of the longest input (4096)
 #   TARGETS    which targets (log frame request reply records greeting pattern); also: changes
 #   SEED       libFuzzer's seed (1, so that a failure can be repeated; $RANDOM finds other inputs)
 #   SANITIZER  `address` also checks the memory accesses of dependencies (our decoders are safe)
 set -euo pipefail
 cd "$(dirname "$0")/.."
-: "${RUNS:=1000000}" "${SEED:=1}" "${SANITIZER:=}"
+: "${RUNS:=1000000}" "${SEED:=1}" "${SANITIZER:=}" "${BYTES:=4096}"
 : "${TARGETS:=log frame request reply records greeting pattern}"
 
 command -v c++ >/dev/null || { echo "fuzz: needs a C++ compiler: apt install g++" >&2; exit 78; }
@@ -36,7 +37,7 @@ RUSTFLAGS=$flags cargo build --quiet --release --locked --manifest-path fuzz/Car
 feed() {
     started=$(date +%s) program=fuzz/target/$0/release/$1 found=fuzz/artifacts/$1
     mkdir -p "$found" "fuzz/corpus/$1"
-    "$program" -runs="$RUNS" -seed="$SEED" -max_len=4096 -artifact_prefix="$found/" \
+    "$program" -runs="$RUNS" -seed="$SEED" -max_len="$BYTES" -artifact_prefix="$found/" \
         "fuzz/corpus/$1" >"$found.log" 2>&1 || {
         grep -a -A 3 -e 'panicked at' -e 'ERROR: ' "$found.log" >&2 || true
         echo "$1: FAILED, see $found.log; to repeat it: $program $found/FILE" >&2
@@ -44,7 +45,6 @@ feed() {
     }
     echo "$1: $RUNS runs in $(($(date +%s) - started)) s, nothing found"
 }
-export -f feed
-export RUNS SEED
+export RUNS SEED BYTES && export -f feed
 # shellcheck disable=SC2086 # the targets are words
 printf '%s\n' $TARGETS | xargs -P "$(nproc)" -I '{}' bash -euc 'feed {}' "$host"

@@ -158,6 +158,13 @@ impl<'a> Records<'a> {
     #[inline]
     pub(crate) fn parse_plain(bytes: &'a [u8], count: u32) -> Result<Self, Stop<'a>> {
         let mut milestones = Milestones::new(count);
+        if count > milestones.stride
+            && let Some(each) = equal_length(bytes, count)
+        {
+            let inside = (milestones.stride..count).step_by(milestones.stride as usize);
+            inside.for_each(|records| milestones.add(records as usize * each));
+            return Ok(Self { bytes, count, tags: Tags::NONE, milestones });
+        }
         let (mut rest, mut left) = (bytes, count);
         while left > 0 {
             for _ in 0..milestones.stride.min(left) {
@@ -276,6 +283,15 @@ fn cut(bytes: &[u8]) -> Result<(u64, &[u8], &[u8]), Rejection> {
         return Err(Rejection::malformed("a record is longer than the batch that holds it"));
     };
     Ok((word, record, after))
+}
+
+/// Returns the bytes of each record if all `count` are plain and equally long. Their places are
+/// known in advance, so reading one header does not have to wait for the one before.
+fn equal_length(bytes: &[u8], count: u32) -> Option<usize> {
+    let (word, record, _) = cut(bytes).ok()?;
+    let (each, header) = (RECORD_HEADER_BYTES + record.len(), word.to_le_bytes());
+    let fits = is_plain(word, record) && bytes.len() as u64 == each as u64 * u64::from(count);
+    (fits && bytes.chunks_exact(each).all(|it| it.starts_with(&header))).then_some(each)
 }
 
 /// Whether a record has no attributes, nothing reserved, and a payload in bounds.

@@ -45,10 +45,16 @@ pub struct Proposer {
     /// Changes that are not proposed yet, and the position of the last one.
     gathered: Vec<u8>,
     position: u64,
-    /// The positions and lengths of the proposals that are not committed, and the sum of the
-    /// lengths.
-    in_flight: VecDeque<(u64, usize)>,
+    /// The proposals that are not committed, and the sum of their bytes.
+    in_flight: VecDeque<InFlight>,
     in_flight_bytes: usize,
+}
+
+#[derive(Debug)]
+struct InFlight {
+    position: u64,
+    bytes: usize,
+    proposed_ns: u64,
 }
 
 /// The end of the cluster. Dropping it deposes the shard, which then ends without another reply.
@@ -72,18 +78,20 @@ impl Proposer {
         self.shared.doorbell.get_or_init(|| doorbell);
     }
 
-    /// Tells the journal what the cluster has committed.
-    pub fn note_committed(&mut self, stores: &Stores) {
+    /// Tells the journal what the cluster has committed. Calls `on_commit` with the time at which
+    /// each of these proposals was made.
+    pub fn note_committed(&mut self, stores: &Stores, mut on_commit: impl FnMut(u64)) {
         let committed = self.shared.committed.load(Relaxed);
-        while let Some((_, bytes)) = self.in_flight.pop_front_if(|(last, _)| *last <= committed) {
-            self.in_flight_bytes -= bytes;
+        while let Some(proposal) = self.in_flight.pop_front_if(|it| it.position <= committed) {
+            self.in_flight_bytes -= proposal.bytes;
+            on_commit(proposal.proposed_ns);
         }
         stores.journal().commit(committed);
     }
 
     /// Takes the changes that the stores of a shard have recorded, and proposes them. While earlier
     /// proposals are in flight, few changes wait for more.
-    pub fn propose(&mut self, shard: usize, stores: &mut Stores) {
+    pub fn propose(&mut self, shard: usize, stores: &mut Stores, clock: impl FnOnce() -> u64) {
         if self.position != stores.journal().appended() {
             self.position = stores.journal().appended();
             for (partition, store) in stores.partitions().of_shard(shard).zip(stores.iter_mut()) {
@@ -94,15 +102,16 @@ impl Proposer {
             }
         }
         let (position, bytes) = (self.position, self.gathered.len());
-        let proposed = self.in_flight.back().map_or(stores.journal().committed(), |last| last.0);
+        let proposed =
+            self.in_flight.back().map_or(stores.journal().committed(), |last| last.position);
         let most =
             if bytes < PROPOSAL_BYTES { SMALL_PROPOSALS_IN_FLIGHT_MAX } else { PROPOSAL_SLOTS };
         if position > proposed && self.in_flight.len() < most {
             let next = Vec::with_capacity(bytes.min(2 * PROPOSAL_BYTES));
             let sections = std::mem::replace(&mut self.gathered, next).into();
+            self.in_flight.push_back(InFlight { position, bytes, proposed_ns: clock() });
             let pushed = self.ring.push(Proposal { position, sections });
             pushed.expect("the ring has a slot for each proposal in flight");
-            self.in_flight.push_back((position, bytes));
             self.in_flight_bytes += bytes;
             self.cluster.wake_by_ref();
         }

@@ -49,6 +49,10 @@ enum Speak {
     Grpc,
     Http1,
     Http2,
+    /// gRPC with hyper alone: the least that a server with this library does
+    BareGrpc,
+    /// The same, and the thread never sleeps
+    BareGrpcPolling,
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -59,7 +63,15 @@ fn main() -> Result<(), Box<dyn Error>> {
         std::fs::write(port_file, format!("{}\n", listener.local_addr()?))?;
         match speak {
             Speak::Grpc => grpc::serve(listener).await,
-            Speak::Http1 | Speak::Http2 => web::serve(listener, speak).await,
+            Speak::Http1 | Speak::Http2 | Speak::BareGrpc => web::serve(listener, speak).await,
+            Speak::BareGrpcPolling => {
+                tokio::task::spawn_local(async {
+                    loop {
+                        tokio::task::yield_now().await;
+                    }
+                });
+                web::serve(listener, Speak::BareGrpc).await
+            }
         }
     })
 }

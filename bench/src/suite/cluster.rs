@@ -1,5 +1,7 @@
 //! A cluster of three hosts on this machine, which share its CPUs and its disk with the load.
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 use std::thread;
@@ -104,6 +106,7 @@ impl Subject for Replicated {
         let figures = self.run.drive(bench, leader, time, None)?;
         let ns_per_second = (process_ns(watched)? - before_ns) / began.elapsed().as_secs_f64();
         let rate = figures.get(Figure::MessagesPerSecond);
+        let figures = figures.with(Figure::NsPerMessage, Some(commit_ns(leader)?));
         Ok(figures.with_server_cpu(rate.map(|rate| ns_per_second / rate)))
     }
 
@@ -125,6 +128,21 @@ impl Replicated {
     fn time(&self, bench: &Bench) -> Duration {
         bench.duration * if self.fills_files(bench) { 3 } else { 1 }
     }
+}
+
+/// The mean time from a proposal of the leader until a majority has stored it, from its metrics.
+fn commit_ns(leader: &str) -> Result<f64, Failure> {
+    let (mut socket, mut page) = (TcpStream::connect(leader)?, String::new());
+    let request = format!("GET /metrics HTTP/1.1\r\nHost: {leader}\r\nConnection: close\r\n\r\n");
+    socket.write_all(request.as_bytes())?;
+    socket.read_to_string(&mut page)?;
+    let value = |name: &str| {
+        let line = page.lines().find(|line| line.starts_with(name));
+        let value = line.and_then(|line| line.rsplit(' ').next()?.parse::<f64>().ok());
+        value.ok_or_else(|| Failure::Failed(format!("the leader has no metric {name}")))
+    };
+    let seconds = value("ringway_sync_duration_seconds_sum")?;
+    Ok(1e9 * seconds / value("ringway_sync_duration_seconds_count")?)
 }
 
 /// The CPU time of a process in steps of 10 ms, with that of threads which have ended: a follower

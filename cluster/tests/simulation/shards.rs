@@ -92,7 +92,7 @@ impl Shards {
         let delivers_at_once = is_old && shared.bug == Some(Bug::OldLeaderDelivers);
         for (shard, (proposer, replies)) in self.leading.iter_mut().enumerate() {
             let stores = &mut self.stores[shard];
-            proposer.note_committed(stores);
+            proposer.note_committed(stores, |_| {});
             stores.tell_time(now);
             stores.expire(now);
             for partition in self.partitions.of_shard(shard).filter(|_| !proposer.must_stop()) {
@@ -102,7 +102,7 @@ impl Shards {
                     reply => replies.extend(reply.map(|it| (stores.journal().appended(), it))),
                 }
             }
-            proposer.propose(shard, stores);
+            proposer.propose(shard, stores, || now.ns);
             while let Some((_, reply)) =
                 replies.pop_front_if(|it| it.0 <= stores.journal().committed())
             {

@@ -2,6 +2,7 @@
 //! costs to read them, and what the pages of the protocol say about them.
 
 mod allocations;
+mod batches;
 mod documentation;
 mod documented_examples;
 mod hostile;

@@ -7,7 +7,7 @@
 //!
 //! ```text
 //! doorbell.prepare_to_park();
-//! if every ring and the completion queue are empty { park_event.wait().await }
+//! if every ring and the completion queue are empty { sleep until the eventfd can be read }
 //! doorbell.unpark();
 //! ```
 

@@ -104,7 +104,7 @@ pub struct LinuxWorld {
     /// The doorbells of all shards, by number.
     doorbells: Vec<Arc<Doorbell>>,
     shard: usize,
-    /// True while the ring polls this shard's doorbell.
+    /// True while the ring reads this shard's doorbell.
     hears_bell: bool,
     /// True if the doorbell has rung since the last sleep, perhaps after the shard's last check.
     was_rung: bool,

@@ -19,6 +19,10 @@ const ALIGNMENT: usize = 64;
 /// Bytes that are copied in one step.
 const SHORT_BYTES: usize = 1 << 10;
 
+/// How far a long copy prefetches the memory that it will write. That of a long queue is in no
+/// cache: with this the copy has 8 GB/s instead of 5. Stores that bypass the cache had 5.5.
+const AHEAD_BYTES: usize = 3 << 10;
+
 /// Bytes whose pages are allocated together when memory is used for the first time, since a page
 /// fault for each page costs twice as much. For 64 KiB the kernel takes 28 us, and up to 110 us on
 /// a virtual machine whose host has to provide the memory first. Huge pages would need fewer calls,
@@ -150,8 +154,13 @@ impl SegmentMemory {
             // SAFETY: `bytes` fit, as was just checked.
             unsafe { self.copy(bytes) };
         } else {
-            // SAFETY: all steps together are `bytes`.
-            steps(bytes).for_each(|step| unsafe { self.copy(step) });
+            for step in steps(bytes) {
+                let ahead = self.length + AHEAD_BYTES;
+                let lines = (ahead..self.populated.min(ahead + step.len())).step_by(LINE_BYTES);
+                lines.for_each(|at| prefetch_at(self.memory.as_ptr().wrapping_add(at)));
+                // SAFETY: all steps together are `bytes`.
+                unsafe { self.copy(step) };
+            }
         }
         Some(start)
     }

@@ -4,12 +4,12 @@
 mod parts;
 
 pub use parts::Serve;
-use parts::split;
+use parts::explain;
 
 use crate::limits::LARGE_BUFFER_BYTES;
 use ringway_protocol::limits::{FRAME_BYTES_MAX, GREETING_BYTES_MAX};
 use ringway_protocol::request::Announced;
-use ringway_protocol::{HEADER_BYTES, Rejection, Split, copy};
+use ringway_protocol::{HEADER_BYTES, Rejection, Split, copy, frame};
 
 /// How to continue after a frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -141,8 +141,10 @@ fn serve_all(
             consumed += together;
             continue;
         }
-        let Split::Frame(frame) = split(&bytes[consumed..], *body_bytes_max)? else {
-            break;
+        let frame = match frame::split(&bytes[consumed..], *body_bytes_max) {
+            Ok(Split::Frame(frame)) => frame,
+            Ok(Split::NeedMore(_)) => break,
+            Err(why) => return Err(explain(why, &bytes[consumed..], *body_bytes_max)),
         };
         match server.serve(frame) {
             Flow::Next => {}

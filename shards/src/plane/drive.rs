@@ -82,18 +82,15 @@ pub async fn drive(
         if shard.life() == Life::Stopped {
             break shard.stores().left_over();
         }
+        // The thread that writes for the shard may need its CPU.
+        let spin_ns = if shard.waits_for_disk() { 0 } else { start.spin_ns };
         if turn == Turn::Worked {
             // The next request often follows at once, and checking for it is cheaper than an idle
             // turn.
-            found_work(&shard, LOOKS_AFTER_WORK);
-        } else if !spin(&mut shard, start.spin_ns) {
-            read_cpu_time(&mut shard);
+            found_work(&shard, if spin_ns > 0 { LOOKS_AFTER_WORK } else { 0 });
+        } else if !spin(&mut shard, spin_ns) {
+            shard.read_cpu_time();
             park(&mut shard, &doorbell, &event).await;
-            if start.spin_ns == 0 && shard.has_work() {
-                // The shards share the CPU. Another shard may need it to produce the work that this
-                // one waits for.
-                std::thread::yield_now();
-            }
         }
         event.yield_if_due(shard.now_ns()).await.expect(DEAF);
     }
@@ -137,16 +134,19 @@ fn refuse(ready: &SyncSender<Result<Restored, Refusal>>, why: Refusal) -> Vec<(S
 
 /// Checks for work for a while. Returns true as soon as there is some.
 fn spin(shard: &mut Shard<LinuxWorld>, spin_ns: u64) -> bool {
-    let spin_ns = if shard.waits_for_disk() { 0 } else { spin_ns };
     let started_ns = shard.world().now_ns();
+    let mut now_ns = started_ns;
     loop {
+        if shard.next_deadline().is_some_and(|at| at <= now_ns) {
+            return true;
+        }
+        if now_ns - started_ns >= spin_ns {
+            return false;
+        }
         if found_work(shard, LOOKS_PER_CLOCK) {
             return true;
         }
-        let now_ns = shard.world().now_ns();
-        if now_ns - started_ns >= spin_ns || shard.next_deadline().is_some_and(|at| at <= now_ns) {
-            return shard.next_deadline().is_some_and(|at| at <= now_ns);
-        }
+        now_ns = shard.world().now_ns();
     }
 }
 
@@ -164,19 +164,13 @@ async fn park(shard: &mut Shard<LinuxWorld>, doorbell: &Doorbell, event: &ParkEv
     let deadline = shard.next_deadline();
     if !shard.has_work() && shard.world().prepare_to_park(deadline) {
         shard.stats().parks.add(1);
-        if has_tasks_beside() {
-            event.wait().await.expect(DEAF);
-        } else {
+        if !has_tasks_beside() {
             shard.world().sleep();
+        } else if shard.world().ring_at_completion() {
+            event.wait().await.expect(DEAF);
+            shard.world().unpark();
         }
         shard.slept();
-        shard.world().unpark();
     }
     doorbell.unpark();
-}
-
-/// A busy shard reads its CPU time itself, to measure its turns.
-fn read_cpu_time(shard: &mut Shard<LinuxWorld>) {
-    let cpu_ns = shard.world().cpu_ns();
-    shard.stats().cpu_ns.set(cpu_ns);
 }

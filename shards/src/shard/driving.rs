@@ -35,6 +35,12 @@ impl<W: World> Shard<W> {
             || self.proposer.as_ref().is_some_and(|proposer| !proposer.is_quiet())
     }
 
+    /// Publishes the CPU time of the thread before it sleeps, unless that was done a moment ago.
+    pub fn read_cpu_time(&mut self) {
+        let Self { turns, world, performer, .. } = self;
+        turns.read_if_due(world.now_ns(), performer.stats(), || world.cpu_ns());
+    }
+
     /// Whoever drives the shard has let its thread sleep.
     #[inline]
     pub fn slept(&mut self) {

@@ -16,7 +16,9 @@ impl<W: World> Shard<W> {
     /// Notes which changes have reached the disk, or the disks of a majority.
     pub(super) fn note_stored(&mut self) {
         if let Some(proposer) = &mut self.proposer {
-            proposer.note_committed(&self.performer.stores);
+            let (now_ns, syncs) = (self.performer.now.ns, &self.performer.stats().syncs);
+            let on_commit = |proposed_ns| syncs.add(now_ns.saturating_sub(proposed_ns));
+            proposer.note_committed(&self.performer.stores, on_commit);
         }
         if self.must_hand_over() {
             self.stop();
@@ -40,7 +42,7 @@ impl<W: World> Shard<W> {
     /// one is under way. Without either, replies may leave at once.
     pub(super) fn commit(&mut self) {
         if let Some(proposer) = &mut self.proposer {
-            proposer.propose(self.config.shard, &mut self.performer.stores);
+            proposer.propose(self.config.shard, &mut self.performer.stores, || self.world.now_ns());
             self.performer.not_stored = refusal(proposer.is_full(), proposer.is_behind());
             return;
         }

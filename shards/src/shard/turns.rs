@@ -69,6 +69,14 @@ impl Turns {
         }
     }
 
+    /// Reads the thread's CPU time if the last reading is old enough.
+    pub fn read_if_due(&mut self, now_ns: u64, stats: &ShardStats, cpu_ns: impl FnOnce() -> u64) {
+        if now_ns >= self.read_at_ns {
+            stats.cpu_ns.set(cpu_ns());
+            self.read_at_ns = now_ns + READ_NS;
+        }
+    }
+
     /// A request took so long.
     #[inline]
     pub fn note_request(&mut self, (kind, took_ns): (Kind, u64), now_ns: u64, stats: &ShardStats) {

@@ -13,6 +13,8 @@ use crate::world::Disk;
 
 /// Nanoseconds between two checks whether the next file is ready.
 const RETRY_NS: u64 = 1_000_000;
+/// Bytes of the largest memory of a write that is used again. A shard keeps two.
+const KEPT_BYTES_MAX: usize = 8 << 20;
 
 /// The entries of a partition.
 #[derive(Clone, Copy, Debug)]
@@ -72,6 +74,8 @@ pub struct Log {
     /// The position up to which changes were gathered.
     position: u64,
     gathered: Vec<u8>,
+    /// The memory of the last write, for the changes that arrive during the next one.
+    spare: Vec<u8>,
     /// When changes were last gathered: see [`EntryHeader::made_us`].
     made_us: u32,
     next: Option<Batch>,
@@ -106,6 +110,7 @@ impl Log {
             sequences: last.map(sequence).collect(),
             position: 0,
             gathered: Vec::new(),
+            spare: Vec::new(),
             made_us: 0,
             next: None,
             step: Step::Idle,
@@ -218,7 +223,7 @@ impl Log {
         }
         (self.next, self.under_way) = (None, Some(next));
         self.sequences.iter_mut().for_each(|sequence| sequence.written = sequence.last);
-        let mut bytes = std::mem::take(&mut self.gathered);
+        let mut bytes = std::mem::replace(&mut self.gathered, std::mem::take(&mut self.spare));
         seal_entries(&mut bytes, self.file.seed, self.synced);
         (self.length, self.done) = (bytes.len(), 0);
         // A write syncs its own bytes only. If others are not synced, all are synced after it.
@@ -292,9 +297,9 @@ impl Log {
 
     /// Keeps the memory of a write for later changes.
     fn keep(&mut self, mut bytes: Vec<u8>) {
-        if self.gathered.capacity() == 0 && bytes.capacity() <= LOG_BEHIND_BYTES_MAX {
+        if bytes.capacity() <= KEPT_BYTES_MAX {
             bytes.clear();
-            self.gathered = bytes;
+            self.spare = bytes;
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Writes a long file beside the logs, and syncs it in steps.
 //!
 //! One sync at the end would give the disk all bytes at once, and each sync of a log would wait
-//! behind them: 0.5 s for a checkpoint of 256 MiB.
+//! behind them.
 
 use crate::limits::SYNC_STEP_BYTES;
 use std::fs::File;

@@ -96,6 +96,7 @@ fn followers_serve_all_protocols_and_a_minority_says_why_not() {
     assert!(put().contains(r#""level":"replicated""#));
     let metrics = curl(&format!("{url}/metrics"), &[]);
     assert_eq!(metrics.matches("\nringway_member_reachable{").count(), 3);
+    assert!(metrics.contains("\nringway_sync_duration_seconds_count{"), "commits are timed");
     let alerts = include_str!("../../../deploy/alerts.yml").split([' ', '(', '[']);
     for metric in alerts.filter(|word| word.starts_with("ringway_")) {
         assert!(metrics.contains(&format!("# TYPE {metric} ")), "there is no metric {metric}");

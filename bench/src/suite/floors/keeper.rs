@@ -8,7 +8,7 @@ use std::io::{self, IoSlice, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
-use ringway_protocol::copy;
+use ringway_shards::world::SegmentMemory;
 
 use ringway_measure::floors::client::{STREAM_WRITE_BYTES, now_or_later, write_all};
 use ringway_measure::floors::{CpuPair, Stream, pair};
@@ -32,21 +32,40 @@ const BODY_BYTES: usize = 200_000;
 
 /// Chunks into a server that keeps and answers them, both busy.
 pub(crate) fn keep(bench: &Bench) -> Result<Figures, Failure> {
-    // Not zeros: those would get their pages while we measure.
-    let (cpus, kept) = (bench.cpus, vec![1; KEPT_BYTES]);
+    let cpus = bench.cpus;
     let (bytes, seconds) = pair::run(
         cpus,
-        |listener| serve(&listener, kept, cpus),
+        |listener| serve(&listener, cpus),
         |address| drive(address, cpus, bench.duration),
     )?;
     Ok(of_stream(Stream { bytes, seconds }))
 }
 
-fn serve(listener: &TcpListener, mut kept: Vec<u8>, cpus: CpuPair) -> io::Result<()> {
-    let (mut peer, _) = listener.accept()?;
+/// Memory of a queue, which has its pages already.
+pub(super) struct Kept(SegmentMemory);
+
+impl Kept {
+    pub fn new() -> Self {
+        let mut memory = SegmentMemory::new(KEPT_BYTES);
+        while memory.append(&[1; 4096]).is_some() {}
+        Self(memory)
+    }
+
+    /// Copies bytes as a queue does. If the memory is full, they replace the oldest ones.
+    pub fn add(&mut self, bytes: &[u8]) {
+        while self.0.append(bytes).is_none() {
+            self.0.clear();
+        }
+    }
+}
+
+fn serve(listener: &TcpListener, cpus: CpuPair) -> io::Result<()> {
+    let ((mut peer, _), mut kept) = (listener.accept()?, Kept::new());
+    // The client begins now.
+    peer.write_all(&[0])?;
     peer.set_nodelay(true)?;
     peer.set_nonblocking(true)?;
-    let (mut buffer, mut end, mut unanswered) = (vec![0; STREAM_WRITE_BYTES], 0, 0);
+    let (mut buffer, mut unanswered) = (vec![0; STREAM_WRITE_BYTES], 0);
     loop {
         let received = match peer.read(&mut buffer) {
             Ok(0) => return Ok(()),
@@ -56,11 +75,7 @@ fn serve(listener: &TcpListener, mut kept: Vec<u8>, cpus: CpuPair) -> io::Result
             cpus.pause();
             continue;
         }
-        if end + received > kept.len() {
-            end = 0;
-        }
-        copy::over(&mut kept[end..], &buffer[..received]);
-        end += received;
+        kept.add(&buffer[..received]);
         unanswered += received;
         let answers = unanswered / FRAME_BYTES;
         unanswered %= FRAME_BYTES;
@@ -71,6 +86,7 @@ fn serve(listener: &TcpListener, mut kept: Vec<u8>, cpus: CpuPair) -> io::Result
 /// Returns the bytes of chunks that were answered, and the seconds that took.
 fn drive(address: SocketAddr, cpus: CpuPair, duration: Duration) -> io::Result<(u64, f64)> {
     let mut socket = TcpStream::connect(address)?;
+    socket.read_exact(&mut [0])?;
     socket.set_nodelay(true)?;
     socket.set_nonblocking(true)?;
     let (head, body, began) = ([0; HEAD_BYTES], vec![0x5a; BODY_BYTES], Instant::now());

@@ -12,6 +12,7 @@ use std::time::Instant;
 
 use rtrb::RingBuffer;
 
+use super::keeper::Kept;
 use ringway_measure::floors::cpus::{CpuPair, pin_to};
 use ringway_measure::floors::latency;
 use ringway_measure::runner::bare::of_latency;
@@ -24,6 +25,7 @@ const SLOTS: usize = 4096;
 /// Items in one chunk, and bytes of an item.
 const CHUNK_ITEMS: usize = 256;
 const ITEM_BYTES: usize = LoadRun::MESSAGE_BYTES as usize;
+const _: () = assert!(SLOTS.is_multiple_of(CHUNK_ITEMS), "no chunk wraps around");
 const _: () = assert!(SLOTS >= 2 * CHUNK_ITEMS, "one chunk written while one is read");
 /// Pauses of a side that found the ring full or empty, about ten microseconds. One that looks again
 /// at once takes the cache line away with every chunk.
@@ -59,16 +61,65 @@ pub(crate) fn chunked(bench: &Bench) -> Result<Figures, Failure> {
     Ok(Figures::from([(Figure::MessagesPerSecond, rate)]))
 }
 
+/// The same, but the reader copies the items into the memory of a queue, as a shard has to.
+pub(crate) fn chunked_and_kept(bench: &Bench) -> Result<Figures, Failure> {
+    let (cpus, duration) = (bench.cpus, bench.duration);
+    let (mut producer, mut consumer) = RingBuffer::<[u8; ITEM_BYTES]>::new(SLOTS);
+    let back_off = || (0..BACK_OFF_PAUSES).for_each(|_| cpus.pause());
+    let produce = move || {
+        while !producer.is_abandoned() {
+            match producer.write_chunk_uninit(CHUNK_ITEMS) {
+                Ok(chunk) => _ = chunk.fill_from_iter(repeat(black_box([0x5a; ITEM_BYTES]))),
+                Err(_) => back_off(),
+            }
+        }
+    };
+    let consume = move || {
+        let (mut kept, mut items, began) = (Kept::new(), 0, Instant::now());
+        while items == 0 || began.elapsed() < duration {
+            let Ok(chunk) = consumer.read_chunk(CHUNK_ITEMS) else {
+                back_off();
+                continue;
+            };
+            // The slots are a multiple of a chunk, so it is in one piece.
+            kept.add(chunk.as_slices().0.as_flattened());
+            chunk.commit_all();
+            items += CHUNK_ITEMS;
+        }
+        items as f64 / began.elapsed().as_secs_f64()
+    };
+    let (rate, ()) = on_both(cpus, consume, produce)?;
+    Ok(Figures::from([(Figure::MessagesPerSecond, rate)]))
+}
+
 /// Round trips of one 8-byte item over two rings.
 pub(crate) fn ping_pong(bench: &Bench) -> Result<Figures, Failure> {
+    trips(bench, 1_u64, 1_u64)
+}
+
+/// Begins with a cache line, as the requests and replies of lanes do.
+#[derive(Clone, Copy)]
+#[repr(align(64))]
+struct Lines<const BYTES: usize>(#[allow(dead_code)] [u8; BYTES]);
+
+/// The same with a message in the request, and a cache line as the reply.
+pub(crate) fn ping_pong_with_message(bench: &Bench) -> Result<Figures, Failure> {
+    trips(bench, Lines([0x5a; ITEM_BYTES]), Lines([1; 8]))
+}
+
+fn trips<A: Copy + Send, B: Copy + Send>(
+    bench: &Bench,
+    request: A,
+    reply: B,
+) -> Result<Figures, Failure> {
     let (cpus, duration) = (bench.cpus, bench.duration);
-    let (mut ping, mut arrivals) = RingBuffer::<u64>::new(SLOTS);
-    let (mut answer, mut pong) = RingBuffer::<u64>::new(SLOTS);
+    let (mut ping, mut arrivals) = RingBuffer::<A>::new(SLOTS);
+    let (mut answer, mut pong) = RingBuffer::<B>::new(SLOTS);
     let echo = move || {
         loop {
-            match arrivals.pop() {
+            match arrivals.pop().map(black_box) {
                 // One item is under way at a time, so the ring has room for it.
-                Ok(item) => answer.push(item).expect("an empty ring takes an item"),
+                Ok(_) => answer.push(reply).expect("an empty ring takes an item"),
                 Err(_) if arrivals.is_abandoned() => return,
                 Err(_) => cpus.pause(),
             }
@@ -76,8 +127,8 @@ pub(crate) fn ping_pong(bench: &Bench) -> Result<Figures, Failure> {
     };
     let measure = move || {
         let Ok(latency) = latency::of_trips(duration, || {
-            ping.push(1).expect("an empty ring takes an item");
-            while pong.pop().is_err() {
+            ping.push(request).expect("an empty ring takes an item");
+            while pong.pop().map(black_box).is_err() {
                 cpus.pause();
             }
             Ok::<_, Infallible>(())

@@ -40,6 +40,8 @@ pub(super) enum Side {
     Ours,
     /// `ringway-peer`: tonic or hyper on Tokio.
     Peer,
+    /// The same with a handler of hyper that answers gRPC without looking at the request.
+    Bare,
 }
 
 /// One load of one of them.
@@ -71,6 +73,7 @@ impl Subject for GatewayRun {
 
     fn name(&self) -> String {
         let server = match self.ask {
+            _ if self.side == Side::Bare => "bare hyper",
             Ask::Ingest(_) | Ask::IngestStream(_) => "tonic",
             Ask::Http1 | Ask::Http2 => "hyper",
         };
@@ -81,8 +84,10 @@ impl Subject for GatewayRun {
 impl GatewayRun {
     fn start(&self, bench: &Bench) -> Result<Server, Failure> {
         let cpu = bench.cpus.server.to_string();
-        if self.side == Side::Peer {
+        if self.side != Side::Ours {
             let speak = match self.ask {
+                _ if self.side == Side::Bare && self.spin != "0us" => "bare-grpc-polling",
+                _ if self.side == Side::Bare => "bare-grpc",
                 Ask::Ingest(_) | Ask::IngestStream(_) => "grpc",
                 Ask::Http1 => "http1",
                 Ask::Http2 => "http2",

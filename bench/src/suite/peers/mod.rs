@@ -6,6 +6,7 @@
 //! | `wire`, `early` | a connection, and what arrives on it before its turn |
 //! | `load`, `once` | windows of messages over all connections, and whether each came once |
 //! | `resting` | a server with nothing to do, and with many connections |
+//! | `ours` | Ringway under the same load |
 //! | `lists`, `streams` | Redis |
 //! | `nats`, `jetstream` | NATS without and with storage |
 //! | `beanstalk` | beanstalkd |
@@ -20,6 +21,7 @@ mod lists;
 mod load;
 mod nats;
 mod once;
+mod ours;
 mod rabbit;
 pub(super) mod resting;
 mod streams;
@@ -150,6 +152,11 @@ impl System {
             Self::RabbitMq => load::measure::<Rabbit>(run, bench),
         }
     }
+}
+
+/// Starts Ringway, loads it like a peer, and stops it.
+pub(super) fn measure_ours(run: PeerRun, bench: &Bench) -> Result<Figures, Failure> {
+    load::measure::<ours::Ours>(run, bench)
 }
 
 /// A system under one load, as a subject.

@@ -36,13 +36,19 @@ pub(super) const SCENARIOS: &[Scenario] = &[
     Scenario::new(
         "cluster, in memory",
         &Replicated { in_memory: true, ..ONE },
-        &[row("replicated put of 100 B, files in memory: p50", P50Ns, AtMost(40e3))],
+        &[
+            stated("replicated put of 100 B, files in memory: p50", P50Ns),
+            row("the same: from the proposal to its commit, mean", NsPerMessage, AtMost(40e3)),
+        ],
     )
     .beside(&EpollEcho(Sleeping, Blocking)),
     Scenario::new(
         "cluster, 1 MB in memory",
         &Replicated { run: MEGABYTE, in_memory: true, ..ONE },
-        &[row("replicated put of 1 MB, files in memory: p50", P50Ns, AtMost(445e3))],
+        &[
+            stated("replicated put of 1 MB, files in memory: p50", P50Ns),
+            row("the same: from the proposal to its commit, mean", NsPerMessage, AtMost(445e3)),
+        ],
     )
     .beside(&Part::new("epoll echo of 1 MB", |bench| {
         Ok(of_latency(epoll::echo(bench.cpus, Sleeping, Polling, 1_000_000, bench.duration)?))

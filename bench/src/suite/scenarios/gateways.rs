@@ -37,6 +37,7 @@ const fn p99() -> Row {
 }
 
 const ONE: GatewayRun = GatewayRun { spin: "50us", ..both(Ask::Ingest(100), 1, 1)[0] };
+const MEGABYTE: [GatewayRun; 2] = both(Ask::Ingest(1_000_000), 4, 1);
 
 /// What is measured of the gateways.
 pub(super) const SCENARIOS: &[Scenario] = &[
@@ -51,6 +52,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             ),
             stated("the same: p99", P99Ns),
         ],
+    )
+    .beside(&GatewayRun { side: Side::Peer, ..ONE }),
+    Scenario::new(
+        "gRPC, one at a time, bare",
+        &GatewayRun { side: Side::Bare, ..ONE },
+        &[stated("the same for a bare handler of hyper that never sleeps", P50Ns)],
     )
     .beside(&GatewayRun { side: Side::Peer, ..ONE }),
     gateway(
@@ -81,12 +88,21 @@ pub(super) const SCENARIOS: &[Scenario] = &[
     ),
     gateway(
         "gRPC, 1 MB",
-        &both(Ask::Ingest(1_000_000), 4, 1),
+        &MEGABYTE,
         &[
             cpu("gRPC: Ingest of 1 MB, 4 connections: server CPU a call"),
             row("the same: bytes", BytesPerSecond, AtLeast(2_250.0 * MILLION)),
         ],
     ),
+    Scenario::new(
+        "gRPC, 1 MB, bare",
+        &GatewayRun { side: Side::Bare, ..MEGABYTE[0] },
+        &[
+            stated("the same for a bare handler of hyper: CPU a call", ServerCpuNsPerMessage),
+            stated("the same: bytes", BytesPerSecond),
+        ],
+    )
+    .beside(&MEGABYTE[1]),
     gateway(
         "gRPC, stream",
         &both(Ask::IngestStream(1), 4, 1),

@@ -132,11 +132,23 @@ const PLANE: &[Scenario] = &[
     )
     .beside(&Part::new("rtrb, chunks of 256", spsc::chunked)),
     Scenario::new(
+        "lane, pipelined, kept",
+        &Part::new("lane, batches of 256", lanes::pipelined),
+        &[stated("the same against a ring whose reader keeps the bytes", MessagesPerSecond)],
+    )
+    .beside(&Part::new("rtrb, and a copy into memory", spsc::chunked_and_kept)),
+    Scenario::new(
         "lane, round trip",
         &Part::new("lane round trip", lanes::round_trip),
         &[row("lane round trip, one message: p50", P50Ns, TimesAtMost(1.3))],
     )
     .beside(&Part::new("rtrb ping-pong", spsc::ping_pong)),
+    Scenario::new(
+        "lane, round trip, message",
+        &Part::new("lane round trip", lanes::round_trip),
+        &[stated("the same against a ring that carries the message", P50Ns)],
+    )
+    .beside(&Part::new("rtrb ping-pong with 100 B", spsc::ping_pong_with_message)),
     Scenario::new(
         "put, batches",
         &BATCHES,

@@ -50,6 +50,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
     )
     .beside(&Part::new("synced writes of 16 batches", |bench| stored::writes(bench, IN_A_WRITE))),
     Scenario::new(
+        "stored, batches, short queue",
+        &LoadRun { stores: true, load_flags: &["--queue-bytes", "4MiB"], ..BATCHES },
+        &[stated("the same with a queue of 4 MiB, whose checkpoints are short", MessagesPerSecond)],
+    )
+    .beside(&Part::new("synced writes of 16 batches", |bench| stored::writes(bench, IN_A_WRITE))),
+    Scenario::new(
         "stored, pipelined",
         &LoadRun { stores: true, ..PIPELINED },
         &[row(

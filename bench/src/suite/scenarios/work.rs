@@ -7,7 +7,7 @@
 
 use super::{BATCHES, PIPELINED};
 use crate::suite::peers::host::Safety;
-use crate::suite::peers::{PeerRun, System};
+use crate::suite::peers::{PeerRun, System, measure_ours};
 use crate::suite::subjects::Part;
 use ringway_measure::runner::figure::Figure::*;
 use ringway_measure::runner::load_run::LoadRun;
@@ -142,7 +142,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
     .beside(&BEANSTALKD),
     Scenario::new(
         "leases, Redis streams, singly",
-        &LEASED_SINGLY,
+        &Part::new("the same load", |bench| measure_ours(STREAMS_SINGLY, bench)),
         &[
             at_least("leases, one message a request, against Redis streams with a group", 20.0),
             CPU,

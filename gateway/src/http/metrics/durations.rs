@@ -24,7 +24,8 @@ pub fn write(text: &mut String, stats: &[ShardStats]) {
             write_durations(text, REQUESTS, &labels, stats.durations.of(kind));
         }
     }
-    describe(text, SYNCS, "histogram", "How long it took to write and sync changes of queues.");
+    let help = "How long it took to write and sync changes of queues; in a cluster, on a majority.";
+    describe(text, SYNCS, "histogram", help);
     for (shard, stats) in shards() {
         write_durations(text, SYNCS, &format!("shard=\"{shard}\""), &stats.syncs);
     }

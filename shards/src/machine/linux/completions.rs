@@ -44,7 +44,6 @@ impl LinuxWorld {
             self.alarm.has_ended();
         } else if operation == Own::Bell as u32 {
             (self.hears_bell, self.was_rung) = (false, true);
-            self.doorbells[self.shard].forget();
         } else if operation == Own::Close as u32 && result < 0 {
             let error = io::Error::from_raw_os_error(-result);
             log::error!("closing a connection failed: {error}");

@@ -20,6 +20,8 @@ pub struct Alarm {
     /// The deadline of the timeout under way.
     armed_ns: Option<u64>,
     time: Timespec,
+    /// Where the kernel writes the count of the doorbell when it resets it.
+    rings: [u8; size_of::<u64>()],
 }
 
 impl Alarm {
@@ -53,12 +55,10 @@ impl Alarm {
 }
 
 impl LinuxWorld {
-    /// Ensures that the next completion rings the doorbell, and the alarm at `deadline_ns` of
-    /// [`World::now_ns`] at the latest. Returns false if there is work already: the shard must not
-    /// park then.
+    /// Ensures that the alarm rings at `deadline_ns` of [`World::now_ns`] at the latest. Returns
+    /// false if there is work already: the shard must not park then.
     ///
-    /// The caller must have called `prepare_to_park` of its doorbell before. After waking, or if it
-    /// does not park, it calls [`Self::unpark`].
+    /// The caller must have called `prepare_to_park` of its doorbell before.
     pub fn prepare_to_park(&mut self, deadline_ns: Option<u64>) -> bool {
         if let Some(entry) = deadline_ns.and_then(|deadline_ns| self.alarm.arm(deadline_ns)) {
             // SAFETY: the time is in a box, and changes only in `arm`, after the kernel has read
@@ -68,11 +68,15 @@ impl LinuxWorld {
         self.submit();
         self.swallow_own();
         let has_rung = deadline_ns.is_some() && self.alarm.armed_ns.is_none();
-        if has_rung || self.pending() {
-            return false;
-        }
+        !has_rung && !self.pending()
+    }
+
+    /// Lets the next completion ring the doorbell, for a shard that waits for that instead of
+    /// calling [`Self::sleep`]. Returns false if there is one already. After waking, the caller
+    /// calls [`Self::unpark`].
+    pub fn ring_at_completion(&mut self) -> bool {
         self.ring.wake_event(true);
-        // A completion between the check above and the switch was not signalled. The TASKRUN flag
+        // A completion between the last check and the switch was not signalled. The TASKRUN flag
         // alone does not order the two sides on every processor, so this asks the kernel.
         self.enter_once();
         if self.pending() {
@@ -88,14 +92,14 @@ impl LinuxWorld {
     /// A completion wakes a thread that waits in the ring at once. Its signal on the eventfd can be
     /// later by a grace period of the kernel's RCU: 16 ms on a quiet host.
     pub fn sleep(&mut self) {
-        self.ring.wake_event(false);
         if std::mem::take(&mut self.was_rung) {
             return;
         }
         if !std::mem::replace(&mut self.hears_bell, true) {
             let bell = types::Fd(self.doorbells[self.shard].as_fd().as_raw_fd());
-            let entry = opcode::PollAdd::new(bell, libc::POLLIN as u32).build();
-            // SAFETY: it refers to no memory.
+            let rings = &mut self.alarm.rings;
+            let entry = opcode::Read::new(bell, rings.as_mut_ptr(), rings.len() as u32).build();
+            // SAFETY: `rings` is in a box that outlives all operations, and is never accessed.
             unsafe { self.push(&entry.user_data(own(Own::Bell))) };
         }
         self.counters.enters += 1;
@@ -104,6 +108,9 @@ impl LinuxWorld {
             Entered::Interrupted => self.counters.interrupted += 1,
             Entered::ReapFirst => self.hold(),
         }
+        // A whole turn follows, which finds the work that was rung for.
+        self.swallow_own();
+        self.was_rung = false;
     }
 
     /// Handles the completions of the world's own operations, since a changed alarm or a closed

@@ -17,6 +17,11 @@ fn rung(stage: &Stage, within: Duration) -> bool {
     }
 }
 
+/// Prepares to wait for the doorbell. Returns false if there is work.
+fn parks(stage: &mut Stage, deadline_ns: Option<u64>) -> bool {
+    stage.world.prepare_to_park(deadline_ns) && stage.world.ring_at_completion()
+}
+
 fn in_ns(stage: &mut Stage, delay_ns: u64) -> Option<u64> {
     Some(stage.world.now_ns() + delay_ns)
 }
@@ -27,7 +32,7 @@ fn the_alarm_rings_on_time_and_is_not_the_shards_business() {
     for delay_ns in [0, 1_000_000, 30_000_000] {
         let started = Instant::now();
         let deadline = in_ns(&mut stage, delay_ns);
-        if stage.world.prepare_to_park(deadline) {
+        if parks(&mut stage, deadline) {
             assert!(rung(&stage, PATIENCE), "slept through {delay_ns} ns");
             assert!(started.elapsed().as_nanos() as u64 >= delay_ns, "rang too early");
         }
@@ -41,14 +46,14 @@ fn the_alarm_rings_on_time_and_is_not_the_shards_business() {
 fn an_earlier_deadline_moves_the_alarm_and_a_later_one_does_not() {
     let mut stage = Stage::new(&LinuxConfig::default());
     let late = in_ns(&mut stage, 3600 * SECOND_NS);
-    assert!(stage.world.prepare_to_park(late));
+    assert!(parks(&mut stage, late));
     stage.world.unpark();
     let started = Instant::now();
     let early = in_ns(&mut stage, 40_000_000);
-    assert!(stage.world.prepare_to_park(early), "moving an alarm is no reason to stay awake");
+    assert!(parks(&mut stage, early), "moving an alarm is no reason to stay awake");
     stage.world.unpark();
     let entered = stage.world.counters().enters;
-    assert!(stage.world.prepare_to_park(late), "the earlier alarm stays");
+    assert!(parks(&mut stage, late), "the earlier alarm stays");
     assert!(stage.world.counters().enters - entered <= 1, "nothing was to be handed over");
     assert!(rung(&stage, PATIENCE));
     assert!(started.elapsed() >= Duration::from_millis(40));
@@ -71,7 +76,7 @@ fn completions_ring_only_for_a_parked_shard() {
         if !first.more {
             stage.world.receive(&socket, receive_token(0), BufferSize::Small);
         }
-        assert!(stage.world.prepare_to_park(None), "{mode:?}");
+        assert!(parks(&mut stage, None), "{mode:?}");
         client.write_all(b"b").expect("open");
         assert!(rung(&stage, PATIENCE), "{mode:?}: slept through a message");
         stage.world.unpark();
@@ -86,7 +91,7 @@ fn what_is_there_already_keeps_a_shard_awake() {
     let (mut client, socket) = stage.connect();
     stage.world.receive(&socket, receive_token(0), BufferSize::Small);
     client.write_all(b"a").expect("open");
-    assert!(!stage.world.prepare_to_park(None));
+    assert!(!parks(&mut stage, None));
     assert_eq!(stage.wait_for(receive_token(0)).result, 1);
 }
 
@@ -104,7 +109,7 @@ fn nothing_is_slept_through() {
 /// ms.
 #[test]
 fn nothing_is_slept_through_beside_other_tasks() {
-    race(200, |stage| rung(stage, PATIENCE));
+    race(200, |stage| !stage.world.ring_at_completion() || rung(stage, PATIENCE));
 }
 
 /// Tests for lost wake-ups. A client answers each byte with another one, after a delay that varies
@@ -159,4 +164,19 @@ fn shards_wake_each_other() {
     doorbells[1].prepare_to_park();
     first.ring_doorbell(1);
     assert_eq!(doorbells[1].wait(), 1, "rung once, while it was parked");
+}
+
+#[test]
+fn each_ring_ends_one_sleep_with_one_system_call() {
+    let mut stage = Stage::new(&LinuxConfig::default());
+    let doorbell = stage.world.doorbells[0].clone();
+    for round in 0..100 {
+        let (entered, began) = (stage.world.counters().enters, Instant::now());
+        assert!(stage.world.prepare_to_park(None));
+        doorbell.ring();
+        stage.world.sleep();
+        assert!(began.elapsed() < Duration::from_millis(900), "slept through ring {round}");
+        assert_eq!(stage.world.counters().enters - entered, 1);
+        assert!(!rung(&stage, Duration::ZERO), "the next sleep would end at once");
+    }
 }
