@@ -4,12 +4,12 @@
 mod parts;
 
 pub use parts::Serve;
-use parts::explain;
+use parts::split;
 
 use crate::limits::LARGE_BUFFER_BYTES;
 use ringway_protocol::limits::{FRAME_BYTES_MAX, GREETING_BYTES_MAX};
 use ringway_protocol::request::Announced;
-use ringway_protocol::{HEADER_BYTES, Rejection, Split, copy, frame};
+use ringway_protocol::{HEADER_BYTES, Rejection, Split, copy};
 
 /// How to continue after a frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -141,10 +141,8 @@ fn serve_all(
             consumed += together;
             continue;
         }
-        let frame = match frame::split(&bytes[consumed..], *body_bytes_max) {
-            Ok(Split::Frame(frame)) => frame,
-            Ok(Split::NeedMore(_)) => break,
-            Err(why) => return Err(explain(why, &bytes[consumed..], *body_bytes_max)),
+        let Split::Frame(frame) = split(&bytes[consumed..], *body_bytes_max)? else {
+            break;
         };
         match server.serve(frame) {
             Flow::Next => {}

@@ -240,30 +240,10 @@ impl Performer {
         );
         // Matches by reference. A request is large, and moving it would read its memory before the
         // preceding writes to it have completed, which stalls the CPU.
-        let outcome = match &request {
+        let performed = match &request {
             Ok(Request::Put(put)) => self.put(asker, put, out),
             Ok(Request::Take(take)) => self.take(asker, take, out),
             Ok(Request::Ack(settle)) => self.settle(asker, Kind::Ack, settle, out),
-            _ => return self.carry_out_rare(asker, kind, request, out),
-        };
-        match outcome {
-            // Copying these as a whole would stall the CPU, too.
-            Ok(Performed::Answered) => Performed::Answered,
-            Ok(Performed::Delivered(queue)) => Performed::Delivered(queue),
-            Ok(performed) => performed,
-            Err(why) => self.refuse(asker, Kind::from_number(kind), why, out),
-        }
-    }
-
-    #[inline(never)]
-    fn carry_out_rare(
-        &mut self,
-        asker: Asker,
-        kind: u8,
-        request: Result<Request<'_>, Rejection>,
-        out: &mut Outgoing,
-    ) -> Performed {
-        let performed = match &request {
             Ok(Request::Nack(settle)) => self.settle(asker, Kind::Nack, settle, out),
             Ok(Request::Transfer(transfer)) => self.transfer(asker, transfer, out),
             Ok(Request::Upload(chunk)) => self.upload(asker, chunk, out),
@@ -355,9 +335,24 @@ impl Performer {
         Ok(self.deliver(asker, take.queue, out))
     }
 
+    /// Takes messages if any are ready. Otherwise writes nothing and returns `None`.
+    pub fn take_ready(
+        &mut self,
+        asker: Asker,
+        take: &Take,
+        out: &mut Outgoing,
+    ) -> Result<Option<Performed>, Rejection> {
+        self.stores.of(take.queue).take_for(take, asker.origin, self.now, &mut self.taken)?;
+        if self.taken.count == 0 {
+            return Ok(None);
+        }
+        self.count_request(asker.origin);
+        self.needs_no_commit &= !self.stores.get(take.queue).is_recorded(take.queue);
+        Ok(Some(self.deliver(asker, take.queue, out)))
+    }
+
     /// Writes the messages in `self.taken` as the reply. If they have a lease, the result names
     /// their queue, so that they can be returned if the connection ends before it gets them.
-    #[inline(always)]
     fn deliver(&mut self, asker: Asker, queue: QueueId, out: &mut Outgoing) -> Performed {
         if self.taken.count > 0 {
             self.stats().takes.add(u64::from(self.taken.count));

@@ -32,23 +32,19 @@ impl<F: FnMut(Frame<'_>) -> Flow> Serve for F {
     }
 }
 
-/// Finds the frame at the front of `bytes`.
+/// Finds the frame at the front of `bytes`. If a peer that has not greeted sends an invalid header,
+/// the error says that a greeting was expected. An error about the length would not help a client
+/// that speaks another protocol.
 #[inline]
-fn split(bytes: &[u8], body_bytes_max: usize) -> Result<Split<'_>, Rejection> {
-    frame::split(bytes, body_bytes_max).map_err(|why| explain(why, bytes, body_bytes_max))
-}
-
-/// Returns the error for an invalid header at the front of `bytes`. If the peer has not greeted, it
-/// says that a greeting was expected. An error about the length would not help a client that speaks
-/// another protocol.
-#[cold]
-pub(super) fn explain(why: Rejection, bytes: &[u8], body_bytes_max: usize) -> Rejection {
-    let begins_to_greet = |header: Header| {
-        header.kind == Kind::Greet as u8 && header.length as usize <= FRAME_BYTES_MAX
-    };
-    let is_greeted = body_bytes_max > GREETING_BYTES_MAX;
-    let header = bytes.first_chunk().map(Header::decode);
-    if is_greeted || header.is_some_and(begins_to_greet) { why } else { NOT_A_GREETING }
+pub(super) fn split(bytes: &[u8], body_bytes_max: usize) -> Result<Split<'_>, Rejection> {
+    frame::split(bytes, body_bytes_max).map_err(|why| {
+        let begins_to_greet = |header: Header| {
+            header.kind == Kind::Greet as u8 && header.length as usize <= FRAME_BYTES_MAX
+        };
+        let is_greeted = body_bytes_max > GREETING_BYTES_MAX;
+        let header = bytes.first_chunk().map(Header::decode);
+        if is_greeted || header.is_some_and(begins_to_greet) { why } else { NOT_A_GREETING }
+    })
 }
 
 impl Inbox {

@@ -1,6 +1,5 @@
 //! Answers waiting requests. Takes get messages, or nothing when their time is over. Puts get their
-//! receipts, and purges their counts. Any of them can be refused. A take from a spread queue first
-//! tries whether it has to wait at all.
+//! receipts, and purges their counts. Any of them can be refused.
 
 use super::{Asker, Performed, Performer, promised_bytes};
 use crate::path::queue::{Answer, Asked};
@@ -19,22 +18,6 @@ pub struct AnswerEffect {
 }
 
 impl Performer {
-    /// Takes messages if any are ready. Otherwise writes nothing and returns `None`.
-    pub fn take_ready(
-        &mut self,
-        asker: Asker,
-        take: &Take,
-        out: &mut Outgoing,
-    ) -> Result<Option<Performed>, Rejection> {
-        self.stores.of(take.queue).take_for(take, asker.origin, self.now, &mut self.taken)?;
-        if self.taken.count == 0 {
-            return Ok(None);
-        }
-        self.count_request(asker.origin);
-        self.needs_no_commit &= !self.stores.get(take.queue).is_recorded(take.queue);
-        Ok(Some(self.deliver(asker, take.queue, out)))
-    }
-
     /// Returns the next answer to a waiting request, if there is one. The caller must pass it to
     /// [`Performer::write_answer`] or [`Performer::give_back_answer`] before it requests another.
     pub fn answer(&mut self) -> Option<Answer> {
