@@ -162,11 +162,13 @@ async fn park(shard: &mut Shard<LinuxWorld>, doorbell: &Doorbell, event: &ParkEv
     // can be missed in this order.
     doorbell.prepare_to_park();
     let deadline = shard.next_deadline();
-    if !shard.has_work() && shard.world().prepare_to_park(deadline) {
+    let in_ring = !has_tasks_beside();
+    let prepare = if in_ring { LinuxWorld::prepare_to_sleep } else { LinuxWorld::prepare_to_park };
+    if !shard.has_work() && prepare(shard.world(), deadline) {
         shard.stats().parks.add(1);
-        if !has_tasks_beside() {
+        if in_ring {
             shard.world().sleep();
-        } else if shard.world().ring_at_completion() {
+        } else {
             event.wait().await.expect(DEAF);
             shard.world().unpark();
         }

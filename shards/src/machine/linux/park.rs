@@ -56,10 +56,10 @@ impl Alarm {
 
 impl LinuxWorld {
     /// Ensures that the alarm rings at `deadline_ns` of [`World::now_ns`] at the latest. Returns
-    /// false if there is work already: the shard must not park then.
+    /// false if there is work already: the shard must not sleep then.
     ///
     /// The caller must have called `prepare_to_park` of its doorbell before.
-    pub fn prepare_to_park(&mut self, deadline_ns: Option<u64>) -> bool {
+    pub fn prepare_to_sleep(&mut self, deadline_ns: Option<u64>) -> bool {
         if let Some(entry) = deadline_ns.and_then(|deadline_ns| self.alarm.arm(deadline_ns)) {
             // SAFETY: the time is in a box, and changes only in `arm`, after the kernel has read
             // it: entries are submitted below.
@@ -71,10 +71,12 @@ impl LinuxWorld {
         !has_rung && !self.pending()
     }
 
-    /// Lets the next completion ring the doorbell, for a shard that waits for that instead of
-    /// calling [`Self::sleep`]. Returns false if there is one already. After waking, the caller
-    /// calls [`Self::unpark`].
-    pub fn ring_at_completion(&mut self) -> bool {
+    /// Like [`Self::prepare_to_sleep`], and the next completion rings the doorbell. This is for a
+    /// shard that waits for the doorbell itself. After waking, it calls [`Self::unpark`].
+    pub fn prepare_to_park(&mut self, deadline_ns: Option<u64>) -> bool {
+        if !self.prepare_to_sleep(deadline_ns) {
+            return false;
+        }
         self.ring.wake_event(true);
         // A completion between the last check and the switch was not signalled. The TASKRUN flag
         // alone does not order the two sides on every processor, so this asks the kernel.
@@ -87,11 +89,12 @@ impl LinuxWorld {
     }
 
     /// Sleeps in the ring itself until an operation completes, or the alarm or the doorbell rings.
-    /// Must follow [`Self::prepare_to_park`]. The thread can do nothing else meanwhile.
+    /// Must follow [`Self::prepare_to_sleep`]. The thread can do nothing else meanwhile.
     ///
     /// A completion wakes a thread that waits in the ring at once. Its signal on the eventfd can be
     /// later by a grace period of the kernel's RCU: 16 ms on a quiet host.
     pub fn sleep(&mut self) {
+        self.ring.wake_event(false);
         if std::mem::take(&mut self.was_rung) {
             return;
         }

@@ -17,11 +17,6 @@ fn rung(stage: &Stage, within: Duration) -> bool {
     }
 }
 
-/// Prepares to wait for the doorbell. Returns false if there is work.
-fn parks(stage: &mut Stage, deadline_ns: Option<u64>) -> bool {
-    stage.world.prepare_to_park(deadline_ns) && stage.world.ring_at_completion()
-}
-
 fn in_ns(stage: &mut Stage, delay_ns: u64) -> Option<u64> {
     Some(stage.world.now_ns() + delay_ns)
 }
@@ -32,7 +27,7 @@ fn the_alarm_rings_on_time_and_is_not_the_shards_business() {
     for delay_ns in [0, 1_000_000, 30_000_000] {
         let started = Instant::now();
         let deadline = in_ns(&mut stage, delay_ns);
-        if parks(&mut stage, deadline) {
+        if stage.world.prepare_to_park(deadline) {
             assert!(rung(&stage, PATIENCE), "slept through {delay_ns} ns");
             assert!(started.elapsed().as_nanos() as u64 >= delay_ns, "rang too early");
         }
@@ -46,14 +41,14 @@ fn the_alarm_rings_on_time_and_is_not_the_shards_business() {
 fn an_earlier_deadline_moves_the_alarm_and_a_later_one_does_not() {
     let mut stage = Stage::new(&LinuxConfig::default());
     let late = in_ns(&mut stage, 3600 * SECOND_NS);
-    assert!(parks(&mut stage, late));
+    assert!(stage.world.prepare_to_park(late));
     stage.world.unpark();
     let started = Instant::now();
     let early = in_ns(&mut stage, 40_000_000);
-    assert!(parks(&mut stage, early), "moving an alarm is no reason to stay awake");
+    assert!(stage.world.prepare_to_park(early), "moving an alarm is no reason to stay awake");
     stage.world.unpark();
     let entered = stage.world.counters().enters;
-    assert!(parks(&mut stage, late), "the earlier alarm stays");
+    assert!(stage.world.prepare_to_park(late), "the earlier alarm stays");
     assert!(stage.world.counters().enters - entered <= 1, "nothing was to be handed over");
     assert!(rung(&stage, PATIENCE));
     assert!(started.elapsed() >= Duration::from_millis(40));
@@ -76,7 +71,7 @@ fn completions_ring_only_for_a_parked_shard() {
         if !first.more {
             stage.world.receive(&socket, receive_token(0), BufferSize::Small);
         }
-        assert!(parks(&mut stage, None), "{mode:?}");
+        assert!(stage.world.prepare_to_park(None), "{mode:?}");
         client.write_all(b"b").expect("open");
         assert!(rung(&stage, PATIENCE), "{mode:?}: slept through a message");
         stage.world.unpark();
@@ -91,13 +86,13 @@ fn what_is_there_already_keeps_a_shard_awake() {
     let (mut client, socket) = stage.connect();
     stage.world.receive(&socket, receive_token(0), BufferSize::Small);
     client.write_all(b"a").expect("open");
-    assert!(!parks(&mut stage, None));
+    assert!(!stage.world.prepare_to_park(None));
     assert_eq!(stage.wait_for(receive_token(0)).result, 1);
 }
 
 #[test]
 fn nothing_is_slept_through() {
-    race(3_000, |stage| {
+    race(3_000, LinuxWorld::prepare_to_sleep, |stage| {
         let began = Instant::now();
         stage.world.sleep();
         // Without an event it wakes after a second.
@@ -109,12 +104,16 @@ fn nothing_is_slept_through() {
 /// ms.
 #[test]
 fn nothing_is_slept_through_beside_other_tasks() {
-    race(200, |stage| !stage.world.ring_at_completion() || rung(stage, PATIENCE));
+    race(200, LinuxWorld::prepare_to_park, |stage| rung(stage, PATIENCE));
 }
 
 /// Tests for lost wake-ups. A client answers each byte with another one, after a delay that varies
 /// around the time that it takes to fall asleep. A lost wake-up ends in the timeout.
-fn race(rounds: usize, sleep: impl Fn(&mut Stage) -> bool) {
+fn race(
+    rounds: usize,
+    prepare: fn(&mut LinuxWorld, Option<u64>) -> bool,
+    sleep: impl Fn(&mut Stage) -> bool,
+) {
     let mut stage = Stage::new(&LinuxConfig::default());
     let (mut client, socket) = stage.connect();
     stage.world.receive(&socket, receive_token(0), BufferSize::Small);
@@ -137,7 +136,7 @@ fn race(rounds: usize, sleep: impl Fn(&mut Stage) -> bool) {
         go.send(round).expect("the client waits");
         let mut received = 0;
         while received == 0 {
-            if stage.world.prepare_to_park(None) {
+            if prepare(&mut stage.world, None) {
                 slept += 1;
                 assert!(sleep(&mut stage), "a byte was slept through in round {round}");
             }
@@ -172,7 +171,7 @@ fn each_ring_ends_one_sleep_with_one_system_call() {
     let doorbell = stage.world.doorbells[0].clone();
     for round in 0..100 {
         let (entered, began) = (stage.world.counters().enters, Instant::now());
-        assert!(stage.world.prepare_to_park(None));
+        assert!(stage.world.prepare_to_sleep(None));
         doorbell.ring();
         stage.world.sleep();
         assert!(began.elapsed() < Duration::from_millis(900), "slept through ring {round}");
