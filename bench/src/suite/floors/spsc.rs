@@ -61,7 +61,7 @@ pub(crate) fn chunked(bench: &Bench) -> Result<Figures, Failure> {
     Ok(Figures::from([(Figure::MessagesPerSecond, rate)]))
 }
 
-/// The same, but the reader copies the items into the memory of a queue, as a shard has to.
+/// Moves items in chunks to a reader that copies them into the memory of a queue: items a second.
 pub(crate) fn chunked_and_kept(bench: &Bench) -> Result<Figures, Failure> {
     let (cpus, duration) = (bench.cpus, bench.duration);
     let (mut producer, mut consumer) = RingBuffer::<[u8; ITEM_BYTES]>::new(SLOTS);
@@ -102,7 +102,7 @@ pub(crate) fn ping_pong(bench: &Bench) -> Result<Figures, Failure> {
 #[repr(align(64))]
 struct Lines<const BYTES: usize>(#[allow(dead_code)] [u8; BYTES]);
 
-/// The same with a message in the request, and a cache line as the reply.
+/// Round trips with a message in the request, and a cache line as the reply.
 pub(crate) fn ping_pong_with_message(bench: &Bench) -> Result<Figures, Failure> {
     trips(bench, Lines([0x5a; ITEM_BYTES]), Lines([1; 8]))
 }
