@@ -42,6 +42,17 @@ pub enum GatewayPorts {
     None,
 }
 
+impl GatewayPorts {
+    /// Returns true if these include the port at which a connection has arrived.
+    pub(crate) fn has(self, own_address: impl FnOnce() -> Option<SocketAddr>) -> bool {
+        let Self::Own(gateway) = self else { return self == Self::All };
+        own_address().is_some_and(|own| {
+            let is_its_host = gateway.ip().is_unspecified() || own.ip() == gateway.ip();
+            is_its_host && own.port() == gateway.port()
+        })
+    }
+}
+
 /// A gateway for another protocol, which the program passes to a plane.
 pub trait Gateway: Debug + Send + Sync {
     /// Opens the gateway on a shard. This is called once on each shard's thread, and the result
@@ -158,6 +169,11 @@ impl Sessions {
     /// Returns the answer of [`Acceptor::refuse`], or `None` if there is no gateway.
     pub fn refuse(&self, first: [u8; 4]) -> Option<Vec<u8>> {
         Some(self.acceptor.as_ref()?.refuse(first))
+    }
+
+    /// Returns true if a gateway was opened.
+    pub fn has_gateway(&self) -> bool {
+        self.acceptor.is_some()
     }
 
     /// Notes that a connection of the native protocol was served, which needs a share of the

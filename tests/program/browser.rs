@@ -152,6 +152,18 @@ fn an_operator_looks_into_queues_and_empties_them() {
 }
 
 #[test]
+fn connections_that_a_browser_has_opened_in_advance_fail_no_request() {
+    let server = Server::start(&["--shards", "1", "--greeting-timeout", "500ms"]);
+    let Some(browser) = Browser::open(&format!("http://{}/healthz", server.address)) else {
+        return;
+    };
+    std::thread::sleep(Duration::from_secs(1));
+    let ask = "fetch('/healthz?' + n).then((it) => it.status, (error) => error.message)";
+    let statuses = browser.value(&format!("Promise.all([1, 2, 3, 4, 5, 6].map((n) => {ask}))"));
+    assert_eq!(statuses, json!([200, 200, 200, 200, 200, 200]));
+}
+
+#[test]
 fn the_page_shows_workflows_and_which_are_stuck() {
     let server = Server::start(&["--shards", "2"]);
     start_stuck(&server.client(), "<b>4711</b>");

@@ -247,7 +247,14 @@ impl<W: World> Shard<W> {
         let Some((slot, connection)) = self.connections.of_peer(timer.peer) else { return };
         let too_slow = |sentence| Some(Rejection::new(Code::TooSlow, sentence));
         match (timer.watch, connection.phase) {
-            (Watch::Greeting, Phase::Greeting) => self.end_service(slot, too_slow(NO_GREETING)),
+            (Watch::Greeting, Phase::Greeting) => {
+                // Browsers connect in advance. They replace a connection that was closed, but would
+                // take a frame for the response to their next request.
+                let may_speak_http = connection.inbox.is_empty()
+                    && self.sessions.has_gateway()
+                    && self.config.gateway_ports.has(|| self.world.own_address(&connection.socket));
+                self.end_service(slot, too_slow(NO_GREETING).filter(|_| !may_speak_http));
+            }
             (Watch::Greeting, Phase::TurnedAway(why)) => self.end_service(slot, Some(why)),
             (Watch::Greeting, _) => {}
             (Watch::Frame(frames), _) => {

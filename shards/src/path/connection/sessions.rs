@@ -17,7 +17,6 @@ use crate::users::Table;
 use crate::world::World;
 use ringway_protocol::limits::FRAME_BYTES_MAX;
 use ringway_protocol::{Code, Rejection, greeting};
-use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -54,14 +53,8 @@ impl<S> Connection<S> {
         {
             return self.begin_encryption(certificates);
         }
-        let has_gateway = match config.gateway_ports {
-            GatewayPorts::All => is_text(first),
-            GatewayPorts::None => false,
-            GatewayPorts::Own(gateway) => {
-                let own = world.own_address(&self.socket);
-                own.is_some_and(|own| own.port() == gateway.port() && is_of(own.ip(), gateway.ip()))
-            }
-        };
+        let has_gateway = config.gateway_ports.has(|| world.own_address(&self.socket))
+            && (is_text(first) || config.gateway_ports != GatewayPorts::All);
         let turned_away = match self.phase {
             Phase::TurnedAway(why) => Some(why),
             _ => lacks_encryption.then_some(ONLY_ENCRYPTED),
@@ -238,9 +231,4 @@ fn is_text(first: [u8; 4]) -> bool {
     let [start @ .., last] = first;
     let is_method = start.iter().all(u8::is_ascii_alphabetic);
     is_method && (last.is_ascii_alphabetic() || last == b' ') && first != greeting::MAGIC
-}
-
-/// Returns true if connections to the address `own` arrive at a listener on `listened_on`.
-fn is_of(own: IpAddr, listened_on: IpAddr) -> bool {
-    listened_on.is_unspecified() || own == listened_on
 }
