@@ -7,7 +7,8 @@ use serde::Serialize;
 /// A response with a JSON object of these fields, in this order.
 macro_rules! object {
     ($status:expr, $($name:ident: $value:expr),+ $(,)?) => {{
-        let mut text = Vec::new();
+        // Room for the answer to a put.
+        let mut text = Vec::with_capacity(128);
         $($crate::http::json::add_field(&mut text, stringify!($name), &$value);)+
         text.extend_from_slice(b"}\n");
         $crate::http::json::of_type("application/json", $status, Body::new(text))
@@ -15,11 +16,11 @@ macro_rules! object {
 }
 pub(super) use object;
 
-/// Adds a field to an object, whose first one opens it.
-pub fn add_field(text: &mut Vec<u8>, name: &str, value: &impl Serialize) {
-    text.push(if text.is_empty() { b'{' } else { b',' });
-    append(text, &name);
-    text.push(b':');
+/// Adds a field to an object, whose first one opens it. The name needs no escapes.
+pub fn add_field(text: &mut Vec<u8>, name: &'static str, value: &impl Serialize) {
+    text.extend_from_slice(if text.is_empty() { b"{\"" } else { b",\"" });
+    text.extend_from_slice(name.as_bytes());
+    text.extend_from_slice(b"\":");
     append(text, value);
 }
 
