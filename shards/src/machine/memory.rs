@@ -100,6 +100,12 @@ impl SegmentMemory {
         Self { block, memory, capacity, length: 0, populated }
     }
 
+    /// Like [`SegmentMemory::new`], for bytes that will fill the memory soon. Its pages are
+    /// allocated together, however small it is.
+    pub fn to_be_filled(capacity: usize) -> Self {
+        Self { populated: 0, ..Self::new(capacity) }
+    }
+
     /// Allocates pages for the next bytes, at least up to `end`.
     #[cold]
     fn populate(&mut self, end: usize) {

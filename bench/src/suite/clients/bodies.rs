@@ -15,15 +15,21 @@ use ringway_measure::runner::subject::Bench;
 
 /// Tasks that put bodies at a time: while one waits for its answer, the others go on.
 const TASKS: usize = 8;
+/// Bytes of the queue, which drops its oldest messages.
+const QUEUE_BYTES: u64 = 256 << 20;
 
 /// Puts messages of so many bytes in chunks, by a few tasks over one socket.
 pub(crate) fn put(bench: &Bench, address: &str, bytes: usize) -> Result<Figures, Error> {
     let (runtime, client) = tasks_client(address)?;
     runtime.block_on(async {
-        let queue = client.declare("client/bodies", Some(bounded(256 << 20))).await?;
-        let (began, until) = (Instant::now(), Instant::now() + bench.duration);
+        let queue = client.declare("client/bodies", Some(bounded(QUEUE_BYTES))).await?;
         // One for all, as the bare stream writes the same bytes again and again.
         let body = Arc::new(vec![0x5a; bytes]);
+        // The bare servers do not wait for new pages either.
+        for _ in 0..if bench.is_quick { 0 } else { QUEUE_BYTES / bytes as u64 } {
+            client.put_long(queue, &NewMessage::new(""), &body).await?;
+        }
+        let (began, until) = (Instant::now(), Instant::now() + bench.duration);
         let puts = |_| {
             let (client, body) = (client.clone(), Arc::clone(&body));
             async move {

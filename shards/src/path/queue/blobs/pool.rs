@@ -43,7 +43,7 @@ impl Pool {
             self.look_at_pinned();
         }
         let Some(piece) = self.free[size].pop() else {
-            return SegmentMemory::new(PIECE_BYTES[size]);
+            return SegmentMemory::to_be_filled(PIECE_BYTES[size]);
         };
         self.surplus.note_taken(piece.capacity());
         piece
