@@ -41,9 +41,10 @@ struct Cluster<'a> {
 }
 
 impl<'a> Cluster<'a> {
+    /// In memory, a leader has only one follower, whose round trips are measured.
     fn start(bench: &'a Bench, in_memory: bool) -> Result<Self, Failure> {
         let mut cluster = Self { bench, servers: Vec::new(), hosts: Vec::new() };
-        for host in 0..HOSTS {
+        for host in 0..if in_memory { 2 } else { HOSTS } {
             let folder = if in_memory {
                 Folder::within(Path::new("/dev/shm"))?
             } else {
@@ -88,7 +89,8 @@ impl<'a> Cluster<'a> {
 #[derive(Debug)]
 pub(super) struct Replicated {
     pub run: LoadRun,
-    /// Whether the data directories are in memory, so that a sync costs nothing.
+    /// Whether there are two hosts whose data directories are in memory, so that a sync costs
+    /// nothing.
     pub in_memory: bool,
     /// The host whose CPU time counts: 0 for the leader.
     pub watched: usize,
@@ -102,11 +104,13 @@ impl Subject for Replicated {
             self.run.drive(bench, leader, FIRST_FILES, None)?;
         }
         let (watched, began) = (cluster.servers[self.watched].id(), Instant::now());
-        let before_ns = process_ns(watched)?;
+        let (before_ns, commits_before) = (process_ns(watched)?, commits(leader)?);
         let figures = self.run.drive(bench, leader, time, None)?;
         let ns_per_second = (process_ns(watched)? - before_ns) / began.elapsed().as_secs_f64();
         let rate = figures.get(Figure::MessagesPerSecond);
-        let figures = figures.with(Figure::NsPerMessage, Some(commit_ns(leader)?));
+        let (seconds, count) = commits(leader)?;
+        let commit_ns = 1e9 * (seconds - commits_before.0) / (count - commits_before.1);
+        let figures = figures.with(Figure::NsPerMessage, Some(commit_ns));
         Ok(figures.with_server_cpu(rate.map(|rate| ns_per_second / rate)))
     }
 
@@ -121,7 +125,7 @@ impl Subject for Replicated {
 
 impl Replicated {
     fn fills_files(&self, bench: &Bench) -> bool {
-        self.run.pipeline > 1 && !bench.is_quick
+        self.run.batch > 1 && !bench.is_quick
     }
 
     /// Long enough to include checkpoints.
@@ -130,8 +134,9 @@ impl Replicated {
     }
 }
 
-/// The mean time from a proposal of the leader until a majority has stored it, from its metrics.
-fn commit_ns(leader: &str) -> Result<f64, Failure> {
+/// The seconds that all proposals of the leader took until a majority had stored them, and their
+/// number, from its metrics.
+fn commits(leader: &str) -> Result<(f64, f64), Failure> {
     let (mut socket, mut page) = (TcpStream::connect(leader)?, String::new());
     let request = format!("GET /metrics HTTP/1.1\r\nHost: {leader}\r\nConnection: close\r\n\r\n");
     socket.write_all(request.as_bytes())?;
@@ -142,7 +147,7 @@ fn commit_ns(leader: &str) -> Result<f64, Failure> {
         value.ok_or_else(|| Failure::Failed(format!("the leader has no metric {name}")))
     };
     let seconds = value("ringway_sync_duration_seconds_sum")?;
-    Ok(1e9 * seconds / value("ringway_sync_duration_seconds_count")?)
+    Ok((seconds, value("ringway_sync_duration_seconds_count")?))
 }
 
 /// The CPU time of a process in steps of 10 ms, with that of threads which have ended: a follower

@@ -4,18 +4,16 @@ use super::load::{Speech, refused};
 use ringway_measure::runner::figure::Failure;
 use std::time::{Duration, Instant};
 
-/// What stands at the end of an answer.
-const END: &[u8] = b"}\n";
-
 pub(super) struct Http1 {
     request: Vec<u8>,
     asked: Option<Instant>,
 }
 
 impl Http1 {
-    pub(super) fn new(path: &str, body: &[u8]) -> Self {
+    pub(super) fn new(method: &str, path: &str, body: &[u8]) -> Self {
         let length = body.len();
-        let head = format!("POST {path} HTTP/1.1\r\nhost: a\r\ncontent-length: {length}\r\n\r\n");
+        let head =
+            format!("{method} {path} HTTP/1.1\r\nhost: a\r\ncontent-length: {length}\r\n\r\n");
         Self { request: [head.as_bytes(), body].concat(), asked: None }
     }
 }
@@ -35,7 +33,8 @@ impl Speech for Http1 {
         now: Instant,
         on_answer: &mut dyn FnMut(Duration),
     ) -> Result<usize, Failure> {
-        if !bytes.ends_with(END) {
+        // The body is one line.
+        if !bytes.ends_with(b"\n") || bytes.ends_with(b"\r\n") {
             return Ok(0);
         }
         if !bytes.starts_with(b"HTTP/1.1 200") {
@@ -52,7 +51,8 @@ mod tests {
 
     #[test]
     fn an_answer_counts_once_it_is_whole_and_good() {
-        let (mut speech, mut out, now) = (Http1::new("/", b"hi"), Vec::new(), Instant::now());
+        let (mut speech, mut out, now) =
+            (Http1::new("POST", "/", b"hi"), Vec::new(), Instant::now());
         speech.ask(&mut out, now);
         speech.ask(&mut out, now);
         assert_eq!(out, b"POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 2\r\n\r\nhi");

@@ -40,12 +40,12 @@ pub(super) struct Http2 {
 
 impl Http2 {
     pub(super) fn new(
-        headers: &[(&str, &str)],
+        (method, headers): (&str, &[(&str, &str)]),
         body: &[u8],
         pipeline: usize,
         good: &'static [u8],
     ) -> Self {
-        let (first, others) = blocks(headers);
+        let (first, others) = blocks(method, headers);
         let request = |block: Vec<u8>| {
             let mut frames = vec![frame(HEADERS, END_HEADERS, 0, &block)];
             let pieces = body.chunks(FRAME_BYTES_MAX);
@@ -160,12 +160,12 @@ impl Speech for Http2 {
 
 /// The headers of a POST twice: as the first request of a connection has them, which puts them into
 /// the table, and as the others name them there.
-fn blocks(headers: &[(&str, &str)]) -> (Vec<u8>, Vec<u8>) {
-    /// Places of the fixed table: `:method: POST`, `:scheme: http`.
-    const FIXED: [u8; 2] = [0x80 | 3, 0x80 | 6];
-    /// The first place after it, of what was put there last.
+fn blocks(method: &str, headers: &[(&str, &str)]) -> (Vec<u8>, Vec<u8>) {
+    /// The first place after the fixed table, of what was put there last.
     const LAST: u8 = 62;
-    let (mut first, mut others) = (FIXED.to_vec(), FIXED.to_vec());
+    // Places of the fixed table: `:method: GET` or `POST`, `:scheme: http`.
+    let fixed = [0x80 | if method == "GET" { 2 } else { 3 }, 0x80 | 6];
+    let (mut first, mut others) = (fixed.to_vec(), fixed.to_vec());
     for (at, (name, value)) in headers.iter().enumerate() {
         first.push(0x40);
         for text in [name, value] {
@@ -192,7 +192,8 @@ mod tests {
     }
 
     fn asked(pipeline: usize, body: &[u8]) -> (Http2, Vec<u8>) {
-        let mut speech = Http2::new(&[(":path", "/"), ("te", "trailers")], body, pipeline, b"{");
+        let mut speech =
+            Http2::new(("POST", &[(":path", "/"), ("te", "trailers")]), body, pipeline, b"{");
         let mut out = Vec::new();
         speech.ask(&mut out, Instant::now());
         let greeting = 24 + HEADER_BYTES + HEADER_BYTES + 4;

@@ -2,7 +2,7 @@
 
 use super::http1::Http1;
 use super::http2::Http2;
-use super::{Ask, GatewayRun, QUEUE};
+use super::{Ask, GatewayRun, QUEUE, Side};
 use crate::suite::subjects::under_load;
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
@@ -121,21 +121,24 @@ impl Load {
 }
 
 fn speech(run: &GatewayRun) -> Box<dyn Speech> {
-    const PUT: &[u8] = b"{\"first_sequence\"";
     let (body, put) = (run.ask.body(), format!("/v1/queues/{QUEUE}/messages"));
-    let method = match run.ask {
-        Ask::Http1 => return Box::new(Http1::new(&put, &body)),
+    let (method, path, good) = match run.side {
+        Side::Constant => ("GET", "/healthz", &b"\"alive\""[..]),
+        _ => ("POST", &*put, &b"{\"first_sequence\""[..]),
+    };
+    let call = match run.ask {
+        Ask::Http1 => return Box::new(Http1::new(method, path, &body)),
         Ask::Http2 => {
-            let headers = [(":path", &*put), (":authority", "a")];
-            return Box::new(Http2::new(&headers, &body, run.pipeline, PUT));
+            let headers = [(":path", path), (":authority", "a")];
+            return Box::new(Http2::new((method, &headers), &body, run.pipeline, good));
         }
         Ask::Ingest(_) => "/ringway.v1.IngestService/Ingest",
         Ask::IngestStream(_) => "/ringway.v1.IngestService/IngestStream",
     };
     let kind = ("content-type", "application/grpc");
-    let headers = [(":path", method), (":authority", "a"), kind, ("te", "trailers")];
+    let headers = [(":path", call), (":authority", "a"), kind, ("te", "trailers")];
     // A message that is not compressed.
-    Box::new(Http2::new(&headers, &body, run.pipeline, &[0]))
+    Box::new(Http2::new((method, &headers), &body, run.pipeline, &[0]))
 }
 
 impl Connection {

@@ -38,6 +38,8 @@ pub(super) enum Ask {
 pub(super) enum Side {
     /// `ringway serve`.
     Ours,
+    /// The same, asked for `/healthz`: hyper on a shard, with a constant answer and no queue.
+    Constant,
     /// `ringway-peer`: tonic or hyper on Tokio.
     Peer,
     /// The same with a handler of hyper that answers gRPC without looking at the request.
@@ -84,7 +86,7 @@ impl Subject for GatewayRun {
 impl GatewayRun {
     fn start(&self, bench: &Bench) -> Result<Server, Failure> {
         let cpu = bench.cpus.server.to_string();
-        if self.side != Side::Ours {
+        if matches!(self.side, Side::Peer | Side::Bare) {
             let speak = match self.ask {
                 _ if self.side == Side::Bare && self.spin != "0us" => "bare-grpc-polling",
                 _ if self.side == Side::Bare => "bare-grpc",

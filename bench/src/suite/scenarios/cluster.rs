@@ -37,7 +37,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         "cluster, in memory",
         &Replicated { in_memory: true, ..ONE },
         &[
-            stated("replicated put of 100 B, files in memory: p50", P50Ns),
+            stated("replicated put of 100 B, two hosts in memory: p50", P50Ns),
             row("the same: from the proposal to its commit, mean", NsPerMessage, AtMost(40e3)),
         ],
     )
@@ -46,7 +46,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         "cluster, 1 MB in memory",
         &Replicated { run: MEGABYTE, in_memory: true, ..ONE },
         &[
-            stated("replicated put of 1 MB, files in memory: p50", P50Ns),
+            stated("replicated put of 1 MB, two hosts in memory: p50", P50Ns),
             row("the same: from the proposal to its commit, mean", NsPerMessage, AtMost(445e3)),
         ],
     )
@@ -59,6 +59,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         &[row("replicated put, one at a time: p50", P50Ns, TimesAtMost(1.25))],
     )
     .beside(&Part::new("a sync and a round trip", cluster::sync_and_round_trip)),
+    Scenario::new(
+        "cluster, one at a time, three syncs",
+        &ONE,
+        &[stated("the same against a synced write beside two others", P50Ns)],
+    )
+    .beside(&Part::new("three writers that sync", |bench| cluster::three_writers(bench, 1))),
     Scenario::new(
         "cluster, batches",
         &MANY,

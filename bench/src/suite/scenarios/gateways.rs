@@ -36,6 +36,14 @@ const fn p99() -> Row {
     row("the same: p99", P99Ns, AtMost(P99_NS_MAX))
 }
 
+/// A constant answer of ours, beside the puts of the peer.
+const fn constant(ask: Ask) -> [GatewayRun; 2] {
+    let [ours, peer] = both(ask, 64, 1);
+    [GatewayRun { side: Side::Constant, ..ours }, peer]
+}
+
+const CONSTANT: &[Row] =
+    &[stated("the same for /healthz, which uses no queue", MessagesPerServerCpuSecond)];
 const ONE: GatewayRun = GatewayRun { spin: "50us", ..both(Ask::Ingest(100), 1, 1)[0] };
 const MEGABYTE: [GatewayRun; 2] = both(Ask::Ingest(1_000_000), 4, 1);
 
@@ -139,6 +147,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             stated("the same: puts", MessagesPerSecond),
         ],
     ),
+    gateway("HTTP/1.1 constant", &constant(Ask::Http1), CONSTANT),
     gateway(
         "HTTP/2 puts",
         &both(Ask::Http2, 64, 1),
@@ -151,6 +160,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             stated("the same: puts", MessagesPerSecond),
         ],
     ),
+    gateway("HTTP/2 constant", &constant(Ask::Http2), CONSTANT),
     Scenario::new(
         "gateway, idle",
         &PIPELINED,
