@@ -20,7 +20,6 @@ use ringway_measure::runner::subject::Bench;
 const HEAD_BYTES: usize = 48;
 /// Bytes of a chunk.
 const CHUNK_BYTES: usize = 60 << 10;
-const FRAME_BYTES: usize = HEAD_BYTES + CHUNK_BYTES;
 /// Bytes of an answer.
 const ANSWER_BYTES: usize = 32;
 /// Chunks that are not answered yet.
@@ -32,11 +31,21 @@ const BODY_BYTES: usize = 200_000;
 
 /// Chunks into a server that keeps and answers them, both busy.
 pub(crate) fn keep(bench: &Bench) -> Result<Figures, Failure> {
+    keep_chunks(bench, &[CHUNK_BYTES; 3])
+}
+
+/// The same with the requests of a long message: whole chunks, a rest, and a put without payload.
+pub(crate) fn keep_bodies(bench: &Bench) -> Result<Figures, Failure> {
+    keep_chunks(bench, &[CHUNK_BYTES, CHUNK_BYTES, CHUNK_BYTES, BODY_BYTES % CHUNK_BYTES, 0])
+}
+
+/// Sends chunks of these lengths again and again.
+fn keep_chunks(bench: &Bench, lengths: &[usize]) -> Result<Figures, Failure> {
     let cpus = bench.cpus;
     let (bytes, seconds) = pair::run(
         cpus,
-        |listener| serve(&listener, cpus),
-        |address| drive(address, cpus, bench.duration),
+        |listener| serve(&listener, cpus, lengths),
+        |address| drive(address, cpus, lengths, bench.duration),
     )?;
     Ok(of_stream(Stream { bytes, seconds }))
 }
@@ -59,13 +68,14 @@ impl Kept {
     }
 }
 
-fn serve(listener: &TcpListener, cpus: CpuPair) -> io::Result<()> {
+fn serve(listener: &TcpListener, cpus: CpuPair, lengths: &[usize]) -> io::Result<()> {
     let ((mut peer, _), mut kept) = (listener.accept()?, Kept::new());
     // The client begins now.
     peer.write_all(&[0])?;
     peer.set_nodelay(true)?;
     peer.set_nonblocking(true)?;
     let (mut buffer, mut unanswered) = (vec![0; STREAM_WRITE_BYTES], 0);
+    let mut frames = lengths.iter().map(|length| HEAD_BYTES + length).cycle().peekable();
     loop {
         let received = match peer.read(&mut buffer) {
             Ok(0) => return Ok(()),
@@ -77,37 +87,43 @@ fn serve(listener: &TcpListener, cpus: CpuPair) -> io::Result<()> {
         }
         kept.add(&buffer[..received]);
         unanswered += received;
-        let answers = unanswered / FRAME_BYTES;
-        unanswered %= FRAME_BYTES;
-        write_all(&mut peer, &[0; 2 * ANSWER_BYTES][..answers * ANSWER_BYTES], cpus)?;
+        let mut answers = 0;
+        while let Some(frame) = frames.next_if(|frame| *frame <= unanswered) {
+            (answers, unanswered) = (answers + 1, unanswered - frame);
+        }
+        write_all(&mut peer, &[0; UNDER_WAY_MAX * ANSWER_BYTES][..answers * ANSWER_BYTES], cpus)?;
     }
 }
 
 /// Returns the bytes of chunks that were answered, and the seconds that took.
-fn drive(address: SocketAddr, cpus: CpuPair, duration: Duration) -> io::Result<(u64, f64)> {
+fn drive(
+    address: SocketAddr,
+    cpus: CpuPair,
+    lengths: &[usize],
+    duration: Duration,
+) -> io::Result<(u64, f64)> {
     let mut socket = TcpStream::connect(address)?;
     socket.read_exact(&mut [0])?;
     socket.set_nodelay(true)?;
     socket.set_nonblocking(true)?;
     let (head, body, began) = ([0; HEAD_BYTES], vec![0x5a; BODY_BYTES], Instant::now());
-    let (mut sent, mut answered, mut from) = (0, 0, 0);
+    let (mut sent, mut answered, mut bytes) = (0, 0, 0);
     loop {
         answered += now_or_later(socket.read(&mut [0; 4096]))?;
         let under_way = sent - answered / ANSWER_BYTES;
         let is_over = sent > 0 && began.elapsed() >= duration;
         if is_over && under_way == 0 {
-            return Ok(((sent * CHUNK_BYTES) as u64, began.elapsed().as_secs_f64()));
+            return Ok((bytes as u64, began.elapsed().as_secs_f64()));
         }
         if is_over || under_way >= UNDER_WAY_MAX {
             cpus.pause();
             continue;
         }
-        let chunk = &body[from..from + CHUNK_BYTES];
+        let chunk = &body[bytes % lengths.iter().sum::<usize>()..][..lengths[sent % lengths.len()]];
         let pieces = [IoSlice::new(&head), IoSlice::new(chunk)];
         let written = now_or_later(socket.write_vectored(&pieces))?;
         write_all(&mut socket, &head[written.min(HEAD_BYTES)..], cpus)?;
         write_all(&mut socket, &chunk[written.saturating_sub(HEAD_BYTES)..], cpus)?;
-        from = (from + CHUNK_BYTES) % (BODY_BYTES - CHUNK_BYTES);
-        sent += 1;
+        (sent, bytes) = (sent + 1, bytes + chunk.len());
     }
 }

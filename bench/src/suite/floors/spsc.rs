@@ -11,6 +11,7 @@ use std::thread;
 use std::time::Instant;
 
 use rtrb::RingBuffer;
+use rtrb::chunks::ReadChunk;
 
 use super::keeper::Kept;
 use ringway_measure::floors::cpus::{CpuPair, pin_to};
@@ -31,38 +32,29 @@ const _: () = assert!(SLOTS >= 2 * CHUNK_ITEMS, "one chunk written while one is 
 /// at once takes the cache line away with every chunk.
 const BACK_OFF_PAUSES: u32 = 256;
 
-/// Moves items from the server CPU to the client CPU in chunks: items a second.
+type Chunk<'a> = ReadChunk<'a, [u8; ITEM_BYTES]>;
+
+/// Moves items from the client CPU to the server CPU in chunks: items a second.
 pub(crate) fn chunked(bench: &Bench) -> Result<Figures, Failure> {
-    let (cpus, duration) = (bench.cpus, bench.duration);
-    let (mut producer, mut consumer) = RingBuffer::<[u8; ITEM_BYTES]>::new(SLOTS);
-    let back_off = || (0..BACK_OFF_PAUSES).for_each(|_| cpus.pause());
-    let produce = move || {
-        let ends = Instant::now() + duration;
-        // When this ends, the ring is abandoned, which tells the consumer.
-        while Instant::now() < ends {
-            match producer.write_chunk_uninit(CHUNK_ITEMS) {
-                Ok(chunk) => _ = chunk.fill_from_iter(repeat(black_box([0x5a; ITEM_BYTES]))),
-                Err(_) => back_off(),
-            }
-        }
-    };
-    let consume = move || {
-        let (mut items, began) = (0, Instant::now());
-        loop {
-            let is_last = consumer.is_abandoned();
-            match consumer.read_chunk(CHUNK_ITEMS) {
-                Ok(chunk) => items += chunk.into_iter().map(black_box).count(),
-                Err(_) if is_last => return items as f64 / began.elapsed().as_secs_f64(),
-                Err(_) => back_off(),
-            }
-        }
-    };
-    let ((), rate) = on_both(cpus, produce, consume)?;
-    Ok(Figures::from([(Figure::MessagesPerSecond, rate)]))
+    chunks(bench, || |chunk: Chunk<'_>| chunk.into_iter().for_each(|item| _ = black_box(item)))
 }
 
-/// Moves items in chunks to a reader that copies them into the memory of a queue: items a second.
+/// The same to a reader that copies them into the memory of a queue.
 pub(crate) fn chunked_and_kept(bench: &Bench) -> Result<Figures, Failure> {
+    chunks(bench, || {
+        let mut kept = Kept::new();
+        move |chunk: Chunk<'_>| {
+            // The slots are a multiple of a chunk, so it is in one piece.
+            kept.add(chunk.as_slices().0.as_flattened());
+            chunk.commit_all();
+        }
+    })
+}
+
+fn chunks<R: FnMut(Chunk<'_>)>(
+    bench: &Bench,
+    reader: impl FnOnce() -> R + Send,
+) -> Result<Figures, Failure> {
     let (cpus, duration) = (bench.cpus, bench.duration);
     let (mut producer, mut consumer) = RingBuffer::<[u8; ITEM_BYTES]>::new(SLOTS);
     let back_off = || (0..BACK_OFF_PAUSES).for_each(|_| cpus.pause());
@@ -75,16 +67,15 @@ pub(crate) fn chunked_and_kept(bench: &Bench) -> Result<Figures, Failure> {
         }
     };
     let consume = move || {
-        let (mut kept, mut items, began) = (Kept::new(), 0, Instant::now());
+        let (mut read, mut items, began) = (reader(), 0, Instant::now());
         while items == 0 || began.elapsed() < duration {
-            let Ok(chunk) = consumer.read_chunk(CHUNK_ITEMS) else {
-                back_off();
-                continue;
-            };
-            // The slots are a multiple of a chunk, so it is in one piece.
-            kept.add(chunk.as_slices().0.as_flattened());
-            chunk.commit_all();
-            items += CHUNK_ITEMS;
+            match consumer.read_chunk(CHUNK_ITEMS) {
+                Ok(chunk) => {
+                    read(chunk);
+                    items += CHUNK_ITEMS;
+                }
+                Err(_) => back_off(),
+            }
         }
         items as f64 / began.elapsed().as_secs_f64()
     };

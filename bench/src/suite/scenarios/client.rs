@@ -105,7 +105,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             TimesAtLeast(0.85),
         )],
     )
-    .beside(&Part::new("bare server that keeps and answers", keeper::keep)),
+    .beside(&Part::new("bare server that keeps and answers", keeper::keep_bodies)),
     Scenario::new(
         "client, beside a body",
         &ClientRun("beside a body", bodies::beside),
