@@ -138,9 +138,8 @@ fn add_trace<'a>(attributes: &mut Vec<Attribute<'a>>, trace: &'a Trace) {
 }
 
 fn trace_of(headers: &HeaderMap) -> Option<Rc<Trace>> {
-    let header = |name: &'static str| {
-        // There are few headers, so this is quicker than checking and hashing the name.
-        let value = headers.iter().find(|(other, _)| other.as_str() == name)?.1.as_bytes();
+    let header = |name| {
+        let value = headers.get(name)?.as_bytes();
         (value.len() <= TRACE_BYTES_MAX).then(|| (name, value.into()))
     };
     let parent = header(TRACE_PARENT)?;

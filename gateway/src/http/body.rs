@@ -5,7 +5,7 @@
 use crate::budget::Share;
 use crate::queues::{Queues, Refused};
 use bytes::{Bytes, BytesMut};
-use futures_util::future::{Either, select};
+use futures_util::future::{Either, FutureExt, select};
 use http::request::Parts;
 use http::{Version, header};
 use http_body::{Body, Frame};
@@ -13,30 +13,19 @@ use hyper::body::Incoming;
 use ringway_protocol::{Code, copy};
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
-use std::task::Poll;
 
 /// Bytes of a rest that are read before the response is sent, so that the connection can be kept.
 const SHORT_BYTES_MAX: u64 = 1 << 20;
 /// How long the next piece of a rest may take.
 const PIECE_NS: u64 = 1_000_000_000;
 
-/// Waits so long for something. Most of it is here already, or will be when hyper has run once
-/// more: no timer for that.
+/// Waits so long for something. Most of it is here already: no timer for that.
 async fn within<T>(
     queues: &Queues,
     time_ns: u64,
     mut wanted: Pin<&mut impl Future<Output = T>>,
 ) -> Option<T> {
-    let mut is_first = true;
-    let soon = poll_fn(|context| match wanted.as_mut().poll(context) {
-        Poll::Ready(here) => Poll::Ready(Some(here)),
-        Poll::Pending if std::mem::take(&mut is_first) => {
-            context.waker().wake_by_ref();
-            Poll::Pending
-        }
-        Poll::Pending => Poll::Ready(None),
-    });
-    if let Some(here) = soon.await {
+    if let Some(here) = wanted.as_mut().now_or_never() {
         return Some(here);
     }
     match select(wanted, queues.session.executor().sleep(time_ns)).await {
