@@ -158,8 +158,8 @@ impl Speech for Http2 {
     }
 }
 
-/// The headers of a POST twice: as the first request of a connection has them, which puts them into
-/// the table, and as the others name them there.
+/// The headers twice: as the first request of a connection has them, which puts them into the
+/// table, and as the others name them there.
 fn blocks(method: &str, headers: &[(&str, &str)]) -> (Vec<u8>, Vec<u8>) {
     /// The first place after the fixed table, of what was put there last.
     const LAST: u8 = 62;
