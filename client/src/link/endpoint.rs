@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use event_listener::Event;
 use ringway_protocol::Code;
+use ringway_protocol::greeting::Welcome;
 
 use super::Link;
 use super::state::ClientState;
@@ -117,6 +118,11 @@ impl<L: Link> Endpoint<L> {
             }
             L::listen(listener, until.unwrap_or_else(far_off)).await;
         }
+    }
+
+    /// Whether there is a connection whose greeting has other addresses of shards than `known`.
+    pub fn names_others(&self, known: &Welcome) -> bool {
+        self.inner().link.as_ref().is_some_and(|link| link.shared().welcome.shards != known.shards)
     }
 
     /// Whether this is a shard without an address of its own, or could not be reached recently.

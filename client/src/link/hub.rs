@@ -173,15 +173,17 @@ impl<L: Link> Hub<L> {
         }
         let connect_timeout = self.options.connect_timeout.min(SHARD_CONNECT_TIMEOUT);
         let options = Arc::new(Options { connect_timeout, ..Options::clone(&self.options) });
-        let shard = |(index, address): (usize, &String)| match old.endpoints.get(index) {
-            Some(shard) if shard.address == *address => Arc::clone(shard),
-            _ => {
+        // In a balanced cluster, a shard can keep its address and get another number.
+        let shard = |address: &String| match old.endpoints.iter().find(|it| it.address == *address)
+        {
+            Some(shard) => Arc::clone(shard),
+            None => {
                 let (options, state) = (Arc::clone(&options), Arc::clone(&self.state));
                 Arc::new(Endpoint::new(address.clone(), options, state))
             }
         };
         let aware = self.options.shard_aware;
-        let endpoints = welcome.shards.iter().enumerate().filter(|_| aware).map(shard).collect();
+        let endpoints = welcome.shards.iter().filter(|_| aware).map(shard).collect();
         let shards = Arc::new(Shards { welcome: Some(welcome.clone()), endpoints });
         *self.shards.write().unwrap_or_else(PoisonError::into_inner) = shards;
     }
@@ -310,7 +312,13 @@ impl<L: Link> Drop for Hub<L> {
     }
 }
 
-impl<L> Shards<L> {
+impl<L: Link> Shards<L> {
+    /// Returns true if a shard has named other addresses than the last greeting.
+    fn are_outdated(&self) -> bool {
+        let differs = |known: &Welcome| self.endpoints.iter().any(|it| it.names_others(known));
+        self.welcome.as_ref().is_some_and(differs)
+    }
+
     /// The shard that a request should go to, unless that is the one at the bootstrap address.
     fn owner(&self, to: To<'_>) -> Option<&Arc<Endpoint<L>>> {
         let welcome = self.welcome.as_ref()?;
@@ -356,6 +364,14 @@ async fn maintain_connections<L: Link>(hub: Weak<Hub<L>>) {
         for endpoint in std::iter::once(&hub.bootstrap).chain(&shards.endpoints) {
             has_subscriptions |= endpoint.maintain(now);
             endpoint.end_if_idle(now);
+        }
+        if shards.are_outdated() {
+            // An unused connection has not noticed its end. Until there is a new greeting, shards
+            // pass the requests on.
+            hub.bootstrap.ready().iter().for_each(|link| link.read_available());
+            if let Ok(link) = hub.bootstrap.link(Some(now + LOOK)).await {
+                hub.learn(&link.shared().welcome);
+            }
         }
     }
 }

@@ -224,13 +224,14 @@ impl Plan {
 
 /// A name for a queue, so that each shard that has queues gets an equal share.
 fn queue_name(prefix: &str, index: usize, welcome: &Welcome) -> String {
-    let shards = welcome.shards.len().min(welcome.partitions.len());
+    let has_partition = |shard: &usize| welcome.partitions.contains(&(*shard as u8));
+    let shards: Vec<_> = (0..welcome.shards.len()).filter(has_partition).collect();
     (0..)
         .map(|attempt| match attempt {
             0 => format!("{prefix}{index}"),
             attempt => format!("{prefix}{index}-{attempt}"),
         })
-        .find(|name| welcome.shard_named(name) == index % shards)
+        .find(|name| welcome.shard_named(name) == shards[index % shards.len()])
         .expect("some name hashes to each shard")
 }
 
