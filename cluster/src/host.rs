@@ -6,12 +6,14 @@
 //! | `log-writes`, `log-files`, `checkpoints` | `drive` | do the node's jobs |
 //! | `planes` | `planes` | starts the shards, gives them entries, and replaces them |
 //! | `proxy` | `proxy` | passes clients on while this host does not lead |
+//! | `handoffs` | `handoffs` | connects the shards with those of other hosts |
 //!
 //! `handshake` begins each connection between hosts. While there is no leader, a small plane
 //! without queues stands in for it: it tells clients why, in each protocol, and lets operators
 //! reach the node.
 
 mod drive;
+mod handoffs;
 mod handshake;
 mod network;
 mod planes;
@@ -22,6 +24,7 @@ pub use handshake::Credentials;
 use crate::limits::{DESCRIPTORS_PER_CLIENT, PIECE_BYTES, QUEUED_ENVELOPES_MAX};
 use crate::node::{NO_MAJORITY, Node, NodeConfig, Route};
 use drive::Event;
+use handoffs::Handoffs;
 use planes::Planes;
 use proxy::{Clients, Proxy};
 use ringway_gateway::Gateway;
@@ -88,8 +91,8 @@ impl Host {
     /// See [`StartError`].
     pub fn start(config: HostConfig, mut plane: PlaneConfig) -> Result<Self, StartError> {
         let path = plane.data.take().ok_or(StartError::Config("a cluster needs --data"))?;
-        // The log must not run out of descriptors. The plane that stands in has one more shard.
-        let fit = probe::connections_that_fit(plane.shards + 1) / DESCRIPTORS_PER_CLIENT;
+        // The log must not run out of descriptors. A standby and the stand-in have shards too.
+        let fit = probe::connections_that_fit(2 * plane.shards + 1) / DESCRIPTORS_PER_CLIENT;
         plane.connections_max = plane.connections_max.min(fit).max(1);
         let ports = Ports::bind(&plane)?;
         let listener = Listener::bind(config.listen, Duration::from_millis(plane.heartbeat_ms))
@@ -104,7 +107,7 @@ impl Host {
             folder: folder.clone(),
             address: cluster_address.clone(),
             clients: advertised.unwrap_or_else(|| address.to_string()),
-            shards: plane.shards,
+            shards: ports.advertised(&plane),
             sizes: config.sizes,
             piece_bytes: PIECE_BYTES,
             run: random()[0],
@@ -116,16 +119,18 @@ impl Host {
         // Only this thread keeps the privilege that new shards need, so it starts first.
         let of_leader = handle.clone().attach(plane.clone(), &config.gateway);
         let planes = Planes::new(of_leader, ports.duplicate()?, path, accepting);
-        let orders = planes.start(handle.events.clone())?;
+        let (handoffs, run_handoffs) = Handoffs::new(&config.credentials, &handle.events)?;
+        let orders = planes.start(handoffs.clone(), handle.events.clone())?;
         let of_stand_in = Handle { stands_in: true, ..handle.clone() };
         let stand_in = Plane::start(of_stand_in.attach(without_queues(&plane), &config.gateway))?;
         let proxy = Proxy::new(&handle, &config.credentials, (ports, &stand_in), &plane);
         let proxy = proxy.start(requests)?;
+        spawn("handoffs", run_handoffs)?;
         let memory_bytes = plane.memory_budget();
         let workers = drive::start_workers(&folder, (config.sizes, memory_bytes), &handle.events)?;
         let network = network::Network::new(config.credentials, handle.events.clone());
         let driver = drive::Driver { node, inbox, routes, workers, orders, network };
-        let node = driver.start(listener, proxy)?;
+        let node = driver.start(listener, (proxy, handoffs))?;
         Ok(Self { address, cluster_address, handle, planes, stand_in, node })
     }
 

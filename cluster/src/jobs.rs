@@ -75,6 +75,8 @@ pub enum Done {
     Received,
     /// The shards have what the order with this number gave them.
     Applied(u64),
+    /// The host has no means for the shards that this order asked for, beside those that lead.
+    NotRestored(u64),
 }
 
 impl Job {

@@ -1,8 +1,9 @@
 //! Replicates the queues of a plane to three or five hosts, with one Raft group.
 //!
-//! The shards of the leader carry out requests and propose their changes. Replies leave when a
-//! majority has synced them. The shards of the other hosts apply the committed changes, so that
-//! each of them can take over at once. `docs/decisions/0015-cluster.md` has the reasons.
+//! The shards that lead a partition carry out its requests and propose their changes. Replies leave
+//! when a majority has synced them. The other hosts apply the committed changes, so that each of
+//! them can take over at once. The leader of the log also leads all partitions, unless the cluster
+//! is balanced. The decisions 0015 and 0016 in `docs/decisions/` have the reasons.
 //!
 //! | part | purpose |
 //! |---|---|

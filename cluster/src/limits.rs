@@ -16,6 +16,15 @@ pub const MAJORITY_TICKS: u64 = 50;
 pub const STALLED_TICKS: u64 = 20;
 /// Ticks that the shards get for their last replies before another host leads.
 pub const PARTING_TICKS: u64 = 2;
+/// Ticks of silence between the leader and a host that leads partitions, after which both give up.
+/// The host gets twice as many to begin.
+pub const LAYOUT_TICKS: u64 = 2 * ELECTION_TICKS;
+/// Ticks after which a host repeats proposals that the leader has not confirmed, or gives its own
+/// status instead of the leader's.
+pub const ANSWER_TICKS: u64 = 3;
+/// Ticks for which a host leads no partitions after it has failed. Each new layout ends all
+/// connections, so a host that comes and goes must not cause many.
+pub const RETURN_TICKS: u64 = 300;
 
 /// Members of a cluster. The leader sends each change to all of them.
 pub const MEMBERS_MAX: usize = 9;
@@ -23,6 +32,8 @@ pub const MEMBERS_MAX: usize = 9;
 pub const APPEND_BYTES: u64 = 256 << 10;
 /// Such messages that a follower has not answered: 16 MiB.
 pub const APPENDS_IN_FLIGHT_MAX: usize = 64;
+/// Proposals of a host that wait for their commit at another one. They usually have 16 MiB at most.
+pub const PROPOSALS_IN_FLIGHT_MAX: usize = 64;
 /// Bytes that wait for the disk, after which a node accepts no more entries.
 pub const UNWRITTEN_BYTES_MAX: usize = 32 << 20;
 /// Bytes of written entries that stay in memory for slow followers. Older ones are read again.

@@ -3,33 +3,40 @@
 //! | file | purpose |
 //! |---|---|
 //! | `consensus` | drives Raft's core, and holds messages back until the disk has caught up |
-//! | `serving` | gives committed entries to the shards, or takes their proposals |
+//! | `standby` | gives committed entries to shards that could take over |
+//! | `layouts` | how the leader decides which hosts lead the partitions |
+//! | `leading`, `sharers` | how such a host proposes changes; how the leader appends them |
 //! | `handover` | moves the lead to another host |
 //! | `peers` | what the node knows of other hosts |
 //! | `members` | how the leader adds and removes hosts |
 //! | `checkpoints`, `transfer` | when checkpoints are written; how a follower gets the leader's |
-//! | `requests`, `status` | what operators ask for |
+//! | `requests`, `forwarding`, `status` | what operators ask for |
 
 mod checkpoints;
 mod consensus;
+mod forwarding;
 mod handover;
+mod layouts;
+mod leading;
 mod members;
 mod peers;
 mod requests;
-mod serving;
+mod sharers;
+mod standby;
 mod status;
 mod transfer;
 
-pub use serving::Order;
 pub(crate) use status::NO_MAJORITY;
 pub use status::Route;
 
+use crate::checkpoint::Checkpoint;
 use crate::jobs::{Done, Job, OUTDATED};
-use crate::log::Log;
+use crate::log::{Log, Payload};
 use crate::roster::Roster;
-use crate::wire::{Body, Envelope};
+use crate::wire::{Body, Envelope, Layout};
 use raft::{RawNode, StateRole};
 use ringway_protocol::Rejection;
+use ringway_shards::replication::Proposer;
 use ringway_shards::storage::StorageError;
 use ringway_shards::storage::files::FileSizes;
 use ringway_shards::storage::folder::Folder;
@@ -47,8 +54,8 @@ pub struct NodeConfig {
     pub address: String,
     /// Where clients do.
     pub clients: String,
-    /// The number of shards of this host.
-    pub shards: usize,
+    /// Where they reach each shard of this host.
+    pub shards: Vec<String>,
     /// The sizes of the files.
     pub sizes: FileSizes,
     /// Bytes of a checkpoint that are sent at once.
@@ -66,6 +73,19 @@ pub struct Output {
     pub jobs: Vec<Job>,
     /// Work for the shards.
     pub orders: Vec<Order>,
+}
+
+/// Work for the shards. The first two are answered by [`Done::Applied`] with their number.
+#[derive(Debug)]
+pub enum Order {
+    /// Replace the standby by new shards that have the state of this checkpoint.
+    Restore(u64, Arc<Checkpoint>),
+    /// Let the standby apply the next entries.
+    Apply(u64, Vec<Payload>),
+    /// Let it serve clients as the host with this index. There is one proposer for each shard.
+    Lead(Layout, usize, Vec<Proposer>),
+    /// End the shards that serve. They are deposed already.
+    Depose,
 }
 
 /// One host's part in a cluster.
@@ -92,13 +112,18 @@ pub struct Node {
     vote_write: u64,
     roster_write: u64,
     peers: BTreeMap<u64, peers::Peer>,
-    shards: serving::Shards,
+    standby: standby::Standby,
+    known: leading::Known,
+    leading: Option<leading::Leading>,
+    layouts: layouts::Layouts,
     handover: Option<handover::Handover>,
     /// When the process was told to end.
     stopped_at: Option<u64>,
     checkpoints: checkpoints::Checkpoints,
     transfers: transfer::Transfers,
     requests: Vec<requests::Pending>,
+    /// The number of the last request that was passed on to the leader.
+    asked: u64,
     output: Output,
 }
 
@@ -119,7 +144,11 @@ impl Node {
             has_own_queues: config.folder.files()?.iter().any(|it| it.header.owner != CLUSTER),
             writes_at_start: log.files.writes,
             core: consensus::start(id, log),
-            shards: serving::Shards::new(config.run),
+            standby: standby::Standby::new(config.run),
+            known: leading::Known::default(),
+            leading: None,
+            layouts: layouts::Layouts::default(),
+            asked: config.run,
             config,
             roster,
             excluded,
@@ -158,6 +187,11 @@ impl Node {
             Body::Removed(()) => self.exclude(status::REMOVED),
             Body::Outdated(run) if run == self.config.run => self.exclude(status::OUTDATED),
             Body::Outdated(_) => {}
+            Body::Layout(layout) => self.receive_layout(layout),
+            Body::Share(share) => self.receive_share(from, share),
+            Body::Receipt(receipt) => self.receive_receipt(receipt),
+            Body::Ask(ask) => self.receive_request(from, ask),
+            Body::Answer(answer) => self.receive_answer(answer),
         }
     }
 
@@ -172,7 +206,8 @@ impl Node {
             }
             Done::Checkpoint(checkpoint) => self.adopt(checkpoint),
             Done::Received => self.piece_stored(),
-            Done::Applied(order) => self.shards.applied(order),
+            Done::Applied(order) => self.standby.applied(order),
+            Done::NotRestored(order) => self.standby.failed(order),
         }
     }
 
@@ -181,8 +216,11 @@ impl Node {
         self.now += 1;
         self.core.mut_store().files.tick();
         if self.takes_part() {
+            self.check_layout();
             self.change_members();
             self.watch_disks();
+            self.watch_layout();
+            self.remind_leader();
             self.tick_core();
             self.report_to_peers();
             self.repeat_pieces();
@@ -192,12 +230,17 @@ impl Node {
     /// Does everything that follows from the calls since the last one. The shards wake `waker` when
     /// they have a proposal.
     pub fn advance(&mut self, waker: &Waker) -> Output {
+        self.check_layout();
         self.propose();
+        self.append_proposals();
         self.hand_over();
+        self.end_layout_if_due();
         self.run_core();
         self.answer_requests();
         self.run_core();
-        self.serve(waker);
+        self.check_layout();
+        self.send_receipts(false);
+        self.feed_standby(waker);
         self.plan_checkpoint();
         let log = self.core.mut_store();
         log.files.advance(&log.state, log.base(), &mut self.output.jobs);

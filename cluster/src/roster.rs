@@ -26,6 +26,9 @@ pub struct Roster {
     /// The ids of earlier members. Raft's core must not see an id again.
     #[prost(fixed64, repeated, tag = 6)]
     pub removed: Vec<u64>,
+    /// Whether the leader distributes the partitions over the members.
+    #[prost(bool, tag = 7)]
+    pub is_balanced: bool,
 }
 
 /// A host of a cluster.

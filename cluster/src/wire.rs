@@ -4,9 +4,14 @@
 //! Messages of Raft's core have a type of their own here. So the format does not depend on that
 //! crate, and its parser, which has a security advisory, never gets bytes from the network.
 
+mod layout;
+
+pub use layout::{Layout, LayoutId, Leader, Receipt, Share};
+
 use crate::roster::Roster;
 use bytes::Bytes;
 use raft::eraftpb::{self, EntryType, MessageType};
+use ringway_proto::ClusterStatus;
 
 /// A message between two nodes. It may be lost.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -33,7 +38,7 @@ pub struct Envelope {
     #[prost(uint64, tag = 7)]
     pub writes: u64,
     /// The content.
-    #[prost(oneof = "Body", tags = "8, 9, 10, 11, 12, 13, 14, 15")]
+    #[prost(oneof = "Body", tags = "8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20")]
     pub body: Option<Body>,
 }
 
@@ -64,6 +69,21 @@ pub enum Body {
     /// This run of the recipient has fewer writes than an earlier one.
     #[prost(fixed64, tag = 15)]
     Outdated(u64),
+    /// From the leader: which hosts lead the partitions.
+    #[prost(message, tag = 16)]
+    Layout(Layout),
+    /// From one of these hosts: its changes.
+    #[prost(message, tag = 17)]
+    Share(Share),
+    /// From the leader: how far they are.
+    #[prost(message, tag = 18)]
+    Receipt(Receipt),
+    /// The request of an operator, for the leader.
+    #[prost(message, tag = 19)]
+    Ask(Ask),
+    /// Its answer.
+    #[prost(message, tag = 20)]
+    Answer(Answer),
 }
 
 /// The state of a host.
@@ -90,6 +110,49 @@ pub struct Report {
     /// Its version of Ringway.
     #[prost(string, tag = 7)]
     pub version: String,
+    /// The address of each of its shards for clients.
+    #[prost(string, repeated, tag = 8)]
+    pub shards: Vec<String>,
+    /// Its [version](ringway_shards::remote::VERSION) of the messages between shards.
+    #[prost(uint32, tag = 9)]
+    pub handoffs: u32,
+    /// Whether it has shards that could begin to lead.
+    #[prost(bool, tag = 10)]
+    pub is_ready: bool,
+    /// The ids of the members that it hears.
+    #[prost(fixed64, repeated, tag = 11)]
+    pub hears: Vec<u64>,
+}
+
+/// The request of an operator.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Ask {
+    /// Identifies it among those of the sender.
+    #[prost(fixed64, tag = 1)]
+    pub number: u64,
+    /// The name of the change; empty for the status.
+    #[prost(string, tag = 2)]
+    pub change: String,
+    /// The member that it concerns.
+    #[prost(string, tag = 3)]
+    pub member: String,
+}
+
+/// The answer to an [`Ask`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Answer {
+    /// That of the request.
+    #[prost(fixed64, tag = 1)]
+    pub number: u64,
+    /// `None` if it was refused.
+    #[prost(message, optional, tag = 2)]
+    pub status: Option<ClusterStatus>,
+    /// The code of the refusal.
+    #[prost(uint32, tag = 3)]
+    pub code: u32,
+    /// Its reason.
+    #[prost(string, tag = 4)]
+    pub sentence: String,
 }
 
 /// The offset after the last piece of a checkpoint.

@@ -31,8 +31,10 @@ pub enum Request {
     Join(JoinClusterRequest),
     /// Removes a member.
     Leave(LeaveClusterRequest),
-    /// Lets another member lead.
+    /// Lets one member lead the log and all partitions.
     Lead(MoveLeaderRequest),
+    /// Lets all members lead some of the partitions.
+    Balance,
     /// Creates a cluster from the data of this host.
     Recover(RecoverClusterRequest),
 }
@@ -51,6 +53,7 @@ impl Request {
             Self::Join(_) => Some("join"),
             Self::Leave(_) => Some("leave"),
             Self::Lead(_) => Some("lead"),
+            Self::Balance => Some("balance"),
             Self::Recover(_) => Some("recover"),
         }
     }

@@ -3220,6 +3220,9 @@ pub struct MoveLeaderRequest {
     #[prost(string, tag = "1")]
     pub member: ::prost::alloc::string::String,
 }
+/// Asks for distributed leaders.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BalanceClusterRequest {}
 /// Confirms a recovery.
 #[derive(serde::Serialize, serde::Deserialize)]
 #[serde(default)]
@@ -3247,12 +3250,15 @@ pub struct ClusterStatus {
     /// Counts the elections.
     #[prost(uint64, tag = "4")]
     pub term: u64,
-    /// The address of the leader of all partitions; empty if there is none.
+    /// The address of the leader of the log; empty if there is none.
     #[prost(string, tag = "5")]
     pub leader: ::prost::alloc::string::String,
     /// The members, in the order in which they joined.
     #[prost(message, repeated, tag = "6")]
     pub members: ::prost::alloc::vec::Vec<ClusterMember>,
+    /// Whether the leader distributes the partitions over the members.
+    #[prost(bool, tag = "7")]
+    pub balanced: bool,
 }
 /// A host of a cluster.
 #[derive(serde::Serialize, serde::Deserialize)]
@@ -3286,6 +3292,9 @@ pub struct ClusterMember {
     /// Its version of Ringway.
     #[prost(string, tag = "9")]
     pub version: ::prost::alloc::string::String,
+    /// The partitions that it leads.
+    #[prost(uint32, repeated, tag = "10")]
+    pub partitions: ::prost::alloc::vec::Vec<u32>,
 }
 /// Generated client implementations.
 pub mod cluster_service_client {
@@ -3460,7 +3469,7 @@ pub mod cluster_service_client {
                 .insert(GrpcMethod::new("ringway.v1.ClusterService", "LeaveCluster"));
             self.inner.unary(req, path, codec).await
         }
-        /// Lets another member lead.
+        /// Lets one member lead the log and all partitions.
         pub async fn move_leader(
             &mut self,
             request: impl tonic::IntoRequest<super::MoveLeaderRequest>,
@@ -3480,6 +3489,28 @@ pub mod cluster_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringway.v1.ClusterService", "MoveLeader"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lets all members lead some of the partitions, until the next MoveLeader.
+        pub async fn balance_cluster(
+            &mut self,
+            request: impl tonic::IntoRequest<super::BalanceClusterRequest>,
+        ) -> std::result::Result<tonic::Response<super::ClusterStatus>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringway.v1.ClusterService/BalanceCluster",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("ringway.v1.ClusterService", "BalanceCluster"));
             self.inner.unary(req, path, codec).await
         }
         /// Creates a new cluster from the data of the called host, after the majority is lost for good.
@@ -3540,10 +3571,15 @@ pub mod cluster_service_server {
             &self,
             request: tonic::Request<super::LeaveClusterRequest>,
         ) -> std::result::Result<tonic::Response<super::ClusterStatus>, tonic::Status>;
-        /// Lets another member lead.
+        /// Lets one member lead the log and all partitions.
         async fn move_leader(
             &self,
             request: tonic::Request<super::MoveLeaderRequest>,
+        ) -> std::result::Result<tonic::Response<super::ClusterStatus>, tonic::Status>;
+        /// Lets all members lead some of the partitions, until the next MoveLeader.
+        async fn balance_cluster(
+            &self,
+            request: tonic::Request<super::BalanceClusterRequest>,
         ) -> std::result::Result<tonic::Response<super::ClusterStatus>, tonic::Status>;
         /// Creates a new cluster from the data of the called host, after the majority is lost for good.
         async fn recover_cluster(
@@ -3840,6 +3876,52 @@ pub mod cluster_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = MoveLeaderSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/ringway.v1.ClusterService/BalanceCluster" => {
+                    #[allow(non_camel_case_types)]
+                    struct BalanceClusterSvc<T: ClusterService>(pub Arc<T>);
+                    impl<
+                        T: ClusterService,
+                    > tonic::server::UnaryService<super::BalanceClusterRequest>
+                    for BalanceClusterSvc<T> {
+                        type Response = super::ClusterStatus;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BalanceClusterRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ClusterService>::balance_cluster(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = BalanceClusterSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

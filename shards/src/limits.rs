@@ -117,6 +117,10 @@ pub const SESSION_WRITTEN_BYTES_MAX: usize = 256 << 10;
 
 /// Batches in flight from one shard to another.
 pub const HANDOFF_SLOTS: usize = 16;
+/// Batches of a shard on another host that wait for a shard. They arrive in bursts.
+pub const REMOTE_SLOTS: usize = 4 * HANDOFF_SLOTS;
+/// Bytes of one handoff from another host: more than the replies that a shard gathers for another.
+pub const REMOTE_BYTES_MAX: usize = 1 << 30;
 /// Bytes at which a handoff batch is closed and the next one starts.
 pub const HANDOFF_BATCH_BYTES: usize = 256 << 10;
 /// Bytes of the largest handoff buffer that is reused: a full batch that ends with the longest

@@ -55,7 +55,7 @@ pub struct Plane {
     /// The CPUs to which the shards are pinned, in turn.
     cpus: Vec<usize>,
     /// The users. Only threads outside the data plane use this lock.
-    users: Mutex<Registry>,
+    users: Arc<Mutex<Registry>>,
     /// The threads of the data directory. They end after the shards.
     data: Option<FileThreads>,
 }

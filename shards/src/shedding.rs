@@ -159,8 +159,8 @@ impl<W: World> Shard<W> {
         let (budget, now_ns) = (&self.config.budget, self.performer.now.ns);
         if budget.is_due(now_ns) && budget.note(self.world.memory_bytes(), now_ns) {
             // Shards that sleep also have memory to free.
-            let others = (0..self.handoffs.shards()).filter(|shard| *shard != self.config.shard);
-            others.for_each(|shard| self.world.ring_doorbell(shard));
+            let others = self.handoffs.local().enumerate().filter(|it| it.1 != self.config.shard);
+            others.for_each(|(index, _)| self.world.ring_doorbell(index));
         }
         let shed = budget.shed();
         self.stats().memory_bytes.set(budget.used());

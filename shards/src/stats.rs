@@ -234,6 +234,28 @@ pub struct ShardStats {
 }
 
 impl ShardStats {
+    /// Returns every figure, always in the same order.
+    #[rustfmt::skip]
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Figure> {
+        // Without `..`, so that a new figure cannot be forgotten.
+        let Self {
+            cpu, connections, connections_accepted, queues, messages, requests, draining, puts,
+            takes, acks, refused, bytes_in, bytes_out, handoffs_out, handoffs_full, turns, parks,
+            cpu_ns, longest_turn_ns, turn_p9999_ns, turn_own_p9999_ns, kept_off_ns, accept_errors,
+            receive_buffers_empty, memory_bytes, shed, renames, busy_ns, durations, request_p50_ns,
+            request_p99_ns, syncs, stored_bytes,
+        } = self;
+        let single = [
+            cpu, connections, connections_accepted, queues, messages, draining, puts, takes, acks,
+            bytes_in, bytes_out, handoffs_out, handoffs_full, turns, parks, cpu_ns, longest_turn_ns,
+            turn_p9999_ns, turn_own_p9999_ns, kept_off_ns, accept_errors, receive_buffers_empty,
+            memory_bytes, shed, renames, busy_ns, request_p50_ns, request_p99_ns, stored_bytes,
+        ];
+        let durations = durations.0.iter().chain([syncs]);
+        let buckets = durations.flat_map(|it| it.buckets.iter().chain([&it.sum_ns]));
+        single.into_iter().chain(&requests.0).chain(&refused.0).chain(buckets)
+    }
+
     /// Returns the figures in the order of [`SHARD_COLUMNS`]. `uptime_ms` is the time since the
     /// server started, and `data_age_ms` the time since its data directory was created.
     pub fn row(&self, shard: usize, uptime_ms: u64, data_age_ms: u64) -> Vec<u64> {

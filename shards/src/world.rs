@@ -308,6 +308,7 @@ pub trait World: Disk {
     /// turn.
     fn submit(&mut self);
 
-    /// Wakes another shard if it is parked. Call this after a push to its ring.
+    /// Wakes another shard, by its index among those of this host, if it is parked. Call this after
+    /// a push to its ring.
     fn ring_doorbell(&mut self, shard: usize);
 }

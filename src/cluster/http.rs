@@ -37,7 +37,7 @@ impl Server {
     }
 
     pub fn change(&self, name: &str, request: &Value) -> Result<ClusterStatus, Failure> {
-        if self.address.contains(',') && !["leave", "lead"].contains(&name) {
+        if self.address.contains(',') && !["leave", "lead", "balance"].contains(&name) {
             return Err(Failure::usage("this command is for one host", "name it with --address"));
         }
         self.ask(&format!("POST /v1/cluster/{name}"), &request.to_string(), CHANGE_TIME)

@@ -20,8 +20,9 @@ use http::Server;
 const PORT: u16 = 7310;
 /// The pause between two looks whether a change is complete.
 const LOOK: Duration = Duration::from_millis(100);
-/// How long a change may take, unless it copies the queues to a host.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// How long a change may take, unless it copies the queues to a host: longer than a host waits for
+/// partitions after it has failed.
+const PATIENCE: Duration = Duration::from_secs(40);
 /// The time between two notes that a host is still catching up.
 const NOTE: Duration = Duration::from_secs(5);
 
@@ -52,7 +53,7 @@ pub struct ClusterArguments {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// List the members with their roles, their lag and their disks
+    /// List the members with their roles, their lag, their disks and the partitions that they lead
     Ls,
     /// Create a cluster whose only member is this host; it keeps its queues
     Init,
@@ -77,7 +78,9 @@ enum Verb {
         #[arg(value_parser = member_address)]
         member: String,
     },
-    /// Let another member lead
+    /// Let all members lead some of the partitions, until the next `lead`
+    Balance,
+    /// Let one member lead the log and all partitions
     Lead {
         /// The next leader
         #[arg(value_parser = member_address)]
@@ -114,7 +117,17 @@ pub fn run(arguments: &ClusterArguments) -> Outcome {
     if arguments.json {
         print_document(&json!(status))?;
     } else if !status.members.is_empty() {
-        let heading = ["member", "role", "state", "clients", "version", "disk", "stored", "lag"];
+        let heading = [
+            "member",
+            "role",
+            "state",
+            "clients",
+            "version",
+            "disk",
+            "stored",
+            "lag",
+            "partitions",
+        ];
         print_rows(&heading, 6, status.members.iter().map(row))?;
     }
     match arguments.verb {
@@ -142,9 +155,23 @@ fn carry_out(server: &Server, verb: &Verb) -> Result<ClusterStatus, Failure> {
         }
         Verb::Lead { member } => {
             let status = server.change("lead", &json!({ "member": member }))?;
-            wait(server, status, |status| status.leader.eq_ignore_ascii_case(member))
+            let is_other = |it: &ClusterMember| it.role != "leader" && !it.partitions.is_empty();
+            wait(server, status, |status| {
+                status.leader.eq_ignore_ascii_case(member) && !status.members.iter().any(is_other)
+            })
         }
+        Verb::Balance => wait(server, server.change("balance", &json!({}))?, is_balanced),
     }
+}
+
+/// Returns true if each member that is well leads a partition, as far as there are enough.
+fn is_balanced(status: &ClusterStatus) -> bool {
+    let is_well = |it: &&ClusterMember| {
+        matches!(&*it.role, "leader" | "follower") && it.reachable && it.disk == "ok"
+    };
+    let shares: Vec<_> =
+        status.members.iter().filter(is_well).map(|it| it.partitions.len()).collect();
+    status.balanced && (!shares.contains(&0) || shares.iter().max() == Some(&1))
 }
 
 fn join(server: &Server, member: &str, old: &str) -> Result<ClusterStatus, Failure> {
@@ -193,7 +220,18 @@ fn row(member: &ClusterMember) -> Vec<String> {
     let ClusterMember { address, role, clients, version, disk, .. } = member.clone();
     let state = if member.reachable { "up" } else { "down" }.to_owned();
     let stored = Size(member.disk_bytes.next_multiple_of(1 << 20)).to_string();
-    vec![address, role, state, clients, version, disk, stored, member.lag.to_string()]
+    let (lag, partitions) = (member.lag.to_string(), ranges(&member.partitions));
+    vec![address, role, state, clients, version, disk, stored, lag, partitions]
+}
+
+/// Writes ascending numbers like `0-2,7`, and none as `-`.
+fn ranges(numbers: &[u32]) -> String {
+    let text = |run: &[u32]| match run {
+        [first, .., last] => format!("{first}-{last}"),
+        _ => run[0].to_string(),
+    };
+    let runs: Vec<_> = numbers.chunk_by(|one, next| one + 1 == *next).map(text).collect();
+    if runs.is_empty() { "-".to_owned() } else { runs.join(",") }
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! A cluster of three hosts on this machine, which share its CPUs and its disk with the load.
 
+use std::collections::HashMap;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
@@ -70,6 +71,10 @@ impl<'a> Cluster<'a> {
         Server::start_at(address, &self.bench.program, &flags)
     }
 
+    fn balance(&self) -> Result<(), Failure> {
+        self.ask(0, &["balance"]).map(|_| self.settle())
+    }
+
     fn settle(&self) {
         thread::sleep(if self.bench.is_quick { Duration::ZERO } else { SETTLES });
     }
@@ -94,11 +99,16 @@ pub(super) struct Replicated {
     pub in_memory: bool,
     /// The host whose CPU time counts: 0 for the leader.
     pub watched: usize,
+    /// Whether all hosts lead partitions.
+    pub is_balanced: bool,
 }
 
 impl Subject for Replicated {
     fn measure(&self, bench: &Bench) -> Result<Figures, Failure> {
         let cluster = Cluster::start(bench, self.in_memory && !bench.is_quick)?;
+        if self.is_balanced {
+            cluster.balance()?;
+        }
         let (leader, time) = (cluster.servers[0].address(), self.time(bench));
         if self.fills_files(bench) {
             self.run.drive(bench, leader, FIRST_FILES, None)?;
@@ -119,7 +129,7 @@ impl Subject for Replicated {
     }
 
     fn name(&self) -> String {
-        if self.watched == 0 { "the leader" } else { "a follower" }.to_owned()
+        if self.watched == 0 { "the only leader" } else { "a follower" }.to_owned()
     }
 }
 
@@ -174,6 +184,32 @@ pub(super) fn failover(bench: &Bench) -> Result<Figures, Failure> {
         times.record(began.elapsed());
         cluster.servers.insert(leader, cluster.serve(leader, &addresses[leader])?);
         leader = cluster.ask(leader, &["ls"])?;
+    }
+    Ok(of_latency(times.latency()))
+}
+
+/// The time from `kill -9` of each host of a balanced cluster in turn until a client has the next
+/// acknowledgement of each partition.
+pub(super) fn balanced_failover(bench: &Bench) -> Result<Figures, Failure> {
+    let (mut cluster, mut times) = (Cluster::start(bench, false)?, Recorder::default());
+    let addresses: Vec<_> = cluster.servers.iter().map(|it| it.address().to_owned()).collect();
+    let client = Client::connect(&addresses.join(","), &Options::default()).map_err(failed)?;
+    let (options, mut queues) =
+        (QueueOptions { dedup_ms: 60_000, ..Default::default() }, HashMap::new());
+    for number in 0..200 {
+        let queue = client.declare(&format!("jobs-{number}"), Some(options)).map_err(failed)?;
+        queues.insert(queue.partition(), queue);
+    }
+    let put = || queues.values().try_for_each(|it| client.put(*it, &["job"]).map(drop));
+    for host in (0..HOSTS).cycle().take(if bench.is_quick { 1 } else { KILLS as usize }) {
+        cluster.balance()?;
+        put().map_err(failed)?;
+        let began = Instant::now();
+        drop(cluster.servers.remove(host));
+        put().map_err(failed)?;
+        times.record(began.elapsed());
+        cluster.servers.insert(host, cluster.serve(host, &addresses[host])?);
+        cluster.ask(host, &["ls"])?;
     }
     Ok(of_latency(times.latency()))
 }

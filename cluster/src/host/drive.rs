@@ -1,12 +1,11 @@
 //! The thread of the node, and those that do its jobs.
 
-use super::network::Network;
-use super::proxy::Tunnels;
+use super::network::{Network, Others};
 use super::{runtime, spawn, without_blocking};
 use crate::jobs::{Done, Job, Worker};
 use crate::limits::TICK;
 use crate::node::{Node, Order, Output, Route};
-use crate::wire::Envelope;
+use crate::wire::{Envelope, LayoutId};
 use ringway_gateway::cluster::{Answer, Request};
 use ringway_shards::machine::listeners::Listener;
 use ringway_shards::shedding::Budget;
@@ -28,6 +27,8 @@ pub enum Event {
     Received(Envelope),
     /// The connection to an address has failed, for a reason.
     Unreachable(String, String),
+    /// The shards of this layout have lost their connection to those of the host with this id.
+    Lost(LayoutId, u64),
     Done(Done),
     Ask(Request, Sender<Answer>),
     Stop,
@@ -45,11 +46,11 @@ pub struct Driver {
 
 impl Driver {
     /// Starts the thread, which ends when the node has stopped.
-    pub fn start(mut self, listener: Listener, tunnels: Tunnels) -> io::Result<JoinHandle<()>> {
+    pub fn start(mut self, listener: Listener, others: Others) -> io::Result<JoinHandle<()>> {
         let runtime = runtime()?;
         spawn("cluster", move || {
             let outcome = runtime.block_on(async {
-                self.network.accept(without_blocking(&listener)?, tunnels);
+                self.network.accept(without_blocking(&listener)?, others);
                 let mut ticks = tokio::time::interval(TICK);
                 // A process that was stopped must hear of the leader before it asks for votes.
                 ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -72,6 +73,7 @@ impl Driver {
             match event {
                 Event::Received(envelope) => node.receive(envelope),
                 Event::Unreachable(address, why) => node.unreachable(&address, &why),
+                Event::Lost(layout, id) => node.lost(layout, id),
                 Event::Done(done) => node.done(done),
                 Event::Ask(request, reply) => node.ask(request, reply),
                 Event::Stop => node.stop(),
@@ -93,6 +95,8 @@ impl Driver {
         if *self.routes.borrow() != route {
             match &route {
                 Route::Wait => log::warn!("the cluster has no leader at the moment"),
+                // The node names the partitions.
+                Route::Here if !node.is_leader() => {}
                 Route::Here => log::warn!("this host leads the cluster in term {}", node.vote().0),
                 Route::Leader(address) => log::warn!("{address} leads the cluster"),
                 Route::Refuse(why) => log::error!("{}", why.sentence),

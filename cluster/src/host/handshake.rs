@@ -46,6 +46,8 @@ pub enum Purpose {
     Node = 0,
     /// The bytes of a client.
     Tunnel = 1,
+    /// What the shards of one host have for those of another.
+    Handoffs = 2,
 }
 
 /// How the hosts of a cluster recognize each other.
@@ -107,6 +109,7 @@ impl Credentials {
             }
             [.., 0, _] => Ok(Purpose::Node),
             [.., 1, _] => Ok(Purpose::Tunnel),
+            [.., 2, _] => Ok(Purpose::Handoffs),
             _ => Err(Error::other("the purpose of the connection is unknown")),
         }
     }

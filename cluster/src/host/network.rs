@@ -2,6 +2,7 @@
 //! (u32, little-endian). A slow host only fills its own queue.
 
 use super::drive::Event;
+use super::handoffs::Handoffs;
 use super::handshake::{Credentials, Purpose, Stream, send};
 use super::proxy::Tunnels;
 use crate::limits::{
@@ -16,6 +17,9 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncReadExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+
+/// What serves the connections that are not for the node.
+pub type Others = (Tunnels, Handoffs);
 
 /// The connections of a node.
 pub struct Network {
@@ -36,7 +40,7 @@ impl Network {
     }
 
     /// Accepts connections of other hosts from now on.
-    pub fn accept(&self, listener: TcpListener, tunnels: Tunnels) {
+    pub fn accept(&self, listener: TcpListener, others: Others) {
         let (shared, handshakes) = (self.shared.clone(), Arc::new(Semaphore::new(HANDSHAKES_MAX)));
         tokio::spawn(async move {
             while let Ok(handshake) = handshakes.clone().acquire_owned().await {
@@ -45,7 +49,7 @@ impl Network {
                     tokio::time::sleep(TICK).await;
                     continue;
                 };
-                let served = shared.clone().serve(socket, handshake, tunnels.clone());
+                let served = shared.clone().serve(socket, handshake, others.clone());
                 tokio::spawn(async move {
                     served.await.unwrap_or_else(|why| log::info!("connection of {peer}: {why}"));
                 });
@@ -69,10 +73,12 @@ impl Shared {
         self,
         mut socket: TcpStream,
         handshake: OwnedSemaphorePermit,
-        tunnels: Tunnels,
+        (tunnels, handoffs): Others,
     ) -> io::Result<()> {
-        if self.credentials.greet(&mut socket, Purpose::Node).await? == Purpose::Tunnel {
-            return socket.into_std().map(|socket| tunnels.serve(socket, handshake));
+        match self.credentials.greet(&mut socket, Purpose::Node).await? {
+            Purpose::Tunnel => return socket.into_std().map(|it| tunnels.serve(it, handshake)),
+            Purpose::Handoffs => return socket.into_std().map(|it| handoffs.serve(it, handshake)),
+            Purpose::Node => {}
         }
         let mut stream = BufReader::new(self.credentials.accept(socket).await?);
         drop(handshake);
@@ -138,13 +144,23 @@ async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Envelope> {
     if length > ENVELOPE_BYTES_MAX {
         return Err(Error::other("a message is too long"));
     }
-    let mut bytes = Vec::with_capacity(length).limit(length);
+    Ok(Envelope::decode(bytes::Bytes::from(read_into(stream, Vec::new(), length).await?))?)
+}
+
+/// Reads so many bytes into an empty buffer.
+pub async fn read_into(
+    stream: &mut (impl AsyncRead + Unpin),
+    mut buffer: Vec<u8>,
+    length: usize,
+) -> io::Result<Vec<u8>> {
+    buffer.reserve_exact(length);
+    let mut bytes = buffer.limit(length);
     while bytes.has_remaining_mut() {
         if stream.read_buf(&mut bytes).await? == 0 {
             return Err(ErrorKind::UnexpectedEof.into());
         }
     }
-    Ok(Envelope::decode(bytes::Bytes::from(bytes.into_inner()))?)
+    Ok(bytes.into_inner())
 }
 
 #[cfg(test)]

@@ -1,13 +1,16 @@
 //! Carries out the node's orders for the shards.
 
 use super::drive::Event;
+use super::handoffs::{Bell, Handoffs};
 use super::proxy::Accepting;
 use super::spawn;
 use crate::checkpoint::Checkpoint;
 use crate::jobs::Done;
 use crate::node::Order;
+use crate::wire::Layout;
 use ringway_protocol::{Level, Rejection};
 use ringway_shards::plane::{Plane, PlaneConfig, Ports, Standby, StartError};
+use ringway_shards::remote::Hosts;
 use ringway_shards::replication::Proposer;
 use ringway_shards::users::User;
 use std::io;
@@ -44,9 +47,13 @@ impl Planes {
     }
 
     /// Starts the thread, and returns where it takes orders.
-    pub fn start(self: &Arc<Self>, events: mpsc::Sender<Event>) -> io::Result<Sender<Order>> {
+    pub fn start(
+        self: &Arc<Self>,
+        handoffs: Handoffs,
+        events: mpsc::Sender<Event>,
+    ) -> io::Result<Sender<Order>> {
         let ((to, orders), planes) = (channel(), self.clone());
-        spawn("planes", move || planes.run(&orders, &events)).map(|_| to)
+        spawn("planes", move || planes.run(&orders, &handoffs, &events)).map(|_| to)
     }
 
     pub fn replace_users(&self, users: &[User]) -> Result<(), Rejection> {
@@ -64,16 +71,21 @@ impl Planes {
     fn run(
         &self,
         orders: &Receiver<Order>,
+        handoffs: &Handoffs,
         events: &mpsc::Sender<Event>,
     ) -> Result<(), StartError> {
         let (mut standby, follows) = (None, "the shards were restored, and do not lead");
         for order in orders {
-            let number = match order {
+            let done = match order {
                 Order::Restore(number, checkpoint) => {
                     // The old shards free their memory first.
                     drop(standby.take());
-                    standby = Some(self.restore(&checkpoint)?);
-                    number
+                    standby = self.restore_if_possible(&checkpoint)?;
+                    if standby.is_some() {
+                        Done::Applied(number)
+                    } else {
+                        Done::NotRestored(number)
+                    }
                 }
                 Order::Apply(number, entries) => {
                     let mut sections = Vec::new();
@@ -81,20 +93,26 @@ impl Planes {
                         sections.append(&mut entry.sections()?);
                     }
                     standby.as_ref().expect(follows).apply(sections);
-                    number
+                    Done::Applied(number)
                 }
-                Order::Lead(proposers) => {
-                    self.lead(standby.take().expect(follows), proposers)?;
+                Order::Lead(layout, here, proposers) => {
+                    let standby = standby.take().expect(follows);
+                    self.lead((standby, proposers), (&layout, here), handoffs)?;
+                    continue;
+                }
+                Order::Depose => {
+                    handoffs.close();
+                    self.depose()?;
                     continue;
                 }
             };
             // The node may have stopped.
-            let _ = events.blocking_send(Event::Done(Done::Applied(number)));
+            let _ = events.blocking_send(Event::Done(done));
         }
         Ok(())
     }
 
-    fn restore(&self, checkpoint: &Checkpoint) -> Result<Standby, StartError> {
+    fn depose(&self) -> Result<(), StartError> {
         let deposed = self.current().leading.take();
         if let Some(plane) = deposed {
             for (queue, messages) in plane.stop()?.left_over {
@@ -102,6 +120,22 @@ impl Planes {
             }
             self.let_proxy_accept(true);
         }
+        Ok(())
+    }
+
+    /// If a second set of shards ended the process, a balanced cluster would lose all its hosts.
+    fn restore_if_possible(&self, checkpoint: &Checkpoint) -> Result<Option<Standby>, StartError> {
+        let leads = self.current().leading.is_some();
+        match self.restore(checkpoint) {
+            Err(error) if leads => {
+                log::error!("no standby can run beside the shards that lead: {error}");
+                Ok(None)
+            }
+            outcome => outcome.map(Some),
+        }
+    }
+
+    fn restore(&self, checkpoint: &Checkpoint) -> Result<Standby, StartError> {
         let roster = &checkpoint.roster;
         let (partitions, seed) = (Some(roster.partitions as usize), roster.seed);
         let config = PlaneConfig { partitions, seed, ..self.current().config.clone() };
@@ -113,14 +147,24 @@ impl Planes {
         Ok(standby)
     }
 
-    fn lead(&self, standby: Standby, proposers: Vec<Proposer>) -> Result<(), StartError> {
+    fn lead(
+        &self,
+        (standby, proposers): (Standby, Vec<Proposer>),
+        (layout, here): (&Layout, usize),
+        handoffs: &Handoffs,
+    ) -> Result<(), StartError> {
         self.let_proxy_accept(false);
         let mut current = self.current();
         if let Some(users) = &current.config.users {
             // They may have changed since the shards started.
             standby.plane().replace_users(users).map_err(|why| StartError::Config(why.sentence))?;
         }
-        current.leading = Some(standby.lead(proposers)?);
+        let bells: Vec<Arc<Bell>> = layout.hosts.iter().map(|_| Arc::default()).collect();
+        let addresses = layout.hosts.iter().map(|host| host.shards.clone()).collect();
+        let wakers = bells.iter().map(|bell| bell.clone().into()).collect();
+        let (plane, remotes) = standby.lead(proposers, &Hosts { addresses, here, wakers })?;
+        current.leading = Some(plane);
+        handoffs.open((layout, here), remotes, &bells);
         Ok(())
     }
 

@@ -212,7 +212,7 @@ impl Proxy {
 }
 
 impl Tunnels {
-    /// Connects a tunnel with the shards of this host, if it leads.
+    /// Connects a tunnel with the shards of this host, if they serve.
     pub fn serve(self, socket: std::net::TcpStream, handshake: OwnedSemaphorePermit) {
         let Self(proxy, runtime) = self;
         runtime.spawn(async move {

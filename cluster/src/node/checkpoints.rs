@@ -59,6 +59,7 @@ impl Node {
             cluster: xxh3_64_with_seed(&self.now.to_le_bytes(), self.config.run).max(1),
             members: vec![Member { id: self.id(), address, is_voter: true, ..Member::default() }],
             removed: Vec::new(),
+            is_balanced: false,
             ..log.checkpoint.as_ref().map_or(of_folder, |before| before.roster.clone())
         };
         self.begin_checkpoint((log.last() + 1, log.state.term as u32 + 1), roster);
@@ -98,7 +99,7 @@ impl Node {
         if is_ahead {
             self.restart_core();
         }
-        self.shards.note_checkpoint(self.log().base());
+        self.standby.note_checkpoint(self.log().base());
         receiving.into_iter().for_each(|receiving| self.ask_for(receiving));
         if is_founding {
             if self.excluded.take() == Some(status::OUTDATED) {

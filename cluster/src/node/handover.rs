@@ -2,7 +2,6 @@
 //! is full or stalled. The shards first answer the requests that they have carried out.
 
 use super::Node;
-use super::serving::Role;
 use crate::limits::{ELECTION_TICKS, PARTING_TICKS, REPEAT_TICKS};
 
 /// A move of the lead that has begun.
@@ -19,6 +18,8 @@ impl Node {
     /// Begins the end of the process.
     pub fn stop(&mut self) {
         self.stopped_at.get_or_insert(self.now);
+        self.report_now();
+        self.leave_layout();
     }
 
     /// Returns true if the process can end. An old leader waits for the next, which may need its
@@ -26,7 +27,7 @@ impl Node {
     pub fn has_stopped(&self) -> bool {
         let is_needed = match self.handover {
             Some(Handover { to, is_asked, .. }) => to.is_some() || !is_asked,
-            None => self.is_leader(),
+            None => self.is_leader() || self.leading.is_some(),
         };
         self.stopped_at.is_some_and(|at| !is_needed || self.now - at > 2 * REPEAT_TICKS)
     }
@@ -39,8 +40,13 @@ impl Node {
 
     /// Returns true if a member can take over now.
     pub(super) fn can_lead(&self, id: u64) -> bool {
+        self.may_lead(id) && self.has_caught_up(id)
+    }
+
+    /// Returns true if a member votes and stays, and its disk works.
+    pub(super) fn may_lead(&self, id: u64) -> bool {
         let stays = self.roster.member(id).is_some_and(|it| it.is_voter && !it.is_leaving);
-        stays && self.has_good_disk(id) && self.has_caught_up(id)
+        stays && self.has_good_disk(id)
     }
 
     /// Returns the other member that can take over soonest.
@@ -61,13 +67,11 @@ impl Node {
             log::warn!("the disk is full or stalled, so another host will lead");
             self.move_lead(to);
         }
-        if let Role::Leading(leading) = &self.shards.role {
-            let is_full = |id| self.report_of(id).is_full;
-            let has_room = self.roster.has_majority(|id| self.is_reachable(id) && !is_full(id));
-            let is_any_full = self.roster.voters().any(|voter| is_full(voter.id));
-            let refuses = is_full(self.id()) || (is_any_full && !has_room);
-            leading.shards.iter().for_each(|shard| shard.set_full(refuses));
-        }
+        let is_full = |id| self.report_of(id).is_full;
+        let has_room = self.roster.has_majority(|id| self.is_reachable(id) && !is_full(id));
+        let is_any_full = self.roster.voters().any(|voter| is_full(voter.id));
+        let refuses = is_full(self.id()) || (is_any_full && !has_room);
+        self.known.layout.iter_mut().for_each(|layout| layout.is_full = refuses);
     }
 
     pub(super) fn hand_over(&mut self) {
@@ -84,12 +88,10 @@ impl Node {
         if self.now < at || is_asked {
             return;
         }
-        if let Role::Leading(leading) = &self.shards.role {
-            leading.shards.iter().for_each(|shard| shard.stop());
-            if self.now < at + PARTING_TICKS && !leading.shards.iter().all(|it| it.has_ended()) {
-                return;
-            }
-            self.shards.role = Role::Outdated;
+        self.end_layout(at);
+        self.end_layout_if_due();
+        if !self.layouts.sharers.is_empty() {
+            return;
         }
         to.into_iter().for_each(|to| self.core.transfer_leader(to));
         self.handover = Some(Handover { to, at, is_asked: true });

@@ -7,6 +7,7 @@
 use super::Node;
 use crate::limits::{REPEAT_TICKS, SILENT_TICKS};
 use crate::wire::{Body, Envelope, Report};
+use ringway_shards::remote;
 
 /// Another host.
 #[derive(Debug, Default)]
@@ -60,6 +61,10 @@ impl Node {
         id == self.id() || heard_at.is_some_and(|at| self.now - at < SILENT_TICKS)
     }
 
+    pub(super) fn run_of(&self, id: u64) -> u64 {
+        if id == self.id() { self.config.run } else { self.peers.get(&id).map_or(0, |it| it.run) }
+    }
+
     /// Returns the id of the leader, unless there is none or it is out of reach.
     pub(super) fn leader(&self) -> Option<u64> {
         // The core of a host that cannot ask for votes does not forget a leader by itself.
@@ -89,6 +94,16 @@ impl Node {
             disk_bytes: files.map(|file| file.bytes).sum(),
             clients: self.config.clients.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            shards: self.config.shards.clone(),
+            handoffs: remote::VERSION,
+            is_ready: self.standby.is_ready() && self.stopped_at.is_none(),
+            hears: self
+                .roster
+                .members
+                .iter()
+                .map(|it| it.id)
+                .filter(|id| self.is_reachable(*id))
+                .collect(),
         }
     }
 

@@ -1,7 +1,9 @@
 //! What operators ask a node for. A request waits until it has taken effect, or its time is over.
 
 use super::Node;
-use crate::limits::{MAJORITY_TICKS, PARTING_TICKS, SILENT_TICKS};
+use super::forwarding::Asker;
+use crate::limits::{ANSWER_TICKS, MAJORITY_TICKS, PARTING_TICKS, SILENT_TICKS};
+use crate::roster::Roster;
 use crate::wire::{Body, Join};
 use ringway_gateway::cluster::{Answer, Refusal, Request};
 use ringway_proto::JoinClusterRequest;
@@ -13,7 +15,9 @@ use std::sync::mpsc::Sender;
 #[derive(Debug)]
 pub struct Pending {
     request: Request,
-    reply: Sender<Answer>,
+    pub asker: Asker,
+    /// Its number, if it was passed on to the leader.
+    pub forwarded: Option<u64>,
     asked_at: u64,
     /// When the node last did something for it.
     tried_at: Option<u64>,
@@ -29,13 +33,29 @@ fn conflict(sentence: impl Into<String>) -> Refusal {
 impl Node {
     /// Takes a request of an operator.
     pub fn ask(&mut self, request: Request, reply: Sender<Answer>) {
-        self.requests.push(Pending { request, reply, asked_at: self.now, tried_at: None });
+        let forwarded = self.forward(&request);
+        self.add_request(request, Asker::Here(reply), forwarded);
+    }
+
+    pub(super) fn add_request(&mut self, request: Request, asker: Asker, forwarded: Option<u64>) {
+        self.requests.push(Pending {
+            request,
+            asker,
+            forwarded,
+            asked_at: self.now,
+            tried_at: None,
+        });
     }
 
     pub(super) fn answer_requests(&mut self) {
         for mut pending in std::mem::take(&mut self.requests) {
             let is_late = self.now - pending.asked_at > MAJORITY_TICKS;
-            let answer = match self.carry_out(&pending.request, &mut pending.tried_at) {
+            let progress = match (pending.forwarded, &pending.request) {
+                (None, request) => self.carry_out(request, &mut pending.tried_at),
+                (Some(_), Request::Status) => Ok(self.now - pending.asked_at >= ANSWER_TICKS),
+                (Some(_), _) => Ok(false),
+            };
+            let answer = match progress {
                 Ok(true) => Ok(self.status()),
                 Ok(false) if is_late && !self.checkpoints.is_founding => {
                     Err(self.too_late(&pending.request))
@@ -46,8 +66,7 @@ impl Node {
                 }
                 Err(refusal) => Err(refusal),
             };
-            // The client may be gone.
-            let _ = pending.reply.send(answer);
+            self.answer(pending.asker, answer);
         }
     }
 
@@ -63,8 +82,9 @@ impl Node {
     }
 
     fn fail(&mut self, why: &str, has_failed: impl Fn(&Request) -> bool) {
-        for pending in self.requests.extract_if(.., |pending| has_failed(&pending.request)) {
-            let _ = pending.reply.send(Err(conflict(why)));
+        let failed = self.requests.extract_if(.., |pending| has_failed(&pending.request));
+        for pending in failed.collect::<Vec<_>>() {
+            self.answer(pending.asker, Err(conflict(why)));
         }
     }
 
@@ -87,11 +107,15 @@ impl Node {
             },
             Request::Init => self.found(tried_at),
             Request::Join(join) => self.join(join, tried_at),
-            Request::Leave(_) | Request::Lead(_) if !self.is_leader() => {
+            Request::Leave(_) | Request::Lead(_) | Request::Balance if !self.is_leader() => {
                 Err((Code::Draining, self.refusal().sentence.to_owned()))
             }
             Request::Leave(leave) => self.leave(&leave.member, tried_at),
             Request::Lead(lead) => self.lead(&lead.member),
+            Request::Balance => {
+                self.layouts.returns_at.clear();
+                Ok(self.note_balance(true))
+            }
         }
     }
 
@@ -166,10 +190,19 @@ impl Node {
     fn lead(&mut self, address: &str) -> Progress {
         let ids = self.members_at(address).map_err(conflict)?;
         if ids.contains(&self.id()) {
-            return Ok(true);
+            return Ok(self.note_balance(false));
         }
         let to = ids.into_iter().find(|id| self.can_lead(*id) && self.handover.is_none());
+        let to = to.filter(|_| self.note_balance(false));
         Ok(to.inspect(|to| self.move_lead(*to)).is_some())
+    }
+
+    /// Returns true when the roster says whether the cluster is balanced.
+    fn note_balance(&mut self, is_balanced: bool) -> bool {
+        if self.roster.is_balanced != is_balanced && self.may_change_roster() {
+            self.propose_roster(&Roster { is_balanced, ..self.roster.clone() });
+        }
+        self.roster.is_balanced == is_balanced
     }
 
     fn too_late(&self, request: &Request) -> Refusal {

@@ -31,7 +31,7 @@ pub const MOVED: Rejection = unavailable(
 /// What happens to the connections of clients.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Route {
-    /// They wait for an election.
+    /// They wait for an election, or for the layout that follows it.
     Wait,
     /// The shards of this host serve them.
     Here,
@@ -47,7 +47,8 @@ impl Node {
         let may_wait = self.roster.cluster != 0 && self.now - self.led_at < MAJORITY_TICKS;
         match self.leader().and_then(|leader| self.address_of(leader)) {
             _ if self.excluded.is_some() => Route::Refuse(self.refusal()),
-            Some(_) if self.is_leader() => Route::Here,
+            Some(_) if self.is_leader() || self.place().is_some() => Route::Here,
+            Some(_) if self.expects_layout() => Route::Wait,
             Some(address) => Route::Leader(address.clone()),
             None if may_wait => Route::Wait,
             None => Route::Refuse(self.refusal()),
@@ -70,6 +71,7 @@ impl Node {
             term: self.core.raft.term,
             leader: leader.cloned().unwrap_or_default(),
             members: members.map(|member| self.status_of(member)).collect(),
+            balanced: self.roster.is_balanced,
         }
     }
 
@@ -100,7 +102,10 @@ impl Node {
             (_, true) => "stalled",
             _ => "ok",
         };
+        let layout = self.known.layout.as_ref().filter(|_| self.have_all_begun());
+        let partitions = layout.map(|it| it.partitions_of(member.id, self.roster.partitions));
         ClusterMember {
+            partitions: partitions.unwrap_or_default(),
             address: member.address.clone(),
             id: format!("{:016x}", member.id),
             role: role.to_owned(),

@@ -1,11 +1,12 @@
 //! Producers and consumers, which use every host that believes to lead, and judge the replies.
 //!
-//! Replies of an old leader can arrive after those of a new one. So they are ordered by the term
+//! Replies of an old leader can arrive after those of a new one. So they are ordered by the layout
 //! and the clock of the leader that has carried out the request.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringway_checker::chance::Chance;
+use ringway_cluster::wire::LayoutId;
 use ringway_protocol::request::{Producer, Put, Range, Take, encode_settle};
 use ringway_protocol::{
     Attribute, GroupId, Kind, LeaseId, QueueId, QueueOptions, Records, Request, Split, frame,
@@ -25,8 +26,8 @@ const KEYS: u64 = 5 * PARTITIONS as u64;
 const LEASE_MS: u64 = 2_500;
 const MESSAGES_MAX: u64 = 20;
 
-/// A term, and milliseconds of its leader's clock.
-type Moment = (u64, u64);
+/// A layout, and milliseconds of the clock of the partition's leader in it.
+type Moment = (LayoutId, u64);
 
 #[derive(Clone, Copy, Debug)]
 pub struct Delivery {
@@ -38,7 +39,7 @@ pub struct Delivery {
 }
 
 pub enum Reply {
-    Stored { message: u64, sequence: u64, term: u64 },
+    Stored { message: u64, sequence: u64, layout: LayoutId },
     Delivered(Delivery),
     Acknowledged(Delivery),
 }
@@ -48,8 +49,8 @@ pub struct Clients {
     pub puts_no_more: bool,
     /// How many messages each partition has confirmed. The next one is repeated until it has, too.
     confirmed: [u64; PARTITIONS],
-    /// The term in which each message was confirmed.
-    stored: BTreeMap<u64, u64>,
+    /// The layout in which each message was confirmed.
+    stored: BTreeMap<u64, LayoutId>,
     sequences: BTreeMap<u64, u64>,
     /// By key.
     deliveries: BTreeMap<u64, BTreeMap<Moment, Delivery>>,
@@ -70,7 +71,7 @@ impl Clients {
     pub fn request(
         &mut self,
         (partition, store): (usize, &mut Store),
-        (term, now): (u64, Now),
+        (layout, now): (LayoutId, Now),
         chance: &mut Chance,
     ) -> Option<Reply> {
         let choice = Some(chance.below(60)).filter(|choice| *choice < 8)?;
@@ -83,16 +84,16 @@ impl Clients {
                 Some(Reply::Stored {
                     message,
                     sequence: put((store, queue), (number, message), now),
-                    term,
+                    layout,
                 })
             }
-            0..=4 => take((store, queue), term, now).map(Reply::Delivered),
+            0..=4 => take((store, queue), layout, now).map(Reply::Delivered),
             _ => {
                 // Some consumers fail.
                 let delivery = self.working[partition].pop().filter(|_| !chance.once_in(15))?;
                 self.done.insert(delivery.message);
                 let is_settled = acknowledge((store, queue), delivery.lease, now);
-                let is_valid = term >= delivery.at.0 && now.ms() < delivery.at.1 + LEASE_MS;
+                let is_valid = layout >= delivery.at.0 && now.ms() < delivery.at.1 + LEASE_MS;
                 assert!(is_settled || !is_valid, "the lease of {delivery:?} has ended early");
                 is_settled.then_some(Reply::Acknowledged(delivery))
             }
@@ -101,9 +102,9 @@ impl Clients {
 
     pub fn receive(&mut self, reply: Reply) {
         match reply {
-            Reply::Stored { message, sequence, term } => {
+            Reply::Stored { message, sequence, layout } => {
                 self.check_sequence(message, sequence);
-                self.stored.entry(message).or_insert(term);
+                self.stored.entry(message).or_insert(layout);
                 let confirmed = &mut self.confirmed[message as usize % PARTITIONS];
                 *confirmed = (message / PARTITIONS as u64 + 1).max(*confirmed);
             }
@@ -121,15 +122,15 @@ impl Clients {
     }
 
     /// A new leader must have what earlier ones have confirmed.
-    pub fn check_kept(&self, term: u64, messages: &BTreeSet<u64>) {
-        for (message, _) in self.stored.iter().filter(|(_, stored)| **stored <= term) {
+    pub fn check_kept(&self, layout: LayoutId, messages: &BTreeSet<u64>) {
+        for (message, _) in self.stored.iter().filter(|(_, stored)| **stored < layout) {
             assert!(messages.contains(message) || self.done.contains(message), "{message} is lost");
         }
     }
 
     /// Returns the number of messages.
     pub fn check_all_delivered(&self) -> u64 {
-        self.check_kept(u64::MAX, &BTreeSet::new());
+        self.check_kept((u64::MAX, 0), &BTreeSet::new());
         self.stored.len() as u64
     }
 
@@ -171,7 +172,7 @@ fn put((store, queue): (&mut Store, QueueId), (number, message): (u64, u64), now
     stored.first_sequence()
 }
 
-fn take((store, queue): (&mut Store, QueueId), term: u64, now: Now) -> Option<Delivery> {
+fn take((store, queue): (&mut Store, QueueId), layout: LayoutId, now: Now) -> Option<Delivery> {
     let (group, lease_ms, mut taken) = (GroupId::DEFAULT, LEASE_MS as u32, Taken::new());
     let take = Take {
         queue,
@@ -185,7 +186,7 @@ fn take((store, queue): (&mut Store, QueueId), term: u64, now: Now) -> Option<De
     store.take(&take, now, &mut taken).expect("the queue exists");
     let first = taken.runs.first()?;
     let (sequence, deliveries) = (first.run.first_sequence, first.run.deliveries);
-    let (message, at) = (message_of(&first.slice), (term, now.ms()));
+    let (message, at) = (message_of(&first.slice), (layout, now.ms()));
     Some(Delivery { message, sequence, deliveries, lease: taken.lease, at })
 }
 

@@ -28,13 +28,10 @@ impl World {
                 self.delays_ms[victim] = chance.pick(&[30, 300, 2_000]);
                 self.loss = Rate(chance.pick(&[0, 10_000, 200_000]));
             }
-            12 => {
-                self.hosts[leader.unwrap_or(any)].ask(Request::Lead(MoveLeaderRequest { member }))
-            }
+            12 => self.ask_any(Request::Lead(MoveLeaderRequest { member })),
             13 => {
                 self.left_ms = self.shared.now_ms;
-                self.hosts[leader.unwrap_or(any)]
-                    .ask(Request::Leave(LeaveClusterRequest { member }));
+                self.ask_any(Request::Leave(LeaveClusterRequest { member }));
             }
             14 if chance.once_in(2) => self.outdate(victim),
             14 => {

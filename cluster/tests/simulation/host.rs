@@ -10,7 +10,7 @@ use std::task::Waker;
 use raft::eraftpb::MessageType;
 use ringway_cluster::jobs::{Done, Job, Worker, Write};
 use ringway_cluster::node::{Node, NodeConfig, Order};
-use ringway_cluster::wire::{Body, Envelope};
+use ringway_cluster::wire::{Body, Envelope, LayoutId};
 use ringway_gateway::cluster::Request;
 use ringway_proto::ClusterStatus;
 use ringway_shards::storage::StorageError;
@@ -47,8 +47,7 @@ struct Process {
     node: Node,
     worker: Worker,
     jobs: [VecDeque<Job>; Job::WORKERS],
-    /// With the terms in which they were given.
-    orders: VecDeque<(u64, Order)>,
+    orders: VecDeque<Order>,
     inbox: Vec<Envelope>,
     shards: Shards,
     /// How long a tick takes by the clock of this host, and when the next one is.
@@ -94,12 +93,19 @@ impl Host {
         self.process.as_ref().map(|process| process.node.status())
     }
 
-    pub fn served_term(&self) -> Option<u64> {
-        self.process.as_ref()?.shards.served_term()
+    pub fn served_layout(&self) -> Option<LayoutId> {
+        self.process.as_ref()?.shards.served_layout()
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.process.as_ref().is_some_and(|process| process.shards.are_empty())
+    pub fn empty_partitions(&self) -> usize {
+        self.process.as_ref().map_or(0, |process| process.shards.empty_partitions())
+    }
+
+    /// Breaks the connection of the shards to those of the host with this address, if there is one.
+    pub fn lose_shards_of(&mut self, address: &str) {
+        let Some(Process { node, shards, .. }) = &mut self.process else { return };
+        let host = shards.hosts.iter().find(|host| host.0 == address && host.1 != self.id);
+        shards.served_layout().zip(host).into_iter().for_each(|(it, host)| node.lost(it, host.1));
     }
 
     pub fn ask(&mut self, request: Request) {
@@ -169,12 +175,8 @@ impl Host {
         }
         let mut process = self.process.take().unwrap_or_else(|| self.start(shared));
         process.shards.serve(shared);
-        if let Some((term, order)) = process.orders.pop_front_if(|_| shared.chance.once_in(2)) {
-            process
-                .shards
-                .obey(order, term, shared)
-                .into_iter()
-                .for_each(|it| process.node.done(it));
+        if let Some(order) = process.orders.pop_front_if(|_| shared.chance.once_in(2)) {
+            process.shards.obey(order, shared).into_iter().for_each(|it| process.node.done(it));
         }
         if shared.now_ms >= self.stalled_until_ms {
             process.use_disk(shared.now_ms < self.full_until_ms, shared);
@@ -186,7 +188,7 @@ impl Host {
         }
         let (output, (term, _)) = (process.node.advance(Waker::noop()), process.node.vote());
         output.jobs.into_iter().for_each(|job| process.jobs[job.worker()].push_back(job));
-        process.orders.extend(output.orders.into_iter().map(|order| (term, order)));
+        process.orders.extend(output.orders);
         if process.node.is_leader() {
             assert!(!self.is_outdated, "an outdated host leads");
             let first = *shared.leaders.entry(term).or_insert(self.id);
@@ -216,7 +218,7 @@ impl Host {
             folder: folder.clone(),
             address: self.address.clone(),
             clients: String::new(),
-            shards,
+            shards: vec![String::new(); shards],
             sizes: SIZES,
             piece_bytes: chance.pick(&[1, 1 << 20]),
             run: chance.between(1, u64::MAX),

@@ -30,7 +30,11 @@ fn clusters_keep_what_they_have_acknowledged() {
     }
     println!("{seeds} seeds: {happened:#?}");
     let expected = ["checkpoints", "erased disks", "outdated disks", "pieces", "torn writes"];
-    for what in expected.into_iter().chain(["hosts that left", "replaced entries"]) {
+    for what in expected.into_iter().chain([
+        "hosts that left",
+        "replaced entries",
+        "followers that led partitions",
+    ]) {
         assert!(seeds < 60 || happened.contains_key(what), "there were no {what}");
     }
 }

@@ -5,12 +5,13 @@ use std::task::Waker;
 
 use prost::Message as _;
 use raft::eraftpb::{Entry, Message, MessageType};
+use ringway_checker::chance::Rate;
 use ringway_cluster::jobs::Worker;
 use ringway_cluster::node::{Node, NodeConfig};
 use ringway_cluster::roster::Roster;
 use ringway_cluster::wire::{Body, END, Envelope, Piece, Raft};
 use ringway_gateway::cluster::Request;
-use ringway_proto::LeaveClusterRequest;
+use ringway_proto::{LeaveClusterRequest, MoveLeaderRequest};
 use ringway_shards::storage::folder::Folder;
 use ringway_shards::storage::inspect::Snapshot;
 use ringway_shards::storage::replicated::MEMBERS;
@@ -35,6 +36,67 @@ fn a_leader_with_a_bad_disk_hands_over_and_delays_no_put_afterwards() {
     }
 }
 
+/// Returns a cluster in which three hosts lead a partition each, and one of them that follows.
+fn balanced(seed: u64) -> (World, usize) {
+    let mut world = World::new(seed, None);
+    world.until("the cluster is whole", World::is_whole);
+    world.ask_any(Request::Balance);
+    world.until("it is balanced", |world| world.serving().len() == 3);
+    world.pass(1_000);
+    let follower = world.serving().into_iter().find(|host| Some(*host) != world.leader());
+    (world, follower.expect("two of them follow"))
+}
+
+#[test]
+fn partitions_move_away_from_a_host_that_fails_and_return_later() {
+    let faults: [fn(&mut World, usize); 5] = [
+        |world, host| world.hosts[host].crash(0, &mut world.shared),
+        |world, host| world.hosts[host].stop(),
+        |world, host| world.hosts[host].paused_until_ms = world.shared.now_ms + 3_000,
+        |world, host| world.hosts[host].stalled_until_ms = world.shared.now_ms + 4_000,
+        |world, host| world.hosts[host].full_until_ms = world.shared.now_ms + 6_000,
+    ];
+    for (seed, fault) in (1..=10).zip(faults.into_iter().cycle()) {
+        let (mut world, follower) = balanced(seed);
+        let before = world.shared.layout();
+        fault(&mut world, follower);
+        world.pass(6_000);
+        let next = (before.0, before.1 + 1);
+        assert!(world.shared.layout() == next && !world.serving().contains(&follower), "{seed}");
+        world.pass(15_000);
+        assert_eq!(world.shared.layout(), next, "seed {seed}: it returns too early");
+        world.until("it is balanced again", |world| world.serving().len() == 3);
+    }
+}
+
+#[test]
+fn a_layout_outlasts_lost_messages_and_ends_on_request() {
+    for seed in 1..=4 {
+        let (mut world, follower) = balanced(seed);
+        let (before, entries) = (world.shared.layout(), world.shared.states.len());
+        world.loss = Rate(20_000);
+        world.pass(20_000);
+        assert!(world.shared.layout() == before && world.shared.states.len() > entries + 100);
+        world.heal();
+        let member = world.hosts[follower].address.clone();
+        world.hosts[follower].ask(Request::Lead(MoveLeaderRequest { member }));
+        world.pass(40_000);
+        assert_eq!((world.leader(), world.serving()), (Some(follower), vec![follower]));
+    }
+}
+
+#[test]
+fn followers_that_do_not_reach_each_other_do_not_lead_together() {
+    let (mut world, one) = balanced(1);
+    let others = (0..world.hosts.len()).filter(|host| Some(*host) != world.leader());
+    world.cut.extend(others.flat_map(|other| [(one, other), (other, one)]).collect::<Vec<_>>());
+    world.pass(15_000);
+    let layout = world.shared.layout();
+    world.pass(70_000);
+    assert!(world.shared.layout().1 <= layout.1 + 1, "the attempts do not end");
+    assert!(!world.serving().contains(&one) || world.serving().len() == 2);
+}
+
 #[test]
 fn a_host_stays_while_the_cluster_needs_it_after_a_failure() {
     for seed in 1..=6 {
@@ -55,8 +117,15 @@ fn a_checkpoint_ends_later_entries_of_an_earlier_leader() {
     let folder = Arc::new(Folder::open(path.path(), 1, (0, [7, 7])).expect("it is empty"));
     let mut worker = Worker::new(folder.clone(), SIZES.log_bytes);
     let (address, clients) = Default::default();
-    let config =
-        NodeConfig { folder, address, clients, shards: 1, sizes: SIZES, piece_bytes: 1, run: 1 };
+    let config = NodeConfig {
+        folder,
+        address,
+        clients,
+        shards: vec![String::new()],
+        sizes: SIZES,
+        piece_bytes: 1,
+        run: 1,
+    };
     let mut node = Node::open(config).expect("it is empty");
     // Returns the index of the checkpoint, and the number of entries after it.
     let mut receive = |from, body| {

@@ -5,6 +5,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use ringway_cluster::jobs::Done;
 use ringway_cluster::node::Order;
+use ringway_cluster::wire::{Layout, LayoutId};
 use ringway_protocol::request::{Browse, MessageState};
 use ringway_protocol::{GroupId, Level, QueueOptions};
 use ringway_shards::path::partitions::Partitions;
@@ -23,86 +24,120 @@ const START_MS: u64 = 1_800_000_000_000;
 
 pub struct Shards {
     partitions: Partitions,
+    /// The standby, and the last entry that it has applied.
     stores: Vec<Stores>,
-    /// The last entry that was applied.
     index: u64,
     /// What the clock of this host adds to the time of the run.
     ahead_ms: u64,
-    /// While they lead: for each shard its proposer, and replies with their positions.
-    leading: Vec<(Proposer, VecDeque<(u64, Reply)>)>,
-    term: u64,
+    leading: Vec<Leading>,
+    layout: LayoutId,
+    /// The addresses and ids of the hosts of that layout.
+    pub hosts: Vec<(String, u64)>,
+}
+
+struct Leading {
+    number: usize,
+    stores: Stores,
+    proposer: Proposer,
+    /// With their positions.
+    replies: VecDeque<(u64, Reply)>,
 }
 
 impl Shards {
     pub fn new(shards: usize, skew_ms: u64) -> Self {
         let (partitions, ahead_ms) = (Partitions::new(PARTITIONS, shards), START_MS + skew_ms);
-        Self { partitions, stores: Vec::new(), index: 0, ahead_ms, leading: Vec::new(), term: 0 }
+        let (stores, index, leading, layout, hosts) = Default::default();
+        Self { partitions, stores, index, ahead_ms, leading, layout, hosts }
     }
 
-    pub fn served_term(&self) -> Option<u64> {
-        self.leading.first().filter(|(proposer, _)| !proposer.is_deposed()).map(|_| self.term)
+    pub fn served_layout(&self) -> Option<LayoutId> {
+        self.leading.first().filter(|it| !it.proposer.is_deposed()).map(|_| self.layout)
     }
 
-    pub fn are_empty(&self) -> bool {
-        self.stores.iter().all(|stores| stores.messages() == 0)
+    /// Returns the number of partitions that these shards lead and that have no message.
+    pub fn empty_partitions(&self) -> usize {
+        let empty = self.leading.iter().filter(|it| it.stores.messages() == 0);
+        empty.map(|it| it.stores.partitions().of_shard(it.number).count()).sum()
     }
 
-    pub fn obey(&mut self, order: Order, term: u64, shared: &mut Shared) -> Option<Done> {
+    pub fn obey(&mut self, order: Order, shared: &mut Shared) -> Option<Done> {
         match order {
+            Order::Restore(number, _) if !self.leading.is_empty() && shared.chance.once_in(30) => {
+                self.stores.clear();
+                return Some(Done::NotRestored(number));
+            }
             Order::Restore(number, checkpoint) => {
-                let defaults = QueueOptions { level: Level::Replicated, ..QueueOptions::default() };
-                let config = StoreConfig::for_checkpoints(defaults, checkpoint.roster.seed);
-                let new = |shard| Stores::new(self.partitions, shard, config);
+                let new = |shard| new_stores(self.partitions, shard, checkpoint.roster.seed);
                 self.stores = (0..self.partitions.shards()).map(new).collect();
-                self.leading.clear();
                 let now = self.now(shared);
                 self.all().for_each(|store| store.begin_ids_at(now.ns / NS_PER_NUMBER, now));
                 let sections = checkpoint.sections().map(|it| it.expect("it is intact"));
                 self.apply(checkpoint.index, sections.collect(), shared);
-                Some(Done::Applied(number))
+                return Some(Done::Applied(number));
             }
             Order::Apply(number, entries) => {
                 for entry in entries {
                     self.apply(self.index + 1, entry.sections().expect("it is intact"), shared);
                 }
-                Some(Done::Applied(number))
+                return Some(Done::Applied(number));
             }
-            Order::Lead(proposers) => {
-                shared.clients.check_kept(term, &self.state().iter().map(|it| it.0).collect());
-                let last_ms = self.all().map(|store| store.time_ns() / 1_000_000).max();
-                self.ahead_ms += (last_ms.unwrap_or(0) + 1).saturating_sub(self.now(shared).ms());
-                let now = self.now(shared);
-                for store in self.all() {
-                    store.tell_time(now);
-                    store.lead();
-                    store.continue_ids_at(now.ns / NS_PER_NUMBER);
-                    store.record_changes();
-                }
-                self.leading = proposers.into_iter().map(|it| (it, VecDeque::new())).collect();
-                self.term = term;
-                None
-            }
+            Order::Lead(layout, here, proposers) => self.lead((&layout, here), proposers, shared),
+            Order::Depose => self.leading.clear(),
         }
+        None
+    }
+
+    fn lead(
+        &mut self,
+        (layout, here): (&Layout, usize),
+        proposers: Vec<Proposer>,
+        shared: &mut Shared,
+    ) {
+        assert!(self.leading.is_empty(), "the last shards were not deposed");
+        shared.clients.check_kept(layout.id(), &self.state().iter().map(|it| it.0).collect());
+        for partition in layout.partitions_of(layout.hosts[here].id, PARTITIONS as u32) {
+            let is_first = shared.led.insert((layout.id(), partition));
+            assert!(is_first, "partition {partition} has two leaders in {layout:?}");
+        }
+        shared.count(if here == 0 { "layouts" } else { "followers that led partitions" });
+        let last_ms = self.all().map(|store| store.time_ns() / 1_000_000).max();
+        self.ahead_ms += (last_ms.unwrap_or(0) + 1).saturating_sub(self.now(shared).ms());
+        let now = self.now(shared);
+        for (index, (before, proposer)) in self.stores.drain(..).zip(proposers).enumerate() {
+            let number = layout.first_shard(here) + index;
+            let mut stores = new_stores(layout.partitions(PARTITIONS), number, 0);
+            stores.adopt(number, (before, index));
+            for store in stores.iter_mut() {
+                store.tell_time(now);
+                store.lead();
+                store.continue_ids_at(now.ns / NS_PER_NUMBER);
+                store.record_changes();
+            }
+            self.leading.push(Leading { number, stores, proposer, replies: VecDeque::new() });
+        }
+        self.layout = layout.id();
+        self.hosts = layout.hosts.iter().map(|host| (host.address.clone(), host.id)).collect();
     }
 
     /// One turn of each shard of a leader.
     pub fn serve(&mut self, shared: &mut Shared) {
         let now = self.now(shared);
-        let is_old = shared.leaders.last_key_value().is_some_and(|(term, _)| *term > self.term);
+        let is_old = shared.layout() > self.layout;
         let delivers_at_once = is_old && shared.bug == Some(Bug::OldLeaderDelivers);
-        for (shard, (proposer, replies)) in self.leading.iter_mut().enumerate() {
-            let stores = &mut self.stores[shard];
+        for Leading { number: shard, stores, proposer, replies } in &mut self.leading {
             proposer.note_committed(stores, |_| {});
             stores.tell_time(now);
             stores.expire(now);
-            for partition in self.partitions.of_shard(shard).filter(|_| !proposer.must_stop()) {
+            for partition in stores.partitions().of_shard(*shard).filter(|_| !proposer.must_stop())
+            {
                 let Shared { clients, chance, .. } = shared;
-                match clients.request((partition, stores.at(partition)), (self.term, now), chance) {
+                match clients.request((partition, stores.at(partition)), (self.layout, now), chance)
+                {
                     Some(reply @ Reply::Delivered(_)) if delivers_at_once => clients.receive(reply),
                     reply => replies.extend(reply.map(|it| (stores.journal().appended(), it))),
                 }
             }
-            proposer.propose(shard, stores, || now.ns);
+            proposer.propose(*shard, stores, || now.ns);
             while let Some((_, reply)) =
                 replies.pop_front_if(|it| it.0 <= stores.journal().committed())
             {
@@ -155,4 +190,9 @@ impl Shards {
         let wall_ms = shared.now_ms + self.ahead_ms;
         Now { ns: wall_ms * 1_000_000, wall_ms }
     }
+}
+
+fn new_stores(partitions: Partitions, shard: usize, seed: u64) -> Stores {
+    let defaults = QueueOptions { level: Level::Replicated, ..QueueOptions::default() };
+    Stores::new(partitions, shard, StoreConfig::for_checkpoints(defaults, seed))
 }

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
 use ringway_checker::chance::{Chance, Rate};
-use ringway_cluster::wire::Envelope;
+use ringway_cluster::wire::{Envelope, LayoutId};
 use ringway_gateway::cluster::Request;
 use ringway_proto::JoinClusterRequest;
 
 use crate::clients::Clients;
 use crate::host::Host;
+use crate::shards::PARTITIONS;
 
 /// Faults in each run.
 const FAULTS: u32 = 25;
@@ -36,10 +37,17 @@ pub struct Shared {
     pub states: BTreeMap<u64, u64>,
     /// The id of the leader of each term.
     pub leaders: BTreeMap<u64, u64>,
+    /// The partitions that have got a leader in each layout.
+    pub led: BTreeSet<(LayoutId, u32)>,
     counts: Counts,
 }
 
 impl Shared {
+    /// Returns the newest layout that a host has begun.
+    pub fn layout(&self) -> LayoutId {
+        self.led.last().map_or((0, 0), |it| it.0)
+    }
+
     pub fn count(&mut self, what: &'static str) {
         *self.counts.entry(what).or_default() += 1;
     }
@@ -63,9 +71,9 @@ pub struct World {
 impl World {
     /// Creates a cluster of one host, which the others begin to join.
     pub fn new(seed: u64, bug: Option<Bug>) -> Self {
-        let (clients, states, leaders, counts) = Default::default();
+        let (clients, states, leaders, led, counts) = Default::default();
         let chance = Chance::new(seed);
-        let mut shared = Shared { now_ms: 0, chance, bug, clients, states, leaders, counts };
+        let mut shared = Shared { now_ms: 0, chance, bug, clients, states, leaders, led, counts };
         let count = shared.chance.pick(&[3, 3, 5]);
         let hosts = (0..count).map(|number| Host::new(number, &mut shared)).collect();
         let (cut, loss, left_ms, in_flight) = Default::default();
@@ -80,7 +88,12 @@ impl World {
     /// Panics if a rule is broken.
     pub fn run(seed: u64, bug: Option<Bug>) -> Counts {
         let mut world = Self::new(seed, bug);
+        // Half of the runs are balanced most of the time.
+        let balances = seed.is_multiple_of(2);
         for _ in 0..FAULTS {
+            if balances {
+                world.ask_any(Request::Balance);
+            }
             let pause = world.shared.chance.pick(&[20, 300, 1_000, 2_000, 4_000]);
             world.pass(pause);
             world.cause_fault();
@@ -88,7 +101,11 @@ impl World {
         world.heal();
         world.until("the cluster is whole", Self::is_whole);
         world.shared.clients.puts_no_more = true;
-        let is_empty = |world: &Self| world.leader().is_some_and(|it| world.hosts[it].is_empty());
+        let is_empty = |world: &Self| {
+            let newest = Some(world.shared.layout());
+            let serving = world.hosts.iter().filter(|host| host.served_layout() == newest);
+            serving.map(Host::empty_partitions).sum::<usize>() == PARTITIONS
+        };
         world.until("the queues are empty", is_empty);
         world.shared.counts.insert("messages", world.shared.clients.check_all_delivered());
         world.shared.counts.insert("leaders", world.shared.leaders.len() as u64);
@@ -111,10 +128,23 @@ impl World {
         }
     }
 
-    /// Returns the host that serves in the newest term.
+    /// Returns the leader of the newest term, if it serves.
     pub fn leader(&self) -> Option<usize> {
-        let (term, _) = self.shared.leaders.last_key_value()?;
-        self.hosts.iter().position(|host| host.served_term() == Some(*term))
+        let (term, id) = self.shared.leaders.last_key_value()?;
+        let serves = |host: &Host| host.served_layout().is_some_and(|it| it.0 == *term);
+        self.hosts.iter().position(|host| host.id == *id && serves(host))
+    }
+
+    /// Returns the hosts that lead partitions in the newest layout.
+    pub fn serving(&self) -> Vec<usize> {
+        let serves = |host: &usize| self.hosts[*host].served_layout() == Some(self.shared.layout());
+        (0..self.hosts.len()).filter(serves).collect()
+    }
+
+    /// Sends a request to a host that leads partitions, if there is one.
+    pub fn ask_any(&mut self, request: Request) {
+        let serving = Some(self.serving()).filter(|it| !it.is_empty()).unwrap_or(vec![0]);
+        self.hosts[self.shared.chance.pick(&serving)].ask(request);
     }
 
     /// Returns true if exactly the current hosts vote.
@@ -152,6 +182,9 @@ impl World {
     fn send(&mut self, from: usize, address: &str, envelope: &Envelope) {
         let to = self.hosts.iter().position(|host| host.address == address).expect("a host");
         let chance = &mut self.shared.chance;
+        if self.cut.contains(&(from, to)) && chance.once_in(20) {
+            self.hosts[from].lose_shards_of(address);
+        }
         if self.cut.contains(&(from, to)) || chance.happens(self.loss) {
             return;
         }

@@ -20,6 +20,7 @@ pub async fn serve(
         "JoinCluster" => Request::Join(messages.only().await?),
         "LeaveCluster" => Request::Leave(messages.only().await?),
         "MoveLeader" => Request::Lead(messages.only().await?),
+        "BalanceCluster" => messages.only().await.map(|()| Request::Balance)?,
         "RecoverCluster" => Request::Recover(messages.only().await?),
         _ => return Err(unknown()),
     };

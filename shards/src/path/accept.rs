@@ -149,8 +149,9 @@ impl<W: World> Shard<W> {
     fn assign(&mut self, listener: u32, socket: W::Socket) {
         let is_shared = self.config.shared_listener.is_some_and(|first| listener >= first);
         if is_shared && self.life < Life::Stopping {
-            let shard = self.listeners.next_shard;
-            self.listeners.next_shard = (shard + 1) % self.handoffs.shards();
+            let local = self.handoffs.local();
+            let shard = local.start + self.listeners.next_shard;
+            self.listeners.next_shard = (self.listeners.next_shard + 1) % local.len();
             if shard != self.config.shard {
                 self.handoffs.signal(shard, Handoff::Connection(socket));
                 return;

@@ -35,12 +35,15 @@ impl UserId {
     /// A client that may do everything: it has shown the server's token, or there is no token and
     /// no user.
     pub const CLIENT: UserId = UserId(2);
+    /// A user of another host of the cluster that this one does not know. It has no permission.
+    pub const STRANGER: UserId = UserId(u16::MAX);
     /// The number of the first user of [`users`](crate::users).
     const FIRST: u16 = 3;
 
     /// Returns the id of a user with this number; `None` if the number is too large.
     pub fn numbered(number: usize) -> Option<Self> {
-        u16::try_from(number).ok()?.checked_add(Self::FIRST).map(Self)
+        let user = u16::try_from(number).ok()?.checked_add(Self::FIRST).map(Self);
+        user.filter(|user| *user != Self::STRANGER)
     }
 
     /// Returns the number of a user, which counts from 0; `None` for other clients.

@@ -27,7 +27,8 @@ impl Stores {
     pub fn new(partitions: Partitions, shard: usize, config: StoreConfig) -> Self {
         let mut numbers: Vec<usize> = partitions.of_shard(shard).collect();
         if numbers.is_empty() {
-            numbers.push(shard);
+            // Its ids must differ from those of all partitions.
+            numbers.push(shard.max(partitions.count()).min(u8::MAX.into()));
         }
         // Each host of a cluster must be able to hold what another one with more shards has made.
         let is_replicated = config.defaults.level == Level::Replicated;
@@ -46,6 +47,17 @@ impl Stores {
         };
         let stores = numbers.into_iter().map(make).collect();
         Self { partitions, stores, journal, turn: 0 }
+    }
+
+    /// Replaces the stores of `shard` by those that `before` has for the same partitions, and drops
+    /// its others. `before` belongs to the shard `owner`, which has had all of these partitions.
+    pub fn adopt(&mut self, shard: usize, (before, owner): (Self, usize)) {
+        for (partition, mut store) in before.partitions.of_shard(owner).zip(before.stores) {
+            if self.partitions.shard(partition) == shard {
+                store.share_journal(self.journal.clone());
+                *self.at(partition) = store;
+            }
+        }
     }
 
     /// Returns which shard runs which partition.

@@ -169,17 +169,6 @@ pub fn first_id_number() -> u64 {
     (clock::wall_ns() / NS_PER_NUMBER).max(FIRST_NUMBER)
 }
 
-/// The shards' addresses that clients should use; empty texts if the shards have no addresses.
-pub(super) fn advertised(config: &PlaneConfig, addresses: &[SocketAddr]) -> Vec<String> {
-    let text = |address: &SocketAddr| match &config.advertise {
-        Some(host) => format!("{host}:{}", address.port()),
-        None => address.to_string(),
-    };
-    let mut texts: Vec<_> = addresses.iter().map(text).collect();
-    texts.resize(config.shards, String::new());
-    texts
-}
-
 /// Logs a warning if the budget is smaller than the configured one.
 pub(super) fn warn_of_less_memory(config: &PlaneConfig, budget_bytes: u64) {
     let limit = memory_use::limit(MemoryUse::open().usage());

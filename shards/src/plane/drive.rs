@@ -74,9 +74,9 @@ pub async fn drive(
     let mut shard = Shard::new(start.config, world, start.handoffs, start.stats);
     shard.listen_to(commands);
     start.gateway.iter().for_each(|gateway| shard.open_gateway(&**gateway));
-    if restore(&mut shard, start.source, &ready).is_none() {
+    let Some(mut shard) = restore(shard, start.source, start.gateway.as_deref(), &ready) else {
         return Vec::new();
-    }
+    };
     loop {
         let turn = shard.turn();
         if shard.life() == Life::Stopped {
@@ -99,10 +99,11 @@ pub async fn drive(
 /// Brings the queues of a shard into their last state. Returns `None` if it must not serve, for
 /// example because another shard has failed to start.
 fn restore(
-    shard: &mut Shard<LinuxWorld>,
+    mut shard: Shard<LinuxWorld>,
     source: Source,
+    gateway: Option<&dyn Gateway>,
     ready: &SyncSender<Result<Restored, Refusal>>,
-) -> Option<()> {
+) -> Option<Shard<LinuxWorld>> {
     match source {
         Source::Nothing => ready.send(Ok(Restored::default())).ok()?,
         Source::Data(data) => {
@@ -121,10 +122,15 @@ fn restore(
                 applied.expect("the leader has made these changes to the same state");
             }
             ready.send(Ok(shard.restored(feed.created_ms))).ok()?;
-            shard.begin_to_serve(feed.begin.recv().ok()?);
+            let (begin, place) = feed.begin.recv().ok()?;
+            if let Some(place) = place {
+                shard = shard.moved_to(place);
+                gateway.into_iter().for_each(|gateway| shard.open_gateway(gateway));
+            }
+            shard.begin_to_serve(begin);
         }
     }
-    Some(())
+    Some(shard)
 }
 
 fn refuse(ready: &SyncSender<Result<Restored, Refusal>>, why: Refusal) -> Vec<(String, u64)> {

@@ -51,6 +51,17 @@ impl Ports {
         Ok(Self { shared, own: own.collect::<Result<_, _>>()? })
     }
 
+    /// Returns the shards' addresses that clients should use; empty texts if the shards have none.
+    pub fn advertised(&self, config: &PlaneConfig) -> Vec<String> {
+        let text = |address: SocketAddr| match &config.advertise {
+            Some(host) => format!("{host}:{}", address.port()),
+            None => address.to_string(),
+        };
+        let mut texts: Vec<_> = self.own.iter().map(Listener::address).map(text).collect();
+        texts.resize(config.shards, String::new());
+        texts
+    }
+
     /// Returns other handles of the same sockets.
     ///
     /// # Errors

@@ -1,12 +1,14 @@
 //! The shards of a host that follows the leader of a cluster. They apply its changes, as a start
-//! applies those of a data directory, and become a [`Plane`] if this host is elected.
+//! applies those of a data directory, and become a [`Plane`] if this host has to lead.
 
 use super::data::{Begin, Destination, Known};
 use super::drive::Source;
 use super::start::Starting;
 use super::{Plane, PlaneConfig, Ports, StartError, first_id_number};
 use crate::machine::clock;
+use crate::machine::linux::LinuxSocket;
 use crate::path::queue::ids::NS_PER_NUMBER;
+use crate::remote::{self, Hosts, Place, Remote};
 use crate::replication::Proposer;
 use bytes::Bytes;
 use std::path::{Path, PathBuf};
@@ -15,11 +17,14 @@ use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
 /// Changes with their partitions.
 pub type Sections = Vec<(u16, Bytes)>;
 
+/// What a shard needs to lead. It gets another place if other hosts lead partitions too.
+type Lead = (Begin, Option<Place<LinuxSocket>>);
+
 /// Shards that apply changes and serve no clients. Dropping it stops them.
 pub struct Standby {
     // Declared first, so that the shards end before the plane joins them.
     feeds: Vec<SyncSender<Sections>>,
-    begins: Vec<Sender<Begin>>,
+    begins: Vec<Sender<Lead>>,
     starting: Starting,
 }
 
@@ -32,7 +37,7 @@ pub struct Feed {
     /// Ends when the shard has to lead or to stop.
     pub sections: Receiver<Sections>,
     /// Tells the shard to lead.
-    pub begin: Receiver<Begin>,
+    pub begin: Receiver<Lead>,
 }
 
 impl Standby {
@@ -74,23 +79,35 @@ impl Standby {
         &self.starting.plane
     }
 
-    /// Lets the shards serve clients, and propose their changes to the cluster.
+    /// Lets the shards serve clients, and propose their changes to the cluster. Also returns what
+    /// connects them with each of the other `hosts`.
     ///
     /// # Errors
     /// When a shard's thread was lost.
-    pub fn lead(mut self, proposers: Vec<Proposer>) -> Result<Plane, StartError> {
+    pub fn lead(
+        mut self,
+        proposers: Vec<Proposer>,
+        hosts: &Hosts,
+    ) -> Result<(Plane, Vec<Remote>), StartError> {
         self.feeds.clear();
         let mut restored = self.starting.await_shards(None)?;
         // The clock of this host may be behind that of the last leader.
         clock::continue_from(restored.iter().map(|restored| restored.time_ns).max().unwrap_or(0));
         let first_id_number = first_id_number().max(clock::monotonic_ns() / NS_PER_NUMBER);
-        let (known, plane) = (Known::of_all(&mut restored), self.starting.plane);
+        let (known, mut plane) = (Known::of_all(&mut restored), self.starting.plane);
+        let (mut places, mut remotes) = (Vec::new().into_iter(), Vec::new());
+        if hosts.addresses.len() > 1 {
+            let doorbells: Vec<_> = plane.shards.iter().map(|it| it.doorbell.clone()).collect();
+            let all = remote::connect(hosts, plane.partitions.count(), (&doorbells, &plane.users));
+            plane.stats = all.0[0].stats.clone();
+            (places, remotes) = (all.0.into_iter(), all.1);
+        }
         for ((begin, shard), proposer) in self.begins.iter().zip(&plane.shards).zip(proposers) {
             proposer.wake_with(shard.doorbell.clone());
             let destination = Destination::Cluster { proposer, first_id_number };
             // A shard that has ended meanwhile is reported when its thread is joined.
-            let _ = begin.send(Begin { destination, known: known.clone() });
+            let _ = begin.send((Begin { destination, known: known.clone() }, places.next()));
         }
-        Ok(plane)
+        Ok((plane, remotes))
     }
 }

@@ -92,7 +92,7 @@ impl Starting {
             token: config.token.clone(),
             users: users.table(),
             audit: config.audit.clone(),
-            addresses: config::advertised(config, &shard_addresses),
+            addresses: ports.advertised(config),
             heartbeat_ms: config.heartbeat_ms as u32,
             connection_puts_max: config.connection_puts_max,
             proxy: config.proxy.clone(),
@@ -105,7 +105,7 @@ impl Starting {
             gateway_ports,
             partitions: config.partitions(),
             cpus,
-            users: users.into(),
+            users: Arc::new(users.into()),
             data: None,
         };
         let budget = Arc::new(Budget::new(config.memory_budget()));

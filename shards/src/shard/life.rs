@@ -73,6 +73,8 @@ impl<W: World> Shard<W> {
             return true;
         }
         self.life == Life::Stopping
+            // Other hosts may still have requests of their last connections.
+            && !self.handoffs.has_remote()
             && self.connections.is_empty()
             && self.closing.is_empty()
             && !self.listeners.any_armed()

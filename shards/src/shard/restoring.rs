@@ -1,9 +1,11 @@
 //! Restores the queues of a shard from the data directory, or from the leader of a cluster.
 
-use super::{Shard, read_clocks};
+use super::{Shard, ShardConfig, read_clocks};
+use crate::path::dispatch::Reception;
 use crate::path::operations::among::Change;
 use crate::path::queue::{GroupsOfPart, Store};
 use crate::plane::data::{Begin, Destination, Known, Restored};
+use crate::remote::Place;
 use crate::storage::StorageError;
 use crate::storage::folder::{Folder, StoredFile};
 use crate::storage::recovery::{Progress, recover};
@@ -50,6 +52,21 @@ impl<W: World> Shard<W> {
         }
         self.performer.data_created_ms = Some(created_ms);
         Restored { last: Vec::new(), known, time_ns }
+    }
+
+    /// Returns the shard as part of a plane on several hosts. It keeps the queues of its partitions
+    /// there, and has no gateway yet.
+    pub(crate) fn moved_to(self, place: Place<W::Socket>) -> Self {
+        let Self { world, config, performer, lanes, .. } = self;
+        let Place { partitions, addresses, handoffs, stats } = place;
+        let (before, number) = (config.shard, handoffs.local().start + config.shard);
+        stats[number].cpu.set(performer.stats().cpu.get());
+        let reception = Reception { addresses, ..config.reception };
+        let config = ShardConfig { shard: number, partitions, reception, ..config };
+        let mut shard = Self::new(config, world, handoffs, stats);
+        shard.performer.stores.adopt(number, (performer.stores, before));
+        (shard.lanes, shard.performer.data_created_ms) = (lanes, performer.data_created_ms);
+        shard
     }
 
     /// Begins to serve the restored queues, and stores their changes.

@@ -44,6 +44,7 @@ impl<W: World> Shard<W> {
         if let Some(proposer) = &mut self.proposer {
             proposer.propose(self.config.shard, &mut self.performer.stores, || self.world.now_ns());
             self.performer.not_stored = refusal(proposer.is_full(), proposer.is_behind());
+            self.handoffs.note_renames(self.performer.stats().renames.get());
             return;
         }
         let Self { log: Some(log), performer, world, .. } = self else {

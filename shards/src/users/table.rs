@@ -103,7 +103,7 @@ pub struct Table {
     by_name: HashMap<Arc<str>, UserId>,
     /// By the first bytes of the token's hash.
     by_token: HashMap<[u8; 8], UserId>,
-    /// What the users' queues may hold, beside the quotas of the plane.
+    /// The quotas of the plane, and what the users' queues may hold.
     pub(crate) quotas: Option<Quotas>,
 }
 
@@ -116,6 +116,11 @@ impl Table {
     #[inline]
     pub(super) fn get(&self, user: UserId) -> Option<&Arc<Account>> {
         self.accounts.get(user.number()?)?.as_ref()
+    }
+
+    /// Returns the users by their names.
+    pub(crate) fn by_name(&self) -> &HashMap<Arc<str>, UserId> {
+        &self.by_name
     }
 
     /// Returns true if there is a user of this name.
@@ -152,7 +157,8 @@ impl Registry {
     /// # Errors
     /// See [`Registry::replace`].
     pub fn new(users: Option<&[User]>, quotas: Quotas) -> Result<Self, Rejection> {
-        let mut registry = Self { table: Arc::default(), quotas };
+        let table = Arc::new(Table { quotas: Some(quotas.clone()), ..Table::default() });
+        let mut registry = Self { table, quotas };
         if let Some(users) = users {
             registry.replace(users)?;
         }

@@ -108,6 +108,9 @@ struct Settings {
     /// Use a cluster of 3 or 5 hosts, each in a network namespace
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=7))]
     hosts: u16,
+    /// Let all hosts of the cluster lead partitions before each fault
+    #[arg(long)]
+    balanced: bool,
     /// The program that serves [default: `ringway` beside this one]
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,

@@ -47,7 +47,9 @@ fn a_cluster_keeps_the_contract_while_hosts_fail() {
     if !Command::new("unshare").args(trial).output().is_ok_and(|it| it.status.success()) {
         return println!("skipped: this user cannot create network namespaces with `ip`");
     }
-    let (good, said) =
-        run(&["--hosts", "3", "--clients", "2", "--duration", "25s", "--every", "300ms"]);
-    assert!(good, "{said}");
+    let cluster = ["--hosts", "3", "--clients", "2", "--duration", "20s", "--every", "300ms"];
+    for more in [&[][..], &["--balanced"]] {
+        let (good, said) = run(&[&cluster, more].concat());
+        assert!(good, "{said}");
+    }
 }

@@ -46,6 +46,11 @@ fn hosts_need_the_secret_and_users_their_permissions() {
     let has = |text| fs::read_to_string(&audit).is_ok_and(|log| log.contains(text));
     until("the audit log has it", || has("127.0.0.9") && has("cluster-join"));
 
+    // The shards of both hosts connect with TLS too.
+    assert!(cluster.ask(1, &with(&watcher, "balance")).one_line(1).contains("'administer'"));
+    cluster.ask(1, &with(&admin, "balance")).well();
+    assert!(curl(&format!("https://{second}:7311/metrics"), &flags).contains("member_partitions"));
+
     // Users that have changed while a host followed count when it leads.
     command(format!("token revoke watcher --users {users}"));
     cluster.servers[1].as_mut().expect("it runs").next_line_with("the users were read again");

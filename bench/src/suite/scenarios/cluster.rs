@@ -19,8 +19,17 @@ const ONE: Replicated = Replicated {
     run: LoadRun { wait: "block", ..LoadRun::ROUND_TRIP },
     in_memory: false,
     watched: 0,
+    is_balanced: false,
 };
 const MANY: Replicated = Replicated { run: LoadRun { wait: "block", ..BATCHES }, ..ONE };
+/// Each request goes to the shard that leads its queue.
+const ROUTED: &[&str] = &["--shard-aware", "--queues", "3"];
+const ROUTED_BATCHES: Replicated =
+    Replicated { run: LoadRun { load_flags: ROUTED, connections: 6, ..MANY.run }, ..ONE };
+const ROUTED_JOBS: Replicated = Replicated {
+    run: LoadRun { op: "put-take", load_flags: ROUTED, connections: 48, pipeline: 64, ..ONE.run },
+    ..ONE
+};
 const MEGABYTE: LoadRun = LoadRun { batch: 20, message_bytes: 50_000, ..ONE.run };
 /// As many messages on their way as ours has.
 const QUORUM: PeerRun = PeerRun {
@@ -87,6 +96,47 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         &[stated("the same: CPU time of the leader for a message", ServerCpuNsPerMessage)],
     )
     .beside(&Replicated { watched: 1, ..MANY }),
+    Scenario::new(
+        "cluster, balanced, single operations",
+        &Replicated { is_balanced: true, ..ROUTED_JOBS },
+        &[
+            stated("balanced: put, take and acknowledge, one by one", MessagesPerSecond),
+            stated("the same: CPU time of the log's leader for a message", ServerCpuNsPerMessage),
+        ],
+    )
+    .beside(&ROUTED_JOBS),
+    Scenario::new(
+        "cluster, balanced, batches",
+        &Replicated { is_balanced: true, ..ROUTED_BATCHES },
+        &[
+            stated("balanced: put, batches of 256", MessagesPerSecond),
+            stated("the same: CPU time of the log's leader for a message", ServerCpuNsPerMessage),
+        ],
+    )
+    .beside(&ROUTED_BATCHES),
+    Scenario::new(
+        "cluster, balanced, one at a time",
+        &Replicated {
+            run: LoadRun { load_flags: &["--route", "other"], ..ONE.run },
+            is_balanced: true,
+            ..ONE
+        },
+        &[stated("balanced: put to a queue that another host leads, one at a time: p50", P50Ns)],
+    )
+    .beside(&ONE),
+    Scenario::new(
+        "cluster, balanced, failover",
+        &Part::new("failover", cluster::balanced_failover),
+        &[
+            row(
+                "balanced: from kill -9 of any host until all partitions confirm: p99",
+                P99Ns,
+                AtMost(2e9),
+            ),
+            stated("the same: p50", P50Ns),
+        ],
+    )
+    .once(),
     Scenario::new(
         "cluster, failover",
         &Part::new("failover", cluster::failover),

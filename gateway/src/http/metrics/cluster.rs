@@ -9,8 +9,11 @@ use ringway_proto::ClusterMember;
 
 type Row = (&'static str, &'static str, fn(&ClusterMember) -> u64);
 
-const ROWS: [Row; 5] = [
+const ROWS: [Row; 6] = [
     ("ringway_member_leads", "1 for the leader.", |it| (it.role == "leader").into()),
+    ("ringway_member_partitions", "Partitions that the member leads.", |it| {
+        it.partitions.len() as u64
+    }),
     ("ringway_member_reachable", "1 if the leader hears the member.", |it| it.reachable.into()),
     ("ringway_member_lag", "Entries by which the member's log is behind.", |it| it.lag),
     ("ringway_member_disk_ok", "1 unless the disk is full or stalled.", |it| {

@@ -6,6 +6,7 @@ use crate::limits::HANDOFF_SLOTS;
 use crate::stats::ShardStats;
 use rtrb::{Consumer, Producer};
 use std::collections::VecDeque;
+use std::task::Waker;
 
 /// The two ends that one shard has of the rings to and from another shard.
 #[derive(Debug)]
@@ -28,6 +29,8 @@ pub(super) struct Link<S> {
     pub(super) surplus: isize,
     /// Whether anything was pushed since the last decision whether to wake the other shard.
     pub(super) pushed: bool,
+    /// Wakes the task that empties the ring, if the other shard is on another host.
+    pub(super) remote: Option<Waker>,
 }
 
 /// The surplus of buffers from another shard at which none is returned yet: two batches are being
@@ -48,6 +51,7 @@ impl<S> Link<S> {
             signals,
             surplus: 0,
             pushed: false,
+            remote: None,
         }
     }
 

@@ -7,32 +7,27 @@
 //! next batch, and returns surplus buffers. So buffers circulate, and none is allocated in the
 //! steady state. If a ring is full, the connection that needs it has to wait. Nothing is dropped,
 //! and no shard spins.
-//!
-//! An entry consists of 24 bytes and a frame:
-//! ```text
-//!  0      8       16         20      21         24
-//!  | peer | queue | released | waits | identity | header, body
-//!  | u64  | u64   | u32      | u8    | 24 bits  | the reply's or the request's own bytes
-//! ```
-//! [`Entry`] explains the fields. The first bit of `waits` is [`Entry::waits`], and the second one
-//! is [`Entry::pushed`].
 
 mod arrivals;
+mod entry;
 mod link;
 mod promise;
 
-use crate::limits::{HANDOFF_BATCH_BYTES, HANDOFF_BUFFER_BYTES_MAX, HANDOFF_SLOTS};
+use crate::limits::{HANDOFF_BATCH_BYTES, HANDOFF_BUFFER_BYTES_MAX, HANDOFF_SLOTS, REMOTE_SLOTS};
 use crate::path::journal::Journal;
 use crate::path::origin::Identity;
-use crate::path::perform::Performed;
 use crate::path::queue::Late;
 use crate::stats::ShardStats;
+use entry::request_prefix;
+pub use entry::{
+    ENTRY_BYTES, Entry, complete_entry, entry_prefix, first_entry, mark_pushed, set_identity,
+};
 use link::{Link, SURPLUS_MAX};
 pub use promise::Promise;
-use ringway_protocol::{
-    BlobId, Code, Frame, HEADER_BYTES, Header, Kind, LeaseId, QueueId, Rejection, copy, reply,
-};
-use rtrb::RingBuffer;
+use ringway_protocol::{BlobId, Code, Frame, LeaseId, QueueId, Rejection, copy};
+use rtrb::{Consumer, Producer, RingBuffer};
+use std::ops::Range;
+use std::task::Waker;
 
 /// What one shard can send to another.
 #[derive(Debug)]
@@ -68,111 +63,6 @@ pub enum Handoff<S> {
 pub const NO_SUCH_SHARD: Rejection =
     Rejection::new(Code::NoSuchQueue, "no shard of this plane can own that queue");
 
-/// Bytes of an entry before its frame.
-pub const ENTRY_BYTES: usize = 24;
-
-/// One entry of a batch.
-#[derive(Clone, Copy, Debug)]
-pub struct Entry<'a> {
-    /// The connection or the operation on the shard that has sent the request.
-    pub peer: u64,
-    /// The user and the interface of a request.
-    pub identity: Identity,
-    /// In a reply that delivers a lease, the queue to which the messages return if the peer is
-    /// gone. Otherwise 0.
-    pub queue: u64,
-    /// In a request, the bytes that were promised to the peer for the reply. In a reply, the
-    /// promised bytes that become free: all of them, unless a subscription keeps some for its
-    /// credit.
-    pub released: u32,
-    /// Whether these bytes are promised to a take that may wait, or to a subscription.
-    pub waits: bool,
-    /// Whether the frame comes from a subscription and answers no request.
-    pub pushed: bool,
-    /// The request or the reply.
-    pub frame: Frame<'a>,
-    /// The encoded frame.
-    pub frame_bytes: &'a [u8],
-}
-
-impl Entry<'_> {
-    /// Returns the queue and the lease that this reply delivers, if it delivers any.
-    pub fn delivered(&self) -> Option<(QueueId, LeaseId)> {
-        let lease = self.frame.body.first_chunk().map_or(0, |lease| u64::from_le_bytes(*lease));
-        (self.queue != 0).then_some((QueueId(self.queue), LeaseId(lease)))
-    }
-}
-
-/// The offset of `released` in an entry, and the two bits of `waits`.
-const RELEASED_AT: usize = 16;
-const WAITS: u8 = 1;
-const PUSHED: u8 = 2;
-
-/// Appends the first 24 bytes of an entry. The caller must append the frame.
-#[inline]
-pub fn entry_prefix(out: &mut Vec<u8>, peer: u64, queue: u64, released: u32, waits: bool) {
-    let mut prefix = [0; ENTRY_BYTES];
-    prefix[..8].copy_from_slice(&peer.to_le_bytes());
-    prefix[8..16].copy_from_slice(&queue.to_le_bytes());
-    prefix[RELEASED_AT..20].copy_from_slice(&released.to_le_bytes());
-    prefix[20] = u8::from(waits) * WAITS;
-    out.extend_from_slice(&prefix);
-}
-
-/// Appends the first 24 bytes of a request's entry. The caller must append the frame.
-#[inline]
-fn request_prefix(out: &mut Vec<u8>, (peer, identity): (u64, Identity), promise: Promise) {
-    let start = out.len();
-    entry_prefix(out, peer, 0, promise.bytes as u32, promise.waits);
-    out[start + 21..start + ENTRY_BYTES].copy_from_slice(&identity.to_bits().to_le_bytes()[..3]);
-}
-
-/// Marks the entry that begins at `start` as one that answers no request.
-#[inline]
-pub fn mark_pushed(batch: &mut [u8], start: usize) {
-    batch[start + 20] |= PUSHED;
-}
-
-/// Completes the entry that begins at `start`, after its frame was written. What changes depends on
-/// the outcome of the request:
-///
-/// - If messages were delivered, the entry gets their queue.
-/// - If a subscription was created or changed, it keeps the part of the promise that its credit
-///   needs.
-/// - If the request waits, the entry is removed.
-/// - If the request broke the protocol, the entry gets a goodbye frame for the connection.
-pub fn complete_entry(batch: &mut Vec<u8>, start: usize, performed: Performed) {
-    match performed {
-        Performed::Answered => {}
-        Performed::Delivered(queue) => {
-            batch[start + 8..start + 16].copy_from_slice(&queue.0.to_le_bytes());
-        }
-        Performed::Promising(more) => {
-            let at = start + RELEASED_AT..start + RELEASED_AT + 4;
-            let promised = u32::from_le_bytes(batch[at.clone()].try_into().expect("4 bytes"));
-            // For an operation, the difference is negative, since nothing was promised to it.
-            let released = (i64::from(promised) - more).max(0) as u32;
-            batch[at].copy_from_slice(&released.to_le_bytes());
-        }
-        Performed::Waiting(_) => batch.truncate(start),
-        Performed::Broken(why) => reply::refused(batch, Kind::Goodbye, (0, 0), why),
-    }
-}
-
-/// Returns the first entry of a batch, and the remaining bytes.
-#[inline]
-pub fn first_entry(batch: &[u8]) -> Option<(Entry<'_>, &[u8])> {
-    let (prefix, rest) = batch.split_first_chunk::<ENTRY_BYTES>()?;
-    let word = |at: usize| u64::from_le_bytes(prefix[at..at + 8].try_into().expect("8 bytes"));
-    let header = Header::decode(rest.first_chunk::<HEADER_BYTES>().expect("an entry has a frame"));
-    let (frame_bytes, rest) = rest.split_at(HEADER_BYTES + header.length as usize);
-    let frame = Frame { header, body: &frame_bytes[HEADER_BYTES..] };
-    let (peer, queue, released) = (word(0), word(8), word(16) as u32);
-    let (waits, pushed) = (prefix[20] & WAITS != 0, prefix[20] & PUSHED != 0);
-    let identity = Identity::from_bits((word(16) >> 40) as u32);
-    Some((Entry { peer, identity, queue, released, waits, pushed, frame, frame_bytes }, rest))
-}
-
 /// Creates a buffer for batches. It has its full capacity from the start: unused pages cost
 /// nothing, and growing would copy the used ones.
 fn new_buffer() -> Vec<u8> {
@@ -190,6 +80,10 @@ pub struct Handoffs<S> {
     unsent: bool,
     /// The lowest journal position for which replies wait.
     committing: Option<u64>,
+    /// The shards of this host.
+    local: Range<usize>,
+    /// The renames of this shard for which other hosts were woken.
+    renames: u64,
 }
 
 impl<S> Handoffs<S> {
@@ -204,8 +98,48 @@ impl<S> Handoffs<S> {
             ends[low][high] = Some(Link::new(to_high, from_high));
             ends[high][low] = Some(Link::new(to_low, from_low));
         }
-        let with = |links| Self { links, spare: Vec::new(), unsent: false, committing: None };
+        let with = |links| {
+            let (spare, unsent, committing, renames) = Default::default();
+            Self { links, spare, unsent, committing, local: 0..shards, renames }
+        };
         ends.into_iter().map(with).collect()
+    }
+
+    /// Adds a shard of another host, before all known ones or after them. `waker` is woken when
+    /// something was sent to it. Returns the other ends of its rings.
+    pub fn add_remote(
+        &mut self,
+        is_first: bool,
+        waker: Waker,
+    ) -> (Consumer<Handoff<S>>, Producer<Handoff<S>>) {
+        let ((to, sent), (arriving, from)) =
+            (RingBuffer::new(HANDOFF_SLOTS), RingBuffer::new(REMOTE_SLOTS));
+        let mut link = Link::new(to, from);
+        link.remote = Some(waker);
+        self.links.insert(if is_first { 0 } else { self.links.len() }, Some(link));
+        let shift = usize::from(is_first);
+        self.local = self.local.start + shift..self.local.end + shift;
+        (sent, arriving)
+    }
+
+    /// Returns the numbers of the shards of this host.
+    #[inline]
+    pub fn local(&self) -> Range<usize> {
+        self.local.clone()
+    }
+
+    /// Returns true if the plane has shards on other hosts.
+    #[inline]
+    pub fn has_remote(&self) -> bool {
+        self.local.len() < self.links.len()
+    }
+
+    /// Lets other hosts learn at once that this shard has renamed so many queues.
+    #[inline]
+    pub fn note_renames(&mut self, renames: u64) {
+        if std::mem::replace(&mut self.renames, renames) != renames {
+            self.links.iter().flatten().flat_map(|link| &link.remote).for_each(Waker::wake_by_ref);
+        }
     }
 
     /// Returns the number of shards of the plane.
@@ -318,8 +252,8 @@ impl<S> Handoffs<S> {
     }
 
     /// Pushes batches and signals into the rings. A batch or signal that finds no room, or has to
-    /// wait for a commit, is kept for the next call. Calls `ring` for each shard that got
-    /// something.
+    /// wait for a commit, is kept for the next call. Calls `ring` for each shard of this host that
+    /// got something, with its index among them.
     pub fn flush(&mut self, journal: &Journal, stats: &ShardStats, mut ring: impl FnMut(usize)) {
         let committed = journal.committed();
         if !self.has_unsent(committed) {
@@ -339,7 +273,10 @@ impl<S> Handoffs<S> {
             }
             link.return_surplus(&mut self.spare);
             if std::mem::take(&mut link.pushed) {
-                ring(shard);
+                match &link.remote {
+                    Some(waker) => waker.wake_by_ref(),
+                    None => ring(shard - self.local.start),
+                }
             }
             self.unsent |= !done;
         }

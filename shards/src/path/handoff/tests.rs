@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::path::origin::Interface;
-use ringway_protocol::Kind;
+use ringway_protocol::{HEADER_BYTES, Header, Kind};
 
 fn frame(body: &[u8]) -> Frame<'_> {
     let mut header = Header::request(Kind::Echo, 0, 9);

@@ -16,6 +16,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use ringway_protocol::{Code, QueueId, QueueName, Rejection};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::catalog::Queue;
 use super::{Store, Timer};
@@ -75,6 +76,8 @@ impl Rule {
 #[derive(Clone, Debug)]
 pub struct Quotas {
     rules: Arc<[Rule]>,
+    /// A hash of each rule.
+    names: Arc<[u64]>,
     /// By shard, then by quota.
     usage: Arc<[Box<[Usage]>]>,
 }
@@ -103,7 +106,8 @@ impl Quotas {
             return Err(Rejection::new(Code::InvalidOption, sentence));
         }
         let usage = (0..shards).map(|_| rules.iter().map(|_| Usage::default()).collect()).collect();
-        Ok(Self { rules: rules.into(), usage })
+        let names = rules.iter().map(|rule| xxh3_64(format!("{rule:?}").as_bytes())).collect();
+        Ok(Self { rules: rules.into(), names, usage })
     }
 
     /// Returns these quotas and those of users: how many bytes the queues in these scopes may hold.
@@ -124,6 +128,16 @@ impl Quotas {
             return Ok(current.clone());
         }
         Self::of_rules(rules, self.usage.len())
+    }
+
+    /// Returns for each quota a number that is the same on other hosts with this quota, and the
+    /// figures for the messages and bytes that a partition holds under it.
+    pub(crate) fn of_partition(
+        &self,
+        partition: usize,
+    ) -> impl Iterator<Item = (u64, [&Figure; 2])> {
+        let usage = self.usage.get(partition).into_iter().flatten();
+        self.names.iter().zip(usage).map(|(name, it)| (*name, [&it.messages, &it.bytes]))
     }
 
     /// Returns true if these are the same quotas with the same figures.

@@ -118,6 +118,10 @@ impl Run<'_> {
         let mut reliefs = Vec::new();
         while pause(*self.settings.every, &mut self.chance, until, self.interrupted) {
             let (fault, leader) = (self.deck.draw(&mut self.chance), self.hosts.whole()?);
+            if self.settings.balanced {
+                self.hosts.ask(leader, "balance")?;
+                member::await_work(members)?;
+            }
             let any = self.chance.below(self.hosts.servers.len());
             let host = if self.chance.once_in(2) { leader } else { any };
             let (seconds, name) = (self.began.elapsed().as_secs_f64(), fault.name());

@@ -19,7 +19,7 @@ const HASH_BITS: u32 = 16;
 
 /// The hash of a consumer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Consumer(u16);
+pub struct Consumer(pub(crate) u16);
 
 /// A consumer that has not settled its messages before their lease ended.
 #[derive(Clone, Debug)]

@@ -1,0 +1,194 @@
+//! A host's part in a layout: its shards lead some partitions, or all, and propose their changes.
+//!
+//! The leader of the log treats its own shards like those of other hosts, without the network. A
+//! host numbers its proposals, and repeats those that the leader does not confirm. When the layout
+//! is over, the shards are deposed, whatever became of their last proposals.
+
+use super::standby::State;
+use super::{Node, Order};
+use crate::limits::{ANSWER_TICKS, LAYOUT_TICKS, PROPOSALS_IN_FLIGHT_MAX};
+use crate::wire::{Body, Layout, LayoutId, Receipt, Share};
+use ringway_shards::replication::{self, Proposal, Proposals};
+use std::collections::VecDeque;
+use std::task::Waker;
+
+/// What a host knows of the layouts of the current term.
+#[derive(Debug, Default)]
+pub struct Known {
+    /// The newest one, unless it is over.
+    pub layout: Option<Layout>,
+    newest: LayoutId,
+    /// The last one in which this host has led. It must not begin twice.
+    begun: LayoutId,
+    /// When the leader last sent one, or when the term began.
+    heard_at: u64,
+}
+
+/// The shards that lead.
+#[derive(Debug)]
+pub struct Leading {
+    pub shards: Vec<Proposals>,
+    /// The proposals that are not committed, with their shards.
+    sent: VecDeque<(usize, Proposal)>,
+    receipt: Receipt,
+    /// When the leader last had all proposals or got another one.
+    confirmed_at: u64,
+    /// The host with which the layout cannot continue, or 0.
+    lost: u64,
+}
+
+impl Node {
+    /// Notes that the shards of this host have lost their connection to those of another one.
+    pub fn lost(&mut self, layout: LayoutId, id: u64) {
+        if let Some(leading) = self.leading.as_mut().filter(|it| it.lost == 0)
+            && layout == self.known.begun
+        {
+            leading.lost = id;
+            self.share(0, None);
+        }
+    }
+
+    /// Lets the other hosts of the layout continue without this one.
+    pub(super) fn leave_layout(&mut self) {
+        if !self.is_leader() {
+            self.lost(self.known.begun, self.id());
+        }
+    }
+
+    pub(super) fn receive_layout(&mut self, layout: Layout) {
+        self.check_layout();
+        if layout.term == self.core.raft.term && layout.id() >= self.known.newest {
+            (self.known.newest, self.known.heard_at) = (layout.id(), self.now);
+            self.known.layout = Some(layout);
+            self.check_layout();
+        }
+    }
+
+    /// Forgets a layout that is over, and tells the shards what the current one asks of them.
+    pub(super) fn check_layout(&mut self) {
+        let (term, id) = (self.core.raft.term, self.id());
+        if self.known.newest.0 != term {
+            (self.known.layout, self.known.newest, self.known.heard_at) =
+                (None, (term, 0), self.now);
+            self.layouts.forget();
+        }
+        // After it has stepped down, the entries with its indices may be those of another leader.
+        let has_led =
+            self.known.layout.iter().any(|it| it.hosts.first().is_none_or(|it| it.id == id));
+        let is_silent = self.now - self.known.heard_at > LAYOUT_TICKS;
+        if !self.is_leader() {
+            self.layouts.forget();
+            self.known.layout.take_if(|_| has_led || is_silent || self.excluded.is_some());
+        }
+        match (&self.leading, self.known.layout.as_ref().filter(|it| it.id() == self.known.begun)) {
+            (None, _) => {}
+            (Some(leading), Some(layout)) => leading.shards.iter().for_each(|shard| {
+                shard.set_full(layout.is_full);
+                if layout.is_ending {
+                    shard.stop();
+                }
+            }),
+            (Some(_), None) => {
+                self.leading = None;
+                // A host that ends must not begin to pass clients on.
+                self.output.orders.extend(self.stopped_at.is_none().then_some(Order::Depose));
+            }
+        }
+    }
+
+    /// Returns the index of this host in the layout, if it leads partitions or is about to.
+    pub(super) fn place(&self) -> Option<usize> {
+        let is_open = |it: &&Layout| self.leading.is_some() || it.id() > self.known.begun;
+        let hosts = &self.known.layout.as_ref().filter(is_open)?.hosts;
+        hosts.iter().position(|host| (host.id, host.run) == (self.id(), self.config.run))
+    }
+
+    /// Returns true if the leader may soon ask this host to lead partitions.
+    pub(super) fn expects_layout(&self) -> bool {
+        let is_early = self.now - self.known.heard_at <= LAYOUT_TICKS;
+        self.roster.is_balanced && self.known.layout.is_none() && is_early
+    }
+
+    /// Lets the standby lead, if the layout asks for that and it has the entries up to its start.
+    /// Later ones have no changes, since the leader appends none before all hosts have begun.
+    pub(super) fn begin_to_lead(&mut self, index: u64, waker: &Waker) {
+        let layout = self.known.layout.as_ref().filter(|it| it.index <= index && !it.is_ending);
+        let Some((layout, place)) = layout.cloned().zip(self.place()) else { return };
+        if layout.hosts.len() > 1 {
+            let partitions = layout.partitions_of(self.id(), self.roster.partitions);
+            log::warn!("this host leads the partitions {partitions:?}");
+        }
+        let connect = |_| replication::connect(waker.clone());
+        let (proposers, shards) = self.config.shards.iter().map(connect).unzip();
+        let receipt = Receipt { term: layout.term, number: layout.number, ..Receipt::default() };
+        let (sent, confirmed_at) = (VecDeque::new(), self.now);
+        self.leading = Some(Leading { shards, sent, receipt, confirmed_at, lost: 0 });
+        (self.known.begun, self.standby.state) = (layout.id(), State::Missing);
+        self.output.orders.push(Order::Lead(layout, place, proposers));
+        self.share(0, None);
+        self.report_now();
+    }
+
+    /// Passes the proposals of the shards on to the leader.
+    pub(super) fn propose(&mut self) {
+        let most = if self.is_leader() { usize::MAX } else { PROPOSALS_IN_FLIGHT_MAX };
+        let Some(Leading { shards, sent, .. }) = &mut self.leading else { return };
+        let (first, mut has_more) = (sent.len(), true);
+        // The shards take turns, so that none has to wait for all proposals of another.
+        while sent.len() < most && std::mem::take(&mut has_more) {
+            for (shard, proposals) in shards.iter_mut().enumerate() {
+                has_more |= proposals.take().map(|it| sent.push_back((shard, it))).is_some();
+            }
+        }
+        self.share_from(first);
+    }
+
+    /// Lets the replies leave whose changes are committed.
+    pub(super) fn receive_receipt(&mut self, new: Receipt) {
+        let Some(Leading { shards, sent, receipt, confirmed_at, .. }) = &mut self.leading else {
+            return;
+        };
+        if (new.term, new.number) != self.known.begun {
+            return;
+        }
+        if new.received > receipt.received {
+            (receipt.received, *confirmed_at) = (new.received, self.now);
+        }
+        while receipt.committed < new.committed
+            && let Some((shard, proposal)) = sent.pop_front()
+        {
+            receipt.committed += 1;
+            shards[shard].commit(proposal.position);
+        }
+    }
+
+    /// Tells the leader that this host still leads, and repeats proposals that seem to be lost.
+    pub(super) fn remind_leader(&mut self) {
+        let Some(Leading { sent, receipt, confirmed_at, .. }) = &mut self.leading else { return };
+        let confirmed = (receipt.received - receipt.committed) as usize;
+        if confirmed == sent.len() || self.now - *confirmed_at >= ANSWER_TICKS {
+            *confirmed_at = self.now;
+            self.share_from(confirmed);
+        }
+        self.share(0, None);
+    }
+
+    fn share_from(&mut self, first: usize) {
+        for place in first.. {
+            let Some(Leading { sent, receipt, .. }) = &self.leading else { return };
+            let Some((_, proposal)) = sent.get(place) else { return };
+            self.share(receipt.committed + place as u64, Some(proposal.sections.clone()));
+        }
+    }
+
+    fn share(&mut self, before: u64, sections: Option<bytes::Bytes>) {
+        let (Some(leading), Some(layout)) = (&self.leading, &self.known.layout) else { return };
+        let ((term, number), lost, to) = (layout.id(), leading.lost, layout.hosts[0].id);
+        let share = Share { term, number, before, sections, lost };
+        if to == self.id() {
+            self.receive_share(to, share)
+        } else {
+            self.send(to, Body::Share(share))
+        }
+    }
+}

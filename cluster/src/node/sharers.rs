@@ -1,0 +1,87 @@
+//! How the leader makes entries of the proposals of all hosts that lead partitions.
+//!
+//! It only accepts those of the current layout, and each one once and in order. So the entries of a
+//! partition always continue the state from which its leader began.
+
+use super::Node;
+use crate::wire::{self, Body, Receipt, Share};
+use bytes::Bytes;
+use std::collections::VecDeque;
+
+/// A host of the current layout, as the leader sees it.
+#[derive(Debug, Default)]
+pub struct Sharer {
+    pub id: u64,
+    /// When it last sent something; `None` until it has begun to lead.
+    pub heard_at: Option<u64>,
+    /// Its proposals that are no entries yet, and the indices of those that are not committed.
+    waiting: VecDeque<Bytes>,
+    appended: VecDeque<u64>,
+    received: u64,
+    committed: u64,
+}
+
+impl Sharer {
+    pub fn new(id: u64) -> Self {
+        Self { id, ..Self::default() }
+    }
+}
+
+impl Node {
+    pub(super) fn receive_share(&mut self, from: u64, share: Share) {
+        let is_current = self.known.layout.iter().any(|it| it.id() == (share.term, share.number));
+        let sharer = self.layouts.sharers.iter_mut().find(|it| it.id == from && is_current);
+        let Some(sharer) = sharer else { return };
+        sharer.heard_at = Some(self.now);
+        if let Some(sections) = share.sections.filter(|_| share.before == sharer.received) {
+            sharer.waiting.push_back(sections);
+            sharer.received += 1;
+        }
+        if share.lost != 0 {
+            let lost = if share.lost == self.id() { from } else { share.lost };
+            self.lose(lost, "it ends, or another host cannot reach it");
+        }
+    }
+
+    /// Returns true if all hosts of the layout have begun to lead.
+    pub(super) fn have_all_begun(&self) -> bool {
+        self.layouts.sharers.iter().all(|sharer| sharer.heard_at.is_some())
+    }
+
+    /// Appends waiting proposals to the log. The hosts take turns.
+    pub(super) fn append_proposals(&mut self) {
+        let (first, term) = (self.core.raft.raft_log.last_index() + 1, self.core.raft.term);
+        let (mut room, mut has_more) = (self.log().files.room(), self.have_all_begun());
+        let mut entries = Vec::new();
+        while room > 0 && std::mem::take(&mut has_more) {
+            for sharer in &mut self.layouts.sharers {
+                let Some(sections) = sharer.waiting.pop_front() else { continue };
+                (room, has_more) = (room.saturating_sub(sections.len()), true);
+                let index = first + entries.len() as u64;
+                sharer.appended.push_back(index);
+                entries.push(wire::entry((index, term), sections, Bytes::new()));
+            }
+        }
+        if !entries.is_empty() {
+            self.append(entries);
+        }
+    }
+
+    /// Tells each host how far its proposals are: `always`, or if more of them are committed.
+    pub(super) fn send_receipts(&mut self, always: bool) {
+        let Some((term, number)) = self.known.layout.as_ref().map(|it| it.id()) else { return };
+        let last = self.core.raft.raft_log.committed;
+        for place in 0..self.layouts.sharers.len() {
+            let Sharer { id, appended, received, committed, .. } = &mut self.layouts.sharers[place];
+            let more = appended.partition_point(|index| *index <= last);
+            *committed += appended.drain(..more).len() as u64;
+            let (id, receipt) =
+                (*id, Receipt { term, number, received: *received, committed: *committed });
+            if id == self.id() {
+                self.receive_receipt(receipt);
+            } else if always || more > 0 {
+                self.send(id, Body::Receipt(receipt));
+            }
+        }
+    }
+}

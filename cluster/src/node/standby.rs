@@ -1,0 +1,119 @@
+//! Keeps a standby in step with the log: shards that apply all committed entries.
+//!
+//! They become the shards that lead when a layout begins. These change their queues before the
+//! change is committed, so they cannot go back. Each layout therefore uses up a standby, and the
+//! next one begins with the checkpoint. In a balanced cluster that happens at once, so that the
+//! host is ready when another one fails.
+
+use super::{Node, Order};
+use crate::limits::{CHECKPOINTS_PER_RESTORE, PIECE_BYTES};
+use std::task::Waker;
+
+#[derive(Debug, Default)]
+pub struct Standby {
+    pub state: State,
+    /// The number of the last order, and of the last one that is done.
+    ordered: u64,
+    applied: u64,
+    /// Counts checkpoints from a random number on, so that hosts seldom restore at the same time.
+    checkpoints: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum State {
+    /// There are no such shards, or they have to be replaced.
+    #[default]
+    Missing,
+    /// They cannot be started while other shards lead.
+    Failed,
+    /// They were given the entries up to `index`, and get more from the tick `due` on. They are
+    /// ready after they have first got all that was committed.
+    Following { index: u64, due: u64, is_ready: bool },
+}
+
+impl Standby {
+    pub fn new(random: u64) -> Self {
+        Self { checkpoints: random % CHECKPOINTS_PER_RESTORE, ..Self::default() }
+    }
+
+    /// Notes that the log now begins after the index `base`.
+    pub fn note_checkpoint(&mut self, base: u64) {
+        self.checkpoints += 1;
+        let is_due = self.checkpoints.is_multiple_of(CHECKPOINTS_PER_RESTORE);
+        if matches!(self.state, State::Following { index, .. } if index < base || is_due) {
+            self.state = State::Missing;
+        }
+    }
+
+    pub fn applied(&mut self, order: u64) {
+        self.applied = order;
+    }
+
+    pub fn failed(&mut self, order: u64) {
+        (self.applied, self.state) = (order, State::Failed);
+    }
+
+    pub fn is_ready(&self) -> bool {
+        matches!(self.state, State::Following { is_ready: true, .. })
+    }
+
+    fn next_order(&mut self) -> u64 {
+        self.ordered += 1;
+        self.ordered
+    }
+}
+
+impl Node {
+    /// Gives the standby its next order, unless it is busy.
+    pub(super) fn feed_standby(&mut self, waker: &Waker) {
+        let (is_busy, leads) =
+            (self.standby.applied < self.standby.ordered, self.leading.is_some());
+        let was_ready = self.standby.is_ready();
+        match self.standby.state {
+            _ if is_busy || self.stopped_at.is_some() => {}
+            State::Following { index, due, is_ready } => self.follow((index, due, is_ready), waker),
+            State::Missing if self.roster.is_balanced => self.restore(),
+            _ if leads => {}
+            _ => self.restore(),
+        }
+        if self.standby.is_ready() != was_ready && self.roster.is_balanced {
+            self.report_now();
+        }
+        let unneeded = match self.standby.state {
+            State::Following { index, .. } => index.min(self.copied_by_all()),
+            _ => self.copied_by_all(),
+        };
+        self.core.mut_store().evict(unneeded);
+    }
+
+    fn restore(&mut self) {
+        let Some(checkpoint) = self.log().checkpoint.clone() else { return };
+        self.standby.state = State::Following { index: checkpoint.index, due: 0, is_ready: false };
+        self.output.orders.push(Order::Restore(self.standby.next_order(), checkpoint));
+    }
+
+    fn follow(&mut self, (mut index, due, was_ready): (u64, u64, bool), waker: &Waker) {
+        let committed = self.core.raft.raft_log.applied;
+        let is_awaited = self.leading.is_none() && (self.is_leader() || self.place().is_some());
+        if index < committed && (due <= self.now || is_awaited || self.log().has_cached_piece()) {
+            let (mut entries, mut bytes) = (Vec::new(), 0);
+            while index < committed && bytes < PIECE_BYTES {
+                index += 1;
+                let entry = self.log().payload(index);
+                bytes += entry.bytes();
+                entries.push(entry);
+            }
+            // A few entries wait for the next tick, which saves waking the shards for each.
+            let due = self.now + u64::from(index == committed);
+            let is_ready = was_ready || index == committed;
+            self.standby.state = State::Following { index, due, is_ready };
+            self.output.orders.push(Order::Apply(self.standby.next_order(), entries));
+            return;
+        }
+        self.standby.state = State::Following { index, due, is_ready: true };
+        if is_awaited {
+            self.lay_out(index);
+            self.begin_to_lead(index, waker);
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! The messages between the leader of the log and the hosts that lead partitions.
+
+use bytes::Bytes;
+use ringway_shards::path::partitions::Partitions;
+
+/// The term of a layout, and its number in that term.
+pub type LayoutId = (u64, u64);
+
+/// Which hosts lead the partitions. The leader sends it in each tick.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Layout {
+    /// The term of the leader.
+    #[prost(uint64, tag = 1)]
+    pub term: u64,
+    /// Counts its layouts from 1.
+    #[prost(uint64, tag = 2)]
+    pub number: u64,
+    /// The hosts begin with the queues as they are after this entry.
+    #[prost(uint64, tag = 3)]
+    pub index: u64,
+    /// The first one is the leader of the log.
+    #[prost(message, repeated, tag = 4)]
+    pub hosts: Vec<Leader>,
+    /// Whether the shards have to end their connections.
+    #[prost(bool, tag = 5)]
+    pub is_ending: bool,
+    /// Whether they have to refuse puts, because too many disks are full.
+    #[prost(bool, tag = 6)]
+    pub is_full: bool,
+}
+
+/// A host of a [`Layout`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Leader {
+    /// Its id.
+    #[prost(fixed64, tag = 1)]
+    pub id: u64,
+    /// Its run. After a restart, the host is no part of the layout.
+    #[prost(fixed64, tag = 2)]
+    pub run: u64,
+    /// Its address for other hosts.
+    #[prost(string, tag = 3)]
+    pub address: String,
+    /// The address of each of its shards for clients.
+    #[prost(string, repeated, tag = 4)]
+    pub shards: Vec<String>,
+}
+
+/// What a host that leads partitions sends to the leader: for each proposal, and in each tick.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Share {
+    /// The term of the layout.
+    #[prost(uint64, tag = 1)]
+    pub term: u64,
+    /// Its number.
+    #[prost(uint64, tag = 2)]
+    pub number: u64,
+    /// How many proposals the host has made before this one.
+    #[prost(uint64, tag = 3)]
+    pub before: u64,
+    /// The sections of the proposal, if there is one.
+    #[prost(bytes = "bytes", optional, tag = 4)]
+    pub sections: Option<Bytes>,
+    /// The id of a host with which the layout cannot continue, or 0.
+    #[prost(fixed64, tag = 5)]
+    pub lost: u64,
+}
+
+/// How far the proposals of a host are.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct Receipt {
+    /// The term of the layout.
+    #[prost(uint64, tag = 1)]
+    pub term: u64,
+    /// Its number.
+    #[prost(uint64, tag = 2)]
+    pub number: u64,
+    /// How many of them the leader has.
+    #[prost(uint64, tag = 3)]
+    pub received: u64,
+    /// How many are committed.
+    #[prost(uint64, tag = 4)]
+    pub committed: u64,
+}
+
+impl Layout {
+    /// Returns what identifies it. Later layouts have higher ids.
+    pub fn id(&self) -> LayoutId {
+        (self.term, self.number)
+    }
+
+    /// Returns which shard runs which of `count` partitions.
+    pub fn partitions(&self, count: usize) -> Partitions {
+        Partitions::across(count, &self.hosts.iter().map(|it| it.shards.len()).collect::<Vec<_>>())
+    }
+
+    /// Returns the number of the first shard of the host with this index.
+    pub fn first_shard(&self, host: usize) -> usize {
+        self.hosts[..host].iter().map(|it| it.shards.len()).sum()
+    }
+
+    /// Returns those of `count` partitions that a member leads.
+    pub fn partitions_of(&self, id: u64, count: u32) -> Vec<u32> {
+        let Some(host) = self.hosts.iter().position(|it| it.id == id) else { return Vec::new() };
+        let shards = self.first_shard(host)..self.first_shard(host + 1);
+        let partitions = self.partitions(count as usize);
+        (0..count).filter(|it| shards.contains(&partitions.shard(*it as usize))).collect()
+    }
+}
