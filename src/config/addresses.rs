@@ -16,7 +16,8 @@ pub fn address(name: &str, text: &str, settings: &Settings) -> Result<SocketAddr
         let remedy = "write one like 127.0.0.1:7311, [::1]:7311 or localhost:0";
         Failure::usage(format!("{name}: {sentence}"), remedy)
     };
-    let complete = complete_address(text).map_err(wrong)?;
+    let complete =
+        complete_address(text).map_err(|_| wrong(format!("'{text}' is not an address")))?;
     let mut found = complete
         .to_socket_addrs()
         .map_err(|error| wrong(format!("'{text}' has no address on this host ({error})")))?;

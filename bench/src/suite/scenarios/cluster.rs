@@ -24,12 +24,12 @@ const ONE: Replicated = Replicated {
 const MANY: Replicated = Replicated { run: LoadRun { wait: "block", ..BATCHES }, ..ONE };
 /// Each request goes to the shard that leads its queue.
 const ROUTED: &[&str] = &["--shard-aware", "--queues", "3"];
-const ROUTED_BATCHES: Replicated =
-    Replicated { run: LoadRun { load_flags: ROUTED, connections: 6, ..MANY.run }, ..ONE };
-const ROUTED_JOBS: Replicated = Replicated {
+const PIPELINED: Replicated = Replicated {
     run: LoadRun { op: "put-take", load_flags: ROUTED, connections: 48, pipeline: 64, ..ONE.run },
     ..ONE
 };
+const CROWD: Replicated =
+    Replicated { run: LoadRun { connections: 300, pipeline: 1, ..PIPELINED.run }, ..ONE };
 const MEGABYTE: LoadRun = LoadRun { batch: 20, message_bytes: 50_000, ..ONE.run };
 /// As many messages on their way as ours has.
 const QUORUM: PeerRun = PeerRun {
@@ -97,23 +97,23 @@ pub(super) const SCENARIOS: &[Scenario] = &[
     )
     .beside(&Replicated { watched: 1, ..MANY }),
     Scenario::new(
-        "cluster, balanced, single operations",
-        &Replicated { is_balanced: true, ..ROUTED_JOBS },
+        "cluster, balanced, pipelined",
+        &Replicated { is_balanced: true, ..PIPELINED },
         &[
-            stated("balanced: put, take and acknowledge, one by one", MessagesPerSecond),
+            stated("balanced: operations, 48 clients with 64 requests each", MessagesPerSecond),
             stated("the same: CPU time of the log's leader for a message", ServerCpuNsPerMessage),
         ],
     )
-    .beside(&ROUTED_JOBS),
+    .beside(&PIPELINED),
     Scenario::new(
-        "cluster, balanced, batches",
-        &Replicated { is_balanced: true, ..ROUTED_BATCHES },
+        "cluster, balanced, many clients",
+        &Replicated { is_balanced: true, ..CROWD },
         &[
-            stated("balanced: put, batches of 256", MessagesPerSecond),
+            stated("balanced: operations, 300 clients with one request each", MessagesPerSecond),
             stated("the same: CPU time of the log's leader for a message", ServerCpuNsPerMessage),
         ],
     )
-    .beside(&ROUTED_BATCHES),
+    .beside(&CROWD),
     Scenario::new(
         "cluster, balanced, one at a time",
         &Replicated {
