@@ -215,6 +215,7 @@ impl Node {
     pub fn tick(&mut self) {
         self.now += 1;
         self.core.mut_store().files.tick();
+        self.standby.tick(self.now);
         if self.takes_part() {
             self.check_layout();
             self.change_members();

@@ -6,7 +6,7 @@
 //! host is ready when another one fails.
 
 use super::{Node, Order};
-use crate::limits::{CHECKPOINTS_PER_RESTORE, PIECE_BYTES};
+use crate::limits::{CHECKPOINTS_PER_RESTORE, PIECE_BYTES, RETURN_TICKS};
 use std::task::Waker;
 
 #[derive(Debug, Default)]
@@ -24,7 +24,7 @@ pub enum State {
     /// There are no such shards, or they have to be replaced.
     #[default]
     Missing,
-    /// They cannot be started while other shards lead.
+    /// They could not be started beside the shards that lead. The node tries again now and then.
     Failed,
     /// They were given the entries up to `index`, and get more from the tick `due` on. They are
     /// ready after they have first got all that was committed.
@@ -51,6 +51,12 @@ impl Standby {
 
     pub fn failed(&mut self, order: u64) {
         (self.applied, self.state) = (order, State::Failed);
+    }
+
+    pub fn tick(&mut self, now: u64) {
+        if self.state == State::Failed && now.is_multiple_of(RETURN_TICKS) {
+            self.state = State::Missing;
+        }
     }
 
     pub fn is_ready(&self) -> bool {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
 use ringway_checker::chance::{Chance, Rate};
-use ringway_cluster::wire::{Envelope, LayoutId};
+use ringway_cluster::wire::{Body, Envelope, LayoutId};
 use ringway_gateway::cluster::Request;
 use ringway_proto::JoinClusterRequest;
 
@@ -66,6 +66,8 @@ pub struct World {
     pub left_ms: u64,
     /// Messages with their recipients, by the time of their arrival.
     in_flight: BTreeMap<u64, Vec<(usize, Vec<u8>)>>,
+    /// The first proposal of each host in its last layout. It arrives again when the next begins.
+    first_proposals: BTreeMap<usize, (LayoutId, Envelope)>,
 }
 
 impl World {
@@ -76,9 +78,17 @@ impl World {
         let mut shared = Shared { now_ms: 0, chance, bug, clients, states, leaders, led, counts };
         let count = shared.chance.pick(&[3, 3, 5]);
         let hosts = (0..count).map(|number| Host::new(number, &mut shared)).collect();
-        let (cut, loss, left_ms, in_flight) = Default::default();
-        let mut world =
-            Self { shared, hosts, cut, delays_ms: vec![2; count], loss, left_ms, in_flight };
+        let (cut, loss, left_ms, in_flight, first_proposals) = Default::default();
+        let mut world = Self {
+            shared,
+            hosts,
+            cut,
+            delays_ms: vec![2; count],
+            loss,
+            left_ms,
+            in_flight,
+            first_proposals,
+        };
         world.pass(10);
         world.hosts[0].ask(Request::Init);
         world.until("the cluster is created", |world| world.leader().is_some());
@@ -181,6 +191,16 @@ impl World {
 
     fn send(&mut self, from: usize, address: &str, envelope: &Envelope) {
         let to = self.hosts.iter().position(|host| host.address == address).expect("a host");
+        match &envelope.body {
+            Some(Body::Share(share)) if share.before == 0 && share.sections.is_some() => {
+                self.first_proposals.insert(from, ((share.term, share.number), envelope.clone()));
+            }
+            Some(Body::Layout(layout)) => {
+                let old = self.first_proposals.extract_if(to..=to, |_, it| it.0 < layout.id());
+                old.for_each(|(_, (_, late))| self.hosts[from].receive(late));
+            }
+            _ => {}
+        }
         let chance = &mut self.shared.chance;
         if self.cut.contains(&(from, to)) && chance.once_in(20) {
             self.hosts[from].lose_shards_of(address);
