@@ -193,7 +193,7 @@ mod tests {
         }
         // The page, two for health, metrics, the list, one to declare, and the actions; not the
         // description itself. Then those of workflows and clusters.
-        assert_eq!(described, 1 + 2 + 1 + 1 + 1 + 13 + 12 + 6);
+        assert_eq!(described, 1 + 2 + 1 + 1 + 1 + 13 + 12 + 7);
     }
 
     #[test]
