@@ -26,6 +26,8 @@ fn shortened(text: &str) -> String {
         Some(("duration", _)) => "duration = \"200ms\"\nwarmup = \"0s\"".to_owned(),
         // The second rate is too high.
         Some(("grow", _)) => "grow = 10000".to_owned(),
+        // On a busy host, a long pause would leave no time for a request.
+        Some(("pause", _)) => "pause = \"5ms\"".to_owned(),
         Some(("rate", _)) => "rate = 1_000".to_owned(),
         _ => line.to_owned(),
     });
