@@ -117,10 +117,7 @@ impl Node {
 
     fn announce(&mut self) {
         let Some(layout) = self.known.layout.clone() else { return };
-        let others = self.roster.members.iter().map(|it| it.id).filter(|id| *id != self.id());
-        for id in others.collect::<Vec<_>>() {
-            self.send(id, Body::Layout(layout.clone()));
-        }
+        self.send_to_members(&Body::Layout(layout));
     }
 
     fn fault_of(&self, host: &Leader) -> Option<&'static str> {

@@ -114,13 +114,14 @@ impl Node {
     }
 
     pub(super) fn report_now(&mut self) {
-        if !self.takes_part() {
-            return;
+        if self.takes_part() {
+            self.send_to_members(&Body::Report(self.report_of(self.id())));
         }
+    }
+
+    pub(super) fn send_to_members(&mut self, body: &Body) {
         let others = self.roster.members.iter().map(|it| it.id).filter(|id| *id != self.id());
-        for id in others.collect::<Vec<_>>() {
-            self.send(id, Body::Report(self.report_of(self.id())));
-        }
+        others.collect::<Vec<_>>().into_iter().for_each(|id| self.send(id, body.clone()));
     }
 
     pub(super) fn send(&mut self, to: u64, body: Body) {
