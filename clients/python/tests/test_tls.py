@@ -6,6 +6,7 @@ import ssl
 import subprocess
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -101,6 +102,8 @@ def test_a_user_is_told_which_permission_is_missing(tmp_path: Path) -> None:
                 shop.open("secret").put(b"one")
             subprocess.run([PROGRAM, "token", "--users", users, "revoke", "shop"], check=True)
             with pytest.raises(ringway.Unauthorized):
-                for _ in range(200):
-                    orders.put(b"two")
-                    time.sleep(0.05)
+                end = time.monotonic() + 30
+                while time.monotonic() < end:
+                    # A put that is under way when the connection ends has an unknown result.
+                    with suppress(ringway.ConnectionLost):
+                        orders.put(b"two")
