@@ -39,6 +39,8 @@ class Plane:
         self._version = version
         self._has_addresses = has_addresses
         self._addresses: list[str] = []
+        self._own = list(range(8))
+        """The index of each shard's address."""
         self._servers: list[asyncio.Server] = []
         self._open: dict[asyncio.Task[None], asyncio.StreamWriter] = {}
 
@@ -65,6 +67,11 @@ class Plane:
         self.connections = 0
         await self._disconnect()
 
+    async def renumber(self) -> None:
+        """Ends all connections, and gives each shard's address to the shard before it."""
+        self._own = self._own[1:] + self._own[:1]
+        await self.restart(self.shards, self.partitions, self.first)
+
     async def _disconnect(self) -> None:
         for writer in self._open.values():
             writer.close()
@@ -73,7 +80,7 @@ class Plane:
     async def _serve(
         self, own: int | None, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        shard = self.first if own is None else own
+        shard = self.first if own is None else self._own.index(own)
         self.connections += 1
         task = asyncio.current_task()
         assert task, "a server runs this in a task"
@@ -94,6 +101,6 @@ class Plane:
 
     def _answer(self, kind: int, shard: int) -> bytes:
         if kind == Kind.GREET:
-            addresses = self._addresses if self._has_addresses else [""] * self.shards
+            addresses = [self._addresses[own] if self._has_addresses else "" for own in self._own]
             return greeting(self._version, shard, addresses[: self.shards], self.partitions)
         return struct.pack("<Q", SUBSCRIPTION if kind == Kind.SUBSCRIBE else shard)

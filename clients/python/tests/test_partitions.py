@@ -104,6 +104,26 @@ def test_a_restart_with_another_number_of_shards_and_partitions() -> None:
     asyncio.run(run())
 
 
+def test_requests_follow_partitions_although_the_first_connection_is_unused() -> None:
+    async def run() -> None:
+        plane = Plane(4, bytes([1, 2]))
+        async with plane, ringway.aio.connect(plane.address) as client:
+
+            async def arrive_at(shards: list[int]) -> None:
+                answered: list[int] = []
+                while answered != shards:
+                    answered = await shards_of(client, range(2))
+
+            await client.ping()
+            await arrive_at([1, 2])
+            await plane.restart(4, bytes([3, 1]), 0)
+            await asyncio.wait_for(arrive_at([3, 1]), 30)
+            await plane.renumber()
+            await asyncio.wait_for(arrive_at([3, 1]), 30)
+
+    asyncio.run(run())
+
+
 def test_a_subscription_is_changed_on_its_own_connection() -> None:
     """Also if its partition has moved to another shard, or its id belongs to another partition."""
 

@@ -55,6 +55,10 @@ class Endpoint:
         self.link.submit(ticket, self._loop.time())
         self.wake()
 
+    def is_in_use(self) -> bool:
+        """Whether it has a connection, or is making one."""
+        return self._task is not None
+
     def wake(self) -> None:
         """Checks for requests to send."""
         if self._task is None and self.link.is_wanted():

@@ -72,8 +72,8 @@ class Engine:
         self._loop = asyncio.get_running_loop()
         self._first = Endpoint(settings, hosts_of(settings.address), self._changed)
         self._first_shard = 0
-        self._further: dict[int, Endpoint] = {}
-        """The endpoints of further shards, by the number of the shard."""
+        self._further: dict[str, Endpoint] = {}
+        """The endpoints of further shards by their addresses, since their numbers can change."""
         self._greeting: Greeting | None = None
         """The latest greeting of the first endpoint. It stays valid without a connection."""
         self._ready: set[Endpoint] = set()
@@ -259,36 +259,50 @@ class Engine:
         if greeting is None or partition is None or partition >= len(greeting.partitions):
             return self._first
         shard = greeting.partitions[partition]
-        if shard == self._first_shard or not greeting.shards[shard]:
+        address = greeting.shards[shard]
+        if shard == self._first_shard or not address:
             return self._first
-        if shard not in self._further:
-            addresses = self._addresses_of(shard, greeting)
-            self._further[shard] = Endpoint(self._settings, addresses, self._changed)
+        if address not in self._further:
+            endpoint = Endpoint(self._settings, self._ways_to(address), self._changed)
             # The server has named this address.
-            self._further[shard].link.was_there = True
-        return self._further[shard]
+            endpoint.link.was_there = True
+            self._further[address] = endpoint
+        return self._further[address]
 
-    def _addresses_of(self, shard: int, greeting: Greeting) -> list[str]:
-        """The shard's own address, if it has one, and the client's address."""
-        own = [address for address in greeting.shards[shard : shard + 1] if address]
-        return [*own, *hosts_of(self._settings.address)]
+    def _ways_to(self, address: str) -> list[str]:
+        """The shard's own address, if it still exists, and the client's address."""
+        is_named = self._greeting and address in self._greeting.shards
+        return ([address] if is_named else []) + hosts_of(self._settings.address)
 
     def _greeted(self, greeting: Greeting) -> None:
-        """Stores a greeting of the first endpoint. After a restart the server may have other
-        shards and partitions."""
+        """Stores a greeting of the first endpoint. After a restart or a move of partitions, the
+        server may have other shards and partitions."""
         before, self._greeting = self._greeting, greeting
         if before is None or before.shards != greeting.shards:
             self._first_shard = greeting.shard
             # Endpoints of shards that no longer exist complete their requests at the client's
             # address.
-            for shard, endpoint in self._further.items():
-                endpoint.addresses = self._addresses_of(shard, greeting)
+            self._further = {at: one for at, one in self._further.items() if one.is_in_use()}
+            for address, endpoint in self._further.items():
+                endpoint.addresses = self._ways_to(address)
+
+    def _is_outdated(self) -> bool:
+        """Whether a further shard has greeted with other shards or partitions than the first."""
+        known = self._greeting
+        greetings = (endpoint.link.greeting for endpoint in self._further.values())
+        return known is not None and any(
+            one and (one.shards, one.partitions) != (known.shards, known.partitions)
+            for one in greetings
+        )
 
     def _changed(self) -> None:
         """An endpoint has connected, or lost its connection."""
-        greeting = self._first.link.greeting
-        if greeting and greeting is not self._greeting:
-            self._greeted(greeting)
+        first = self._first.link
+        if first.greeting and first.greeting is not self._greeting:
+            self._greeted(first.greeting)
+        if not first.greeting and not first.is_wanted() and self._is_outdated():
+            # Only a request makes the first endpoint connect, and so get a new greeting.
+            self.start(requests.ping(), None, Callback())
         endpoints = self.endpoints()
         ready = {endpoint for endpoint in endpoints if endpoint.link.greeting}
         self.losses += len(self._ready - ready)
