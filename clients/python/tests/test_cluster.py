@@ -20,20 +20,53 @@ from ringway.v1 import cluster_pb2 as words, cluster_pb2_grpc
 hosts = sys.argv[1:]
 stubs = [cluster_pb2_grpc.ClusterServiceStub(grpc.insecure_channel(host)) for host in hosts]
 
-def wait_for(roles):
+def wait_for(is_reached):
     while True:
         time.sleep(0.3)
         members = stubs[0].GetClusterStatus(words.GetClusterStatusRequest()).members
-        if sorted(member.role for member in members) == roles:
+        if is_reached(members):
             return members
+
+def have(followers):
+    roles = followers * ["follower"] + ["leader"]
+    return lambda members: sorted(member.role for member in members) == roles
 
 first = stubs[0].InitCluster(words.InitClusterRequest()).host
 for stub in stubs[1:]:
     stub.JoinCluster(words.JoinClusterRequest(member=first))
-last = wait_for(3 * ["follower"] + ["leader"])[-1]
-stubs[1].LeaveCluster(words.LeaveClusterRequest(member=last.address))
-print([member.role for member in wait_for(2 * ["follower"] + ["leader"])].index("leader"))
+members = wait_for(have(len(hosts) - 1))
 """
+LEAVE = """
+stubs[1].LeaveCluster(words.LeaveClusterRequest(member=members[-1].address))
+print([member.role for member in wait_for(have(2))].index("leader"))
+"""
+BALANCE = """
+stubs[1].BalanceCluster(words.BalanceClusterRequest())
+members = wait_for(lambda members: all(member.partitions for member in members))
+print(sorted(partition for member in members for partition in member.partitions))
+stubs[0].MoveLeader(words.MoveLeaderRequest(member=members[1].address))
+members = wait_for(lambda members: len(members[1].partitions) == 16)
+print([len(member.partitions) for member in members])
+"""
+
+
+def start_hosts(stack: ExitStack, at: Path, names: str) -> tuple[list[str], list[int]]:
+    """The addresses and process ids of new hosts, which are no members yet."""
+    hosts: list[str] = []
+    ids: list[int] = []
+    for folder in (at / name for name in names):
+        folder.mkdir()
+        flags = ["--listen", "127.0.0.1:0", "--cluster-listen", "127.0.0.1:0"]
+        flags += "--data", str(folder / "data"), "--cluster-log-bytes", "1048576"
+        hosts.append(stack.enter_context(serving(folder, *flags, started=ids.append)))
+    return hosts, ids
+
+
+def test_grpc_distributes_partitions_and_gathers_them(tmp_path: Path) -> None:
+    with ExitStack() as stack:
+        hosts, _ = start_hosts(stack, tmp_path, "abc")
+        printed = run_with_services(FORM + BALANCE, tmp_path, *hosts)
+        assert printed.splitlines() == [str(list(range(16))), "[0, 16, 0]"]
 
 
 def test_commas_separate_hosts_but_not_parts_of_a_token() -> None:
@@ -45,14 +78,8 @@ def test_commas_separate_hosts_but_not_parts_of_a_token() -> None:
 @pytest.mark.parametrize("end", [signal.SIGKILL, signal.SIGSTOP])
 def test_a_client_continues_with_the_next_leader(tmp_path: Path, end: int) -> None:
     with ExitStack() as stack:
-        hosts: list[str] = []
-        ids: list[int] = []
-        for folder in (tmp_path / name for name in "abcd"):
-            folder.mkdir()
-            flags = ["--listen", "127.0.0.1:0", "--cluster-listen", "127.0.0.1:0"]
-            flags += "--data", str(folder / "data"), "--cluster-log-bytes", "1048576"
-            hosts.append(stack.enter_context(serving(folder, *flags, started=ids.append)))
-        leader = int(run_with_services(FORM, tmp_path, *hosts))
+        hosts, ids = start_hosts(stack, tmp_path, "abcd")
+        leader = int(run_with_services(FORM + LEAVE, tmp_path, *hosts))
         # The first address is that of the host which has left.
         client = stack.enter_context(ringway.connect(",".join([hosts[3], *hosts[:3]])))
         jobs = client.declare("jobs", dedup=600, lease=600, level="replicated")

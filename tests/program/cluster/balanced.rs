@@ -101,6 +101,21 @@ fn puts_are_stored_once_while_each_host_is_killed_stopped_or_ended() {
 }
 
 #[test]
+fn five_hosts_continue_without_two() {
+    Cluster::balanced(5, &[]).under_load(|cluster, more| {
+        let leader = cluster.leader();
+        let [other, rest @ ..] = [1, 2, 3, 4].map(|step| (leader + step) % 5);
+        cluster.kill(leader);
+        cluster.kill(other);
+        more();
+        until("the other three lead all partitions", || {
+            let shares = rest.map(|host| cluster.partitions(host, rest[0]).len());
+            !shares.contains(&0) && shares.iter().sum::<usize>() == 16
+        });
+    });
+}
+
+#[test]
 fn hosts_join_and_leave_under_load() {
     Cluster::balanced(3, &[]).under_load(|cluster, more| {
         cluster.start(3);
