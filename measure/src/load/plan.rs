@@ -139,7 +139,8 @@ impl Plan {
     }
 
     fn connect(&mut self, settings: &Settings, options: &Options) -> Result<(), LoadError> {
-        let addresses = self.welcome.shards.clone();
+        let address_of = |shard: usize| self.welcome.shards[shard].clone();
+        let addresses: Vec<_> = with_partitions(&self.welcome).map(address_of).collect();
         if settings.shard_aware && addresses.iter().any(String::is_empty) {
             let sentence = "--shard-aware: the server gives its shards no addresses of their own";
             return Err(LoadError::Usage(sentence.to_owned()));
@@ -222,10 +223,14 @@ impl Plan {
     }
 }
 
+/// The shards that can have queues. A server may have more shards than partitions.
+fn with_partitions(welcome: &Welcome) -> impl Iterator<Item = usize> {
+    (0..welcome.shards.len()).filter(|shard| welcome.partitions.contains(&(*shard as u8)))
+}
+
 /// A name for a queue, so that each shard that has queues gets an equal share.
 fn queue_name(prefix: &str, index: usize, welcome: &Welcome) -> String {
-    let has_partition = |shard: &usize| welcome.partitions.contains(&(*shard as u8));
-    let shards: Vec<_> = (0..welcome.shards.len()).filter(has_partition).collect();
+    let shards: Vec<_> = with_partitions(welcome).collect();
     (0..)
         .map(|attempt| match attempt {
             0 => format!("{prefix}{index}"),

@@ -110,7 +110,7 @@ pub struct Settings {
     /// Open loop: begin so many messages a second in total, and measure from the intended time
     #[arg(long, value_name = "PER_SECOND")]
     pub rate: Option<f64>,
-    /// Connect to the address of each shard, and use the queues that live there
+    /// Connect to the address of each shard that has partitions, and use the queues that live there
     #[arg(long)]
     pub shard_aware: bool,
     /// Whose queues a connection uses: of any shard, of its own, of others

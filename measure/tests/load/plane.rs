@@ -76,3 +76,12 @@ fn a_client_sends_each_request_to_the_shard_that_owns_its_queue() {
     assert_eq!(client.stat_plane().unwrap().sum("handoffs"), 0);
     plane.stop().expect("no shard was lost");
 }
+
+#[test]
+fn a_shard_without_partitions_gets_no_connections() {
+    let config = PlaneConfig { shards: 3, partitions: Some(2), ..PlaneConfig::default() };
+    let plane = Plane::start(config).expect("this host can");
+    let report = drive(&plane, |settings| settings.shard_aware = true);
+    assert!(report.by_shard.iter().all(|shard| shard.handoffs == 0), "{}", report.to_json());
+    plane.stop().expect("no shard was lost");
+}
