@@ -58,11 +58,13 @@ impl Template {
             return Ok(Err(format!("python3 has ended: {}", child.wait().await?)));
         };
         let text = String::from_utf8_lossy(&message[..count]).into_owned();
-        let Some(files) = text.strip_prefix("ready\n") else {
+        // No files follow if the whole program is installed as a package.
+        let mut lines = text.lines();
+        if lines.next() != Some("ready") {
             child.wait().await?;
             return Ok(Err(text));
-        };
-        let files = files.lines().map(PathBuf::from).collect();
+        }
+        let files = lines.map(PathBuf::from).collect();
         let pid = child.id().unwrap_or_default();
         let (forks, wanted) = unbounded_channel();
         tokio::spawn(run(control, child, wanted));

@@ -8,12 +8,14 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from types import ModuleType
 
 import pytest
 from server import PROGRAM, ROOT
 from test_page import examples
 
 import ringway
+from ringway.worker import own_files
 
 PAGE = ROOT / "docs" / "workers.md"
 
@@ -64,6 +66,22 @@ def handle(job):
         with pytest.raises(ringway.DeadlineExceeded):
             jobs.call("slow", timeout=0.5).result()
         assert jobs.call(b"nothing").result() == b"", "the other worker is free"
+
+
+def test_a_function_of_an_installed_package(address: str, name: str, tmp_path: Path) -> None:
+    pool = working(address, name, tmp_path, "", "--python", "builtins:repr")
+    with ringway.connect(address) as client, pool:
+        assert b"Job" in client.declare(name).call(b"", timeout=30).result()
+
+
+def test_files_near_the_interpreter_are_reloaded(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Debian's Python has the prefix /usr, and containers have their programs in /usr/src."""
+    module = ModuleType("tasks")
+    module.__file__ = os.path.join(sys.prefix, "src", "app", "tasks.py")
+    monkeypatch.setitem(sys.modules, "tasks", module)
+    files = own_files()
+    assert module.__file__ in files
+    assert not {subprocess.__file__, pytest.__file__, ringway.__file__} & set(files)
 
 
 def test_the_package_loads_asyncio_only_when_it_is_used() -> None:

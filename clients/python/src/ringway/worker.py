@@ -13,6 +13,7 @@ import json
 import os
 import select
 import signal
+import site
 import socket
 import sys
 import traceback
@@ -210,7 +211,8 @@ def run_fork(ends: list[int], handle: Function) -> None:
 def own_files() -> list[str]:
     """The files of imported modules that belong to the program and not to an installed package."""
     files = (getattr(module, "__file__", None) for module in list(sys.modules.values()))
-    places = (sys.prefix, sys.base_prefix, os.path.dirname(__file__))
+    folders = (os.path.dirname(os.__file__), os.path.dirname(__file__), *site.getsitepackages())
+    places = tuple(folder + os.sep for folder in folders)
     return sorted(
         {
             os.path.abspath(file)
