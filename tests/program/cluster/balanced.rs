@@ -94,8 +94,11 @@ fn puts_are_stored_once_while_each_host_is_killed_stopped_or_ended() {
         }
         let follower = (cluster.leader() + 1) % 3;
         cluster.server(follower).suspend();
+        // Until then, puts continue if their queue is on another host.
+        until("its partitions move", || {
+            cluster.partitions(follower, (follower + 1) % 3).is_empty()
+        });
         more();
-        assert!(cluster.partitions(follower, (follower + 1) % 3).is_empty());
         cluster.server(follower).signal("CONT");
     });
 }
