@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -72,6 +73,22 @@ def test_a_function_of_an_installed_package(address: str, name: str, tmp_path: P
     pool = working(address, name, tmp_path, "", "--python", "builtins:repr")
     with ringway.connect(address) as client, pool:
         assert b"Job" in client.declare(name).call(b"", timeout=30).result()
+
+
+def test_threads_of_a_module_do_not_hide_its_error(
+    address: str, name: str, tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    code = """
+import threading, time
+threading.Thread(target=time.sleep, args=[50]).start()
+raise ValueError("no database")
+"""
+    said, end = "", time.monotonic() + 40
+    with working(address, name, tmp_path, code, "--python", "tasks:handle"):
+        while "ValueError: no database" not in said:
+            assert time.monotonic() < end, said
+            time.sleep(0.05)
+            said += capfd.readouterr().err
 
 
 def test_files_near_the_interpreter_are_reloaded(monkeypatch: pytest.MonkeyPatch) -> None:

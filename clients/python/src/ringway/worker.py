@@ -29,6 +29,8 @@ READ_BYTES = 1 << 18
 END = ord("\n")
 PACKET_BYTES = 100_000
 """Most bytes that are sent at once."""
+END_SECONDS = 5
+"""How long the threads and exit handlers of the program may delay the end of this process."""
 
 Function = Callable[[Job], Any]
 
@@ -225,8 +227,13 @@ def own_files() -> list[str]:
 def main() -> None:
     """Does what the supervisor asks for: ``--fork`` or ``--fresh``, and the function."""
     _, mode, target = sys.argv
-    with suppress(ConnectionError):  # the supervisor was killed
-        (fork_workers if mode == "--fork" else work_afresh)(target)
+    try:
+        with suppress(ConnectionError):  # the supervisor was killed
+            (fork_workers if mode == "--fork" else work_afresh)(target)
+    finally:
+        # Python waits for all threads that the module has started, which may never end.
+        signal.signal(signal.SIGALRM, signal.SIG_DFL)
+        signal.alarm(END_SECONDS)
 
 
 if __name__ == "__main__":
