@@ -12,7 +12,7 @@ from test_grpc_page import run_with_services
 import ringway
 from ringway.settings import hosts_of
 
-FORM = """
+CONNECT = """
 import sys, time
 import grpc
 from ringway.v1 import cluster_pb2 as words, cluster_pb2_grpc
@@ -30,7 +30,8 @@ def wait_for(is_reached):
 def have(followers):
     roles = followers * ["follower"] + ["leader"]
     return lambda members: sorted(member.role for member in members) == roles
-
+"""
+FORM = """
 first = stubs[0].InitCluster(words.InitClusterRequest()).host
 for stub in stubs[1:]:
     stub.JoinCluster(words.JoinClusterRequest(member=first))
@@ -47,6 +48,15 @@ print(sorted(partition for member in members for partition in member.partitions)
 stubs[0].MoveLeader(words.MoveLeaderRequest(member=members[1].address))
 members = wait_for(lambda members: len(members[1].partitions) == 16)
 print([len(member.partitions) for member in members])
+"""
+RECOVER = """
+wait_for(lambda members: not all(member.reachable for member in members))
+try:
+    stubs[0].RecoverCluster(words.RecoverClusterRequest())
+except grpc.RpcError as error:
+    print(error.details())
+stubs[0].RecoverCluster(words.RecoverClusterRequest(accept_data_loss=True))
+wait_for(have(0))
 """
 
 
@@ -65,8 +75,20 @@ def start_hosts(stack: ExitStack, at: Path, names: str) -> tuple[list[str], list
 def test_grpc_distributes_partitions_and_gathers_them(tmp_path: Path) -> None:
     with ExitStack() as stack:
         hosts, _ = start_hosts(stack, tmp_path, "abc")
-        printed = run_with_services(FORM + BALANCE, tmp_path, *hosts)
+        printed = run_with_services(CONNECT + FORM + BALANCE, tmp_path, *hosts)
         assert printed.splitlines() == [str(list(range(16))), "[0, 16, 0]"]
+
+
+def test_grpc_recovers_a_minority_only_on_purpose(tmp_path: Path) -> None:
+    with ExitStack() as stack:
+        hosts, ids = start_hosts(stack, tmp_path, "ab")
+        run_with_services(CONNECT + FORM, tmp_path, *hosts)
+        with ringway.connect(hosts[0]) as client:
+            client.declare("jobs").put("kept")
+        os.kill(ids[0], signal.SIGKILL)
+        assert "--accept-data-loss" in run_with_services(CONNECT + RECOVER, tmp_path, hosts[1])
+        with ringway.connect(hosts[1]) as client:
+            assert [message.payload for message in client.open("jobs").take()] == [b"kept"]
 
 
 def test_commas_separate_hosts_but_not_parts_of_a_token() -> None:
@@ -79,7 +101,7 @@ def test_commas_separate_hosts_but_not_parts_of_a_token() -> None:
 def test_a_client_continues_with_the_next_leader(tmp_path: Path, end: int) -> None:
     with ExitStack() as stack:
         hosts, ids = start_hosts(stack, tmp_path, "abcd")
-        leader = int(run_with_services(FORM + LEAVE, tmp_path, *hosts))
+        leader = int(run_with_services(CONNECT + FORM + LEAVE, tmp_path, *hosts))
         # The first address is that of the host which has left.
         client = stack.enter_context(ringway.connect(",".join([hosts[3], *hosts[:3]])))
         jobs = client.declare("jobs", dedup=600, lease=600, level="replicated")
