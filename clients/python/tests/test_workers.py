@@ -75,6 +75,23 @@ def test_a_function_of_an_installed_package(address: str, name: str, tmp_path: P
         assert b"Job" in client.declare(name).call(b"", timeout=30).result()
 
 
+def test_a_module_that_ignores_its_children(address: str, name: str, tmp_path: Path) -> None:
+    code = """
+import os, signal
+signal.signal(signal.SIGCHLD, signal.SIG_IGN)
+def handle(job):
+    if job.payload == b"crash":
+        os._exit(42)
+    return signal.getsignal(signal.SIGCHLD).name
+"""
+    flags = ("--deliveries-max", "1", "--python", "tasks:handle")
+    with ringway.connect(address) as client, working(address, name, tmp_path, code, *flags):
+        jobs = client.declare(name)
+        with pytest.raises(ringway.JobFailed, match="42"):
+            jobs.call(b"crash", timeout=30).result()
+        assert jobs.call(b"", timeout=30).result() == b"SIG_IGN"
+
+
 def test_threads_of_a_module_do_not_hide_its_error(
     address: str, name: str, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:

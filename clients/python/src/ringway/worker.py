@@ -160,6 +160,8 @@ def fork_workers(target: str) -> None:
     # Workers share the memory of what was imported as long as nothing writes to it.
     gc.collect()
     gc.freeze()
+    # A module that ignores or reaps its children would hide how workers end.
+    on_child = signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     poll = select.poll()
     poll.register(control, select.POLLIN)
     workers: dict[int, int] = {}
@@ -176,6 +178,7 @@ def fork_workers(target: str) -> None:
                 return
             pid = os.fork()
             if pid == 0:
+                signal.signal(signal.SIGCHLD, on_child or signal.SIG_DFL)
                 control.close()
                 for inherited in workers:
                     os.close(inherited)
