@@ -24,6 +24,13 @@ fn a_port_in_use_is_one_sentence_and_code_1() {
     let address = taken.local_addr().expect("bound").to_string();
     let line = run(&["serve", "--listen", &address, "--shards", "1"]).one_line(1);
     assert!(line.contains(&address) && line.contains("--listen"), "{line}");
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let data = folder.path().display().to_string();
+    for flag in ["--http-listen", "--cluster-listen"] {
+        let line = run(&["serve", "--listen=127.0.0.1:0", "--data", &data, flag, &address]);
+        let line = line.one_line(1);
+        assert!(line.contains(&address) && line.contains(flag), "{line}");
+    }
 }
 
 #[test]

@@ -14,7 +14,8 @@ pub enum StartError {
     Config(&'static str),
     /// An address cannot be listened on.
     #[error(
-        "cannot listen on {address}: {source}; is another server using it? try another --listen"
+        "cannot listen on {address}: {source}; is another server using it? change the flag that \
+         sets it: --listen, --shard-ports, --http-listen or --cluster-listen"
     )]
     Bind {
         /// The address.
