@@ -1,13 +1,15 @@
 //! The command line: which subcommand does what, and the exit codes.
 
 use std::process::ExitCode;
+use std::sync::LazyLock;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap_complete::Shell;
 
-use crate::failure::Failure;
+use crate::failure::{Failure, Outcome};
 use crate::{
-    bench, cert, cluster, compare, data, demo, doctor, flow, load, queue, secrets, serve, token,
-    top, work,
+    bench, cert, cluster, compare, data, demo, doctor, flow, load, output, queue, secrets, serve,
+    token, top, work,
 };
 
 /// What follows the list of commands in `--help`.
@@ -21,9 +23,23 @@ Start here:
   echo hello | ringway queue put jobs
   ringway queue take jobs --ack        print a message and acknowledge it";
 
+const COMPLETIONS_HELP: &str = "\
+Examples:
+  source <(ringway completions bash)       in ~/.bashrc
+  source <(ringway completions zsh)        in ~/.zshrc, after compinit
+  ringway completions fish | source        in ~/.config/fish/config.fish";
+
+/// The version, with the beginning of the commit that `build.rs` has found.
+static VERSION: LazyLock<String> = LazyLock::new(|| {
+    let commit = include!(concat!(env!("OUT_DIR"), "/commit.rs")).trim();
+    let commit = if commit.is_empty() { "unknown" } else { commit };
+    format!("{} (commit {commit:.12})", env!("CARGO_PKG_VERSION"))
+});
+
 /// A message data plane for Linux: lease queues served by one pinned shard per core over io_uring
 #[derive(Parser)]
-#[command(name = "ringway", version, propagate_version = true, after_help = AFTER_HELP)]
+#[command(name = "ringway", version = VERSION.as_str(), propagate_version = true)]
+#[command(after_help = AFTER_HELP)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -59,6 +75,12 @@ enum Command {
     Compare(compare::CompareArguments),
     /// Serve on loopback, drive it with load for some seconds, report, and leave nothing running
     Demo(demo::DemoArguments),
+    /// Print the script with which a shell completes commands and flags
+    #[command(after_help = COMPLETIONS_HELP)]
+    Completions {
+        /// The shell
+        shell: Shell,
+    },
 }
 
 /// Reads the command line and does what it says. Wrong usage ends here, with code 2.
@@ -82,6 +104,7 @@ pub fn run() -> ExitCode {
         Command::Bench(arguments) => bench::run(&arguments),
         Command::Compare(arguments) => compare::run(&arguments),
         Command::Demo(arguments) => demo::run(&arguments),
+        Command::Completions { shell } => completions(shell),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
@@ -92,6 +115,12 @@ pub fn run() -> ExitCode {
             failure.report()
         }
     }
+}
+
+fn completions(shell: Shell) -> Outcome {
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut Cli::command(), "ringway", &mut script);
+    output::print(&script)
 }
 
 /// Words count in any letter case, and an empty variable of the environment as none: that is what

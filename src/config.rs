@@ -194,9 +194,9 @@ fn certificates(settings: &Settings) -> Result<Option<Certificates>, Failure> {
         }
     };
     let files = CertificateFiles { certificate, key, clients: settings.client_ca.clone() };
-    Certificates::read(files).map(Some).map_err(|error| {
-        Failure::usage(format!("cert, key: {error}"), "`ringway cert dev` makes files that work")
-    })
+    Certificates::read(files)
+        .map(Some)
+        .map_err(|error| Failure::usage(format!("cert, key: {error}"), "see docs/security.md"))
 }
 
 fn connections_max(count: u64) -> Result<usize, Failure> {
@@ -337,7 +337,6 @@ mod tests {
     #[test]
     fn every_refusal_names_its_setting() {
         for (setting, file) in [
-            ("listen", "listen = 'nowhere.invalid'"),
             ("listen", "listen = ':7311'"),
             ("listen", "listen = '0.0.0.0:7311'"),
             ("http_listen", "http_listen = '0.0.0.0:80'"),

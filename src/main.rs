@@ -16,6 +16,7 @@ mod flow;
 mod load;
 mod privileges;
 mod queue;
+mod renewal;
 mod secrets;
 mod serve;
 mod settings;
@@ -31,5 +32,6 @@ mod work;
 use ringway_command::{connect, failure, logging, output, terminal, text, values};
 
 fn main() -> std::process::ExitCode {
+    ringway_shards::machine::names::use_no_plugins();
     cli::run()
 }

@@ -1,16 +1,14 @@
 //! `ringway serve`: settings, probe, bind, start, one line, wait for a signal, drain, report.
 
 use std::fs;
-use std::io::{self, BufRead};
+use std::io::{self, BufRead, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use clap::Args;
 use ringway_cluster::host::{Host, HostConfig};
 use ringway_protocol::Rejection;
 use ringway_protocol::limits::SHARDS_MAX;
-use ringway_shards::encryption::Certificates;
 use ringway_shards::gateway::GatewayPorts;
 use ringway_shards::machine::linux::LinuxConfig;
 use ringway_shards::machine::probe::{self, Probe, ProbeOptions, Severity};
@@ -27,16 +25,12 @@ use crate::failure::{Failure, Outcome};
 use crate::flags::Flags;
 use crate::logging::{self, notice};
 use crate::privileges;
+use crate::renewal::{Renewal, WatchedFiles};
 use crate::settings::Settings;
 use crate::signals::Stop;
 use crate::spans::Exporter;
 use crate::supervisor;
-use crate::text::several;
 use crate::units::{CpuList, ShardCount};
-use crate::users::Users;
-
-/// How often the file of the users is looked at.
-const USERS_LOOK: Duration = Duration::from_secs(1);
 
 #[derive(Args)]
 pub struct ServeArguments {
@@ -94,6 +88,7 @@ impl Server {
 /// Serves until a signal, then drains.
 pub fn run(arguments: &ServeArguments) -> Outcome {
     let mut settings = Settings::read(&arguments.flags)?;
+    let files = WatchedFiles::new(&settings);
     let config = Config::check(&settings)?;
     let cpus = choose_cpus(&config.plane.cpus)?;
     let shards = config.shards.unwrap_or_else(|| match config.plane.cpus[..] {
@@ -113,9 +108,6 @@ pub fn run(arguments: &ServeArguments) -> Outcome {
     let uncaught = |error| Failure::failed(format!("cannot catch signals: {error}"), "try again");
     let mut stop = Stop::catch().map_err(uncaught)?;
     let certificates = config.plane.certificates.clone();
-    if certificates.is_some() || config.users.is_some() {
-        stop.catch_reloads().map_err(uncaught)?;
-    }
     let linux = probe_host(&config, shards)?;
     if config.is_exposed {
         log::warn!("--insecure: other hosts can reach this server without TLS or without a token");
@@ -145,16 +137,10 @@ pub fn run(arguments: &ServeArguments) -> Outcome {
     }
     let announced = announce(&server, config.port_file.as_deref())?;
     supervisor::tell(NotifyState::Ready);
+    let renewal = Renewal { files, certificates, users: config.users };
     let signal = supervisor::watch(
         |time| server.answers(time),
-        || {
-            follow_users(&server, config.users, |look| {
-                stop.wait(|| {
-                    certificates.iter().for_each(reload);
-                    look();
-                })
-            })
-        },
+        || renewal.follow(|users| server.replace_users(users), |reload| stop.wait(reload)),
     );
     supervisor::tell(NotifyState::Stopping);
     let plane = match server {
@@ -176,43 +162,6 @@ pub fn run(arguments: &ServeArguments) -> Outcome {
     })?;
     drop(announced);
     farewell(&report, settings.data.is_some(), config.strict_drain)
-}
-
-/// Gives the plane its users again when their file has changed, until `serve` returns. That gets a
-/// function which looks at the file at once.
-fn follow_users<R>(server: &Server, users: Option<Users>, serve: impl FnOnce(&dyn Fn()) -> R) -> R {
-    let Some(mut users) = users else { return serve(&|| ()) };
-    let (now, looks) = mpsc::channel();
-    std::thread::scope(|scope| {
-        scope.spawn(move || {
-            while looks.recv_timeout(USERS_LOOK) != Err(RecvTimeoutError::Disconnected) {
-                if !users.have_changed() {
-                    continue;
-                }
-                let read = users.read();
-                let replaced = read.and_then(|users| {
-                    let count = users.len() as u64;
-                    server.replace_users(&users).map_err(|why| why.sentence.to_owned())?;
-                    Ok(several(count, "user"))
-                });
-                match replaced {
-                    Ok(count) => notice(format_args!("the users were read again: {count}")),
-                    Err(error) => log::error!("the earlier users stay: {error}"),
-                }
-            }
-        });
-        let served = serve(&|| _ = now.send(()));
-        drop(now);
-        served
-    })
-}
-
-/// Loads the certificates again, for connections that begin from now on.
-fn reload(certificates: &Certificates) {
-    match certificates.reload() {
-        Ok(()) => notice("new connections use the certificates that were loaded again"),
-        Err(error) => log::error!("the earlier certificates stay in use: {error}"),
-    }
 }
 
 /// The CPUs of the shards, in the order in which shards take them.
@@ -262,6 +211,12 @@ fn start_failure(error: StartError) -> Failure {
         }
         StartError::Data(_) => Failure::unable(error, "nothing was started"),
         StartError::Config(_) => Failure::usage(error, "see `ringway serve --help`"),
+        StartError::Bind { address, source } if source.kind() == ErrorKind::AddrNotAvailable => {
+            Failure::failed(
+                format!("cannot listen on {address}: this host does not have the address"),
+                "start again when its network is up, or name an address that `ip address` lists",
+            )
+        }
         StartError::Bind { .. } | StartError::Resources(_) => {
             Failure::failed(error, "nothing was started")
         }

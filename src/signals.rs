@@ -1,5 +1,6 @@
 //! SIGTERM and Ctrl-C: the first asks for a drain, the second ends the process at once. SIGHUP
-//! loads certificates again.
+//! loads certificates and users again, and never ends a server: systemd would take that for a clean
+//! end, and not start it again.
 //!
 //! SIGPIPE needs nothing here: Rust programs ignore it, and a closed pipe is an error of its write.
 
@@ -14,7 +15,7 @@ use signal_hook::{flag, low_level};
 /// The signals that ask for an end.
 const ENDING: [i32; 2] = [SIGTERM, SIGINT];
 
-/// The signals that end the program, caught since this was made.
+/// The signals of a server, caught since this was made.
 pub struct Stop {
     signals: Signals,
 }
@@ -35,15 +36,10 @@ impl Stop {
     /// Catches them from here on. One that comes before [`Stop::wait`] is not lost.
     pub fn catch() -> io::Result<Self> {
         interrupted()?;
-        Ok(Self { signals: Signals::new(ENDING)? })
+        Ok(Self { signals: Signals::new(ENDING.into_iter().chain([SIGHUP]))? })
     }
 
-    /// Catches SIGHUP as well, which otherwise ends the program with its terminal.
-    pub fn catch_reloads(&self) -> io::Result<()> {
-        self.signals.handle().add_signal(SIGHUP)
-    }
-
-    /// Waits for the first one and names it. Calls `reload` for each SIGHUP until then.
+    /// Waits for one that asks for an end, and names it. Calls `reload` for each SIGHUP until then.
     pub fn wait(&mut self, reload: impl Fn()) -> &'static str {
         let is_end = |signal: &i32| {
             if *signal == SIGHUP {

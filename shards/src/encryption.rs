@@ -1,15 +1,19 @@
 //! TLS: the certificates of a plane, and the encryption of single connections.
 
 use crate::world::Outgoing;
-use rustls::crypto::{CryptoProvider, aws_lc_rs};
-use rustls::pki_types::pem::{self, PemObject};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use ringway_tls::{Peer, authorities, explain, identity};
+use rustls::crypto::aws_lc_rs;
+use rustls::pki_types::CertificateDer;
 use rustls::server::WebPkiClientVerifier;
-use rustls::{RootCertStore, ServerConfig, ServerConnection};
-use std::io::{self, IoSlice, Read, Write};
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
+use rustls::sign::SingleCertAndKey;
+use rustls::{ServerConfig, ServerConnection};
+use std::io::{IoSlice, Read, Write};
+use std::path::PathBuf;
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::time::{SystemTime, UNIX_EPOCH};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
+
+pub use ringway_tls::CertificateError;
 
 /// The protocols between which clients may choose in the handshake. One that names none speaks what
 /// its first bytes show.
@@ -27,125 +31,93 @@ pub struct CertificateFiles {
     pub clients: Option<PathBuf>,
 }
 
-/// Why certificates cannot be used.
-#[derive(Debug, thiserror::Error)]
-pub enum CertificateError {
-    /// A file cannot be read.
-    #[error("cannot read {}: {source}", path.display())]
-    Read {
-        /// The file.
-        path: PathBuf,
-        /// The operating system's error.
-        source: io::Error,
-    },
-    /// A file has other content.
-    #[error("{} has no {wanted} in PEM form", path.display())]
-    Content {
-        /// The file.
-        path: PathBuf,
-        /// What it should contain.
-        wanted: &'static str,
-    },
-    /// The certificate, its key and the authorities make no sense together.
-    #[error("{} cannot be used: {reason}", path.display())]
-    Unusable {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong.
-        reason: String,
-    },
-}
-
 /// The certificates of a plane. They can be loaded again while it serves; connections keep those
 /// with which they began.
 #[derive(Clone, Debug)]
 pub struct Certificates {
     files: Arc<CertificateFiles>,
     /// Shards look here once for each new connection.
-    current: Arc<RwLock<Arc<ServerConfig>>>,
+    loaded: Arc<RwLock<Loaded>>,
+}
+
+/// One version of the files.
+#[derive(Debug)]
+struct Loaded {
+    configuration: Arc<ServerConfig>,
+    /// The server's own certificate.
+    certificate: CertificateDer<'static>,
 }
 
 impl Certificates {
     /// Reads and checks the files.
     pub fn read(files: CertificateFiles) -> Result<Self, CertificateError> {
-        let current = Arc::new(RwLock::new(Arc::new(configuration(&files)?)));
-        Ok(Self { files: Arc::new(files), current })
+        let loaded = Arc::new(RwLock::new(load(&files)?));
+        Ok(Self { files: Arc::new(files), loaded })
     }
 
     /// Reads the files again, for connections that begin from now on. After an error the earlier
     /// certificates stay in use.
     pub fn reload(&self) -> Result<(), CertificateError> {
-        let configuration = Arc::new(configuration(&self.files)?);
-        *self.current.write().unwrap_or_else(PoisonError::into_inner) = configuration;
+        let loaded = load(&self.files)?;
+        *self.loaded.write().unwrap_or_else(PoisonError::into_inner) = loaded;
         Ok(())
     }
 
     /// Returns the configuration with which connections begin now.
     pub fn current(&self) -> Arc<ServerConfig> {
-        Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.loaded().configuration)
+    }
+
+    /// Returns a sentence with a remedy if clients refuse the server's certificate at this time,
+    /// whichever authorities they trust.
+    pub fn flaw(&self, now: SystemTime) -> Option<String> {
+        let bytes = self.loaded().certificate.clone();
+        let (_, certificate) = X509Certificate::from_der(&bytes).ok()?;
+        let now = i64::try_from(now.duration_since(UNIX_EPOCH).ok()?.as_secs()).ok()?;
+        let (first, last) = (certificate.validity().not_before, certificate.validity().not_after);
+        let purposes = certificate.extended_key_usage().ok().flatten();
+        let flaw = if now > last.timestamp() {
+            format!("has expired at {last}; renew it, or correct the clock of this host")
+        } else if now < first.timestamp() {
+            format!("is not yet valid; wait until {first}, or correct the clock of this host")
+        } else if certificate.is_ca() {
+            "is that of an authority (CA:TRUE); make one with `ringway cert dev`, or add `-addext \
+             basicConstraints=critical,CA:FALSE` to `openssl req -x509`"
+                .to_owned()
+        } else if purposes.is_some_and(|purposes| !purposes.value.server_auth) {
+            "is not for servers; issue one whose extendedKeyUsage has serverAuth".to_owned()
+        } else if matches!(certificate.subject_alternative_name(), Ok(None)) {
+            "names no host; issue one with a subjectAltName".to_owned()
+        } else {
+            return None;
+        };
+        let path = self.files.certificate.display();
+        Some(format!("clients will refuse the certificate {path}, which {flaw}"))
+    }
+
+    fn loaded(&self) -> RwLockReadGuard<'_, Loaded> {
+        self.loaded.read().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn configuration(files: &CertificateFiles) -> Result<ServerConfig, CertificateError> {
+fn load(files: &CertificateFiles) -> Result<Loaded, CertificateError> {
     let provider = Arc::new(aws_lc_rs::default_provider());
-    let chain = certificates(&files.certificate)?;
-    let key = PrivateKeyDer::from_pem_file(&files.key)
-        .map_err(|error| explain(error, &files.key, "unencrypted private key"))?;
+    let identity = identity(&files.certificate, &files.key, &provider)?;
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
         .expect("the provider has ciphers for both versions");
     let builder = match &files.clients {
         None => builder.with_no_client_auth(),
-        Some(path) => builder.with_client_cert_verifier(clients_of(path, provider)?),
-    };
-    let mut configuration = builder.with_single_cert(chain, key).map_err(|error| {
-        let reason = match error {
-            rustls::Error::InconsistentKeys(_) => {
-                format!("it does not belong to the certificate {}", files.certificate.display())
-            }
-            other => other.to_string(),
-        };
-        CertificateError::Unusable { path: files.key.clone(), reason }
-    })?;
-    configuration.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
-    Ok(configuration)
-}
-
-/// Accepts clients with a certificate of these authorities.
-fn clients_of(
-    path: &Path,
-    provider: Arc<CryptoProvider>,
-) -> Result<Arc<dyn rustls::server::danger::ClientCertVerifier>, CertificateError> {
-    let unusable = |reason| CertificateError::Unusable { path: path.to_owned(), reason };
-    let mut authorities = RootCertStore::empty();
-    for certificate in certificates(path)? {
-        authorities.add(certificate).map_err(|error| unusable(error.to_string()))?;
-    }
-    WebPkiClientVerifier::builder_with_provider(Arc::new(authorities), provider)
-        .build()
-        .map_err(|error| unusable(error.to_string()))
-}
-
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, CertificateError> {
-    let explain = |error| explain(error, path, "certificate");
-    let found: Vec<_> = CertificateDer::pem_file_iter(path)
-        .map_err(explain)?
-        .collect::<Result<_, _>>()
-        .map_err(explain)?;
-    if found.is_empty() {
-        return Err(explain(pem::Error::NoItemsFound));
-    }
-    Ok(found)
-}
-
-fn explain(error: pem::Error, path: &Path, wanted: &'static str) -> CertificateError {
-    let path = path.to_owned();
-    match error {
-        pem::Error::Io(source) if source.kind() != io::ErrorKind::InvalidData => {
-            CertificateError::Read { path, source }
+        Some(path) => {
+            let authorities = Arc::new(authorities(path)?);
+            let clients = WebPkiClientVerifier::builder_with_provider(authorities, provider);
+            builder.with_client_cert_verifier(clients.build().expect("there is an authority"))
         }
-        _ => CertificateError::Content { path, wanted },
-    }
+    };
+    let certificate = identity.cert[0].clone();
+    let mut configuration = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
+    configuration.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
+    Ok(Loaded { configuration: Arc::new(configuration), certificate })
 }
 
 /// The encryption of one connection.
@@ -175,7 +147,7 @@ impl Encryption {
             let state = self.session.process_new_packets().map_err(|error| {
                 // The reason is among the bytes to send.
                 self.has_ended = true;
-                error.to_string()
+                explain(&error, Peer::Client)
             })?;
             let (start, count) = (plain.len(), state.plaintext_bytes_to_read());
             plain.resize(start + count, 0);

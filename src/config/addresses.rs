@@ -18,10 +18,7 @@ pub fn address(name: &str, text: &str, settings: &Settings) -> Result<SocketAddr
     };
     let complete =
         complete_address(text).map_err(|_| wrong(format!("'{text}' is not an address")))?;
-    let mut found = complete
-        .to_socket_addrs()
-        .map_err(|error| wrong(format!("'{text}' has no address on this host ({error})")))?;
-    let address = found.next().ok_or_else(|| wrong(format!("'{text}' has no address")))?;
+    let address = resolve(name, &complete)?;
     if let Some(lacks) =
         lacks(settings).filter(|_| !address.ip().is_loopback() && !settings.insecure)
     {
@@ -31,6 +28,19 @@ pub fn address(name: &str, text: &str, settings: &Settings) -> Result<SocketAddr
         ));
     }
     Ok(address)
+}
+
+/// Finds the first address of `host:port`. A name without one is no wrong usage: the DNS may not
+/// know it yet, so the exit code has to be one after which a supervisor starts the server again.
+pub fn resolve(setting: &str, address: &str) -> Result<SocketAddr, Failure> {
+    let found = address.to_socket_addrs().map_err(|error| error.to_string());
+    let first = found.and_then(|mut found| found.next().ok_or_else(|| "none was found".to_owned()));
+    first.map_err(|why| {
+        Failure::failed(
+            format!("{setting}: '{address}' has no address ({why})"),
+            "correct the name, or start again when the DNS or /etc/hosts has it",
+        )
+    })
 }
 
 /// What a plane lacks that other hosts can reach.

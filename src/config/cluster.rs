@@ -1,13 +1,12 @@
 //! The settings of a cluster's host.
 
-use std::net::ToSocketAddrs;
-
 use ringway_cluster::host::{Credentials, HostConfig};
 use ringway_cluster::limits::SECRET_BYTES_MIN;
 use ringway_gateway::Gateway;
 use ringway_shards::plane::PlaneConfig;
 use ringway_shards::storage::files::FileSizes;
 
+use super::addresses::resolve;
 use crate::cluster::member_address;
 use crate::failure::Failure;
 use crate::settings::Settings;
@@ -39,8 +38,7 @@ pub fn check(
     }
     let example = "write the address at which the other hosts reach this one";
     let address = member_address(&settings.cluster_listen).map_err(|why| wrong(&why, example))?;
-    let listen = address.to_socket_addrs().ok().and_then(|mut found| found.next());
-    let listen = listen.ok_or_else(|| wrong(&format!("'{address}' has no address"), example))?;
+    let listen = resolve("cluster_listen", &address)?;
     let name = match (listen.ip().is_unspecified(), &plane.advertise) {
         (false, _) => address.rsplit_once(':').unwrap_or_default().0.to_owned(),
         (true, Some(name)) => name.clone(),

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant, SystemTime};
 
+use rcgen::ExtendedKeyUsagePurpose::ClientAuth;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use ringway_client::{Client, Error, NewMessage, Options, TakeOptions, Tls};
 use tempfile::TempDir;
@@ -94,7 +95,7 @@ fn clients_of_every_kind_connect() {
         client.put("jobs", &[NewMessage::new("one")]).await.expect("put");
         let stranger = over_grpc(&server.address, &Files::make().options()).await;
         let reason = stranger.expect_err("another authority").to_string();
-        assert!(reason.contains("UnknownIssuer"), "{reason}");
+        assert!(reason.contains("unknown authority"), "{reason}");
     });
     let said = openssl(&server.address, &["-CAfile", &files.path("ca.pem")]);
     assert!(said.contains("Verification: OK") && said.contains("TLSv1.3"), "{said}");
@@ -112,8 +113,8 @@ fn what_is_wrong_with_a_connection_is_said() {
     assert!(plain.contains("TLS alone"), "{plain}");
 
     let stranger = why(Client::connect(&server.address, &others.options()));
-    assert!(stranger.contains("UnknownIssuer"), "{stranger}");
-    server.next_line_with("UnknownCA");
+    assert!(stranger.contains("unknown authority"), "{stranger}");
+    server.next_line_with("the client refuses the certificate of this server");
     let mut options = files.options();
     options.tls.as_mut().expect("it has TLS").name = Some("other.example".into());
     let named = why(Client::connect(&server.address, &options));
@@ -135,7 +136,7 @@ fn clients_need_a_certificate_if_the_server_asks_for_one() {
     let (files, others) = (Files::make(), Files::make());
     let server = files.serve(&["--client-ca", &files.path("ca.pem")]);
     let none = why(Client::connect(&server.address, &files.options()));
-    assert!(none.contains("CertificateRequired"), "{none}");
+    assert!(none.contains("requires a client certificate"), "{none}");
     let connect = |from: &Files| {
         let mut options = files.options();
         let tls = options.tls.as_mut().expect("it has TLS");
@@ -144,7 +145,7 @@ fn clients_need_a_certificate_if_the_server_asks_for_one() {
         Client::connect(&server.address, &options)
     };
     let strange = why(connect(&others));
-    assert!(strange.contains("UnknownCA") || strange.contains("DecryptError"), "{strange}");
+    assert!(strange.contains("the server's --client-ca"), "{strange}");
     connect(&files).expect("a client of this authority").ping().expect("served");
 
     let (ca, cert, key) =
@@ -153,7 +154,7 @@ fn clients_need_a_certificate_if_the_server_asks_for_one() {
     let own = ["queue", "--address", &address, "--ca", &ca, "--cert", &cert];
     run(&[&own[..], &["--key", &key, "declare", "jobs"]].concat()).well();
     let line = run(&[&own[..], &["put", "jobs", "a", "--key", &key]].concat()).one_line(1);
-    assert!(line.contains("no usable private key"), "{line}");
+    assert!(line.contains("has no unencrypted private key"), "{line}");
     let both = fs::read_to_string(&cert).expect("read") + &fs::read_to_string(&key).expect("read");
     fs::write(&cert, both).expect("written");
     run(&[&own[..], &["put", "jobs", "a", "--key", "customer"]].concat()).well();
@@ -178,8 +179,61 @@ fn certificates_are_renewed_while_connections_stay() {
     server.client_with(&others.options()).ping().expect("it is still in use");
 }
 
-/// Replaces the certificate of the server with one that expired a minute ago.
-fn expire(files: &Files) {
+#[test]
+fn files_that_are_renewed_one_by_one_need_no_signal() {
+    let (files, others) = (Files::make(), Files::make());
+    let mut server = files.serve(&["--client-ca", &files.path("ca.pem")]);
+    let renew = |name| fs::copy(others.path(name), files.path(name)).expect("copied");
+    let mut options = files.options();
+    let tls = options.tls.as_mut().expect("it has TLS");
+    tls.cert = Some(files.path("client.pem").into());
+    tls.key = Some(files.path("client-key.pem").into());
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.expect("a runtime");
+    let grpc =
+        runtime.block_on(ringway_client::tokio::Client::over_grpc(&server.address, &options));
+    let grpc = grpc.expect("it connects");
+    runtime.block_on(grpc.declare("jobs", None)).expect("the handshake is complete");
+
+    renew("server.pem");
+    let line = server.next_line_with("earlier certificates stay");
+    assert!(line.contains("does not belong"), "{line}");
+    server.client_with(&options).ping().expect("the earlier pair is in use");
+    for name in ["ca.pem", "client.pem", "client-key.pem", "server-key.pem"] {
+        renew(name);
+    }
+    server.next_line_with("loaded again");
+    server.client_with(&options).ping().expect("both ends have the new files");
+    // This call takes a connection that is made only now.
+    runtime.block_on(grpc.declare("jobs", None)).expect("the client has read the new files");
+}
+
+#[test]
+fn a_certificate_that_cannot_work_is_explained_by_the_server_and_the_commands() {
+    type Change = fn(&mut CertificateParams);
+    let cases: [(Change, &str, &str); 5] = [
+        (|it| it.not_after = rcgen::date_time_ymd(2020, 1, 1), "has expired", "at 2020-01-01"),
+        (|it| it.not_before = rcgen::date_time_ymd(4000, 1, 1), "not yet valid", "until 4000-"),
+        (|it| it.is_ca = IsCa::Ca(BasicConstraints::Unconstrained), "CA:FALSE", "CA:FALSE"),
+        (|it| it.subject_alt_names.clear(), "names no host", "has no subjectAltName"),
+        (|it| it.extended_key_usages = vec![ClientAuth], "not for servers", "has serverAuth"),
+    ];
+    for (change, warning, error) in cases {
+        let files = Files::make();
+        reissue(&files, change);
+        let mut server = files.serve(&[]);
+        let line = server.next_line_with("clients will refuse");
+        assert!(line.contains(warning), "{line}");
+        for command in ["queue", "cluster", "work"] {
+            let (address, ca) = (format!("ringways://{}", server.address), files.path("ca.pem"));
+            let line = run(&[command, "ls", "--address", &address, "--ca", &ca]).one_line(1);
+            assert!(line.contains(error), "{command}: {line}");
+        }
+    }
+}
+
+/// Replaces the certificate of the server with a changed one of a new authority.
+fn reissue(files: &Files, change: impl FnOnce(&mut CertificateParams)) {
     let mut authority = CertificateParams::new(Vec::new()).expect("no names");
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     // Otherwise both have the same name, and OpenSSL takes the server's for its own issuer.
@@ -187,7 +241,7 @@ fn expire(files: &Files) {
     let key = KeyPair::generate().expect("a key");
     let authority = CertifiedIssuer::self_signed(authority, key).expect("signed");
     let mut server = CertificateParams::new(vec!["127.0.0.1".into()]).expect("an address");
-    server.not_after = (SystemTime::now() - Duration::from_secs(60)).into();
+    change(&mut server);
     let key = KeyPair::generate().expect("a key");
     let certificate = server.signed_by(&key, &authority).expect("signed");
     fs::write(files.path("ca.pem"), authority.pem()).expect("written");
@@ -199,14 +253,14 @@ fn expire(files: &Files) {
 #[test]
 fn every_interface_refuses_wrong_certificates_and_names_the_cause() {
     let [good, others, expired, wanting] = [(); 4].map(|()| Files::make());
-    expire(&expired);
+    reissue(&expired, |it| it.not_after = (SystemTime::now() - Duration::from_secs(60)).into());
     let (ca, wanting) = (&wanting.path("ca.pem"), &wanting);
     for (server_has, client_has, name, causes) in [
         (&expired, &expired, "127.0.0.1", &["expired"][..]),
-        (&good, &others, "127.0.0.1", &["unknownissuer", "local issuer"]),
+        (&good, &others, "127.0.0.1", &["unknown authority", "local issuer"]),
         (&good, &good, "other.example", &["not valid for name", "no alternative"]),
         // A client that still writes when the server ends the connection may not read why.
-        (wanting, wanting, "127.0.0.1", &["certificaterequired", "certificate required", "closed"]),
+        (wanting, wanting, "127.0.0.1", &["requires a client", "certificate required", "closed"]),
     ] {
         let asks = if std::ptr::eq(server_has, wanting) { &["--client-ca", ca][..] } else { &[] };
         let server = server_has.serve(asks);
@@ -246,7 +300,18 @@ fn files_that_do_not_fit_are_refused_at_the_start() {
         run(&arguments).one_line(2)
     };
     let (certificate, key) = (files.path("server.pem"), files.path("server-key.pem"));
+    let file = |name: &str, content: &[u8]| {
+        fs::write(files.path(name), content).expect("written");
+        files.path(name)
+    };
+    let text = fs::read_to_string(&key).expect("read");
+    let der = file("der", &KeyPair::from_pem(&text).expect("a key").serialize_der());
+    let encrypted = file("encrypted", text.replace("PRIVATE", "ENCRYPTED PRIVATE").as_bytes());
     for (line, reason) in [
+        (serve(&certificate, &der), "openssl pkey -inform der"),
+        (serve(&der, &key), "openssl x509 -inform der"),
+        (serve(&certificate, &encrypted), "encrypted with a password"),
+        (serve(&certificate, &file("half", &text.as_bytes()[..100])), "incomplete"),
         (serve(&certificate, &others.path("server-key.pem")), "does not belong"),
         (serve(&key, &key), "has no certificate"),
         (serve(&certificate, &certificate), "has no unencrypted private key"),

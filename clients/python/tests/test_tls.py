@@ -107,3 +107,42 @@ def test_a_user_is_told_which_permission_is_missing(tmp_path: Path) -> None:
                     # A put that is under way when the connection ends has an unknown result.
                     with suppress(ringway.ConnectionLost):
                         orders.put(b"two")
+
+
+def test_files_that_cannot_be_used_are_explained(files: Path, tmp_path: Path) -> None:
+    cert, key = files / "client.pem", files / "client-key.pem"
+    der, encrypted = tmp_path / "der", tmp_path / "encrypted"
+    der.write_bytes(ssl.PEM_cert_to_DER_cert(cert.read_text()))
+    encrypt = ["openssl", "pkey", "-aes128", "-passout", "pass:secret"]
+    encrypted.write_bytes(subprocess.check_output([*encrypt, "-in", key]))
+    for given, text in [
+        ((der, None, None), "DER form"),
+        ((None, der, key), "DER form"),
+        ((None, cert, None), "no private key"),
+        ((None, cert, encrypted), "encrypted with a password"),
+        ((None, cert, files / "server-key.pem"), "does not belong"),
+    ]:
+        with pytest.raises(ringway.InvalidArgument, match=text):
+            ringway.connect("ringways://localhost", ca=given[0], cert=given[1], key=given[2])
+
+
+def test_a_client_is_told_about_its_certificate_and_follows_its_renewal(
+    files: Path, tmp_path: Path
+) -> None:
+    own, ca = tmp_path / "own", files / "ca.pem"
+    subprocess.run([PROGRAM, "cert", "dev", own], check=True, stdout=subprocess.DEVNULL)
+    cert, key = own / "client.pem", own / "client-key.pem"
+    flags = ["--cert", files / "server.pem", "--key", files / "server-key.pem", "--client-ca", ca]
+    with serving(tmp_path, *map(str, flags)) as address:
+        # A client that still writes when the server ends the connection may not read why.
+        with (
+            ringway.connect(address, tls=True, ca=ca) as client,
+            pytest.raises(ringway.ConnectFailed, match="client certificate"),
+        ):
+            client.ping()
+        with ringway.connect(address, tls=True, ca=ca, cert=cert, key=key) as client:
+            for path in (cert, key):
+                with pytest.raises(ringway.ConnectFailed, match="--client-ca"):
+                    client.ping()
+                path.write_bytes((files / path.name).read_bytes())
+            client.ping()

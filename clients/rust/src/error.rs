@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use ringway_protocol::{Code, Rejection};
 
+use crate::wire::certificates::is_half_renewed;
+
 /// Why a request has no result.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
@@ -148,6 +150,7 @@ impl Error {
     /// Whether a later attempt may succeed because the server is only temporarily unavailable.
     pub(crate) fn may_pass(&self) -> bool {
         match self {
+            Error::Connect { source, .. } if is_half_renewed(source) => true,
             // Neither a wrong name nor wrong certificates mend themselves.
             Error::Connect { source, .. } => {
                 !matches!(source.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::InvalidData)

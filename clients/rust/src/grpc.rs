@@ -20,16 +20,14 @@
 //! received as a whole.
 
 mod again;
+mod connector;
 mod status;
 mod subscription;
 mod words;
 
 pub use subscription::Subscription;
 
-use std::fs;
-use std::io;
 use std::ops::Deref;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -43,17 +41,18 @@ use ringway_protocol::request::Range;
 use ringway_protocol::{Code, GroupId, QueueOptions};
 use tokio::time::{timeout, timeout_at};
 use tonic::metadata::{Ascii, MetadataValue};
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
+use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response, Status};
 
 use self::again::Attempts;
+use self::connector::{Connector, Host};
 use crate::address::resolve_url;
 use crate::error::{Error, invalid};
 use crate::link::Deadline;
 use crate::link::hub::Again;
 use crate::new_message::NewMessage;
 use crate::observer::{Step, note};
-use crate::options::{Options, Tls};
+use crate::options::Options;
 use crate::placed::Placed;
 use crate::requests::{Retry, TakeOptions, milliseconds};
 use crate::taken::Taken;
@@ -126,7 +125,7 @@ impl Client {
         note(options.observer.as_ref(), Step::Connected);
         // The other connections are made when they are needed, at least one to each host.
         let others = endpoints.iter().cycle().take(endpoints.len().max(CONNECTIONS - 1));
-        channels.extend(others.map(Endpoint::connect_lazy));
+        channels.extend(others.map(Host::connect_lazy));
         let (next, options) = (AtomicUsize::new(0), options.clone());
         Ok(Self { pool: Arc::new(Pool { channels, next, token, options }), group: String::new() })
     }
@@ -270,27 +269,6 @@ impl Client {
     }
 }
 
-/// What tonic needs of the certificates.
-fn encryption(tls: &Tls) -> io::Result<ClientTlsConfig> {
-    let read = |path: &Path| {
-        let named = |error| io::Error::other(format!("{}: {error}", path.display()));
-        fs::read(path).map_err(named)
-    };
-    let mut config = ClientTlsConfig::new();
-    config = match &tls.ca {
-        Some(path) => config.ca_certificate(Certificate::from_pem(read(path)?)),
-        None => config.with_native_roots(),
-    };
-    if let Some(path) = &tls.cert {
-        let key = read(tls.key.as_ref().unwrap_or(path))?;
-        config = config.identity(Identity::from_pem(read(path)?, key));
-    }
-    Ok(match &tls.name {
-        Some(name) => config.domain_name(name),
-        None => config,
-    })
-}
-
 impl Pool {
     fn channel(&self) -> Channel {
         let next = self.next.fetch_add(1, Ordering::Relaxed) % self.channels.len();
@@ -307,21 +285,17 @@ impl Pool {
 }
 
 /// Says how connections to one host are made.
-fn endpoint(address: &str, options: &Options) -> Result<Endpoint, Error> {
+fn endpoint(address: &str, options: &Options) -> Result<Host, Error> {
+    let wrong = || invalid(Code::InvalidOption, "the address is not host:port");
     let scheme = if options.tls.is_some() { "https" } else { "http" };
-    let mut endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
-        .map_err(|_| invalid(Code::InvalidOption, "the address is not host:port"))?
+    // With https, tonic would add its own encryption to that of the connector.
+    let endpoint = Endpoint::from_shared(format!("http://{address}"))
+        .map_err(|_| wrong())?
+        .origin(format!("{scheme}://{address}").parse().map_err(|_| wrong())?)
         .connect_timeout(options.connect_timeout)
         .http2_keep_alive_interval(options.heartbeat)
         .keep_alive_timeout(options.heartbeat)
         .tcp_nodelay(true);
-    if let Some(tls) = &options.tls {
-        let unusable =
-            |source| Error::Connect { address: address.to_owned(), source: Arc::new(source) };
-        let configured = encryption(tls).and_then(|tls| {
-            endpoint.tls_config(tls).map_err(|error| io::Error::other(error.to_string()))
-        });
-        endpoint = configured.map_err(unusable)?;
-    }
-    Ok(endpoint)
+    let encrypted = options.tls.clone().map(|tls| Connector { address: address.to_owned(), tls });
+    Ok(Host { endpoint, encrypted })
 }

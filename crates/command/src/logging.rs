@@ -85,7 +85,8 @@ pub fn notice(text: impl Display) {
         Some(Format::Json) => document("NOTICE", "ringway", &format_args!("ringway: {text}")),
         _ => terminal::lines(&format!("ringway: {text}")),
     };
-    eprintln!("{line}");
+    // A server outlives its terminal, where `eprintln!` would panic.
+    writeln!(std::io::stderr(), "{line}").ok();
 }
 
 fn document(level: &str, target: &str, message: &impl Display) -> String {

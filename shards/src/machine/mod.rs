@@ -19,6 +19,7 @@ pub mod listeners;
 pub mod loan;
 pub mod memory;
 pub mod memory_use;
+pub mod names;
 pub mod pages;
 mod parked;
 pub mod probe;

@@ -178,6 +178,10 @@ class Endpoint:
 
     async def _greet(self, connection: _Connection, connected: socket.socket) -> None:
         tls = self._settings.tls
+        if tls:
+            from ringway.tls import current
+
+            tls = current(tls)
         # The certificates of all shards must have the name of the host that the program gave.
         name = host_and_port(self._hosts[0])[0] if tls else None
         await self._loop.create_connection(
@@ -189,8 +193,12 @@ class Endpoint:
             connection.transport.write(self.link.opened(self._loop.time()))
         error = await connection.greeted
         if error:
+            # Under TLS 1.3, a server refuses the client's certificate after the handshake.
+            if connection.cause and type(connection.cause).__module__ == "ssl":
+                raise connection.cause
             if isinstance(error, ConnectionLost):
-                error = NotRingway("it closes connections instead of greeting")
+                hint = "; with --client-ca it needs a valid client certificate" if tls else ""
+                error = NotRingway(f"it closes connections instead of greeting{hint}")
             raise error
 
     async def _until_it_ends(self, connection: _Connection) -> RingwayError:
@@ -239,6 +247,7 @@ class _Connection(asyncio.Protocol):
     def __init__(self, endpoint: Endpoint) -> None:
         self.transport: asyncio.Transport | None = None
         self.can_write = True
+        self.cause: Exception | None = None
         loop = asyncio.get_running_loop()
         self.greeted: asyncio.Future[RingwayError | None] = loop.create_future()
         self.ended: asyncio.Future[RingwayError] = loop.create_future()
@@ -267,6 +276,7 @@ class _Connection(asyncio.Protocol):
         self._endpoint.wake()
 
     def connection_lost(self, exc: Exception | None) -> None:
+        self.cause = exc
         self.end(ConnectionLost(f"the connection ended{f' ({exc})' if exc else ''}"))
 
     def end(self, error: RingwayError) -> None:
@@ -288,8 +298,10 @@ class _Connection(asyncio.Protocol):
         self.end(ConnectionLost("the client was closed"))
 
     def close(self) -> None:
-        if self.transport and self.transport.can_write_eof():
+        if not self.transport or self.transport.is_closing():
+            return
+        if self.transport.can_write_eof():
             self.transport.close()
-        elif self.transport:
+        else:
             # TLS would keep the socket until the server replies, maybe longer than the loop runs.
             self.transport.abort()

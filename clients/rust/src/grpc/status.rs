@@ -11,6 +11,7 @@ use tonic::{Code as Theirs, ConnectError, Status};
 use tonic_types::StatusExt;
 
 use crate::error::Error;
+use crate::wire::certificates::FAILED;
 
 /// A refusal contains a Ringway code in its details. A status without one comes from gRPC itself or
 /// from a proxy. The call may then have been carried out, unless the causes of the error say that
@@ -26,6 +27,9 @@ pub(super) fn error(why: &Status) -> Error {
     }
     if let Some(unseen) = causes(why).find_map(unseen) {
         return unseen;
+    }
+    if let Some(tls) = causes(why).map(ToString::to_string).find(|it| it.starts_with(FAILED)) {
+        return Error::Io(Arc::new(io::Error::new(io::ErrorKind::InvalidData, tls)));
     }
     let code = match why.code() {
         Theirs::OutOfRange => Code::TooLarge,
@@ -65,8 +69,12 @@ fn unseen(cause: &(dyn Cause + 'static)) -> Option<Error> {
 /// No connection could be made to an address.
 pub(super) fn unreached(address: &str, error: &tonic::transport::Error) -> Error {
     let source = causes(error).last().unwrap_or(error);
-    let kind = source.downcast_ref::<io::Error>().map_or(io::ErrorKind::Other, io::Error::kind);
-    let source = Arc::new(io::Error::new(kind, source.to_string()));
+    // The first error of I/O has the sentence about certificates, and later ones only its cause.
+    let source = match causes(error).find_map(|cause| cause.downcast_ref::<io::Error>()) {
+        Some(first) => io::Error::new(first.kind(), first.to_string()),
+        None => io::Error::other(source.to_string()),
+    };
+    let source = Arc::new(source);
     Error::Connect { address: address.to_owned(), source }
 }
 

@@ -1,15 +1,11 @@
 //! TLS for the sockets of both clients.
 
 use std::io::{self, IoSlice, Read, Write};
-use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use rustls::crypto::aws_lc_rs;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, ClientConnection, RootCertStore};
+use rustls::ClientConnection;
 
-use crate::address::host;
+use super::certificates::{configuration, explained, failure, server_name};
 use crate::options::Tls;
 
 /// Bytes that are read from a socket at a time.
@@ -33,11 +29,9 @@ struct Inner {
 impl Encryption {
     /// Reads the files of `tls`, so that each connection uses their current content.
     pub fn new(tls: &Tls, address: &str) -> io::Result<Self> {
-        let name = tls.name.as_deref().unwrap_or_else(|| host(address));
-        let name =
-            ServerName::try_from(name.to_owned()).map_err(|error| wrong(error.to_string()))?;
-        let session = ClientConnection::new(Arc::new(configuration(tls)?), name);
-        let session = session.map_err(|error| wrong(error.to_string()))?;
+        let (configuration, name) = (configuration(tls)?, server_name(tls, address)?);
+        let session = ClientConnection::new(Arc::new(configuration), name);
+        let session = session.map_err(|error| failure(&error))?;
         let received = vec![0; RECEIVED_BYTES];
         Ok(Self(Mutex::new(Inner { session, received, begin: 0, end: 0, repeats: false })))
     }
@@ -46,7 +40,7 @@ impl Encryption {
     pub fn shake_hands(&self, socket: &mut (impl Read + Write)) -> io::Result<()> {
         let session = &mut self.inner().session;
         while session.is_handshaking() {
-            session.complete_io(socket)?;
+            session.complete_io(socket).map_err(explained)?;
         }
         Ok(())
     }
@@ -54,61 +48,6 @@ impl Encryption {
     fn inner(&self) -> MutexGuard<'_, Inner> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-impl Tls {
-    /// Reads the files. For the server's own connections; no stable part of this crate.
-    #[doc(hidden)]
-    pub fn configuration(&self) -> io::Result<ClientConfig> {
-        configuration(self)
-    }
-}
-
-/// An error that another attempt would not change.
-fn wrong(sentence: String) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, sentence)
-}
-
-fn configuration(tls: &Tls) -> io::Result<ClientConfig> {
-    let mut authorities = RootCertStore::empty();
-    match &tls.ca {
-        Some(path) => {
-            for certificate in certificates(path)? {
-                let added = authorities.add(certificate);
-                added.map_err(|error| wrong(format!("{}: {error}", path.display())))?;
-            }
-        }
-        None => {
-            _ = authorities
-                .add_parsable_certificates(rustls_native_certs::load_native_certs().certs)
-        }
-    }
-    let builder = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
-        .with_safe_default_protocol_versions()
-        .expect("the provider has ciphers for both versions")
-        .with_root_certificates(authorities);
-    match (&tls.cert, &tls.key) {
-        (Some(certificate), key) => {
-            let (chain, key) = (certificates(certificate)?, key.as_ref().unwrap_or(certificate));
-            let read = PrivateKeyDer::from_pem_file(key).map_err(|error| {
-                wrong(format!("{} has no usable private key: {error}", key.display()))
-            })?;
-            let built = builder.with_client_auth_cert(chain, read);
-            built.map_err(|error| wrong(format!("{}: {error}", certificate.display())))
-        }
-        (None, None) => Ok(builder.with_no_client_auth()),
-        (None, Some(_)) => Err(wrong("a private key needs a certificate".to_owned())),
-    }
-}
-
-fn certificates(path: &Path) -> io::Result<Vec<CertificateDer<'static>>> {
-    let wrong = |error| wrong(format!("{}: {error}", path.display()));
-    let found: Result<Vec<_>, _> = CertificateDer::pem_file_iter(path).map_err(wrong)?.collect();
-    let found = found.map_err(wrong)?;
-    if found.is_empty() {
-        return Err(wrong(rustls::pki_types::pem::Error::NoItemsFound));
-    }
-    Ok(found)
 }
 
 impl Inner {
@@ -139,18 +78,11 @@ impl Inner {
                 }
             }
             self.begin += self.session.read_tls(&mut &self.received[self.begin..self.end])?;
-            let was_shaking_hands = self.session.is_handshaking();
             let processed = self.session.process_new_packets();
             // What the handshake or a failure has to say. If the socket is full, the next write
             // sends it.
             let _ = self.flush(socket);
-            match processed {
-                Ok(_) => {}
-                Err(rustls::Error::InvalidMessage(_)) if was_shaking_hands => {
-                    return Err(wrong("the server does not speak TLS".to_owned()));
-                }
-                Err(error) => return Err(wrong(format!("TLS failed: {error}"))),
-            }
+            processed.map_err(|error| failure(&error))?;
         }
     }
 

@@ -12,6 +12,7 @@
 //! | `socket` | a connection for programs that speak the protocol themselves |
 
 pub(crate) mod arrived;
+pub(crate) mod certificates;
 pub(crate) mod encryption;
 pub(crate) mod greeting;
 pub(crate) mod inbox;

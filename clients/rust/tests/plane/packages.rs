@@ -4,8 +4,14 @@
 use std::path::Path;
 use std::process::Command;
 
-const PACKAGES: [&str; 5] =
-    ["ringway-protocol", "ringway-values", "ringway-workflows", "ringway-proto", "ringway-client"];
+const PACKAGES: [&str; 6] = [
+    "ringway-protocol",
+    "ringway-tls",
+    "ringway-values",
+    "ringway-workflows",
+    "ringway-proto",
+    "ringway-client",
+];
 
 fn cargo(arguments: &[&str]) -> String {
     let mut command = Command::new(env!("CARGO"));

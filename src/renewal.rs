@@ -1,0 +1,160 @@
+//! Keeps the certificates and the users of a running server as their files have them.
+//!
+//! Tools that renew certificates rarely send a signal, and they write several files one after the
+//! other or switch a link. So one thread looks at the files each second, and at once after SIGHUP.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::{Duration, SystemTime};
+
+use ringway_protocol::Rejection;
+use ringway_shards::encryption::Certificates;
+use ringway_shards::users::User;
+
+use crate::logging::notice;
+use crate::settings::Settings;
+use crate::text::several;
+use crate::users::Users;
+
+/// How often the files are looked at.
+const LOOK: Duration = Duration::from_secs(1);
+
+/// What differs between two versions of a file: its device, inode, size and time of change. The
+/// last one also shows new permissions.
+type Version = (u64, u64, u64, i64, i64);
+
+/// The files of the certificate, the key and the authorities of clients.
+pub struct WatchedFiles {
+    paths: Vec<PathBuf>,
+    /// The versions at the last attempt to load them.
+    tried: Vec<Option<Version>>,
+    /// The versions at the last look.
+    seen: Vec<Option<Version>>,
+}
+
+impl WatchedFiles {
+    /// Call this before the files are read, so that no change is missed.
+    pub fn new(settings: &Settings) -> Self {
+        let paths = [&settings.cert, &settings.key, &settings.client_ca];
+        let paths: Vec<_> = paths.into_iter().flatten().cloned().collect();
+        let seen: Vec<_> = paths.iter().map(|path| version(path)).collect();
+        Self { paths, tried: seen.clone(), seen }
+    }
+
+    /// Returns true if the files should be loaded now. Without a request, they must have rested
+    /// since the last look: the beginning of a list of certificates is a valid file too.
+    fn are_due(&mut self, is_requested: bool) -> bool {
+        let now: Vec<_> = self.paths.iter().map(|path| version(path)).collect();
+        let is_due = is_requested || (now != self.tried && now == self.seen);
+        if is_due {
+            self.tried.clone_from(&now);
+        }
+        self.seen = now;
+        is_due
+    }
+}
+
+/// Returns `None` for a missing file, and for a pipe, which can be read only once.
+fn version(path: &Path) -> Option<Version> {
+    let found = fs::metadata(path).ok().filter(fs::Metadata::is_file)?;
+    Some((found.dev(), found.ino(), found.size(), found.ctime(), found.ctime_nsec()))
+}
+
+/// All that a server reads again while it runs.
+pub struct Renewal {
+    pub files: WatchedFiles,
+    pub certificates: Option<Certificates>,
+    pub users: Option<Users>,
+}
+
+impl Renewal {
+    /// Follows the files until `serve` returns. That gets the function to call for SIGHUP.
+    pub fn follow<R>(
+        mut self,
+        replace_users: impl Fn(&[User]) -> Result<(), Rejection> + Send,
+        serve: impl FnOnce(&dyn Fn()) -> R,
+    ) -> R {
+        if self.certificates.is_none() && self.users.is_none() {
+            return serve(&|| {
+                notice(
+                    "SIGHUP: there are no certificates or users to load; settings need a restart",
+                )
+            });
+        }
+        let (request, requests) = mpsc::channel();
+        std::thread::scope(|scope| {
+            scope.spawn(move || {
+                let mut warned = None;
+                loop {
+                    self.warn(&mut warned);
+                    let woken = requests.recv_timeout(LOOK);
+                    if woken == Err(RecvTimeoutError::Disconnected) {
+                        return;
+                    }
+                    self.renew_certificates(woken.is_ok());
+                    self.renew_users(woken.is_ok(), &replace_users);
+                }
+            });
+            let served = serve(&|| _ = request.send(()));
+            drop(request);
+            served
+        })
+    }
+
+    /// Says once why clients will refuse the certificate, also if that begins while it is in use.
+    fn warn(&self, warned: &mut Option<String>) {
+        let flaw = self.certificates.as_ref().and_then(|it| it.flaw(SystemTime::now()));
+        if let Some(flaw) = flaw.as_ref().filter(|_| flaw != *warned) {
+            log::warn!("{flaw}");
+        }
+        *warned = flaw;
+    }
+
+    fn renew_certificates(&mut self, is_requested: bool) {
+        let Some(certificates) = &self.certificates else { return };
+        if self.files.are_due(is_requested) {
+            match certificates.reload() {
+                Ok(()) => notice("new connections use the certificates that were loaded again"),
+                Err(error) => log::error!("the earlier certificates stay in use: {error}"),
+            }
+        }
+    }
+
+    fn renew_users(
+        &mut self,
+        is_requested: bool,
+        replace: impl Fn(&[User]) -> Result<(), Rejection>,
+    ) {
+        let Some(users) = &mut self.users else { return };
+        if is_requested || users.have_changed() {
+            let replaced = users.read().and_then(|users| {
+                replace(&users).map_err(|why| why.sentence.to_owned())?;
+                Ok(several(users.len() as u64, "user"))
+            });
+            match replaced {
+                Ok(count) => notice(format_args!("the users were read again: {count}")),
+                Err(error) => log::error!("the earlier users stay: {error}"),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_is_loaded_once_after_it_has_rested() {
+        let file = tempfile::NamedTempFile::new().expect("a temporary file");
+        let settings = Settings { cert: Some(file.path().to_owned()), ..Settings::default() };
+        let mut files = WatchedFiles::new(&settings);
+        assert!(!files.are_due(false) && files.are_due(true));
+        for content in ["first", "first, second"] {
+            fs::write(file.path(), content).expect("written");
+            assert!(!files.are_due(false), "it is still being written");
+        }
+        assert!(files.are_due(false) && !files.are_due(false));
+    }
+}
