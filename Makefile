@@ -50,6 +50,10 @@ test: setup built $(if $(BUILT),,examples) ## the tests; ARGS=dead_letter choose
 test-others: $(if $(BUILT),,programs) built ## the tests that need other programs, or root
 	@scripts/tests.sh others $(ARGS)
 
+.PHONY: dist
+dist: ## a static program in an archive, a Debian package and the Python wheel, in target/dist
+	@scripts/dist.sh
+
 .PHONY: figures
 figures: ## measure everything, and write docs/benchmarks.md and the figures of the README
 	cargo build --release --quiet --package ringway --package ringway-bench

@@ -1,16 +1,18 @@
 # A small image with the program alone:
-#   docker build -t ringway -f deploy/Dockerfile .
+#   docker build -t ringway --build-arg SOURCE_COMMIT=$(git rev-parse HEAD) -f deploy/Dockerfile .
 #   docker run --security-opt seccomp=deploy/seccomp.json --ulimit memlock=67108864 \
 #     -v ringway:/data -p 127.0.0.1:7311:7311 ringway serve --insecure
 # --insecure is right while only this host reaches the port: see docs/security.md otherwise.
 FROM docker.io/library/rust:1-slim-bookworm AS build
 WORKDIR /source
 COPY . .
+ARG SOURCE_COMMIT
 RUN cargo build --release --locked --package ringway
-# The program with the libraries that it loads, and a directory that its user may write to.
+# The program with the libraries that it loads, the public authorities, and directories for its user.
 RUN mkdir -p /image/data /image/tmp \
  && strip -o /image/ringway target/release/ringway \
  && ldd /image/ringway | grep -o '/[^ ]*' | xargs cp -L --parents -t /image \
+ && cp -L --parents -t /image /etc/ssl/certs/ca-certificates.crt \
  && chown 65532:65532 /image/data /image/tmp
 
 FROM scratch

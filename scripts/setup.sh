@@ -21,10 +21,10 @@ if [[ $purposes == *" bridge "* ]]; then
   pkg-config --exists openssl zlib 2>&- || missing+=(pkg-config libssl-dev zlib1g-dev)
 fi
 if [[ $purposes == *" python "* ]]; then # its tests use a database server, and Redis as a stranger
-  need redis-server curl
+  need redis-server curl openssl
   compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || need initdb:postgresql
 fi
-[[ $purposes != *@(python|bridge)* ]] || python3 -c 'import ensurepip' 2>&- ||
+[[ $purposes != *@(python|bridge|dist)* ]] || python3 -c 'import ensurepip' 2>&- ||
   missing+=(python3-venv)
 
 if ((${#missing[@]})); then
