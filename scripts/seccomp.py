@@ -16,10 +16,9 @@ TESTS = [
     "starts_before_its_network",  # DNS
     "renewed_one_by_one",  # TLS and gRPC
     "systemd_hears",
-    "the_readme_s_commands",  # --data, and a start after a crash
-    "the_commands_about_security",  # users, the audit log, load
-    "the_commands_about_clusters",
-    "work::jobs::",
+    "each_level_survives",  # --data, and a start after a crash
+    "hosts_need_the_secret",  # a cluster with users
+    "a_function_answers_in_each_kind",  # pools
 ]
 
 
