@@ -10,6 +10,7 @@ use hyper::header::{HOST, HeaderMap, PROXY_AUTHORIZATION};
 use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
 use ringway_client::Tls;
+use ringway_tls::{Peer, explain};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -113,6 +114,11 @@ async fn encrypt(
     }
     let connector = TlsConnector::from(Arc::new(tls.configuration()?));
     let stream = connector.connect(to.host.clone().try_into()?, stream).await.map_err(|why| {
+        let cause = why.get_ref().and_then(|cause| cause.downcast_ref());
+        let explained = cause.map(|cause| explain(cause, Peer::Server));
+        let why = explained.unwrap_or_else(|| why.to_string());
+        // Remedies that name a flag of the commands do not apply here.
+        let why = why.split("; name ").next().unwrap_or_default();
         format!(
             "TLS failed: {why}; check that the port speaks https, and name a private authority in \
              OTEL_EXPORTER_OTLP_CERTIFICATE"
