@@ -24,7 +24,7 @@ if [[ $purposes == *" python "* ]]; then # its tests use a database server, and 
   need redis-server curl openssl
   compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || need initdb:postgresql
 fi
-[[ $purposes != *@(python|bridge|dist)* ]] || python3 -c 'import ensurepip' 2>&- ||
+[[ $purposes != *@(python|bridge|dist|others)* ]] || python3 -c 'import ensurepip' 2>&- ||
   missing+=(python3-venv)
 
 if ((${#missing[@]})); then
@@ -37,8 +37,8 @@ if ((${#missing[@]})); then
   "${sudo[@]}" env DEBIAN_FRONTEND=noninteractive \
     apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
 fi
+[[ $purposes != *" others "* ]] || scripts/schemas.sh
 [[ $purposes != " python " ]] || exit 0
-
 have cargo ||
   { echo "setup: Rust is missing: install stable Rust with rustup, then run again" >&2; exit 1; }
 wanted=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringway_cluster::host::HostConfig;
+use ringway_cluster::host::{HostConfig, loopback_warning};
 use ringway_gateway::resources::Monitor;
 use ringway_gateway::{Gateway, GatewayConfig};
 use ringway_protocol::limits::{PAYLOAD_BYTES_MAX, SHARDS_MAX, TOKEN_BYTES_MAX};
@@ -134,6 +134,24 @@ impl Config {
             log: logging::level(&word(&settings.log))?,
             log_format: Format::read(&word(&settings.log_format))?,
         })
+    }
+}
+
+/// Warns of names that let the server listen where no other host reaches it.
+pub fn warn_of_loopback(config: &Config, settings: &Settings) {
+    let http = match config.plane.gateway_ports {
+        GatewayPorts::Own(address) => Some(address),
+        GatewayPorts::All | GatewayPorts::None => None,
+    };
+    for (name, text, found) in [
+        ("listen", &settings.listen, Some(config.plane.listen)),
+        ("http_listen", &settings.http_listen, http),
+        ("cluster_listen", &settings.cluster_listen, config.cluster.as_ref().map(|it| it.listen)),
+    ] {
+        let found = found.zip(ringway_client::complete_address(text).ok());
+        if let Some(warning) = found.and_then(|(found, text)| loopback_warning(&text, found.ip())) {
+            log::warn!("{name}: {warning}");
+        }
     }
 }
 
@@ -346,6 +364,9 @@ mod tests {
             ("--advertise", "cluster_listen = '0.0.0.0'\ndata = 'a'"),
             ("secret", "cluster_listen = '0.0.0.0'\ndata = 'a'\nadvertise = 'b'"),
             ("secret", "cluster_listen = 'localhost'\ndata = 'a'\ntoken = 'b'"),
+            ("cluster_listen", "cluster_hosts = 'a,b,c'"),
+            ("not in the list", "cluster_listen = 'localhost'\ndata = 'a'\ncluster_hosts = 'a,b'"),
+            ("twice", "cluster_listen = 'localhost'\ndata = 'a'\ncluster_hosts = 'a,A:7310'"),
             ("shards", "shards = 0"),
             ("shards", "shards = 257"),
             ("shard_ports", "shard_ports = 7311"),

@@ -69,6 +69,11 @@ pub struct Flags {
     #[arg(long, value_name = "HOST:PORT", env = "RINGWAY_CLUSTER_LISTEN")]
     cluster_listen: Option<String>,
 
+    /// The --cluster-listen of all hosts, the same list on each; they then form their cluster by
+    /// themselves
+    #[arg(long, value_name = "HOST,HOST", env = "RINGWAY_CLUSTER_HOSTS")]
+    cluster_hosts: Option<String>,
+
     /// File with the secret by which the hosts of a cluster recognize each other
     #[arg(long, value_name = "FILE", env = "RINGWAY_CLUSTER_SECRET_FILE")]
     #[serde(skip)]

@@ -19,7 +19,7 @@ use ringway_shards::users::User;
 use sd_notify::NotifyState;
 
 use crate::audit::Log;
-use crate::config::Config;
+use crate::config::{Config, warn_of_loopback};
 use crate::drain::{Forecast, farewell};
 use crate::failure::{Failure, Outcome};
 use crate::flags::Flags;
@@ -109,6 +109,7 @@ pub fn run(arguments: &ServeArguments) -> Outcome {
     let mut stop = Stop::catch().map_err(uncaught)?;
     let certificates = config.plane.certificates.clone();
     let linux = probe_host(&config, shards)?;
+    warn_of_loopback(&config, &settings);
     if config.is_exposed {
         log::warn!("--insecure: other hosts can reach this server without TLS or without a token");
     }

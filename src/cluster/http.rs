@@ -29,6 +29,8 @@ const STATUS_TIME: Duration = Duration::from_secs(15);
 const CHANGE_TIME: Duration = Duration::from_secs(3600);
 /// How long requests are repeated that a host turns away or drops.
 const ELECTION_TIME: Duration = Duration::from_secs(8);
+/// How long a host may take to name its cluster, when all hosts are compared.
+const COMPARISON_TIME: Duration = Duration::from_secs(2);
 /// Bytes of a response that are read.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// Characters of an unexpected response that an error shows.
@@ -64,6 +66,29 @@ impl Server {
 
     pub fn status(&self) -> Result<ClusterStatus, Failure> {
         patiently(|| self.first_status().map(|(_, status)| status))
+    }
+
+    /// Fails if the address names hosts of different clusters. Silent hosts do not count.
+    pub fn check_one_cluster(&self) -> Result<(), Failure> {
+        let request = self.request(Method::GET, "", String::new())?;
+        let options = Options { connect_timeout: COMPARISON_TIME, ..self.options.clone() };
+        let cluster_of = |host| {
+            let socket = Socket::connect(host, &options, COMPARISON_TIME);
+            let id = ask(host, socket, request.clone(), COMPARISON_TIME).ok()?.cluster_id;
+            (!id.is_empty()).then_some((host, id))
+        };
+        let hosts = self.address.split(',').filter(|_| self.address.contains(','));
+        let found: Vec<_> = std::thread::scope(|scope| {
+            let asked: Vec<_> = hosts.map(|host| scope.spawn(move || cluster_of(host))).collect();
+            asked.into_iter().filter_map(|it| it.join().expect("asking does not panic")).collect()
+        });
+        if found.iter().all(|(_, id)| *id == found[0].1) {
+            return Ok(());
+        }
+        let each: Vec<_> =
+            found.iter().map(|(host, id)| format!("{host} is in {}", plain_text(id))).collect();
+        let sentence = format!("the hosts belong to different clusters: {}", each.join(", "));
+        Err(Failure::failed(sentence, "name one of them with --address, and see docs/cluster.md"))
     }
 
     /// Asks for a change, and again if another host begins to lead meanwhile.

@@ -33,6 +33,7 @@ Examples:
   ringway cluster join FIRST                          on each other host
   ringway cluster ls                                  on any host
 
+Hosts that are started with --cluster-hosts need neither `init` nor `join`.
 A MEMBER is the address of a host's --cluster-listen; the port is 7310 unless it is named.
 Each command waits until its change is complete, and then lists the members.
 Exit codes: 0 done; 1 it failed, or the host serves no queues; 2 wrong usage.";
@@ -140,6 +141,7 @@ pub fn run(arguments: &ClusterArguments) -> Outcome {
 
 fn carry_out(server: &Server, verb: &Verb) -> Result<ClusterStatus, Failure> {
     let has_leader = |status: &ClusterStatus| !status.leader.is_empty();
+    server.check_one_cluster()?;
     match verb {
         Verb::Ls => server.status(),
         Verb::Init => wait(server, server.change("init", &json!({}))?, has_leader),

@@ -1,7 +1,7 @@
 //! The settings of a cluster's host.
 
 use ringway_cluster::host::{Credentials, HostConfig};
-use ringway_cluster::limits::SECRET_BYTES_MIN;
+use ringway_cluster::limits::{MEMBERS_MAX, SECRET_BYTES_MIN};
 use ringway_gateway::Gateway;
 use ringway_shards::plane::PlaneConfig;
 use ringway_shards::storage::files::FileSizes;
@@ -26,7 +26,8 @@ pub fn check(
     if settings.cluster_listen.is_empty() {
         return match settings.cluster_secret_file {
             Some(_) => Err(wrong("there is a secret for a cluster, but no address", "add one")),
-            None => Ok(None),
+            None if settings.cluster_hosts.trim().is_empty() => Ok(None),
+            None => Err(wrong("there are cluster_hosts, but this host has no address", "add one")),
         };
     }
     if settings.data.is_none() {
@@ -63,7 +64,34 @@ pub fn check(
         return Err(wrong("messages between hosts would not be encrypted", remedy));
     }
     let credentials = Credentials::new(secret.as_bytes(), plane.certificates.clone());
-    Ok(Some(HostConfig { listen, name, credentials, sizes: FileSizes::default(), gateway }))
+    let hosts = hosts(&settings.cluster_hosts, &format!("{name}:{}", listen.port()))?;
+    Ok(Some(HostConfig { listen, name, hosts, credentials, sizes: FileSizes::default(), gateway }))
+}
+
+/// Reads the list of hosts, whose order and case do not count. Their names need not resolve yet.
+fn hosts(list: &str, own: &str) -> Result<Vec<String>, Failure> {
+    let wrong = |sentence: String| {
+        let remedy = "list each host once, as its --cluster-listen names it, or its --advertise if \
+                      it listens on 0.0.0.0";
+        Failure::usage(format!("cluster_hosts: {sentence}"), remedy)
+    };
+    let list = list.to_ascii_lowercase();
+    let entries = list.split([',', ' ', '\n']).filter(|entry| !entry.is_empty());
+    let mut hosts = entries.map(member_address).collect::<Result<Vec<_>, _>>().map_err(wrong)?;
+    hosts.sort();
+    if let Some(pair) = hosts.windows(2).find(|pair| pair[0] == pair[1]) {
+        return Err(wrong(format!("{} is listed twice", pair[0])));
+    }
+    if let Some(host) = hosts.iter().find(|host| host.ends_with(":0")) {
+        return Err(wrong(format!("{host} has no fixed port")));
+    }
+    if hosts.len() > MEMBERS_MAX {
+        return Err(wrong(format!("a cluster has at most {MEMBERS_MAX} members")));
+    }
+    if !hosts.is_empty() && !hosts.contains(&own.to_ascii_lowercase()) {
+        return Err(wrong(format!("this host, {own}, is not in the list")));
+    }
+    Ok(hosts)
 }
 
 /// Returns true if other hosts can reach the cluster's port although TLS or the secret is missing.

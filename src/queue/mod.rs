@@ -183,6 +183,9 @@ pub fn failure(error: Error) -> Failure {
         Error::Connect { source, .. } if source.kind() == io::ErrorKind::InvalidData => {
             "see docs/security.md for --tls, --ca, --cert and --key"
         }
+        Error::Connect { source, .. } if source.kind() == io::ErrorKind::Other => {
+            "see docs/cluster.md"
+        }
         Error::Connect { .. } => "start `ringway serve`, or name its address with --address",
         Error::Refused { sentence, code } | Error::Goodbye { sentence, code } => {
             return refusal(*code, sentence).named(name);

@@ -8,7 +8,7 @@ use ringway_protocol::frame::Frame;
 use ringway_protocol::greeting::Welcome;
 
 use crate::address::resolve_url;
-use crate::blocking::socket::{Stream, greeted, is_not_now};
+use crate::blocking::socket::{Greeted, Stream, greeted, is_not_now};
 use crate::error::{Error, Loss};
 use crate::options::Options;
 use crate::wire::arrived::goodbye;
@@ -61,7 +61,7 @@ impl Pipeline {
     /// Connects to `host:port` and greets. This blocks.
     pub fn connect(address: &str, options: &Options) -> Result<Self, Error> {
         let (address, options) = resolve_url(address, options.clone());
-        let (stream, inbox, welcome) = greeted(&address, &options)?;
+        let Greeted { stream, inbox, welcome, .. } = greeted(&address, &options, None)?;
         stream.socket.set_read_timeout(Some(BLOCK)).map_err(|error| Error::Io(error.into()))?;
         Ok(Self { stream, inbox, outbox: Outbox::default(), welcome, loss: None })
     }

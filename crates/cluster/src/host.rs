@@ -20,6 +20,7 @@ mod planes;
 mod proxy;
 
 pub use handshake::Credentials;
+pub use network::loopback_warning;
 
 use crate::limits::{DESCRIPTORS_PER_CLIENT, PIECE_BYTES, QUEUED_ENVELOPES_MAX};
 use crate::node::{Node, NodeConfig, Route};
@@ -29,6 +30,7 @@ use planes::Planes;
 use proxy::{Clients, Proxy};
 use ringway_gateway::Gateway;
 use ringway_gateway::cluster::{Answer, Cluster, Request, Survey};
+use ringway_protocol::greeting::ClusterId;
 use ringway_protocol::{Code, Rejection};
 use ringway_shards::gateway::GatewayPorts;
 use ringway_shards::machine::listeners::Listener;
@@ -59,6 +61,8 @@ pub struct HostConfig {
     pub listen: SocketAddr,
     /// The name or IP address under which they reach it, without the port.
     pub name: String,
+    /// See [`NodeConfig::hosts`].
+    pub hosts: Vec<String>,
     /// How hosts recognize each other.
     pub credentials: Credentials,
     /// The sizes of its files.
@@ -86,6 +90,7 @@ struct Handle {
     events: mpsc::Sender<Event>,
     route: watch::Receiver<Route>,
     survey: watch::Receiver<Arc<Survey>>,
+    cluster: watch::Receiver<ClusterId>,
     clients: Clients,
     stands_in: bool,
 }
@@ -113,6 +118,7 @@ impl Host {
             folder: folder.clone(),
             address: cluster_address.clone(),
             clients: advertised.unwrap_or_else(|| address.to_string()),
+            hosts: config.hosts,
             shards: ports.advertised(&plane),
             sizes: config.sizes,
             piece_bytes: PIECE_BYTES,
@@ -120,9 +126,16 @@ impl Host {
         })?;
         let (events, inbox) = mpsc::channel(QUEUED_ENVELOPES_MAX);
         let (routes, route) = watch::channel(node.route());
+        let (clusters, cluster) = watch::channel(node.cluster());
         let (surveys, survey) = watch::channel(Arc::default());
-        let handle =
-            Handle { events, route, survey, clients: Clients::default(), stands_in: false };
+        let handle = Handle {
+            events,
+            route,
+            survey,
+            cluster,
+            clients: Clients::default(),
+            stands_in: false,
+        };
         let (accepting, requests) = mpsc::unbounded_channel();
         // Only this thread keeps the privilege that new shards need, so it starts first.
         let of_leader = handle.clone().attach(plane.clone(), &config.gateway);
@@ -138,8 +151,17 @@ impl Host {
         let workers = drive::start_workers(&folder, (config.sizes, memory_bytes), &handle.events)?;
         let network = network::Network::new(config.credentials, handle.events.clone());
         let monitor = config.gateway.monitor();
-        let driver =
-            drive::Driver { node, inbox, routes, surveys, monitor, workers, orders, network };
+        let driver = drive::Driver {
+            node,
+            inbox,
+            routes,
+            surveys,
+            clusters,
+            monitor,
+            workers,
+            orders,
+            network,
+        };
         let node = driver.start(listener, (proxy, handoffs))?;
         Ok(Self { address, cluster_address, handle, planes, stand_in, node })
     }
@@ -190,6 +212,10 @@ impl Cluster for Handle {
 impl dispatch::Proxy for Handle {
     fn client(&self, peer: SocketAddr) -> Option<SocketAddr> {
         self.clients.behind(peer)
+    }
+
+    fn cluster(&self) -> ClusterId {
+        *self.cluster.borrow()
     }
 
     fn refusal(&self) -> Option<Rejection> {

@@ -10,6 +10,11 @@ pub const ELECTION_TICKS: u64 = 5;
 pub const REPEAT_TICKS: u64 = 10;
 /// Ticks of silence after which a host counts as unreachable: two reports may be lost.
 pub const SILENT_TICKS: u64 = 3 * REPEAT_TICKS;
+/// Ticks between two questions of a host that forms its cluster.
+pub const ASKING_TICKS: u64 = 2;
+/// Ticks after its start in which a host founds no cluster on request: members that miss it report
+/// twice in this time.
+pub const LISTENING_TICKS: u64 = 2 * REPEAT_TICKS;
 /// Ticks that requests wait for a majority before they are refused: several elections.
 pub const MAJORITY_TICKS: u64 = 50;
 /// Ticks that a write may take before the disk counts as stalled. Busy disks need up to a second.
@@ -28,6 +33,8 @@ pub const RETURN_TICKS: u64 = 300;
 
 /// Members of a cluster. The leader sends each change to all of them.
 pub const MEMBERS_MAX: usize = 9;
+/// Hosts outside of its cluster that a node remembers: more than two full clusters.
+pub const CALLERS_MAX: usize = 64;
 /// Bytes of entries in one message to a follower, unless a single entry has more.
 pub const APPEND_BYTES: u64 = 256 << 10;
 /// Such messages that a follower has not answered: 16 MiB.
@@ -64,6 +71,8 @@ pub const STAND_IN_LASTS: Duration = Duration::from_secs(5);
 pub const SPARE_CONNECTIONS: usize = 8;
 /// Time for connecting to a host and proving the secret.
 pub const HANDSHAKE: Duration = Duration::from_secs(2);
+/// The pause after a name could not be resolved, which spares the name servers.
+pub const LOOKUP_PAUSE: Duration = Duration::from_millis(500);
 /// Connections that have not proved the secret yet.
 pub const HANDSHAKES_MAX: usize = 256;
 /// Time after which a connection between nodes ends if the other host confirms no bytes. Without

@@ -8,12 +8,15 @@
 //! | `leading`, `sharers` | how such a host proposes changes; how the leader appends them |
 //! | `handover` | moves the lead to another host |
 //! | `peers` | what the node knows of other hosts |
+//! | `callers`, `forming` | hosts outside of the cluster; how new hosts find or found one |
 //! | `members` | how the leader adds and removes hosts |
 //! | `checkpoints`, `transfer` | when checkpoints are written; how a follower gets the leader's |
 //! | `requests`, `forwarding`, `status` | what operators ask for |
 
+mod callers;
 mod checkpoints;
 mod consensus;
+mod forming;
 mod forwarding;
 mod handover;
 mod layouts;
@@ -36,6 +39,7 @@ use crate::wire::{Body, Envelope, Layout};
 use raft::{RawNode, StateRole};
 use ringway_gateway::resources::Resources;
 use ringway_protocol::Rejection;
+use ringway_protocol::greeting::ClusterId;
 use ringway_shards::replication::Proposer;
 use ringway_shards::storage::StorageError;
 use ringway_shards::storage::files::FileSizes;
@@ -54,6 +58,9 @@ pub struct NodeConfig {
     pub address: String,
     /// Where clients do.
     pub clients: String,
+    /// The addresses of the hosts that form a cluster by themselves, including this one, in lower
+    /// case and sorted. Empty if operators create the cluster.
+    pub hosts: Vec<String>,
     /// Where they reach each shard of this host.
     pub shards: Vec<String>,
     /// The sizes of the files.
@@ -69,6 +76,9 @@ pub struct NodeConfig {
 pub struct Output {
     /// Messages, with the addresses of their recipients.
     pub envelopes: Vec<(String, Envelope)>,
+    /// Addresses whose connections may lead to a process that hangs. They are opened again, which
+    /// also resolves their names again.
+    pub renewals: Vec<String>,
     /// Work for the disk.
     pub jobs: Vec<Job>,
     /// Work for the shards.
@@ -112,6 +122,7 @@ pub struct Node {
     vote_write: u64,
     roster_write: u64,
     peers: BTreeMap<u64, peers::Peer>,
+    callers: callers::Callers,
     standby: standby::Standby,
     known: leading::Known,
     leading: Option<leading::Leading>,
@@ -161,6 +172,7 @@ impl Node {
             vote_write: 0,
             roster_write: 0,
             peers: BTreeMap::new(),
+            callers: callers::Callers::default(),
             handover: None,
             stopped_at: None,
             checkpoints: checkpoints::Checkpoints::default(),
@@ -173,6 +185,9 @@ impl Node {
 
     /// Handles a message of another host.
     pub fn receive(&mut self, envelope: Envelope) {
+        if !self.screen(&envelope) {
+            return;
+        }
         // An excluded host has to know the others, so that it can refuse a needless recovery.
         let is_report = matches!(envelope.body, Some(Body::Report(_)));
         if !(self.takes_part() || is_report) || !self.admit(&envelope) {
@@ -188,7 +203,7 @@ impl Node {
             Body::JoinRefused(why) => self.fail_join(None, &why),
             Body::Removed(()) => self.exclude(status::REMOVED),
             Body::Outdated(run) if run == self.config.run => self.exclude(status::OUTDATED),
-            Body::Outdated(_) => {}
+            Body::Outdated(_) | Body::Seek(()) | Body::Standing(_) => {}
             Body::Layout(layout) => self.receive_layout(layout),
             Body::Share(share) => self.receive_share(from, share),
             Body::Receipt(receipt) => self.receive_receipt(receipt),
@@ -226,7 +241,9 @@ impl Node {
             self.remind_leader();
             self.tick_core();
             self.report_to_peers();
+            self.renew_connections();
             self.repeat_pieces();
+            self.form();
         }
     }
 
@@ -253,6 +270,11 @@ impl Node {
     /// Returns the term, and the id of the host that has this node's vote in it, or 0.
     pub fn vote(&self) -> (u64, u64) {
         (self.core.raft.term, self.core.raft.vote)
+    }
+
+    /// Returns what identifies the cluster for clients.
+    pub fn cluster(&self) -> ClusterId {
+        ClusterId { id: self.roster.cluster, created_ms: self.roster.created_ms }
     }
 
     /// Returns true if this node was elected in its term.

@@ -39,7 +39,7 @@ pub struct Envelope {
     #[prost(uint64, tag = 7)]
     pub writes: u64,
     /// The content.
-    #[prost(oneof = "Body", tags = "8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20")]
+    #[prost(oneof = "Body", tags = "8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22")]
     pub body: Option<Body>,
 }
 
@@ -85,6 +85,29 @@ pub enum Body {
     /// Its answer.
     #[prost(message, tag = 20)]
     Answer(Answer),
+    /// A host that is no member asks for the [`Standing`] of the recipient.
+    #[prost(message, tag = 21)]
+    Seek(()),
+    /// The answer to that, and to the report of another cluster.
+    #[prost(message, tag = 22)]
+    Standing(Standing),
+}
+
+/// What a host tells those outside of its cluster. The envelope says whether it is a member.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Standing {
+    /// Its `--cluster-hosts`, in lower case and sorted.
+    #[prost(string, repeated, tag = 1)]
+    pub hosts: Vec<String>,
+    /// Whether it has stored queues without a cluster.
+    #[prost(bool, tag = 2)]
+    pub has_own_queues: bool,
+    /// Whether it is about to become a member.
+    #[prost(bool, tag = 3)]
+    pub is_invited: bool,
+    /// Whether it knows a leader.
+    #[prost(bool, tag = 4)]
+    pub has_leader: bool,
 }
 
 /// The state of a host.
@@ -286,6 +309,12 @@ impl Raft {
             context,
             entries,
         })
+    }
+
+    /// Returns true if only a leader sends such a message.
+    pub fn is_of_leader(&self) -> bool {
+        let kind = KINDS.get(self.kind as usize);
+        matches!(kind, Some(MessageType::MsgAppend | MessageType::MsgHeartbeat))
     }
 
     /// Converts it for the core. Returns `None` if this version does not understand it.

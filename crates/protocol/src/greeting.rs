@@ -9,8 +9,9 @@ use crate::name::partition_of;
 pub const MAGIC: [u8; 4] = *b"RWAY";
 /// The oldest version that is still spoken.
 pub const VERSION_MIN: u16 = 1;
-/// The newest version: its reply to a greeting also says which shard runs which partition.
-pub const VERSION: u16 = 2;
+/// The newest version. The reply to a greeting says which shard runs which partition since version
+/// 2, and ends with a [`ClusterId`] since version 3.
+pub const VERSION: u16 = 3;
 
 /// What a client says first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -67,9 +68,18 @@ impl<'a> Greet<'a> {
         if version >= self.version_min.max(VERSION_MIN) {
             Ok(version)
         } else {
-            Err(Rejection::new(Code::UnsupportedVersion, "this server speaks versions 1 and 2"))
+            Err(Rejection::new(Code::UnsupportedVersion, "this server speaks versions 1 to 3"))
         }
     }
+}
+
+/// Identifies the cluster of a server. The default is that of a single server.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct ClusterId {
+    /// Another number for each cluster that is created or recovered.
+    pub id: u64,
+    /// When its queues were created, in milliseconds since 1970. A recovery keeps this.
+    pub created_ms: u64,
 }
 
 /// What the server answers: everything that a client needs to stay within the limits.
@@ -112,6 +122,11 @@ impl Welcome {
 
     /// Reads the body of the reply to a greeting.
     pub fn decode(body: &[u8]) -> Result<Self, Rejection> {
+        Self::decode_with_cluster(body).map(|(welcome, _)| welcome)
+    }
+
+    /// Also returns the cluster, unless the version is too old to name it.
+    pub fn decode_with_cluster(body: &[u8]) -> Result<(Self, Option<ClusterId>), Rejection> {
         let mut reader = Reader::new(body);
         let (version, shard) = (reader.u16()?, reader.u16()?);
         let mut welcome = Self {
@@ -146,14 +161,23 @@ impl Welcome {
         } else {
             welcome.partitions = (0..shards).map(|shard| shard as u8).collect();
         }
+        let cluster = match version {
+            ..3 => None,
+            3.. => Some(ClusterId { id: reader.u64()?, created_ms: reader.u64()? }),
+        };
         reader.end()?;
-        Ok(welcome)
+        Ok((welcome, cluster))
     }
 
     /// Appends the body of the reply to a greeting.
     ///
     /// An address over 255 bytes is written as none: a part of it would name another host.
     pub fn encode(&self, out: &mut Vec<u8>) {
+        self.encode_with_cluster(ClusterId::default(), out);
+    }
+
+    /// Appends the reply of a cluster's host.
+    pub fn encode_with_cluster(&self, cluster: ClusterId, out: &mut Vec<u8>) {
         out.u16s([self.version, self.shard]);
         out.u32s([
             self.frame_bytes_max,
@@ -172,6 +196,10 @@ impl Welcome {
         if self.version >= 2 {
             out.u16s([self.partitions.len() as u16, 0]);
             out.extend_from_slice(&self.partitions);
+        }
+        if self.version >= 3 {
+            out.extend_from_slice(&cluster.id.to_le_bytes());
+            out.extend_from_slice(&cluster.created_ms.to_le_bytes());
         }
     }
 }

@@ -3,8 +3,10 @@
 mod asking;
 mod balanced;
 mod failover;
+mod forming;
 mod members;
 mod security;
+mod splits;
 mod traces;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};

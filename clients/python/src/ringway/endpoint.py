@@ -9,10 +9,13 @@ import errno
 import socket
 from collections.abc import Callable
 
+from ringway.core.clusters import OtherCluster, certain, undisputed
 from ringway.core.link import Abilities, Link
+from ringway.core.replies import Cluster
 from ringway.core.ticket import Ticket
 from ringway.dial import reach, resolve
 from ringway.errors import (
+    ConnectFailed,
     ConnectionLost,
     NoSuchHost,
     NotRingway,
@@ -28,6 +31,9 @@ GREETING_SECONDS = 2
 """How long one address of a name may take to greet if there are further addresses."""
 CLUSTER_HEARTBEAT_SECONDS = 2
 """The usual heartbeat with several hosts: waiting long for a silent one is useless then."""
+CONTRADICTION_SECONDS = 2
+"""How long a host that has greeted waits for silent ones to contradict it: more than an
+election."""
 GOODBYE_SECONDS = 2
 """How long the last replies may take; the server allows itself one second."""
 
@@ -49,6 +55,7 @@ class Endpoint:
         self.progress = asyncio.Event()
         self._settings = settings
         self._hosts = hosts_of(settings.address)
+        self._abilities = abilities
         self._changed = changed
         self._loop = asyncio.get_running_loop()
         self._connection: _Connection | None = None
@@ -132,16 +139,22 @@ class Endpoint:
                 await asyncio.sleep(self.link.pause())
         self._task = None
 
-    async def _connect(self) -> RingwayError | None:
+    async def _connect(self, may_choose: bool = True) -> RingwayError | None:
         """Tries the addresses in turn. Returns the reason of a server, or else the last error."""
         error: RingwayError | None = None
         reason: RingwayError | None = None
         for address in list(self.addresses):
             limit = self._settings.connect_timeout / len(self.addresses)
+            self.link.adopts = self._hosts == [address]
             try:
                 await asyncio.wait_for(self._reach(address), limit)
             except asyncio.TimeoutError:
                 error = self.link.why_not()
+            except OtherCluster as other:
+                error = reason = ConnectFailed(f"{address}: {other}")
+                if may_choose:
+                    self._hang_up()
+                    return await self._choose_cluster() or await self._connect(may_choose=False)
             except RingwayError as refused:
                 error = type(refused)(f"{address}: {refused}")
             except (OSError, ValueError) as refused:
@@ -155,20 +168,65 @@ class Endpoint:
             self._hang_up()
         return reason or error
 
+    async def _choose_cluster(self) -> RingwayError | None:
+        """Asks all hosts for their cluster, and notes the one to use. Returns why there is none."""
+        known, hosts = self._abilities.cluster, self._hosts
+        answers: dict[str, Cluster | None] = {}
+        asked = {asyncio.ensure_future(self._ask_for_cluster(host, answers)) for host in hosts}
+        until = self._loop.time() + self._settings.connect_timeout
+        try:
+            while asked and not certain(answers, known, len(hosts)) and self._loop.time() < until:
+                _, asked = await asyncio.wait(
+                    asked, timeout=until - self._loop.time(), return_when=asyncio.FIRST_COMPLETED
+                )
+                if answers:
+                    until = min(until, self._loop.time() + CONTRADICTION_SECONDS)
+        finally:
+            for task in asked:
+                task.cancel()
+        if not answers:
+            return TurnedAway("no host says to which cluster it belongs")
+        try:
+            host = certain(answers, known, len(hosts)) or undisputed(answers, known)
+        except ConnectFailed as error:
+            return error
+        self._abilities.cluster = answers[host] or known
+        # The address of a shard stays first. Hosts that are silent or wrong come last.
+        self.addresses.sort(key=lambda other: other in hosts and other != host)
+        return None
+
+    async def _ask_for_cluster(self, host: str, answers: dict[str, Cluster | None]) -> None:
+        probe = Endpoint(self._settings, [host], lambda: None, Abilities())
+        try:
+            with contextlib.suppress(RingwayError, OSError, ValueError, asyncio.TimeoutError):
+                await probe._reach(host)
+        finally:
+            probe._hang_up()
+        if probe.link.greeting:
+            answers[host] = probe.link.greeting.cluster
+
     async def _reach(self, address: str) -> None:
         """Connects to the first address of a host at which a Ringway server answers."""
         targets = await resolve(*host_and_port(address))
+        refusal: TurnedAway | None = None
         while True:
-            connected = await reach(targets)
+            try:
+                connected = await reach(targets)
+            except OSError as error:
+                raise refusal or error from None
             connection = self._connection = _Connection(self)
             try:
-                # Another service may listen at one address of a name, so the next one is tried.
+                # One address of a name may lead to another service, or to a host that hangs or is
+                # no member of its cluster, so the next one is tried.
                 limit = GREETING_SECONDS if targets else None
                 await asyncio.wait_for(self._greet(connection, connected), limit)
                 return
             except (RingwayError, OSError, asyncio.TimeoutError) as error:
-                if not targets or isinstance(error, Unauthorized | UnsupportedVersion | TurnedAway):
+                if isinstance(error, Unauthorized | UnsupportedVersion | OtherCluster):
                     raise
+                refusal = error if isinstance(error, TurnedAway) else refusal
+                if not targets:
+                    raise refusal or error from None
             self._hang_up()
 
     def _hang_up(self) -> None:

@@ -15,10 +15,11 @@ use std::time::{Duration, Instant};
 
 use event_listener::{EventListener, Listener};
 use ringway_protocol::Request;
+use ringway_protocol::greeting::ClusterId;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::awake::{Flag, with_waker};
-use super::socket::{self, Stream, is_not_now};
+use super::socket::{self, Greeted, Stream, is_not_now};
 use super::spin::Spin;
 use crate::error::{Error, Loss};
 use crate::link::{Link, Shared};
@@ -70,12 +71,17 @@ struct Reader {
 }
 
 impl Link for ThreadLink {
-    async fn connect(address: &str, options: &Arc<Options>) -> Result<Self, Error> {
-        let (stream, inbox, welcome) = socket::greeted(address, options)?;
+    async fn connect(
+        address: &str,
+        options: &Arc<Options>,
+        known: Option<ClusterId>,
+    ) -> Result<Self, Error> {
+        let Greeted { stream, inbox, welcome, cluster } = socket::greeted(address, options, known)?;
         let (heard, timeout, wakers) = (Instant::now(), Duration::ZERO, Vec::new());
         let spin = Spin::new(options.spin);
         let reader = Reader { inbox, heard, asked: None, timeout, spin, cut_short: false, wakers };
-        let (reader, shared) = (Mutex::new(reader), Shared::new(welcome, Arc::clone(options)));
+        let (reader, shared) =
+            (Mutex::new(reader), Shared::new(welcome, cluster, Arc::clone(options)));
         let (waiting, is_read, gathers) = Default::default();
         Ok(Self { stream, shared, reader, waiting, is_read, gathers })
     }

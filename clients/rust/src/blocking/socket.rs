@@ -6,7 +6,7 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ringway_protocol::greeting::Welcome;
+use ringway_protocol::greeting::{ClusterId, Welcome};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
 
@@ -19,35 +19,72 @@ use crate::wire::inbox::Inbox;
 
 /// How long a connection may be silent before the kernel probes it.
 const KEEPALIVE: Duration = Duration::from_secs(15);
+const NO_ADDRESS: &str = "the name has no address";
 
-/// A new connection. Data that follows the welcome is in the inbox.
-pub(crate) type Greeted = (Stream, Inbox, Welcome);
+/// A new connection.
+pub(crate) struct Greeted {
+    pub stream: Stream,
+    /// Has the data that follows the welcome.
+    pub inbox: Inbox,
+    pub welcome: Welcome,
+    /// `None` if the server is too old to name it.
+    pub cluster: Option<ClusterId>,
+}
 
-/// Connects to a server or to a cluster, and greets.
-pub(crate) fn greeted(address: &str, options: &Options) -> Result<Greeted, Error> {
+/// Connects to a server or to a cluster, and greets. `known` is the cluster of the last connection.
+pub(crate) fn greeted(
+    address: &str,
+    options: &Options,
+    known: Option<ClusterId>,
+) -> Result<Greeted, Error> {
     match address.contains(',') {
-        true => super::hosts::greeted_by_any(address, options),
+        true => super::hosts::greeted_by_any(address, options, known),
         false => greeted_by(address, options),
     }
 }
 
-/// Connects to the first address of a host that accepts, and greets.
+/// Connects to the first address of a name that greets. One name may stand for all hosts of a
+/// cluster, of which one hangs or is no member.
 pub(super) fn greeted_by(address: &str, options: &Options) -> Result<Greeted, Error> {
     let greet = greeting::greet(options)?;
     let failed = |source| Error::Connect { address: address.to_owned(), source: Arc::new(source) };
-    let encryption = options.tls.as_ref().map(|tls| Encryption::new(tls, address));
-    let encryption = encryption.transpose().map_err(failed)?;
-    let stream = reach(address, options).map_err(failed)?;
+    let (mut last, mut reason) = (io::Error::new(io::ErrorKind::InvalidInput, NO_ADDRESS), None);
+    let encryption = || options.tls.as_ref().map(|tls| Encryption::new(tls, address)).transpose();
+    let mut unused = encryption().map_err(failed)?;
+    for resolved in resolve(address, options.connect_timeout).map_err(failed)? {
+        note(options.observer.as_ref(), Step::Connect);
+        match reach_one(resolved, options.connect_timeout) {
+            Ok(socket) => {
+                let stream = Stream { socket, encryption: unused };
+                match greet_on(stream, &greet, (address, options)) {
+                    Err(error) if error.may_pass() => reason = Some(error),
+                    outcome => return outcome,
+                }
+                unused = encryption().map_err(failed)?;
+            }
+            Err(error) => last = error,
+        }
+    }
+    Err(reason.unwrap_or_else(|| failed(last)))
+}
+
+fn greet_on(
+    Stream { socket: stream, encryption }: Stream,
+    greet: &[u8],
+    (address, options): (&str, &Options),
+) -> Result<Greeted, Error> {
+    let failed = |source| Error::Connect { address: address.to_owned(), source: Arc::new(source) };
     let mut wire = Wire { socket: &stream, encryption: encryption.as_ref() };
     stream.set_write_timeout(Some(options.connect_timeout)).map_err(failed)?;
     // A server sends its reason before it closes a connection. Reading it gives a better error than
     // "broken pipe".
-    let written = wire.write_all(&greet);
+    let written = wire.write_all(greet);
     let (mut inbox, began) = (Inbox::default(), Instant::now());
     loop {
-        if let Some(welcome) = greeting::welcome(&mut inbox, address)? {
+        if let Some((welcome, cluster)) = greeting::welcome(&mut inbox, address)? {
             stream.set_write_timeout(None).map_err(failed)?;
-            return Ok((Stream { socket: stream, encryption }, inbox, welcome));
+            let stream = Stream { socket: stream, encryption };
+            return Ok(Greeted { stream, inbox, welcome, cluster });
         }
         let left = options.connect_timeout.saturating_sub(began.elapsed());
         if left.is_zero() {
@@ -72,7 +109,7 @@ pub(crate) fn is_not_now(error: &io::Error) -> bool {
 }
 
 pub(crate) fn reach(address: &str, options: &Options) -> io::Result<TcpStream> {
-    let mut last = io::Error::new(io::ErrorKind::InvalidInput, "the name has no address");
+    let mut last = io::Error::new(io::ErrorKind::InvalidInput, NO_ADDRESS);
     for resolved in resolve(address, options.connect_timeout)? {
         note(options.observer.as_ref(), Step::Connect);
         match reach_one(resolved, options.connect_timeout) {

@@ -27,6 +27,8 @@ pub(super) const SHARD_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct Endpoint<L> {
     pub address: String,
+    /// Whether the server has named the address, and not the program.
+    is_shard: bool,
     options: Arc<Options>,
     state: Arc<ClientState>,
     inner: Mutex<Inner<L>>,
@@ -85,7 +87,32 @@ impl<L: Link> Endpoint<L> {
             uses: 0,
             idle: (0, Instant::now()),
         };
-        Self { address, options, state, inner: Mutex::new(inner), changed: Event::new() }
+        let (inner, changed) = (Mutex::new(inner), Event::new());
+        Self { address, is_shard: false, options, state, inner, changed }
+    }
+
+    /// Creates the endpoint of a shard's own address.
+    pub fn of_shard(address: String, options: Arc<Options>, state: Arc<ClientState>) -> Self {
+        let mut endpoint = Self::new(address, options, state);
+        endpoint.is_shard = true;
+        endpoint
+    }
+
+    /// Connects once. Only the address that the program gave can lead to another cluster.
+    async fn connect(&self) -> Result<L, Error> {
+        let known = *self.state.cluster();
+        let link = L::connect(&self.address, &self.options, known).await?;
+        match link.shared().cluster {
+            Some(cluster) if !self.is_shard => *self.state.cluster() = Some(cluster),
+            Some(cluster) if known.is_some_and(|known| known != cluster) => {
+                link.end(Loss::Shut);
+                let sentence = "the shard belongs to a different cluster than before";
+                let source = Arc::new(io::Error::new(io::ErrorKind::InvalidInput, sentence));
+                return Err(Error::Connect { address: self.address.clone(), source });
+            }
+            _ => {}
+        }
+        Ok(link)
     }
 
     /// The connection, if there is a usable one.
@@ -253,7 +280,7 @@ impl<L: Link> Attempt<L> {
         }
         endpoint.state.connects();
         note(observer, Step::Resolve);
-        let outcome = L::connect(&endpoint.address, &endpoint.options).await;
+        let outcome = endpoint.connect().await;
         let mut inner = endpoint.inner();
         inner.attempts += 1;
         match outcome {

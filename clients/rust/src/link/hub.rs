@@ -179,7 +179,7 @@ impl<L: Link> Hub<L> {
             Some(shard) => Arc::clone(shard),
             None => {
                 let (options, state) = (Arc::clone(&options), Arc::clone(&self.state));
-                Arc::new(Endpoint::new(address.clone(), options, state))
+                Arc::new(Endpoint::of_shard(address.clone(), options, state))
             }
         };
         let aware = self.options.shard_aware;

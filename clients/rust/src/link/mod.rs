@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 
 use event_listener::{Event, EventListener};
 use ringway_protocol::frame::Kind;
-use ringway_protocol::greeting::Welcome;
+use ringway_protocol::greeting::{ClusterId, Welcome};
 
 use crate::error::{Error, Loss};
 use crate::observer::{Step, note};
@@ -40,18 +40,21 @@ pub(crate) struct Shared {
     /// Requests in flight that carry chunks of long payloads.
     chunks: AtomicUsize,
     pub welcome: Welcome,
+    /// `None` if the server is too old to name it.
+    pub cluster: Option<ClusterId>,
     pub options: Arc<Options>,
     /// When the server answered the greeting.
     pub since: Instant,
 }
 
 impl Shared {
-    pub fn new(welcome: Welcome, options: Arc<Options>) -> Self {
+    pub fn new(welcome: Welcome, cluster: Option<ClusterId>, options: Arc<Options>) -> Self {
         Self {
             mux: Mutex::default(),
             room: Event::new(),
             chunks: AtomicUsize::new(0),
             welcome,
+            cluster,
             options,
             since: Instant::now(),
         }
@@ -66,10 +69,11 @@ impl Shared {
 
 /// A connection of the blocking or the async client.
 pub(crate) trait Link: Debug + Send + Sync + Sized + 'static {
-    /// Connects and greets.
+    /// Connects and greets. Among several hosts, those of the `known` cluster are preferred.
     fn connect(
         address: &str,
         options: &Arc<Options>,
+        known: Option<ClusterId>,
     ) -> impl Future<Output = Result<Self, Error>> + Send;
 
     /// The part that does not depend on the kind of client.

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use event_listener::{Event, EventListener};
+use ringway_protocol::greeting::ClusterId;
 
 /// Whether a client is connected to its servers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -28,11 +29,17 @@ pub(crate) struct ClientState {
     /// How many endpoints are connected.
     up: Mutex<usize>,
     changed: Event,
+    cluster: Mutex<Option<ClusterId>>,
 }
 
 impl ClientState {
     pub fn get(&self) -> State {
         STATES[usize::from(self.state.load(Ordering::Relaxed))]
+    }
+
+    /// The cluster that last answered at the address that the program gave.
+    pub fn cluster(&self) -> MutexGuard<'_, Option<ClusterId>> {
+        self.cluster.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn up(&self) -> MutexGuard<'_, usize> {

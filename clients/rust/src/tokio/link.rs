@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use event_listener::EventListener;
 use ringway_protocol::Request;
+use ringway_protocol::greeting::ClusterId;
 use socket2::SockRef;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
@@ -20,7 +21,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, sleep_until, timeout_at};
 
-use crate::blocking::socket::{Stream, greeted, is_not_now};
+use crate::blocking::socket::{Greeted, Stream, greeted, is_not_now};
 use crate::error::{Error, Loss};
 use crate::link::{Link, Shared};
 use crate::observer::{Step, note};
@@ -54,18 +55,23 @@ impl Drop for TaskLink {
 impl Link for TaskLink {
     /// Connects like the blocking client, in a new thread, since a runtime that ends waits for its
     /// own ones.
-    async fn connect(address: &str, options: &Arc<Options>) -> Result<Self, Error> {
+    async fn connect(
+        address: &str,
+        options: &Arc<Options>,
+        known: Option<ClusterId>,
+    ) -> Result<Self, Error> {
         let failed =
             |source| Error::Connect { address: address.to_owned(), source: Arc::new(source) };
         let (tell, told) = oneshot::channel();
         let (name, given) = (address.to_owned(), Arc::clone(options));
         let thread = thread::Builder::new().name("ringway-connect".into());
-        thread.spawn(move || _ = tell.send(greeted(&name, &given))).map_err(failed)?;
-        let (stream, inbox, welcome) = told.await.expect("the thread sends its result")?;
+        thread.spawn(move || _ = tell.send(greeted(&name, &given, known))).map_err(failed)?;
+        let Greeted { stream, inbox, welcome, cluster } =
+            told.await.expect("the thread sends its result")?;
         let Stream { socket, encryption } = stream;
         socket.set_nonblocking(true).map_err(failed)?;
         let stream = TcpStream::from_std(socket).map_err(failed)?;
-        let shared = Shared::new(welcome, Arc::clone(options));
+        let shared = Shared::new(welcome, cluster, Arc::clone(options));
         let wire = Arc::new(Wire { stream, encryption, shared, nudged: Notify::new() });
         let driver = tokio::spawn(drive(Arc::clone(&wire), inbox)).abort_handle();
         Ok(Self { wire, driver })

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringway_protocol::frame::{self, HEADER_BYTES, Header, Kind, REPLY, Split};
-use ringway_protocol::greeting::{Greet, Welcome};
+use ringway_protocol::greeting::{ClusterId, Greet, Welcome};
 use ringway_protocol::limits::{FRAME_BYTES_MAX, TOKEN_BYTES_MAX};
 use ringway_protocol::{Code, Reply, Request};
 
@@ -28,7 +28,10 @@ pub(crate) fn greet(options: &Options) -> Result<Vec<u8>, Error> {
 
 /// The server's answer, once it has arrived completely. Another protocol is detected by its first
 /// bytes.
-pub(crate) fn welcome(inbox: &mut Inbox, address: &str) -> Result<Option<Welcome>, Error> {
+pub(crate) fn welcome(
+    inbox: &mut Inbox,
+    address: &str,
+) -> Result<Option<(Welcome, Option<ClusterId>)>, Error> {
     let bytes = inbox.unread();
     if bytes.len() >= HEADER_BYTES && !may_be_reply(bytes) {
         return Err(not_ringway(bytes, address));
@@ -39,7 +42,9 @@ pub(crate) fn welcome(inbox: &mut Inbox, address: &str) -> Result<Option<Welcome
         return Ok(None);
     };
     let reply = match Reply::decode(frame).map_err(|why| Loss::of(why).error(true))? {
-        Reply::Welcome(welcome) => Ok(Some(welcome)),
+        Reply::Welcome(_) => Welcome::decode_with_cluster(frame.body)
+            .map(Some)
+            .map_err(|why| Loss::of(why).error(true)),
         // The same error for a goodbye: no request was in flight that may have been carried out.
         Reply::Refused { code, sentence } => {
             Err(Error::Refused { code, sentence: sentence.to_owned() })

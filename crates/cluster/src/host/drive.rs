@@ -8,6 +8,7 @@ use crate::node::{Node, Order, Output, Route};
 use crate::wire::{Envelope, LayoutId};
 use ringway_gateway::cluster::{Answer, Request, Survey};
 use ringway_gateway::resources::Monitor;
+use ringway_protocol::greeting::ClusterId;
 use ringway_shards::machine::listeners::Listener;
 use ringway_shards::shedding::Budget;
 use ringway_shards::storage::StorageError;
@@ -42,6 +43,7 @@ pub struct Driver {
     pub routes: watch::Sender<Route>,
     pub surveys: watch::Sender<Arc<Survey>>,
     pub monitor: Monitor,
+    pub clusters: watch::Sender<ClusterId>,
     pub workers: Vec<Sender<Job>>,
     pub orders: Sender<Order>,
     pub network: Network,
@@ -85,7 +87,12 @@ impl Driver {
         }
         // A client that connects after the answer to `init` or `recover` must not be refused.
         self.publish_route();
-        let Output { envelopes, jobs, orders } = self.node.advance(context.waker());
+        let Output { envelopes, renewals, jobs, orders } = self.node.advance(context.waker());
+        // Shards name the cluster as soon as they lead.
+        if *self.clusters.borrow() != self.node.cluster() {
+            self.clusters.send_replace(self.node.cluster());
+        }
+        renewals.iter().for_each(|address| self.network.renew(address));
         // These threads end only with the process.
         jobs.into_iter().for_each(|job| _ = self.workers[job.worker()].send(job));
         orders.into_iter().for_each(|order| _ = self.orders.send(order));
@@ -103,6 +110,8 @@ impl Driver {
                 Route::Here if !node.is_leader() => {}
                 Route::Here => log::warn!("this host leads the cluster in term {}", node.vote().0),
                 Route::Leader(address) => log::warn!("{address} leads the cluster"),
+                // The node names the hosts for which it waits.
+                Route::Refuse(_) if node.is_forming() => {}
                 Route::Refuse(why) => log::error!("{}", why.sentence),
             }
             self.surveys.send_replace(Arc::new(self.node.survey(self.monitor.read())));

@@ -23,10 +23,11 @@ use rustls::{
 };
 use socket2::{SockRef, TcpKeepalive};
 use std::io::{self, Error};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 const MAGIC: [u8; 5] = *b"RWCL\x01";
@@ -69,6 +70,36 @@ impl Credentials {
     pub(super) async fn connect(
         &self,
         address: &str,
+        purpose: Purpose,
+        unconfirmed: Option<Duration>,
+    ) -> io::Result<Stream> {
+        // Name servers may take longer than a handshake.
+        let found: Vec<_> = lookup_host(address).await?.collect();
+        self.connect_to_any(&found, purpose, unconfirmed).await
+    }
+
+    /// Tries the IP addresses of a host in turn.
+    pub(super) async fn connect_to_any(
+        &self,
+        addresses: &[SocketAddr],
+        purpose: Purpose,
+        unconfirmed: Option<Duration>,
+    ) -> io::Result<Stream> {
+        let mut error = Error::other("the name has no address");
+        for (place, address) in addresses.iter().enumerate() {
+            match self.connect_to(*address, purpose, unconfirmed).await {
+                Ok(stream) => return Ok(stream),
+                // The reason of a host says more than that nothing listens at another address.
+                Err(next) if place > 0 && next.raw_os_error().is_some() => {}
+                Err(next) => error = next,
+            }
+        }
+        Err(error)
+    }
+
+    async fn connect_to(
+        &self,
+        address: SocketAddr,
         purpose: Purpose,
         unconfirmed: Option<Duration>,
     ) -> io::Result<Stream> {

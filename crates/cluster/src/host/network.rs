@@ -6,16 +6,19 @@ use super::handoffs::Handoffs;
 use super::handshake::{Credentials, Purpose, Stream, send};
 use super::proxy::Tunnels;
 use crate::limits::{
-    APPEND_BYTES, ENVELOPE_BYTES_MAX, HANDSHAKES_MAX, QUEUED_ENVELOPES_MAX, TICK, UNCONFIRMED,
+    APPEND_BYTES, ENVELOPE_BYTES_MAX, HANDSHAKES_MAX, LOOKUP_PAUSE, QUEUED_ENVELOPES_MAX, TICK,
+    UNCONFIRMED,
 };
 use crate::wire::Envelope;
 use bytes::BufMut;
 use prost::Message;
 use std::collections::BTreeMap;
 use std::io::{self, Error, ErrorKind};
+use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use tokio::io::{AsyncRead, AsyncReadExt, BufReader};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 /// What serves the connections that are not for the node.
@@ -24,8 +27,9 @@ pub type Others = (Tunnels, Handoffs);
 /// The connections of a node.
 pub struct Network {
     shared: Shared,
-    /// By address.
-    queues: BTreeMap<String, mpsc::Sender<Envelope>>,
+    /// By address in lower case, each with whether its connection has to be opened again. All
+    /// tasks run on one thread.
+    queues: BTreeMap<String, (mpsc::Sender<Envelope>, Arc<AtomicBool>)>,
 }
 
 #[derive(Clone)]
@@ -58,13 +62,22 @@ impl Network {
     }
 
     /// Sends a message, or drops it if too many wait.
-    pub fn send(&mut self, address: String, envelope: Envelope) {
-        let queue = self.queues.entry(address).or_insert_with_key(|address| {
+    pub fn send(&mut self, mut address: String, envelope: Envelope) {
+        address.make_ascii_lowercase();
+        let (queue, _) = self.queues.entry(address).or_insert_with_key(|address| {
             let (queue, queued) = mpsc::channel(QUEUED_ENVELOPES_MAX);
-            tokio::spawn(self.shared.clone().stay_connected(address.clone(), queued));
-            queue
+            let (shared, is_doubted) = (self.shared.clone(), Arc::<AtomicBool>::default());
+            tokio::spawn(shared.stay_connected(address.clone(), queued, is_doubted.clone()));
+            (queue, is_doubted)
         });
         let _ = queue.try_send(envelope);
+    }
+
+    /// Lets the next message to an address use a new connection.
+    pub fn renew(&self, address: &str) {
+        if let Some((_, is_doubted)) = self.queues.get(&address.to_ascii_lowercase()) {
+            is_doubted.store(true, Relaxed);
+        }
     }
 }
 
@@ -87,34 +100,73 @@ impl Shared {
     }
 
     /// Connects whenever there is a message and no connection.
-    async fn stay_connected(self, address: String, mut queued: mpsc::Receiver<Envelope>) {
-        let mut reported = String::new();
-        while let Some(first) = queued.recv().await {
-            let why =
-                match self.credentials.connect(&address, Purpose::Node, Some(UNCONFIRMED)).await {
-                    Ok(stream) => write_all(stream, first, &mut queued).await.to_string(),
-                    Err(error) => error.to_string(),
-                };
+    async fn stay_connected(
+        self,
+        address: String,
+        mut queued: mpsc::Receiver<Envelope>,
+        is_doubted: Arc<AtomicBool>,
+    ) {
+        let (mut reported, mut warned, mut kept) = (String::new(), None, None);
+        while let Some(first) = if kept.is_some() { kept.take() } else { queued.recv().await } {
+            let found = lookup_host(&*address).await.map(Vec::from_iter);
+            let pause = if found.is_ok() { TICK / 2 } else { LOOKUP_PAUSE };
+            let used = async {
+                let found = found?;
+                let warning = found.first().and_then(|it| loopback_warning(&address, it.ip()));
+                if warning != warned {
+                    warning.iter().for_each(|warning| log::warn!("{warning}"));
+                    warned = warning;
+                }
+                let stream = self
+                    .credentials
+                    .connect_to_any(&found, Purpose::Node, Some(UNCONFIRMED))
+                    .await?;
+                is_doubted.store(false, Relaxed);
+                write_all(stream, first, (&mut queued, &is_doubted)).await
+            };
+            let why = match used.await {
+                Ok(unsent) => {
+                    kept = Some(unsent);
+                    continue;
+                }
+                Err(error) => error.to_string(),
+            };
             if why != reported {
                 log::warn!("no connection to {address}: {why}");
                 reported.clone_from(&why);
             }
             while queued.try_recv().is_ok() {}
+            let why = warned.iter().fold(why, |why, warning| format!("{why}; {warning}"));
             // The node may have stopped.
             let _ = self.events.send(Event::Unreachable(address.clone(), why)).await;
-            tokio::time::sleep(TICK / 2).await;
+            tokio::time::sleep(pause).await;
         }
     }
 }
 
-/// Sends messages until the connection ends. Returns the reason.
+/// Returns a warning if an address has the name of a host, and that stands for loopback. Debian and
+/// Ubuntu map the name of each host to 127.0.1.1.
+pub fn loopback_warning(address: &str, found: IpAddr) -> Option<String> {
+    let name = address.rsplit_once(':').map_or(address, |(name, _)| name).to_ascii_lowercase();
+    let is_meant = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+        || name.split(['.', '-']).any(|part| part == "localhost");
+    (found.is_loopback() && !is_meant).then(|| {
+        format!(
+            "the name {name} resolves to the loopback address {found}, which does not connect \
+             different hosts: correct /etc/hosts, or give an IP address"
+        )
+    })
+}
+
+/// Sends messages until the connection fails, or the node doubts it. In that case it returns the
+/// next message, and the kernel still delivers the earlier ones.
 async fn write_all(
     mut stream: Stream,
     first: Envelope,
-    queued: &mut mpsc::Receiver<Envelope>,
-) -> Error {
+    (queued, is_doubted): (&mut mpsc::Receiver<Envelope>, &AtomicBool),
+) -> io::Result<Envelope> {
     let (mut next, mut bytes) = (first, Vec::new());
-    loop {
+    while !is_doubted.load(Relaxed) {
         bytes.clear();
         write(&next, &mut bytes);
         while bytes.len() < APPEND_BYTES as usize
@@ -122,15 +174,14 @@ async fn write_all(
         {
             write(&envelope, &mut bytes);
         }
-        if let Err(error) = send(&mut stream, &bytes).await {
-            return error;
-        }
+        send(&mut stream, &bytes).await?;
         tokio::select! {
             Some(envelope) = queued.recv() => next = envelope,
             // The other side never sends, so this notices the end of its process at once.
-            _ = stream.read_u8() => return Error::other("the connection has ended"),
+            _ = stream.read_u8() => return Err(Error::other("the connection has ended")),
         }
     }
+    Ok(next)
 }
 
 fn write(envelope: &Envelope, bytes: &mut Vec<u8>) {

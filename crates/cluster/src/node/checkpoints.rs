@@ -19,6 +19,13 @@ pub struct Checkpoints {
     due: u64,
 }
 
+impl Checkpoints {
+    /// Returns true if none is being written, and none has just failed.
+    pub fn is_idle(&self, now: u64) -> bool {
+        self.busy_since.is_none() && self.due <= now
+    }
+}
+
 impl Node {
     /// Begins a checkpoint if the full log files have become large, or if the disk is full.
     pub(super) fn plan_checkpoint(&mut self) {
@@ -45,8 +52,8 @@ impl Node {
         }
     }
 
-    /// Begins a new cluster with all queues of this host, which is its only member.
-    pub(super) fn found_cluster(&mut self) {
+    /// Begins a new cluster with all queues of this host, which is one of the voters.
+    pub(super) fn found_cluster(&mut self, voters: Vec<Member>) {
         let (folder, log) = (&self.config.folder, self.log());
         let of_folder = Roster {
             seed: folder.seed(),
@@ -54,10 +61,9 @@ impl Node {
             created_ms: folder.created_ms(),
             ..Roster::default()
         };
-        let address = self.config.address.clone();
         let roster = Roster {
             cluster: xxh3_64_with_seed(&self.now.to_le_bytes(), self.config.run).max(1),
-            members: vec![Member { id: self.id(), address, is_voter: true, ..Member::default() }],
+            members: voters,
             removed: Vec::new(),
             is_balanced: false,
             ..log.checkpoint.as_ref().map_or(of_folder, |before| before.roster.clone())
@@ -105,7 +111,8 @@ impl Node {
             if self.excluded.take() == Some(status::OUTDATED) {
                 self.output.jobs.push(Job::Delete(self.config.folder.path().join(OUTDATED)));
             }
-            self.core.campaign().expect("this node is the only voter");
+            self.led_at = self.now;
+            self.core.campaign().expect("this node is a voter");
         }
     }
 }

@@ -23,7 +23,8 @@ pub struct Peer {
 impl Node {
     /// Notes that the connection to an address has failed.
     pub fn unreachable(&mut self, address: &str, why: &str) {
-        for (id, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.address == address) {
+        let peers = self.peers.iter_mut();
+        for (id, peer) in peers.filter(|(_, peer)| peer.address.eq_ignore_ascii_case(address)) {
             peer.heard_at = None;
             self.core.report_unreachable(*id);
         }
@@ -32,9 +33,8 @@ impl Node {
 
     /// Notes the sender of a message. Returns false if the message has to be ignored.
     pub(super) fn admit(&mut self, envelope: &Envelope) -> bool {
-        let Envelope { cluster, from, to, run, ref address, .. } = *envelope;
-        let is_foreign = self.roster.cluster != 0 && ![0, self.roster.cluster].contains(&cluster);
-        if is_foreign || ![0, self.id()].contains(&to) {
+        let Envelope { from, to, run, ref address, .. } = *envelope;
+        if ![0, self.id()].contains(&to) {
             return false;
         }
         if self.roster.removed.contains(&from) {
@@ -112,6 +112,22 @@ impl Node {
         if self.now % REPEAT_TICKS == 1 {
             self.report_now();
         }
+    }
+
+    /// Connects again to members that are silent or do not hear this host. The kernel of a host
+    /// that hangs keeps a connection open, although the member may run elsewhere by now.
+    pub(super) fn renew_connections(&mut self) {
+        if !self.now.is_multiple_of(SILENT_TICKS) {
+            return;
+        }
+        let is_cut_off = |id| {
+            let report = self.report_of(id);
+            let is_deaf = !report.hears.is_empty() && !report.hears.contains(&self.id());
+            id != self.id() && (is_deaf || !self.is_reachable(id))
+        };
+        let members = self.roster.members.iter().filter(|member| is_cut_off(member.id));
+        let addresses: Vec<_> = members.map(|member| member.address.clone()).collect();
+        self.output.renewals.extend(addresses);
     }
 
     pub(super) fn report_now(&mut self) {

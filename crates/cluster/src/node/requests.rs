@@ -2,8 +2,8 @@
 
 use super::Node;
 use super::forwarding::Asker;
-use crate::limits::{ANSWER_TICKS, MAJORITY_TICKS, PARTING_TICKS, SILENT_TICKS};
-use crate::roster::Roster;
+use crate::limits::{ANSWER_TICKS, LISTENING_TICKS, MAJORITY_TICKS, PARTING_TICKS, SILENT_TICKS};
+use crate::roster::{Member, Roster};
 use crate::wire::{Body, Join};
 use ringway_gateway::cluster::{Answer, Refusal, Request};
 use ringway_proto::JoinClusterRequest;
@@ -72,9 +72,8 @@ impl Node {
 
     /// Refuses the requests to join, or only those that name this member.
     pub(super) fn fail_join(&mut self, member: Option<&str>, why: &str) {
-        self.fail(why, |request| {
-            matches!(request, Request::Join(join) if member.is_none_or(|it| it == join.member))
-        });
+        let is_named = |other: &str| member.is_none_or(|it| it.eq_ignore_ascii_case(other));
+        self.fail(why, |request| matches!(request, Request::Join(join) if is_named(&join.member)));
     }
 
     pub(super) fn fail_founding(&mut self, error: &StorageError) {
@@ -105,7 +104,7 @@ impl Node {
                 Some(_) => Ok(true),
                 None => Err(conflict("this host is a member of a cluster already")),
             },
-            Request::Init => self.found(tried_at),
+            Request::Init => self.init(tried_at),
             Request::Join(join) => self.join(join, tried_at),
             Request::Leave(_) | Request::Lead(_) | Request::Balance if !self.is_leader() => {
                 Err((Code::Draining, self.refusal().sentence.to_owned()))
@@ -119,11 +118,26 @@ impl Node {
         }
     }
 
+    fn init(&mut self, tried_at: &mut Option<u64>) -> Progress {
+        if self.is_forming() {
+            let problem = self.forming_problem();
+            return Err(conflict(format!("with --cluster-hosts there is no `init`: {problem}")));
+        }
+        if let Some(member) = self.earlier_cluster() {
+            return Err(conflict(format!(
+                "the cluster of {member} has a member at this address, so `init` would found a \
+                 second one: run `ringway cluster join {member}`, or stop the hosts of that cluster"
+            )));
+        }
+        if self.now < LISTENING_TICKS { Ok(false) } else { self.found(tried_at) }
+    }
+
     fn found(&mut self, tried_at: &mut Option<u64>) -> Progress {
         // A leader without a majority steps down within a second.
         let is_idle = self.checkpoints.busy_since.is_none() && self.log().files.is_synced();
         if is_idle && !self.is_leader() {
-            self.found_cluster();
+            let (id, address) = (self.id(), self.config.address.clone());
+            self.found_cluster(vec![Member { id, address, is_voter: true, ..Member::default() }]);
             *tried_at = Some(self.now);
         }
         Ok(false)
@@ -158,6 +172,9 @@ impl Node {
             ));
         }
         if tried_at.is_none_or(|at| self.now - at >= PARTING_TICKS) {
+            if tried_at.is_none() {
+                self.output.renewals.push(request.member.clone());
+            }
             let (address, replaces) = (self.config.address.clone(), request.replaces.clone());
             let join = Join { id: self.id(), address, replaces };
             self.send_to(request.member.clone(), 0, Body::Join(join));

@@ -29,6 +29,44 @@ pub const MOVED: Rejection = unavailable(
     "the data directory belongs to a member with another --cluster-listen: use the address that \
      `ringway cluster ls` shows, or an empty directory and `ringway cluster replace`",
 );
+pub const CLAIMED: Rejection = unavailable(
+    "two clusters have a member at the address of this host, so it serves neither: start it with \
+     an empty data directory and let it join, or remove it from the other cluster and restart it",
+);
+const ERASED: Rejection = unavailable(
+    "this host is no member of a cluster yet, but one has a member at its address: run `ringway \
+     cluster join`",
+);
+
+// Why a host with --cluster-hosts is no member yet.
+pub const FORMING: Rejection = unavailable("the hosts are forming their cluster: try again");
+pub const JOINING: Rejection =
+    unavailable("this host is joining its cluster, whose leader has to reach it: try again");
+pub const UNANSWERED: Rejection = unavailable(
+    "a new cluster needs an answer of all --cluster-hosts, since a silent one may have the queues: \
+     start the missing hosts",
+);
+pub const LEADERLESS: Rejection = unavailable(
+    "the cluster of the other hosts has no majority, so this host cannot join: start its missing \
+     hosts, or run `ringway cluster recover` on a host that has the queues",
+);
+pub const DIVIDED: Rejection = unavailable(
+    "the other hosts belong to different clusters: stop those of the wrong one, or run `ringway \
+     cluster join`",
+);
+pub const OTHER_LIST: Rejection =
+    unavailable("the hosts have different --cluster-hosts: give all of them the same list");
+pub const COPIED: Rejection = unavailable(
+    "several hosts have copies of one data directory: start all but one of them with an empty one",
+);
+pub const SEVERAL_WITH_QUEUES: Rejection = unavailable(
+    "several hosts have stored queues without a cluster, which can keep those of only one: start \
+     the others with an empty data directory",
+);
+pub const OWN_QUEUES: Rejection = unavailable(
+    "this host has stored queues without a cluster, and would lose them if it joined the other \
+     hosts: start it with an empty data directory",
+);
 
 /// What happens to the connections of clients.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -64,7 +102,11 @@ impl Node {
         let members = self.roster.members.iter().filter(|_| is_member);
         ClusterStatus {
             host: self.config.address.clone(),
-            problem: leader.map_or(self.refusal().sentence, |_| "").to_owned(),
+            problem: match leader {
+                Some(_) => String::new(),
+                None if self.is_forming() && self.excluded.is_none() => self.forming_problem(),
+                None => self.refusal().sentence.to_owned(),
+            },
             cluster_id: if is_member {
                 format!("{:016x}", self.roster.cluster)
             } else {
@@ -87,7 +129,13 @@ impl Node {
 
     /// Returns why this host serves no queues while it knows no leader.
     pub(super) fn refusal(&self) -> Rejection {
-        self.excluded.unwrap_or(if self.roster.cluster == 0 { NO_MEMBER } else { NO_MAJORITY })
+        match self.excluded {
+            Some(why) => why,
+            None if self.roster.cluster != 0 => NO_MAJORITY,
+            None if self.is_forming() => self.obstacle().0,
+            None if self.earlier_cluster().is_some() => ERASED,
+            None => NO_MEMBER,
+        }
     }
 
     fn status_of(&self, member: &Member) -> ClusterMember {

@@ -35,6 +35,8 @@ pub struct Host {
     pub stalled_until_ms: u64,
     pub full_until_ms: u64,
     pub is_outdated: bool,
+    /// Its `--cluster-hosts`.
+    pub list: Vec<String>,
     number: usize,
     folder: TempDir,
     process: Option<Process>,
@@ -72,6 +74,7 @@ impl Host {
             stalled_until_ms: 0,
             full_until_ms: 0,
             is_outdated: false,
+            list: Vec::new(),
             number,
             folder: new_folder(),
             process: None,
@@ -154,7 +157,7 @@ impl Host {
     }
 
     pub fn erase(&mut self, shared: &mut Shared) {
-        *self = Self::new(self.number, shared);
+        *self = Self { list: self.list.clone(), ..Self::new(self.number, shared) };
     }
 
     pub fn back_up(&self) -> TempDir {
@@ -218,6 +221,7 @@ impl Host {
             folder: folder.clone(),
             address: self.address.clone(),
             clients: String::new(),
+            hosts: self.list.clone(),
             shards: vec![String::new(); shards],
             sizes: SIZES,
             piece_bytes: chance.pick(&[1, 1 << 20]),

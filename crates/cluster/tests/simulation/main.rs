@@ -5,6 +5,7 @@
 
 mod clients;
 mod faults;
+mod forming;
 mod host;
 mod scripted;
 mod shards;

@@ -121,6 +121,7 @@ fn a_checkpoint_ends_later_entries_of_an_earlier_leader() {
         folder,
         address,
         clients,
+        hosts: Vec::new(),
         shards: vec![String::new()],
         sizes: SIZES,
         piece_bytes: 1,

@@ -73,13 +73,22 @@ pub struct World {
 impl World {
     /// Creates a cluster of one host, which the others begin to join.
     pub fn new(seed: u64, bug: Option<Bug>) -> Self {
+        let mut world = Self::without_cluster(seed, bug);
+        world.pass(10);
+        world.hosts[0].ask(Request::Init);
+        world.until("the cluster is created", |world| world.leader().is_some());
+        world
+    }
+
+    /// Creates three or five hosts that have not started yet.
+    pub fn without_cluster(seed: u64, bug: Option<Bug>) -> Self {
         let (clients, states, leaders, led, counts) = Default::default();
         let chance = Chance::new(seed);
         let mut shared = Shared { now_ms: 0, chance, bug, clients, states, leaders, led, counts };
         let count = shared.chance.pick(&[3, 3, 5]);
         let hosts = (0..count).map(|number| Host::new(number, &mut shared)).collect();
         let (cut, loss, left_ms, in_flight, first_proposals) = Default::default();
-        let mut world = Self {
+        Self {
             shared,
             hosts,
             cut,
@@ -88,11 +97,7 @@ impl World {
             left_ms,
             in_flight,
             first_proposals,
-        };
-        world.pass(10);
-        world.hosts[0].ask(Request::Init);
-        world.until("the cluster is created", |world| world.leader().is_some());
-        world
+        }
     }
 
     /// Panics if a rule is broken.

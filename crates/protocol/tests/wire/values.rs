@@ -216,7 +216,7 @@ pub fn requests() -> impl Strategy<Value = Request<'static>> {
 
 fn welcomes() -> impl Strategy<Value = Welcome> {
     let shards = vec("[a-z0-9.:]{0,40}", 1..=limits::SHARDS_MAX);
-    let known = (1..=2_u16, any::<u16>(), 1..=256_usize);
+    let known = (1..=3_u16, any::<u16>(), 1..=256_usize);
     (known, any::<[u32; 6]>(), shards).prop_map(|((version, shard, count), l, shards)| {
         // Version 1 takes the partitions to be the shards.
         let count = if version == 1 { shards.len() } else { count };

@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use ringway_protocol::greeting::{Greet, Welcome};
+use ringway_protocol::greeting::{ClusterId, Greet, Welcome};
 use ringway_protocol::limits::{FRAME_BYTES_MAX, PAYLOAD_BYTES_MAX, TAKE_MESSAGES_MAX};
 use ringway_protocol::{Code, Frame, Header, Kind, Rejection};
 
@@ -47,6 +47,11 @@ pub trait Proxy: std::fmt::Debug + Send + Sync {
 
     /// Returns the reason for refusing all greetings, if the plane only stands in for a leader.
     fn refusal(&self) -> Option<Rejection>;
+
+    /// Returns the cluster whose queues the plane has.
+    fn cluster(&self) -> ClusterId {
+        ClusterId::default()
+    }
 }
 
 impl Reception {
@@ -63,8 +68,9 @@ impl<S> Dispatcher<'_, S> {
             Ok(welcome) => {
                 let Header { stream, request, .. } = frame.header;
                 let header = Header::reply(Kind::Greet, Code::Ok, stream, request);
+                let cluster = self.reception.proxy.as_ref().map(|proxy| proxy.cluster());
                 ringway_protocol::frame::write(&mut connection.outbox.bytes, header, |out| {
-                    welcome.encode(out);
+                    welcome.encode_with_cluster(cluster.unwrap_or_default(), out);
                 });
                 connection.phase = Phase::Ready;
                 Flow::Welcomed

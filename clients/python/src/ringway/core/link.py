@@ -14,10 +14,11 @@ from dataclasses import dataclass
 from typing import Any, TypeVar
 
 from ringway.core import requests
+from ringway.core.clusters import OtherCluster
 from ringway.core.codes import GOODBYE, REPLY, Code, Kind
 from ringway.core.fields import Fields
 from ringway.core.frames import FRAME_BYTES_MAX, HEADER, Frame, FrameReader, frame
-from ringway.core.replies import Greeting, read_delivery, read_greeting
+from ringway.core.replies import Cluster, Greeting, read_delivery, read_greeting
 from ringway.core.subscription import Subscription
 from ringway.core.ticket import Callback, Ticket
 from ringway.errors import (
@@ -62,6 +63,7 @@ class Abilities:
     """
 
     finish: bool | None = None
+    cluster: Cluster | None = None
 
 
 class Link:
@@ -80,6 +82,8 @@ class Link:
         """Why there is no connection."""
         self.was_there = False
         """Whether the server has answered before. Requests then wait for it to return."""
+        self.adopts = True
+        """Whether the next greeting may change the cluster that the client uses."""
         self.used = 0.0
         self._token = token
         self._reader = FrameReader()
@@ -122,7 +126,7 @@ class Link:
             elif self.greeting is None:
                 if one.code:
                     raise self._turned_away(one)
-                self.greeting = read_greeting(Fields(one.body))
+                self.greeting = self._of_our_cluster(read_greeting(Fields(one.body)))
                 self.trouble, self.was_there = None, True
             else:
                 self._answered(one, now)
@@ -258,6 +262,14 @@ class Link:
         for ticket in (*self.flight.values(), *self.waiting):
             fate = Fate.UNKNOWN if ticket.sendings else Fate.NOT_SENT
             ticket.fail(ClientClosed("the client was closed before the answer came", fate))
+
+    def _of_our_cluster(self, greeting: Greeting) -> Greeting:
+        if greeting.cluster not in (None, self._abilities.cluster):
+            if not self.adopts:
+                self._greeted = False
+                raise OtherCluster("it belongs to a different cluster than the other hosts")
+            self._abilities.cluster = greeting.cluster
+        return greeting
 
     def _send(self, ticket: Ticket, now: float) -> bytes:
         self._number = self._number % 0xFFFF_FFFF + 1

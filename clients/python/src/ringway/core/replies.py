@@ -23,6 +23,14 @@ LEVELS: tuple[Acknowledged, ...] = ("memory", "written", "durable", "replicated"
 OUTCOMES: tuple[Outcome, ...] = ("stored", "duplicate", "scheduled")
 
 
+class Cluster(NamedTuple):
+    """Identifies the cluster of a server. Both numbers are 0 for a single server."""
+
+    id: int
+    created_ms: int
+    """When its queues were created. A recovery keeps this."""
+
+
 @dataclass(frozen=True, slots=True)
 class Greeting:
     """The server's greeting with its limits and addresses. Times are seconds."""
@@ -39,6 +47,8 @@ class Greeting:
     """The address of each shard; an empty text if it has none."""
     partitions: tuple[int, ...]
     """The shard that runs each partition."""
+    cluster: Cluster | None = None
+    """None if the server is too old to name it."""
 
 
 def read_greeting(fields: Fields) -> Greeting:
@@ -51,7 +61,8 @@ def read_greeting(fields: Fields) -> Greeting:
     partitions = tuple(fields.piece(fields.number("H2x")) if version > 1 else range(shards))
     if not partitions or max(partitions) >= shards:
         raise ProtocolBroken("the greeting has no valid list of partitions")
-    return Greeting(version, shard, *limits, heartbeat_ms / 1000, addresses, partitions)
+    cluster = Cluster(*fields.take("QQ")) if version > 2 else None
+    return Greeting(version, shard, *limits, heartbeat_ms / 1000, addresses, partitions, cluster)
 
 
 class Run(NamedTuple):

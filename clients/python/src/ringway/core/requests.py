@@ -24,7 +24,7 @@ from ringway.errors import Fate, TooLarge
 T = TypeVar("T")
 U = TypeVar("U")
 
-VERSIONS = 1, 2
+VERSIONS = 1, 3
 """The oldest and the newest version of the protocol that the client speaks."""
 REJECT = 0xFFFF_FFFF
 """The delay of a nack that means: make dead letters."""

@@ -1,0 +1,74 @@
+//! Hosts that form their cluster by themselves, and the manifests in `deploy/` that start them.
+
+use std::process::Command;
+
+use super::{Cluster, until};
+use crate::command::{Finished, Server, without_settings};
+
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+
+/// Returns a program that `scripts/schemas.sh` installs.
+fn installed(program: &str) -> String {
+    format!("{ROOT}/target/schemas/bin/{program}")
+}
+
+fn finish(command: &mut Command) -> Finished {
+    Finished::new(command.output().expect("`scripts/setup.sh others` installs it"))
+}
+
+fn run_in_namespaces(manifest: &str) {
+    let mut command = without_settings(Command::new("unshare"));
+    command.args(["--map-root-user", "--net", "--mount", &installed("python")]);
+    command.arg(format!("{ROOT}/tests/program/cluster/manifests.py"));
+    command.args([env!("CARGO_BIN_EXE_ringway"), &format!("{ROOT}/deploy/{manifest}")]);
+    let finished = finish(&mut command);
+    assert_eq!(finished.code, Some(0), "{}", finished.stderr);
+}
+
+#[ignore = "needs ip, PyYAML and namespaces"]
+#[test]
+fn the_hosts_of_compose_form_in_namespaces() {
+    run_in_namespaces("compose.yml");
+}
+
+#[ignore = "needs ip, PyYAML and namespaces"]
+#[test]
+fn the_hosts_of_kubernetes_form_in_namespaces() {
+    run_in_namespaces("kubernetes.yml");
+}
+
+#[ignore = "needs kubernetes-validate and check-jsonschema"]
+#[test]
+fn the_manifests_fit_their_schemas() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    for (program, flag, name, field) in [
+        ("kubernetes-validate", "--strict", "kubernetes.yml", "podManagementPolicy:"),
+        ("check-jsonschema", "--builtin-schema=vendor.compose-spec", "compose.yml", "restart:"),
+    ] {
+        let (right, wrong) = (format!("{ROOT}/deploy/{name}"), folder.path().join(name));
+        finish(Command::new(installed(program)).args([flag, &right])).well();
+        let text = std::fs::read_to_string(right).expect("it is there");
+        std::fs::write(&wrong, text.replace(field, "misspelt:")).expect("the test's own file");
+        let refused = finish(Command::new(installed(program)).arg(flag).arg(wrong));
+        assert!(refused.code != Some(0) && refused.stdout.contains("misspelt"), "{refused:?}");
+    }
+}
+
+#[test]
+fn the_queues_of_one_single_host_are_kept_and_those_of_two_are_not_touched() {
+    let mut cluster = Cluster::new(&[]);
+    for host in [1, 2] {
+        let single = Server::start(&["--shards=1", "--spin=0s", "--data", &cluster.data(host)]);
+        single.queue(&["declare", "jobs"]).well();
+        single.queue(&["put", "jobs", &format!("of {host}")]).well();
+    }
+    let list = [2, 0, 1].map(|host| cluster.ip(host)).join(",");
+    cluster.flags = vec![format!("--cluster-hosts={list}")];
+    (0..3).for_each(|host| cluster.start(host));
+    until("they wait", || cluster.ask(0, "ls").stderr.contains("several hosts have stored"));
+    assert!(cluster.ask(0, "init").one_line(1).contains("--cluster-hosts"));
+    cluster.erase(1);
+    cluster.start(1);
+    until("they serve", || (0..3).all(|host| cluster.ask(host, "ls").code == Some(0)));
+    assert_eq!(cluster.server(0).queue(&["take", "jobs", "--ack"]).well(), "of 2\n");
+}
