@@ -1,5 +1,6 @@
 //! The real program from outside: real sockets, real signals, exit codes, pipes.
 
+mod alerts;
 mod bench;
 mod blocked;
 mod browser;

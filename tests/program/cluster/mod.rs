@@ -1,5 +1,6 @@
 //! Clusters of real processes, each on an address of loopback.
 
+mod alerts;
 mod asking;
 mod balanced;
 mod failover;

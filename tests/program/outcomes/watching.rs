@@ -1,12 +1,9 @@
-//! Failures as an operator sees them: in metrics, alerts, lists and `top`.
-
-use std::process::Command;
+//! Failures as an operator sees them: in metrics, lists and `top`.
 
 use ringway_client::Options;
 
 use super::http::with_users;
 use super::{curl, printed, reject, served, spawn, wait_until};
-use crate::command::Finished;
 
 /// The report of a pool whose only worker cannot start.
 pub const BROKEN_POOL: &str = r#"{"host": "here", "pid": 7, "waiting": 0, "workers": [{"pid": 0,
@@ -88,12 +85,4 @@ fn a_user_sees_only_the_pools_of_its_queues() {
         assert!(!metrics.contains("\"other\"") && !reports.contains("other"), "{metrics}{reports}");
         metrics.contains("ringway_pool_workers{queue=\"one\"") && reports.contains("one")
     });
-}
-
-#[ignore = "needs promtool"]
-#[test]
-fn the_alerts_fire_when_work_fails() {
-    let cases = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/program/outcomes/alerts.yml");
-    let output = Command::new("promtool").args(["test", "rules", cases]).output();
-    Finished::new(output.expect("promtool is installed")).well();
 }

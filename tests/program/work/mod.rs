@@ -1,5 +1,6 @@
 //! `ringway work`: pools of real worker processes that fail in the ways in which workers do.
 
+mod alerts;
 mod answers;
 mod deployment;
 mod failures;

@@ -1,0 +1,153 @@
+//! Alerts about a single server and its host.
+
+use std::fs;
+use std::net::TcpStream;
+use std::process::Command;
+use std::time::{Duration, SystemTime};
+
+use ringway_client::{Client, Code, Options};
+
+use super::recording::curl;
+use super::{Recording, Scrape};
+use crate::command::{Server, free_address, without_settings};
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_ringway");
+
+#[ignore = "needs promtool"]
+#[test]
+fn one_restart_raises_nothing_but_many_do_and_so_does_an_end() {
+    let address = free_address();
+    let start = || Server::start(&["--shards=1", "--spin=0s", "--listen", &address]);
+    let server = start();
+    server.queue(&["declare", "jobs"]).well();
+    let client = server.client();
+    client.put(client.open("jobs").expect("it exists"), &["a"]).expect("put");
+    let old = Scrape::when(&[&address], |it| it.sum("uptime_seconds") > 0.5);
+    server.signal("TERM");
+    assert_eq!(Scrape::of(&[&address]).sum("scrape_complete"), 1.0, "it answers while it drains");
+    drop(server);
+    let down = Scrape::of(&[&address]);
+    let _server = start();
+    let new = Scrape::of(&[&address]);
+    let later =
+        Scrape::when(&[&address], |it| it.sum("uptime_seconds") > new.sum("uptime_seconds"));
+    let up = || Recording::of(&later);
+    up().then(&[old, down.clone()]).then_for_long(&new).fires(&[]);
+    up().then_for_long(&down).fires(&["RingwayDown"]);
+    let crash = [down, new, later.clone()];
+    (0..5).fold(up(), |recording, _| recording.then(&crash)).fires(&["RingwayRestarts"]);
+}
+
+#[ignore = "needs promtool"]
+#[test]
+fn too_many_connections() {
+    let flags = ["--shards=1", "--spin=0s", "--connections-max=2", "--greeting-timeout=5m"];
+    let server = Server::start(&flags);
+    let _occupied = [(); 2].map(|()| TcpStream::connect(&server.address).expect("it listens"));
+    let scrape = || Scrape::when(&[&server.address], |it| it.sum("scrape_complete") == 1.0);
+    Recording::repeating(&scrape(), &scrape()).fires(&["RingwayTooManyConnections"]);
+}
+
+#[ignore = "needs promtool"]
+#[test]
+fn too_little_memory() {
+    let server = Server::start(&["--shards=1", "--spin=0s", "--memory=64MiB"]);
+    let (client, before) = (server.client(), Scrape::of(&[&server.address]));
+    let refused = client.declare("jobs", None).and_then(|jobs| {
+        // Messages that nothing takes would raise another alert.
+        server.queue(&["pause", "jobs", "takes"]).well();
+        (0..500).try_for_each(|_| client.put(jobs, &vec![vec![7; 60_000]; 12]).map(drop))
+    });
+    assert_eq!(refused.expect_err("memory is short").code(), Some(Code::Overloaded));
+    let after = Scrape::when(&[&server.address], |it| it.sum("requests_shed_total") > 0.0);
+    Recording::repeating(&before, &after).fires(&["RingwayShortOfMemory"]);
+}
+
+#[ignore = "needs promtool"]
+#[test]
+fn another_process_on_the_cpu_of_a_shard() {
+    const TAKEN: &str = "ringway_cpu_taken_seconds_total";
+    let cpus = ringway_shards::machine::affinity::allowed_cpus().expect("there is /proc");
+    let cpu = cpus[0].to_string();
+    let mut nice = without_settings(Command::new("nice"));
+    nice.args(["-n", "5", PROGRAM]);
+    let server = Server::start_as(nice, &["--cpus", &cpu, "--spin=0s"]);
+    let (client, mut before) = (server.client(), Scrape::of(&[&server.address]));
+    Recording::repeating(&before, &Scrape::of(&[&server.address])).with(TAKEN).fires(&[]);
+    let queue = client.declare("jobs", None).expect("made");
+    let (mut seconds, mut last) = (0.0, Scrape::of(&[&server.address]));
+    let after = Scrape::when(&[&server.address], |now| {
+        before = std::mem::replace(&mut last, now.clone());
+        let grown = |metric| now.sum(metric) - before.sum(metric);
+        seconds = grown("uptime_seconds");
+        if grown("cpu_taken_seconds_total") > 0.12 * seconds {
+            return true;
+        }
+        let hog = ["-c", &cpu, "timeout", "0.7", "sh", "-c", "while :; do :; done"];
+        let mut hog = Command::new("taskset").args(hog).spawn().expect("taskset is there");
+        while hog.try_wait().expect("our child").is_none() {
+            client.put(queue, &vec![vec![7; 60_000]; 12]).expect("put");
+            client.purge(queue).expect("purged");
+        }
+        false
+    });
+    Recording::scaled(&before, &after, 60.0 / seconds).with(TAKEN).fires(&["RingwayCpuTaken"]);
+}
+
+#[ignore = "needs promtool"]
+#[test]
+fn a_certificate_that_is_not_renewed() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let [cert, key] = ["cert", "key"].map(|name| format!("{}/{name}", folder.path().display()));
+    let scrape = |hours_old: u64, hours_left: u64| {
+        let mut fields = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).expect("a name");
+        let (now, hours) = (SystemTime::now(), |hours| Duration::from_secs(3_600 * hours));
+        fields.not_before = (now - hours(hours_old)).into();
+        fields.not_after = (now + hours(hours_left)).into();
+        let pair = rcgen::KeyPair::generate().expect("a key");
+        fs::write(&cert, fields.self_signed(&pair).expect("signed").pem()).expect("written");
+        fs::write(&key, pair.serialize_pem()).expect("written");
+        let server = Server::start(&["--shards=1", "--spin=0s", "--cert", &cert, "--key", &key]);
+        let page = curl(&["--cacert", &cert, &format!("https://{}/metrics", server.address)]);
+        Scrape::of_page("server", Some(&page.expect("it answers")))
+    };
+    Recording::of(&scrape(16, 8)).fires(&[]);
+    Recording::of(&scrape(85 * 24, 5 * 24)).fires(&["RingwayCertificateExpires"]);
+}
+
+#[ignore = "needs promtool and namespaces"]
+#[test]
+fn a_disk_that_fills_up_until_nothing_is_answered() {
+    const FREE: &str = "ringway_disk_free_bytes";
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let disk = folder.path().display().to_string();
+    let on_disk_of = |size: &str| {
+        let line = format!("mount -t tmpfs -o size={size} tmpfs {disk} && exec \"$0\" \"$@\"");
+        let mut command = without_settings(Command::new("unshare"));
+        command.args(["--map-root-user", "--mount", "sh", "-c", &line, PROGRAM]);
+        Server::start_as(command, &["--shards=1", "--spin=0s", "--data", &format!("{disk}/data")])
+    };
+    let server = on_disk_of("160m");
+    let free = |it: &Scrape| it.sum("disk_free_bytes") / f64::from(1 << 20);
+    // Two log files take 128 MiB.
+    let roomy = Scrape::when(&[&server.address], |it| free(it) < 33.0);
+    Recording::of(&roomy).with(FREE).fires(&[]);
+    let other = format!("/proc/{}/root{disk}/other", server.pid());
+    fs::write(other, vec![0; 24 << 20]).expect("there is room");
+    let tight = Scrape::when(&[&server.address], |it| free(it) < 9.0);
+    Recording::of(&tight).with(FREE).fires(&["RingwayDiskAlmostFull"]);
+
+    let server = on_disk_of("1536k");
+    let full = Scrape::when(&[&server.address], |it| it.sum("disk_full") == 1.0);
+    Recording::of(&full).with(FREE).fires(&["RingwayDiskFull"]);
+    // These changes use up the last log file. Replies then wait as for a disk that stalls.
+    for number in 0..32 {
+        let client = Client::new(&server.address, &Options::default());
+        let name = format!("{number:x>200}");
+        let change = move || client.delete(client.declare(&name, None)?);
+        // The thread ends with the server.
+        std::thread::spawn(move || (0..1_000).try_for_each(|_| change().map(drop)));
+    }
+    let stalled = Scrape::when(&[&server.address], |it| it.sum("scrape_complete") == 0.0);
+    Recording::of(&stalled).fires(&["RingwayDiskFull", "RingwayNotAnswering"]);
+}
