@@ -16,7 +16,7 @@ use ringway_measure::runner::subject::{Bench, Subject};
 use serde_json::Value;
 
 use super::failed;
-use super::peers::host::free_port;
+use super::peers::host::Port;
 use super::server::{BATCHES, IN_A_WRITE, drive, fill_log_files, writes};
 
 const HOSTS: usize = 3;
@@ -32,15 +32,20 @@ pub(super) struct Cluster<'a> {
     pub servers: Vec<Server>,
     /// The folder of each host, and its address for the others.
     hosts: Vec<(Folder, String)>,
+    /// The ports of all hosts, at which a killed one starts again.
+    ports: Vec<Port>,
 }
 
 impl<'a> Cluster<'a> {
     pub fn start(bench: &'a Bench) -> Result<Self, Failure> {
-        let mut cluster = Self { bench, servers: Vec::new(), hosts: Vec::new() };
+        let mut cluster = Self { bench, servers: Vec::new(), hosts: Vec::new(), ports: Vec::new() };
         for host in 0..HOSTS {
-            let ip = format!("127.0.0.{}", host + 1);
-            cluster.hosts.push((Folder::on_disk(bench)?, format!("{ip}:{}", free_port()?)));
-            cluster.servers.push(cluster.serve(host, &format!("{ip}:0"))?);
+            let ports = [Port::reserve()?, Port::reserve()?];
+            let [for_hosts, for_clients] =
+                ports.each_ref().map(|port| format!("127.0.0.{}:{}", host + 1, port.number));
+            cluster.ports.extend(ports);
+            cluster.hosts.push((Folder::on_disk(bench)?, for_hosts));
+            cluster.servers.push(cluster.serve(host, &for_clients)?);
             let join = ["join", &cluster.hosts[0].1];
             cluster.ask(host, if host == 0 { &["init"] } else { &join })?;
         }

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use super::figure::Failure;
 use super::subject::Bench;
 
-/// Starting means probing the host, building rings and binding: far less than this.
-const START_MAX: Duration = Duration::from_secs(10);
+/// A start includes the restore of the queues, maybe on a busy host.
+const START_MAX: Duration = Duration::from_secs(60);
 /// Short, since the time of a start is measured too.
 const LOOK_AGAIN: Duration = Duration::from_micros(500);
 /// Characters of the server's own words that a failure repeats.
@@ -177,12 +177,13 @@ impl Folder {
         self.path.join("port")
     }
 
-    fn log(&self) -> PathBuf {
+    /// The file for the output of the server.
+    pub fn log(&self) -> PathBuf {
         self.path.join("log")
     }
 
     /// The end of what the server wrote to stderr.
-    fn told(&self) -> String {
+    pub fn told(&self) -> String {
         let log = fs::read_to_string(self.log()).unwrap_or_default();
         let skipped = log.chars().count().saturating_sub(TOLD_MAX);
         log.chars().skip(skipped).collect::<String>().trim().to_owned()

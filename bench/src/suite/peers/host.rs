@@ -1,15 +1,16 @@
 //! Starts the server of another system for one measurement: on a free loopback port, with all its
 //! threads on one CPU. It is killed when it is dropped.
 
-use std::fs;
+use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use ringway_measure::runner::figure::Failure;
 use ringway_measure::runner::server::Folder;
 use ringway_measure::runner::subject::Bench;
+use socket2::{Domain, Socket, Type};
 
 /// RabbitMQ needs several seconds on a CPU that it has to itself.
 const START_MAX: Duration = Duration::from_secs(240);
@@ -100,6 +101,8 @@ pub struct HostServer {
     child: Child,
     /// Where it listens, on loopback.
     pub port: u16,
+    /// Its ports, of which the first is `port`.
+    _kept: Vec<Port>,
     /// What it stores; removed after the server has ended.
     folder: Option<Folder>,
     /// A program that it needs, such as another member of its cluster, which is ended after it.
@@ -111,8 +114,8 @@ impl HostServer {
     pub fn start(program: &Program, bench: &Bench, safety: Safety) -> Result<Self, Failure> {
         let Program { name, package, .. } = program;
         need(name, package)?;
-        let (port, mut command) = (free_port()?, pinned(bench.cpus.server, name));
-        command.args(program.arguments).arg(port.to_string());
+        let (port, mut command) = (Port::reserve()?, pinned(bench.cpus.server, name));
+        command.args(program.arguments).arg(port.number.to_string());
         let stores = match safety {
             Safety::Memory => program.memory,
             Safety::Written => program.written,
@@ -124,7 +127,7 @@ impl HostServer {
             fs::create_dir_all(folder.data())?;
             command.args(stores).arg(folder.data());
         }
-        let server = Self::spawn(name, command, port, || answers(port, program.hello))?;
+        let server = Self::spawn(name, command, vec![port], |port| answers(port, program.hello))?;
         Ok(server.with(folder, None))
     }
 
@@ -134,23 +137,25 @@ impl HostServer {
         self
     }
 
-    /// Starts a program that listens on a port, and waits until it answers.
+    /// Starts a program that listens on ports, and waits until it answers on the first.
     pub fn spawn(
         name: &str,
         mut command: Command,
-        port: u16,
-        answers: impl Fn() -> bool,
+        ports: Vec<Port>,
+        answers: impl Fn(u16) -> bool,
     ) -> Result<Self, Failure> {
-        let child =
-            command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
-        let mut server = Self { child, port, folder: None, needs: None };
+        let (output, port) = (Folder::new()?, ports[0].number);
+        let log = File::create(output.log())?;
+        let child = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?;
+        let mut server = Self { child, port, _kept: ports, folder: None, needs: None };
         let began = Instant::now();
         while began.elapsed() < START_MAX {
-            if answers() {
+            if answers(port) {
                 return Ok(server);
             }
             if let Some(status) = server.child.try_wait()? {
-                return Err(Failure::Failed(format!("{name} ended with {status}")));
+                let told = output.told();
+                return Err(Failure::Failed(format!("{name} ended with {status}: {told}")));
             }
             std::thread::sleep(LOOK_AGAIN);
         }
@@ -172,9 +177,23 @@ impl Drop for HostServer {
     }
 }
 
-/// A port that was free a moment ago, for programs that do not take port 0.
-pub fn free_port() -> Result<u16, Failure> {
-    Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port())
+/// A port for a program that does not take port 0, or that starts there again.
+///
+/// A port that was only free a moment ago may be another's when a slow server binds it. The kernel
+/// gives this one to nobody who lets it choose, but a server with `SO_REUSEADDR` can listen on it.
+pub struct Port {
+    pub number: u16,
+    _bound: Socket,
+}
+
+impl Port {
+    pub fn reserve() -> io::Result<Self> {
+        let bound = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+        bound.set_reuse_address(true)?;
+        bound.bind(&SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)).into())?;
+        let address = bound.local_addr()?.as_socket().expect("a TCP socket has an IP address");
+        Ok(Self { number: address.port(), _bound: bound })
+    }
 }
 
 /// Fails if the path does not have `program`, and names the package that has it.
@@ -236,10 +255,10 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_ends_is_a_failure() {
-        let ends = Program { name: "false", ..REDIS };
+    fn a_server_that_ends_is_a_failure_with_its_last_words() {
+        let ends = Program { name: "sh", arguments: &["-c", "echo no luck; exit 1"], ..REDIS };
         let failure =
             HostServer::start(&ends, &bench(), Safety::Memory).err().expect("it ended").to_string();
-        assert!(failure.contains("ended with exit status: 1"), "{failure}");
+        assert!(failure.contains("ended with exit status: 1: no luck"), "{failure}");
     }
 }

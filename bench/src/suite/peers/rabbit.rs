@@ -14,7 +14,7 @@ use std::sync::LazyLock;
 
 use super::amqp::{call, expect, message, method, next, payload, text};
 use super::early::Early;
-use super::host::{HostServer, Safety, answers, free_port, need, pinned};
+use super::host::{HostServer, Port, Safety, answers, need, pinned};
 use super::wire::{Answers, Wire, unexpected};
 use super::{Counts, Id, Peer, PeerRun};
 use ringway_measure::runner::figure::Failure;
@@ -137,11 +137,12 @@ impl Peer for Rabbit {
 /// Starts the server, and Erlang's register of names: the server would start one that outlives it.
 pub(super) fn start(bench: &Bench, safety: Safety) -> Result<HostServer, Failure> {
     need(SERVER, "rabbitmq-server")?;
-    let names = free_port()?;
+    let port = Port::reserve()?;
+    let names = port.number;
     let mut register = pinned(bench.cpus.client, "epmd");
     register.env("ERL_EPMD_ADDRESS", "127.0.0.1").args(["-port", &names.to_string()]);
-    let listens = || TcpStream::connect((Ipv4Addr::LOCALHOST, names)).is_ok();
-    let register = HostServer::spawn("epmd", register, names, listens)?;
+    let listens = |port| TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok();
+    let register = HostServer::spawn("epmd", register, vec![port], listens)?;
     let members = if safety == Safety::Replicated { 3 } else { 1 };
     (0..members).try_fold(register, |before, member| {
         // The members of a cluster share all CPUs, as those of Ringway do.
@@ -174,19 +175,19 @@ fn start_member(
     let mut cookie = OpenOptions::new();
     let cookie = cookie.write(true).create_new(true).mode(0o400);
     write!(cookie.open(folder.data().join(".erlang.cookie"))?, "{}", *COOKIE)?;
-    let port = free_port()?;
+    let ports = vec![Port::reserve()?, Port::reserve()?];
     server.envs([
         ("ERL_EPMD_ADDRESS", "127.0.0.1"),
         ("ERL_EPMD_PORT", &names.to_string()),
         ("RABBITMQ_NODENAME", &format!("ringway{member}@localhost")),
         ("RABBITMQ_NODE_IP_ADDRESS", "127.0.0.1"),
-        ("RABBITMQ_NODE_PORT", &port.to_string()),
-        ("RABBITMQ_DIST_PORT", &free_port()?.to_string()),
+        ("RABBITMQ_NODE_PORT", &ports[0].number.to_string()),
+        ("RABBITMQ_DIST_PORT", &ports[1].number.to_string()),
         ("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", "-kernel inet_dist_use_interface {127,0,0,1}"),
         // The script becomes the server, so the child's id is the server's.
         ("RUNNING_UNDER_SYSTEMD", "true"),
     ]);
-    HostServer::spawn("rabbitmq-server", server, port, || answers(port, HELLO))
+    HostServer::spawn("rabbitmq-server", server, ports, |port| answers(port, HELLO))
 }
 
 /// The name of a connection's queue.
