@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from server import serving
+from server import free_port, serving
 from strangers import of_another_version, reads_lines, stranger
 
 import ringway
@@ -58,8 +58,7 @@ def test_version_6_of_ip(tmp_path: Path) -> None:
 
 
 def test_wrong_port() -> None:
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
+    port = free_port()
     check(f"127.0.0.1:{port}", ringway.Unreachable, "no server listens")
 
 
@@ -72,8 +71,7 @@ def test_a_connection_to_itself_is_refused(monkeypatch: pytest.MonkeyPatch) -> N
         await connect(loop, connection, where)
 
     monkeypatch.setattr(asyncio.SelectorEventLoop, "sock_connect", from_there)
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
+    port = free_port()
     check(f"127.0.0.1:{port}", ringway.Unreachable, "no server listens")
 
 
@@ -171,8 +169,7 @@ def test_redis() -> None:
 
 
 def test_a_real_redis(tmp_path: Path) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
+    port = free_port()
     command = ["redis-server", "--port", str(port), "--dir", str(tmp_path), "--save", ""]
     server = subprocess.Popen(command, stdout=subprocess.DEVNULL)
     try:

@@ -105,7 +105,10 @@ fn a_wrong_token_says_so_and_ends_the_connection() {
 
 #[test]
 fn a_refused_connection_names_the_address() {
-    let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    // Nobody listens at the port of a client.
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+    let free = client.local_addr().unwrap().to_string();
     let error = Client::connect(&free, &Options::default()).unwrap_err();
     assert!(matches!(&error, Error::Connect { address, .. } if *address == free), "{error}");
 }
