@@ -10,6 +10,7 @@ mod security;
 mod splits;
 mod traces;
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -155,16 +156,23 @@ impl Cluster {
             more();
             ends.store(true, Relaxed);
         });
-        let all = TakeOptions { messages_max: 500, acknowledged: true, ..TakeOptions::default() };
-        let mut numbers = 0..count.into_inner();
-        while let Some(taken) =
-            Some(client.take(queue, &all).expect("taken")).filter(|it| !it.is_empty())
-        {
-            for message in taken.messages() {
-                let number = numbers.next().expect("no message is there twice");
-                assert!(message.record.payload == payload(number).as_bytes(), "{number} is next");
+        // With one more put, a number that is stored twice is never the last message.
+        let last = count.into_inner();
+        client.put(queue, &[payload(last)]).expect("stored");
+        // A partition may still move, which delivers messages again.
+        let (wait, lease) = (Duration::from_millis(100), Duration::from_secs(10));
+        let all = TakeOptions { messages_max: 500, wait, lease, ..TakeOptions::default() };
+        let mut stored = BTreeMap::new();
+        until("all numbers are delivered", || {
+            let taken = client.take(queue, &all).expect("taken");
+            stored.extend(taken.messages().map(|it| (it.sequence, it.record.payload.to_vec())));
+            if !taken.is_empty() {
+                client.ack(&taken, &[taken.all()]).expect("settled");
             }
+            stored.len() as u64 > last
+        });
+        for (number, found) in (0..).zip(stored.values()) {
+            assert!(found == payload(number).as_bytes(), "{number} is next");
         }
-        assert!(numbers.is_empty(), "{numbers:?} are lost");
     }
 }
