@@ -235,7 +235,9 @@ fn ask(
 
 /// Returns true if the host has ended a connection before its response was complete.
 fn has_ended(cause: &Cause) -> bool {
-    let kind = cause.source().and_then(|it| it.downcast_ref()).map(io::Error::kind);
+    // The handshake of TLS fails without hyper, for example if it was too slow for the server.
+    let error = cause.downcast_ref().or_else(|| cause.source()?.downcast_ref());
+    let kind = error.map(io::Error::kind);
     let is_cut = |it: &hyper::Error| it.is_incomplete_message() || it.is_canceled();
     cause.downcast_ref().is_some_and(is_cut)
         || matches!(
