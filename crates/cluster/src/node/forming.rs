@@ -2,7 +2,7 @@
 //! `--cluster-hosts`.
 //!
 //! It asks all listed hosts what they have. If one is a member, it joins. A cluster is founded only
-//! when every listed host has answered that it is none. Decision 0018 has the reasons.
+//! when every listed host has answered that it is none. Decision 0019 has the reasons.
 
 use super::{Node, status};
 use crate::limits::{ASKING_TICKS, REPEAT_TICKS, SILENT_TICKS};
