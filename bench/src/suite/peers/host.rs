@@ -180,7 +180,7 @@ impl Drop for HostServer {
 /// A port for a program that does not take port 0, or that starts there again.
 ///
 /// A port that was only free a moment ago may be another's when a slow server binds it. The kernel
-/// gives this one to nobody who lets it choose, but a server with `SO_REUSEADDR` can listen on it.
+/// never chooses this one for a socket, but a server with `SO_REUSEADDR` can listen on it.
 pub struct Port {
     pub number: u16,
     _bound: Socket,

@@ -105,7 +105,7 @@ fn a_wrong_token_says_so_and_ends_the_connection() {
 
 #[test]
 fn a_refused_connection_names_the_address() {
-    // Nobody listens at the port of a client.
+    // No server can listen at the port of a client.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
     let free = client.local_addr().unwrap().to_string();
