@@ -26,6 +26,13 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The queues of {{ $labels.instance }} do not answer: its disk stalls, or it is overloaded"
+      - alert: RingwayRestoresTooLong
+        # The range bridges the gaps of a server that is killed during each restore.
+        expr: last_over_time(ringway_restoring[2m]) == 1
+        for: 15m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} still reads its data directory, and serves nothing: see its log"
       - alert: RingwayRestarts
         # In a cluster, the uptime begins again with each leader.
         expr: resets(ringway_uptime_seconds[15m]) > 3 unless on (job, instance) ringway_cluster_serving
@@ -74,6 +81,19 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The certificate of {{ or $labels.member $labels.instance }} has {{ humanizeDuration $value }} left"
+      - alert: RingwaySpansLost
+        # `for` is longer than the range, so that a single loss is not enough. Each host that runs
+        # shards has counters of its own, so those of all hosts of a cluster are read.
+        expr: >
+          increase(ringway_spans_dropped_total[10m]) > 0 unless on (job, instance) ringway_cluster_serving
+          or max by (job, cluster_id, reason) (
+            increase(ringway_spans_dropped_total[10m])
+            * on (job, instance) group_left (cluster_id) ringway_cluster_serving
+          ) > 0
+        for: 12m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ or $labels.instance $labels.job }} keeps losing spans ({{ $labels.reason }}): see its log and the collector"
 
       # ---- Queues ----
       - alert: RingwayQueueStuck

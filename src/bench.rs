@@ -16,6 +16,7 @@ use ringway_measure::runner::scenario::chosen;
 use ringway_measure::runner::subject::Bench;
 
 use crate::failure::{Failure, Outcome};
+use crate::units::count_within;
 
 /// What follows the options of `ringway bench` in `--help`.
 const AFTER_HELP: &str = "\
@@ -46,7 +47,7 @@ pub struct BenchArguments {
     history: Vec<PathBuf>,
     /// How often everything is measured
     #[arg(long, value_name = "N", default_value_t = 7,
-          value_parser = clap::value_parser!(u32).range(1..=1000))]
+          value_parser = count_within::<u32>(1..=1000))]
     rounds: u32,
     /// Only scenarios whose name contains this (may be repeated)
     #[arg(long, value_name = "TEXT")]

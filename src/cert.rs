@@ -13,6 +13,7 @@ use rcgen::{
 };
 
 use crate::failure::{Failure, Outcome};
+use crate::units::count_within;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -54,7 +55,7 @@ struct DevelopmentArguments {
 
     /// How many days the certificates are valid
     #[arg(long, value_name = "N", default_value_t = 90,
-        value_parser = clap::value_parser!(u32).range(1..=3650))]
+        value_parser = count_within::<u32>(1..=3650))]
     days: u32,
 }
 

@@ -150,7 +150,7 @@ fn wrong(error: &clap::Error) -> ! {
         let words: Vec<_> = sentence.trim_start_matches("error: ").split_whitespace().collect();
         let sentence = words.join(" ");
         let failure = Failure::usage(sentence, "see --help");
-        println!("{:#}", failure.document());
+        println!("{}", crate::terminal::json(format_args!("{:#}", failure.document())));
     }
     if error.use_stderr() {
         name_lookalike();
@@ -168,6 +168,8 @@ fn name_lookalike() {
 
 #[cfg(test)]
 mod tests {
+    use std::any::TypeId;
+
     use clap::CommandFactory;
 
     use super::{Cli, forgiving};
@@ -175,6 +177,33 @@ mod tests {
     #[test]
     fn the_command_line_is_consistent() {
         forgiving(Cli::command()).debug_assert();
+    }
+
+    #[test]
+    fn every_number_may_have_underscores() {
+        let numbers = [
+            TypeId::of::<u8>(),
+            TypeId::of::<u16>(),
+            TypeId::of::<u32>(),
+            TypeId::of::<u64>(),
+            TypeId::of::<usize>(),
+            TypeId::of::<f64>(),
+        ];
+        let (mut commands, mut count) = (vec![Cli::command()], 0);
+        while let Some(command) = commands.pop() {
+            commands.extend(command.get_subcommands().cloned());
+            for argument in command.get_arguments() {
+                let parser = argument.get_value_parser();
+                if numbers.iter().any(|number| parser.type_id() == *number) {
+                    let alone = clap::Arg::new("number").value_parser(parser.clone());
+                    let read =
+                        clap::Command::new("a").arg(alone).try_get_matches_from(["a", "0_1"]);
+                    assert!(read.is_ok(), "{} {}", command.get_name(), argument.get_id());
+                    count += 1;
+                }
+            }
+        }
+        assert!(count > 30, "{count}");
     }
 
     #[test]

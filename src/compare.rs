@@ -77,7 +77,7 @@ pub fn run(arguments: &CompareArguments) -> Outcome {
 }
 
 fn percent(text: &str) -> Result<f64, String> {
-    let number = text.trim().trim_end_matches('%').trim_end().parse().ok();
+    let number = crate::values::percent(text).ok();
     let is_sensible = |percent: &f64| (0.0..=10_000.0).contains(percent);
     number.filter(is_sensible).ok_or_else(|| "write a number of percent, like 20".to_owned())
 }

@@ -15,7 +15,7 @@ use ringway_shards::machine::affinity;
 use crate::failure::{Failure, Outcome};
 use crate::signals;
 use crate::text::several;
-use crate::units::{CpuList, Span};
+use crate::units::{CpuList, Span, count};
 
 #[derive(Args)]
 pub struct DemoArguments {
@@ -24,11 +24,11 @@ pub struct DemoArguments {
     duration: Span,
 
     /// Messages of a request
-    #[arg(long, value_name = "N", default_value_t = 256)]
+    #[arg(long, value_name = "N", default_value_t = 256, value_parser = count::<u32>)]
     batch: u32,
 
     /// Bytes of a message
-    #[arg(long, value_name = "N", default_value_t = 100)]
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = count::<usize>)]
     size: usize,
 }
 

@@ -4,13 +4,15 @@ use std::io::Write;
 use std::process::ExitCode;
 use std::sync::atomic::AtomicBool;
 
-use ringway_client::{Client, Options, resolve_url};
+use ringway_client::{Client, Error, Options, resolve_url};
 use ringway_measure::check;
 use ringway_measure::load::{LoadError, Settings, run as run_load, text};
 use ringway_measure::scenario::{self, Played};
 
 use crate::connect::ConnectArguments;
 use crate::failure::Failure;
+use crate::patience::Patience;
+use crate::units::count;
 use crate::{signals, terminal};
 
 /// What follows the options of `ringway load` in `--help`.
@@ -60,6 +62,8 @@ pub struct LoadArguments {
     settings: Settings,
     #[command(flatten)]
     connect: ConnectArguments,
+    #[command(flatten)]
+    patience: Patience,
     /// Judge every message instead of measuring: see below
     #[arg(long, conflicts_with_all = OF_LOADS)]
     check: bool,
@@ -71,10 +75,12 @@ pub struct LoadArguments {
     #[arg(long, requires = "scenario")]
     show: bool,
     /// With --check: ask for nothing new after so many messages
-    #[arg(long, default_value_t = 200_000, value_name = "N", requires = "check")]
+    #[arg(long, default_value_t = 200_000, value_name = "N", requires = "check",
+        value_parser = count::<u64>)]
     messages: u64,
     /// With --check: what the queues are like and how the clients behave follows from it
-    #[arg(long, default_value_t = 1, value_name = "N", requires = "check")]
+    #[arg(long, default_value_t = 1, value_name = "N", requires = "check",
+        value_parser = count::<u64>)]
     seed: u64,
     /// Print one JSON document on stdout instead of the report
     #[arg(long)]
@@ -99,16 +105,18 @@ pub fn run(mut arguments: LoadArguments) -> ExitCode {
         }
         Err(failure) => return failure.report(),
     }
+    // Before signals are caught, so that Ctrl-C ends the wait.
+    let waited = if arguments.show { Ok(()) } else { await_server(&arguments) };
     // Without signals there is a run all the same: Ctrl-C then ends it without its report.
     let interrupted = signals::interrupted().unwrap_or_else(|error| {
         eprintln!("ringway load: signals cannot be caught, Ctrl-C gives no report: {error}");
         std::sync::Arc::default()
     });
-    let done = match &arguments.scenario {
+    let done = waited.and_then(|()| match &arguments.scenario {
         Some(name) => play(&arguments, name, &interrupted),
         None if arguments.check => judge(&arguments, &interrupted),
         None => measure(&arguments, &interrupted),
-    };
+    });
     match done {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
@@ -123,6 +131,15 @@ pub fn run(mut arguments: LoadArguments) -> ExitCode {
             }
             ExitCode::from(if matches!(error, LoadError::Usage(_)) { 2 } else { 1 })
         }
+    }
+}
+
+/// Waits for a server that is starting. The load itself reports all other faults.
+fn await_server(LoadArguments { settings, patience, .. }: &LoadArguments) -> Result<(), LoadError> {
+    let attempt = |options: &_| Client::connect(&settings.address, options);
+    match patience.connect(&settings.client_options(), attempt) {
+        Err(error @ Error::NoGreeting { .. }) => Err(LoadError::Failed(error.to_string())),
+        _ => Ok(()),
     }
 }
 
@@ -178,6 +195,6 @@ fn print(report: &str, warnings: &[String]) {
     // A reader that closed the pipe still gets the exit code.
     let _ = std::io::stdout().write_all(report.as_bytes());
     for warning in warnings {
-        eprintln!("ringway load: warning: {warning}");
+        eprintln!("ringway load: warning: {}", terminal::lines(warning));
     }
 }

@@ -14,6 +14,7 @@ mod drain;
 mod flags;
 mod flow;
 mod load;
+mod patience;
 mod privileges;
 mod queue;
 mod renewal;

@@ -30,7 +30,7 @@ use crate::settings::Settings;
 use crate::signals::Stop;
 use crate::spans::Exporter;
 use crate::supervisor;
-use crate::units::{CpuList, ShardCount};
+use crate::units::{CpuList, ShardCount, count};
 
 #[derive(Args)]
 pub struct ServeArguments {
@@ -47,7 +47,7 @@ pub struct ServeArguments {
     until_stdin_ends: bool,
 
     /// Use log files of this size in a cluster, so that short tests see many checkpoints
-    #[arg(long, hide = true)]
+    #[arg(long, hide = true, value_parser = count::<u64>)]
     cluster_log_bytes: Option<u64>,
 }
 

@@ -13,6 +13,7 @@ use ringway_shards::queue::Quota;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::values;
+pub use crate::values::{count_as as count, count_within};
 
 /// A length of time: `50us`, `30s`, `1m 30s`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Debug)]
@@ -165,7 +166,7 @@ impl FromStr for ShardPorts {
         match &*text.to_lowercase() {
             "next" => Ok(Self::Next),
             "none" => Ok(Self::None),
-            _ => text.parse().map(Self::From).map_err(|_| {
+            _ => count(text).map(Self::From).map_err(|_| {
                 format!("'{text}' is not a port: write a number, 0 for any, next or none")
             }),
         }
@@ -242,11 +243,6 @@ impl Display for QuotaList {
         }
         Ok(())
     }
-}
-
-/// Reads a whole number for a flag.
-pub fn count<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
-    T::try_from(values::count(text)?).map_err(|_| format!("'{text}' is too large: write less"))
 }
 
 /// Reads one of some words: each with its value, and with its meaning for `--help`.

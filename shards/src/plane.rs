@@ -9,6 +9,7 @@ mod waiting;
 
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -19,8 +20,7 @@ use rtrb::{Producer, RingBuffer};
 
 use self::data::Data;
 use self::drive::{Refusal, ShardStart, Source};
-use self::waiting::Waiting;
-use crate::gateway::GatewayPorts;
+use crate::gateway::{Gateway, GatewayPorts};
 use crate::lane::{Command, Lane, LaneError};
 use crate::machine::affinity;
 use crate::machine::doorbell::Doorbell;
@@ -42,6 +42,7 @@ use crate::users::{Registry, User};
 pub use self::config::{PlaneConfig, first_id_number};
 pub use self::pool::{Job, Pool, Stopper};
 pub use self::standby::{Sections, Standby};
+pub use self::waiting::Waiting;
 
 /// How often a drain checks whether the queues are empty.
 const DRAIN_LOOK: Duration = Duration::from_millis(5);
@@ -272,13 +273,12 @@ impl Plane {
         let ports = Ports::bind(&config)?;
         let capabilities = config.capabilities;
         capabilities.iter().for_each(|it| it.with_locked_memory().keep());
-        let data = config.data.clone();
-        let data = data.map(|path| Data::open(&path, &mut config)).transpose()?;
-        let health = config.gateway.as_ref().filter(|_| config.gateway_ports != GatewayPorts::None);
-        let health = (health, config.certificates.as_ref());
-        let listeners = ports.shared.iter().chain(&ports.own);
-        let waiting = data.as_ref().map(|data| Waiting::begin(listeners, health, data.progress()));
-        let waiting = waiting.transpose()?;
+        let (path, progress) = (config.data.clone(), Arc::default());
+        let gateway = config.gateway.as_ref();
+        let mut waiting =
+            path.as_ref().map(|_| ports.wait(&config, gateway, &progress)).transpose()?;
+        let data = path.map(|path| Data::open(&path, &mut config)).transpose()?;
+        let data = data.map(|data| data.reporting_to(progress));
         let mut starting = Starting::new(&config, &ports)?;
         // Declared after the plane, so that shards which still wait end before it joins them.
         let mut data = data;
@@ -287,7 +287,9 @@ impl Plane {
         let restored = starting.await_shards(data.as_ref().map(Data::progress))?;
         capabilities.iter().for_each(|it| it.keep());
         if let Some(data) = data {
-            let waiting = waiting.map_or_else(Vec::new, Waiting::end);
+            // The iterator is lazy, so health checks are answered while log files are created.
+            let waiting = waiting.iter_mut().flat_map(Waiting::end).flatten();
+            let waiting = waiting.map(|stream| LinuxSocket::from(OwnedFd::from(stream)));
             starting.plane.data = Some(data.begin(restored, (&starting.budget, waiting))?);
         }
         // All threads exist now, so the address space that they reserve is known.
@@ -466,6 +468,22 @@ impl Ports {
             bind(address)
         });
         Ok(Self { shared, own: own.collect::<Result<_, _>>()? })
+    }
+
+    /// Lets connections wait while the data directory is read, and `gateway` answer health checks.
+    /// The listeners are in the order of `shared` and then `own`.
+    ///
+    /// # Errors
+    /// If the system has no descriptor or thread left.
+    pub fn wait(
+        &self,
+        config: &PlaneConfig,
+        gateway: Option<&Arc<dyn Gateway>>,
+        progress: &Arc<Progress>,
+    ) -> io::Result<Waiting> {
+        let gateway = gateway.filter(|_| config.gateway_ports != GatewayPorts::None);
+        let health = (gateway, config.certificates.as_ref());
+        Waiting::begin(self.shared.iter().chain(&self.own), health, progress)
     }
 
     /// Returns the shards' addresses that clients should use; empty texts if the shards have none.

@@ -258,8 +258,9 @@ impl ShardStats {
         single.into_iter().chain(&requests.0).chain(&refused.0).chain(buckets)
     }
 
-    /// Returns the figures in the order of [`SHARD_COLUMNS`]. `uptime_ms` is the time since the
-    /// server started, and `data_age_ms` the time since its data directory was created.
+    /// Returns the figures in the order of [`SHARD_COLUMNS`], up to `stored_bytes`. `uptime_ms` is
+    /// the time since the server started, and `data_age_ms` the time since its data directory was
+    /// created.
     pub fn row(&self, shard: usize, uptime_ms: u64, data_age_ms: u64) -> Vec<u64> {
         let row = [
             shard as u64,
@@ -299,7 +300,7 @@ impl ShardStats {
             self.syncs.buckets().sum(),
             self.stored_bytes.get(),
         ];
-        const _: () = assert!(SHARD_COLUMNS.len() == 36, "one figure a column");
+        const _: () = assert!(SHARD_COLUMNS.len() == 37, "one figure a column, and `disk_full`");
         row.to_vec()
     }
 }

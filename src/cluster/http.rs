@@ -20,7 +20,8 @@ use tokio::net::TcpStream;
 
 use crate::connect::ServerArguments;
 use crate::failure::Failure;
-use crate::queue::{STARTS_WITHIN, plain_text};
+use crate::patience::Patience;
+use crate::queue::plain_text;
 
 pub const MANUAL: &str = "see docs/cluster.md";
 /// How long a status may take: longer than a host waits for a leader.
@@ -55,13 +56,14 @@ pub struct Server {
     /// One address, or several with commas between them.
     address: String,
     options: Options,
+    patience: Patience,
 }
 
 impl Server {
-    pub fn new(arguments: &ServerArguments) -> Result<Self, Failure> {
+    pub fn new(arguments: &ServerArguments, patience: Patience) -> Result<Self, Failure> {
         let options = arguments.connect.options(&arguments.address, &arguments.token)?;
         let (address, options) = resolve_url(&arguments.address, options);
-        Ok(Self { address, options })
+        Ok(Self { address, options, patience })
     }
 
     pub fn status(&self) -> Result<ClusterStatus, Failure> {
@@ -111,7 +113,8 @@ impl Server {
         let mut was_dropped = false;
         patiently(|| {
             let host = if has_several { self.first_status()?.0 } else { &self.address };
-            let socket = starting(|| Socket::connect(host, &self.options, STATUS_TIME));
+            let socket =
+                starting(self.patience, || Socket::connect(host, &self.options, STATUS_TIME));
             let (failure, may_pass) = match ask(host, socket, request.clone(), CHANGE_TIME) {
                 Err(Setback::Passing(failure)) => (failure, is_for_any_host || was_new),
                 Err(Setback::Lasting(failure)) if was_dropped => (failure, false),
@@ -131,12 +134,15 @@ impl Server {
     /// else the error of the first host that has accepted.
     fn first_status(&self) -> Result<(&str, ClusterStatus), Setback> {
         let request = self.request(Method::GET, "", String::new())?;
-        let answers = starting(|| {
+        // One of several hosts that is silent must not use up the time for the others.
+        let is_alone = !self.address.contains(',');
+        let time = if is_alone { self.patience.or(STATUS_TIME) } else { STATUS_TIME };
+        let answers = starting(self.patience, || {
             let (mut answers, mut refused) = (Vec::new(), ErrorKind::InvalidInput.into());
             for host in self.address.split(',') {
-                match Socket::connect(host, &self.options, STATUS_TIME) {
+                match Socket::connect(host, &self.options, time) {
                     Err(error) => refused = error,
-                    socket => match ask(host, socket, request.clone(), STATUS_TIME) {
+                    socket => match ask(host, socket, request.clone(), time) {
                         Ok(status) if status.problem.is_empty() => {
                             return Ok(vec![Ok((host, status))]);
                         }
@@ -179,8 +185,8 @@ fn patiently<T>(mut attempt: impl FnMut() -> Result<T, Setback>) -> Result<T, Fa
 }
 
 /// Repeats a refused attempt, since a script may have started the server just before.
-fn starting<T>(mut attempt: impl FnMut() -> io::Result<T>) -> io::Result<T> {
-    let deadline = Instant::now() + STARTS_WITHIN;
+fn starting<T>(patience: Patience, mut attempt: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    let deadline = Instant::now() + patience.until_it_listens();
     loop {
         match attempt() {
             Err(why) if why.kind() == ErrorKind::ConnectionRefused && Instant::now() < deadline => {

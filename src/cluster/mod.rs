@@ -13,6 +13,7 @@ use serde_json::json;
 use crate::connect::{EVERYWHERE, ServerArguments};
 use crate::failure::{Failure, Outcome};
 use crate::output::{print_document, print_rows};
+use crate::patience::Patience;
 use crate::units::Size;
 use http::Server;
 
@@ -43,6 +44,9 @@ Exit codes: 0 done; 1 it failed, or the host serves no queues; 2 wrong usage.";
 pub struct ClusterArguments {
     #[command(flatten)]
     server: ServerArguments,
+
+    #[command(flatten)]
+    patience: Patience,
 
     /// Print one JSON document
     #[arg(long, global = true, help_heading = EVERYWHERE)]
@@ -108,7 +112,7 @@ pub fn member_address(text: &str) -> Result<String, String> {
 
 /// Carries out one verb.
 pub fn run(arguments: &ClusterArguments) -> Outcome {
-    let server = Server::new(&arguments.server);
+    let server = Server::new(&arguments.server, arguments.patience);
     let status = match server.and_then(|server| carry_out(&server, &arguments.verb)) {
         Err(failure) if arguments.json => {
             return print_document(&failure.document()).and(Err(failure));
@@ -204,7 +208,10 @@ fn wait(
         };
         if let Some(member) = status.members.iter().find(copies).filter(|_| since.elapsed() > NOTE)
         {
-            eprintln!("{} is catching up; that continues if you press Ctrl-C", member.address);
+            eprintln!(
+                "{} is catching up; that continues if you press Ctrl-C",
+                crate::terminal::line(&member.address)
+            );
             since = Instant::now();
         }
         if since.elapsed() > PATIENCE {

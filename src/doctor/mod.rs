@@ -13,15 +13,17 @@ use ringway_shards::machine::probe::{Finding, Probe, ProbeOptions, Severity};
 use serde_json::{Value, json};
 
 use crate::failure::{Failure, Outcome};
+use crate::units::count;
 
 #[derive(Args)]
 pub struct DoctorArguments {
     /// Look at what so many shards need [default: as many as `ringway serve` starts]
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", value_parser = count::<u16>)]
     shards: Option<u16>,
 
     /// Look at what so many connections need
-    #[arg(long, value_name = "N", default_value_t = CONNECTIONS_MAX as u64)]
+    #[arg(long, value_name = "N", default_value_t = CONNECTIONS_MAX as u64,
+        value_parser = count::<u64>)]
     connections: u64,
 
     /// Print one JSON document

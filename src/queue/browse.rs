@@ -85,7 +85,7 @@ pub struct RemoveArguments {
     name: String,
 
     /// Sequences, as `browse` shows them, and `put` and `take` with --json
-    #[arg(required = true, value_name = "SEQUENCE")]
+    #[arg(required = true, value_name = "SEQUENCE", value_parser = count::<u64>)]
     sequences: Vec<u64>,
 }
 

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::{Session, failure};
 use crate::failure::{Failure, Outcome};
-use crate::units::{Size, Span, count, one_of};
+use crate::units::{Size, Span, count, count_within, one_of};
 use crate::values;
 
 const DECLARE_EXAMPLES: &str = "\
@@ -74,7 +74,7 @@ pub struct AlterArguments {
 #[derive(Args, PartialEq, Default)]
 pub struct OptionArguments {
     /// Most messages held, ready and leased together
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "N", value_parser = count_within::<u64>(1..=u64::MAX))]
     messages_max: Option<u64>,
 
     /// Most bytes of messages held
@@ -141,7 +141,7 @@ pub struct OptionArguments {
 
     /// How many messages are remembered at most [default: 1000000]
     #[arg(long, value_name = "N",
-        value_parser = clap::value_parser!(u32).range(0..=i64::from(DEDUP_MESSAGES_MAX)))]
+        value_parser = count_within::<u32>(0..=DEDUP_MESSAGES_MAX.into()))]
     dedup_max: Option<u32>,
 
     /// How long messages are kept that are done, to replay them
@@ -164,7 +164,7 @@ pub struct OptionArguments {
     idle: Option<Span>,
 
     /// Over how many shards the queue is spread
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(0..=256))]
+    #[arg(long, value_name = "N", value_parser = count_within::<u16>(0..=256))]
     spread: Option<u16>,
 
     /// What order it keeps then

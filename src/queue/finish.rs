@@ -104,6 +104,7 @@ pub fn give_back(client: &Client, taken: &Taken, first: u32) -> u32 {
     }
     let settlement = client.finish(taken, range, &JobOutcome::NotBegun);
     settlement.map(|settlement| settlement.settled).unwrap_or_else(|error| {
+        let error = crate::terminal::line(&error.to_string());
         eprintln!("messages that were not handed over return when their lease ends: {error}");
         0
     })

@@ -10,6 +10,7 @@ use super::moment::Moment;
 use super::{Session, failure, stat};
 use crate::failure::{Failure, Outcome};
 use crate::output::print_rows;
+use crate::units::count;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -115,7 +116,7 @@ impl FromStr for StartText {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let start = match (&*text.to_lowercase(), text.parse::<u64>()) {
+        let start = match (&*text.to_lowercase(), count::<u64>(text)) {
             ("earliest", _) => Start::Earliest,
             ("latest", _) => Start::Latest,
             (_, Ok(sequence)) => Start::Sequence(sequence),

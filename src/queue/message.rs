@@ -9,7 +9,7 @@ use ringway_client::NewMessage;
 use ringway_protocol::limits::DURATION_MS_MAX;
 
 use super::moment::Moment;
-use crate::units::Span;
+use crate::units::{Span, count_within};
 
 /// The flags that say how messages are queued; they count for every message of the command.
 #[derive(Args, Default)]
@@ -33,7 +33,7 @@ pub struct MessageArguments {
     ttl: Option<Span>,
 
     /// 0 to 7; 7 goes first
-    #[arg(long, value_name = "BAND", value_parser = clap::value_parser!(u8).range(0..=7))]
+    #[arg(long, value_name = "BAND", value_parser = count_within::<u8>(0..=7))]
     priority: Option<u8>,
 
     /// Names one message: a repeat within the queue's --dedup is stored once

@@ -18,6 +18,7 @@ pub mod moment;
 mod moving;
 mod pause;
 mod put;
+mod relay;
 mod reply;
 mod request;
 mod session;
@@ -33,7 +34,7 @@ use std::io::{self, Write};
 use clap::{Args, Subcommand};
 use ringway_client::{Code, Error};
 
-pub use self::session::{STARTS_WITHIN, Session, SessionArguments, in_session};
+pub use self::session::{Session, SessionArguments, in_session};
 use crate::failure::{Failure, Outcome};
 use crate::output;
 pub use crate::terminal::line as plain_text;
@@ -187,6 +188,9 @@ pub fn failure(error: Error) -> Failure {
             "see docs/cluster.md"
         }
         Error::Connect { .. } => "start `ringway serve`, or name its address with --address",
+        Error::NoGreeting { .. } => {
+            "if its log says that it is restoring its queues, raise --connect-timeout"
+        }
         Error::Refused { sentence, code } | Error::Goodbye { sentence, code } => {
             return refusal(*code, sentence).named(name);
         }

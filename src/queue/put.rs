@@ -12,6 +12,7 @@ use super::input::{InputArguments, Sink, unreadable};
 use super::message::MessageArguments;
 use super::{Session, counted, failure};
 use crate::failure::{Failure, Outcome};
+use crate::units::count;
 
 /// Messages of one request; a pipe that brings them slowly sends fewer at a time.
 const BATCH_MESSAGES_MAX: u32 = 1024;
@@ -58,7 +59,7 @@ impl FromStr for ProducerText {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (id, sequence) = text.split_once('@').unwrap_or((text, "0"));
-        match (id.parse(), sequence.parse()) {
+        match (count(id), count(sequence)) {
             (Ok(id), Ok(sequence)) => Ok(Self(Producer { id, sequence })),
             _ => Err(format!("'{text}' is not a producer: write two numbers like 17@0, or one")),
         }

@@ -16,9 +16,11 @@ use ringway_protocol::options::WAIT_MS_MAX;
 use serde_json::json;
 
 use super::finish::give_back;
+use super::relay::Relay;
 use super::take::payloads;
 use super::{Session, counted, failure};
 use crate::failure::{Failure, Outcome};
+use crate::terminal;
 use crate::units::{Span, count};
 
 /// The pause before an answer is sent again that the server refuses for the moment.
@@ -96,7 +98,7 @@ fn answer(client: &Client, taken: &Taken, arguments: &ReplyArguments) -> Result<
             Retry::Never => "it goes to the dead letters",
             _ => "the request goes back",
         };
-        eprintln!("{error}; {next}");
+        eprintln!("{}; {next}", terminal::line(error));
         Ok(false)
     };
     if message.header(REPLY_TO).is_none() {
@@ -156,8 +158,11 @@ fn finish(client: &Client, taken: &Taken, outcome: &JobOutcome<'_>) -> Result<Se
 /// Runs a command with `input`. Returns what it prints, or how it has failed; the outer error means
 /// that it has not begun.
 fn make(command: &OsStr, input: &[u8], raw: bool) -> Result<Result<Vec<u8>, String>, Failure> {
+    let (relay, stderr) = Relay::begin().map_err(|error| {
+        Failure::failed(format!("cannot copy the command's stderr: {error}"), "raise the limits")
+    })?;
     let mut shell = Command::new("sh");
-    shell.arg("-c").arg(command).stdin(Stdio::piped()).stdout(Stdio::piped());
+    shell.arg("-c").arg(command).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(stderr);
     let command = command.display();
     let mut child = shell.spawn().map_err(|error| {
         Failure::failed(format!("cannot run '{command}': {error}"), "check that `sh` is in PATH")
@@ -167,6 +172,7 @@ fn make(command: &OsStr, input: &[u8], raw: bool) -> Result<Result<Vec<u8>, Stri
     // A command that reads nothing closes its stdin, which is no failure.
     let writer = thread::spawn(move || drop(stdin.write_all(&input)));
     let output = child.wait_with_output();
+    relay.flush();
     writer.join().expect("writing does not panic");
     // The caller gets the error, and must not see the command: it may contain secrets.
     let mut answer = match output {

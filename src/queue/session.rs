@@ -1,11 +1,10 @@
 //! A connection for one command, and how the command answers.
 
 use std::cell::Cell;
-use std::io;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
-use ringway_client::{Client, Code, Error, GroupId, Options, QueueId};
+use ringway_client::{Client, Code, GroupId, Options, QueueId};
 use ringway_protocol::options::WAIT_MS_MAX;
 use serde_json::Value;
 
@@ -13,16 +12,16 @@ use super::failure;
 use crate::connect::{EVERYWHERE, ServerArguments};
 use crate::failure::{Failure, Outcome};
 use crate::output::print_document;
-
-/// How long a server may take from its start until it listens.
-pub const STARTS_WITHIN: Duration = Duration::from_secs(1);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+use crate::patience::Patience;
 
 /// How to reach the plane, and how to answer.
 #[derive(Args)]
 pub struct SessionArguments {
     #[command(flatten)]
     server: ServerArguments,
+
+    #[command(flatten)]
+    patience: Patience,
 
     /// Print one JSON document
     #[arg(long, global = true, help_heading = EVERYWHERE)]
@@ -42,14 +41,14 @@ pub fn in_session(
     arguments: SessionArguments,
     act: impl FnOnce(&mut Session) -> Outcome,
 ) -> Outcome {
-    let SessionArguments { server, json } = arguments;
+    let SessionArguments { server, patience, json } = arguments;
     let ServerArguments { address, token, connect: flags } = server;
     // A put is held for as long as its queue says, which is for the server to end.
     let held_timeout = Duration::from_millis(WAIT_MS_MAX.into());
     let options = flags.options(&address, &token);
     let connected = options.and_then(|options| {
         let options = Options { held_timeout, shard_aware: false, ..options };
-        connect(&address, &options).map_err(failure)
+        patience.connect(&options, |options| Client::connect(&address, options)).map_err(failure)
     });
     let (outcome, documented) = match connected {
         Err(failure) => (Err(failure), false),
@@ -65,28 +64,6 @@ pub fn in_session(
         print_document(&failure.document())?;
     }
     outcome
-}
-
-/// Connects, also to a server that a script has started just before.
-fn connect(address: &str, options: &Options) -> Result<Client, Error> {
-    let deadline = Instant::now() + STARTS_WITHIN;
-    loop {
-        match Client::connect(address, options) {
-            Err(Error::Connect { source, .. })
-                if not_listening(source.kind()) && Instant::now() < deadline =>
-            {
-                std::thread::sleep(LOOK_EVERY);
-            }
-            connected => return connected,
-        }
-    }
-}
-
-/// Whether no server listens yet. The kernel closes the socket of a killed server a moment after
-/// the process has ended, and resets what has connected until then.
-fn not_listening(kind: io::ErrorKind) -> bool {
-    use io::ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset, UnexpectedEof};
-    matches!(kind, ConnectionRefused | ConnectionReset | BrokenPipe | UnexpectedEof)
 }
 
 impl Session {

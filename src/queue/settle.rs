@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::{Session, counted, failure};
 use crate::failure::{Failure, Outcome};
-use crate::units::Span;
+use crate::units::{Span, count};
 
 pub const ACK_EXAMPLES: &str = "\
 Examples:
@@ -37,6 +37,7 @@ pub struct LeaseArguments {
     pub name: String,
 
     /// The lease, as `take` printed it
+    #[arg(value_parser = count::<u64>)]
     pub lease: u64,
 
     /// Which of its messages, counted from 0: 0-9 or 0,2,4-7
@@ -66,6 +67,7 @@ pub struct ExtendArguments {
     name: String,
 
     /// The lease, as `take` printed it
+    #[arg(value_parser = count::<u64>)]
     lease: u64,
 
     /// How long it lasts from now, up to 12 h [default: 0s, what the queue was declared with]

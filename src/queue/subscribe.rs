@@ -15,7 +15,7 @@ use super::{Session, counted, document, failure};
 use crate::failure::{Failure, Outcome};
 use crate::output::print;
 use crate::signals;
-use crate::units::{Size, Span, count};
+use crate::units::{Size, Span, count, count_within};
 
 /// How long a wait for the next delivery may keep a signal waiting.
 const LOOK: Duration = Duration::from_millis(100);
@@ -40,7 +40,7 @@ pub struct SubscribeArguments {
     name: String,
 
     /// End after so many messages
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "N", value_parser = count_within::<u64>(1..=u64::MAX))]
     count: Option<u64>,
 
     /// End when no message came for so long
@@ -53,7 +53,7 @@ pub struct SubscribeArguments {
 
     /// Most messages that are on their way or being printed
     #[arg(long, value_name = "N", default_value_t = CREDIT,
-        value_parser = clap::value_parser!(u32).range(1..=65_536))]
+        value_parser = count_within::<u32>(1..=65_536))]
     credit: u32,
 
     /// Most bytes of them [default: 256KiB]
@@ -62,7 +62,7 @@ pub struct SubscribeArguments {
 
     /// Most messages of one delivery
     #[arg(long, value_name = "N", default_value_t = CREDIT,
-        value_parser = clap::value_parser!(u32).range(1..=4096))]
+        value_parser = count_within::<u32>(1..=4096))]
     batch: u32,
 
     /// How long the lease of a delivery lasts [default: what the queue was declared with]

@@ -11,7 +11,7 @@ use ringway_protocol::options::{LEASE_MS_MAX, WAIT_MS_MAX};
 use super::finish::give_back;
 use super::{Session, counted, document, failure, print_with};
 use crate::failure::{Failure, Outcome};
-use crate::units::Span;
+use crate::units::{Span, count_within};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -32,7 +32,7 @@ pub struct TakeArguments {
 
     /// Most messages; without --ack at most 4096, all of them under one lease
     #[arg(long, value_name = "N", default_value_t = 1,
-        value_parser = clap::value_parser!(u64).range(1..))]
+        value_parser = count_within::<u64>(1..=u64::MAX))]
     count: u64,
 
     /// How long to wait for the first message; at most the queue's --wait-max

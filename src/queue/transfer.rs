@@ -10,6 +10,7 @@ use super::put::runs_document;
 use super::settle::{self, RangeList};
 use super::{Session, counted, failure};
 use crate::failure::Outcome;
+use crate::units::count;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -27,6 +28,7 @@ pub struct TransferArguments {
     name: String,
 
     /// The lease, as `take` printed it
+    #[arg(value_parser = count::<u64>)]
     lease: u64,
 
     /// Which of its messages, counted from 0: 0-9 or 0,2,4-7

@@ -21,6 +21,7 @@ use self::table::{Table, View};
 use crate::connect::ServerArguments;
 use crate::failure::{Failure, Outcome};
 use crate::output::{print, print_document};
+use crate::patience::Patience;
 use crate::queue::failure;
 use crate::units::Span;
 
@@ -39,6 +40,9 @@ other way round; / shows only rows with a text; space pauses; q quits.";
 pub struct TopArguments {
     #[command(flatten)]
     server: ServerArguments,
+
+    #[command(flatten)]
+    patience: Patience,
 
     /// Only queues whose names begin with this text, or match it as a pattern
     #[arg(long, value_name = "TEXT", default_value = "")]
@@ -68,7 +72,8 @@ fn show(arguments: TopArguments) -> Outcome {
     let runtime = Builder::new_current_thread().enable_all().build().map_err(unable)?;
     let server = &arguments.server;
     let options = server.connect.options(&server.address, &server.token)?;
-    let client = runtime.block_on(Client::connect(&server.address, &options)).map_err(failure)?;
+    let attempt = |options: &_| runtime.block_on(Client::connect(&server.address, options));
+    let client = arguments.patience.connect(&options, attempt).map_err(failure)?;
     let (prefix, every) = (arguments.prefix, arguments.every.0);
     if arguments.once {
         return print_once(&runtime, &client, &prefix, (every, arguments.json));
@@ -118,6 +123,9 @@ fn print_once(
         .map_err(failure)?;
     if as_json {
         return print_document(&now.document(&before));
+    }
+    if let Some(warning) = now.warning() {
+        print(format!("{warning}\n\n").as_bytes())?;
     }
     for view in View::ALL {
         let table = Table::of(view, &now, Some(&before));

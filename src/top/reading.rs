@@ -81,6 +81,12 @@ impl Reading {
         Ok(Self { at: Instant::now(), shards, queues, pools, stuck, listed: count })
     }
 
+    /// Returns what is wrong with the whole server, if anything is.
+    pub fn warning(&self) -> Option<&'static str> {
+        let is_full = self.shards.iter().any(|shard| shard.get("disk_full") > 0);
+        is_full.then_some("The disk is full: puts are refused.")
+    }
+
     /// Returns the seconds since an earlier reading.
     pub fn seconds_since(&self, before: &Reading) -> f64 {
         self.at.duration_since(before.at).as_secs_f64().max(1e-3)

@@ -183,14 +183,15 @@ impl Screen {
         };
         let memory = self.now.shards.first().map_or(0, |shard| shard.get("memory_bytes"));
         let pause = if self.is_paused { "  PAUSED" } else { "" };
-        Line::raw(format!(
+        let warning = self.now.warning().map(|warning| format!("{warning}  ").red());
+        let figures = Span::raw(format!(
             "Ringway  {} queues  {} requests/s  {} put/s  memory {}{pause}",
             self.now.listed,
             Cell::Count(sum(3)),
             Cell::Count(sum(4)),
             Cell::Bytes(memory),
-        ))
-        .bold()
+        ));
+        Line::from_iter(warning.into_iter().chain([figures])).bold()
     }
 
     fn draw_table(&mut self, frame: &mut Frame<'_>, area: ratatui::layout::Rect) {

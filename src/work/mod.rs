@@ -65,9 +65,10 @@ use crate::connect::ServerArguments;
 use crate::failure::{Failure, Outcome};
 use crate::output::print_document;
 use crate::output::{documented, one_line, print_rows};
+use crate::patience::Patience;
 use crate::queue::failure;
 use crate::text::several;
-use crate::units::{Size, Span, count};
+use crate::units::{Size, Span, count, count_within};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -103,7 +104,7 @@ pub struct WorkArguments {
 
     /// Workers; as many as CPUs by default
     #[arg(short = 'n', long, value_name = "N",
-        value_parser = clap::value_parser!(u16).range(1..=1024))]
+        value_parser = count_within::<u16>(1..=1024))]
     workers: Option<u16>,
 
     /// Function that is called with each job
@@ -155,6 +156,9 @@ enum Verb {
         /// Print one JSON document
         #[arg(long)]
         json: bool,
+
+        #[command(flatten)]
+        patience: Patience,
     },
 }
 
@@ -163,21 +167,24 @@ pub fn run(arguments: WorkArguments) -> Outcome {
         return guard::run();
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(unable)?.block_on(async {
-        match arguments.verb {
-            Some(Verb::Ls { json }) => documented(list(&arguments.server, json).await, json),
-            None => work(arguments).await,
+    let runtime = runtime.map_err(unable)?;
+    match arguments.verb {
+        Some(Verb::Ls { json, patience }) => {
+            documented(list(&runtime, (&arguments.server, patience), json), json)
         }
-    })
+        None => runtime.block_on(work(arguments)),
+    }
 }
 
-async fn connect(server: &ServerArguments) -> Result<Client, Failure> {
+fn list(
+    runtime: &tokio::runtime::Runtime,
+    (server, patience): (&ServerArguments, Patience),
+    as_json: bool,
+) -> Outcome {
     let options = server.connect.options(&server.address, &server.token)?;
-    Client::connect(&server.address, &options).await.map_err(failure)
-}
-
-async fn list(server: &ServerArguments, as_json: bool) -> Outcome {
-    let pools = report::latest(&connect(server).await?).await.map_err(failure)?;
+    let attempt = |options: &_| runtime.block_on(Client::connect(&server.address, options));
+    let client = patience.connect(&options, attempt).map_err(failure)?;
+    let pools = runtime.block_on(report::latest(&client)).map_err(failure)?;
     if as_json {
         return print_document(&json!({ "pools": pools }));
     }

@@ -199,6 +199,18 @@ fn the_page_shows_errors_and_tracebacks_as_text_and_marks_failing_pools() {
     browser.click("jobs.dead");
     browser.wait(&format!("document.querySelector('#messages').textContent.includes('{payload}')"));
     assert_eq!(browser.value("document.querySelector('.traceback').textContent"), traceback);
+
+    let text = "grün\u{202e}\u{2066}\u{61c}\u{2028}\u{1b}\u{9b}\r.\n\t.";
+    flow.start("third", text.as_bytes()).expect("started");
+    reject(&client, "jobs", text, text);
+    browser.wait("document.querySelector('#stuck').textContent.includes('third')");
+    browser.click("jobs.dead");
+    browser.wait("document.querySelectorAll('.traceback').length === 3");
+    let shown = browser.value("document.querySelectorAll('.traceback')[2].textContent");
+    assert_eq!(shown, ringway_command::terminal::lines(text));
+    let all = browser.value("['#stuck', '#messages'].map((it) => $(it).textContent).join()");
+    let all = all.as_str().expect("a text");
+    assert_eq!(all, ringway_command::terminal::lines(all));
 }
 
 #[ignore = "needs Chromium"]

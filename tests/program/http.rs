@@ -163,6 +163,28 @@ fn a_token_is_asked_for_and_web_pages_are_refused() {
     assert_eq!(said(&curl(&server, &[], "/healthz")), "\"alive\"\n");
 }
 
+#[test]
+fn a_request_that_cannot_be_read_gets_a_sentence() {
+    let server = Server::start(&["--shards", "1"]);
+    let good = "GET /healthz HTTP/1.1\r\nhost: a\r\n";
+    for (request, status, words) in [
+        ("GET /v1/queues/my jobs HTTP/1.1\r\n".to_owned(), 400, "cannot be read as HTTP/1.1"),
+        (format!("{good}my name: 1\r\n"), 400, "invalid HTTP header"),
+        (format!("{good}content-length: few\r\n"), 400, "invalid content-length"),
+        (format!("{good}{}", "name: 1\r\n".repeat(70)), 431, "more than 64 headers"),
+        (format!("{good}cookie: {}\r\n", "x".repeat(20_000)), 431, "more than 16 KiB"),
+    ] {
+        // The response to an earlier request stays as it is.
+        let both = exchange(&server, &format!("{good}\r\n{request}\r\n"));
+        let (_, second) = both.split_once("\"alive\"\n").expect(&both);
+        let (head, body) = second.split_once("\r\n\r\n").expect(&both);
+        assert!(head.starts_with(&format!("HTTP/1.1 {status} ")), "{both}");
+        assert!(head.contains(&format!("content-length: {}\r\n", body.len())), "{both}");
+        let problem: serde_json::Value = serde_json::from_str(body).expect(&both);
+        assert!(problem["detail"].as_str().is_some_and(|it| it.contains(words)), "{both}");
+    }
+}
+
 #[ignore = "needs curl"]
 #[test]
 fn what_is_too_large_is_refused_with_its_status() {

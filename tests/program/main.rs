@@ -31,6 +31,7 @@ mod ports;
 mod privileges;
 mod queue;
 mod requests;
+mod restoring;
 mod scenarios;
 mod serve;
 mod shards;

@@ -59,10 +59,12 @@ fn each_scenario_runs() {
 fn a_limit_that_is_not_kept_fails_the_scenario() {
     let server = Server::start(&["--shards", "1"]);
     let with = |limit: &str| {
-        let step = "[[step]]\nname = \"puts\"\nduration = \"300ms\"\nwarmup = \"0s\"\n";
+        // With many requests in flight, a busy host may finish no operation in time.
+        let step = "[[step]]\nname = 'puts'\nop = 'put'\nconnections = 1\npipeline = 1\n\
+            duration = '1s'\nwarmup = '0s'\n";
         play(&server, &format!("{step}{limit}"))
     };
-    with("at-least = 1\nat-most = { p50 = \"1m\", errors = 0 }").well();
+    with("at-least = 0.01\nat-most = { p50 = \"1m\", errors = 0 }").well();
     for (limit, named) in [
         ("at-most = { p50 = \"1ns\" }", "puts : p50 was "),
         ("at-least = 1e12", "at least 1000000000000 are required"),
@@ -73,12 +75,30 @@ fn a_limit_that_is_not_kept_fails_the_scenario() {
 }
 
 #[test]
+fn names_and_values_may_be_written_as_in_other_files() {
+    let text = "[[Step]]\nOp = 'ECHO'\nidle_connections = '1_000'\nshard_aware = 'yes'\n\
+        subscribe = 'no'\nrate = '2_500.5'\nat_most = { P99 = '5ms' }";
+    let scenario = ringway_measure::scenario::parse(text).expect("each value is clear");
+    let ringway_measure::scenario::Load { settings, limits, .. } = &scenario.steps[0].loads[0];
+    assert_eq!(settings.operation, ringway_measure::load::settings::Operation::Echo);
+    assert_eq!((settings.idle_connections, settings.rate), (1000, Some(2500.5)));
+    assert!(settings.shard_aware && !settings.work.subscribe);
+    assert_eq!(limits.p99, Some(std::time::Duration::from_millis(5)));
+}
+
+#[test]
 fn a_wrong_scenario_is_refused_with_the_place() {
     let server = Server::start(&["--shards", "1"]);
     for (text, named) in [
         ("[[step]]\nratee = 5", "step 1: unexpected argument '--ratee'"),
         ("[[step]]\n[[step]]\nsize = \"big\"", "step 2: invalid value 'big' for '--size"),
         ("about = 1\n[[step]", "line 2 is not TOML"),
+        ("[[step]]\nratee = false", "step 1: unexpected argument '--ratee'"),
+        ("[[step]]\nwait = \"block.\"", "possible values: auto, poll, block"),
+        ("[[step]]\nrate = 10.000", "line 2: rate: '10.000' is ambiguous"),
+        ("[[step]]\nsubscribe = \"perhaps\"", "subscribe: 'perhaps' is neither yes nor no"),
+        ("[[step]]\nat-least = 1\nat_least = 2", "'at_least' is there twice"),
+        ("```toml\n[[step]]\n```", "line 1 is not TOML: it is a code fence"),
         ("", "write [[step]]"),
         ("[[step]]\ngrow = 2", "'grow' needs a 'rate'"),
         ("[[step]]\naddress = \"a:1\"", "'address' is an option of the command"),

@@ -43,6 +43,9 @@ fn a_filter_that_a_route_does_not_read_is_refused() {
     assert!(month.code == Some(2) && month.stdout.contains("ambiguous"), "{month:?}");
     server.queue(&["peek", "jobs", "--count", "10.000"]).stderr.find("ambiguous").expect("refused");
     server.queue(&["declare", "more", "--deliveries-max", "1_000"]).well();
+    server.queue(&["alter", "more", "--messages-max", "10_000"]).well();
+    let none = server.queue(&["alter", "more", "--messages-max", "0"]);
+    assert!(none.code == Some(2) && none.stderr.contains("write at least 1"), "{none:?}");
     let load = run(&["load", "--scenario", "/nowhere", "--json"]);
     assert!(load.code == Some(2) && load.stdout.contains("/nowhere"), "{load:?}");
 }
@@ -76,4 +79,16 @@ fn a_terminal_gets_no_control_characters_of_a_payload() {
         let shown = Finished::new(output.expect("Python runs")).well();
         assert!(shown.contains("202e") && !shown.contains(['\u{1b}', '\u{9b}']), "{shown:?}");
     }
+}
+
+#[test]
+fn the_errors_of_a_command_that_replies_have_no_control_characters() {
+    let server = Server::start(&["--shards", "1"]);
+    server.queue(&["declare", "jobs"]).well();
+    let header = "ringway-reply-to=nowhere";
+    server.queue(&["put", "jobs", "a\u{1b}[2J\u{202e}z", "--header", header]).well();
+    // The child in the background keeps the command's stderr open until `ringway` has ended.
+    let command = "tail --pid $PPID -f /dev/null >/dev/null & cat >&2; exit 1";
+    let reply = server.queue(&["reply", "jobs", "--exec", command]);
+    assert!(reply.stderr.starts_with(r"a\u{1b}[2J\u{202e}zthe command ended"), "{reply:?}");
 }

@@ -109,6 +109,9 @@ impl Host {
         let listener = Listener::bind(config.listen, Duration::from_millis(plane.heartbeat_ms))
             .map_err(|source| StartError::Bind { address: config.listen, source })?;
         plane.capabilities.iter().for_each(|it| it.with_locked_memory().keep());
+        // Reading the log takes long, and health checks have to be answered meanwhile.
+        let health = Arc::new(config.gateway.clone()) as _;
+        let mut waiting = ports.wait(&plane, Some(&health), &Arc::default())?;
         let now_ms = clock::wall_ns() / 1_000_000;
         let folder = Arc::new(Folder::open(&path, PARTITIONS, (now_ms, random()))?);
         let address = ports.shared[0].address();
@@ -145,7 +148,7 @@ impl Host {
         let of_stand_in = Handle { stands_in: true, ..handle.clone() };
         let stand_in = Plane::start(of_stand_in.attach(without_queues(&plane), &config.gateway))?;
         let proxy = Proxy::new(&handle, &config.credentials, (ports, &stand_in), &plane);
-        let proxy = proxy.start(requests)?;
+        let proxy = proxy.start(requests, waiting.end())?;
         spawn("handoffs", run_handoffs)?;
         let memory_bytes = plane.memory_budget();
         let workers = drive::start_workers(&folder, (config.sizes, memory_bytes), &handle.events)?;

@@ -27,9 +27,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Bytes of the headers of one request.
-const HEADER_BYTES_MAX: usize = 16 << 10;
+pub const HEADER_BYTES_MAX: usize = 16 << 10;
 /// Headers of one request.
-const HEADERS_MAX: usize = 64;
+pub const HEADERS_MAX: usize = 64;
 /// Bytes that a stream of HTTP/2 may send before it is told that there is room for more: a batch.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 /// The same of all streams of a connection together.
@@ -128,11 +128,15 @@ impl Acceptor for Server {
                 }
             } else {
                 let connection = pin!(http1.serve_connection(Socket(session.clone()), service));
-                if let Either::Right((_, mut connection)) =
-                    select(connection, pin!(session.ending())).await
-                {
-                    connection.as_mut().graceful_shutdown();
-                    let _ = connection.await;
+                let ended = match select(connection, pin!(session.ending())).await {
+                    Either::Left((ended, _)) => ended,
+                    Either::Right((_, mut connection)) => {
+                        connection.as_mut().graceful_shutdown();
+                        connection.await
+                    }
+                };
+                if let Err(error) = ended {
+                    session.rewrite(|written| http::unreadable::explain(&error, written));
                 }
             }
             session.finish();

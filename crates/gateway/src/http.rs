@@ -18,6 +18,7 @@ mod route;
 mod settling;
 mod text;
 mod unread;
+pub mod unreadable;
 mod workflows;
 
 use crate::browsers;
@@ -62,19 +63,23 @@ pub async fn serve(mut queues: Queues, head: Parts, mut body: Incoming) -> Respo
 
 /// The answer to a health check or a scrape while the server restores its queues.
 pub fn health_while_restoring(path: &str, sentence: &str) -> Option<Vec<u8>> {
-    let (status, kind, body) = match path {
-        "/healthz" => ("200 OK", "application/json", json::line(&"alive")),
-        "/readyz" => {
-            let problem = Problem::from(Refused::new(Code::Overloaded, sentence.to_owned()))
-                .remedy("wait: all other requests are answered when it is done");
-            ("503 Service Unavailable", "application/problem+json", problem.line())
+    Some(match path {
+        "/healthz" => last_response(StatusCode::OK, "application/json", &json::line(&"alive")),
+        "/readyz" => Problem::from(Refused::new(Code::Overloaded, sentence.to_owned()))
+            .remedy("wait: all other requests are answered when it is done")
+            .last_response(),
+        "/metrics" => {
+            last_response(StatusCode::OK, metrics::TYPE, metrics::while_restoring().as_bytes())
         }
-        "/metrics" => ("200 OK", metrics::TYPE, metrics::while_restoring().into_bytes()),
         _ => return None,
-    };
+    })
+}
+
+/// Returns the bytes of a response that hyper does not write, and after which the connection ends.
+fn last_response(status: StatusCode, kind: &str, body: &[u8]) -> Vec<u8> {
     let head =
         format!("HTTP/1.1 {status}\r\ncontent-type: {kind}\r\ncontent-length: {}\r\n", body.len());
-    Some([head.as_bytes(), b"connection: close\r\n\r\n", &body].concat())
+    [head.as_bytes(), b"connection: close\r\n\r\n", body].concat()
 }
 
 async fn answer(

@@ -63,7 +63,7 @@ pub const GROUP_COLUMNS: [&str; 17] = [
 ];
 
 /// The figures of a shard, in the order of the columns of the plane's statistics.
-pub const SHARD_COLUMNS: [&str; 36] = [
+pub const SHARD_COLUMNS: [&str; 37] = [
     "shard",
     "cpu",
     "connections",
@@ -100,6 +100,7 @@ pub const SHARD_COLUMNS: [&str; 36] = [
     "request_p99_ns",
     "syncs",
     "stored_bytes",
+    "disk_full",
 ];
 
 /// A table of figures: rows of as many numbers as there are columns.

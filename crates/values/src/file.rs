@@ -28,6 +28,9 @@ pub fn table(text: &str) -> Result<Table, String> {
             Some(character) => {
                 format!("line {line} is not TOML: it has {character}, so type the line again")
             }
+            None if written.trim_start().starts_with("```") => {
+                format!("line {line} is not TOML: it is a code fence of Markdown, so delete it")
+            }
             None => {
                 let words: Vec<_> = error.message().split_whitespace().collect();
                 format!("line {line} is not TOML: {}", words.join(" "))
@@ -304,6 +307,7 @@ mod tests {
             ("names = [[]]", "line 4: b.names: it is a list: write a text"),
             ("tries = 1", "line 4: b.tries: unknown field"),
             ("open = true\nOpen = false", "duplicate field `open`"),
+            ("```", "line 4 is not TOML: it is a code fence"),
             ("open\u{a0}= true", "line 4 is not TOML: it has a no-break space (U+00A0)"),
             ("\u{a0}\u{a0}open = true", "line 4 is not TOML: it has a no-break space"),
             ("until = \u{201c}now\u{201d}", "line 4 is not TOML: it has a typographic quote"),

@@ -5,6 +5,7 @@
 
 pub mod file;
 
+use std::ops::RangeInclusive;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The largest number up to which floating-point numbers are exact.
@@ -51,15 +52,49 @@ pub fn count(text: &str) -> Result<u64, String> {
     if let Ok(number) = text.parse() {
         return Ok(number);
     }
-    let plain = without_separators(text);
-    // In many countries `10.000` is ten thousand.
-    if let Some((1..=999, "000")) =
-        plain.split_once('.').map(|(whole, rest)| (whole.parse().unwrap_or(0), rest))
-    {
-        return Err(refusal(text, "is ambiguous", "write the number without a point"));
-    }
+    let plain = unambiguous(text)?;
     let number = plain.parse().ok().or_else(|| plain.parse().ok().and_then(whole));
     number.ok_or_else(|| refusal(text, "is not a whole number", "write one from 0 on, like 1000"))
+}
+
+/// Reads a [`count`] that has to fit into a smaller type.
+pub fn count_as<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
+    T::try_from(count(text)?).map_err(|_| refusal(text, "is too large", "write less"))
+}
+
+/// Returns a reader of a [`count`] within a range. It has no upper end if that is `u64::MAX`.
+pub fn count_within<T: TryFrom<u64>>(
+    range: RangeInclusive<u64>,
+) -> impl Fn(&str) -> Result<T, String> + Clone {
+    move |text| match (range.contains(&count(text)?), range.start(), *range.end()) {
+        (true, ..) => count_as(text),
+        (false, least, u64::MAX) => Err(format!("write at least {least}")),
+        (false, least, most) => Err(format!("write {least} to {most}")),
+    }
+}
+
+/// Reads a number that may have a fraction: `0.5`, `10_000`, `1e4`.
+pub fn number(text: &str) -> Result<f64, String> {
+    let number = unambiguous(text)?.parse().ok().filter(|number: &f64| number.is_finite());
+    number.ok_or_else(|| refusal(text, "is not a number", "write one like 1000 or 0.5"))
+}
+
+/// Reads a percentage, with or without its sign: `2.5`, `10%`. Its point is never ambiguous.
+pub fn percent(text: &str) -> Result<f64, String> {
+    let number = without_separators(text.trim().trim_end_matches('%')).parse();
+    number.map_err(|_| refusal(text, "is not a percentage", "write one like 10 or 2.5"))
+}
+
+/// Returns a number without its separators, unless its point may be one of them: in many countries
+/// `10.000` is ten thousand.
+fn unambiguous(text: &str) -> Result<String, String> {
+    let plain = without_separators(text);
+    match plain.split_once('.').map(|(whole, rest)| (whole.parse().unwrap_or(0), rest)) {
+        Some((1..=999, "000")) => {
+            Err(refusal(text, "is ambiguous", "write the number without a point"))
+        }
+        _ => Ok(plain),
+    }
 }
 
 /// The whole number that a floating-point number is exactly, if there is one.

@@ -269,6 +269,15 @@ impl Session {
         Poll::Ready(Ok(count))
     }
 
+    /// Lets `change` alter the written bytes that the shard has not taken yet. These include all
+    /// that were written since the future was last woken.
+    pub fn rewrite(&self, change: impl FnOnce(&mut Vec<u8>)) {
+        let mut bytes = self.state.bytes.borrow_mut();
+        let taken = bytes.written_ever - bytes.written.len() as u64;
+        change(&mut bytes.written);
+        bytes.written_ever = taken + bytes.written.len() as u64;
+    }
+
     /// Returns how far the written bytes have come. The shard checks this after the other futures
     /// have run.
     ///

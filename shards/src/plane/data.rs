@@ -71,6 +71,11 @@ impl Data {
         })
     }
 
+    /// Lets the shards note in `progress` how far they are.
+    pub fn reporting_to(self, progress: Arc<Progress>) -> Self {
+        Self { progress, ..self }
+    }
+
     /// Returns what the next shard needs.
     pub fn of_shard(&mut self) -> ShardData {
         let (to, begin) = channel();
@@ -84,11 +89,12 @@ impl Data {
         &self.progress
     }
 
-    /// Lets all shards serve, and distributes the connections that have waited for this.
+    /// Lets all shards serve, and distributes the connections that have waited for this. It asks
+    /// for them only after it has created the log files.
     pub fn begin(
         self,
         mut restored: Vec<Restored>,
-        (budget, waiting): (&Arc<Budget>, Vec<LinuxSocket>),
+        (budget, waiting): (&Arc<Budget>, impl IntoIterator<Item = LinuxSocket>),
     ) -> Result<FileThreads, StartError> {
         // The clock of this host may be behind that of the last one.
         clock::continue_from(restored.iter().map(|restored| restored.time_ns).max().unwrap_or(0));

@@ -1,5 +1,5 @@
-//! Connections that arrive while the shards restore their queues. They wait and are then passed to
-//! the shards, except requests for the state of the server, which are answered at once.
+//! Connections that arrive while the server reads its data directory. They wait and are then passed
+//! on, except requests for the state of the server, which are answered at once.
 //!
 //! With TLS, a request cannot be read without taking the connection from the shards. So a client of
 //! HTTPS waits for a while, and then gets an answer here, whatever it asks for.
@@ -7,14 +7,12 @@
 use crate::encryption::Certificates;
 use crate::gateway::{Gateway, offers_https};
 use crate::limits::WAITING_CONNECTIONS_MAX;
-use crate::machine::linux::LinuxSocket;
 use crate::machine::listeners::Listener;
 use crate::storage::recovery::Progress;
 use rustls::{ServerConfig, ServerConnection};
 use socket2::Socket;
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
-use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
@@ -60,17 +58,16 @@ impl Waiting {
         Ok(waiting)
     }
 
-    /// Stops accepting. Returns the connections that wait.
-    pub fn end(mut self) -> Vec<LinuxSocket> {
+    /// Stops accepting. Returns the connections that wait, for each listener.
+    pub fn end(&mut self) -> Vec<Vec<TcpStream>> {
         self.ends.store(true, Ordering::Relaxed);
-        let rooms = self.threads.drain(..).filter_map(|thread| thread.join().ok());
-        rooms.flatten().map(|stream| LinuxSocket::from(OwnedFd::from(stream))).collect()
+        self.threads.drain(..).map(|thread| thread.join().unwrap_or_default()).collect()
     }
 }
 
 impl Drop for Waiting {
     fn drop(&mut self) {
-        self.ends.store(true, Ordering::Relaxed);
+        self.end();
     }
 }
 
@@ -166,7 +163,6 @@ mod tests {
     use super::*;
     use crate::executor::Handle;
     use crate::gateway::Acceptor;
-    use std::os::fd::AsRawFd;
 
     #[derive(Debug)]
     struct Health;
@@ -189,7 +185,7 @@ mod tests {
         Progress::expect(&progress, 8 << 20);
         Progress::note_read(&progress, 2 << 20);
         let waiting = Waiting::begin([&listener].into_iter(), (Some(&gateway), None), &progress);
-        let waiting = waiting.expect("there are descriptors");
+        let mut waiting = waiting.expect("there are descriptors");
 
         let connect = |request: &[u8]| {
             let mut stream = TcpStream::connect(listener.address()).expect("it listens");
@@ -203,9 +199,7 @@ mod tests {
         asked.read_to_string(&mut answer).expect("an answer, and the end");
         assert_eq!(answer, "the server is restoring its queues: 25 % of 8 MiB");
 
-        let left = waiting.end();
-        assert!(left.iter().all(|socket| socket.as_raw_fd() >= 0));
-        assert_eq!(left.len(), others.len());
+        assert_eq!(waiting.end()[0].len(), others.len());
         assert!(!listener.try_clone().expect("open").nonblocking().expect("readable"));
     }
 }

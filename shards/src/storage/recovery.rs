@@ -29,7 +29,10 @@ impl Progress {
     /// Returns how far the shards are, as a sentence.
     pub fn sentence(&self) -> String {
         let [read, total] = [&self.read, &self.total].map(|bytes| bytes.load(Ordering::Relaxed));
-        let percent = read.min(total) * 100 / total.max(1);
+        if total == 0 {
+            return "the server is restoring its queues".to_owned();
+        }
+        let percent = read.min(total) * 100 / total;
         format!("the server is restoring its queues: {percent} % of {} MiB", total >> 20)
     }
 }

@@ -1,7 +1,7 @@
 //! The rules of `deploy/alerts.yml`, on scrapes of real servers with faults and without.
 //!
-//! Each case names all alerts that fire, so it also shows that the others are silent. The cases of
-//! pools and of clusters are in `work/alerts.rs` and `cluster/alerts.rs`.
+//! Each case names all alerts that fire, so it also shows that the others are silent. `CASES` lists
+//! the files that have cases.
 
 mod queues;
 mod recording;
@@ -9,11 +9,13 @@ mod servers;
 
 pub use recording::{Recording, Scrape};
 
-const CASES: [&str; 5] = [
+const CASES: [&str; 7] = [
     include_str!("mod.rs"),
     include_str!("queues.rs"),
     include_str!("servers.rs"),
     include_str!("../cluster/alerts.rs"),
+    include_str!("../cluster/traces.rs"),
+    include_str!("../restoring.rs"),
     include_str!("../work/alerts.rs"),
 ];
 

@@ -10,6 +10,8 @@ use ringway_client::{Client, Code, Options};
 use super::recording::curl;
 use super::{Recording, Scrape};
 use crate::command::{Server, free_address, without_settings};
+use crate::traces::collector::Collector;
+use crate::traces::put_traced;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_ringway");
 
@@ -150,4 +152,20 @@ fn a_disk_that_fills_up_until_nothing_is_answered() {
     }
     let stalled = Scrape::when(&[&server.address], |it| it.sum("scrape_complete") == 0.0);
     Recording::of(&stalled).fires(&["RingwayDiskFull", "RingwayNotAnswering"]);
+}
+
+#[ignore = "needs promtool"]
+#[test]
+fn a_collector_that_refuses_spans() {
+    let collector = Collector::start(&["200 OK|{}", "401 No"]);
+    let server = Server::start(&["--shards=1", "--spin=0s", "--otlp", &collector.url]);
+    let (client, idle) = (server.client(), Scrape::of(&[&server.address]));
+    let [sent, lost] = ["spans_exported_total", "spans_dropped_total"].map(|metric| {
+        put_traced(&client, "jobs", 1);
+        client.purge(client.open("jobs").expect("it exists")).expect("purged");
+        Scrape::when(&[&server.address], |it| it.sum(metric) > 0.0)
+    });
+    Recording::repeating(&idle, &sent).fires(&[]);
+    Recording::of(&sent).then_for_long(&lost).fires(&[]);
+    Recording::repeating(&sent, &lost).fires(&["RingwaySpansLost"]);
 }

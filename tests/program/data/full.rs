@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use ringway_client::{Code, Error, TakeOptions};
 
 use super::{Data, logs};
+use crate::command::run;
 
 /// Longer than the server takes to notice a change of the disk.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -39,6 +40,8 @@ fn a_full_disk_refuses_puts_and_serves_consumers() {
     let is_full =
         |error: &Error| matches!(error, Error::Refused { code: Code::ResourceExhausted, .. });
     assert!(is_full(&refused), "{refused:?}");
+    let top = || run(&["top", "--address", &server.address, "--once", "--every", "100ms"]).well();
+    assert!(top().starts_with("The disk is full: puts are refused.\n"));
     let some = TakeOptions { messages_max: 4, ..TakeOptions::default() };
     for _ in 0..10 {
         let taken = client.take(queue, &some).expect("takes are served");
@@ -51,4 +54,5 @@ fn a_full_disk_refuses_puts_and_serves_consumers() {
         assert!(is_full(&error) && Instant::now() < until, "{error:?}");
         std::thread::sleep(Duration::from_millis(20));
     }
+    assert!(top().starts_with("Queues\n"));
 }

@@ -65,8 +65,10 @@ impl Collector {
                     if first[0].is_ascii_uppercase() {
                         script.serve(&mut socket)?;
                     }
-                    let session = ServerConnection::new(script.tls.clone()?).expect("a session");
-                    script.serve(StreamOwned::new(session, socket))
+                    let session = || ServerConnection::new(script.tls.clone()?).ok();
+                    let mut stream = StreamOwned::new(session()?, socket);
+                    script.serve(&mut stream)?;
+                    script.serve(StreamOwned::new(session()?, stream))
                 });
             }
         });

@@ -100,3 +100,29 @@ fn redirects_keep_the_spans_and_pass_no_key_to_another_server() {
     put_traced(&server.client(), "jobs", 1);
     server.next_line_with("redirects more than 5 times");
 }
+
+#[test]
+fn a_proxy_with_an_https_address_is_reached_over_tls() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let path = |name| folder.path().join(name).display().to_string();
+    run(&["cert", "dev", &path("")]).well();
+    let (ca, cert, key) = (path("ca.pem"), path("client.pem"), path("client-key.pem"));
+    let files = [("~CERTIFICATE", &*ca), ("~CLIENT_CERTIFICATE", &cert), ("~CLIENT_KEY", &key)];
+    let (proxy, address) =
+        (Collector::start_at("127.0.0.1:0", &[], Some(folder.path())), free_address());
+    let secure = proxy.url.replace("http:", "https:");
+    let start = |files: &[(&str, &str)], scheme: &str| {
+        let variables = [files, &[("all_proxy", &secure)]].concat();
+        let server = serve(&variables, &["--otlp", &format!("{scheme}://{address}")]);
+        put_traced(&server.client(), "jobs", 1);
+        server
+    };
+    let untrusted = start(&[], "http").next_line_with("another attempt");
+    assert!(untrusted.contains("TLS failed"), "{untrusted}");
+    let plain = start(&files, "http");
+    assert_eq!(proxy.request().line, format!("POST http://{address}/v1/traces"));
+    drop(plain);
+    let _server = start(&files, "https");
+    assert_eq!(proxy.request().line, format!("CONNECT {address}"));
+    assert_eq!(proxy.request().line, "POST /v1/traces");
+}

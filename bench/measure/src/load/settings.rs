@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use ringway_client::{FullPolicy, Options, QueueOptions, Tls, complete_address};
-use ringway_command::values::{duration as parse_duration, size as bytes};
+use ringway_command::values::{count_as, duration as parse_duration, number, size as bytes};
 use ringway_protocol::frame::HEADER_BYTES;
 use ringway_protocol::limits::{FRAME_BYTES_MAX, PAYLOAD_BYTES_MAX, TAKE_MESSAGES_MAX};
 use ringway_protocol::record::RECORD_HEADER_BYTES;
@@ -88,16 +88,16 @@ pub struct Settings {
     #[arg(long, default_value = "100", value_name = "SIZE", value_parser = size)]
     pub size: usize,
     /// Messages of a request
-    #[arg(long, default_value_t = 1, value_name = "N")]
+    #[arg(long, default_value_t = 1, value_name = "N", value_parser = count_as::<u32>)]
     pub batch: u32,
     /// Requests in flight on a connection
-    #[arg(long, default_value_t = 64, value_name = "N")]
+    #[arg(long, default_value_t = 64, value_name = "N", value_parser = count_as::<u32>)]
     pub pipeline: u32,
     /// Connections in total
-    #[arg(long, default_value_t = 50, value_name = "N")]
+    #[arg(long, default_value_t = 50, value_name = "N", value_parser = count_as::<usize>)]
     pub connections: usize,
     /// Further connections, which greet and then do nothing
-    #[arg(long, default_value_t = 0, value_name = "N")]
+    #[arg(long, default_value_t = 0, value_name = "N", value_parser = count_as::<usize>)]
     pub idle_connections: usize,
     /// How long to measure
     #[arg(long, default_value = "10s", value_parser = parse_duration)]
@@ -108,7 +108,7 @@ pub struct Settings {
     #[serde(rename = "warmup_seconds", serialize_with = "seconds")]
     pub warmup: Duration,
     /// Open loop: begin so many messages a second in total, and measure from the intended time
-    #[arg(long, value_name = "PER_SECOND")]
+    #[arg(long, value_name = "PER_SECOND", value_parser = number)]
     pub rate: Option<f64>,
     /// Connect to the address of each shard that has partitions, and use the queues that live there
     #[arg(long)]
@@ -117,7 +117,7 @@ pub struct Settings {
     #[arg(long, value_enum, default_value_t)]
     pub route: Route,
     /// How many queues; 0 for one a shard
-    #[arg(long, default_value_t = 0, value_name = "N")]
+    #[arg(long, default_value_t = 0, value_name = "N", value_parser = count_as::<usize>)]
     pub queues: usize,
     /// What the names of the queues start with [default: load-PID/]
     #[arg(long, value_name = "NAME", hide_default_value = true,
@@ -127,7 +127,7 @@ pub struct Settings {
     #[arg(long, default_value = "256MiB", value_name = "SIZE", value_parser = bytes)]
     pub queue_bytes: u64,
     /// Threads that drive the connections
-    #[arg(long, default_value_t = 1, value_name = "N")]
+    #[arg(long, default_value_t = 1, value_name = "N", value_parser = count_as::<usize>)]
     pub threads: usize,
     /// Pin the threads to these CPUs in turn, like 0,2-3 [default: CPUs on which no shard runs]
     #[arg(long, value_name = "LIST", default_value = "", hide_default_value = true,
@@ -189,7 +189,10 @@ pub(super) fn defaults<T: clap::Args>() -> T {
 /// Reads the flags of `ringway load`. Variables of the environment have no effect.
 pub fn read<T: clap::Args>(flags: &[&str]) -> Result<T, clap::Error> {
     let command = T::augment_args(clap::Command::new("load").no_binary_name(true));
-    let command = command.mut_args(|argument| argument.env(None::<&str>));
+    let command = command.mut_args(|argument| {
+        let has_value = argument.get_action().takes_values();
+        argument.env(None::<&str>).ignore_case(has_value)
+    });
     command.try_get_matches_from(flags).and_then(|matches| T::from_arg_matches(&matches))
 }
 

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use clap::ValueEnum;
+use ringway_command::values::{count_as, percent};
 use ringway_protocol::{Attribute, Level, QueueOptions};
 use serde::Serialize;
 
@@ -60,17 +61,17 @@ impl From<StorageLevel> for Level {
 #[derive(clap::Args, Clone, Debug, PartialEq, Serialize)]
 pub struct WorkOptions {
     /// Give back so many percent of the messages at their first delivery
-    #[arg(long, default_value_t = 0.0, value_name = "PERCENT")]
+    #[arg(long, default_value_t = 0.0, value_name = "PERCENT", value_parser = percent)]
     pub nack_percent: f64,
     /// Give messages so many keys in turn; 0 for none
-    #[arg(long, default_value_t = 0, value_name = "N")]
+    #[arg(long, default_value_t = 0, value_name = "N", value_parser = count_as::<u32>)]
     pub keys: u32,
     /// Declare queues that recognise repeated puts, and name each put or each message
     #[arg(long, value_enum, value_name = "BY", num_args = 0..=1,
           default_missing_value = "producer")]
     pub dedup: Option<Deduplication>,
     /// Take each message once in each of so many groups
-    #[arg(long, default_value_t = 1, value_name = "N")]
+    #[arg(long, default_value_t = 1, value_name = "N", value_parser = count_as::<u32>)]
     pub groups: u32,
     /// Have messages pushed to subscriptions instead of taking them
     #[arg(long)]
@@ -84,7 +85,7 @@ pub struct WorkOptions {
     #[arg(long, value_enum)]
     pub level: Option<StorageLevel>,
     /// Declare queues that are spread over so many shards; 0 for not at all
-    #[arg(long, default_value_t = 0, value_name = "SHARDS")]
+    #[arg(long, default_value_t = 0, value_name = "SHARDS", value_parser = count_as::<u16>)]
     pub spread: u16,
 }
 

@@ -14,6 +14,7 @@
 
 use std::time::Duration;
 
+use clap::Args;
 use ringway_command::values;
 use toml::{Table, Value};
 
@@ -47,7 +48,8 @@ pub fn text(name: &str) -> Result<String, String> {
 
 /// Reads a scenario from its text.
 pub fn parse(text: &str) -> Result<Scenario, String> {
-    let mut file = values::file::table(text)?;
+    let mut file = with_usual_names(values::file::table(text)?)?;
+    refuse_ambiguous_points(text)?;
     let about = file.remove("about").map(|about| string("about", &about)).transpose()?;
     let all = match file.remove("all") {
         None => Table::new(),
@@ -61,6 +63,40 @@ pub fn parse(text: &str) -> Result<Scenario, String> {
         read_step(&all, step, number).map_err(|told| format!("step {number}: {told}"))
     });
     Ok(Scenario { about: about.unwrap_or_default(), steps: steps.collect::<Result<_, _>>()? })
+}
+
+/// Writes all names as the flags have them: in lower case, and with `-` for `_`.
+fn with_usual_names(table: Table) -> Result<Table, String> {
+    fn within(value: Value) -> Result<Value, String> {
+        match value {
+            Value::Table(table) => with_usual_names(table).map(Value::Table),
+            Value::Array(items) => {
+                items.into_iter().map(within).collect::<Result<_, _>>().map(Value::Array)
+            }
+            value => Ok(value),
+        }
+    }
+    let mut usual = Table::new();
+    for (name, value) in table {
+        if usual.insert(name.to_lowercase().replace('_', "-"), within(value)?).is_some() {
+            return Err(format!("'{name}' is there twice, in different spellings"));
+        }
+    }
+    Ok(usual)
+}
+
+/// Refuses `10.000`, which cannot be told from `10.0` after it was parsed.
+fn refuse_ambiguous_points(text: &str) -> Result<(), String> {
+    for (index, line) in text.lines().enumerate() {
+        let setting = line.split('#').next().and_then(|setting| setting.split_once('='));
+        if let Some((name, value)) = setting.map(|(name, value)| (name.trim(), value.trim()))
+            && value.parse::<f64>().is_ok()
+            && !name.ends_with("percent")
+        {
+            values::number(value).map_err(|why| format!("line {}: {name}: {why}", index + 1))?;
+        }
+    }
+    Ok(())
 }
 
 fn read_step(all: &Table, mut step: Table, number: usize) -> Result<Step, String> {
@@ -95,21 +131,13 @@ fn read_load(
     let name = take_name(&mut options)?;
     let name = name.unwrap_or_else(|| if is_alone { String::new() } else { number.to_string() });
     let limits = read_limits(&mut options)?;
-    let mut flags = Vec::new();
-    for (key, value) in &options {
-        if OF_THE_COMMAND.contains(&key.as_str()) {
-            return Err(format!("'{key}' is an option of the command, not of a scenario"));
-        }
-        match value {
-            Value::Boolean(false) => {}
-            Value::Boolean(true) => flags.push(format!("--{key}")),
-            value => flags.push(format!("--{key}={}", string(key, value)?)),
-        }
-    }
+    let flags = flags(&options)?;
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     let mut settings: Settings = read(&flags).map_err(|error| {
+        // The first paragraph has the fault, and the possible values.
         let told = error.to_string();
-        told.lines().next().unwrap_or_default().trim_start_matches("error: ").to_owned()
+        let fault = told.split("\n\n").next().unwrap_or_default().trim_start_matches("error: ");
+        fault.lines().map(str::trim).collect::<Vec<_>>().join(" ")
     })?;
     if !options.contains_key("queue-prefix") {
         settings.queue_prefix = prefix;
@@ -120,6 +148,30 @@ fn read_load(
     }
     settings.check()?;
     Ok(Load { name, settings, limits })
+}
+
+/// Returns the flags of `ringway load` that these options stand for.
+fn flags(options: &Table) -> Result<Vec<String>, String> {
+    let (command, mut flags) = (Settings::augment_args(clap::Command::new("load")), Vec::new());
+    for (key, value) in options {
+        if OF_THE_COMMAND.contains(&key.as_str()) {
+            return Err(format!("'{key}' is an option of the command, not of a scenario"));
+        }
+        let flag = command.get_arguments().find(|flag| flag.get_long() == Some(key));
+        let is_on = match flag.map(|flag| flag.get_action().takes_values()) {
+            // Reading the flags reports it.
+            None => true,
+            Some(true) if !value.is_bool() => {
+                flags.push(format!("--{key}={}", string(key, value)?));
+                continue;
+            }
+            Some(_) => {
+                values::file::convert(value.clone()).map_err(|why| format!("{key}: {why}"))?
+            }
+        };
+        flags.extend(is_on.then(|| format!("--{key}")));
+    }
+    Ok(flags)
 }
 
 fn read_limits(options: &mut Table) -> Result<Limits, String> {
@@ -192,9 +244,8 @@ fn string(key: &str, value: &Value) -> Result<String, String> {
 }
 
 fn number_above(key: &str, value: &Value, least: f64) -> Result<f64, String> {
-    let number = string(key, value)?.replace('_', "").parse::<f64>().ok();
-    let number = number.filter(|number| number.is_finite() && *number > least);
-    number.ok_or_else(|| format!("'{key}' is a number above {least}"))
+    let number = values::number(&string(key, value)?).map_err(|why| format!("{key}: {why}"))?;
+    (number > least).then_some(number).ok_or_else(|| format!("'{key}' is a number above {least}"))
 }
 
 fn parse_time(key: &str, value: &Value) -> Result<Duration, String> {

@@ -101,12 +101,17 @@ impl Proxy {
         })
     }
 
-    /// Starts the thread, which accepts connections until it is told otherwise.
+    /// Starts the thread, which accepts connections until it is told otherwise. `waiting` has those
+    /// that each listener has accepted before.
     pub fn start(
         self: Arc<Self>,
         requests: mpsc::UnboundedReceiver<Accepting>,
+        waiting: Vec<Vec<std::net::TcpStream>>,
     ) -> io::Result<Tunnels> {
         let runtime = runtime()?;
+        for ((port, _), sockets) in self.listeners.iter().zip(waiting) {
+            runtime.spawn(self.clone().take_over(*port, sockets));
+        }
         let tunnels = Tunnels(self.clone(), runtime.handle().clone());
         spawn("proxy", move || runtime.block_on(self.run(requests))).map(|_| tunnels)
     }
@@ -150,6 +155,17 @@ impl Proxy {
                     // Descriptors or memory are short.
                     Err(_) => sleep(TICK).await,
                 }
+            }
+        }
+    }
+
+    /// Serves connections that have waited for the start, unless they have ended meanwhile.
+    async fn take_over(self: Arc<Self>, port: u16, sockets: Vec<std::net::TcpStream>) {
+        for socket in sockets {
+            if let Ok(peer) = socket.set_nonblocking(true).and_then(|()| socket.peer_addr())
+                && let Ok(socket) = TcpStream::from_std(socket)
+            {
+                self.clone().begin(socket, (port, peer), true).await;
             }
         }
     }

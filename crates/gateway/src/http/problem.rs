@@ -73,6 +73,11 @@ impl Problem {
         })
     }
 
+    /// The bytes of a response of HTTP/1.1 that ends its connection.
+    pub fn last_response(&self) -> Vec<u8> {
+        super::last_response(self.status, "application/problem+json", &self.line())
+    }
+
     pub fn response(&self) -> Response<Body> {
         let document = Body::new(self.line());
         let mut response = json::of_type("application/problem+json", self.status, document);

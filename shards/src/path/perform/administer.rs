@@ -282,8 +282,14 @@ impl Performer {
                 let uptime_ms = self.now.ms() - self.started_ms;
                 let created_ms = self.data_created_ms;
                 let data_age_ms = created_ms.map_or(0, |at| self.now.ms().saturating_sub(at));
-                let rows = self.stats.iter().enumerate();
-                let rows = rows.map(|(shard, stats)| stats.row(shard, uptime_ms, data_age_ms));
+                // All shards have the same disk, and one that sleeps has not seen it change.
+                let is_full =
+                    self.not_stored.is_some_and(|why| why.code == Code::ResourceExhausted);
+                let rows = self.stats.iter().enumerate().map(|(shard, stats)| {
+                    let mut row = stats.row(shard, uptime_ms, data_age_ms);
+                    row.push(is_full.into());
+                    row
+                });
                 (SHARD_COLUMNS.len(), rows.collect())
             }
         };

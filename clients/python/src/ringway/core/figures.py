@@ -17,7 +17,7 @@ SHARD = """
     bytes_out handoffs_out handoffs_full turns parks cpu_ns longest_turn_ns accept_errors
     receive_buffers_empty turn_p9999_ns turn_own_p9999_ns kept_off_ns memory_bytes shed uptime_ms
     requests_native requests_http requests_lanes requests_server data_age_ms
-    busy_ns request_p50_ns request_p99_ns syncs stored_bytes
+    busy_ns request_p50_ns request_p99_ns syncs stored_bytes disk_full
 """
 
 GROUP = """

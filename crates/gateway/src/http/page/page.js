@@ -17,14 +17,29 @@ let order = { column: "Waiting", ascending: false };
 /** Counts the readings, since a later one can overtake an earlier one. */
 let readings = 0;
 
-/** An element with these children; texts stay texts. */
+/** Characters that are invisible, or reorder or break a line. The commands escape them too. */
+const CONTROLS = /[\p{Cc}\p{Bidi_Control}\u2028\u2029]/gu;
+const SHORT_ESCAPES = { "\t": "\\t", "\n": "\\n", "\r": "\\r" };
+const escapeOf = (control) =>
+  SHORT_ESCAPES[control] ?? `\\u{${control.codePointAt(0).toString(16)}}`;
+
+/** Text on one line, with escapes for its control characters. */
+const asLine = (text) => String(text).replace(CONTROLS, escapeOf);
+/** Text that keeps its lines and tabs. */
+const asLines = (text) =>
+  String(text)
+    .replaceAll("\r\n", "\n")
+    .replace(CONTROLS, (control) => ("\n\t".includes(control) ? control : escapeOf(control)));
+
+/** An element with these children; texts stay texts, and only `pre` keeps their lines. */
 function make(tag, attributes = {}, ...children) {
   const element = document.createElement(tag);
   for (const [name, value] of Object.entries(attributes)) {
     if (name.startsWith("on")) element.addEventListener(name.slice(2), value);
     else element.setAttribute(name, value);
   }
-  element.append(...children);
+  const shown = tag === "pre" ? asLines : asLine;
+  element.append(...children.map((child) => (child instanceof Node ? child : shown(child))));
   return element;
 }
 

@@ -73,9 +73,10 @@ async function showMessages() {
       .filter(([name]) => !isTraceback(name))
       .map(([name, value]) =>
         Object.hasOwn(message.headers_base64 ?? {}, name)
-          ? `${name} in base64: ${message.headers_base64[name]}\n`
-          : `${name}: ${value}\n`,
+          ? `${name} in base64: ${message.headers_base64[name]}`
+          : `${name}: ${value}`,
       )
+      .map((header) => `${asLine(header)}\n`)
       .join("");
     const traceback = tracebackOf(message);
     const payload =
@@ -116,7 +117,7 @@ async function attempt(action, success) {
     if (success) $("#outcome").textContent = success;
     return done;
   } catch (error) {
-    $("#outcome").textContent = error.message;
+    $("#outcome").textContent = asLine(error.message);
     return undefined;
   }
 }
@@ -125,7 +126,7 @@ async function attempt(action, success) {
 
 function tell(text, kind) {
   const state = $("#state");
-  if (state.textContent !== text) state.textContent = text;
+  if (state.textContent !== asLine(text)) state.textContent = asLine(text);
   state.className = kind;
 }
 
