@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use futures_util::{FutureExt, StreamExt};
 use ringway_client::{Attribute, Batch, NewMessage, TakeOptions};
 
 use crate::kafka::{Kafka, Seen};
 use crate::nats::Nats;
-use crate::servers::{Bridge, Server};
+use crate::servers::{Bridge, Server, until};
 
 /// A group is faster to join with a short session, which needs more heartbeats.
 pub const FAST: [&str; 2] = ["--set=session.timeout.ms=2000", "--set=heartbeat.interval.ms=200"];
@@ -58,7 +59,9 @@ fn a_stream_comes_back_from_a_queue_as_it_was() {
     there.wait_for(100);
     let back = Bridge::start(&ringway, "queue:orders", &place("copy"), &[]);
     back.wait_for(100);
-    for (number, message) in nats.messages("OUT").iter().enumerate() {
+    let copies = nats.messages("OUT");
+    assert_eq!(copies.len(), 100);
+    for (number, message) in copies.iter().enumerate() {
         assert_eq!(message.payload, number.to_string());
         let header = |name| message.headers.as_ref().unwrap().get(name).unwrap().as_str();
         assert_eq!(header("number"), number.to_string());
@@ -97,21 +100,22 @@ fn core_nats_needs_no_stream() {
     let (ringway, server) = (Server::ringway(), Server::nats());
     let nats = Nats::new(&server);
     let place = |subject| format!("nats-core://{}/{subject}", server.address);
-    let there = Bridge::start(&ringway, &place("in.>"), "queue:orders", &[]);
+    let _there = Bridge::start(&ringway, &place("in.>"), "queue:orders", &[]);
     let back = Bridge::start(&ringway, "queue:orders", &place("out"), &[]);
+    let mut out = nats.subscribe("out");
     // What is sent before the bridge has subscribed is lost.
-    crate::servers::until("a message arrives", || {
-        nats.send("in.a.b", "first");
+    until("a message arrives", || {
+        nats.send("in.a.b", "early");
         back.report()["copied"].as_u64() > Some(0)
     });
-    let copied = || back.report()["copied"].as_u64();
-    let mut before = copied();
-    crate::servers::until("no more messages arrive", || {
-        std::thread::sleep(std::time::Duration::from_millis(500));
-        std::mem::replace(&mut before, copied()) == before
+    let sent: Vec<_> = (0..50).map(|number| number.to_string()).collect();
+    sent.iter().for_each(|number| nats.send("in.a.b", number));
+    let mut received = Vec::new();
+    until("all messages arrive", || {
+        while let Some(Some(message)) = out.next().now_or_never() {
+            received.extend((message.payload != "early").then_some(message.payload));
+        }
+        received.len() >= sent.len()
     });
-    let before = before.unwrap();
-    (0..50).for_each(|_| nats.send("in.a.b", "next"));
-    there.wait_for(before + 50);
-    back.wait_for(before + 50);
+    assert_eq!(received, sent);
 }

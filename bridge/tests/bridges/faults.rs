@@ -6,7 +6,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use rdkafka::mocking::MockCluster;
 use ringway_client::{Batch, Client, NewMessage, QueueId, QueueOptions, TakeOptions};
 
 use crate::copying::FAST;
@@ -143,7 +142,7 @@ fn any_process_between_a_stream_and_a_queue_may_be_killed() {
     let fail = |_: usize, _: &Bridge| {
         server.kill();
         server.start();
-        until("JetStream is ready", || nats.is_ready("IN"));
+        nats.count("IN");
     };
     let _bridge = disturb(&mut ringway, start, publish, fail);
     check_all(take_all(&ringway.client(), "orders", 3 * kills() * STEP), 3 * kills());
@@ -170,7 +169,7 @@ fn a_topic_passes_killed_bridges_and_broken_connections() {
     // The partitions of a killed bridge are free when its session ends.
     let start = |ringway: &Server| Bridge::start(ringway, &place, "queue:orders", &FAST);
     let fail = |_: usize, bridge: &Bridge| {
-        until("it copies", || bridge.report()["copied"].as_u64() > Some(0));
+        bridge.wait_for(1);
         proxy.cut();
     };
     let _bridge = disturb(&mut ringway, start, |step| produce(&kafka, step), fail);
@@ -179,23 +178,20 @@ fn a_topic_passes_killed_bridges_and_broken_connections() {
 
 #[test]
 fn a_queue_passes_failing_brokers() {
-    let mut ringway = Server::ringway();
-    let cluster = MockCluster::new(1).unwrap();
-    cluster.create_topic("out", 2, 1).unwrap();
-    let kafka = Kafka::new(&cluster.bootstrap_servers());
+    let (mut ringway, proxy) = (Server::ringway(), Proxy::new());
+    let broker = Server::kafka_behind(Some(proxy.address.clone()));
+    proxy.forward_to(&broker.address);
+    let kafka = Kafka::new(&broker.address);
+    kafka.create("out", 2);
     let client = ringway.client();
     let queue = declare(&client);
-    let place = format!("kafka://{}/out", cluster.bootstrap_servers());
+    let place = format!("kafka://{}/out", proxy.address);
     let start = |ringway: &Server| Bridge::start(ringway, "queue:orders", &place, &[]);
-    let fail = |step: usize, _: &Bridge| {
-        cluster.broker_down(-1).unwrap();
-        pause(step);
-        cluster.broker_up(-1).unwrap();
-    };
+    let fail = |step: usize, _: &Bridge| proxy.fail_during(|| pause(step));
     let _bridge = disturb(&mut ringway, start, |step| put(&client, queue, step), fail);
     wait_until_copied(&client, queue);
     // A killed bridge may have produced messages that it had not settled.
-    let read = kafka.read_all("out", 3 * kills() * STEP);
+    let read = kafka.read_all("out");
     let payload = |seen: &Seen| String::from_utf8(seen.payload.clone().unwrap()).unwrap();
     check_all(read.iter().map(payload).collect::<BTreeSet<_>>(), 3 * kills());
 }
@@ -242,7 +238,8 @@ fn a_bridge_needs_no_more_memory_while_the_other_side_is_stopped() {
     assert!(during < before + (32 << 20), "{before} bytes became {during}");
     server.signal("CONT");
     bridge.wait_for(120_000);
-    assert_eq!(nats.messages("OUT").len(), 120_000);
+    wait_until_copied(&client, queue);
+    assert_eq!(nats.count("OUT"), 120_000);
 }
 
 #[test]
@@ -289,7 +286,7 @@ fn a_message_that_does_not_fit_becomes_a_dead_letter() {
     let place = format!("nats://{}/out", server.address);
     let bridge = Bridge::start(&ringway, "queue:orders", &place, &[]);
     bridge.wait_for(4);
-    assert_eq!(nats.messages("OUT").len(), 2);
+    assert_eq!(nats.count("OUT"), 2);
     let dead = client.open("orders.dead").unwrap();
     let taken = client.take(dead, &TakeOptions { messages_max: 9, ..Default::default() }).unwrap();
     let errors: Vec<_> = taken
@@ -338,7 +335,7 @@ fn two_bridges_copy_a_queue_to_two_subjects_of_a_stream() {
         Bridge::start(&ringway, "queue:orders", &place, &[])
     };
     [start("out.a"), start("out.b")].iter().for_each(|bridge| bridge.wait_for(STEP as u64));
-    assert_eq!(nats.messages("OUT").len(), 2 * STEP);
+    assert_eq!(nats.count("OUT"), 2 * STEP);
 }
 
 #[test]
@@ -357,7 +354,7 @@ fn a_stream_that_was_deleted_is_waited_for() {
     bridge.wait_for_error("stream");
     nats.create("OUT", "out");
     bridge.wait_for(2 * STEP as u64);
-    assert_eq!(nats.messages("OUT").len(), STEP);
+    assert_eq!(nats.count("OUT"), STEP);
 }
 
 #[test]
@@ -376,8 +373,9 @@ fn expired_credentials_are_an_error_until_there_are_new_ones() {
     std::fs::write(server.folder().join("token"), "new").unwrap();
     server.kill();
     server.start();
-    put(&client, queue, 1);
+    // Core NATS would lose messages that are sent before the bridge has noticed the restart.
     bridge.wait_for_error("authorization");
+    put(&client, queue, 1);
     bridge.process.kill();
     let bridge = Bridge::start(&ringway, "queue:orders", &place, &["--set", "token=new"]);
     bridge.wait_for(STEP as u64);

@@ -1,19 +1,18 @@
 //! What the tests do with Kafka themselves.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
-use rdkafka::error::RDKafkaErrorCode;
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{Header, Headers, Message as _, OwnedHeaders, OwnedMessage};
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ThreadedProducer};
 use rdkafka::{Offset, TopicPartitionList};
 
-use crate::servers::until;
-
-const WAIT: Duration = Duration::from_secs(30);
+use crate::servers::{PATIENCE, until};
 
 /// A client of Kafka.
 pub struct Kafka {
@@ -62,34 +61,42 @@ impl Kafka {
                 record = again;
             }
         }
-        self.producer.flush(WAIT).unwrap();
+        self.producer.flush(PATIENCE).unwrap();
     }
 
     /// Reads so many messages of a topic, and makes sure that there are no more.
     pub fn read(&self, topic: &str, count: usize) -> Vec<Seen> {
-        let read = self.read_all(topic, count);
+        let mut read = Vec::new();
+        until(&format!("{topic} has {count} messages"), || {
+            read = self.read_all(topic);
+            read.len() >= count
+        });
         assert_eq!(read.len(), count, "{topic} has more messages");
         read
     }
 
-    /// Reads all messages of a topic, which has at least so many.
-    pub fn read_all(&self, topic: &str, count: usize) -> Vec<Seen> {
-        let (consumer, mut read) = (self.reader(topic), Vec::new());
-        until(&format!("{topic} has {count} messages"), || {
-            let mut is_end = true;
-            while let Some(Ok(message)) = consumer.poll(Duration::from_millis(300)) {
-                read.push(seen(&message.detach()));
-                is_end = false;
+    /// Reads all messages that a topic has now.
+    pub fn read_all(&self, topic: &str) -> Vec<Seen> {
+        let (consumer, mut read, mut ended) = (self.reader(topic), Vec::new(), BTreeSet::new());
+        let partitions = consumer.assignment().unwrap().count();
+        until(&format!("{topic} is read"), || {
+            while let Some(next) = consumer.poll(Duration::ZERO) {
+                match next {
+                    Ok(message) => read.push(seen(&message.detach())),
+                    Err(KafkaError::PartitionEOF(partition)) => _ = ended.insert(partition),
+                    Err(_) => break,
+                }
             }
-            read.len() >= count && is_end
+            ended.len() == partitions
         });
         read
     }
 
     /// Reads all partitions from the beginning.
     pub fn reader(&self, topic: &str) -> BaseConsumer {
-        let consumer: BaseConsumer = self.config.create().unwrap();
-        let metadata = consumer.fetch_metadata(Some(topic), WAIT).unwrap();
+        let mut config = self.config.clone();
+        let consumer: BaseConsumer = config.set("enable.partition.eof", "true").create().unwrap();
+        let metadata = consumer.fetch_metadata(Some(topic), PATIENCE).unwrap();
         let mut partitions = TopicPartitionList::new();
         for partition in metadata.topics()[0].partitions() {
             partitions.add_partition_offset(topic, partition.id(), Offset::Beginning).unwrap();

@@ -1,20 +1,20 @@
 //! The servers on both sides of a bridge, and the bridge, as processes on free ports of loopback.
 
-use std::cell::Cell;
 use std::fs::File;
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use ringway_client::{Client, Options};
 use serde_json::Value;
 use tempfile::TempDir;
+use tokio::net::TcpSocket;
 
 /// How long anything may take that a test waits for.
-const PATIENCE: Duration = Duration::from_secs(90);
+pub const PATIENCE: Duration = Duration::from_secs(90);
 
 /// Waits until the condition holds.
 pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
@@ -25,14 +25,34 @@ pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-/// A port that no server has. The kernel gives none of these to clients, so that a server can start
-/// there again.
-fn free_port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let begin = std::process::id() as u16 % 500 * 2;
-    let ports = (0..1000).map(|_| 24_000 + (begin + NEXT.fetch_add(1, Relaxed)) % 1000);
-    let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
-    ports.into_iter().find(is_free).expect("loopback has free ports")
+/// An address that refuses connections until a test starts a server there.
+///
+/// A socket stays bound to it without listening, so the kernel gives the port to no other socket,
+/// also between two runs of the server. A server can bind it because both set `SO_REUSEADDR`.
+pub fn free_address() -> String {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = socket.local_addr().unwrap().to_string();
+    std::mem::forget(socket);
+    address
+}
+
+/// The program that is tested.
+pub fn program() -> Command {
+    command_of(env!("CARGO_BIN_EXE_ringway-bridge"))
+}
+
+/// A command without the variables that would change what Ringway's programs do.
+fn command_of(program: impl AsRef<std::ffi::OsStr>) -> Command {
+    let mut command = Command::new(program);
+    for (name, _) in std::env::vars() {
+        let is_proxy = name.to_lowercase().ends_with("_proxy");
+        if name.starts_with("RINGWAY_") || name.starts_with("OTEL_") || is_proxy {
+            command.env_remove(name);
+        }
+    }
+    command
 }
 
 /// A process that ends with its owner.
@@ -42,14 +62,10 @@ pub struct Process {
 
 impl Process {
     /// Starts a program whose output goes to a file.
-    pub fn start(program: impl AsRef<std::ffi::OsStr>, arguments: &[&str], log: &Path) -> Self {
+    pub fn start(command: &mut Command, log: &Path) -> Self {
         let log = File::options().create(true).append(true).open(log).unwrap();
-        let program = program.as_ref();
-        let mut command = Command::new(program);
-        command.args(arguments).stdin(Stdio::null());
-        command.stdout(log.try_clone().unwrap()).stderr(log);
-        let child = command.spawn();
-        Self { child: child.unwrap_or_else(|error| panic!("{}: {error}", program.display())) }
+        command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
+        Self { child: command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}")) }
     }
 
     pub fn kill(&mut self) {
@@ -97,8 +113,8 @@ pub struct Server {
 impl Server {
     fn new(command: impl Fn(&Path, &str) -> (PathBuf, Vec<String>) + 'static) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let address = format!("127.0.0.1:{}", free_port());
-        let process = Process::start("true", &[], &folder.path().join("log"));
+        let address = free_address();
+        let process = Process::start(&mut command_of("true"), &folder.path().join("log"));
         let mut server = Self { address, folder, command: Box::new(command), process };
         server.start();
         server
@@ -165,13 +181,19 @@ impl Server {
 
     pub fn start(&mut self) {
         let (program, arguments) = (self.command)(self.folder.path(), &self.address);
-        let arguments: Vec<_> = arguments.iter().map(String::as_str).collect();
-        self.process = Process::start(program, &arguments, &self.folder.path().join("log"));
-        until("a server listens", || TcpStream::connect(&self.address).is_ok());
+        let log = self.folder.path().join("log");
+        self.process = Process::start(command_of(program).args(arguments), &log);
+        until("a server listens", || {
+            let ended = self.process.child.try_wait().unwrap();
+            assert!(ended.is_none(), "{}", std::fs::read_to_string(&log).unwrap());
+            TcpStream::connect(&self.address).is_ok()
+        });
     }
 
     pub fn kill(&mut self) {
         self.process.kill();
+        // The kernel closes the sockets of an io_uring after its process has ended.
+        until("a server listens no more", || TcpStream::connect(&self.address).is_err());
     }
 
     pub fn signal(&self, name: &str) {
@@ -184,7 +206,9 @@ impl Server {
 
     /// A client of Ringway, which may have been started just before.
     pub fn client(&self) -> Client {
-        let client = Client::new(&self.address, &Options::default());
+        let patient =
+            Options { connect_timeout: PATIENCE, reply_timeout: PATIENCE, ..Options::default() };
+        let client = Client::new(&self.address, &patient);
         until("Ringway answers", || client.stat_plane().is_ok());
         client
     }
@@ -195,6 +219,7 @@ pub struct Proxy {
     pub address: String,
     target: Arc<OnceLock<String>>,
     open: Arc<Mutex<Vec<TcpStream>>>,
+    is_down: Arc<AtomicBool>,
 }
 
 impl Proxy {
@@ -202,10 +227,12 @@ impl Proxy {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let (target, open) = (Arc::<OnceLock<String>>::default(), Arc::<Mutex<Vec<_>>>::default());
-        let (to, all) = (Arc::clone(&target), Arc::clone(&open));
+        let is_down = Arc::<AtomicBool>::default();
+        let (to, all, refuses) = (Arc::clone(&target), Arc::clone(&open), Arc::clone(&is_down));
         std::thread::spawn(move || {
             for client in listener.incoming().map_while(Result::ok) {
-                let Some(Ok(server)) = to.get().map(TcpStream::connect) else { continue };
+                let to = to.get().filter(|_| !refuses.load(Relaxed));
+                let Some(Ok(server)) = to.map(TcpStream::connect) else { continue };
                 let ends = [&client, &server].map(|end| end.try_clone().unwrap());
                 all.lock().unwrap().extend(ends);
                 let forward = |mut from: TcpStream, mut to: TcpStream| {
@@ -218,11 +245,19 @@ impl Proxy {
                 forward(server, client);
             }
         });
-        Self { address, target, open }
+        Self { address, target, open, is_down }
     }
 
     pub fn forward_to(&self, address: &str) {
         self.target.set(address.to_owned()).unwrap();
+    }
+
+    /// Ends all connections, and all new ones until the function has returned.
+    pub fn fail_during(&self, outage: impl FnOnce()) {
+        self.is_down.store(true, Relaxed);
+        self.cut();
+        outage();
+        self.is_down.store(false, Relaxed);
     }
 
     /// Ends all connections.
@@ -233,13 +268,11 @@ impl Proxy {
     }
 }
 
-/// The program that is tested.
+/// A running `ringway-bridge`.
 pub struct Bridge {
     pub process: Process,
     http: String,
     log: PathBuf,
-    /// What it had copied when it was last asked.
-    copied: Cell<u64>,
 }
 
 impl Bridge {
@@ -249,12 +282,15 @@ impl Bridge {
     }
 
     pub fn with(ringway: &Server, arguments: &[&str]) -> Self {
-        let http = format!("127.0.0.1:{}", free_port());
+        Self::run(ringway, program().args(arguments))
+    }
+
+    /// Starts a command that [`program`] has returned.
+    pub fn run(ringway: &Server, command: &mut Command) -> Self {
+        let http = free_address();
         let log = ringway.folder().join(format!("bridge-{http}"));
         let usual = ["--address", &ringway.address, "--http", &http, "--log-format", "text"];
-        let all = [&usual[..], arguments].concat();
-        let process = Process::start(env!("CARGO_BIN_EXE_ringway-bridge"), &all, &log);
-        Self { process, http, log, copied: Cell::new(0) }
+        Self { process: Process::start(command.args(usual), &log), http, log }
     }
 
     pub fn http(&self) -> &str {
@@ -274,23 +310,34 @@ impl Bridge {
         reports[0].clone()
     }
 
-    /// Waits until it has copied, repeated or rejected so many messages.
+    /// Waits until it has copied, repeated or rejected so many messages, for as long as that number
+    /// grows. It can count more, because on a busy host a session or a request can time out.
     pub fn wait_for(&self, count: u64) {
-        until(&format!("{count} messages are copied: {}", self.log()), || {
-            let report = self.report();
-            let sum =
-                ["copied", "repeated", "rejected"].iter().filter_map(|it| report[it].as_u64());
-            self.copied.set(report["copied"].as_u64().unwrap_or(0));
-            sum.sum::<u64>() >= count
-        });
-        // On a busy host a session of Kafka can end, and its messages are repeated.
-        assert!(self.copied.get() <= count, "{} of {count} were copied", self.copied.get());
+        let mut counted = 0;
+        while counted < count {
+            until(&format!("more than {counted} of {count} messages are copied"), || {
+                let report = self.report();
+                let all = ["copied", "repeated", "rejected"].map(|it| report[it].as_u64());
+                let before = counted;
+                counted = before.max(all.into_iter().flatten().sum());
+                counted > before
+            });
+        }
     }
 
-    /// Waits until an error has this text in it.
+    /// Waits until it has logged an error with this text in it.
     pub fn wait_for_error(&self, text: &str) {
-        until(&format!("there is an error '{text}': {}", self.log()), || {
-            self.report()["last_error"].as_str().is_some_and(|error| error.contains(text))
+        until(&format!("there is an error '{text}'"), || {
+            self.report()["last_error"].is_string() && self.log().contains(text)
         });
+    }
+}
+
+impl Drop for Bridge {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let log = std::fs::read_to_string(&self.log).unwrap_or_default();
+            eprintln!("the log of a bridge:\n{log}");
+        }
     }
 }

@@ -9,7 +9,7 @@ use ringway_client::{Batch, NewMessage, TakeOptions};
 
 use crate::faults::take_all;
 use crate::nats::Nats;
-use crate::servers::{Bridge, Server, until};
+use crate::servers::{Bridge, Server, free_address, until};
 
 #[test]
 fn a_login_works_in_every_form_and_is_never_shown() {
@@ -19,10 +19,11 @@ fn a_login_works_in_every_form_and_is_never_shown() {
     let users = Server::nats_with("authorization { user: \"ü\", password: \"s3cret/,@:\" }");
     let tokens = Server::nats_with("authorization { token: \"s3cret/\" }");
     let (login, host) = ("%C3%BC:s3cret%2F%2C@:", &users.address);
+    let down = free_address();
     let forms: [(String, &[&str]); 5] = [
         (format!("{login}@{host}"), &[]),
-        (format!("{login}@127.0.0.1:1,{host}"), &[]),
-        (format!("{login}@127.0.0.1:1,nats://{login}@{host}"), &[]),
+        (format!("{login}@{down},{host}"), &[]),
+        (format!("{login}@{down},nats://{login}@{host}"), &[]),
         (host.clone(), &["--set", "user=ü", "--set", "password=s3cret/,@:"]),
         (format!("s3cret%2F@{}", tokens.address), &[]),
     ];
@@ -105,8 +106,12 @@ fn headers_that_are_not_text_are_copied_from_a_stream() {
     assert_eq!(lines.filter(|line| line.contains("\"seq\"")).take(3).count(), 3);
     nats.publish("in", "after", &[]);
     let bridge = Bridge::start(&ringway, &format!("nats://{}/in", server.address), "queue:a", &[]);
-    until("all are copied", || bridge.report()["copied"] == 5 && bridge.report()["lag"] == 0);
     let client = ringway.client();
+    // A batch is not counted as copied if its connection ends before it is settled.
+    until("all are copied", || {
+        let groups = client.open("a").and_then(|queue| client.groups(queue));
+        groups.is_ok_and(|all| all[0].figures.get(0, "ready") == 5) && bridge.report()["lag"] == 0
+    });
     let options = TakeOptions { messages_max: 9, ..Default::default() };
     let taken = client.take(client.open("a").unwrap(), &options).unwrap();
     let value = |name| taken.messages().find_map(|it| it.header(name).map(<[u8]>::to_vec));
