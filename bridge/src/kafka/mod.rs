@@ -92,7 +92,7 @@ fn wrong(error: &KafkaError) -> Trouble {
 
 /// Waits for the brokers, and asks them for the topic. `poll` lets the client report its errors,
 /// which know more than that there was no answer: a wrong password, for example.
-fn check_topic<R: Send + Sync>(
+fn check_topic<R: Role>(
     client: &Client<Watcher<R>>,
     topic: &str,
     poll: impl FnOnce(),
@@ -132,6 +132,12 @@ struct Watcher<R> {
     lag: Mutex<Lag>,
 }
 
+/// The part of a watcher that differs between a consumer and a producer.
+trait Role: Send + Sync {
+    /// Hears a line of librdkafka's log.
+    fn hear(&self, status: &Status, facility: &str, line: &str);
+}
+
 impl<R> Watcher<R> {
     fn new(status: &Arc<Status>, role: R, topic: Option<String>) -> Self {
         Self { status: Arc::clone(status), role, topic, lag: Mutex::default() }
@@ -142,7 +148,7 @@ impl<R> Watcher<R> {
     }
 }
 
-impl<R: Send + Sync> ClientContext for Watcher<R> {
+impl<R: Role> ClientContext for Watcher<R> {
     fn error(&self, error: KafkaError, reason: &str) {
         // The first is no error, and the second follows those that name a cause.
         use RDKafkaErrorCode::{AllBrokersDown, PartitionEOF};
@@ -154,12 +160,9 @@ impl<R: Send + Sync> ClientContext for Watcher<R> {
         self.status.note(&format!("Kafka: {reason}"));
     }
 
-    /// All other lines would repeat what the status says.
+    /// No line is logged, because most would repeat what the status says.
     fn log(&self, _: RDKafkaLogLevel, facility: &str, line: &str) {
-        if facility == "OFFSET" && line.contains("offset reset") {
-            let line = line.split_once("]: ").map_or(line, |(_, rest)| rest);
-            self.status.warn(&format!("Kafka: messages may have been deleted unread: {line}"));
-        }
+        self.role.hear(&self.status, facility, line);
     }
 
     fn stats(&self, figures: Statistics) {

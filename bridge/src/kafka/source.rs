@@ -17,7 +17,7 @@ use rdkafka::message::{BorrowedMessage, Message as _};
 use rdkafka::{Offset, TopicPartitionList};
 use tokio::sync::mpsc;
 
-use super::{FIGURES_MS, Watcher, check_topic, config, failed, headers, wrong};
+use super::{FIGURES_MS, Role, Watcher, check_topic, config, failed, headers, wrong};
 use crate::bridge::{self, Trouble, Verdict};
 use crate::message::{Message, has_room, mark};
 use crate::settings::Bridge;
@@ -158,6 +158,15 @@ struct Member {
 impl Member {
     fn underway(&self) -> MutexGuard<'_, Underway> {
         self.underway.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Role for Member {
+    fn hear(&self, status: &Status, facility: &str, line: &str) {
+        if facility == "OFFSET" && line.contains("offset reset") {
+            let line = line.split_once("]: ").map_or(line, |(_, rest)| rest);
+            status.warn(&format!("Kafka: messages may have been deleted unread: {line}"));
+        }
     }
 }
 

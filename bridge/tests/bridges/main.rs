@@ -5,9 +5,11 @@
 
 mod copying;
 mod faults;
+mod gate;
 mod kafka;
 mod nats;
 mod program;
+mod refusals;
 mod servers;
 mod streams;
 mod topics;

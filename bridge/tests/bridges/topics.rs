@@ -1,4 +1,4 @@
-//! The lag of topics, and messages that Kafka refuses or that its library cannot read.
+//! Topics as sources: their lag, and messages that librdkafka cannot read.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -7,14 +7,13 @@ use std::time::{Duration, Instant};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::mocking::MockCluster;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
-use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
-use ringway_client::{Batch, NewMessage, QueueOptions, TakeOptions};
+use ringway_client::{QueueOptions, TakeOptions};
 
 use crate::copying::FAST;
 use crate::faults::take_all;
 use crate::kafka::{Kafka, Seen};
-use crate::servers::{Bridge, Server, until};
+use crate::servers::{Bridge, PATIENCE, Server, until};
 
 #[test]
 fn the_marker_of_a_transaction_is_no_lag() {
@@ -23,7 +22,7 @@ fn the_marker_of_a_transaction_is_no_lag() {
     kafka.create("in", 1);
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", &broker.address).set("transactional.id", "writer");
-    let (producer, wait): (BaseProducer, _) = (config.create().unwrap(), Duration::from_secs(60));
+    let (producer, wait): (BaseProducer, _) = (config.create().unwrap(), PATIENCE);
     producer.init_transactions(wait).unwrap();
     producer.begin_transaction().unwrap();
     producer.send(BaseRecord::<str, str>::to("in").payload("one")).unwrap();
@@ -41,6 +40,8 @@ fn the_marker_of_a_transaction_is_no_lag() {
         }
         since.elapsed() > Duration::from_secs(5)
     });
+    // A bridge that waits for the marker connects again after a minute, which also ends its lag.
+    assert!(!bridge.log().contains("messages wait at the source"));
 }
 
 #[test]
@@ -84,37 +85,6 @@ fn messages_that_retention_has_deleted_are_reported_and_are_no_lag() {
         let report = bridge.report();
         report["copied"].as_u64() > Some(0) && report["lag"] == 0
     });
-}
-
-/// Tansu accepts any timestamp, so the broker of librdkafka's own tests refuses one.
-#[test]
-fn a_timestamp_that_a_topic_refuses_becomes_a_header() {
-    let (ringway, cluster) = (Server::ringway(), MockCluster::new(1).unwrap());
-    cluster.create_topic("out", 1, 1).unwrap();
-    let refusal = RDKafkaRespErr::RD_KAFKA_RESP_ERR_INVALID_TIMESTAMP;
-    cluster.request_errors(RDKafkaApiKey::Produce, &[refusal]);
-    let (client, mut batch) = (ringway.client(), Batch::default());
-    batch.add(&NewMessage::new("old").header("ringway-created-ms", "1000")).unwrap();
-    client.put_batch(client.declare("orders", None).unwrap(), &batch).unwrap();
-    let place = format!("kafka://{}/out", cluster.bootstrap_servers());
-    let bridge = Bridge::start(&ringway, "queue:orders", &place, &[]);
-    bridge.wait_for(1);
-    let read = Kafka::new(&cluster.bootstrap_servers()).read("out", 1);
-    assert!(read[0].time > Some(1000), "{read:?}");
-    assert_eq!(read[0].headers, [("ringway-created-ms".to_owned(), b"1000".to_vec())]);
-}
-
-#[test]
-fn a_message_that_is_too_long_for_the_producer_becomes_a_dead_letter() {
-    let (ringway, cluster) = (Server::ringway(), MockCluster::new(1).unwrap());
-    cluster.create_topic("out", 1, 1).unwrap();
-    let (client, long) = (ringway.client(), "x".repeat(5000));
-    client.put(client.declare("orders", None).unwrap(), &["one", &long, "two"]).unwrap();
-    let place = format!("kafka://{}/out", cluster.bootstrap_servers());
-    let small = ["--set", "queue.buffering.max.kbytes=2"];
-    let bridge = Bridge::start(&ringway, "queue:orders", &place, &small);
-    bridge.wait_for(3);
-    assert_eq!(take_all(&client, "orders.dead", 1), [long]);
 }
 
 /// Produces a message with two headers, of which the first has a name that is not UTF-8. The
