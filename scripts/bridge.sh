@@ -1,10 +1,15 @@
 #!/usr/bin/env bash
 # Tests the bridge to NATS and Kafka, a workspace of its own, with real servers. RINGWAY is the
-# server to test with; without it, it is built. The argument `build` only builds and lints, and
-# `bench` measures instead of testing.
+# server to test with; without it, it is built. The argument `build` only builds and lints,
+# `bench` measures, and `logins` tests the features for OAuth and Kerberos, with a second build.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-scripts/setup.sh bridge
+features=() packages=()
+if [[ ${1:-} == logins ]]; then
+  features=(--all-features)
+  packages=(+libcurl4-openssl-dev +libsasl2-{dev,modules-gssapi-mit} +sasl2-bin +krb5-admin-server)
+fi
+scripts/setup.sh bridge "${packages[@]}"
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 [[ ! -x ${RINGWAY:-} ]] || RINGWAY=$(realpath "$RINGWAY")
 # In the folder of the main build, so that the libraries that both use are built once.
@@ -16,7 +21,8 @@ cargo fmt --check
 # librdkafka ignores Cargo's profile, and CFLAGS would make Cargo build aws-lc again.
 tests() {
   RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings \
-    GNUMAKEFLAGS='--eval=%.o:CFLAGS+=-O0' MKL_NO_DEBUG_SYMBOLS=y cargo test --locked --quiet "$@"
+    GNUMAKEFLAGS='--eval=%.o:CFLAGS+=-O0' MKL_NO_DEBUG_SYMBOLS=y \
+    cargo test --locked --quiet "${features[@]}" "$@"
 }
 tests --all-targets --no-run
 [[ ${1:-} != build ]] || exit 0

@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
-# Installs what a fresh Debian or Ubuntu lacks, and needs root only then. The arguments say for
-# what: `build`, `test` (the default), `others` (tests that need other programs), `python`, `bridge`
+# Installs what a fresh Debian or Ubuntu lacks, and needs root only then. Arguments say for what:
+# `build`, `test` (default), `others` (tests that need other programs), `python`, `bridge`, +PACKAGE
 set -euo pipefail
 cd "$(dirname "$0")/.."
 PATH+=:/usr/sbin:/sbin missing=() purposes=" ${*:-test} "
 
 have() { command -v "$1" >/dev/null 2>&1; }
 need() { for it in "$@"; do have "${it%:*}" || missing+=("${it#*:}"); done; } # PROGRAM[:PACKAGE]
+for it; do [[ $it != +* ]] || dpkg -s "${it#+}" &>/dev/null || missing+=("${it#+}"); done
 [[ $purposes == " python " ]] || have cc || missing+=(gcc libc6-dev)
 [[ $purposes == " build " ]] || need python3
 if [[ $purposes == *" others "* ]]; then
@@ -30,8 +31,7 @@ fi
 if ((${#missing[@]})); then
   echo "setup: missing packages: ${missing[*]}"
   have apt-get || { echo "setup: no apt-get here: install them, then run again" >&2; exit 1; }
-  sudo=()
-  ((EUID == 0)) || sudo=(sudo)
+  ((EUID == 0)) && sudo=() || sudo=(sudo)
   have "${sudo[0]:-env}" || { echo "setup: as root: apt-get install ${missing[*]}" >&2; exit 1; }
   "${sudo[@]}" apt-get update -qq
   "${sudo[@]}" env DEBIAN_FRONTEND=noninteractive \

@@ -10,6 +10,9 @@ use crate::servers::Server;
 
 /// The keys of requests.
 pub const PRODUCE: i16 = 0;
+pub const SASL_HANDSHAKE: i16 = 17;
+pub const API_VERSIONS: i16 = 18;
+pub const SASL_AUTHENTICATE: i16 = 36;
 
 /// A request of a client.
 pub struct Request<'a> {

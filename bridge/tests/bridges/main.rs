@@ -7,6 +7,7 @@ mod copying;
 mod faults;
 mod gate;
 mod kafka;
+mod logins;
 mod nats;
 mod program;
 mod refusals;
