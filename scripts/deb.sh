@@ -20,7 +20,7 @@ put server.env etc/default/ringway
 put pool.env etc/ringway/pools/example
 # Not in /usr/share/doc, which small images leave out: Prometheus reads its rules from here.
 mkdir -p "$root/usr/share/ringway"
-cp -r "$tree"/{README.md,docs,deploy} "$root/usr/share/ringway"
+cp -r "$tree"/{*.md,docs,deploy,proto} "$root/usr/share/ringway"
 put <(cat "$tree"/LICENSE-*) usr/share/doc/ringway/copyright
 
 sums=$(cd "$root" && find usr -type f -print0 | sort -z | xargs -0 md5sum)

@@ -26,7 +26,7 @@ chmod 755 "$tree/ringway"
 for it in bash:ringway zsh:_ringway fish:ringway.fish; do
   "$program" completions "${it%:*}" >"$tree/completions/${it#*:}"
 done
-cp -r --no-preserve=mode README.md LICENSE-* docs deploy "$tree"
+cp -r --no-preserve=mode --parents ./*.md LICENSE-* docs deploy proto/ringway "$tree"
 rm -r "$tree/deploy/debian"
 tar -C "$work" --owner=0 --group=0 --numeric-owner --sort=name -c "$name" |
   gzip -n "-$level" >"$work/dist/$name.tar.gz"

@@ -66,7 +66,7 @@ pub fn run(arguments: &CertificateArguments) -> Outcome {
     })?;
     store(&arguments.directory, &files).map_err(|error| {
         let directory = arguments.directory.display();
-        let remedy = "name a new directory, or remove the files in it";
+        let remedy = "name a new directory; docs/security.md says how to renew certificates";
         Failure::failed(format!("cannot write certificates to {directory}: {error}"), remedy)
     })?;
     for (name, _) in files {
