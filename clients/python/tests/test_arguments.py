@@ -131,7 +131,20 @@ REFUSED: list[tuple[str, Callable[[Any, Any], Any]]] = [
     ("start.*'latest'", lambda client, queue: queue.group("g", start="newest")),
     ("to is 'other'", lambda client, queue: queue.move("other")),
     ("a sequence", lambda client, queue: queue.remove([b"7"])),
+    ("a sequence", lambda client, queue: queue.remove(b"12")),
+    ("header has no name", lambda client, queue: queue.move(header=("", ""))),
+    ("header is", lambda client, queue: queue.move(header="ab")),
+    ("headers is", lambda client, queue: queue.put(b"", headers=["id"])),
 ]
+
+
+def test_a_text_is_one_sequence(address: str, name: str) -> None:
+    with ringway.connect(address) as client:
+        queue = client.declare(name)
+        queue.put_many([b""] * 20)
+        before = {message.sequence for message in queue.browse()}
+        assert queue.remove("12").removed == queue.remove(7).removed == 1
+        assert before - {message.sequence for message in queue.browse()} == {7, 12}
 
 
 def test_each_error_names_the_argument(address: str, name: str) -> None:

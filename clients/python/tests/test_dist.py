@@ -68,10 +68,13 @@ def test_the_debian_package(dist: Path, tmp_path: Path) -> None:
 
 def test_the_wheel(dist: Path, tmp_path: Path) -> None:
     install = ["-m", "pip", "install", "--quiet", "--no-index", "--no-compile", "--target", "site"]
-    run(tmp_path, sys.executable, *install, *dist.glob("*.whl"))
+    [wheel] = dist.glob("*.whl")
+    run(tmp_path, sys.executable, *install, wheel)
+    version = wheel.name.split("-")[1]
     with serving(tmp_path) as address:
         program = f"""
 import ringway
+assert ringway.__version__ == "{version}"
 with ringway.connect("{address}") as client:
     jobs = client.declare("jobs")
     jobs.put(b"hello")

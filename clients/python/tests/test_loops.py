@@ -337,3 +337,13 @@ def figures(queue: ringway.Queue) -> tuple[int, int, int]:
 async def figures_async(queue: ringway.aio.Queue) -> tuple[int, int, int]:
     stat = await queue.stat()
     return stat["acks"], stat["ready"] + stat["delayed"], stat["leased"]
+
+
+def test_a_blocking_client_is_closed_inside_a_coroutine(address: str) -> None:
+    async def use() -> ringway.Client:
+        with ringway.connect(address) as client:
+            client.ping()
+        return client
+
+    with pytest.raises(ringway.ClientClosed):
+        asyncio.run(use()).ping()

@@ -69,10 +69,13 @@ impl<'a> Move<'a> {
             self.filter.unwrap_or(HeaderFilter { name: "", value: &[] });
         out.u64s([self.from.0, self.to.map_or(0, |to| to.0)]);
         out.u32s([self.group.0, self.limit]);
-        // A length that does not fit is written as one that every server refuses.
         out.push(u8::from(self.redrive));
-        out.push(u8::try_from(name.len()).unwrap_or(0));
-        out.u16s([u16::try_from(value.len()).unwrap_or(u16::MAX)]);
+        // A filter that does not fit gets a length that every server refuses. One without a name
+        // would let all messages through.
+        let name_bytes = u8::try_from(name.len()).unwrap_or(0);
+        let is_named = self.filter.is_none() || name_bytes > 0;
+        out.push(name_bytes);
+        out.u16s([u16::try_from(value.len()).ok().filter(|_| is_named).unwrap_or(u16::MAX)]);
         out.extend_from_slice(name.as_bytes());
         out.extend_from_slice(value);
     }

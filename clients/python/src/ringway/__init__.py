@@ -11,6 +11,7 @@ with ringway.connect("127.0.0.1:7311") as client:
 
 from __future__ import annotations
 
+from contextlib import suppress
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
@@ -108,6 +109,9 @@ worker process needs neither asyncio nor the client."""
 def __getattr__(name: str) -> Any:
     if name == "aio":
         return import_module("ringway.aio")
+    if name == "__version__":
+        with suppress(ImportError):  # the sources are used without being installed
+            return import_module("importlib.metadata").version("ringway")
     if name not in __all__:
         raise AttributeError(f"module 'ringway' has no attribute {name!r}")
     homes = (module for module, names in _HOMES.items() if name in names.split())

@@ -52,6 +52,7 @@ fn dead_letters_return_to_their_queue() {
     let taken = take(&client, queue);
     client.nack(&taken, &[taken.all()]).unwrap();
     let dead = client.open("mortal.dead").unwrap();
+    assert!(client.redrive(dead, Some(HeaderFilter { name: "", value: b"" })).is_err());
     let nothing = HeaderFilter { name: "ringway-reason", value: b"expired" };
     assert_eq!(client.redrive(dead, Some(nothing)).unwrap().moved, 0);
     assert_eq!(client.redrive(dead, None).unwrap().moved, 2);

@@ -63,6 +63,12 @@ pub fn refuse(route: &Route, head: &Parts, body: &[u8]) -> Result<(), Problem> {
     }
     attributes(head)?;
     let Some(hint) = whole else { return Ok(()) };
+    let is_condition = |name: &str| name.starts_with("if-") || name == "range";
+    // `If-Match: *` only asks that the target exists.
+    let mut headers = head.headers.iter().filter(|it| it.0 != "if-match" || it.1 != "*");
+    if let Some((name, _)) = headers.find(|(name, _)| is_condition(name.as_str())) {
+        return Err(unknown(name.as_str(), hint));
+    }
     let text = text::decode(body)?;
     if matches!(text.trim(), "" | "null") {
         return Ok(());

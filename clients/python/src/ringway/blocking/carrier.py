@@ -106,9 +106,14 @@ class _Running:
     def __init__(self, settings: Settings) -> None:
         self.process = os.getpid()
         self.loop = asyncio.new_event_loop()
-        self._thread = threading.Thread(target=self.loop.run_forever, name="ringway", daemon=True)
+        self._thread = threading.Thread(target=self._run, name="ringway", daemon=True)
         self._thread.start()
         self.engine = asyncio.run_coroutine_threadsafe(self._begin(settings), self.loop).result()
+
+    def _run(self) -> None:
+        self.loop.run_forever()
+        # Requests that other threads made at the last moment fail with ClientClosed.
+        self.loop.run_until_complete(asyncio.sleep(0))
 
     async def _begin(self, settings: Settings) -> Engine:
         return Engine(settings)
@@ -125,8 +130,6 @@ class _Running:
         asyncio.run_coroutine_threadsafe(self.engine.close(timeout), self.loop).result()
         self.loop.call_soon_threadsafe(self.loop.stop)
         self._thread.join()
-        # Requests that other threads made at the last moment fail with ClientClosed.
-        self.loop.run_until_complete(asyncio.sleep(0))
         self.loop.close()
 
 

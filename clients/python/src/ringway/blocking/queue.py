@@ -223,7 +223,7 @@ class Queue(Source):
         self.restore(f"bind {pattern}", None)
         return changed > 0
 
-    def remove(self, sequences: Sequence[int]) -> Removed:
+    def remove(self, sequences: Sequence[int] | int) -> Removed:
         """Removes up to 1,024 messages by their sequences, for example to cancel delayed ones."""
         return self.ask(lambda queue: requests.remove(queue, sequences))
 

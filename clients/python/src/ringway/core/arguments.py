@@ -22,6 +22,8 @@ Seconds = float | timedelta
 
 U32 = 0xFFFF_FFFF
 U64 = 0xFFFF_FFFF_FFFF_FFFF
+_TEXTS = str, bytes, bytearray, memoryview
+"""Python iterates over these, but each is one value."""
 _MILLISECONDS_FROM = 1e11
 """A larger time of day must be in milliseconds: in seconds it would be after the year 5000."""
 
@@ -161,12 +163,25 @@ def pairs(value: object, what: str) -> list[tuple[str, bytes]]:
         return []
     found: Any = value.items() if isinstance(value, Mapping) else value
     try:
-        split = [(key, one) for key, one in found]
+        split = [_pair(one) for one in found]
     except (TypeError, ValueError):
         raise InvalidArgument(
             f"{what} is {_shown(value)}: pass a dictionary, or pairs of name and value"
         ) from None
     return [(name(key, f"a name in {what}"), text(one, f"{what}[{key!r}]")) for key, one in split]
+
+
+def sequences(value: Any) -> list[int]:
+    """Sequences of messages: several, or one as a number or a text."""
+    is_one = isinstance(value, _TEXTS) or not isinstance(value, Iterable)
+    return [whole(one, "a sequence", U64) for one in ([value] if is_one else value)]
+
+
+def _pair(value: Any) -> tuple[object, object]:
+    if isinstance(value, _TEXTS):
+        raise TypeError("two characters are no name and value")
+    key, one = value
+    return key, one
 
 
 def _read(read: Callable[[str], T], value: str, name: str) -> T:

@@ -19,7 +19,7 @@ from ringway.core.fields import Fields
 from ringway.core.frames import FRAME_BYTES_MAX
 from ringway.core.options import Options
 from ringway.core.routing import partition_of_id
-from ringway.errors import Fate, TooLarge
+from ringway.errors import Fate, InvalidArgument, TooLarge
 
 T = TypeVar("T")
 U = TypeVar("U")
@@ -337,9 +337,9 @@ def browse(
     return _about(Kind.BROWSE, queue, replies.read_browsed, body, inf)
 
 
-def remove(queue: int, sequences: Sequence[int]) -> Request[replies.Removed]:
+def remove(queue: int, sequences: Iterable[int] | int) -> Request[replies.Removed]:
     """Removes messages by their sequences."""
-    numbers = [arguments.whole(one, "a sequence", arguments.U64) for one in sequences]
+    numbers = arguments.sequences(sequences)
     body = struct.pack(f"<I4x{len(numbers)}Q", len(numbers), *numbers)
     return _about(Kind.REMOVE, queue, lambda fields: replies.Removed(*fields.take("II")), body)
 
@@ -353,6 +353,8 @@ def move(
     header: tuple[str, bytes] | None = None,
 ) -> Request[replies.Moved]:
     """Moves ready messages to another queue, or with ``to`` 0 to those that their headers name."""
+    if header and not header[0]:
+        raise InvalidArgument("header has no name: leave it out to move all messages")
     name, value = (header[0].encode(), header[1]) if header else (b"", b"")
     body = struct.pack("<QIIBBH", to, group, limit, redrive, min(len(name), 255), len(value))
     return _about(Kind.MOVE, source, _read_moved, body + name + value)
