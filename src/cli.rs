@@ -85,9 +85,12 @@ enum Command {
 
 /// Reads the command line and does what it says. Wrong usage ends here, with code 2.
 pub fn run() -> ExitCode {
-    let matches = forgiving(Cli::command()).try_get_matches();
-    let cli = matches.and_then(|matches| Cli::from_arg_matches(&matches));
-    let cli = cli.unwrap_or_else(|error| wrong(&error));
+    let all = Cli::command();
+    let matches = forgiving(all.clone()).try_get_matches().unwrap_or_else(|error| wrong(&error));
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| wrong(&error));
+    if let Some(command) = matches.subcommand_name().and_then(|name| all.find_subcommand(name)) {
+        crate::variables::warn_of_misspelt(&all, command);
+    }
     secrets::hide();
     let outcome = match cli.command {
         Command::Serve(arguments) => serve::run(&arguments),

@@ -28,6 +28,7 @@ mod token;
 mod top;
 mod units;
 mod users;
+mod variables;
 mod work;
 
 use ringway_command::{connect, failure, logging, output, terminal, text, values};

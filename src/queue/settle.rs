@@ -30,6 +30,13 @@ Examples:
   ringway queue extend jobs 4294967296         for as long as the queue's leases last
   ringway queue extend jobs 4294967296 5m      for five minutes from now";
 
+/// Reads the id of a lease.
+pub fn lease(text: &str) -> Result<u64, &'static str> {
+    text.parse().map_err(|_| {
+        "write the number that `ringway queue take` printed; a lease of HTTP is settled over HTTP"
+    })
+}
+
 /// Messages of a lease.
 #[derive(Args)]
 pub struct LeaseArguments {
@@ -37,7 +44,7 @@ pub struct LeaseArguments {
     pub name: String,
 
     /// The lease, as `take` printed it
-    #[arg(value_parser = count::<u64>)]
+    #[arg(value_parser = lease)]
     pub lease: u64,
 
     /// Which of its messages, counted from 0: 0-9 or 0,2,4-7
@@ -67,7 +74,7 @@ pub struct ExtendArguments {
     name: String,
 
     /// The lease, as `take` printed it
-    #[arg(value_parser = count::<u64>)]
+    #[arg(value_parser = lease)]
     lease: u64,
 
     /// How long it lasts from now, up to 12 h [default: 0s, what the queue was declared with]

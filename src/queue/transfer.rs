@@ -28,7 +28,7 @@ pub struct TransferArguments {
     name: String,
 
     /// The lease, as `take` printed it
-    #[arg(value_parser = count::<u64>)]
+    #[arg(value_parser = super::settle::lease)]
     lease: u64,
 
     /// Which of its messages, counted from 0: 0-9 or 0,2,4-7

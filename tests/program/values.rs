@@ -7,8 +7,13 @@ use std::process::Command;
 use crate::command::{Finished, Server, run, without_settings};
 
 fn http(server: &Server, request: &str, body: &str) -> String {
+    http_with(server, request, &[], body)
+}
+
+fn http_with(server: &Server, request: &str, headers: &[&str], body: &str) -> String {
     let mut stream = TcpStream::connect(&server.address).expect("it listens");
-    let head = format!("host: localhost\r\nconnection: close\r\ncontent-length: {}", body.len());
+    let length = format!("content-length: {}", body.len());
+    let head = [&["host: localhost", "connection: close", &length], headers].concat().join("\r\n");
     write!(stream, "{request} HTTP/1.1\r\n{head}\r\n\r\n{body}").expect("sent");
     let mut response = String::new();
     stream.read_to_string(&mut response).expect("an answer");
@@ -34,6 +39,10 @@ fn a_filter_that_a_route_does_not_read_is_refused() {
     ] {
         let response = http(&server, request, body);
         assert!(response.starts_with("HTTP/1.1 400"), "{request} {body}: {response}");
+    }
+    for condition in ["if-match: \"x\"", "range: items=0-0"] {
+        let response = http_with(&server, "DELETE /v1/queues/jobs", &[condition], "");
+        assert!(response.contains("so nothing was done"), "{condition}: {response}");
     }
     assert!(http(&server, "POST /v1/queues/jobs/messages?source=shop", "c").contains("200 OK"));
     assert!(http(&server, "DELETE /v1/queues/jobs/messages", "{}").contains(r#""removed":3"#));
@@ -91,4 +100,27 @@ fn the_errors_of_a_command_that_replies_have_no_control_characters() {
     let command = "tail --pid $PPID -f /dev/null >/dev/null & cat >&2; exit 1";
     let reply = server.queue(&["reply", "jobs", "--exec", command]);
     assert!(reply.stderr.starts_with(r"a\u{1b}[2J\u{202e}zthe command ended"), "{reply:?}");
+}
+
+#[test]
+fn a_misspelt_variable_is_named_and_others_are_left_alone() {
+    let said = |name: &str, value: &str, arguments: &[&str]| {
+        let mut command = without_settings(Command::new(env!("CARGO_BIN_EXE_ringway")));
+        Finished::new(command.env(name, value).args(arguments).output().expect("it runs")).stderr
+    };
+    let serve = ["serve", "--print-config"];
+    for (name, meant) in [
+        ("RINGWAY_DATA_DIR", "RINGWAY_DATA?"),
+        ("RINGWAY_USER", "RINGWAY_USERS?"),
+        ("ringway_listen", "RINGWAY_LISTEN?"),
+        ("RINGWAY_CLUSTER_SECRET", "RINGWAY_CLUSTER_SECRET_FILE?"),
+    ] {
+        assert!(said(name, "x", &serve).contains(meant), "{name}");
+    }
+    for name in ["RINGWAY_ADDRESS", "RINGWAY_CLIENT", "RINGWAY_BIN", "RINGWAY_SERVICE_HOST"] {
+        assert_eq!(said(name, "x", &serve), "", "{name}");
+    }
+    assert_eq!(said("RINGWAY_PORT", "tcp://10.0.0.1:7311", &serve), "");
+    let list = ["queue", "ls", "--address", &crate::command::free_address()];
+    assert!(said("RINGWAY_ADRESS", "x", &list).contains("RINGWAY_ADDRESS?"));
 }

@@ -116,7 +116,9 @@ impl Host {
         let folder = Arc::new(Folder::open(&path, PARTITIONS, (now_ms, random()))?);
         let address = ports.shared[0].address();
         let cluster_address = format!("{}:{}", config.name, listener.address().port());
-        let advertised = plane.advertise.as_ref().map(|name| format!("{name}:{}", address.port()));
+        let own_name = address.ip().is_unspecified().then_some(&config.name);
+        let advertised =
+            plane.advertise.as_ref().or(own_name).map(|name| format!("{name}:{}", address.port()));
         let node = Node::open(NodeConfig {
             folder: folder.clone(),
             address: cluster_address.clone(),

@@ -53,7 +53,8 @@ codes! {
     /// The plane has as many connections as it may have; the connection closes.
     TooManyConnections = 8, true, "close connections, connect less often, or raise the limits";
     /// No queue has that name or id.
-    NoSuchQueue = 16, false, "declare the queue, or serve with --auto-declare";
+    NoSuchQueue = 16, false,
+        "check the name, declare the queue, or serve with --auto-declare";
     /// The queue exists with other options.
     Conflict = 17, false, "what is there stays as it is";
     /// The name of a queue breaks the rules.
@@ -67,11 +68,11 @@ codes! {
     /// The request asks for something that this version does not do.
     Unsupported = 22, false, "leave that option out";
     /// The server is draining: it takes no more puts.
-    Draining = 23, false, "put to another server, or again after the restart";
+    Draining = 23, false, "try another server, or again later";
     /// Waiting takes of this connection would promise more bytes than it may hold.
     TooManyWaits = 24, false, "wait with fewer takes, or with smaller bytes_max";
     /// The plane has as many queues, leases or bytes as it may have.
-    ResourceExhausted = 25, false, "delete queues, take messages, or raise the plane's limits";
+    ResourceExhausted = 25, false, "take messages, delete queues, or give the server more room";
     /// The queue has no group of that number or name.
     NoSuchGroup = 26, false, "make the group first, or use the group 'default'";
     /// There is no such lease, subscription or delivery, or it has ended.

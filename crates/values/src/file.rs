@@ -178,6 +178,10 @@ impl<'de> Deserializer<'de> for Written {
         visitor.visit_string(match self.0 {
             Value::String(text) => text,
             Value::Integer(number) => number.to_string(),
+            // A size such as `1e7`.
+            Value::Float(_) => {
+                self.number(u64::MAX).map_err(|_| self.unfit("a text in quotes"))?.to_string()
+            }
             Value::Datetime(time) => time.to_string(),
             _ => return Err(self.unfit("a text in quotes")),
         })

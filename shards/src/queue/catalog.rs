@@ -28,7 +28,7 @@ use crate::world::{Now, TimerId, prefetch};
 const LISTED_PER_CALL_MAX: usize = 4096;
 
 pub(super) const NO_SUCH_QUEUE: Rejection =
-    Rejection::new(Code::NoSuchQueue, "no queue of this shard has that name or id");
+    Rejection::new(Code::NoSuchQueue, "no queue has that name or id");
 
 /// Number of slots that an id can name.
 const SLOTS: u32 = 1 << LOWER_BITS;
