@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use ringway_client::tokio::Client;
-use ringway_client::{Batch, Code, Error, NewMessage, PutOutcome, QueueId, QueueOptions};
+use ringway_client::{Batch, Code, Error, NewMessage, PutOutcome, QueueId, QueueOptions, REPLY_TO};
 
 use super::{connect, trouble};
 use crate::bridge::{self, Trouble, Verdict};
@@ -142,6 +142,8 @@ impl Target {
             .header("ringway-source", short(&message.id));
         let (mut room, mut lost) = (KEPT_BYTES, 0);
         for (name, value) in message.key_header().into_iter().chain(message.all_headers()) {
+            // The dead letter would need the same permission.
+            let name = if name == REPLY_TO { "ringway-source-reply-to" } else { name };
             let fits = Batch::default().add(&NewMessage::new("").header(name, value)).is_ok();
             // Each header takes some bytes for its kind and its lengths.
             match room.checked_sub(name.len() + value.len() + 8).filter(|_| fits) {
@@ -159,8 +161,14 @@ impl Target {
 /// Whether the queue refuses a put however often it is tried.
 fn is_refused_for_good(error: &Error) -> bool {
     use Code::{InvalidOption, Malformed, TooLarge};
-    matches!(error, Error::Invalid(_) | Error::Refused { .. })
-        && matches!(error.code(), Some(InvalidOption | Malformed | TooLarge))
+    match error {
+        // Other permissions concern all messages, so they have to wait for the operator.
+        Error::Refused { code: Code::Forbidden, sentence } => sentence.contains(REPLY_TO),
+        Error::Invalid(_) | Error::Refused { .. } => {
+            matches!(error.code(), Some(InvalidOption | Malformed | TooLarge))
+        }
+        _ => false,
+    }
 }
 
 fn verdict(outcome: PutOutcome) -> Verdict {

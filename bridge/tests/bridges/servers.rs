@@ -122,13 +122,19 @@ impl Server {
 
     /// Ringway with a data directory.
     pub fn ringway() -> Self {
-        Self::new(|folder, address| {
+        Self::ringway_with(|_, _| Vec::new())
+    }
+
+    /// Ringway with further arguments, from its program and its folder.
+    pub fn ringway_with(more: impl Fn(&str, &Path) -> Vec<String> + 'static) -> Self {
+        Self::new(move |folder, address| {
             let usual = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/release/ringway");
             let program = std::env::var("RINGWAY").unwrap_or_else(|_| usual.to_owned());
             let data = folder.join("data").display().to_string();
             let arguments =
                 ["serve", "--shards=1", "--shard-ports=none", "--data", &data, "--listen", address];
-            (program.into(), arguments.map(str::to_owned).into())
+            let arguments = [arguments.map(str::to_owned).into(), more(&program, folder)].concat();
+            (program.into(), arguments)
         })
     }
 

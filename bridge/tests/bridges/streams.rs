@@ -2,10 +2,11 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
+use std::process::Command;
 use std::time::Duration;
 
 use async_nats::jetstream::stream;
-use ringway_client::{Batch, NewMessage, TakeOptions};
+use ringway_client::{Batch, Client, NewMessage, Options, REPLY_TO, TakeOptions};
 
 use crate::faults::take_all;
 use crate::nats::Nats;
@@ -36,6 +37,31 @@ fn a_login_works_in_every_form_and_is_never_shown() {
     let wrong = Bridge::start(&ringway, "queue:orders", &format!("nats://a:s3cret@{host}/x"), &[]);
     wrong.wait_for_error("authorization");
     assert!(!wrong.log().contains("s3cret"));
+}
+
+#[test]
+fn a_reply_queue_without_permission_stops_only_its_message() {
+    let ringway = Server::ringway_with(|program, folder| {
+        let create = "token create bridge --put orders --administer orders --users users.toml";
+        let made = Command::new(program).args(create.split(' ')).current_dir(folder).output();
+        std::fs::write(folder.join("token"), made.unwrap().stdout).unwrap();
+        vec!["--token=all".to_owned(), format!("--users={}/users.toml", folder.display())]
+    });
+    let server = Server::nats();
+    let nats = Nats::new(&server);
+    nats.create("IN", "in");
+    nats.publish("in", "one", &[]);
+    nats.publish("in", "call", &[(REPLY_TO, "answers")]);
+    nats.publish("in", "two", &[]);
+    let token = format!("--token-file={}/token", ringway.folder().display());
+    let place = format!("nats://{}/in", server.address);
+    let bridge = Bridge::start(&ringway, &place, "queue:orders", &[&token]);
+    bridge.wait_for(3);
+    let options = Options { token: "all".to_owned(), ..Options::default() };
+    let client = Client::new(&ringway.address, &options);
+    assert_eq!(take_all(&client, "orders", 2), ["one", "two"]);
+    let dead = client.take(client.open("orders.dead").unwrap(), &TakeOptions::default()).unwrap();
+    assert_eq!(dead.message(0).unwrap().header("ringway-source-reply-to"), Some(&b"answers"[..]));
 }
 
 #[test]
