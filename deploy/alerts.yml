@@ -35,7 +35,9 @@ groups:
           summary: "{{ $labels.instance }} still reads its data directory, and serves nothing: see its log"
       - alert: RingwayRestarts
         # In a cluster, the uptime begins again with each leader.
-        expr: resets(ringway_uptime_seconds[15m]) > 3 unless on (job, instance) ringway_cluster_serving
+        expr: >
+          resets(ringway_uptime_seconds[15m]) > 3
+          unless on (job, instance) last_over_time(ringway_cluster_serving[15m])
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} ends again and again: see its log for a failing disk"
@@ -66,6 +68,14 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} keeps turning connections away: see --connections-max"
+      - alert: RingwayQuotaExceeded
+        expr: >
+          sum without (shard) (increase(ringway_requests_refused_total{code="QuotaExceeded"}[3m])) > 0
+          unless on (job, instance) ringway:repeats
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} keeps refusing puts: see --quota, and the limits of users and connections"
       - alert: RingwayCpuTaken
         expr: rate(ringway_cpu_taken_seconds_total[5m]) > 0.1 unless on (job, instance) ringway:repeats
         for: 5m
@@ -85,7 +95,8 @@ groups:
         # `for` is longer than the range, so that a single loss is not enough. Each host that runs
         # shards has counters of its own, so those of all hosts of a cluster are read.
         expr: >
-          increase(ringway_spans_dropped_total[10m]) > 0 unless on (job, instance) ringway_cluster_serving
+          increase(ringway_spans_dropped_total[10m]) > 0
+          unless on (job, instance) last_over_time(ringway_cluster_serving[10m])
           or max by (job, cluster_id, reason) (
             increase(ringway_spans_dropped_total[10m])
             * on (job, instance) group_left (cluster_id) ringway_cluster_serving
@@ -168,6 +179,16 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Jobs of {{ $labels.queue }} keep failing: see the log of its pools"
+      - alert: RingwayJobsHang
+        expr: >
+          ringway_pool_workers_busy > 0
+          and increase(ringway_pool_jobs_total[5m]) + increase(ringway_pool_errors_total[5m]) == 0
+          and on (job, instance, queue) (ringway_queue_ready > 0 unless ringway_queue_paused >= 2)
+          unless on (job, instance) ringway:repeats
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "The pool of {{ $labels.queue }} on {{ $labels.host }} ends no job while others wait: see --deadline"
       - alert: RingwayWorkersCannotStart
         expr: >
           ringway_pool_workers > 0 and ringway_pool_workers_running == 0
@@ -202,7 +223,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} runs, but is in no cluster or is cut off: its /readyz says why"
+          summary: "{{ $labels.instance }} runs, but is in no cluster or is cut off: its /readyz or its log says why"
       - alert: RingwayMemberFailed
         expr: >
           (ringway_member_reachable == 0 or ringway_member_disk_ok == 0)

@@ -64,6 +64,11 @@ impl Scrape {
         Self(samples.collect())
     }
 
+    /// Returns the same samples with an uptime that is a minute longer.
+    pub fn later(&self) -> Self {
+        Recording::of(self).minutes.swap_remove(1)
+    }
+
     /// Returns the sum of a metric over all targets and labels; it has no `ringway_` in front.
     pub fn sum(&self, metric: &str) -> f64 {
         let start = format!("ringway_{metric}{{");

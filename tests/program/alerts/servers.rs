@@ -52,6 +52,20 @@ fn too_many_connections() {
 
 #[ignore = "needs promtool"]
 #[test]
+fn a_quota_that_is_used_up() {
+    let server = Server::start(&["--shards=1", "--spin=0s", "--quota=jobs=1,0"]);
+    server.queue(&["declare", "jobs"]).well();
+    server.queue(&["put", "jobs", "a", "--delay=1h"]).well();
+    let scrape = || Scrape::when(&[&server.address], |it| it.sum("scrape_complete") == 1.0);
+    let before = scrape();
+    server.queue(&["put", "jobs", "b"]).one_line(1);
+    let after = scrape();
+    Recording::of(&before).then_for_long(&after).fires(&[]);
+    Recording::repeating(&before, &after).fires(&["RingwayQuotaExceeded"]);
+}
+
+#[ignore = "needs promtool"]
+#[test]
 fn too_little_memory() {
     let server = Server::start(&["--shards=1", "--spin=0s", "--memory=64MiB"]);
     let (client, before) = (server.client(), Scrape::of(&[&server.address]));

@@ -87,10 +87,17 @@ fn a_restart_raises_nothing_but_lost_hosts_do() {
 #[ignore = "needs promtool"]
 #[test]
 fn a_leader_that_changes_again_and_again() {
-    let cluster = Cluster::of(3, &[]);
+    let mut cluster = Cluster::of(3, &[]);
     let before = cluster.scrape_healthy();
     cluster.ask(0, &format!("lead {}", cluster.ip((cluster.leader() + 1) % 3))).well();
     let after = cluster.scrape_healthy();
     Recording::of(&before).then_for_long(&after).fires(&[]);
     Recording::repeating(&before, &after).fires(&["RingwayManyElections"]);
+
+    // The uptime begins again with each leader, which is no restart, also if a host stops then.
+    cluster.kill((cluster.leader() + 1) % 3);
+    let one_down = cluster.scrape_when(&[("scrape_complete", 2)]);
+    let changes =
+        (0..4).fold(Recording::of(&after), |it, _| it.then(&[after.later(), after.clone()]));
+    changes.then(&[one_down]).fires(&[]);
 }

@@ -13,13 +13,17 @@ fn started(code: &str) -> (Server, Pool) {
 
 #[ignore = "needs promtool"]
 #[test]
-fn an_idle_pool_and_a_long_job_raise_nothing_but_a_killed_pool_does() {
+fn an_idle_pool_and_a_long_job_raise_nothing_but_a_hanging_or_killed_pool_does() {
     let (server, pool) = started(GATED);
     let when = |metric, value| Scrape::when(&[&server.address], |it| it.sum(metric) == value);
     let idle = when("pool_workers_running", 1.0);
     server.queue(&["put", "jobs", "wait 1", "wait 2", "wait 3"]).well();
     let busy = when("pool_workers_busy", 1.0);
     Recording::of(&idle).then_for_long(&busy).fires(&[]);
+    let is_behind = |it: &Scrape| it.sum("pool_workers_busy") * it.sum("queue_ready") == 2.0;
+    let behind = Scrape::when(&[&server.address], is_behind);
+    let hanging = Recording::of(&behind).then_for_long(&behind).then_for_long(&behind);
+    hanging.fires(&["RingwayJobsHang"]);
     drop(pool);
     Recording::of(&when("queue_ready", 3.0)).fires(&["RingwayQueueStuck"]);
 }
