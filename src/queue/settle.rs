@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::{Session, counted, failure};
 use crate::failure::{Failure, Outcome};
-use crate::units::{Span, count};
+use crate::units::Span;
 
 pub const ACK_EXAMPLES: &str = "\
 Examples:

@@ -10,7 +10,6 @@ use super::put::runs_document;
 use super::settle::{self, RangeList};
 use super::{Session, counted, failure};
 use crate::failure::Outcome;
-use crate::units::count;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -100,6 +100,12 @@ impl Node {
                 self.found(tried_at)
             }
             _ if self.excluded.is_some() => Err(conflict(self.refusal().sentence)),
+            Request::Join(join) if is_member && tried_at.is_none() && !join.replaces.is_empty() => {
+                Err(conflict(format!(
+                    "this host is a member of a cluster already: run `ringway cluster leave {}`",
+                    join.replaces
+                )))
+            }
             Request::Init | Request::Join(_) if is_member => match tried_at {
                 Some(_) => Ok(true),
                 None => Err(conflict("this host is a member of a cluster already")),

@@ -17,7 +17,8 @@ const NO_MEMBER: Rejection = unavailable(
     "this host is no member of a cluster yet: run `ringway cluster init` or `ringway cluster join`",
 );
 const NO_MAJORITY: Rejection = unavailable(
-    "this host reaches no majority of its cluster: `ringway cluster ls` shows the missing hosts",
+    "this host reaches no majority of its cluster: `ringway cluster ls` shows the missing hosts, \
+     and its log why; if they are lost, see `ringway cluster recover`",
 );
 pub const REMOVED: Rejection =
     unavailable("this host has left its cluster: it needs an empty data directory to join again");
@@ -26,12 +27,12 @@ pub const OUTDATED: Rejection = unavailable(
      an empty one, and run `ringway cluster join`",
 );
 pub const MOVED: Rejection = unavailable(
-    "the data directory belongs to a member with another --cluster-listen: use the address that \
-     `ringway cluster ls` shows, or an empty directory and `ringway cluster replace`",
+    "the data directory belongs to a member with another --cluster-listen: use its address, or \
+     join with an empty directory and remove the old address with `ringway cluster leave`",
 );
 pub const CLAIMED: Rejection = unavailable(
-    "two clusters have a member at the address of this host, so it serves neither: start it with \
-     an empty data directory and let it join, or remove it from the other cluster and restart it",
+    "two clusters have a member at the address of this host, so it serves neither: \
+     docs/cluster.md says how to keep its messages, and how to let it join again",
 );
 const ERASED: Rejection = unavailable(
     "this host is no member of a cluster yet, but one has a member at its address: run `ringway \
