@@ -9,6 +9,7 @@ use crate::limits::{ASKING_TICKS, REPEAT_TICKS, SILENT_TICKS};
 use crate::roster::Member;
 use crate::wire::{Body, Join, Standing};
 use ringway_protocol::Rejection;
+use std::collections::BTreeSet;
 
 /// What a host that is no member does next.
 enum Step {
@@ -41,7 +42,9 @@ impl Node {
         if !self.is_forming() || self.now % ASKING_TICKS != 1 {
             return;
         }
-        for address in self.other_hosts().cloned().collect::<Vec<_>>() {
+        // Members that are not listed call this host if it was one of them.
+        let members = self.recent_callers().filter(|(_, it)| it.cluster != 0).map(|it| it.0);
+        for address in self.other_hosts().chain(members).cloned().collect::<BTreeSet<_>>() {
             self.renew_if_unanswered(&address);
             self.send_to(address, 0, Body::Seek(()));
         }

@@ -67,6 +67,11 @@ fn erased_hosts_found_nothing_while_the_last_one_is_down_or_alone() {
     assert!(clusters(&world).is_empty() && problem(&world, 0).contains(&format!("host-{last}")));
     world.pass(10_000);
     assert!(clusters(&world) == before && problem(&world, 0).contains("cluster recover"));
+    // The same if the list does not name the last host.
+    world.hosts[0].list.truncate(last);
+    world.hosts[0].crash(0, &mut world.shared);
+    world.pass(10_000);
+    assert!(clusters(&world) == before && problem(&world, 0).contains("cluster recover"));
 }
 
 #[test]
