@@ -5,6 +5,7 @@
 //! third file, puts are refused, and takes and acknowledgements use the space that is left in the
 //! second.
 
+use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
@@ -371,6 +372,7 @@ fn begin_again(spare: &Path, new: &Path, header: &FileHeader) -> io::Result<Opti
 
 fn create_new(path: &Path, header: &FileHeader, bytes: u64, fill: Fill) -> io::Result<File> {
     let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path)?;
+    overwrite_in_place(&file);
     let mut writer = Paced::new(file.try_clone()?);
     writer.write_all(&header.encode())?;
     match fill {
@@ -387,6 +389,12 @@ fn create_new(path: &Path, header: &FileHeader, bytes: u64, fill: Fill) -> io::R
     }
     writer.finish()?;
     Ok(file)
+}
+
+/// Switches off copy-on-write for a file that is still empty. Otherwise Btrfs needs new room for
+/// each write, also into reserved blocks. Other file systems refuse the flag, and need none.
+fn overwrite_in_place(file: &File) {
+    let _ = ioctl_getflags(file).and_then(|flags| ioctl_setflags(file, flags | IFlags::NOCOW));
 }
 
 #[cfg(test)]

@@ -80,7 +80,9 @@ impl Folder {
     /// See [`StorageError`].
     pub fn open_existing(path: &Path) -> Result<Self, StorageError> {
         let name = path.join(SETTINGS);
-        let lock = File::open(&name).map_err(StorageError::at(&name))?;
+        // NFS grants this lock only for a file that is open for writing.
+        let writable = OpenOptions::new().read(true).write(true).open(&name);
+        let lock = writable.or_else(|_| File::open(&name)).map_err(StorageError::at(&name))?;
         // A server that was killed a moment ago may not have ended completely.
         let until = Instant::now() + LOCK_WAIT;
         loop {
@@ -245,8 +247,14 @@ fn make_private(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
+    let path = std::path::absolute(path)?;
+    let new = path.ancestors().take_while(|it| !it.exists()).count();
     path.parent().map_or(Ok(()), fs::create_dir_all)?;
-    DirBuilder::new().mode(0o700).create(path)
+    DirBuilder::new().mode(0o700).create(&path)?;
+    // A power failure must not take the new names, and with them all files. A directory that this
+    // user may not read cannot be synced.
+    let mut parents = path.ancestors().skip(1).take(new).flat_map(File::open);
+    parents.try_for_each(|parent| parent.sync_all())
 }
 
 /// Reads the header of a file.

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ringway_client::{Code, Error, Level, Options, QueueOptions};
+use ringway_client::{Code, Error, Level, Options, QueueOptions, TakeOptions};
 use tempfile::TempDir;
 
 use super::drain;
@@ -143,6 +143,25 @@ fn fill(disk: Disk) {
     }
     drop(server);
     assert_eq!(drain(&disk.serve().client(), queue, Duration::ZERO), ["next"]);
+}
+
+#[ignore = "needs mkfs.btrfs, and root for loop devices"]
+#[test]
+fn consumers_continue_on_btrfs_that_another_program_has_filled() {
+    let disk = Disk::new("btrfs", 400 << 20);
+    let server = disk.serve();
+    let client = server.client();
+    let queue = client.declare("jobs", None).expect("declared");
+    client.put(queue, &["a"; 100]).expect("stored");
+    let inside = format!("/proc/{}/root{}", server.pid(), disk.path().display());
+    // A sync returns room that the file system had only set aside.
+    let fill = "for it in 1 2; do ! head -c 1G /dev/zero >$it && sync -f . || exit; done";
+    let filled = Command::new("sh").args(["-c", fill]).current_dir(inside).output();
+    assert!(filled.expect("a shell").status.success());
+    let one = TakeOptions { messages_max: 1, acknowledged: true, ..TakeOptions::default() };
+    for _ in 0..100 {
+        assert!(!client.take(queue, &one).expect("the log has room").is_empty());
+    }
 }
 
 #[ignore = "needs mkfs, and root for loop devices"]
