@@ -158,6 +158,10 @@ fn produce(kafka: &Kafka, step: usize) {
     kafka.produce("in", (step * STEP..(step + 1) * STEP).map(message));
 }
 
+fn payload(seen: &Seen) -> String {
+    String::from_utf8(seen.payload.clone().unwrap()).unwrap()
+}
+
 #[test]
 fn a_topic_passes_killed_bridges_and_broken_connections() {
     let (mut ringway, proxy) = (Server::ringway(), Proxy::new());
@@ -173,7 +177,13 @@ fn a_topic_passes_killed_bridges_and_broken_connections() {
         proxy.cut();
     };
     let _bridge = disturb(&mut ringway, start, |step| produce(&kafka, step), fail);
-    check_all(take_all(&ringway.client(), "orders", 3 * kills() * STEP), 3 * kills());
+    // The test's producer loses its connections too, and may then store messages twice.
+    let mut stored: Vec<_> = kafka.read_all("in").iter().map(payload).collect();
+    let mut copied = take_all(&ringway.client(), "orders", stored.len());
+    stored.sort();
+    copied.sort();
+    assert!(copied == stored, "the topic has {}, the queue {}", stored.len(), copied.len());
+    check_all(BTreeSet::from_iter(copied), 3 * kills());
 }
 
 #[test]
@@ -192,7 +202,6 @@ fn a_queue_passes_failing_brokers() {
     wait_until_copied(&client, queue);
     // A killed bridge may have produced messages that it had not settled.
     let read = kafka.read_all("out");
-    let payload = |seen: &Seen| String::from_utf8(seen.payload.clone().unwrap()).unwrap();
     check_all(read.iter().map(payload).collect::<BTreeSet<_>>(), 3 * kills());
 }
 
