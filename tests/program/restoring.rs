@@ -51,10 +51,13 @@ impl Restoring {
     /// Returns the pipe, which has to stay open until the server has opened it.
     fn go_on(&self) -> File {
         let path = |name| self.folder.path().join(name);
-        // The server locks the pipe, and then reads the file.
+        // The server gets the content from the pipe if it has opened that, and else from the file.
+        let content = fs::read(path("settings")).expect("it is there");
         fs::rename(path("settings"), path("data/settings")).expect("renamed");
         // Opened for reading too, it does not block if the server has not opened it.
-        File::options().read(true).write(true).open(path("pipe")).expect("opened")
+        let mut pipe = File::options().read(true).write(true).open(path("pipe")).expect("opened");
+        pipe.write_all(&content).expect("a pipe has room");
+        pipe
     }
 }
 
