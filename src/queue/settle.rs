@@ -32,7 +32,7 @@ Examples:
 
 /// Reads the id of a lease.
 pub fn lease(text: &str) -> Result<u64, &'static str> {
-    text.parse().map_err(|_| {
+    crate::values::count(text).map_err(|_| {
         "write the number that `ringway queue take` printed; a lease of HTTP is settled over HTTP"
     })
 }

@@ -143,7 +143,8 @@ def test_a_text_is_one_sequence(address: str, name: str) -> None:
         queue = client.declare(name)
         queue.put_many([b""] * 20)
         before = {message.sequence for message in queue.browse()}
-        assert queue.remove("12").removed == queue.remove(7).removed == 1
+        text: Any = "12"
+        assert queue.remove(text).removed == queue.remove(7).removed == 1
         assert before - {message.sequence for message in queue.browse()} == {7, 12}
 
 
