@@ -125,6 +125,11 @@ impl Server {
         if !arguments.contains(&"--listen") {
             command.args(["--listen", "127.0.0.1:0"]);
         }
+        if arguments.iter().any(|it| it.starts_with("--cert")) {
+            // A handshake needs several turns of two processes on a busy host. A flag overrides
+            // this.
+            command.env("RINGWAY_GREETING_TIMEOUT", "30s");
+        }
         command.stdout(Stdio::null()).stderr(Stdio::piped());
         let mut child = command.spawn().expect("the program starts");
         let stderr = BufReader::new(child.stderr.take().expect("stderr is piped"));

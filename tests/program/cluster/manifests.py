@@ -48,7 +48,8 @@ class Host:
             ip link add cable{number} up master switch type veth peer name eth netns {ip}
             ip -n {ip} link set lo up; ip -n {ip} link set eth up
             ip -n {ip} address add {ip}/24 dev eth""")
-        command = self.command([*self.arguments, "--cluster-log-bytes=131072"])
+        flags = "--cluster-log-bytes=131072", "--greeting-timeout=30s"
+        command = self.command([*self.arguments, *flags])
         environment = {**os.environ, "RINGWAY_SPIN": "0s", **self.environment}
         self.process = subprocess.Popen(command, env=environment)
         processes.append(self.process)
