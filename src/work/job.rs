@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use ringway_client::{Message, QueueId, Range, Taken};
+use ringway_client::{Message, QueueId, Range, Taken, WORKFLOW_SUFFIX};
 use ringway_protocol::record::{PARTS, REPLY_TO, SESSION};
 use serde::Serialize;
 
@@ -24,6 +24,8 @@ pub struct Job {
     pub session: Option<Box<[u8]>>,
     /// Whether a caller or a workflow waits for the result.
     pub has_caller: bool,
+    /// Whether the caller is a workflow.
+    pub is_step: bool,
     /// Whether the caller accepts messages before the result.
     pub accepts_progress: bool,
     /// When the pool got it.
@@ -96,6 +98,7 @@ impl Job {
             sequence: message.sequence,
             checksum: headers.chain(key).fold(crc32c::crc32c(payload), crc32c::crc32c_append),
         };
+        let is_workflow = |queue: &[u8]| queue.ends_with(WORKFLOW_SUFFIX.as_bytes());
         Self {
             number,
             identity,
@@ -104,6 +107,7 @@ impl Job {
             key: key.map(Box::from),
             session: message.header(SESSION).filter(|session| !session.is_empty()).map(Box::from),
             has_caller: message.header(REPLY_TO).is_some(),
+            is_step: message.header(REPLY_TO).is_some_and(is_workflow),
             accepts_progress: message.header(PARTS).is_some(),
             arrived: Instant::now(),
             line: line(number, message, payload).into(),

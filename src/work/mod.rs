@@ -48,6 +48,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use ringway_client::tokio::Client;
 use ringway_client::{Code, Error};
+use ringway_protocol::name::DEAD_LETTER_SUFFIX;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -261,6 +262,7 @@ async fn work(arguments: WorkArguments) -> Outcome {
         deadline: arguments.deadline.map(|deadline| deadline.0),
         memory_max: arguments.memory_max.map(|size| size.0),
         deliveries_max: arguments.deliveries_max.unwrap_or_default(),
+        has_dead_letters: name.ends_with(DEAD_LETTER_SUFFIX),
         drain: arguments.drain.0,
         reload: arguments.reload,
     };

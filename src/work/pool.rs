@@ -24,6 +24,8 @@ use crate::text::several;
 
 /// How long the last requests may take at least, after the last worker has ended.
 const LAST_REQUESTS: Duration = Duration::from_secs(5);
+/// The part of that time which is kept for results that wait behind progress.
+const LAST_RESULTS: Duration = Duration::from_secs(3);
 
 /// How a pool works.
 #[derive(Clone, Debug)]
@@ -34,6 +36,8 @@ pub struct PoolOptions {
     pub memory_max: Option<u64>,
     /// A lower limit of deliveries than that of the queue; 0 for none.
     pub deliveries_max: u32,
+    /// Whether its queue is one of dead letters.
+    pub has_dead_letters: bool,
     pub drain: Duration,
     pub reload: bool,
 }
@@ -211,7 +215,10 @@ impl Pool {
     /// Adds new jobs. A job that is running or done only gets the new lease.
     fn add(&mut self, jobs: Vec<Job>) {
         let now = Instant::now();
+        let PoolOptions { deliveries_max, has_dead_letters, .. } = self.options;
         for mut job in jobs {
+            // A function that only reports a failed step must not make it succeed.
+            job.has_caller &= !(has_dead_letters && job.is_step);
             if self.has_detached || job.deliveries > 1 {
                 let mut running = self.workers.iter_mut().flat_map(|worker| &mut worker.jobs);
                 if let Some(first) = running.find(|running| running.identity == job.identity) {
@@ -219,7 +226,14 @@ impl Pool {
                     continue;
                 }
             }
-            if !self.settler.adopt(&job) {
+            if self.settler.adopt(&job) {
+                continue;
+            }
+            if !has_dead_letters && (1..job.deliveries).contains(&deliveries_max) {
+                let error = "the job has used up --deliveries-max, and its last delivery had no \
+                    outcome: a pool or its connection has ended";
+                self.fail(job, JobError::new(error.to_owned()));
+            } else {
                 job.arrived = now;
                 self.waiting.push_back(job);
             }
@@ -268,6 +282,9 @@ impl Pool {
         }
         let now = Instant::now();
         let since = *ending.workers_ended.get_or_insert(now);
+        if now + LAST_RESULTS >= ending.until.max(since + LAST_REQUESTS) {
+            self.settler.skip_progress();
+        }
         let has_time = now < ending.until && self.settler.unconfirmed() > 0;
         let is_settled =
             self.credit.is_in_force() && self.returning.is_empty() && self.settler.is_idle();

@@ -7,6 +7,7 @@ use std::time::Duration;
 use ringway_client::tokio::Client;
 use ringway_client::{Error, Outcome};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::job::Lease;
@@ -59,11 +60,17 @@ impl Progress {
         }
     }
 
-    /// Waits until the server has answered all messages.
-    pub async fn end(self) {
+    /// Waits until the server has answered all messages, or `is_skipped` turns true.
+    pub async fn end(mut self, mut is_skipped: watch::Receiver<bool>) {
         drop(self.messages);
-        if let Err(error) = self.task.await {
-            log::warn!("progress of job {} was left out: {error}", self.sequence);
+        let why = tokio::select! {
+            biased;
+            sent = &mut self.task => sent.err().map(|error| error.to_string()),
+            _ = is_skipped.wait_for(|it| *it) => Some("the pool is ending".to_owned()),
+        };
+        self.task.abort();
+        if let Some(why) = why {
+            log::warn!("progress of job {} was left out: {why}", self.sequence);
         }
     }
 }
@@ -82,5 +89,26 @@ async fn deliver(
             }
             reply => return reply.map(drop),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn progress_that_is_skipped_holds_no_result_back() {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        runtime.expect("a runtime").block_on(async {
+            let (messages, task) = (unbounded_channel().0, tokio::spawn(std::future::pending()));
+            let waiting_bytes = Arc::default();
+            let endless =
+                Progress { messages, waiting_bytes, task, sequence: 1, has_overflowed: false };
+            let skips = watch::Sender::new(false);
+            let mut end = std::pin::pin!(endless.end(skips.subscribe()));
+            assert!(tokio::time::timeout(PAUSE, &mut end).await.is_err(), "it waits at first");
+            skips.send_replace(true);
+            assert!(tokio::time::timeout(Duration::from_secs(60), end).await.is_ok());
+        });
     }
 }

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use ringway_client::tokio::Client;
 use ringway_client::{Code, Error, Failed, LeaseId, Outcome, Range, Retry, Settlement, Taken};
+use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::answer::JobError;
@@ -77,6 +78,8 @@ pub struct Settler {
     acks: Vec<(Arc<Taken>, Vec<Range>, Vec<Identity>)>,
     /// The progress of running jobs, by their numbers. A result follows it.
     progress: HashMap<u64, Progress>,
+    /// Whether results no longer wait for it.
+    skips_progress: watch::Sender<bool>,
     /// Has another reference for each request that returns jobs.
     returning: Arc<()>,
     /// When a refusal was last logged.
@@ -91,8 +94,13 @@ fn has_ended(error: &Error) -> bool {
 
 impl Settler {
     pub fn new(client: Client, events: Events) -> Self {
-        let (held, acks, progress, returning) = Default::default();
-        Self { client, events, held, acks, progress, returning, complained: None }
+        let (held, acks, progress, skips_progress, returning) = Default::default();
+        Self { client, events, held, acks, progress, skips_progress, returning, complained: None }
+    }
+
+    /// Sends results without the progress that still waits before them.
+    pub fn skip_progress(&self) {
+        self.skips_progress.send_replace(true);
     }
 
     /// Whether the server has answered all that it can still accept.
@@ -277,9 +285,10 @@ impl Settler {
             return self.acknowledge(identity, taken, range);
         };
         let (client, events) = (self.client.clone(), self.events.clone());
+        let progress = progress.map(|progress| progress.end(self.skips_progress.subscribe()));
         tokio::spawn(async move {
             if let Some(progress) = progress {
-                progress.end().await;
+                progress.await;
             }
             let outcome = match &*outcome {
                 Ok(result) => Outcome::Done(result),

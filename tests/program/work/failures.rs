@@ -6,8 +6,8 @@ use std::time::Duration;
 use ringway_client::{Client, Retry, TakeOptions};
 
 use super::jobs::ask;
-use super::{Pool, is_alive, signal, wait};
-use crate::command::Server;
+use super::{GATED, Pool, is_alive, signal, wait};
+use crate::command::{Server, run};
 
 /// The dead letters of the queue: each payload with its error.
 pub fn dead_letters(client: &Client, count: usize) -> Vec<(String, String)> {
@@ -211,4 +211,41 @@ def handle(job):
     }
     let next = TakeOptions { messages_max: 2, wait: Duration::from_secs(30), ..Default::default() };
     assert!(!client.take(queue, &next).expect("taken").is_empty(), "the jobs have returned");
+}
+
+#[test]
+fn a_job_that_ends_with_its_pool_uses_up_the_pool_s_limit() {
+    let server = Server::start(&["--shards=1", "--spin=0s"]);
+    let client = server.client();
+    client.put(client.declare("jobs", None).expect("declared"), &["wait"]).expect("put");
+    let arguments = ["-n", "1", "--deliveries-max", "1", "--python", "tasks:handle"];
+    let first = Pool::start(&server, GATED, &arguments);
+    wait("the job begins", || first.lines("begun").len() == 1);
+    drop(first);
+    let second = Pool::start(&server, GATED, &arguments);
+    assert!(dead_letters(&client, 1)[0].1.contains("--deliveries-max"));
+    assert_eq!(second.lines("begun").len(), 0);
+}
+
+#[test]
+fn a_pool_for_dead_letters_lets_no_failed_step_succeed() {
+    let server = Server::start(&["--shards=1", "--spin=0s"]);
+    let client = server.client();
+    client.declare("jobs", None).expect("declared");
+    let flow = client.workflow("order");
+    flow.define("[charge]\nqueue = 'jobs'\n").expect("defined");
+    flow.start("1", b"").expect("started");
+    crate::outcomes::reject(&client, "jobs", "no such card", "");
+    dead_letters(&client, 1);
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    fs::write(folder.path().join("tasks.py"), GATED).expect("the test's own folder");
+    let _pool = Pool::start_for("jobs.dead", folder, &server.address, |command| {
+        command.args(["-n", "1", "--python", "tasks:handle"]);
+    });
+    let acks = |name| {
+        client.stat_queue(client.open(name).expect("it exists")).expect("figures").get(0, "acks")
+    };
+    wait("the dead letter is done", || acks("jobs.dead") == 1);
+    let stuck = || run(&["flow", "ls", "--stuck", "--address", &server.address]).stdout;
+    wait("the instance waits", || stuck().contains("no such card"));
 }

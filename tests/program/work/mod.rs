@@ -60,9 +60,18 @@ impl Pool {
 
     /// Starts a pool whose command is completed by `complete`.
     fn start_as(folder: TempDir, address: &str, complete: impl FnOnce(&mut Command)) -> Self {
+        Self::start_for("jobs", folder, address, complete)
+    }
+
+    fn start_for(
+        queue: &str,
+        folder: TempDir,
+        address: &str,
+        complete: impl FnOnce(&mut Command),
+    ) -> Self {
         let log = File::options().append(true).create(true).open(folder.path().join("log"));
         let mut command = ringway();
-        command.args(["work", "jobs", "--address", address]);
+        command.args(["work", queue, "--address", address]);
         command.current_dir(folder.path()).env("PYTHONPATH", PACKAGE).env("RUST_LOG", "info");
         complete(&mut command);
         let child = command.stderr(log.expect("the test's own file")).spawn();
