@@ -215,10 +215,9 @@ impl Pool {
     /// Adds new jobs. A job that is running or done only gets the new lease.
     fn add(&mut self, jobs: Vec<Job>) {
         let now = Instant::now();
-        let PoolOptions { deliveries_max, has_dead_letters, .. } = self.options;
         for mut job in jobs {
             // A function that only reports a failed step must not make it succeed.
-            job.has_caller &= !(has_dead_letters && job.is_step);
+            job.has_caller &= !(self.options.has_dead_letters && job.is_step);
             if self.has_detached || job.deliveries > 1 {
                 let mut running = self.workers.iter_mut().flat_map(|worker| &mut worker.jobs);
                 if let Some(first) = running.find(|running| running.identity == job.identity) {
@@ -226,14 +225,7 @@ impl Pool {
                     continue;
                 }
             }
-            if self.settler.adopt(&job) {
-                continue;
-            }
-            if !has_dead_letters && (1..job.deliveries).contains(&deliveries_max) {
-                let error = "the job has used up --deliveries-max, and its last delivery had no \
-                    outcome: a pool or its connection has ended";
-                self.fail(job, JobError::new(error.to_owned()));
-            } else {
+            if !self.settler.adopt(&job) {
                 job.arrived = now;
                 self.waiting.push_back(job);
             }

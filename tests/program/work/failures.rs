@@ -214,20 +214,6 @@ def handle(job):
 }
 
 #[test]
-fn a_job_that_ends_with_its_pool_uses_up_the_pool_s_limit() {
-    let server = Server::start(&["--shards=1", "--spin=0s"]);
-    let client = server.client();
-    client.put(client.declare("jobs", None).expect("declared"), &["wait"]).expect("put");
-    let arguments = ["-n", "1", "--deliveries-max", "1", "--python", "tasks:handle"];
-    let first = Pool::start(&server, GATED, &arguments);
-    wait("the job begins", || first.lines("begun").len() == 1);
-    drop(first);
-    let second = Pool::start(&server, GATED, &arguments);
-    assert!(dead_letters(&client, 1)[0].1.contains("--deliveries-max"));
-    assert_eq!(second.lines("begun").len(), 0);
-}
-
-#[test]
 fn a_pool_for_dead_letters_lets_no_failed_step_succeed() {
     let server = Server::start(&["--shards=1", "--spin=0s"]);
     let client = server.client();
