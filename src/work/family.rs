@@ -13,7 +13,8 @@ use std::time::{Duration, Instant};
 
 use rustix::io::Errno;
 use rustix::process::{
-    Pid, Resource, Rlimit, Signal, WaitId, WaitIdOptions, getpid, getrlimit, prlimit, waitid,
+    Pid, Resource, Rlimit, Signal, WaitId, WaitIdOptions, getpid, getppid, getrlimit, prlimit,
+    waitid,
 };
 
 /// Bits of a mark that name the worker's process.
@@ -139,10 +140,11 @@ fn note_kill(pid: Pid, killed: Result<(), Errno>) {
     }
 }
 
-/// Ends all other processes of the pool whose mark this process has inherited.
+/// Ends the processes of the pool whose mark this process has inherited, except this one and its
+/// parent. That is the supervisor, if it is still closing its connections.
 pub fn kill_pool() {
     let Some(pool) = mark_of(getpid()).filter(|mark| *mark as u32 == 0) else { return };
-    let mut killed = HashSet::from([getpid()]);
+    let mut killed = HashSet::<Pid>::from_iter(getppid().into_iter().chain([getpid()]));
     for _ in 0..SWEEPS_MAX {
         let before = killed.len();
         for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {

@@ -83,3 +83,15 @@ fn broken_code_does_not_stop_the_only_worker() {
         assert_ne!(ask(&client, queue, ""), first);
     }
 }
+
+#[test]
+fn the_guard_ends_what_is_left_of_a_pool_but_not_its_supervisor() {
+    // The shell takes the place of a supervisor, with a mark that no other test has.
+    let script = r#"ulimit -S -x $((1 << 62 | $$ << 32))
+        sleep 100 & left=$!
+        "$0" work --guard </dev/null
+        wait $left; echo $?"#;
+    let mut shell = std::process::Command::new("bash");
+    let output = shell.args(["-c", script, env!("CARGO_BIN_EXE_ringway")]).output();
+    assert_eq!(output.expect("bash is there").stdout, b"137\n");
+}
