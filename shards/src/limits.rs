@@ -240,8 +240,11 @@ pub const PRODUCER_BATCHES_MAX: usize = REQUESTS_IN_FLIGHT_MAX as usize;
 pub const SEGMENT_BYTES: [usize; 3] = [16 << 10, 128 << 10, 1 << 20];
 /// Bytes of empty segments that a shard keeps for reuse.
 pub const SEGMENT_POOL_BYTES_MAX: usize = 64 << 20;
-/// Bytes that a pool always keeps, since waking an idle shard for less is not worthwhile.
+/// Bytes that a shard always keeps of each pool, since waking it for less is not worthwhile.
 pub const POOL_KEPT_BYTES: usize = 4 << 20;
+/// Bytes of the buffers of resting stores that a shard keeps for stores that get work. One store
+/// keeps about a quarter of this.
+pub const SPARE_BUFFER_BYTES_MAX: usize = 4 << 20;
 /// Nanoseconds between two checks for unused memory in pools.
 pub const POOL_LOOK_NS: u64 = 1_000_000_000;
 /// Bytes of pooled memory that one call returns to the system, which takes 30 to 50 us.

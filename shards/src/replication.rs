@@ -97,7 +97,9 @@ impl Proposer {
     pub fn propose(&mut self, shard: usize, stores: &mut Stores, clock: impl FnOnce() -> u64) {
         if self.position != stores.journal().appended() {
             self.position = stores.journal().appended();
-            for (partition, store) in stores.partitions().of_shard(shard).zip(stores.iter_mut()) {
+            let partitions = stores.partitions();
+            for (partition, store) in stores.active_partitions_mut() {
+                debug_assert_eq!(partitions.shard(partition), shard);
                 if store.has_changes() {
                     let changes = |out: &mut Vec<u8>| _ = store.append_changes(out);
                     add_section(&mut self.gathered, partition as u16, changes);

@@ -239,7 +239,7 @@ impl<W: World> Shard<W> {
         self.rearm(); //          restart receives that have ended
         self.close_sockets(); //  close the sockets of connections that have ended
         self.world.submit(); //   pass all operations to the kernel in one call
-        self.performer.stores.iter_mut().for_each(Store::publish_usage);
+        self.performer.stores.active_mut().for_each(Store::publish_usage);
         self.performer.stats().turns.add(1);
         self.performer.stats().messages.set(self.messages());
         if self.has_ended() {
@@ -347,9 +347,7 @@ impl<W: World> Shard<W> {
             stores.for_each(|store| store.set_short_of_memory(is_short));
         }
         let is_short = shed > Shed::Nothing && self.config.budget.may_release(now_ns);
-        let stores = self.performer.stores.iter_mut();
-        let has_freed_much = stores.fold(false, |any, store| store.has_freed_much() | any);
-        if has_freed_much || is_short {
+        if self.performer.stores.has_freed_much() || is_short {
             self.world.release_free_memory();
         }
     }

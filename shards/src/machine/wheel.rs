@@ -53,9 +53,10 @@ pub struct Wheel<T> {
     /// One bit for each level with timers, and for each level one bit for each list with timers.
     levels: u8,
     occupied: [u64; LEVELS],
-    firsts: [u32; LEVELS * SLOTS],
+    /// The first timer of each list. This table and the next are created with the first timer.
+    firsts: Vec<u32>,
     /// The earliest tick of each list since it was last empty. That timer may have been disarmed.
-    earliest: [u64; LEVELS * SLOTS],
+    earliest: Vec<u64>,
 }
 
 impl<T: Copy> Default for Wheel<T> {
@@ -75,8 +76,8 @@ impl<T: Copy> Wheel<T> {
             moving: None,
             levels: 0,
             occupied: [0; LEVELS],
-            firsts: [NIL; LEVELS * SLOTS],
-            earliest: [0; LEVELS * SLOTS],
+            firsts: Vec::new(),
+            earliest: Vec::new(),
         }
     }
 
@@ -94,8 +95,7 @@ impl<T: Copy> Wheel<T> {
     #[inline]
     pub fn arm(&mut self, deadline_ns: u64, item: T) -> TimerId {
         let index = if self.free == NIL {
-            self.timers.push(Timer { tick: 0, previous: NIL, next: NIL, list: FREE, item });
-            (self.timers.len() - 1) as u32
+            self.grow(item)
         } else {
             let index = self.free;
             self.free = self.timers[index as usize].next;
@@ -105,6 +105,14 @@ impl<T: Copy> Wheel<T> {
         self.armed += 1;
         self.link(index, deadline_ns.div_ceil(TICK_NS).max(self.tick));
         TimerId(index)
+    }
+
+    #[cold]
+    fn grow(&mut self, item: T) -> u32 {
+        self.firsts.resize(LEVELS * SLOTS, NIL);
+        self.earliest.resize(LEVELS * SLOTS, 0);
+        self.timers.push(Timer { tick: 0, previous: NIL, next: NIL, list: FREE, item });
+        (self.timers.len() - 1) as u32
     }
 
     /// Returns the time at which an armed timer fires: its deadline, or up to a tick later.

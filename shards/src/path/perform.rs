@@ -648,7 +648,7 @@ impl Performer {
 
     /// Ends the subscriptions of a lane.
     pub fn unsubscribe_lane(&mut self, lane: Origin) {
-        self.stores.iter_mut().for_each(|store| store.unsubscribe_all(lane, self.now));
+        self.stores.unsubscribe_all(lane, self.now);
     }
 
     /// Copies the records of pushed messages, and returns their lease and number.

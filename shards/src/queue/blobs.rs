@@ -32,6 +32,7 @@ use super::log::piece::Piece;
 use super::log::segments::Segments;
 use super::put::placements::{Placement, Scratch};
 use super::put::{FULL, PAUSED};
+use super::shared::{Tally, Total};
 use super::slab::{Slab, index_by_slot};
 use super::surplus::Surplus;
 use super::{Store, Timer};
@@ -100,6 +101,17 @@ impl Blobs {
         let (slots, pool, uploads) = Default::default();
         let (ids, bytes_max) = (Ids::new(shard), MESSAGE_BYTES_MAX);
         Self { shard, ids, bytes_max, slots, pool, uploads }
+    }
+
+    /// Counts pooled and abandoned bytes together with those of the other stores of a shard.
+    pub fn join(&mut self, pool_bytes: &Total, abandoned_bytes: &Total) {
+        self.pool.surplus.join(pool_bytes);
+        self.uploads.abandoned_bytes.join(abandoned_bytes);
+    }
+
+    /// Returns the slots of the blobs that each connection uploads.
+    pub fn uploaders(&self) -> &HashMap<(u8, u64), Vec<u32>> {
+        &self.uploads.by_connection
     }
 
     /// Creates an empty blob and returns its slot.
@@ -227,7 +239,7 @@ impl Blobs {
             if wait.queue == queue.id && counted > wait.counted {
                 queue.rare().waiting_blob_bytes += counted - wait.counted;
                 wait.counted = counted;
-                self.uploads.abandoned_bytes -= std::mem::take(&mut wait.abandoned);
+                self.uploads.abandoned_bytes.subtract(std::mem::take(&mut wait.abandoned) as usize);
             }
             return;
         }
@@ -713,11 +725,13 @@ impl Store {
         let Some(wait) = blob.wait.as_mut().filter(|wait| wait.counted > 0) else { return };
         let (queue, counted) = (wait.queue, std::mem::take(&mut wait.counted));
         wait.abandoned = counted;
-        blobs.uploads.abandoned_bytes += counted;
+        blobs.uploads.abandoned_bytes.add(counted as usize);
         if let Ok(queue) = self.catalog.get_mut(queue) {
             queue.rare().waiting_blob_bytes -= counted;
         }
-        if self.short_of_memory || blobs.uploads.abandoned_bytes > ABANDONED_BYTES_MAX {
+        if self.short_of_memory
+            || blobs.uploads.abandoned_bytes.total() as u64 > ABANDONED_BYTES_MAX
+        {
             let wait = blobs.end_wait(slot, &mut self.catalog).expect("it waited a moment ago");
             self.wheel.disarm(wait.timer);
         }
@@ -732,13 +746,13 @@ struct Uploads {
     /// The slots of the blobs that each connection uploads. An entry stays until its connection
     /// ends, so that the next upload allocates nothing.
     by_connection: HashMap<(u8, u64), Vec<u32>>,
-    pub abandoned_bytes: u64,
+    pub abandoned_bytes: Tally,
 }
 
 impl Uploads {
     /// Forgets the upload of a blob that is no longer kept for a limited time.
     pub fn end(&mut self, slot: u32, wait: &Wait) {
-        self.abandoned_bytes -= wait.abandoned;
+        self.abandoned_bytes.subtract(wait.abandoned as usize);
         let uploads = wait.uploader.and_then(|uploader| self.by_connection.get_mut(&uploader));
         if let Some(uploads) = uploads
             && let Some(at) = uploads.iter().position(|other| *other == slot)
@@ -885,7 +899,7 @@ mod tests {
         drop(pin);
         let mut again = pool.get(1);
         again.append(b"next");
-        assert_eq!((again.as_slice().as_ptr(), pool.surplus.pooled), (address, 0));
+        assert_eq!((again.as_slice().as_ptr(), pool.surplus.pooled()), (address, 0));
     }
 
     #[test]
@@ -899,7 +913,7 @@ mod tests {
                 pool.shrink(now_ns);
             }
             let held: usize = pool.free.iter().flatten().map(SegmentMemory::capacity).sum();
-            assert_eq!(held, pool.surplus.pooled);
+            assert_eq!(held, pool.surplus.pooled());
             held
         };
         assert_eq!(shrink(0), BLOB_POOL_BYTES_MAX);

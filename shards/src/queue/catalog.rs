@@ -22,6 +22,7 @@ use super::put::HeldList;
 use super::put::dedup::Memory;
 use super::rarely::Rarely;
 use super::rate::Meter;
+use super::shared::Tally;
 use crate::world::{Now, TimerId, prefetch};
 
 /// Maximum number of slots that one call of [`Catalog::list`] examines.
@@ -47,6 +48,8 @@ struct Slot {
 pub(super) struct Catalog {
     shard: u8,
     defaults: QueueOptions,
+    /// The number of queues, and its limit for the shard.
+    pub count: Tally,
     queues_max: usize,
     seed: u64,
     /// The number of the first queue, and the time in nanoseconds that corresponds to this number.
@@ -64,9 +67,9 @@ pub(super) struct Catalog {
 
 impl Catalog {
     pub fn new(shard: u8, defaults: QueueOptions, queues_max: usize, seed: u64) -> Self {
-        let (slots, free, names, deleted) = Default::default();
+        let (count, slots, free, names, deleted) = Default::default();
         let first = (FIRST_NUMBER, 0);
-        Self { shard, defaults, queues_max, seed, first, slots, free, names, deleted }
+        Self { shard, defaults, count, queues_max, seed, first, slots, free, names, deleted }
     }
 
     /// Sets the number of the first queue and the current time. No queue may exist yet.
@@ -232,7 +235,7 @@ impl Catalog {
         part: u8,
         now_ns: u64,
     ) -> Result<QueueId, Rejection> {
-        if self.len() >= self.queues_max {
+        if self.count.total() >= self.queues_max {
             let sentence = "the shard has as many queues as it may have";
             return Err(Rejection::new(Code::ResourceExhausted, sentence));
         }
@@ -275,6 +278,7 @@ impl Catalog {
         let queue = Queue::new(id, name.clone(), options, (self.seed, part));
         self.slots[place].queue = Some(Box::new(queue));
         self.names.insert(name, id.slot() as u32);
+        self.count.add(1);
     }
 
     pub fn open(&self, name: &str) -> Result<QueueId, Rejection> {
@@ -315,6 +319,7 @@ impl Catalog {
         let place = self.place(slot);
         let queue = self.slots[place].queue.take().expect("the id was just found");
         self.names.remove(&queue.name);
+        self.count.subtract(1);
         self.deleted.insert(slot, queue);
         Ok(())
     }

@@ -239,6 +239,14 @@ impl Changes {
         change.encode(&mut recorded.bytes);
     }
 
+    /// Exchanges the buffer for recorded changes. Both buffers must be empty.
+    pub fn swap_buffer(&mut self, buffer: &mut Vec<u8>) {
+        if let Some(recorded) = &mut self.recorded {
+            debug_assert!(recorded.bytes.is_empty() && buffer.is_empty());
+            std::mem::swap(&mut recorded.bytes, buffer);
+        }
+    }
+
     #[inline]
     pub fn tell_time(&mut self, now: Now) {
         self.now = now;

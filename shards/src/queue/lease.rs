@@ -3,7 +3,9 @@
 //! Lease ids ascend (see `ids`). This makes it possible to tell the id of an ended lease from an id
 //! that was never issued, without storing either.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use ringway_protocol::LeaseId;
 use ringway_protocol::request::Settle;
@@ -16,6 +18,7 @@ use super::log::piece::Piece;
 use super::log::segments::Segments;
 use super::pages::{ENTRIES, Table};
 use super::settle::Reason;
+use super::shared::{Tally, Total};
 use super::slab::{Links, NIL, Slab, bypass, index_by_slot, prepend};
 use super::waits::AskerName;
 use crate::limits::COMING_BACK_PER_CALL_MAX;
@@ -178,6 +181,8 @@ pub(super) struct Leases {
     pub ids: Ids,
     pub consumers: Consumers,
     pub slots: Slab<Lease>,
+    /// The number of leases, and its limit for the shard.
+    count: Tally,
     active_max: usize,
     spare_pieces: Vec<Vec<Piece>>,
     spare_bits: Vec<Vec<u64>>,
@@ -189,15 +194,34 @@ pub(super) struct Leases {
 
 impl Leases {
     pub fn new(shard: u8, active_max: usize) -> Self {
-        let (slots, spare_pieces, spare_bits) = Default::default();
-        let (ids, consumers) = (Ids::new(shard), Consumers::new());
+        let (slots, count, spare_pieces, spare_bits) = Default::default();
+        let (ids, consumers) = (Ids::new(shard), Consumers::new(shard));
         let (late, late_again_ns) = (None, 0);
-        Self { ids, consumers, slots, active_max, spare_pieces, spare_bits, late, late_again_ns }
+        Self {
+            ids,
+            consumers,
+            slots,
+            count,
+            active_max,
+            spare_pieces,
+            spare_bits,
+            late,
+            late_again_ns,
+        }
+    }
+
+    /// Counts the leases together with those of the other stores of a shard.
+    pub fn join(&mut self, total: &Total, by_consumer: &LeasesByConsumer) {
+        self.count.join(total);
+        self.consumers.leases = by_consumer.clone();
+        for lease in self.slots.iter().filter(|lease| lease.queue != NIL) {
+            self.consumers.add_lease(lease.consumer);
+        }
     }
 
     #[inline]
     pub fn is_full(&self) -> bool {
-        self.slots.len() >= self.active_max
+        self.count.total() >= self.active_max
     }
 
     /// Creates a lease of at least one piece and inserts it at the front of its group's list.
@@ -215,6 +239,7 @@ impl Leases {
         let slot = self.slots.reuse(|| Lease::new(pieces[0]));
         let id = LeaseId(self.ids.make(slot));
         self.consumers.add_lease(consumer);
+        self.count.add(1);
         prepend(list, &mut self.slots, slot, |lease| &mut lease.of_group);
         let lease = &mut self.slots[slot];
         lease.id = id;
@@ -302,6 +327,7 @@ impl Leases {
         }
         self.ids.end(id.0);
         self.consumers.end_lease(consumer);
+        self.count.subtract(1);
         self.slots.free(slot);
     }
 
@@ -372,6 +398,17 @@ pub(super) enum Meanwhile {
     Others,
 }
 
+/// The number of leases for each hash of a consumer and a partition. The stores of a shard share
+/// one such table.
+#[derive(Clone, Debug)]
+pub(super) struct LeasesByConsumer(Rc<RefCell<Vec<u32>>>);
+
+impl Default for LeasesByConsumer {
+    fn default() -> Self {
+        Self(Rc::new(RefCell::new(vec![0; 1 << HASH_BITS])))
+    }
+}
+
 /// The consumers that hold messages of a partition.
 ///
 /// A **suspect** is a message that returned twice because its consumer disappeared or was too slow,
@@ -384,8 +421,9 @@ pub(super) enum Meanwhile {
 /// effect is that a suspect may wait longer than necessary.
 #[derive(Debug)]
 pub(super) struct Consumers {
-    /// The number of leases for each hash of a consumer.
-    leases: Vec<u32>,
+    leases: LeasesByConsumer,
+    /// The hash of the partition.
+    salt: u16,
     /// True if a consumer's last lease has ended since the waiting suspects were last offered.
     pub is_any_free: bool,
     /// The consumers that hold a suspect, and the lease slots of those suspects.
@@ -394,26 +432,33 @@ pub(super) struct Consumers {
 }
 
 impl Consumers {
-    pub fn new() -> Self {
-        let (holders, suspects) = Default::default();
-        Self { leases: vec![0; 1 << HASH_BITS], is_any_free: false, holders, suspects }
+    pub fn new(partition: u8) -> Self {
+        let (leases, holders, suspects) = Default::default();
+        // The factor is unrelated to that of a consumer's hash, so that the two do not cancel out.
+        let salt = u16::from(partition).wrapping_mul(0x6a09);
+        Self { leases, salt, is_any_free: false, holders, suspects }
+    }
+
+    #[inline]
+    fn index(&self, consumer: Consumer) -> usize {
+        usize::from(consumer.0 ^ self.salt)
     }
 
     #[inline]
     pub fn add_lease(&mut self, consumer: Consumer) {
-        self.leases[usize::from(consumer.0)] += 1;
+        self.leases.0.borrow_mut()[self.index(consumer)] += 1;
     }
 
     #[inline]
     pub fn end_lease(&mut self, consumer: Consumer) {
-        let leases = &mut self.leases[usize::from(consumer.0)];
+        let leases = &mut self.leases.0.borrow_mut()[self.index(consumer)];
         *leases -= 1;
         self.is_any_free |= *leases == 0;
     }
 
     /// Returns true if a consumer holds no message.
     pub fn is_free(&self, origin: Origin) -> bool {
-        self.leases[usize::from(Consumer::of(origin).0)] == 0
+        self.leases.0.borrow()[self.index(Consumer::of(origin))] == 0
     }
 
     /// Returns true if no consumer holds a suspect.

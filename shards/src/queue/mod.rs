@@ -32,6 +32,7 @@ mod quota;
 mod rarely;
 mod rate;
 mod settle;
+mod shared;
 mod slab;
 pub mod stores;
 mod surplus;
@@ -232,6 +233,20 @@ impl Store {
         !self.segments.lingering.is_empty()
             || self.short_of_memory
             || self.dead_letters_left < DEAD_LETTERS_PER_CALL_MAX
+    }
+
+    /// Returns true if no stage of a turn would find work in the store before its next deadline.
+    /// A shard does not visit such a store, so this must cover everything that a stage collects.
+    fn is_quiet(&self) -> bool {
+        !self.has_upkeep()
+            && !self.has_changes()
+            && !self.may_have_answers()
+            && self.uses.deleted.is_empty()
+            && self.uses.ledger.as_ref().is_none_or(|ledger| ledger.changed.is_empty())
+            && self.dead_letters_alone.is_empty()
+            && self.workflows.woken.is_empty()
+            && self.callers.notices.is_empty()
+            && self.leases.late.is_none()
     }
 
     /// Returns true if [`Store::expire`] has work to do.

@@ -24,6 +24,7 @@ use super::lease::Consumer;
 use super::log::piece::Piece;
 use super::rate::TokenBucket;
 use super::settle::End;
+use super::shared::Tally;
 use super::slab::{NIL, Slab, bypass, index_by_slot, prepend};
 use super::take::limits;
 use super::waits::{Asks, Place, Turn, Wait};
@@ -128,16 +129,17 @@ impl Subscription {
 pub(super) struct Subscriptions {
     pub ids: Ids,
     slots: Slab<Subscription>,
+    pub count: Tally,
 }
 
 impl Subscriptions {
     pub fn new(shard: u8) -> Self {
-        Self { ids: Ids::new(shard), slots: Slab::new() }
+        Self { ids: Ids::new(shard), slots: Slab::new(), count: Tally::default() }
     }
 
-    /// Returns true if the partition has the maximum number of subscriptions.
+    /// Returns true if the shard has the maximum number of subscriptions.
     pub fn is_full(&self) -> bool {
-        self.slots.len() >= SUBSCRIPTIONS_MAX
+        self.count.total() >= SUBSCRIPTIONS_MAX
     }
 
     /// Creates a subscription without unsettled messages. Its leases last `lease_ms` milliseconds.
@@ -162,6 +164,7 @@ impl Subscriptions {
             progress: Progress::new(lease_ms, now_ns),
         });
         self.slots[slot].id = SubscriptionId(self.ids.make(slot));
+        self.count.add(1);
         slot
     }
 
@@ -177,6 +180,7 @@ impl Subscriptions {
         let subscription = &self[slot];
         assert!(subscription.leases == NIL, "what a subscription held came back");
         self.ids.end(subscription.id.0);
+        self.count.subtract(1);
         self.slots.free(slot);
     }
 

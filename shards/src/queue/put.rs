@@ -24,6 +24,7 @@ use super::log::logs::{LOGS, SCHEDULED};
 use super::log::piece::walk;
 use super::log::segments::Segments;
 use super::rarely::Nothing;
+use super::shared::{Tally, Total};
 use super::slab::{List, NIL, Slab};
 use super::take::deadline_ns;
 use super::waits::{Asks, Place, Wait};
@@ -773,24 +774,33 @@ struct HeldPut {
 #[derive(Debug, Default)]
 pub(super) struct HeldPuts {
     slots: Slab<HeldPut>,
-    bytes: u64,
+    count: Tally,
+    bytes: Tally,
 }
 
 impl HeldPuts {
+    /// Counts the puts and their bytes together with those of the other stores of a shard.
+    pub fn join(&mut self, [count, bytes]: &[Total; 2]) {
+        self.count.join(count);
+        self.bytes.join(bytes);
+    }
+
     /// Copies a put, and returns its slot.
     pub fn keep(&mut self, put: &Put<'_>) -> u32 {
         let slot = self.slots.reuse(HeldPut::default);
         let held = &mut self.slots[slot];
         held.records.extend_from_slice(put.records.as_bytes());
         (held.count, held.producer) = (put.records.count(), put.producer);
-        self.bytes += held.records.len() as u64;
+        self.count.add(1);
+        self.bytes.add(held.records.len());
         slot
     }
 
     /// Removes a put. Keeps its memory for later ones unless it is large.
     pub fn drop(&mut self, slot: u32) {
         let held = &mut self.slots[slot];
-        self.bytes -= held.records.len() as u64;
+        self.count.subtract(1);
+        self.bytes.subtract(held.records.len());
         held.records.clear();
         if held.records.capacity() > SPARE_HELD_BYTES_MAX {
             held.records = Vec::new();
@@ -810,7 +820,7 @@ impl HeldPuts {
     }
 
     pub fn is_full(&self, more: u64) -> bool {
-        self.slots.len() >= HELD_PUTS_MAX || self.bytes + more > HELD_BYTES_MAX
+        self.count.total() >= HELD_PUTS_MAX || self.bytes.total() as u64 + more > HELD_BYTES_MAX
     }
 }
 

@@ -1153,7 +1153,7 @@ pub type Condemned = (QueueId, usize, u64);
 #[derive(Debug, Default)]
 pub(super) struct Callers {
     /// Errors that have to be sent, each with the message that waits for [`Store::note_told`].
-    notices: Vec<(Posting, Condemned)>,
+    pub notices: Vec<(Posting, Condemned)>,
     /// Messages that can become dead letters because their callers were notified, with their
     /// errors.
     pub told: BTreeMap<Condemned, LastError>,

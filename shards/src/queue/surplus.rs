@@ -1,19 +1,21 @@
 //! Returns unused memory of a pool to the system in small steps, so that a peak costs memory only
 //! for seconds and no turn frees all of it.
 
+use super::shared::{Tally, Total};
 use crate::limits::{FREED_PER_CALL_MAX, POOL_KEPT_BYTES, POOL_LOOK_NS};
 
 /// Tracks the size of a pool, and how much of it is unused.
 ///
 /// Once a second, half of the memory that was not needed since the last check becomes excess, apart
 /// from [`POOL_KEPT_BYTES`]. Memory over the limit of the pool becomes excess at once. The pool's
-/// owner frees the excess in small steps.
+/// owner frees the excess in small steps. Both amounts apply to the pools of all stores of a shard
+/// together.
 #[derive(Debug)]
 pub(super) struct Surplus {
-    /// Maximum number of bytes in the pool.
+    /// Maximum number of bytes in the pools of the shard.
     bytes_max: usize,
     /// The number of bytes in the pool.
-    pub pooled: usize,
+    pooled: Tally,
     /// The fewest bytes that were in the pool since the last check.
     least: usize,
     /// When the next check is due.
@@ -24,27 +26,49 @@ pub(super) struct Surplus {
 
 impl Surplus {
     pub fn new(bytes_max: usize) -> Self {
-        Self { bytes_max, pooled: 0, least: 0, look_at_ns: 0, excess: 0 }
+        Self { bytes_max, pooled: Tally::default(), least: 0, look_at_ns: 0, excess: 0 }
+    }
+
+    /// Counts the pool together with those of the other stores of a shard.
+    pub fn join(&mut self, total: &Total) {
+        self.pooled.join(total);
+    }
+
+    /// Returns the number of bytes in the pool.
+    #[inline]
+    pub fn pooled(&self) -> usize {
+        self.pooled.own()
+    }
+
+    /// Returns true if the pools of the shard have no more than they always keep.
+    pub fn is_small(&self) -> bool {
+        self.pooled.total() <= POOL_KEPT_BYTES
+    }
+
+    /// Returns how much of this pool has to go for the pools of the shard to have `bytes`.
+    #[inline]
+    fn beyond(&self, bytes: usize) -> usize {
+        self.pooled.total().saturating_sub(bytes).min(self.pooled())
     }
 
     /// Notes that `bytes` were taken from the pool.
     #[inline]
     pub fn note_taken(&mut self, bytes: usize) {
-        self.pooled -= bytes;
-        self.least = self.least.min(self.pooled);
-        self.excess = self.excess.min(self.pooled);
+        self.pooled.subtract(bytes);
+        self.least = self.least.min(self.pooled());
+        self.excess = self.excess.min(self.pooled());
     }
 
     /// Notes that `bytes` were returned to the pool.
     #[inline]
     pub fn note_returned(&mut self, bytes: usize) {
-        self.pooled += bytes;
-        self.excess = self.excess.max(self.pooled.saturating_sub(self.bytes_max));
+        self.pooled.add(bytes);
+        self.excess = self.excess.max(self.beyond(self.bytes_max));
     }
 
     /// Makes all memory of the pool excess, without waiting for a check.
     pub fn release(&mut self) {
-        self.excess = self.pooled;
+        self.excess = self.pooled();
     }
 
     /// Returns when to call [`Surplus::excess`] next: 0 for at once, `None` if there is no need to.
@@ -53,16 +77,17 @@ impl Surplus {
         if self.excess > 0 {
             Some(0)
         } else {
-            (self.pooled > POOL_KEPT_BYTES).then_some(self.look_at_ns)
+            (self.beyond(POOL_KEPT_BYTES) > 0).then_some(self.look_at_ns)
         }
     }
 
     /// Returns how many bytes the owner should free now, at most [`FREED_PER_CALL_MAX`].
     pub fn excess(&mut self, now_ns: u64) -> usize {
         if now_ns >= self.look_at_ns {
-            let unused = self.least.saturating_sub(POOL_KEPT_BYTES);
+            let used = self.pooled() - self.least;
+            let unused = self.beyond(POOL_KEPT_BYTES).saturating_sub(used);
             self.excess = self.excess.max(unused.div_ceil(2));
-            (self.least, self.look_at_ns) = (self.pooled, now_ns + POOL_LOOK_NS);
+            (self.least, self.look_at_ns) = (self.pooled(), now_ns + POOL_LOOK_NS);
         }
         self.excess.min(FREED_PER_CALL_MAX)
     }
@@ -70,8 +95,8 @@ impl Surplus {
     /// Notes that the owner has freed `bytes` of the pool.
     pub fn note_freed(&mut self, bytes: usize) {
         self.excess = self.excess.saturating_sub(bytes);
-        self.pooled -= bytes;
-        self.least = self.least.min(self.pooled);
+        self.pooled.subtract(bytes);
+        self.least = self.least.min(self.pooled());
     }
 }
 
@@ -87,16 +112,16 @@ mod tests {
         let mut surplus = Surplus::new(64 * MIB);
         surplus.note_returned(pooled);
         for second in 0..seconds {
-            let used = used.min(surplus.pooled);
+            let used = used.min(surplus.pooled());
             surplus.note_taken(used);
             surplus.note_returned(used);
             while surplus.deadline().is_some_and(|at| at <= second * POOL_LOOK_NS)
                 && surplus.excess(second * POOL_LOOK_NS) > 0
             {
-                surplus.note_freed(MIB.min(surplus.pooled));
+                surplus.note_freed(MIB.min(surplus.pooled()));
             }
         }
-        surplus.pooled
+        surplus.pooled()
     }
 
     #[test]

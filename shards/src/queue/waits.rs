@@ -6,9 +6,11 @@
 //! that all of them can be removed when the connection ends. All lists are links between slots, so
 //! no operation depends on the number of waiting requests.
 
+use std::cell::RefCell;
 use std::collections::hash_map::DefaultHasher;
 use std::collections::{HashMap, VecDeque};
 use std::hash::BuildHasherDefault;
+use std::rc::Rc;
 
 use ringway_protocol::limits::TAKE_MESSAGES_MAX;
 use ringway_protocol::request::Take;
@@ -20,6 +22,7 @@ use super::log::piece::Piece;
 use super::log::segments::Segments;
 use super::rarely::Nothing;
 use super::settle::End;
+use super::shared::{Tally, Total};
 use super::slab::{Links, List, NIL, Slab, bypass, index_by_slot, prepend};
 use super::take::{check, deadline_ns, limits};
 use super::{Store, Stored, Taken, Timer};
@@ -112,25 +115,37 @@ struct Asker {
     /// The latest of the requests.
     latest: u32,
     subscriptions: u32,
-    /// The bytes of the connection's held puts.
-    held_bytes: u64,
 }
+
+/// A table by asker. Its hash function has fixed keys, so that every run behaves identically.
+type ByAsker<T> = HashMap<AskerName, T, BuildHasherDefault<DefaultHasher>>;
+
+/// The bytes of the held puts of each connection that has any, in all stores of a shard.
+pub(super) type HeldByAsker = Rc<RefCell<ByAsker<u64>>>;
 
 /// All waiting requests of a partition.
 #[derive(Debug)]
 pub(super) struct Waits {
     pub slots: Slab<Wait>,
-    takes: usize,
+    /// The number of waiting takes, and its limit for the shard.
+    takes: Tally,
     takes_max: usize,
     pub due: List,
-    /// The hash function has fixed keys, so that every run behaves identically.
-    askers: HashMap<AskerName, Asker, BuildHasherDefault<DefaultHasher>>,
+    askers: ByAsker<Asker>,
+    held_bytes: HeldByAsker,
 }
 
 impl Waits {
     pub fn new(takes_max: usize) -> Self {
-        let (slots, askers) = Default::default();
-        Self { slots, takes: 0, takes_max, due: List::EMPTY, askers }
+        let (slots, takes, askers, held_bytes) = Default::default();
+        Self { slots, takes, takes_max, due: List::EMPTY, askers, held_bytes }
+    }
+
+    /// Counts waiting takes and held bytes together with the other stores of a shard.
+    pub fn join(&mut self, takes: &Total, held_bytes: &HeldByAsker) {
+        assert!(self.held_bytes.borrow().is_empty(), "no put is held while a store moves");
+        self.takes.join(takes);
+        self.held_bytes = held_bytes.clone();
     }
 
     /// Returns the slots of a list of waiting requests in order.
@@ -141,7 +156,7 @@ impl Waits {
 
     /// Returns true if no further take may wait.
     pub fn is_full(&self) -> bool {
-        self.takes == self.takes_max
+        self.takes.total() >= self.takes_max
     }
 
     /// Creates a waiting request. The caller adds it to the lists of its queue.
@@ -158,11 +173,11 @@ impl Waits {
             links: Links::NONE,
             of_asker: Links::NONE,
         });
-        let none = Asker { latest: NIL, subscriptions: 0, held_bytes: 0 };
+        let none = Asker { latest: NIL, subscriptions: 0 };
         let asker = self.askers.entry(origin.asker()).or_insert(none);
         asker.subscriptions += u32::from(matches!(asks, Asks::Subscription(_)));
         prepend(&mut asker.latest, &mut self.slots, slot, |wait| &mut wait.of_asker);
-        self.takes += usize::from(matches!(asks, Asks::Take(_)));
+        self.takes.add(matches!(asks, Asks::Take(_)).into());
         slot
     }
 
@@ -177,7 +192,7 @@ impl Waits {
             Links { previous: NIL, next } => self.asker(origin).latest = next,
             _ => {}
         }
-        self.takes -= usize::from(matches!(asks, Asks::Take(_)));
+        self.takes.subtract(matches!(asks, Asks::Take(_)).into());
         self[slot].place = Place::Nowhere;
         self.slots.free(slot);
     }
@@ -216,14 +231,17 @@ impl Waits {
 
     /// Returns the bytes of an asker's held puts.
     pub fn held_bytes(&self, asker: AskerName) -> u64 {
-        self.askers.get(&asker).map_or(0, |asker| asker.held_bytes)
+        self.held_bytes.borrow().get(&asker).copied().unwrap_or(0)
     }
 
-    /// Adds `more` bytes to the held puts of an asker, which must have waiting requests. `more` can
-    /// be negative.
+    /// Adds `more` bytes to the held puts of an asker. `more` can be negative.
     pub fn hold_bytes(&mut self, origin: Origin, more: i64) {
-        let held = &mut self.asker(origin).held_bytes;
+        let mut by_asker = self.held_bytes.borrow_mut();
+        let held = by_asker.entry(origin.asker()).or_default();
         *held = held.checked_add_signed(more).expect("what is let go was held");
+        if *held == 0 {
+            by_asker.remove(&origin.asker());
+        }
     }
 
     /// Sets the answer to a request that is only in the list of its asker.
@@ -313,6 +331,16 @@ impl Store {
         }
     }
 
+    /// Returns false if [`Store::next_answer`] has nothing to do until the store is changed.
+    pub(super) fn may_have_answers(&self) -> bool {
+        !self.waits.due.is_empty()
+            || !self.segments.room.is_empty()
+            || self.leases.consumers.is_any_free && !self.suspected.is_empty()
+            || self.sessions.has_waiting()
+            || !self.offers.is_empty()
+            || !self.starved.is_empty()
+    }
+
     /// Serves waiting takes and subscriptions in turn, until one of them gets messages.
     fn serve(&mut self, now: Now, taken: &mut Taken) -> Option<Answer> {
         while let Some(mut turn) = self.next_turn() {
@@ -379,6 +407,16 @@ impl Store {
         }
         active.into_iter().for_each(|place| self.succeed(place));
         requests
+    }
+
+    /// Returns true if a connection has waiting requests or uploads here.
+    pub(super) fn has_peer(&self, peer: AskerName) -> bool {
+        self.waits.latest_of(peer).is_some() || self.segments.blobs.uploaders().contains_key(&peer)
+    }
+
+    /// Returns true if any connection has waiting requests or uploads here.
+    pub(super) fn has_peers(&self) -> bool {
+        !self.waits.askers.is_empty() || !self.segments.blobs.uploaders().is_empty()
     }
 
     /// Returns the connections of other shards that have waiting requests here. `here` is the

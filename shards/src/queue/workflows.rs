@@ -70,7 +70,7 @@ struct Entry {
 pub(super) struct Workflows {
     all: BTreeMap<u32, Box<Entry>>,
     /// The slots of the workflows that have work to do.
-    woken: Vec<u32>,
+    pub woken: Vec<u32>,
 }
 
 impl Table for Workflow {

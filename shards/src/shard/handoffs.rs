@@ -288,7 +288,7 @@ impl<W: World> Shard<W> {
 
     /// Tells all shards to forget queues that were deleted because they were not used.
     pub(super) fn forget_deleted(&mut self) {
-        let next = |stores: &mut Stores| stores.iter_mut().find_map(Store::next_deleted);
+        let next = |stores: &mut Stores| stores.active_mut().find_map(Store::next_deleted);
         while let Some(queue) = next(&mut self.performer.stores) {
             self.worked(1);
             self.operation_runner().forget(queue);
@@ -298,7 +298,8 @@ impl<W: World> Shard<W> {
     /// Tells the home shards of spread queues which parts have created a dead-letter queue for
     /// themselves, so that it is spread like its queue.
     pub(super) fn ask_for_dead_letters(&mut self) {
-        let next = |stores: &mut Stores| stores.iter_mut().find_map(Store::next_dead_letters_alone);
+        let next =
+            |stores: &mut Stores| stores.active_mut().find_map(Store::next_dead_letters_alone);
         while let Some(part) = next(&mut self.performer.stores) {
             self.worked(1);
             self.operation_runner().ask_for_dead_letters(part);
@@ -308,7 +309,7 @@ impl<W: World> Shard<W> {
     /// Runs the due work of workflows, notifies callers of dead letters, and forwards the resulting
     /// requests for other shards.
     pub(super) fn run_workflows(&mut self) {
-        let next = |stores: &mut Stores| stores.iter_mut().find_map(Store::next_woken_workflow);
+        let next = |stores: &mut Stores| stores.active_mut().find_map(Store::next_woken_workflow);
         for _ in 0..WORKFLOWS_PER_TURN_MAX {
             let Some(queue) = next(&mut self.performer.stores) else { break };
             self.worked(1);

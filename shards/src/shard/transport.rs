@@ -540,7 +540,7 @@ impl<W: World> Shard<W> {
     /// Logs which consumers were too slow for queues of this shard. If a consumer is not connected
     /// to this shard, the other shards are asked to log it.
     pub(super) fn name_late_consumers(&mut self) {
-        let next = |stores: &mut Stores| stores.iter_mut().find_map(Store::take_late);
+        let next = |stores: &mut Stores| stores.active_mut().find_map(Store::take_late);
         while let Some(late) = next(&mut self.performer.stores) {
             if !self.name_late(&late) {
                 for shard in (0..self.handoffs.shards()).filter(|it| *it != self.config.shard) {

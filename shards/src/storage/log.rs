@@ -183,12 +183,14 @@ impl Log {
         }
         (self.position, self.made_us) = (position, (clock() / 1_000) as u32);
         let mut must_sync = self.next.is_some_and(|next| next.must_sync);
-        let mut more = stores.iter().filter(|store| store.has_changes()).count() as u16;
-        for (store, sequence) in stores.iter_mut().zip(&mut self.sequences) {
+        let mut more = stores.active().filter(|store| store.has_changes()).count() as u16;
+        let partitions = stores.partitions();
+        for (partition, store) in stores.active_partitions_mut() {
             if !store.has_changes() {
                 continue;
             }
             more -= 1;
+            let sequence = &mut self.sequences[partitions.place(partition)];
             let start = begin_entry(&mut self.gathered);
             must_sync |= store.append_changes(&mut self.gathered);
             end_entry(&mut self.gathered, start, sequence.next(more, self.made_us));

@@ -13,6 +13,7 @@
 //! | `groups_of_parts` | the groups of a spread queue after a crash |
 //! | `held`, `memory`, `idle`, `bounded` | memory and time that queues use |
 //! | `emptied` | long queues are purged and deleted over several turns |
+//! | `stores` | a turn visits only stores with work, and stores share the limits of their shard |
 //! | `storage` | a data directory returns what was stored, or says what is damaged |
 
 mod binding_memory;
@@ -33,5 +34,6 @@ mod quotas;
 mod restarts;
 mod semantics;
 mod storage;
+mod stores;
 mod support;
 mod suspects;

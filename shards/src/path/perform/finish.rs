@@ -196,7 +196,7 @@ impl Performer {
     /// Tells callers and workflows which of their messages become dead letters. Returns their
     /// number.
     pub fn send_notices(&mut self) -> usize {
-        let notices: Vec<_> = self.stores.iter_mut().flat_map(Store::take_notices).collect();
+        let notices: Vec<_> = self.stores.active_mut().flat_map(Store::take_notices).collect();
         let count = notices.len();
         for (posting, message) in notices {
             self.send(posting, Sender::DeadLetter(message));

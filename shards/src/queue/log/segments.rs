@@ -41,10 +41,10 @@ pub(in crate::queue) struct Segments {
     pub slots: Slab<Segment>,
     /// The first pooled segment of each size. Pooled segments keep their memory.
     pooled: [u32; SEGMENT_BYTES.len()],
-    surplus: Surplus,
+    pub surplus: Surplus,
     /// How many pieces of memory have gone to the allocator since [`Segments::take_freed`] last
     /// returned true.
-    freed: u32,
+    pub freed: u32,
     pub(in crate::queue) handles: Handles,
     /// The number of messages that groups need, in all logs together.
     pub live: u64,
@@ -133,7 +133,7 @@ impl Segments {
             freed += SEGMENT_BYTES[size];
         }
         self.surplus.note_freed(freed);
-        if self.shrinks_at().is_none() {
+        if self.shrinks_at().is_none() && self.surplus.is_small() {
             // A peak of memory use is over. Ask for the freed memory to be returned from the
             // allocator to the system.
             self.freed = u32::MAX;

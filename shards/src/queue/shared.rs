@@ -1,0 +1,140 @@
+//! What the stores of a shard share, so that limits and spare memory are those of the shard,
+//! however many partitions it runs.
+//!
+//! A new store counts for itself. After [`Store::join`] it counts together with the other stores of
+//! its shard. Limits apply only to requests, not to changes that a store applies, so a host of a
+//! cluster can hold the queues of a host with more shards.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use super::Store;
+use super::journal::Journal;
+use super::lease::LeasesByConsumer;
+use super::waits::HeldByAsker;
+use crate::limits::SPARE_BUFFER_BYTES_MAX;
+
+/// The sum of a quantity over the stores of a shard.
+pub(super) type Total = Rc<Cell<usize>>;
+
+/// The part that one store has in a [`Total`].
+#[derive(Debug, Default)]
+pub(super) struct Tally {
+    own: usize,
+    total: Total,
+}
+
+impl Tally {
+    /// Returns the part of this store.
+    #[inline]
+    pub fn own(&self) -> usize {
+        self.own
+    }
+
+    /// Returns the sum over all stores of the shard.
+    #[inline]
+    pub fn total(&self) -> usize {
+        self.total.get()
+    }
+
+    #[inline]
+    pub fn add(&mut self, amount: usize) {
+        self.own += amount;
+        self.total.set(self.total.get() + amount);
+    }
+
+    #[inline]
+    pub fn subtract(&mut self, amount: usize) {
+        self.own -= amount;
+        self.total.set(self.total.get() - amount);
+    }
+
+    /// Moves the part of this store to another total.
+    pub fn join(&mut self, total: &Total) {
+        self.total.set(self.total.get() - self.own);
+        total.set(total.get() + self.own);
+        self.total = total.clone();
+    }
+}
+
+impl Drop for Tally {
+    fn drop(&mut self) {
+        self.subtract(self.own);
+    }
+}
+
+/// The state that all stores of a shard refer to.
+#[derive(Default)]
+pub(super) struct Shared {
+    pub journal: Rc<Journal>,
+    pub queues: Total,
+    leases: Total,
+    leases_by_consumer: LeasesByConsumer,
+    takes: Total,
+    subscriptions: Total,
+    /// The number and the bytes of held puts, and of prepared ones.
+    held: [Total; 2],
+    prepared: [Total; 2],
+    held_by_asker: HeldByAsker,
+    abandoned_bytes: Total,
+    segment_pool_bytes: Total,
+    blob_pool_bytes: Total,
+}
+
+impl Store {
+    /// Makes the store one of the stores of a shard. No request may be waiting in it.
+    pub(super) fn join(&mut self, shard: &Shared) {
+        self.share_journal(shard.journal.clone());
+        self.catalog.count.join(&shard.queues);
+        self.leases.join(&shard.leases, &shard.leases_by_consumer);
+        self.waits.join(&shard.takes, &shard.held_by_asker);
+        self.subscriptions.count.join(&shard.subscriptions);
+        self.held_puts.join(&shard.held);
+        self.prepared.join(&shard.prepared);
+        self.segments.surplus.join(&shard.segment_pool_bytes);
+        self.segments.blobs.join(&shard.blob_pool_bytes, &shard.abandoned_bytes);
+    }
+
+    /// Exchanges the buffers that are empty between two turns.
+    fn swap_buffers(&mut self, [changes, record, dead_letter]: &mut Buffers) {
+        self.segments.changes.swap_buffer(changes);
+        std::mem::swap(&mut self.record, record);
+        std::mem::swap(&mut self.dead_letter, dead_letter);
+    }
+}
+
+/// The buffers for recorded changes, for a record and for dead letters.
+type Buffers = [Vec<u8>; 3];
+
+/// The buffers of resting stores. The next store that gets work uses the newest of them, which are
+/// probably still in the cache.
+#[derive(Default)]
+pub(super) struct SpareBuffers {
+    buffers: Vec<Buffers>,
+    bytes: usize,
+}
+
+impl SpareBuffers {
+    /// Takes the buffers of a store that has no recorded changes.
+    pub fn take_from(&mut self, store: &mut Store) {
+        let mut buffers = Buffers::default();
+        store.swap_buffers(&mut buffers);
+        let bytes = capacity(&buffers);
+        if bytes > 0 && self.bytes + bytes <= SPARE_BUFFER_BYTES_MAX {
+            self.bytes += bytes;
+            self.buffers.push(buffers);
+        }
+    }
+
+    /// Gives buffers to a store whose own ones were taken, if there are any.
+    pub fn give_to(&mut self, store: &mut Store) {
+        if let Some(mut buffers) = self.buffers.pop() {
+            self.bytes -= capacity(&buffers);
+            store.swap_buffers(&mut buffers);
+        }
+    }
+}
+
+fn capacity(buffers: &Buffers) -> usize {
+    buffers.iter().map(Vec::capacity).sum()
+}
