@@ -72,6 +72,7 @@ impl Config {
             shard_listen: shard_listen(listen, settings.shard_ports)?,
             gateway_ports: gateway_ports(settings)?,
             data: settings.data.clone(),
+            partitions: partitions(settings)?,
             cpus: settings.cpus.0.clone(),
             advertise: advertise(&settings.advertise)?,
             certificates,
@@ -165,6 +166,20 @@ fn shards(count: ShardCount) -> Result<Option<usize>, Failure> {
             format!("shards: {count} is out of range"),
             format!("write 1 to {SHARDS_MAX}, or auto"),
         )),
+    }
+}
+
+fn partitions(settings: &Settings) -> Result<Option<usize>, Failure> {
+    match settings.partitions {
+        None => Ok(None),
+        Some(count @ (0 | 257..)) => {
+            Err(Failure::usage(format!("partitions: {count} is out of range"), "write 1 to 256"))
+        }
+        Some(_) if settings.data.is_none() => Err(Failure::usage(
+            "partitions: without a data directory, each shard has one partition",
+            "add --data DIR, or leave --partitions out",
+        )),
+        Some(count) => Ok(Some(count as usize)),
     }
 }
 

@@ -65,6 +65,11 @@ pub struct Flags {
     #[serde(skip)]
     data: Option<PathBuf>,
 
+    /// Partitions of a new data directory or cluster, 1 to 256; an existing one keeps its number
+    /// [default: 256]
+    #[arg(long, value_name = "N", env = "RINGWAY_PARTITIONS", value_parser = count::<u64>)]
+    partitions: Option<u64>,
+
     /// Address for the other hosts of a cluster, usually with port 7310; see `ringway cluster`
     #[arg(long, value_name = "HOST:PORT", env = "RINGWAY_CLUSTER_LISTEN")]
     cluster_listen: Option<String>,

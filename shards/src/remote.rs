@@ -395,6 +395,9 @@ impl Inlet {
             if !self.ends.remote.contains(&self.ends.partitions.shard(partition)) {
                 return Err(UNKNOWN);
             }
+            if held != [0; 2] {
+                users.quotas.iter().for_each(|quotas| quotas.note_used(partition));
+            }
             let quotas = users.quotas.iter().flat_map(|quotas| quotas.of_partition(partition));
             let figures =
                 quotas.filter(|it| it.0 == quota).flat_map(|it| it.1.into_iter().zip(held));

@@ -38,7 +38,7 @@ pub fn findings(read: Read<'_>) -> Vec<Finding> {
 }
 
 /// A finding whose remedy counts only if it is not good.
-fn finding(
+pub fn finding(
     check: &'static str,
     found: impl ToString,
     wanted: &str,

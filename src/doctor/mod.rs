@@ -1,8 +1,10 @@
 //! `ringway doctor`: what this kernel and host allow, what is slow or blocked, and what mends it.
 
 mod host;
+mod partitions;
 
 use std::io::{self, Write};
+use std::path::PathBuf;
 
 use clap::Args;
 use comfy_table::ContentArrangement;
@@ -26,6 +28,10 @@ pub struct DoctorArguments {
         value_parser = count::<u64>)]
     connections: u64,
 
+    /// Also check that the partitions of this data directory suit the number of shards
+    #[arg(long, value_name = "DIR", env = "RINGWAY_DATA")]
+    data: Option<PathBuf>,
+
     /// Print one JSON document
     #[arg(long)]
     json: bool,
@@ -43,6 +49,8 @@ pub fn run(arguments: &DoctorArguments) -> Outcome {
     let connections = usize::try_from(arguments.connections).unwrap_or(usize::MAX);
     let mut findings = Probe::run(&ProbeOptions::new(shards, connections)).findings;
     findings.extend(host::findings(&host::read));
+    findings
+        .extend(arguments.data.iter().map(|path| partitions::check(path, shards.clamp(1, 256))));
     let text = if arguments.json {
         format!("{:#}", Value::from(findings.iter().map(document).collect::<Vec<_>>()))
     } else {

@@ -46,7 +46,7 @@ stubs[1].BalanceCluster(words.BalanceClusterRequest())
 members = wait_for(lambda members: all(member.partitions for member in members))
 print(sorted(partition for member in members for partition in member.partitions))
 stubs[0].MoveLeader(words.MoveLeaderRequest(member=members[1].address))
-members = wait_for(lambda members: len(members[1].partitions) == 16)
+members = wait_for(lambda members: len(members[1].partitions) == 256)
 print([len(member.partitions) for member in members])
 """
 RECOVER = """
@@ -76,7 +76,7 @@ def test_grpc_distributes_partitions_and_gathers_them(tmp_path: Path) -> None:
     with ExitStack() as stack:
         hosts, _ = start_hosts(stack, tmp_path, "abc")
         printed = run_with_services(CONNECT + FORM + BALANCE, tmp_path, *hosts)
-        assert printed.splitlines() == [str(list(range(16))), "[0, 16, 0]"]
+        assert printed.splitlines() == [str(list(range(256))), "[0, 256, 0]"]
 
 
 def test_grpc_recovers_a_minority_only_on_purpose(tmp_path: Path) -> None:

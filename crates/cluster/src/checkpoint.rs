@@ -11,11 +11,12 @@ use ringway_shards::queue::stores::Stores;
 use ringway_shards::queue::{Store, StoreConfig};
 use ringway_shards::storage::StorageError;
 use ringway_shards::storage::checkpoint::CheckpointWriter;
-use ringway_shards::storage::folder::{Folder, StoredFile};
+use ringway_shards::storage::folder::{Folder, StoredFile, files, last_checkpoint};
 use ringway_shards::storage::format::{EntryHeader, FILE_HEADER_BYTES};
 use ringway_shards::storage::recovery::{Progress, recover};
 use ringway_shards::storage::replicated::{CLUSTER, MEMBERS};
 use std::fs::{self, File};
+use std::path::Path;
 use std::sync::Arc;
 
 const START: u64 = FILE_HEADER_BYTES as u64;
@@ -80,6 +81,16 @@ impl Checkpoint {
             Some(read)
         })
     }
+}
+
+/// Returns the cluster of a data directory as of its last checkpoint, or `None` if the directory
+/// belongs to no cluster. A server may be using the directory.
+///
+/// # Errors
+/// See [`StorageError`].
+pub fn roster_in(directory: &Path) -> Result<Option<Roster>, StorageError> {
+    let files = files(directory, Folder::read_settings(directory)?.folder)?;
+    last_checkpoint(&files, CLUSTER).map(|it| Ok(Checkpoint::open(it.clone())?.roster)).transpose()
 }
 
 /// What the next checkpoint is made of.

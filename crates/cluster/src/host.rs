@@ -113,7 +113,9 @@ impl Host {
         let health = Arc::new(config.gateway.clone()) as _;
         let mut waiting = ports.wait(&plane, Some(&health), &Arc::default())?;
         let now_ms = clock::wall_ns() / 1_000_000;
-        let folder = Arc::new(Folder::open(&path, PARTITIONS, (now_ms, random()))?);
+        // This number counts only if the host creates a cluster. Otherwise the roster has it.
+        let partitions = plane.partitions.unwrap_or(PARTITIONS);
+        let folder = Arc::new(Folder::open(&path, partitions, (now_ms, random()))?);
         let address = ports.shared[0].address();
         let cluster_address = format!("{}:{}", config.name, listener.address().port());
         let own_name = address.ip().is_unspecified().then_some(&config.name);
@@ -244,6 +246,7 @@ fn without_queues(plane: &PlaneConfig) -> PlaneConfig {
         gateway_ports,
         shard_listen: None,
         shards: 1,
+        partitions: None,
         spin_ns: 0,
         ..plane.clone()
     }

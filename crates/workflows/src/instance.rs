@@ -1,11 +1,11 @@
 //! The state of one run of a workflow. It is stored in parts, so that a change writes only what has
 //! changed.
 
-use ringway_protocol::Rejection;
 use ringway_protocol::bytes::{Append, Reader, text};
+use ringway_protocol::{QueueId, Rejection};
 
 use crate::definition::Definition;
-use crate::task::{Task, Withdrawal};
+use crate::task::{Stored, Task, Withdrawal};
 
 /// Most messages of one step.
 pub const ITEMS_MAX: usize = 1_000;
@@ -294,9 +294,65 @@ impl Instance {
     }
 }
 
+/// Returns an encoded part of an instance with other ids for the queues of its messages. `part` is
+/// the number of the part.
+///
+/// # Errors
+/// The part is not valid.
+pub fn replace_queues(
+    part: u64,
+    bytes: &[u8],
+    new_id: impl Fn(QueueId) -> QueueId,
+) -> Result<Vec<u8>, Rejection> {
+    let (mut reader, mut out) = (Reader::new(bytes), Vec::with_capacity(bytes.len()));
+    let replace = |message: Stored| Stored { queue: new_id(message.queue), ..message };
+    match Part::from_number(part).ok_or(UNFIT)? {
+        Part::Head | Part::Input => out.extend_from_slice(bytes),
+        Part::Step(_) => {
+            out.u64s([reader.u64()?]);
+            out.u32s([reader.u32()?, reader.u32()?]);
+            while !reader.is_empty() {
+                let withdrawal = Withdrawal::decode(&mut reader)?;
+                Withdrawal { message: withdrawal.message.map(replace), ..withdrawal }
+                    .encode(&mut out);
+            }
+        }
+        Part::Task(..) => {
+            let mut task = Task::decode(&mut reader)?;
+            if let Some(message) = task.message() {
+                task.note_sent(Some(replace(message)));
+            }
+            task.encode(&mut out);
+        }
+    }
+    Ok(out)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn tasks_and_withdrawals_get_other_queues() {
+        let instance = |queue| {
+            let message = Some(Stored { queue: QueueId(queue), sequence: 7 });
+            let mut tasks = vec![Task::new(1, 5); 3];
+            tasks[0].note_sent(message);
+            tasks[1].end(crate::task::Progress::Done, &[1; 16]);
+            tasks[2].begin_wait((1, 0));
+            let step = StepState { stage: Stage::Running, since_ms: 9, tasks };
+            let withdrawals = [message, None].map(|it| Withdrawal::new((0, 1), 2, it)).into();
+            Instance { steps: [step].into(), withdrawals, ..Instance::unknown() }
+        };
+        let (before, mut after) = (instance(1), Instance::unknown());
+        for part in before.parts() {
+            let mut bytes = Vec::new();
+            before.encode(part, &mut bytes);
+            let bytes = replace_queues(part.number(), &bytes, |old| QueueId(old.0 + 1));
+            after.set(part, &bytes.unwrap()).unwrap();
+        }
+        assert_eq!(after, instance(2));
+    }
 
     #[test]
     fn every_part_has_its_number() {

@@ -47,6 +47,8 @@ pub use advance::Now;
 #[cfg(feature = "engine")]
 pub use definition::{DEFINITION_BYTES_MAX, Definition};
 #[cfg(feature = "engine")]
+pub use instance::replace_queues;
+#[cfg(feature = "engine")]
 pub use messages::fingerprint;
 #[cfg(feature = "engine")]
 pub use task::{Stored, Trouble};

@@ -22,6 +22,7 @@ use super::operations::{Begun, Operations, Runner, begins_here};
 use super::perform::{Asker, Performed, Performer, TOO_MUCH, download_bytes, promised_bytes};
 use crate::limits::{OUTBOUND_BYTES_MAX, WAIT_BYTES_MAX};
 use crate::origin::Origin;
+use crate::queue::listing;
 use crate::queue::partitions::Partitions;
 use crate::queue::{TokenBucket, Wanted};
 
@@ -357,7 +358,7 @@ fn owner(frame: Frame<'_>, here: usize, partitions: Partitions) -> Result<Owner,
             None => return Ok(Owner::Shard(here)),
         },
         (Some(Kind::Stat), Some(id)) if id != 0 => QueueId(id).partition(),
-        (Some(Kind::List), Some(cursor)) => (cursor >> 32) as usize,
+        (Some(Kind::List), Some(cursor)) => listing::partition_of(cursor),
         (Some(Kind::Open), _) => named(frame.body)?,
         (Some(Kind::Declare), _) => match frame.body.get(4 + OPTIONS_BYTES..) {
             Some(name) => named(name)?,

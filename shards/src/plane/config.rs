@@ -39,7 +39,7 @@ pub struct PlaneConfig {
     /// its partition, and each shard runs some of them.
     pub partitions: Option<usize>,
     /// The directory in which queues are stored; `None` to keep them in memory only. A new one gets
-    /// 16 partitions, or as many as `partitions` says. Later this number cannot be changed.
+    /// 256 partitions, or as many as `partitions` says. An existing one keeps its number.
     pub data: Option<PathBuf>,
     /// The CPUs to pin them to, in turn; empty for all allowed ones, one per physical core first.
     pub cpus: Vec<usize>,

@@ -22,9 +22,9 @@ use crate::storage::replicated::CLUSTER;
 
 pub use crate::shard::{Begin, Destination, Known, Restored};
 
-/// Partitions of a new data directory: enough for as many shards, and few enough that each has many
-/// changes to write together.
-pub const PARTITIONS: usize = 16;
+/// Partitions of a new data directory or cluster: as many as ids can name. Partitions without work
+/// cost nothing, and with fewer of them, some numbers of shards up to 16 get uneven shares.
+pub const PARTITIONS: usize = 256;
 
 /// An open data directory whose queues are not restored yet.
 pub struct Data {
@@ -54,6 +54,14 @@ impl Data {
         let partitions = config.partitions.unwrap_or(PARTITIONS);
         let now_ms = clock::wall_ns() / 1_000_000;
         let folder = Folder::open(path, partitions, (now_ms, random()))?;
+        if config.partitions.is_some_and(|wanted| wanted != folder.partitions()) {
+            let (path, count) = (path.display(), folder.partitions());
+            log::warn!(
+                "{path} keeps its {count} partitions, since --partitions applies to a new \
+                directory: to change them, stop the server and run \
+                `ringway data repartition {path} --partitions {partitions}`"
+            );
+        }
         config.partitions = Some(folder.partitions());
         config.seed = folder.seed();
         config.defaults.level = Level::Durable;

@@ -10,6 +10,7 @@
 //! where messages are in memory. Waiting consumers, subscriptions, held puts and figures are not
 //! recorded either.
 
+pub(super) mod repartition;
 mod replay;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -756,7 +756,7 @@ impl Store {
         if is_same {
             return;
         }
-        let shard = usize::from(self.catalog.shard());
+        let shard = self.uses.first_partition.unwrap_or(self.catalog.shard().into());
         let mut ledger = Box::new(Ledger { quotas, shard, changed: Vec::new() });
         for queue in self.catalog.iter_mut() {
             // The queue's usage is not published under the new quotas yet.

@@ -36,7 +36,7 @@ pub(super) fn number(id: u64) -> u64 {
 }
 
 /// Returns the id with this number.
-fn id_of(shard: u8, number: u64) -> u64 {
+pub(super) fn id_of(shard: u8, number: u64) -> u64 {
     (number >> LOWER_BITS) << 32 | u64::from(shard) << LOWER_BITS | number & LOWER
 }
 

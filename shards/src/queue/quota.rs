@@ -2,8 +2,8 @@
 //! methods of the store for both are in `declare`.
 //!
 //! Quotas limit how many messages and bytes all queues with a common name prefix hold together, on
-//! all shards of a plane. Each partition publishes the usage of its own queues, in figures that
-//! only its shard writes. A put adds up the figures of all partitions. So a quota is exact with one
+//! all shards of a plane. Each shard publishes the usage of its queues under the number of its
+//! first partition. A put adds up the figures of all shards. So a quota is exact with one
 //! partition. With several partitions, it may be exceeded by the messages that they accept within
 //! the same turn. A quota counts the same messages and bytes as the limits of each queue. Users can
 //! have such a limit for the queues to which they may put, so the quotas change when the users do.
@@ -15,6 +15,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use ringway_protocol::{Code, QueueId, QueueName, Rejection};
 use xxhash_rust::xxh3::xxh3_64;
@@ -72,8 +73,8 @@ impl Scope {
     }
 }
 
-/// The usage of one quota by the queues of one partition. Only the partition's shard writes it, so
-/// it has a cache line of its own.
+/// The usage of one quota by the queues of one shard. Only that shard writes it, so it has
+/// a cache line of its own.
 #[derive(Debug, Default)]
 #[repr(align(64))]
 struct Usage {
@@ -113,6 +114,8 @@ pub struct Quotas {
     names: Arc<[u64]>,
     /// The usage, indexed by partition and then by quota.
     usage: Arc<[Box<[Usage]>]>,
+    /// The partitions from this one on have never had any usage.
+    used: Arc<AtomicUsize>,
 }
 
 impl Quotas {
@@ -140,7 +143,7 @@ impl Quotas {
         }
         let usage = (0..shards).map(|_| rules.iter().map(|_| Usage::default()).collect()).collect();
         let names = rules.iter().map(|rule| xxh3_64(format!("{rule:?}").as_bytes())).collect();
-        Ok(Self { rules: rules.into(), names, usage })
+        Ok(Self { rules: rules.into(), names, usage, used: Arc::default() })
     }
 
     /// Returns these quotas together with the quotas of users. Each entry of `users` says how many
@@ -172,6 +175,13 @@ impl Quotas {
     ) -> impl Iterator<Item = (u64, [&Figure; 2])> {
         let usage = self.usage.get(partition).into_iter().flatten();
         self.names.iter().zip(usage).map(|(name, it)| (*name, [&it.messages, &it.bytes]))
+    }
+
+    /// Makes the usage of a partition count from now on.
+    pub(crate) fn note_used(&self, partition: usize) {
+        if self.used.load(Relaxed) <= partition {
+            self.used.fetch_max(partition + 1, Relaxed);
+        }
     }
 
     /// Returns true if there is no quota.
@@ -207,7 +217,7 @@ impl Quotas {
 
     /// Returns the messages and bytes that all partitions hold under a quota.
     fn held(&self, index: usize) -> (u64, u64) {
-        self.usage.iter().fold((0, 0), |(messages, bytes), shard| {
+        self.usage.iter().take(self.used.load(Relaxed)).fold((0, 0), |(messages, bytes), shard| {
             let usage = &shard[index];
             (messages + usage.messages.get(), bytes + usage.bytes.get())
         })
@@ -218,6 +228,7 @@ impl Quotas {
 #[derive(Debug)]
 pub(super) struct Ledger {
     pub(super) quotas: Quotas,
+    /// The partition under which the usage is published.
     pub(super) shard: usize,
     /// Queues whose published figures may be out of date.
     pub(super) changed: Vec<QueueId>,
@@ -254,6 +265,7 @@ impl Ledger {
         let bits = queue.quotas;
         let before = std::mem::replace(&mut queue.rare().published, held);
         for index in (0..QUOTAS_MAX).filter(|index| bits >> index & 1 == 1) {
+            self.quotas.note_used(self.shard);
             let usage = &self.quotas.usage[self.shard][index];
             usage.messages.set(usage.messages.get() + held.0 - before.0);
             usage.bytes.set(usage.bytes.get() + held.1 - before.1);
@@ -271,6 +283,8 @@ pub(super) struct Uses {
     pub(super) deleted: VecDeque<QueueId>,
     /// Publishes the usage of queues, if the plane has quotas.
     pub ledger: Option<Box<Ledger>>,
+    /// The first partition of the shard, if the store has joined one.
+    pub first_partition: Option<usize>,
 }
 
 impl Uses {

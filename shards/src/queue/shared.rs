@@ -67,6 +67,8 @@ impl Drop for Tally {
 #[derive(Default)]
 pub(super) struct Shared {
     pub journal: Rc<Journal>,
+    /// The partition under which the stores publish their usage of quotas.
+    pub first_partition: Option<usize>,
     pub queues: Total,
     leases: Total,
     leases_by_consumer: LeasesByConsumer,
@@ -82,9 +84,13 @@ pub(super) struct Shared {
 }
 
 impl Store {
-    /// Makes the store one of the stores of a shard. No request may be waiting in it.
+    /// Makes the store one of the stores of a shard. It must not have served requests yet.
     pub(super) fn join(&mut self, shard: &Shared) {
         self.share_journal(shard.journal.clone());
+        self.uses.first_partition = shard.first_partition;
+        if let Some((ledger, first)) = self.uses.ledger.as_mut().zip(shard.first_partition) {
+            ledger.shard = first;
+        }
         self.catalog.count.join(&shard.queues);
         self.leases.join(&shard.leases, &shard.leases_by_consumer);
         self.waits.join(&shard.takes, &shard.held_by_asker);

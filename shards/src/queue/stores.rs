@@ -71,7 +71,8 @@ impl Stores {
     /// Creates the stores of a shard, without queues. The limits in `config` apply to all stores
     /// together, and its partition number is ignored.
     pub fn new(partitions: Partitions, shard: usize, config: StoreConfig) -> Self {
-        let (numbers, shared) = (Vec::from_iter(partitions.of_shard(shard)), Shared::default());
+        let (numbers, mut shared) = (Vec::from_iter(partitions.of_shard(shard)), Shared::default());
+        shared.first_partition = numbers.first().copied();
         let make = |partition: usize| {
             let mut store = Store::new(StoreConfig { partition: partition as u8, ..config });
             store.join(&shared);
@@ -138,12 +139,18 @@ impl Stores {
     /// Returns the store of a queue of this shard, to read it.
     #[inline]
     pub fn get(&self, queue: QueueId) -> &Store {
-        &self.stores[self.place(queue.partition())]
+        self.get_at(queue.partition())
+    }
+
+    /// Returns the store of a partition of this shard, to read it.
+    #[inline]
+    pub fn get_at(&self, partition: usize) -> &Store {
+        &self.stores[self.place(partition)]
     }
 
     /// Returns the id of the queue with this name, if it is on this shard.
     pub fn open(&self, name: &str) -> Result<QueueId, Rejection> {
-        self.stores[self.place(self.partitions.named(name))].open(name)
+        self.get_at(self.partitions.named(name)).open(name)
     }
 
     /// Returns the store that creates ids which belong to the shard instead of a queue.

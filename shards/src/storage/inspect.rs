@@ -357,6 +357,8 @@ impl Snapshot {
         let mut stores: Vec<_> = (0..self.settings.shards).map(new).collect();
         report.add(replica.replay(|partition, changes| {
             let unknown = Rejection::malformed("the entry names an unknown partition");
+            // A host that has joined can have more partitions than its settings say.
+            stores.extend((stores.len() as u16..=partition.min(u8::MAX.into())).map(new));
             let (store, entries) = stores.get_mut(usize::from(partition)).ok_or(unknown)?;
             *entries += 1;
             store.apply(changes)

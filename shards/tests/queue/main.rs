@@ -14,6 +14,7 @@
 //! | `held`, `memory`, `idle`, `bounded` | memory and time that queues use |
 //! | `emptied` | long queues are purged and deleted over several turns |
 //! | `stores` | a turn visits only stores with work, and stores share the limits of their shard |
+//! | `repartition` | queues are intact after a change of the number of partitions |
 //! | `storage` | a data directory returns what was stored, or says what is damaged |
 
 mod binding_memory;
@@ -31,6 +32,7 @@ mod memory;
 mod model;
 mod push;
 mod quotas;
+mod repartition;
 mod restarts;
 mod semantics;
 mod storage;

@@ -1,13 +1,15 @@
 //! A shard with many partitions visits only the stores that have work, and its stores share its
 //! limits and its spare memory.
 
+use std::collections::BTreeSet;
+
 use ringway_protocol::request::{Put, Take};
 use ringway_protocol::{Code, FullPolicy, GroupId, LeaseId, Level, QueueId, QueueOptions, Records};
 use ringway_shards::limits::{HELD_BYTES_PER_ASKER_MAX, POOL_KEPT_BYTES, SPARE_BUFFER_BYTES_MAX};
 use ringway_shards::origin::Origin;
 use ringway_shards::queue::partitions::Partitions;
 use ringway_shards::queue::stores::Stores;
-use ringway_shards::queue::{Answer, Store, StoreConfig, Stored, Taken};
+use ringway_shards::queue::{Answer, Quota, Quotas, Store, StoreConfig, Stored, Taken, listing};
 
 use crate::support::{at, put, record_of, settle};
 
@@ -45,6 +47,7 @@ impl Shard {
         let answers = std::iter::from_fn(next).collect();
         for store in self.stores.active_mut() {
             store.take_late();
+            store.publish_usage();
             store.append_changes(&mut Vec::new());
         }
         answers
@@ -88,10 +91,13 @@ impl Shard {
 }
 
 fn empty(partitions: Partitions) -> Stores {
+    Stores::new(partitions, 0, config())
+}
+
+fn config() -> StoreConfig {
     let defaults = QueueOptions { level: Level::Durable, ..QueueOptions::default() };
     let (queues_max, leases_max, waits_max) = (PARTITIONS + 2, LIMIT, LIMIT);
-    let config = StoreConfig { partition: 0, defaults, queues_max, leases_max, waits_max, seed: 1 };
-    Stores::new(partitions, 0, config)
+    StoreConfig { partition: 0, defaults, queues_max, leases_max, waits_max, seed: 1 }
 }
 
 #[test]
@@ -211,4 +217,70 @@ fn resting_stores_keep_no_memory_of_their_own() {
     });
     let most = POOL_KEPT_BYTES + SPARE_BUFFER_BYTES_MAX + PARTITIONS * (16 << 10);
     assert!(kept.bytes_current <= most as i64, "{} bytes are kept", kept.bytes_current);
+}
+
+#[test]
+fn the_partitions_of_a_new_directory_are_even_on_up_to_16_shards() {
+    let names = Vec::from_iter((0..2_400).map(|number| format!("queue-{number}")));
+    for shards in 1..=16 {
+        let partitions = Partitions::new(ringway_shards::plane::data::PARTITIONS, shards);
+        let mut queues = vec![0; shards];
+        names.iter().for_each(|name| queues[partitions.shard(partitions.named(name))] += 1);
+        let busiest = queues.iter().max().unwrap();
+        assert!(100 * names.len() >= 85 * shards * busiest, "{queues:?}");
+    }
+}
+
+#[test]
+fn a_listing_needs_one_page_for_each_shard_and_survives_a_change_of_their_number() {
+    let plane = |shards: usize| -> Vec<Stores> {
+        let partitions = Partitions::new(20, shards);
+        let of_shard = |shard| {
+            let mut stores = Stores::new(partitions, shard, config());
+            for partition in partitions.of_shard(shard) {
+                stores.at(partition).declare(&format!("a{partition}"), None).unwrap();
+                stores.at(partition).declare(&format!("b{partition}"), None).unwrap();
+            }
+            stores
+        };
+        (0..shards).map(of_shard).collect()
+    };
+    for (first, later, limit, expected) in [
+        (1, 1, 100, Some(1)),
+        (3, 3, 100, Some(3)),
+        (25, 25, 100, Some(20)),
+        (3, 3, 1, None),
+        (3, 7, 3, None),
+        (7, 1, 3, None),
+    ] {
+        let (planes, mut names) = ([plane(first), plane(later)], Vec::new());
+        let (mut cursor, mut pages) = (0, 0);
+        while cursor != 0 || pages == 0 {
+            let (plane, before) = (&planes[pages.min(1)], names.len());
+            let stores = &plane[listing::partition_of(cursor) % plane.len()];
+            cursor = listing::page(stores, (cursor, limit), "", &mut |entry| {
+                names.push(entry.name.to_owned());
+            });
+            assert!(names.len() - before <= limit as usize);
+            pages += 1;
+        }
+        assert_eq!((names.len(), BTreeSet::from_iter(&names).len()), (40, 40));
+        assert!(expected.is_none_or(|expected| pages == expected), "{pages} pages");
+    }
+}
+
+#[test]
+fn a_quota_counts_the_queues_of_all_partitions() {
+    let mut shard = Shard::new();
+    let quota = Quota { prefix: "jobs".to_owned(), messages_max: 2, bytes_max: 0 };
+    shard.stores.set_quotas(&Quotas::new(&[quota], PARTITIONS).unwrap());
+    [40, 95].into_iter().for_each(|partition| shard.put(partition, 10));
+    shard.rest();
+    let (record, queue) = (record_of(b"a job"), shard.queues[7]);
+    let refused = put(shard.stores.at(7), queue, Records::parse(&record, 1).unwrap(), at(0));
+    assert_eq!(refused.map_err(|why| why.code), Err(Code::QuotaExceeded));
+    let lease = shard.take(95).unwrap();
+    shard.ack(95, lease);
+    shard.rest();
+    shard.put(7, 10);
 }

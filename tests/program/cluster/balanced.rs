@@ -4,6 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use ringway_client::{Client, Code, NewMessage, Options, QueueOptions, TakeOptions};
+use ringway_shards::plane::data::PARTITIONS;
 use serde_json::Value;
 
 use super::{Cluster, curl, until};
@@ -31,9 +32,10 @@ impl Cluster {
     fn names(&self, host: usize, prefix: &str) -> impl Iterator<Item = String> + use<> {
         let (partitions, prefix) = (self.partitions(host, host), prefix.to_owned());
         assert!(!partitions.is_empty(), "host {host} leads nothing");
+        let count = self.client_of(host).welcome().expect("it greets").partitions.len();
         let names = (0..).map(move |number| format!("{prefix}{number}"));
         names.filter(move |name| {
-            partitions.contains(&ringway_protocol::name::partition_of(name, 16))
+            partitions.contains(&ringway_protocol::name::partition_of(name, count))
         })
     }
 
@@ -54,12 +56,12 @@ fn partitions_are_distributed_and_gathered_again() {
     let last_column = |text: String| -> Vec<String> {
         text.lines().map(|line| line.rsplit('\t').next().unwrap_or_default().to_owned()).collect()
     };
-    assert_eq!(last_column(cluster.ask(1, "ls").well()), ["0-15", "-", "-"]);
+    assert_eq!(last_column(cluster.ask(1, "ls").well()), ["0-255", "-", "-"]);
     cluster.ask(1, "balance").well();
     let shares = [0, 1, 2].map(|host| cluster.partitions(host, 2));
     let mut all = shares.concat();
     all.sort_unstable();
-    assert_eq!(all, (0..16).collect::<Vec<_>>());
+    assert_eq!(all, (0..PARTITIONS).collect::<Vec<_>>());
     assert!(shares[0].len() < shares[2].len(), "more shards get more partitions: {shares:?}");
 
     let names = [0, 1, 2].map(|host| cluster.name(host, "jobs"));
@@ -76,7 +78,7 @@ fn partitions_are_distributed_and_gathered_again() {
     });
 
     let listed = cluster.ask(1, &format!("lead {}", cluster.ip(2))).well();
-    assert_eq!(last_column(listed), ["-", "-", "0-15"]);
+    assert_eq!(last_column(listed), ["-", "-", "0-255"]);
     assert_eq!(cluster.server(0).queue(&["ls"]).well().matches("\t3\t0\n").count(), 3);
 }
 
@@ -114,7 +116,7 @@ fn five_hosts_continue_without_two() {
         more();
         until("the other three lead all partitions", || {
             let shares = rest.map(|host| cluster.partitions(host, rest[0]).len());
-            !shares.contains(&0) && shares.iter().sum::<usize>() == 16
+            !shares.contains(&0) && shares.iter().sum::<usize>() == PARTITIONS
         });
     });
 }
@@ -130,7 +132,7 @@ fn hosts_join_and_leave_under_load() {
         more();
         cluster.ask(2, &format!("leave {}", cluster.ip(2))).well();
         more();
-        assert_eq!([1, 3, 4].map(|host| cluster.partitions(host, 1)).concat().len(), 16);
+        assert_eq!([1, 3, 4].map(|host| cluster.partitions(host, 1)).concat().len(), PARTITIONS);
     });
 }
 
@@ -199,7 +201,7 @@ fn quotas_and_renames_count_on_all_hosts() {
         clients[1].purge(second).is_ok() && code == Some(Code::QuotaExceeded)
     });
 
-    let partition = |name: &String| ringway_protocol::name::partition_of(name, 16);
+    let partition = |name: &String| ringway_protocol::name::partition_of(name, PARTITIONS);
     let old = cluster.name(0, "old");
     let new = cluster.names(0, "new").find(|new| partition(new) == partition(&old));
     let url = format!("http://{}:7311/v1/queues/{old}/messages", cluster.ip(1));
@@ -243,7 +245,8 @@ fn a_user_has_its_own_permissions_on_another_host() {
 
 #[test]
 fn a_client_learns_which_shards_lead_now() {
-    let mut cluster = Cluster::balanced(3, &[]);
+    // With 16 partitions, a third of those of the second host will move to the first.
+    let mut cluster = Cluster::balanced(3, &["--partitions=16"]);
     // The client looks after its connections eight times within this time.
     let options = Options { idle_timeout: Duration::from_secs(8), ..Options::default() };
     let client = Client::new(&cluster.address(), &options);

@@ -6,6 +6,7 @@ mod balanced;
 mod failover;
 mod forming;
 mod members;
+mod partitions;
 mod security;
 mod splits;
 mod traces;

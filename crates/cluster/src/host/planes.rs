@@ -138,7 +138,15 @@ impl Planes {
     fn restore(&self, checkpoint: &Checkpoint) -> Result<Standby, StartError> {
         let roster = &checkpoint.roster;
         let (partitions, seed) = (Some(roster.partitions as usize), roster.seed);
-        let config = PlaneConfig { partitions, seed, ..self.current().config.clone() };
+        let config = self.current().config.clone();
+        if let Some(wanted) = config.partitions.filter(|wanted| Some(*wanted) != partitions) {
+            let count = roster.partitions;
+            log::warn!(
+                "this host uses the {count} partitions of its cluster: --partitions {wanted} \
+                applies only to a new cluster on a new directory"
+            );
+        }
+        let config = PlaneConfig { partitions, seed, ..config };
         let standby =
             Standby::start(&config, self.ports.duplicate()?, (&self.folder, roster.created_ms))?;
         for section in checkpoint.sections() {

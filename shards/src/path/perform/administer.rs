@@ -24,7 +24,7 @@ use crate::limits::{POOL_REPORT_MS, POOL_REPORTS_MAX};
 use crate::origin::{Origin, UserId};
 use crate::path::operations::spread::spread_over;
 use crate::path::reply as write;
-use crate::queue::{Posting, QUEUE_HEADER, Return, named_queue};
+use crate::queue::{Posting, QUEUE_HEADER, Return, listing, named_queue};
 use crate::world::Outgoing;
 
 const SECOND_GREETING: Rejection =
@@ -309,9 +309,8 @@ impl Performer {
         reply::bindings(out, ids, next, entries);
     }
 
-    /// Writes a page of the queues in one partition that the user may see. After its last queue,
-    /// the cursor continues with the next partition. Internal queues need a prefix that asks for
-    /// them.
+    /// Writes a page of the queues of this shard that the user may see. Internal queues need a
+    /// prefix that asks for them.
     fn list(&mut self, asker: Asker, (cursor, limit): (u64, u32), prefix: &str, out: &mut Vec<u8>) {
         let Origin { identity, stream, request, .. } = asker.origin;
         let header = Header::reply(Kind::List, Code::Ok, stream, request);
@@ -320,7 +319,7 @@ impl Performer {
             let start = out.len();
             out.extend_from_slice(&[0; 12]);
             let mut count = 0u32;
-            let (spreads, partitions) = (&self.spreads, self.stores.partitions());
+            let spreads = &self.spreads;
             let mut visit = |entry: ListEntry<'_>| {
                 let is_wanted = !is_internal(entry.name) || prefix.starts_with("ringway-");
                 if !is_wanted || !gate.shows(identity.user, entry.name) {
@@ -331,23 +330,11 @@ impl Performer {
                 ListEntry { queue, ..entry }.encode(out);
                 count += 1;
             };
-            let partition = (cursor >> 32) as usize;
-            let store = self.stores.at(partition);
-            let next = match store.list(cursor as u32, limit, prefix, &mut visit) {
-                Some(slot) => list_cursor(partition, slot),
-                None if partitions.has(partition + 1) => list_cursor(partition + 1, 0),
-                None => 0,
-            };
+            let next = listing::page(&self.stores, (cursor, limit), prefix, &mut visit);
             out[start..start + 8].copy_from_slice(&next.to_le_bytes());
             out[start + 8..start + 12].copy_from_slice(&count.to_le_bytes());
         });
     }
-}
-
-/// Returns the cursor of a listing: the partition in the upper 32 bits, and the position in it in
-/// the lower ones. In a request, 0 is the start of the first partition. In a reply, 0 is the end.
-pub fn list_cursor(partition: usize, slot: u32) -> u64 {
-    (partition as u64) << 32 | u64::from(slot)
 }
 
 /// Shows messages without taking them, and removes single messages.
