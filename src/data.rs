@@ -1,4 +1,4 @@
-//! `ringway data`: lists, checks and copies a data directory, also while a server uses it.
+//! `ringway data`: lists, checks, copies and converts a data directory.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -7,8 +7,9 @@ use std::time::SystemTime;
 use clap::{Args, Subcommand};
 use ringway_shards::machine::probe;
 use ringway_shards::storage::StorageError;
-use ringway_shards::storage::format::FileKind;
+use ringway_shards::storage::format::{ALL, FileKind};
 use ringway_shards::storage::inspect::{Damage, OpenFile, Report, Snapshot};
+use ringway_shards::storage::repartition::repartition;
 use ringway_shards::storage::replicated::CLUSTER;
 use serde_json::{Value, json};
 
@@ -25,7 +26,7 @@ Examples:
   ringway data check queues                  reads every byte
   ringway data backup queues queues-backup   copies it; serve the copy with --data queues-backup
 
-All of them work while a server uses the directory.
+These work while a server uses the directory.
 Exit codes: 0 done; 1 it failed, or something is damaged; 2 wrong usage.";
 
 #[derive(Args)]
@@ -41,7 +42,7 @@ pub struct DataArguments {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// List the log files and checkpoints with their sizes and ages
+    /// List the files with their sizes and ages
     Ls {
         /// The directory of `ringway serve --data`
         #[arg(value_name = "DIR")]
@@ -61,6 +62,15 @@ enum Verb {
         /// Where the copy goes: an empty directory, or one that does not exist
         target: PathBuf,
     },
+    /// Change the number of partitions of a stopped server's directory
+    Repartition {
+        /// The directory of `ringway serve --data`; its disk needs room for a copy of the messages
+        #[arg(value_name = "DIR")]
+        directory: PathBuf,
+        /// The new number, 1 to 256
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
+        partitions: u16,
+    },
 }
 
 /// Carries out one verb.
@@ -72,6 +82,7 @@ pub fn run(arguments: &DataArguments) -> Outcome {
         Verb::Ls { directory } => list(directory, json),
         Verb::Check { directory } => check(directory, json),
         Verb::Backup { directory, target } => back_up(directory, target, json),
+        Verb::Repartition { directory, partitions } => convert(directory, *partitions, json),
     };
     outcome.unwrap_or_else(|failure| {
         if json {
@@ -143,6 +154,8 @@ fn list(directory: &Path, json: bool) -> Printed {
             let (kind, header) = (owner(file), file.stored.header);
             let of = if header.owner == CLUSTER {
                 "cluster".to_owned()
+            } else if header.owner == ALL {
+                "all".to_owned()
             } else {
                 format!("{kind} {}", header.owner)
             };
@@ -168,14 +181,14 @@ fn name(file: &OpenFile) -> String {
 
 /// What the number of the owner counts.
 fn owner(file: &OpenFile) -> &'static str {
-    if file.stored.header.kind == FileKind::Checkpoint { "partition" } else { "shard" }
+    if file.stored.header.kind == FileKind::Log { "shard" } else { "partition" }
 }
 
 fn file_document(file: &OpenFile) -> Value {
     let header = file.stored.header;
     json!({
         "file": name(file),
-        (owner(file)): (header.owner != CLUSTER).then_some(header.owner),
+        (owner(file)): (![CLUSTER, ALL].contains(&header.owner)).then_some(header.owner),
         "number": header.number,
         "entries": file.entries(),
         "used_bytes": file.end,
@@ -262,6 +275,23 @@ fn back_up(directory: &Path, target: &Path, json: bool) -> Printed {
         print_document(&report_document(&report))?;
     } else {
         print(format!("copied to {}: {}", target.display(), report_text(&report)).as_bytes())?;
+    }
+    let places = several(report.damages.len() as u64, "damaged place");
+    let remedy = "the original has the same damage; the copy has all other messages";
+    Ok(report.damages.first().map_or(Ok(()), |_| Err(Failure::failed(places, remedy))))
+}
+
+fn convert(directory: &Path, partitions: u16, json: bool) -> Printed {
+    drop(open(directory)?);
+    let before = repartition(directory, partitions.into()).map_err(|error| match error {
+        StorageError::InUse(_) => Failure::failed(error, "stop the server first"),
+        _ => failure(error, "the command has lost nothing, and can be repeated"),
+    })?;
+    if json {
+        print_document(&json!({ "partitions": partitions, "partitions_before": before }))?;
+    } else {
+        let now = several(partitions.into(), "partition");
+        print(format!("{} has {now}; it had {before}\n", directory.display()).as_bytes())?;
     }
     Ok(Ok(()))
 }

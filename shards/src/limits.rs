@@ -57,9 +57,36 @@ pub const LARGE_BUFFERS: u16 = 4;
 /// Bytes of a log file. Each shard has two that are ready, so that the second one is a reserve when
 /// the disk is full. Smaller files would have to be created more often.
 pub const LOG_FILE_BYTES: u64 = 64 << 20;
-/// Bytes of full log files after which they become checkpoints. More would make a start longer, and
-/// less would write the same messages more often.
-pub const CHECKPOINT_BYTES: u64 = 512 << 20;
+/// Bytes of full log files after which a checkpoint is written. More would make a start longer, and
+/// less would write the same state more often.
+pub const CHECKPOINT_BYTES: u64 = 256 << 20;
+/// After a large checkpoint, the full log files may have this multiple of its bytes instead.
+pub const LOG_BYTES_PER_CHECKPOINT_BYTE: u64 = 8;
+/// Milliseconds after a checkpoint before another one is written only to free files.
+pub const IDLE_CHECKPOINT_MS: u64 = 5_000;
+/// Bytes that such checkpoints write in a second at most.
+pub const CHECKPOINT_RATE_BYTES: u64 = 2 << 20;
+/// Bytes of payloads that have one checksum. They are read together, and damage takes all of them.
+pub const EXTENT_BYTES: usize = 64 << 10;
+/// The same for scheduled messages, which are read in the order in which they become due.
+pub const SCHEDULED_EXTENT_BYTES: usize = 4 << 10;
+/// Bytes of old payloads that are verified each half second.
+pub const VERIFIED_PER_STEP_BYTES: u64 = 4 << 20;
+/// The payloads of stored queues may use this fraction of the memory budget.
+pub const CACHE_DIVISOR: u64 = 4;
+/// Bytes of such payloads that a shard keeps at most. Memory that is used again needs no page
+/// faults, and the operating system caches the files as well.
+pub const CACHE_BYTES_MAX: u64 = 256 << 20;
+/// Bytes of such payloads that a shard keeps even if memory is short.
+pub const CACHE_BYTES_MIN: u64 = 4 << 20;
+/// Segments and blobs that a turn considers for eviction, which takes up to 100 us for each.
+pub const EVICTED_PER_TURN_MAX: usize = 4;
+/// Segments after that of a consumer which are loaded before it needs them.
+pub const READ_AHEAD_SEGMENTS: usize = 4;
+/// Segments, blobs and instances that a shard loads at the same time.
+pub const LOADS_MAX: usize = 8;
+/// Reads in flight for each of them. Only scattered payloads need more than one.
+pub const READS_PER_LOAD_MAX: usize = 16;
 /// Bytes of a checkpoint or of a new log file that are synced at once. A sync of a log can wait for
 /// as many: 5 ms on a disk that writes 400 MB/s.
 pub const SYNC_STEP_BYTES: usize = 2 << 20;
@@ -288,14 +315,6 @@ pub const SHED_GROWTH_PERCENT: u64 = 80;
 pub const SHED_PUTS_PERCENT: u64 = 90;
 /// Usage in percent of the memory budget at which new connections are refused.
 pub const SHED_CONNECTIONS_PERCENT: u64 = 95;
-/// Usage in percent of the memory budget at which new memory for messages is taken from files in
-/// the data directory.
-pub const MEMORY_IN_FILES_PERCENT: u64 = 60;
-/// Bytes of such a file. Each of them is one of the 65,530 mappings that Linux allows a process.
-pub const MEMORY_FILE_BYTES: usize = 64 << 20;
-/// Bytes of the disk that such files leave to the logs. Without room for a log file, puts would be
-/// refused.
-pub const ROOM_FOR_LOGS_BYTES: u64 = 2 * LOG_FILE_BYTES;
 /// How far usage has to fall below each of these limits, in percent, before the requests are
 /// accepted again.
 pub const SHED_AGAIN_PERCENT: u64 = 3;
@@ -392,8 +411,7 @@ const _: () = assert!(
     "pools shrink, and a call frees the largest segment"
 );
 const _: () = assert!(
-    MEMORY_IN_FILES_PERCENT < SHED_GROWTH_PERCENT - SHED_AGAIN_PERCENT
-        && SHED_GROWTH_PERCENT < SHED_PUTS_PERCENT
+    SHED_GROWTH_PERCENT < SHED_PUTS_PERCENT
         && SHED_PUTS_PERCENT < SHED_CONNECTIONS_PERCENT
         && SHED_CONNECTIONS_PERCENT < 100,
     "more and more is refused before the budget is used up"

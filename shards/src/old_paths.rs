@@ -47,7 +47,7 @@ pub mod path {
 
 pub mod storage {
     pub mod checkpoint_writer {
-        pub use crate::storage::checkpoint::CheckpointWriter;
+        pub use crate::storage::writer::CheckpointWriter;
     }
 
     pub mod log_file {

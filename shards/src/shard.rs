@@ -8,6 +8,7 @@ pub(crate) mod accept;
 mod closing;
 mod driving;
 mod handoffs;
+mod loading;
 mod sessions;
 mod storing;
 mod transport;
@@ -37,6 +38,7 @@ use crate::replication::Proposer;
 use crate::reports::Reports;
 use crate::shedding::{Budget, Shed};
 use crate::stats::ShardStats;
+use crate::storage::loader::Loader;
 use crate::storage::log::Log;
 use crate::tracing::{Span, Traces};
 use crate::users::Gate;
@@ -119,6 +121,9 @@ pub struct Shard<W: World> {
     pub(crate) sessions: Sessions,
     /// Stores the changes of the queues, if the plane stores data.
     pub(crate) log: Option<Log>,
+    /// Loads payloads from the data directory, and the most bytes of them that stay in memory.
+    pub(crate) loader: Option<Box<Loader>>,
+    cache_bytes_max: u64,
     /// Proposes the changes for replication instead, if the plane leads a cluster.
     pub(crate) proposer: Option<Box<Proposer>>,
     /// The slots of connections that have bytes to send, in the order in which they are served.
@@ -190,6 +195,8 @@ impl<W: World> Shard<W> {
             executor,
             sessions,
             log: None,
+            loader: None,
+            cache_bytes_max: u64::MAX,
             proposer: None,
             replying: VecDeque::new(),
             replies_left: false,
@@ -222,6 +229,7 @@ impl<W: World> Shard<W> {
         self.watch_memory(); //   decide which requests to refuse for lack of memory
         self.reap(); //           collect completions
         self.note_stored(); //    note which changes have reached the disk
+        self.load(); //           use payloads from the disk, and repeat requests that need them
         self.accept(); //         accept connections, for this shard or another one
         self.receive(); //        decode frames, and perform them or hand them off
         self.take_arrivals(); //  handle requests and replies from other shards
@@ -231,6 +239,7 @@ impl<W: World> Shard<W> {
         self.run_workflows(); //  turn steps that can begin into messages
         self.run_operations(); // continue cross-shard operations, and deliver their replies
         self.resume(); //         retry stalled connections that can continue
+        self.tend_cache(); //     drop payloads from memory that the disk has
         self.commit(); //         start to store the changes, for which replies wait
         self.push_to_lanes(); //  send messages to threads of this process
         self.run_futures(); //    serve HTTP and gRPC requests

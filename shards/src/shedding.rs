@@ -6,16 +6,12 @@
 //! more and more of the requests that need memory. Takes and acknowledgements free memory and are
 //! always served.
 
-use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use crate::limits::{
-    MEMORY_IN_FILES_PERCENT, MEMORY_LOOK_NS, RELEASE_NS, SHED_AGAIN_PERCENT,
-    SHED_CONNECTIONS_PERCENT, SHED_GROWTH_PERCENT, SHED_NS_MIN, SHED_PUTS_PERCENT,
+    MEMORY_LOOK_NS, RELEASE_NS, SHED_AGAIN_PERCENT, SHED_CONNECTIONS_PERCENT, SHED_GROWTH_PERCENT,
+    SHED_NS_MIN, SHED_PUTS_PERCENT,
 };
-use crate::machine::file_memory;
-use crate::machine::memory_use::MemoryUse;
 
 /// What is refused. Each step includes the steps before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
@@ -86,14 +82,6 @@ impl Budget {
     /// Bytes that the plane used at the last reading.
     pub fn used(&self) -> u64 {
         self.used.load(Ordering::Relaxed)
-    }
-
-    /// From now on the calling thread takes the memory of messages from files in this directory
-    /// while much of the budget is used. This leaves the rest for everything else.
-    pub fn continue_in_files(self: &Arc<Self>, folder: &Path) {
-        let (budget, usage) = (self.clone(), MemoryUse::open());
-        let is_short = move || usage.bytes() > budget.bytes() / 100 * MEMORY_IN_FILES_PERCENT;
-        file_memory::use_files(folder, is_short);
     }
 
     /// The current step.

@@ -23,7 +23,7 @@ fn old_paths_name_the_current_items() {
         path::queue::Store => queue::Store,
         path::stores::Stores => queue::stores::Stores,
         plane::data::Begin => shard::Begin,
-        storage::checkpoint_writer::CheckpointWriter => storage::checkpoint::CheckpointWriter,
+        storage::checkpoint_writer::CheckpointWriter => storage::writer::CheckpointWriter,
         storage::log_file::Prepared => storage::files::Prepared,
         users::Scope => queue::Scope,
     }

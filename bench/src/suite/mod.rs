@@ -4,6 +4,7 @@
 //! round measures all rows in turn, so the rows of a table run within seconds of each other: the
 //! speed of a shared host changes within minutes.
 
+mod backlog;
 mod cluster;
 mod gateways;
 mod peers;

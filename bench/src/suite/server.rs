@@ -33,8 +33,6 @@ const MESSAGE_BYTES: usize = PAYLOAD.len() + RECORD_HEADER_BYTES;
 /// After so much load a server has written its first checkpoints and reuses its log files. Before
 /// that it fills new files with zeros, which doubles the bytes that the disk writes.
 const FIRST_FILES: Duration = Duration::from_secs(5);
-/// Bytes that are stored before a restart: too few for a checkpoint.
-const STORED_BYTES: usize = 400 << 20;
 /// Messages of each put that fills a queue.
 const FILLING_BATCH: usize = 1_000;
 
@@ -50,7 +48,7 @@ pub(super) fn serve(bench: &Bench, flags: &[&str]) -> Result<Server, Failure> {
 pub(super) struct Stored {
     /// Dropped before its folder.
     pub server: [Server; 1],
-    folder: Folder,
+    pub folder: Folder,
 }
 
 impl Stored {
@@ -58,7 +56,7 @@ impl Stored {
         Self::start_in(Folder::on_disk(bench)?, bench, flags)
     }
 
-    fn start_in(folder: Folder, bench: &Bench, flags: &[&str]) -> Result<Self, Failure> {
+    pub fn start_in(folder: Folder, bench: &Bench, flags: &[&str]) -> Result<Self, Failure> {
         let data = folder.data().display().to_string();
         Ok(Self { server: [serve(bench, &[&["--data", &data], flags].concat())?], folder })
     }
@@ -156,21 +154,6 @@ pub(super) fn writes(bench: &Bench, messages: usize) -> Result<Figures, Failure>
     let latency = on_cpu(bench.cpus.server, writes)?;
     let rate = latency.count as f64 * messages as f64 / bench.duration.as_secs_f64();
     Ok(of_latency(latency).with(Figure::MessagesPerSecond, Some(rate)))
-}
-
-/// The time from the start after `kill -9` until a server with stored messages is ready.
-pub(super) fn restart(bench: &Bench) -> Result<Figures, Failure> {
-    let Stored { server, folder } = Stored::start(bench, &[])?;
-    let messages = fill(bench, &server[0], STORED_BYTES / MESSAGE_BYTES, &[])?;
-    drop(server);
-    let began = Instant::now();
-    let again = Stored::start_in(folder, bench, &[])?;
-    let (took, client) = (began.elapsed(), connect(&again.server[0])?);
-    let queue = client.open("jobs").and_then(|queue| client.stat_queue(queue)).map_err(failed)?;
-    if queue.get(0, "messages") != messages as u64 {
-        return Err(failed("the server has not restored all messages"));
-    }
-    Ok(Figures::from([(Figure::StartNs, took.as_nanos() as f64)]))
 }
 
 /// The resident memory of a waiting message with these attributes, without its payload.

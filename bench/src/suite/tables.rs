@@ -13,7 +13,7 @@ use ringway_measure::runner::subject::Subject;
 use super::peers::host::Safety::{Memory, Replicated, Synced, Written};
 use super::peers::{Idle, Loaded, PeerRun, System::*};
 use super::server::{self, BATCHES, IN_A_WRITE, InMemory, OnDisk};
-use super::{Role, Row, Run, Table, cluster, gateways, workers};
+use super::{Role, Row, Run, Table, backlog, cluster, gateways, workers};
 use crate::overload::scenarios::{ALONE, GROWING_QUEUE};
 
 /// All tables, in the order of the page.
@@ -31,6 +31,7 @@ pub const TABLES: &[&Table] = &[
     &PUTS,
     &FEATURES,
     &DISK,
+    &BACKLOG,
     &CLUSTER,
     &LATENCY,
     &NEIGHBOURS,
@@ -259,6 +260,21 @@ const DISK: Table = Table {
     ],
 };
 
+const BACKLOG: Table = Table {
+    name: "backlog",
+    head: "backlog",
+    columns: &[
+        (WrittenPerByte, "written"),
+        (SpacePerByte, "disk space"),
+        (MaxNs, "longest put to another queue"),
+        (ResidentBytes, "memory"),
+        (StartNs, "start"),
+        (Ratio, "consuming against reading"),
+        (DiskBytes, "space when empty"),
+    ],
+    rows: &[Row::ours("2.5 GB", &Run(backlog::life)).once()],
+};
+
 const CLUSTER: Table = Table {
     name: "cluster",
     head: "three servers",
@@ -323,9 +339,6 @@ const SIZING: Table = Table {
             .showing(MessagesPerSecond),
         Row::ours("a job in an embedded thread, one at a time", &Run(workers::thread_pool))
             .showing(NsPerMessage),
-        Row::ours("restart with 400 MiB, files in the page cache", &Run(server::restart))
-            .showing(StartNs)
-            .once(),
     ],
 };
 

@@ -1,31 +1,33 @@
 //! The checkpoint of a host: the roster, and then the state of each partition in turn.
 
-use crate::log::{Payload, damaged, read_entry};
+use crate::log::{Payload, damaged};
 use crate::roster::Roster;
 use crate::wire::{END, Piece};
 use bytes::Bytes;
 use prost::Message;
-use ringway_protocol::{Level, QueueOptions, Rejection};
+use ringway_protocol::{Level, QueueOptions};
 use ringway_shards::queue::partitions::Partitions;
 use ringway_shards::queue::stores::Stores;
 use ringway_shards::queue::{Store, StoreConfig};
 use ringway_shards::storage::StorageError;
-use ringway_shards::storage::checkpoint::CheckpointWriter;
-use ringway_shards::storage::folder::{Folder, StoredFile, files, last_checkpoint};
-use ringway_shards::storage::format::{EntryHeader, FILE_HEADER_BYTES};
+use ringway_shards::storage::archive::Archive;
+use ringway_shards::storage::checkpoint;
+use ringway_shards::storage::entries::Entries;
+use ringway_shards::storage::folder::{Folder, StoredFile, files};
+use ringway_shards::storage::format::{FILE_HEADER_BYTES, FileHeader, FileKind};
 use ringway_shards::storage::recovery::{Progress, recover};
 use ringway_shards::storage::replicated::{CLUSTER, MEMBERS};
-use std::fs::{self, File};
+use ringway_shards::storage::writer::CheckpointWriter;
+use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 
 const START: u64 = FILE_HEADER_BYTES as u64;
 
-/// An open checkpoint. It stays readable when its file is deleted.
+/// An open checkpoint. Its files stay while it exists.
 #[derive(Debug)]
 pub struct Checkpoint {
-    pub(crate) stored: StoredFile,
-    pub(crate) file: File,
+    pub(crate) state: Arc<checkpoint::Checkpoint>,
     /// The index of the last entry that it includes.
     pub index: u64,
     /// The term of that entry.
@@ -35,52 +37,42 @@ pub struct Checkpoint {
 }
 
 impl Checkpoint {
-    pub(crate) fn open(stored: StoredFile) -> Result<Self, StorageError> {
-        let file = File::open(&stored.path).map_err(StorageError::at(&stored.path))?;
-        let (header, roster) = read_entry((&file, &stored), START)?;
-        let roster = Roster::decode(roster).ok().filter(|_| header.partition == MEMBERS);
-        let roster = roster.ok_or_else(|| damaged(&stored, START, "the members are missing"))?;
-        Ok(Self { index: stored.header.number, term: header.term, roster, stored, file })
+    /// Reads the roster of a cluster's checkpoint.
+    pub(crate) fn open(state: Arc<checkpoint::Checkpoint>) -> Result<Self, StorageError> {
+        let has_members = state.kinds().next() == Some(MEMBERS);
+        let first = has_members.then(|| state.part(0)).transpose()?;
+        let first =
+            first.and_then(|(header, roster)| Some((header.term, Roster::decode(roster).ok()?)));
+        let (term, roster) =
+            first.ok_or_else(|| damaged(file_of(&state), START, "the members are missing"))?;
+        Ok(Self { index: state.last(0), term, roster, state })
     }
 
-    /// Returns the changes that restore the queues, with their partitions.
+    /// Returns the changes that restore the queues without their payloads, with their partitions.
     pub fn sections(&self) -> impl Iterator<Item = Result<(u16, Bytes), StorageError>> {
-        let parts = self.parts_from(START).map(|it| it.map(|(it, part)| (it.partition, part)));
-        parts.filter(|part| !matches!(part, Ok((MEMBERS, _))))
+        let parts = (1..self.state.kinds().count()).map(|index| self.state.part(index));
+        parts.map(|part| part.map(|(header, changes)| (header.partition, changes)))
     }
 
-    /// Returns about so many bytes from an offset on, for another host.
+    /// Returns about so many bytes from an offset on, with the payloads, for another host. Only
+    /// this host knows what the offsets mean.
     pub(crate) fn piece(&self, offset: u64, bytes: usize) -> Result<Piece, StorageError> {
-        let (index, term) = (self.index, self.term);
+        let (index, term, mut left) = (self.index, self.term, bytes);
         let mut piece = Piece { index, term, offset, next: offset, ..Piece::default() };
-        for part in self.parts_from(START + offset) {
-            let (header, part) = part?;
-            piece.partitions.push(header.partition.into());
-            piece.parts.push(part);
-            piece.next += header.bytes() as u64;
-            if piece.next - offset >= bytes as u64 {
+        while let Some((partition, part, next)) = self.state.filled_part(piece.next, left)? {
+            (piece.next, left) = (next, left.saturating_sub(part.len()));
+            piece.partitions.push(partition.into());
+            piece.parts.push(part.into());
+            if left == 0 {
                 return Ok(piece);
             }
         }
         Ok(Piece { next: END, ..piece })
     }
+}
 
-    fn parts_from(
-        &self,
-        offset: u64,
-    ) -> impl Iterator<Item = Result<(EntryHeader, Bytes), StorageError>> {
-        let mut next = Some(offset);
-        std::iter::from_fn(move || {
-            let offset = next.take()?;
-            let read = read_entry((&self.file, &self.stored), offset);
-            match &read {
-                Ok((_, part)) if part.is_empty() => return None,
-                Ok((header, _)) => next = Some(offset + header.bytes() as u64),
-                Err(_) => {}
-            }
-            Some(read)
-        })
-    }
+fn file_of(state: &checkpoint::Checkpoint) -> &StoredFile {
+    &state.file().expect("the checkpoint of a cluster has a file").stored
 }
 
 /// Returns the cluster of a data directory as of its last checkpoint, or `None` if the directory
@@ -90,7 +82,13 @@ impl Checkpoint {
 /// See [`StorageError`].
 pub fn roster_in(directory: &Path) -> Result<Option<Roster>, StorageError> {
     let files = files(directory, Folder::read_settings(directory)?.folder)?;
-    last_checkpoint(&files, CLUSTER).map(|it| Ok(Checkpoint::open(it.clone())?.roster)).transpose()
+    let is_ours =
+        |it: &&StoredFile| (it.header.kind, it.header.owner) == (FileKind::Checkpoint, CLUSTER);
+    let Some(last) = files.iter().rfind(is_ours) else { return Ok(None) };
+    let file = File::open(&last.path).map_err(StorageError::at(&last.path))?;
+    let mut entries = Entries::new(&file, last.header.seed(), START);
+    let roster = entries.next_entry().and_then(|(_, _, bytes)| Roster::decode(bytes).ok());
+    roster.map(Some).ok_or_else(|| damaged(last, START, "the members are missing"))
 }
 
 /// What the next checkpoint is made of.
@@ -102,28 +100,34 @@ pub struct Plan {
     pub(crate) index: u64,
     pub(crate) term: u32,
     pub(crate) roster: Roster,
+    /// The number of the first log file that a start has to read.
+    pub(crate) logs_from: u64,
+    /// Whether it is written only to free files.
+    pub(crate) is_idle: bool,
 }
 
 impl Plan {
-    pub(crate) fn write(&self, folder: &Folder) -> Result<Checkpoint, StorageError> {
-        let mut writer = CheckpointWriter::create(folder, CLUSTER, (self.index, self.term))?;
+    pub(crate) fn write(&self, archive: &Arc<Archive>) -> Result<Checkpoint, StorageError> {
+        let owner = (CLUSTER, self.roster.partitions as usize);
+        let mut writer = CheckpointWriter::create(archive, owner, (self.index, self.term))?;
         writer.add(MEMBERS, &self.roster.encode_to_vec())?;
         match &self.before {
             Some(before) => self.continue_from(before, &mut writer)?,
-            None => self.import(folder, &mut writer)?,
+            None => self.import(archive, &mut writer)?,
         }
-        let checkpoint = Checkpoint::open(writer.finish()?)?;
-        if self.before.is_none() {
-            // The next start deletes any file that is left.
-            let files = folder.files().into_iter().flatten();
-            files
-                .filter(|it| it.header.owner != CLUSTER)
-                .for_each(|it| _ = fs::remove_file(it.path));
+        let before = archive.checkpoint();
+        let is_settled = |file: &FileHeader| match before.is_continued_by(file) {
+            true => self.is_idle && file.number < self.logs_from,
+            false => true,
+        };
+        writer.copy_forward(archive.copied_bytes_max(), is_settled);
+        if writer.has_more_to_copy() || !self.is_idle {
+            archive.set_may_free(true);
         }
-        Ok(checkpoint)
+        Checkpoint::open(writer.finish(|_| self.index, (self.logs_from, Vec::new()))?)
     }
 
-    /// Needs the memory of one partition at a time.
+    /// Needs the memory of one partition at a time, without its payloads.
     fn continue_from(
         &self,
         before: &Checkpoint,
@@ -135,18 +139,21 @@ impl Plan {
                 places[usize::from(partition)].push((entry, range));
             }
         }
-        let unfit = |why: Rejection| {
-            damaged(&before.stored, START, format!("the log does not continue it: {why}"))
+        let unfit = |why| {
+            damaged(file_of(&before.state), START, format!("the log does not continue it: {why}"))
         };
-        let (mut earlier, mut buffer) = (before.sections().peekable(), Vec::new());
+        let mut buffer = Vec::new();
         for (partition, places) in (0..).zip(places) {
             let mut store = None;
-            let new = || Store::new(StoreConfig { partition: partition as u8, ..self.config() });
-            let is_due =
-                |it: &Result<(u16, _), _>| it.as_ref().map_or(true, |it| it.0 == partition);
-            while let Some(section) = earlier.next_if(is_due) {
-                store.get_or_insert_with(new).apply(&section?.1).map_err(unfit)?;
-            }
+            let new = || {
+                let mut store =
+                    Store::new(StoreConfig { partition: partition as u8, ..self.config() });
+                store.keep_outlines();
+                store
+            };
+            before
+                .state
+                .restore(partition, |changes| store.get_or_insert_with(new).apply(changes))?;
             for (entry, range) in places {
                 let changes = entry.read_range(range, &mut buffer)?;
                 store.get_or_insert_with(new).apply(changes).map_err(unfit)?;
@@ -156,9 +163,17 @@ impl Plan {
         Ok(())
     }
 
-    fn import(&self, folder: &Folder, writer: &mut CheckpointWriter) -> Result<(), StorageError> {
-        let mut stores = Stores::new(Partitions::new(folder.partitions(), 1), 0, self.config());
-        let last = recover(folder, &folder.files()?, 0, (&mut stores, &Progress::default()))?;
+    /// Adds the queues of a single host. Their payloads stay in its log files.
+    fn import(&self, archive: &Archive, writer: &mut CheckpointWriter) -> Result<(), StorageError> {
+        let partitions = Partitions::new(archive.folder().partitions(), 1);
+        let mut stores = Stores::new(partitions, 0, self.config());
+        archive.forget_entries();
+        let last = recover(archive, 0, (&mut stores, &Progress::default()))?;
+        archive.freeze();
+        // If the last run has crashed, the entries that were read may only be in the page cache.
+        for log in archive.logs() {
+            log.open()?.sync_all().map_err(StorageError::at(&log.stored.path))?;
+        }
         let mut used = last.into_iter().zip(stores.iter()).filter(|((_, last), _)| *last > 0);
         used.try_for_each(|((partition, _), store)| writer.add_store(partition, store))
     }

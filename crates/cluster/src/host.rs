@@ -36,7 +36,7 @@ use ringway_shards::gateway::GatewayPorts;
 use ringway_shards::machine::listeners::Listener;
 use ringway_shards::machine::{clock, probe};
 use ringway_shards::path::dispatch;
-use ringway_shards::plane::data::PARTITIONS;
+use ringway_shards::plane::data::{PARTITIONS, open_archive};
 use ringway_shards::plane::{Plane, PlaneConfig, Ports, StartError};
 use ringway_shards::storage::files::FileSizes;
 use ringway_shards::storage::folder::{Folder, random};
@@ -115,19 +115,19 @@ impl Host {
         let now_ms = clock::wall_ns() / 1_000_000;
         // This number counts only if the host creates a cluster. Otherwise the roster has it.
         let partitions = plane.partitions.unwrap_or(PARTITIONS);
-        let folder = Arc::new(Folder::open(&path, partitions, (now_ms, random()))?);
+        let folder = Folder::open(&path, partitions, (now_ms, random()))?;
+        let archive = open_archive(folder, config.sizes, &plane)?;
         let address = ports.shared[0].address();
         let cluster_address = format!("{}:{}", config.name, listener.address().port());
         let own_name = address.ip().is_unspecified().then_some(&config.name);
         let advertised =
             plane.advertise.as_ref().or(own_name).map(|name| format!("{name}:{}", address.port()));
         let node = Node::open(NodeConfig {
-            folder: folder.clone(),
+            archive: archive.clone(),
             address: cluster_address.clone(),
             clients: advertised.unwrap_or_else(|| address.to_string()),
             hosts: config.hosts,
             shards: ports.advertised(&plane),
-            sizes: config.sizes,
             piece_bytes: PIECE_BYTES,
             run: random()[0],
         })?;
@@ -146,7 +146,7 @@ impl Host {
         let (accepting, requests) = mpsc::unbounded_channel();
         // Only this thread keeps the privilege that new shards need, so it starts first.
         let of_leader = handle.clone().attach(plane.clone(), &config.gateway);
-        let planes = Planes::new(of_leader, ports.duplicate()?, path, accepting);
+        let planes = Planes::new(of_leader, ports.duplicate()?, archive.clone(), accepting);
         let (handoffs, run_handoffs) = Handoffs::new(&config.credentials, &handle.events)?;
         let orders = planes.start(handoffs.clone(), handle.events.clone())?;
         let of_stand_in = Handle { stands_in: true, ..handle.clone() };
@@ -154,8 +154,7 @@ impl Host {
         let proxy = Proxy::new(&handle, &config.credentials, (ports, &stand_in), &plane);
         let proxy = proxy.start(requests, waiting.end())?;
         spawn("handoffs", run_handoffs)?;
-        let memory_bytes = plane.memory_budget();
-        let workers = drive::start_workers(&folder, (config.sizes, memory_bytes), &handle.events)?;
+        let workers = drive::start_workers(&archive, &handle.events)?;
         let network = network::Network::new(config.credentials, handle.events.clone());
         let monitor = config.gateway.monitor();
         let driver = drive::Driver {

@@ -3,16 +3,19 @@
 
 use crate::checkpoint::{Checkpoint, Plan};
 use crate::limits::TICK;
+use crate::roster::Roster;
 use crate::wire::{END, Piece};
 use bytes::Bytes;
+use prost::Message;
 use ringway_shards::storage::StorageError;
-use ringway_shards::storage::checkpoint::{CheckpointWriter, SPARE_FILES_MAX};
-use ringway_shards::storage::files::{Fill, Prepared, as_large_as_fits};
-use ringway_shards::storage::folder::{Folder, file_name, sync_folder, unfinished};
+use ringway_shards::storage::archive::Archive;
+use ringway_shards::storage::files::{Fill, Need, Prepared};
 use ringway_shards::storage::format::{
     EntryHeader, FileKind, begin_entry, end_entry, seal_entries,
 };
-use ringway_shards::storage::replicated::CLUSTER;
+use ringway_shards::storage::replicated::{CLUSTER, MEMBERS};
+use ringway_shards::storage::upkeep::Upkeep;
+use ringway_shards::storage::writer::CheckpointWriter;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
@@ -31,23 +34,35 @@ pub enum Job {
     Prepare {
         /// Its number.
         number: u64,
-        /// Whether it is the first one of this run, which may be smaller than usual.
-        is_first: bool,
+        /// How much it is needed.
+        need: Need,
         /// How its room is reserved, if no old file can be used.
         fill: Fill,
     },
-    /// Deletes a log file, or keeps it to use it again.
-    Retire(Arc<Prepared>),
-    /// Deletes the log files that are kept.
-    DeleteSpare,
-    /// Deletes another file.
+    /// Frees files that are not needed any more.
+    Sweep,
+    /// Does a step of the background work of the directory.
+    Upkeep,
+    /// Deletes a file.
     Delete(PathBuf),
     /// Notes that the directory has lost writes.
     MarkOutdated,
     /// Writes a checkpoint.
     Checkpoint(Plan),
-    /// Stores a piece of the leader's checkpoint.
-    Receive(Piece),
+    /// Reads a piece of a checkpoint for a follower. Its payloads can be all over the disk.
+    Read {
+        /// The id of the follower.
+        to: u64,
+        /// The checkpoint.
+        checkpoint: Arc<Checkpoint>,
+        /// Where the piece begins.
+        offset: u64,
+        /// About how many bytes it has.
+        bytes: usize,
+    },
+    /// Stores a piece of the leader's checkpoint. The number is that of the first log file that a
+    /// start has to read after it.
+    Receive(Piece, u64),
 }
 
 /// One write to the log.
@@ -70,6 +85,8 @@ pub enum Done {
     Prepared(Result<Prepared, StorageError>),
     /// A checkpoint is complete, or has failed.
     Checkpoint(Result<Box<Checkpoint>, StorageError>),
+    /// The piece for the follower with this id was read, or could not be.
+    Read(u64, Result<Piece, StorageError>),
     /// A piece is stored, and more have to follow.
     Received,
     /// The shards have what the order with this number gave them.
@@ -86,7 +103,7 @@ impl Job {
     pub fn worker(&self) -> usize {
         match self {
             Self::Write(_) => 0,
-            Self::Checkpoint(_) | Self::Receive(_) => 2,
+            Self::Checkpoint(_) | Self::Read { .. } | Self::Receive(..) => 2,
             _ => 1,
         }
     }
@@ -108,17 +125,16 @@ impl Write {
 /// Does jobs, and keeps what later ones need.
 #[derive(Debug)]
 pub struct Worker {
-    folder: Arc<Folder>,
-    log_bytes: u64,
+    archive: Arc<Archive>,
+    upkeep: Upkeep,
     buffer: Vec<u8>,
-    spare: Vec<PathBuf>,
     receiving: Option<CheckpointWriter>,
 }
 
 impl Worker {
-    /// Creates a worker for a directory whose log files have so many bytes.
-    pub fn new(folder: Arc<Folder>, log_bytes: u64) -> Self {
-        Self { folder, log_bytes, buffer: Vec::new(), spare: Vec::new(), receiving: None }
+    /// Creates a worker for a directory.
+    pub fn new(archive: Arc<Archive>) -> Self {
+        Self { upkeep: Upkeep::new(archive.clone()), archive, buffer: Vec::new(), receiving: None }
     }
 
     /// Does a job, and returns what the node has to know.
@@ -128,33 +144,32 @@ impl Worker {
     pub fn run(&mut self, job: Job) -> Result<Option<Done>, StorageError> {
         let done = match job {
             Job::Write(write) => {
-                self.write(&write).map_err(StorageError::at(&write.file.stored.path))?;
+                self.write(&write).map_err(StorageError::at(&write.file.data.stored.path))?;
                 Done::Written
             }
-            Job::Prepare { number, is_first, fill } => {
-                let header = self.folder.header(FileKind::Log, CLUSTER, number);
-                let mut create = |bytes| {
-                    Prepared::create(self.folder.path(), header, (bytes, fill), self.spare.pop())
-                };
-                let bytes = self.log_bytes;
-                Done::Prepared(if is_first {
-                    as_large_as_fits(bytes, create)
-                } else {
-                    create(bytes)
-                })
+            Job::Prepare { number, need, fill } => {
+                let header = self.archive.folder().header(FileKind::Log, CLUSTER, number);
+                Done::Prepared(self.archive.prepare(header, fill, need))
             }
-            Job::Retire(file) => return self.retire(&file).map(|()| None),
-            Job::DeleteSpare => {
-                return self.spare.drain(..).try_for_each(|it| delete(&it)).map(|()| None);
+            Job::Sweep => {
+                self.upkeep.sweep();
+                return Ok(None);
+            }
+            Job::Upkeep => {
+                self.upkeep.step();
+                return Ok(None);
             }
             Job::Delete(path) => return delete(&path).map(|()| None),
-            Job::MarkOutdated => return self.folder.create(OUTDATED, b"").map(|()| None),
+            Job::MarkOutdated => return self.archive.folder().create(OUTDATED, b"").map(|()| None),
             Job::Checkpoint(plan) => {
                 self.receiving = None;
-                Done::Checkpoint(plan.write(&self.folder).map(Box::new))
+                Done::Checkpoint(self.archive.with_room(|| plan.write(&self.archive)).map(Box::new))
             }
-            Job::Receive(piece) => {
-                self.receive(&piece).transpose().map_or(Done::Received, Done::Checkpoint)
+            Job::Read { to, checkpoint, offset, bytes } => {
+                Done::Read(to, checkpoint.piece(offset, bytes))
+            }
+            Job::Receive(piece, logs_from) => {
+                self.receive(&piece, logs_from).transpose().map_or(Done::Received, Done::Checkpoint)
             }
         };
         Ok(Some(done))
@@ -172,29 +187,32 @@ impl Worker {
         write.file.file.sync_data()
     }
 
-    fn retire(&mut self, file: &Arc<Prepared>) -> Result<(), StorageError> {
-        let (stored, is_read) = (&file.stored, Arc::strong_count(file) > 1);
-        if stored.bytes == self.log_bytes && self.spare.len() < SPARE_FILES_MAX && !is_read {
-            let spare = self.folder.path().join(unfinished(&file_name(&stored.header)));
-            fs::rename(&stored.path, &spare).map_err(StorageError::at(&stored.path))?;
-            self.spare.push(spare);
-        } else {
-            delete(&stored.path)?;
-        }
-        // If a power failure kept this file but not the next one, writes would seem to be missing.
-        sync_folder(self.folder.path())
-    }
-
-    fn receive(&mut self, piece: &Piece) -> Result<Option<Box<Checkpoint>>, StorageError> {
+    fn receive(
+        &mut self,
+        piece: &Piece,
+        logs_from: u64,
+    ) -> Result<Option<Box<Checkpoint>>, StorageError> {
+        let mut parts = piece.partitions.iter().zip(&piece.parts);
         let mut writer = match self.receiving.take().filter(|_| piece.offset > 0) {
             Some(writer) => writer,
-            None => CheckpointWriter::create(&self.folder, CLUSTER, (piece.index, piece.term))?,
+            None => {
+                let first =
+                    parts.next().and_then(|(_, it)| Some((it, Roster::decode(&**it).ok()?)));
+                let missing = || io::Error::other("the leader's checkpoint has no members");
+                let (encoded, roster) = first
+                    .ok_or_else(missing)
+                    .map_err(StorageError::at(self.archive.folder().path()))?;
+                let owner = (CLUSTER, roster.partitions as usize);
+                let mut writer =
+                    CheckpointWriter::create(&self.archive, owner, (piece.index, piece.term))?;
+                writer.add(MEMBERS, encoded)?;
+                writer
+            }
         };
-        for (partition, part) in piece.partitions.iter().zip(&piece.parts) {
-            writer.add(*partition as u16, part)?;
-        }
+        parts.try_for_each(|(partition, part)| writer.add_filled(*partition as u16, part))?;
         if piece.next == END {
-            return Ok(Some(Box::new(Checkpoint::open(writer.finish()?)?)));
+            let state = writer.finish(|_| piece.index, (logs_from, Vec::new()))?;
+            return Ok(Some(Box::new(Checkpoint::open(state)?)));
         }
         self.receiving = Some(writer);
         Ok(None)

@@ -52,7 +52,7 @@ pub const PIECE_BYTES: usize = 1 << 20;
 pub const CHECKPOINT_ENTRIES: u64 = 1 << 20;
 /// Checkpoints after which a follower replaces its shards. They fire no timers, so they keep memory
 /// that a leader frees. Replacing them costs about as much as writing the checkpoint.
-pub const CHECKPOINTS_PER_RESTORE: u64 = 4;
+pub const CHECKPOINTS_PER_RESTORE: u64 = 8;
 /// Bytes of a message between hosts: more than a shard can gather for one entry.
 pub const ENVELOPE_BYTES_MAX: usize = 1 << 30;
 /// Messages that wait for the connection to a host. Further ones are dropped, and Raft repeats

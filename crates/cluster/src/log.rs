@@ -8,7 +8,8 @@ mod open;
 mod payload;
 
 pub use payload::Payload;
-pub(crate) use payload::{damaged, read_entry};
+pub(crate) use payload::damaged;
+use payload::read_entry;
 
 use crate::checkpoint::Checkpoint;
 use crate::limits::{CACHED_BYTES_MAX, PIECE_BYTES};
@@ -19,8 +20,9 @@ use files::Files;
 use prost::Message;
 use raft::eraftpb::{Entry, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, StorageError};
+use ringway_shards::storage::archive::Archive;
 use ringway_shards::storage::format::ENTRY_HEADER_BYTES;
-use ringway_shards::storage::replicated::{CHANGES, DISCARD, MEMBERS};
+use ringway_shards::storage::replicated::{CHANGES, DISCARD, MEMBERS, sections};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -51,6 +53,8 @@ pub(crate) struct Log {
     /// The term, the vote and the commit index. Each write stores them.
     pub state: HardState,
     pub files: Files,
+    /// The last entry whose payloads the archive knows, and the number of its file.
+    noted: (u64, u32),
 }
 
 impl Log {
@@ -123,6 +127,43 @@ impl Log {
         }
     }
 
+    /// Returns the index of the last entry whose payloads the archive knows.
+    pub fn noted(&self) -> u64 {
+        self.noted.0.max(self.base())
+    }
+
+    /// Makes the archive forget the payloads of all entries, because some may still be replaced.
+    pub fn forget_payloads(&mut self, archive: &Archive) {
+        archive.forget_entries();
+        self.noted = (0, 0);
+    }
+
+    /// Tells the archive where the payloads of the written entries up to `last` are. These entries
+    /// must not be replaced afterwards.
+    pub fn note_payloads(
+        &mut self,
+        archive: &Archive,
+        last: u64,
+    ) -> Result<(), ringway_shards::storage::StorageError> {
+        for index in self.noted() + 1..=last.min(self.last()) {
+            let Slot { file, offset, .. } = self.slots[(index - self.base() - 1) as usize];
+            if file == 0 {
+                break;
+            }
+            if std::mem::replace(&mut self.noted, (index, file)).1 != file {
+                // A checkpoint can then drop the places of whole files.
+                archive.freeze();
+            }
+            let (entry, file) = (self.payload(index).read()?, self.files.numbered(file));
+            for (partition, range) in sections(&entry).unwrap_or_default() {
+                let start = u64::from(offset) + (ENTRY_HEADER_BYTES + range.start) as u64;
+                let added = archive.add((partition, index), &entry[range], (&file.data, start));
+                added.map_err(|why| damaged(&file.data.stored, offset.into(), why.to_string()))?;
+            }
+        }
+        Ok(())
+    }
+
     /// Frees the memory of written entries up to this index, and of later ones if there are many.
     pub fn evict(&mut self, unneeded: u64) {
         while let Some(oldest) = self.slots.get(self.slots.len() - self.cached.len())
@@ -134,8 +175,8 @@ impl Log {
         }
     }
 
-    /// Lets the log begin after a newer checkpoint. Returns the one before.
-    pub fn compact(&mut self, checkpoint: Checkpoint) -> Option<Arc<Checkpoint>> {
+    /// Lets the log begin after a newer checkpoint.
+    pub fn compact(&mut self, checkpoint: Checkpoint) {
         self.slots.drain(..(checkpoint.index.min(self.last()) - self.base()) as usize);
         let included = self.cached.len().saturating_sub(self.slots.len());
         self.cached_bytes -= self.cached.drain(..included).map(|it| it.len()).sum::<usize>();
@@ -144,7 +185,7 @@ impl Log {
         if self.state.term < checkpoint.term.into() {
             (self.state.term, self.state.vote) = (checkpoint.term.into(), 0);
         }
-        self.checkpoint.replace(Arc::new(checkpoint))
+        self.checkpoint = Some(Arc::new(checkpoint));
     }
 
     fn truncate(&mut self, index: u64) {

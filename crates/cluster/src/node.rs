@@ -42,8 +42,8 @@ use ringway_protocol::Rejection;
 use ringway_protocol::greeting::ClusterId;
 use ringway_shards::replication::Proposer;
 use ringway_shards::storage::StorageError;
-use ringway_shards::storage::files::FileSizes;
-use ringway_shards::storage::folder::Folder;
+use ringway_shards::storage::archive::Archive;
+use ringway_shards::storage::format::{FileHeader, FileKind};
 use ringway_shards::storage::replicated::CLUSTER;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -53,7 +53,7 @@ use std::task::Waker;
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
     /// The data directory. Its id is that of the node.
-    pub folder: Arc<Folder>,
+    pub archive: Arc<Archive>,
     /// Where other hosts reach this one.
     pub address: String,
     /// Where clients do.
@@ -63,8 +63,6 @@ pub struct NodeConfig {
     pub hosts: Vec<String>,
     /// Where they reach each shard of this host.
     pub shards: Vec<String>,
-    /// The sizes of the files.
-    pub sizes: FileSizes,
     /// Bytes of a checkpoint that are sent at once.
     pub piece_bytes: usize,
     /// A random number, another one for each start.
@@ -109,6 +107,8 @@ pub struct Node {
     /// Whether the directory has queues that were stored without a cluster.
     has_own_queues: bool,
     writes_at_start: u64,
+    /// How often the archive had found damage at the last tick.
+    damages: u64,
     /// Ticks since the start, and when the node last knew a leader.
     now: u64,
     led_at: u64,
@@ -145,15 +145,19 @@ impl Node {
     /// # Errors
     /// See [`StorageError`].
     pub fn open(config: NodeConfig) -> Result<Self, StorageError> {
-        let (log, id) = (Log::open(&config.folder)?, config.folder.id());
+        let folder = config.archive.folder().clone();
+        let (log, id) = (Log::open(&config.archive)?, folder.id());
         let roster = log.roster_at(log.state.commit);
         let has_moved = roster.member(id).is_some() && !roster.at(&config.address).contains(&id);
-        let is_outdated = config.folder.path().join(OUTDATED).exists();
+        let is_outdated = folder.path().join(OUTDATED).exists();
         let excluded =
             is_outdated.then_some(status::OUTDATED).or(has_moved.then_some(status::MOVED));
         excluded.iter().for_each(|why| log::error!("{}", why.sentence));
+        // Files of records may be left of a first checkpoint that was received in part.
+        let is_own = |it: &FileHeader| it.owner != CLUSTER && it.kind != FileKind::Records;
         Ok(Self {
-            has_own_queues: config.folder.files()?.iter().any(|it| it.header.owner != CLUSTER),
+            has_own_queues: log.checkpoint.is_none()
+                && folder.files()?.iter().any(|it| is_own(&it.header)),
             writes_at_start: log.files.writes,
             core: consensus::start(id, log),
             standby: standby::Standby::new(config.run),
@@ -164,6 +168,7 @@ impl Node {
             config,
             roster,
             excluded,
+            damages: 0,
             now: 0,
             led_at: 0,
             followed_at: 0,
@@ -217,11 +222,12 @@ impl Node {
         match done {
             Done::Written => self.core.mut_store().written(),
             Done::Prepared(file) => {
-                self.core.mut_store().files.prepared(file);
+                self.core.mut_store().files.prepared(file, self.config.archive.sizes().log_bytes);
                 // The leader has to know of a full disk before puts use up its reserve.
                 self.report_now();
             }
             Done::Checkpoint(checkpoint) => self.adopt(checkpoint),
+            Done::Read(to, piece) => self.piece_read(to, piece),
             Done::Received => self.piece_stored(),
             Done::Applied(order) => self.standby.applied(order),
             Done::NotRestored(order) => self.standby.failed(order),
@@ -233,9 +239,11 @@ impl Node {
         self.now += 1;
         self.core.mut_store().files.tick();
         self.standby.tick(self.now);
+        self.tend_files();
         if self.takes_part() {
             self.check_layout();
             self.change_members();
+            self.append_if_wanted();
             self.watch_disks();
             self.watch_layout();
             self.remind_leader();
@@ -260,10 +268,12 @@ impl Node {
         self.run_core();
         self.check_layout();
         self.send_receipts(false);
+        self.note_payloads(self.log().state.commit);
         self.feed_standby(waker);
         self.plan_checkpoint();
         let log = self.core.mut_store();
-        log.files.advance(&log.state, log.base(), &mut self.output.jobs);
+        let logs_from = log.checkpoint.as_ref().map_or(0, |it| it.state.contents.logs_from);
+        log.files.advance(&log.state, (log.base(), logs_from), &mut self.output.jobs);
         std::mem::take(&mut self.output)
     }
 

@@ -149,6 +149,9 @@ pub struct Report {
     /// The room on its disk, and the validity of its certificate.
     #[prost(message, optional, tag = 15)]
     pub resources: Option<Resources>,
+    /// Whether it could free files if the log had another entry.
+    #[prost(bool, tag = 16)]
+    pub wants_entry: bool,
 }
 
 /// The request of an operator.

@@ -185,7 +185,8 @@ kinds! {
         [NoSuchQueue, Conflict, InvalidOption, QueueFull, TooLarge, Unsupported, Draining,
          ResourceExhausted, OtherShard, Paused, QuotaExceeded, NoSuchBlob, Overloaded];
     /// Get some of that.
-    Download = 35, Queue, [Take], true, [NoSuchQueue, InvalidOption, NoSuchBlob];
+    Download = 35, Queue, [Take], true,
+        [NoSuchQueue, InvalidOption, ResourceExhausted, NoSuchBlob];
     /// Define a workflow, and start, show and change its instances. The text of the request says
     /// which, and so what permission it needs.
     Workflow = 36, Queue, [], true,

@@ -104,6 +104,20 @@ pub struct Instance {
     pub steps: Box<[StepState]>,
     /// Attempts whose messages may still be in their queues. They are stored with the last step.
     pub withdrawals: Vec<Withdrawal>,
+    /// The inputs and results that are not in memory, and whether they cannot be read.
+    pub shed: Vec<Shed>,
+    pub is_damaged: bool,
+}
+
+/// A part of an instance whose payload is only in the log of the server.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Shed {
+    /// The number of the part.
+    pub part: u64,
+    /// The hash of its encoding.
+    pub hash: u64,
+    /// The bytes of its encoding.
+    pub length: u32,
 }
 
 /// A part of an instance that is stored by itself.
@@ -157,6 +171,8 @@ impl Instance {
             input: input.into(),
             steps: vec![StepState::default(); definition.steps.len() + 1].into(),
             withdrawals: Vec::new(),
+            shed: Vec::new(),
+            is_damaged: false,
         }
     }
 
@@ -172,6 +188,8 @@ impl Instance {
             input: Box::default(),
             steps: Box::default(),
             withdrawals: Vec::new(),
+            shed: Vec::new(),
+            is_damaged: false,
         }
     }
 
@@ -220,6 +238,7 @@ impl Instance {
     /// Replaces a part by an encoded one.
     pub fn set(&mut self, part: Part, bytes: &[u8]) -> Result<(), Rejection> {
         let mut reader = Reader::new(bytes);
+        self.shed.retain(|shed| shed.part != part.number());
         match part {
             Part::Head => {
                 self.version = reader.u32()?;

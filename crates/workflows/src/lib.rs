@@ -47,13 +47,15 @@ pub use advance::Now;
 #[cfg(feature = "engine")]
 pub use definition::{DEFINITION_BYTES_MAX, Definition};
 #[cfg(feature = "engine")]
-pub use instance::replace_queues;
+pub use instance::{Shed, replace_queues};
 #[cfg(feature = "engine")]
 pub use messages::fingerprint;
 #[cfg(feature = "engine")]
 pub use task::{Stored, Trouble};
 #[cfg(feature = "engine")]
-pub use workflow::{Change, Inquiry, Question, Refused, Send, Ticket, Workflow};
+pub use workflow::{
+    Change, Inquiry, Question, Refused, SHED_BYTES_MIN, Send, Ticket, Workflow, part_hash,
+};
 
 /// The ending of the names of queues that belong to workflows.
 pub const SUFFIX: &str = ".flow";

@@ -9,11 +9,13 @@
 //! | `sending` | the messages of steps on their way into queues |
 //! | `inspecting` | withdraws messages, and finds out whether those of running steps still exist |
 //! | `restoring` | writes the state as changes, and restores it |
+//! | `shedding` | drops the payloads of finished instances from memory |
 
 mod inspecting;
 mod requests;
 mod restoring;
 mod sending;
+mod shedding;
 mod starting;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,6 +54,17 @@ pub enum Change<'a> {
         part: u64,
         /// The part as it is now.
         bytes: &'a [u8],
+    },
+    /// The payload of a part is only in the log of the server. Only [`Workflow::write`] says this.
+    Shed {
+        /// The id of the instance.
+        id: &'a str,
+        /// The number of the part.
+        part: u64,
+        /// The hash of its encoding.
+        hash: u64,
+        /// The bytes of its encoding.
+        length: u32,
     },
     /// An instance was deleted.
     Removed {
@@ -134,6 +147,8 @@ impl Marks {
 /// Invariant: the sets of ids contain what the marks of the instances say.
 #[derive(Debug, Default)]
 pub struct Workflow {
+    /// Whether finished instances drop their payloads, because the recorded changes are stored.
+    pub sheds: bool,
     versions: BTreeMap<u32, Version>,
     instances: BTreeMap<Rc<str>, Instance>,
     /// Instances with messages that are due.
@@ -201,11 +216,14 @@ impl Workflow {
         changed.dedup();
         let mut bytes = Vec::new();
         for part in changed {
-            if instance.has(part) {
+            if instance.has(part) && instance.shed.iter().all(|it| it.part != part.number()) {
                 bytes.clear();
                 instance.encode(part, &mut bytes);
                 record(Change::Part { id: &id, part: part.number(), bytes: &bytes });
             }
+        }
+        if self.sheds {
+            instance.shed(&id);
         }
         let after = Marks::of(instance);
         self.mark(&id, before, after);
@@ -350,6 +368,7 @@ impl Workflow {
 
 pub use inspecting::{Inquiry, Question};
 pub use sending::{Send, Ticket};
+pub use shedding::{SHED_BYTES_MIN, part_hash};
 
 #[cfg(test)]
 mod tests;

@@ -181,8 +181,15 @@ impl LaneEnd {
         while served < LANE_SLOTS
             && let Ok(request) = self.from.peek()
         {
-            served += 1;
             let queue = request.queue();
+            if let (LaneRequest::Dequeue { .. }, Some(queue)) = (request, queue)
+                && performer.cache.is_some()
+                && performer.stores.of(queue).is_next_cold(queue)
+            {
+                // The request stays in the ring until its messages are loaded.
+                break;
+            }
+            served += 1;
             performer.needs_no_commit =
                 queue.is_some_and(|queue| !performer.stores.get(queue).is_recorded(queue));
             let reply = if let LaneRequest::EnqueueShort { queue, length, record } = request {

@@ -7,6 +7,7 @@
 
 use std::fs::File;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::memory::PinnedSlice;
@@ -53,6 +54,8 @@ pub enum Purpose {
     Internal = 6,
     /// A write to the log file, or a sync. The slot is 0.
     Disk = 7,
+    /// A read from a file of the data directory.
+    Read = 8,
 }
 
 impl Token {
@@ -77,6 +80,7 @@ impl Token {
             5 => Some(Purpose::Close),
             6 => Some(Purpose::Internal),
             7 => Some(Purpose::Disk),
+            8 => Some(Purpose::Read),
             _ => None,
         }
     }
@@ -219,6 +223,14 @@ pub trait Disk {
 
     /// Returns the bytes of the last write, which must have completed.
     fn take_back_written(&mut self) -> Vec<u8>;
+
+    /// Reads from an offset of a file into a range of a buffer. Completes with [`Purpose::Read`],
+    /// this slot, and the number of bytes read, which can be too small. A slot has one read at a
+    /// time.
+    fn read_file(&mut self, slot: u32, from: (&Arc<File>, u64), into: (Vec<u8>, Range<usize>));
+
+    /// Returns the buffer of the read in a slot, which must have completed.
+    fn take_back_read(&mut self, slot: u32) -> Vec<u8>;
 }
 
 /// Network, disk, clocks and doorbells of one shard.

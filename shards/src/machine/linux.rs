@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::mem::ManuallyDrop;
 use std::net::{Shutdown, SocketAddr};
+use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd, FromRawFd, IntoRawFd, OwnedFd, RawFd};
 use std::sync::Arc;
 use std::time::Duration;
@@ -446,6 +447,10 @@ impl LinuxWorld {
                 self.disk.completed();
                 Some(Completion { token, result, more, buffer: None })
             }
+            Purpose::Read => {
+                self.disk.reads[token.slot() as usize].0 = None;
+                Some(Completion { token, result, more, buffer: None })
+            }
             Purpose::Cancel | Purpose::Close => {
                 Some(Completion { token, result, more, buffer: None })
             }
@@ -747,6 +752,8 @@ struct DiskWork {
     /// `Some` while the operation is in flight. Keeps the file open.
     file: Option<Arc<File>>,
     bytes: Vec<u8>,
+    /// The same for the read in each slot.
+    reads: Vec<(Option<Arc<File>>, Vec<u8>)>,
 }
 
 impl DiskWork {
@@ -783,6 +790,31 @@ impl Disk for LinuxWorld {
     fn take_back_written(&mut self) -> Vec<u8> {
         assert!(self.disk.file.is_none(), "taken back when the write has completed");
         std::mem::take(&mut self.disk.bytes)
+    }
+
+    fn read_file(
+        &mut self,
+        slot: u32,
+        (file, at): (&Arc<File>, u64),
+        into: (Vec<u8>, Range<usize>),
+    ) {
+        let reads = &mut self.disk.reads;
+        reads.resize_with(reads.len().max(slot as usize + 1), Default::default);
+        let read = &mut reads[slot as usize];
+        assert!(read.0.replace(file.clone()).is_none(), "one read at a time in a slot");
+        read.1 = into.0;
+        let part = &mut read.1[into.1];
+        let entry =
+            opcode::Read::new(types::Fd(file.as_raw_fd()), part.as_mut_ptr(), part.len() as u32);
+        let entry = entry.offset(at).build().user_data(Token::new(Purpose::Read, slot, 0).0);
+        // SAFETY: `disk` keeps the file and the buffer, and leaves them alone until the completion.
+        unsafe { self.push(&entry) };
+    }
+
+    fn take_back_read(&mut self, slot: u32) -> Vec<u8> {
+        let (file, buffer) = &mut self.disk.reads[slot as usize];
+        assert!(file.is_none(), "taken back when the read has completed");
+        std::mem::take(buffer)
     }
 }
 

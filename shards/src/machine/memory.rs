@@ -5,7 +5,6 @@
 //! while no slice refers to it. A slice that was passed to the kernel therefore stays valid,
 //! whatever the queue does.
 
-use super::file_memory::{self, MemoryFile};
 use super::pages::{page_bytes, whole_pages};
 use ringway_protocol::copy::steps;
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
@@ -38,8 +37,6 @@ const GIVEN_BACK_FROM_BYTES: usize = 16 << 10;
 struct Block {
     memory: NonNull<u8>,
     capacity: usize,
-    /// The file that contains the memory, if it was not allocated as usual.
-    file: Option<Rc<MemoryFile>>,
 }
 
 impl Block {
@@ -52,9 +49,6 @@ impl Drop for Block {
     /// Returns the pages to the system, because the allocator keeps free memory that lies between
     /// pieces in use.
     fn drop(&mut self) {
-        if self.file.is_some() {
-            return;
-        }
         let start = self.memory.as_ptr() as usize;
         let pages = whole_pages(start, start + self.capacity, page_bytes());
         if self.capacity >= GIVEN_BACK_FROM_BYTES && !pages.is_empty() {
@@ -86,17 +80,12 @@ impl SegmentMemory {
     /// Allocates memory for `capacity` bytes, at least 1.
     pub fn new(capacity: usize) -> Self {
         assert!(capacity > 0, "a segment holds at least one byte");
-        let (memory, file) = match file_memory::allocate(capacity) {
-            Some((memory, file)) => (memory, Some(file)),
-            None => {
-                let layout = Block::layout(capacity);
-                // SAFETY: the layout's size is not zero.
-                let memory = unsafe { alloc(layout) };
-                (NonNull::new(memory).unwrap_or_else(|| handle_alloc_error(layout)), None)
-            }
-        };
+        let layout = Block::layout(capacity);
+        // SAFETY: the layout's size is not zero.
+        let memory = unsafe { alloc(layout) };
+        let memory = NonNull::new(memory).unwrap_or_else(|| handle_alloc_error(layout));
         let populated = if capacity < POPULATED_FROM_BYTES { capacity } else { 0 };
-        let block = Rc::new(Block { memory, capacity, file });
+        let block = Rc::new(Block { memory, capacity });
         Self { block, memory, capacity, length: 0, populated }
     }
 
@@ -127,11 +116,6 @@ impl SegmentMemory {
     #[inline]
     pub fn capacity(&self) -> usize {
         self.capacity
-    }
-
-    /// Returns true if the memory is in a file. It was allocated while memory was short.
-    pub fn is_in_file(&self) -> bool {
-        self.block.file.is_some()
     }
 
     /// Returns the number of appended bytes.

@@ -94,12 +94,20 @@ impl fmt::Display for LimitedBy {
 /// Limits on address space and data include reserved addresses: stacks, and the allocator's
 /// reservation for each thread. So call this when all threads exist.
 pub fn limit(usage: Usage) -> Option<Limit> {
-    let host = fs::read_to_string("/proc/meminfo").ok();
-    let total = host.as_deref().and_then(|text| text.strip_prefix("MemTotal:"));
-    let kib = total.and_then(|text| text.split_whitespace().next()?.parse::<u64>().ok());
     let (addresses, _) = resource_limit(libc::RLIMIT_AS);
     let (data, _) = resource_limit(libc::RLIMIT_DATA);
-    tightest(usage, [kib.map(|kib| kib << 10), cgroup::memory_limit(), addresses, data])
+    tightest(usage, [host_bytes(), cgroup::memory_limit(), addresses, data])
+}
+
+/// Returns the memory of the host, or the limit of the control group if that is lower.
+pub fn host_or_group_bytes() -> Option<u64> {
+    host_bytes().into_iter().chain(cgroup::memory_limit()).min()
+}
+
+fn host_bytes() -> Option<u64> {
+    let host = fs::read_to_string("/proc/meminfo").ok()?;
+    let kib = host.strip_prefix("MemTotal:")?.split_whitespace().next()?;
+    Some(kib.parse::<u64>().ok()? << 10)
 }
 
 /// Returns the smallest of the limits of the host, its control groups, the address space and the

@@ -11,7 +11,6 @@ pub mod cgroup;
 pub mod clock;
 pub mod doorbell;
 pub mod executor;
-pub mod file_memory;
 pub mod heap;
 pub(crate) mod interface;
 pub mod linux;

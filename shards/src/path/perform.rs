@@ -3,9 +3,11 @@
 mod administer;
 mod chunks;
 mod finish;
+mod parking;
 mod prepare;
 mod workflows;
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -26,6 +28,7 @@ use super::operations::spread::Spreads;
 use super::reply as write;
 use crate::limits::{LARGE_QUEUE_DIVISOR, TAKE_BYTES_DEFAULT};
 use crate::origin::{Interface, Origin};
+use crate::queue::cache::{COLD, Cache, Want};
 use crate::queue::stores::Stores;
 use crate::queue::{Admission, Answer, Asked, Stored, Taken, Wanted};
 use crate::shedding::Shed;
@@ -36,6 +39,7 @@ use crate::world::{Now, Outgoing};
 
 pub use self::chunks::download_bytes;
 pub use self::finish::{Forward, Post};
+pub use self::parking::Parked;
 pub use self::workflows::{encode_inquiry, is_for_workflows};
 
 /// Refuses puts, and new connections, while the server is shutting down.
@@ -100,6 +104,10 @@ pub struct Performer {
     pub needs_no_commit: bool,
     /// Single puts that are stored together.
     pub gathered: Gathered,
+    /// The cache of the shard, and the requests that wait until payloads are loaded into it.
+    pub cache: Option<Rc<Cache>>,
+    /// See `cache`.
+    pub parked: BTreeMap<Want, Vec<Parked>>,
     taken: Taken,
     stored: Stored,
     verdicts: Vec<RangeVerdict>,
@@ -173,6 +181,8 @@ impl Performer {
             not_stored: None,
             needs_no_commit: false,
             gathered: Gathered::default(),
+            cache: None,
+            parked: BTreeMap::new(),
             taken: Taken::default(),
             stored: Stored::new(),
             verdicts: Vec::new(),
@@ -215,17 +225,18 @@ impl Performer {
     /// Carries out a request and writes its reply. Writes nothing if the request has to wait.
     #[inline]
     pub fn perform(&mut self, asker: Asker, frame: Frame<'_>, out: &mut Outgoing) -> Performed {
-        self.carry_out(asker, frame.header.kind, Request::decode(frame), out)
+        self.carry_out(asker, &frame, Request::decode(frame), out)
     }
 
     #[inline]
     fn carry_out(
         &mut self,
         asker: Asker,
-        kind: u8,
+        frame: &Frame<'_>,
         request: Result<Request<'_>, Rejection>,
         out: &mut Outgoing,
     ) -> Performed {
+        let kind = frame.header.kind;
         self.count_request(asker.origin);
         if self.needs_no_commit {
             self.needs_no_commit = request.as_ref().is_ok_and(|request| self.is_in_memory(request));
@@ -246,7 +257,9 @@ impl Performer {
             Ok(Request::Download(wanted)) => self.download(asker, wanted, out),
             _ => request.and_then(|request| self.administer(asker, request, out)),
         };
-        performed.unwrap_or_else(|why| self.refuse(asker, Kind::from_number(kind), why, out))
+        performed.unwrap_or_else(|why| {
+            self.park_or_refuse((asker, *frame), (Kind::from_number(kind), why), out)
+        })
     }
 
     /// Refuses a request. Writes the refusal as its reply, unless the code ends the connection or
@@ -320,6 +333,9 @@ impl Performer {
             self.stores.of(take.queue).take(take, self.now, &mut self.taken)?;
         } else {
             self.stores.of(take.queue).take_for(take, asker.origin, self.now, &mut self.taken)?;
+        }
+        if self.taken.count == 0 && self.taken.is_cold {
+            return Err(COLD);
         }
         if self.taken.count == 0 && take.wait_ms > 0 {
             let promised = promised_bytes(take);

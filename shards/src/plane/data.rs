@@ -9,16 +9,18 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use ringway_protocol::Level;
 
 use super::{PlaneConfig, StartError};
-use crate::machine::clock;
+use crate::limits::MEMORY_PERCENT_MAX;
 use crate::machine::linux::LinuxSocket;
+use crate::machine::{clock, memory_use};
 use crate::queue::StoreConfig;
-use crate::shedding::Budget;
 use crate::storage::StorageError;
+use crate::storage::archive::Archive;
 use crate::storage::files::{FileSizes, FileThreads, open_files};
-use crate::storage::folder::{Folder, StoredFile, random};
+use crate::storage::folder::{Folder, random};
 use crate::storage::log::Log;
 use crate::storage::recovery::Progress;
 use crate::storage::replicated::CLUSTER;
+use crate::storage::room::is_memory;
 
 pub use crate::shard::{Begin, Destination, Known, Restored};
 
@@ -28,8 +30,7 @@ pub const PARTITIONS: usize = 256;
 
 /// An open data directory whose queues are not restored yet.
 pub struct Data {
-    folder: Arc<Folder>,
-    files: Arc<[StoredFile]>,
+    archive: Arc<Archive>,
     begins: Vec<Sender<(Begin, Vec<LinuxSocket>)>>,
     progress: Arc<Progress>,
     /// How the stores of checkpoints are made.
@@ -39,9 +40,7 @@ pub struct Data {
 /// What a shard needs to restore its queues.
 pub struct ShardData {
     /// The directory.
-    pub folder: Arc<Folder>,
-    /// Its log files and checkpoints.
-    pub files: Arc<[StoredFile]>,
+    pub archive: Arc<Archive>,
     /// How far all shards are.
     pub progress: Arc<Progress>,
     /// Tells the shard to serve, first the connections that have waited for it.
@@ -66,13 +65,11 @@ impl Data {
         config.seed = folder.seed();
         config.defaults.level = Level::Durable;
         let store = StoreConfig::for_checkpoints(config.defaults, config.seed);
-        let files: Arc<[StoredFile]> = folder.files()?.into();
-        if files.iter().any(|file| file.header.owner == CLUSTER) {
+        if folder.files()?.iter().any(|file| file.header.owner == CLUSTER) {
             return Err(StorageError::OfCluster(path.to_owned()));
         }
         Ok(Self {
-            folder: Arc::new(folder),
-            files,
+            archive: open_archive(folder, FileSizes::default(), config)?,
             begins: Vec::new(),
             progress: Arc::default(),
             store,
@@ -88,8 +85,7 @@ impl Data {
     pub fn of_shard(&mut self) -> ShardData {
         let (to, begin) = channel();
         self.begins.push(to);
-        let (folder, files) = (self.folder.clone(), self.files.clone());
-        ShardData { folder, files, progress: self.progress.clone(), begin }
+        ShardData { archive: self.archive.clone(), progress: self.progress.clone(), begin }
     }
 
     /// Returns how far the shards are.
@@ -102,17 +98,13 @@ impl Data {
     pub fn begin(
         self,
         mut restored: Vec<Restored>,
-        (budget, waiting): (&Arc<Budget>, impl IntoIterator<Item = LinuxSocket>),
+        waiting: impl IntoIterator<Item = LinuxSocket>,
     ) -> Result<FileThreads, StartError> {
         // The clock of this host may be behind that of the last one.
         clock::continue_from(restored.iter().map(|restored| restored.time_ns).max().unwrap_or(0));
-        let sizes = FileSizes::default();
         let shards = restored.len();
-        let (preparing, checkpointing, files) =
-            open_files(&self.folder, shards, (sizes, self.store))?;
-        let (folder, budget) = (self.folder.clone(), budget.clone());
-        let begin = move || budget.continue_in_files(folder.path());
-        let threads = FileThreads::start(preparing, checkpointing, begin)?;
+        let (preparing, checkpointing, files) = open_files(&self.archive, shards, self.store)?;
+        let threads = FileThreads::start(preparing, checkpointing)?;
         let known = Known::of_all(&mut restored);
         let mut connections: Vec<Vec<_>> = (0..shards).map(|_| Vec::new()).collect();
         let in_turn = waiting.into_iter().enumerate();
@@ -128,4 +120,24 @@ impl Data {
         }
         Ok(threads)
     }
+}
+
+/// Opens the files of the data directory of a plane with this configuration.
+///
+/// # Errors
+/// See [`StorageError`].
+pub fn open_archive(
+    folder: Folder,
+    sizes: FileSizes,
+    config: &PlaneConfig,
+) -> Result<Arc<Archive>, StorageError> {
+    let archive = Archive::open(Arc::new(folder), sizes)?;
+    let path = archive.folder().path();
+    if is_memory(path) {
+        log::warn!("{} is in memory, so a restart of the host loses all queues", path.display());
+        let all = memory_use::host_or_group_bytes().unwrap_or(u64::MAX);
+        let usable = all / 100 * MEMORY_PERCENT_MAX;
+        archive.set_memory_bytes(usable.saturating_sub(config.memory_budget()));
+    }
+    Ok(archive)
 }

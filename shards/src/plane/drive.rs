@@ -15,6 +15,7 @@ use crate::machine::executor::{ParkEvent, has_tasks_beside};
 use crate::machine::linux::{LinuxConfig, LinuxWorld, StartError};
 use crate::machine::listeners::Listener;
 use crate::path::handoff::Handoffs;
+use crate::queue::Store;
 use crate::shard::Restored;
 use crate::shard::{Life, Shard, ShardConfig, Turn};
 use crate::stats::ShardStats;
@@ -110,15 +111,14 @@ fn restore(
     match source {
         Source::Nothing => ready.send(Ok(Restored::default())).ok()?,
         Source::Data(data) => {
-            shard.config.budget.continue_in_files(data.folder.path());
-            let restored = shard.restore(&data.folder, &data.files, &data.progress);
+            let restored = shard.restore(&data.archive, &data.progress);
             ready.send(restored.map_err(Refusal::Data)).ok()?;
             let (begin, waiting) = data.begin.recv().ok()?;
             shard.begin_to_serve(begin);
             waiting.into_iter().for_each(|connection| shard.take_on(connection));
         }
         Source::Leader(feed) => {
-            shard.config.budget.continue_in_files(&feed.folder);
+            shard.stores().iter_mut().for_each(Store::keep_outlines);
             ready.send(Ok(Restored::default())).ok()?;
             for (partition, changes) in feed.sections.into_iter().flatten() {
                 let applied = shard.stores().at(partition.into()).apply(&changes);

@@ -1,7 +1,8 @@
-//! The shards of a host that follows the leader of a cluster. They apply its changes, as a start
+//! The shards of a host that follows the leader of a cluster. They apply its changes without
+//! keeping payloads, as a start
 //! applies those of a data directory, and become a [`Plane`] if this host has to lead.
 
-use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
 
 use bytes::Bytes;
@@ -14,6 +15,7 @@ use crate::queue::ids::NS_PER_NUMBER;
 use crate::remote::{self, Hosts, Place, Remote};
 use crate::replication::Proposer;
 use crate::shard::{Begin, Destination, Known};
+use crate::storage::archive::Archive;
 
 /// Changes with their partitions.
 pub type Sections = Vec<(u16, Bytes)>;
@@ -27,12 +29,11 @@ pub struct Standby {
     feeds: Vec<SyncSender<Sections>>,
     begins: Vec<Sender<Lead>>,
     starting: Starting,
+    archive: Arc<Archive>,
 }
 
 /// What a shard needs to follow.
 pub struct Feed {
-    /// Where messages are kept that do not fit into memory.
-    pub folder: PathBuf,
     /// When the queues were created, in milliseconds since 1970.
     pub created_ms: u64,
     /// Ends when the shard has to lead or to stop.
@@ -49,15 +50,15 @@ impl Standby {
     pub fn start(
         config: &PlaneConfig,
         ports: Ports,
-        (folder, created_ms): (&Path, u64),
+        (archive, created_ms): (Arc<Archive>, u64),
     ) -> Result<Self, StartError> {
         let starting = Starting::new(config, &ports)?;
-        let mut standby = Self { feeds: Vec::new(), begins: Vec::new(), starting };
+        let mut standby = Self { feeds: Vec::new(), begins: Vec::new(), starting, archive };
         standby.starting.start_shards(config, ports, || {
             let ((feed, sections), (to, begin)) = (sync_channel(1), channel());
             standby.feeds.push(feed);
             standby.begins.push(to);
-            Source::Leader(Feed { folder: folder.to_owned(), created_ms, sections, begin })
+            Source::Leader(Feed { created_ms, sections, begin })
         })?;
         standby.starting.await_shards(None)?;
         Ok(standby)
@@ -105,7 +106,8 @@ impl Standby {
         }
         for ((begin, shard), proposer) in self.begins.iter().zip(&plane.shards).zip(proposers) {
             proposer.wake_with(shard.doorbell.clone());
-            let destination = Destination::Cluster { proposer, first_id_number };
+            let destination =
+                Destination::Cluster { proposer, first_id_number, archive: self.archive.clone() };
             // A shard that has ended meanwhile is reported when its thread is joined.
             let _ = begin.send((Begin { destination, known: known.clone() }, places.next()));
         }

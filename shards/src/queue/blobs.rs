@@ -20,10 +20,12 @@
 //! dropping old messages could free a blob that the new messages refer to.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::rc::Rc;
 
 use ringway_protocol::request::{Download, Put, Upload};
 use ringway_protocol::{BlobId, Code, FullPolicy, QueueId, Records, Rejection, Tags};
 
+use super::cache::{COLD, Cache, Cached, Key, Load, StoredRun, Want};
 use super::catalog::{Catalog, Queue};
 use super::changes::Change;
 use super::ids::Ids;
@@ -45,6 +47,12 @@ use crate::world::{Now, PinnedSlice, SegmentMemory, TimerId, Wheel};
 /// Refuses a blob that does not exist, or that the user may not read.
 pub const NO_SUCH_BLOB: Rejection =
     Rejection::new(Code::NoSuchBlob, "no blob of this shard has that id: it was dropped, or read");
+const DAMAGED: Rejection = Rejection::new(
+    Code::NoSuchBlob,
+    "the payload is damaged on the disk of the server, whose log names the place",
+);
+/// A cold blob is loaded in aligned windows of so many bytes.
+const WINDOW_BYTES: u64 = 1 << 20;
 const ELSEWHERE: Rejection =
     Rejection::new(Code::OtherShard, "the blob lies on another shard than the queue");
 const TOO_MANY: Rejection =
@@ -85,6 +93,10 @@ pub(super) struct Blobs {
     slots: Slab<Blob>,
     pub pool: Pool,
     uploads: Uploads,
+    /// The cache of the shard, if blobs can be loaded from a data directory.
+    pub cache: Option<Rc<Cache>>,
+    /// Whether new blobs are cold.
+    pub keeps_outlines: bool,
 }
 
 /// A new message of a batch that refers to a blob.
@@ -100,7 +112,7 @@ impl Blobs {
     pub fn new(shard: u8) -> Self {
         let (slots, pool, uploads) = Default::default();
         let (ids, bytes_max) = (Ids::new(shard), MESSAGE_BYTES_MAX);
-        Self { shard, ids, bytes_max, slots, pool, uploads }
+        Self { shard, ids, bytes_max, slots, pool, uploads, cache: None, keeps_outlines: false }
     }
 
     /// Counts pooled and abandoned bytes together with those of the other stores of a shard.
@@ -122,7 +134,7 @@ impl Blobs {
         let slot = self.slots.reuse(Blob::default);
         let blob = &mut self.slots[slot];
         blob.id = BlobId(self.ids.make(slot));
-        blob.is_held = true;
+        (blob.is_held, blob.is_cold) = (true, self.keeps_outlines);
         Ok(slot)
     }
 
@@ -169,6 +181,12 @@ impl Blobs {
     fn free_if_unused(&mut self, slot: u32) {
         let blob = &mut self.slots[slot];
         if blob.names == 0 && blob.wait.is_none() {
+            if let Some(cache) = &self.cache {
+                cache.count(&mut blob.cached_bytes, 0, false);
+                if std::mem::take(&mut blob.outlives) {
+                    cache.pin(blob.id, false);
+                }
+            }
             blob.clear(&mut self.pool);
             self.ids.end(blob.id.0);
             self.slots.free(slot);
@@ -291,6 +309,13 @@ impl Blobs {
         for slot in named {
             let counted = segments.blobs.counted(slot);
             segments.blobs.wait((slot, counted), queue, wheel, now);
+            let Blobs { slots, cache, .. } = &mut segments.blobs;
+            // For the log, the blob ends with its message.
+            if let Some(cache) = cache
+                && !std::mem::replace(&mut slots[slot].outlives, true)
+            {
+                cache.pin(slots[slot].id, true);
+            }
         }
     }
 
@@ -306,6 +331,77 @@ impl Blobs {
             uploads.retain(|other| *other != slot);
         }
         self.uploads.by_connection.entry(uploader).or_default().push(slot);
+    }
+}
+
+/// Evicts the bytes of blobs, and loads the parts that consumers download.
+impl Blobs {
+    /// Updates the bytes for which a stored blob counts in the cache.
+    fn count_cached(&mut self, slot: u32) {
+        let (Some(cache), blob) = (&self.cache, &mut self.slots[slot]) else { return };
+        let window = blob.pieces.first().map_or(0, |(_, piece)| piece.len() as u64);
+        let bytes = if blob.is_cold { window } else { counted(blob.length) };
+        cache.count(&mut blob.cached_bytes, bytes, false);
+        if bytes > 0 {
+            cache.list(&mut blob.is_listed, (self.shard, Cached::Blob(slot)));
+        }
+    }
+
+    /// Frees the memory of a blob if it is stored.
+    pub fn evict(&mut self, slot: u32) {
+        let blob = &mut self.slots[slot];
+        blob.is_listed = false;
+        if blob.cached_bytes > 0 {
+            blob.drop_pieces(&mut self.pool);
+            blob.is_cold = true;
+            self.count_cached(slot);
+        }
+    }
+
+    /// Refuses a download whose bytes are not in memory, and notes that they are wanted.
+    fn check_loaded(&self, slot: u32, wanted: &Download) -> Result<(), Rejection> {
+        let blob = &self[slot];
+        let (from, to) = (wanted.offset, wanted.offset.saturating_add(wanted.length.into()));
+        let to = to.min(blob.length);
+        let has = |(start, piece): &(u64, SegmentMemory)| {
+            *start <= from && to <= start + piece.len() as u64
+        };
+        if !blob.is_cold || from >= to || blob.pieces.first().is_some_and(has) {
+            return Ok(());
+        }
+        if blob.is_damaged {
+            return Err(DAMAGED);
+        }
+        let (from, to) = (from - from % WINDOW_BYTES, to.next_multiple_of(WINDOW_BYTES));
+        let want = Want::Blob(blob.id.0, from, to.min(blob.length));
+        self.cache.iter().for_each(|cache| cache.demand(want.clone()));
+        Err(COLD)
+    }
+
+    /// Returns what has to be read for a part of a blob, unless the blob is gone.
+    pub fn begin_load(&self, id: BlobId, (first, end): (u64, u64)) -> Option<Load> {
+        let run = StoredRun { key: Key::Blob(id.0), first, count: (end - first) as u32 };
+        self.find(id).ok().map(|_| Load::new(vec![run]))
+    }
+
+    /// Gives a cold blob its bytes from an offset on. `None` means that they are damaged.
+    pub fn end_load(&mut self, id: BlobId, offset: u64, memory: Option<SegmentMemory>) {
+        let Ok(slot) = self.find(id) else { return };
+        let blob = &mut self.slots[slot];
+        blob.drop_pieces(&mut self.pool);
+        blob.is_damaged |= memory.is_none();
+        blob.pieces.extend(memory.map(|memory| (offset, memory)));
+        self.count_cached(slot);
+    }
+
+    /// Calls `visit` for the bytes of all blobs.
+    pub fn visit_payloads(&self, mut visit: impl FnMut(StoredRun)) {
+        for blob in self.slots.iter().filter(|blob| blob.is_held) {
+            for first in (0..blob.length).step_by(u32::MAX as usize) {
+                let count = (blob.length - first).min(u32::MAX.into()) as u32;
+                visit(StoredRun { key: Key::Blob(blob.id.0), first, count });
+            }
+        }
     }
 }
 
@@ -413,6 +509,9 @@ impl Store {
             slots[slot].append(chunk, total, pool);
             blobs.wait((slot, counted(total)), queue, wheel, now);
             let blob = blobs.id(slot);
+            if segments.changes.is_stored(chunk.queue.slot() as u32) {
+                blobs.count_cached(slot);
+            }
             segments.changes.record(|| {
                 let Upload { offset, total, bytes, .. } = *chunk;
                 Change::Chunk { queue: chunk.queue.slot() as u32, blob, offset, total, bytes }
@@ -424,8 +523,13 @@ impl Store {
         Ok((blobs.id(slot), blobs[slot].length()))
     }
 
-    /// Adds a chunk that another store has accepted.
-    pub(super) fn add_again(&mut self, chunk: &Upload<'_>, now: Now) -> Result<(), Rejection> {
+    /// Adds a chunk that another store has accepted, and after it `cold` bytes that are only on the
+    /// disk.
+    pub(super) fn add_again(
+        &mut self,
+        (chunk, cold): (&Upload<'_>, u32),
+        now: Now,
+    ) -> Result<(), Rejection> {
         let Self { segments, catalog, wheel, .. } = self;
         let blobs = &mut segments.blobs;
         let slot = match blobs.find(chunk.blob) {
@@ -437,9 +541,18 @@ impl Store {
                 slot
             }
         };
-        let Some(total) = blobs[slot].length_with(chunk)? else { return Ok(()) };
         let Blobs { slots, pool, .. } = blobs;
-        slots[slot].append(chunk, total, pool);
+        let (blob, end) = (&mut slots[slot], chunk.offset.saturating_add(cold.into()));
+        let total = match blob.length_with(chunk)? {
+            Some(total) => total,
+            None if cold > 0 && blob.is_cold && end > blob.length => chunk.total.max(end),
+            None => return Ok(()),
+        };
+        if cold > 0 {
+            (blob.total, blob.length) = (blob.total.max(chunk.total), end);
+        } else {
+            blob.append(chunk, total, pool);
+        }
         blobs.wait((slot, counted(total)), catalog.get_mut(chunk.queue)?, wheel, now);
         Ok(())
     }
@@ -497,6 +610,7 @@ impl Store {
         let blobs = &mut self.segments.blobs;
         let slot = blobs.find(wanted.blob)?;
         blobs.wait_longer(slot, until_ns(now));
+        blobs.check_loaded(slot, wanted)?;
         let blob = &blobs[slot];
         Ok((blob.length(), blob.read(wanted.offset, wanted.length as usize)))
     }
@@ -505,7 +619,7 @@ impl Store {
 /// A blob, or a free slot.
 ///
 /// Invariant: the pieces follow each other, all but the last are full, and together they have
-/// `length` bytes.
+/// `length` bytes. A cold blob has at most one piece, which was loaded.
 #[derive(Debug, Default)]
 pub struct Blob {
     /// The id of the blob. A free slot has the id of its last blob.
@@ -528,6 +642,15 @@ pub struct Blob {
     total: u64,
     /// The offset at which each piece begins, and its memory.
     pieces: Vec<(u64, SegmentMemory)>,
+    /// Whether the bytes are only on the disk, and whether some of them are damaged there.
+    pub is_cold: bool,
+    is_damaged: bool,
+    /// Whether the blob is kept for a consumer although its message may be gone.
+    outlives: bool,
+    /// The bytes for which the blob counts in the cache, and whether its slot is among the
+    /// candidates for eviction.
+    cached_bytes: u64,
+    is_listed: bool,
 }
 
 /// The state of a blob that is kept for a limited time on behalf of a queue.
@@ -606,6 +729,9 @@ impl Blob {
     pub fn append(&mut self, chunk: &Upload<'_>, total: u64, pool: &mut Pool) {
         self.total = self.total.max(chunk.total);
         let mut rest = &chunk.bytes[(self.length - chunk.offset) as usize..];
+        if self.is_cold {
+            self.length += std::mem::take(&mut rest).len() as u64;
+        }
         while !rest.is_empty() {
             let room = self.pieces.last().map_or(0, |(_, piece)| piece.capacity() - piece.len());
             if room == 0 {
@@ -635,10 +761,15 @@ impl Blob {
     /// Returns the memory to the pool and frees the slot. Nothing may need the blob any more.
     pub fn clear(&mut self, pool: &mut Pool) {
         debug_assert!(self.names == 0 && self.wait.is_none(), "nobody needs it");
-        self.pieces.drain(..).for_each(|(_, piece)| pool.give_back(piece));
+        self.drop_pieces(pool);
         self.queues.clear();
         (self.length, self.total, self.uploader) = (0, 0, None);
-        (self.is_held, self.is_whole) = (false, false);
+        (self.is_held, self.is_whole, self.is_damaged) = (false, false, false);
+    }
+
+    fn drop_pieces(&mut self, pool: &mut Pool) {
+        let pooled = self.pieces.drain(..).filter(|_| !self.is_cold);
+        pooled.for_each(|(_, piece)| pool.give_back(piece));
     }
 }
 

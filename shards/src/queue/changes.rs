@@ -10,6 +10,7 @@
 //! where messages are in memory. Waiting consumers, subscriptions, held puts and figures are not
 //! recorded either.
 
+pub(super) mod payloads;
 pub(super) mod repartition;
 mod replay;
 
@@ -141,6 +142,13 @@ changes! {
     36 Instance { queue: u32, id: &'a str, part: u64, bytes: &'a [u8] }
     /// An instance of the workflow was deleted.
     37 InstanceGone { queue: u32, id: &'a str }
+    /// Like `Held`, without the records: see [`payloads`]. This change and the next two occur only
+    /// in checkpoints, and are never sent to other hosts.
+    38 Outlined { queue: QueueId, sequence: u64, rows: &'a [u8] }
+    /// Like `Chunk`, without the bytes.
+    39 OutlinedChunk { queue: u32, blob: BlobId, offset: u64, total: u64, length: u32 }
+    /// The payload of a part that the instance has already is stored under this hash.
+    40 OutlinedPart { queue: QueueId, id: &'a str, part: u64, hash: u64, length: u32 }
 }
 
 impl<'a> Change<'a> {
@@ -248,6 +256,11 @@ impl Changes {
         }
     }
 
+    /// Returns true if the messages of the queue in a slot are recorded.
+    pub fn is_stored(&mut self, queue: u32) -> bool {
+        self.recorded.as_mut().is_some_and(|recorded| !recorded.level(queue).is_memory())
+    }
+
     #[inline]
     pub fn tell_time(&mut self, now: Now) {
         self.now = now;
@@ -259,7 +272,11 @@ impl Change<'_> {
     fn queue(&self) -> Option<u32> {
         match *self {
             Change::Time { .. } | Change::Began { .. } | Change::Declared { .. } => None,
+            Change::Outlined { queue, .. } | Change::OutlinedPart { queue, .. } => {
+                Some(queue.slot() as u32)
+            }
             Change::Renamed { queue, .. }
+            | Change::OutlinedChunk { queue, .. }
             | Change::Altered { queue, .. }
             | Change::Paused { queue, .. }
             | Change::Deleted { queue }

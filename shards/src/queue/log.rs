@@ -160,6 +160,39 @@ impl Log {
     #[inline]
     pub fn open_tail(&mut self, segments: &mut Segments, size: usize, queue: u32) {
         let slot = segments.open(size, queue, self.next_sequence);
+        self.continue_in(segments, slot, size);
+    }
+
+    /// Appends messages with the same length and stub whose records are only on the disk, as many
+    /// as fit one segment. `size` and `queue` are as for [`Log::open_tail`]. Returns their number.
+    pub fn append_outlined(
+        &mut self,
+        segments: &mut Segments,
+        (size, queue): (usize, u32),
+        ((count, length), stub): ((u32, u32), &[u8]),
+        now: Now,
+    ) -> u32 {
+        if self.tail_room(segments) < length as usize || !segments[self.tail].is_cold() {
+            let slot = segments.open_cold(size, queue, self.next_sequence);
+            self.continue_in(segments, slot, size);
+        }
+        let count = count.min(self.tail_room(segments) as u32 / length);
+        segments[self.tail].append_outlined((count, length), stub, self.cursors.active, now);
+        self.note_appended(segments, count, (count * length) as usize);
+        count
+    }
+
+    /// Lets later messages go to a new segment if this one is the tail.
+    pub fn close_if_tail(&mut self, segments: &mut Segments, slot: u32) {
+        if slot == self.tail {
+            self.tail = NIL;
+            self.look_at(segments, slot);
+        }
+    }
+
+    /// Makes an empty segment the tail.
+    #[inline]
+    fn continue_in(&mut self, segments: &mut Segments, slot: u32, size: usize) {
         if self.kept.is_some() {
             segments[slot].begin_keeping();
         }
@@ -183,6 +216,7 @@ impl Log {
     #[inline]
     fn leave_tail(&mut self, segments: &mut Segments, full: u32) {
         if full != NIL {
+            segments[full].shrink_outline();
             self.look_at(segments, full);
         }
         for group in 0..self.cursors.len() {
@@ -423,7 +457,8 @@ impl Log {
     /// Returns the segment that contains a sequence, or else the first one after it. Visits
     /// segments.
     pub fn find(&self, segments: &Segments, sequence: u64) -> Option<u32> {
-        self.find_from(segments, None, sequence)
+        let queue = self.slots(segments).next().map(|first| segments[first].queue)?;
+        self.find_from(segments, segments.known(queue, sequence), sequence)
     }
 
     /// Finds a segment like [`Log::find`], but starts at `slot`, which must not come after that
@@ -702,8 +737,7 @@ impl Log {
         if tail == NIL || segments[tail].is_pinned() || !segments[tail].is_worth_closing() {
             return false;
         }
-        self.tail = NIL;
-        self.look_at(segments, tail);
+        self.close_if_tail(segments, tail);
         true
     }
 
@@ -720,6 +754,9 @@ impl Log {
         } else {
             segments[slot].place = Place::Open;
             self.held_bytes -= segments[slot].compact();
+            if segments[slot].cached_bytes > 0 && segments[slot].outline().is_none() {
+                segments.count_cached(slot, segments[slot].capacity());
+            }
         }
         true
     }

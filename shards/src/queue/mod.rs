@@ -13,6 +13,7 @@
 mod admin;
 mod bits;
 mod blobs;
+pub mod cache;
 mod caller;
 mod catalog;
 mod changes;
@@ -39,6 +40,7 @@ pub mod stores;
 mod surplus;
 mod take;
 mod time;
+pub mod varint;
 mod waits;
 mod workflows;
 
@@ -71,6 +73,7 @@ pub use self::admin::{Return, named_queue};
 pub use self::blobs::NO_SUCH_BLOB;
 pub use self::caller::{Caller, Posting};
 pub use self::catalog::KnownToPlane;
+pub use self::changes::payloads::{Payload, Payloads, fill_in};
 pub use self::changes::repartition::Repartition;
 pub use self::declare::GroupsOfPart;
 pub use self::lease::{Consumer, Late};

@@ -16,7 +16,7 @@
 use std::collections::BTreeMap;
 
 use ringway_protocol::request::{Credit, Subscribe, Take};
-use ringway_protocol::{Code, GroupId, QueueId, Rejection, SubscriptionId, record};
+use ringway_protocol::{Code, GroupId, QueueId, Rejection, SubscriptionId};
 
 use super::changes::Change;
 use super::ids::Ids;
@@ -827,8 +827,9 @@ impl Store {
         message: &Piece,
         now: Now,
     ) -> Option<(u32, u64)> {
-        let bytes = self.segments[message.segment].records(message.offset, message.bytes);
-        let session = record::first(bytes)?.0.session()?;
+        let segment = &self.segments[message.segment];
+        let session =
+            segment.traits_of(segment.index(message.sequence), message.offset).session()?;
         let seed = turn.id.0.rotate_left(16) ^ turn.group as u64;
         let here = Home { subscription: self.subscriptions.id(index), moves_ns: None };
         let home = self.sessions.home(xxhash_rust::xxh3::xxh3_64_with_seed(session, seed), here);

@@ -35,8 +35,11 @@ use crate::limits::{
 use crate::origin::Origin;
 use crate::world::Now;
 
-pub(super) const FULL: Rejection =
-    Rejection::new(Code::QueueFull, "the queue is full: messages_max or bytes_max is reached");
+pub(super) const FULL: Rejection = Rejection::new(
+    Code::QueueFull,
+    "the queue is full: messages_max or bytes_max is reached; `ringway queue alter` raises them \
+        with --messages-max and --bytes-max",
+);
 const TOO_LARGE: Rejection =
     Rejection::new(Code::TooLarge, "the batch is larger than the queue could ever hold");
 pub(super) const PAUSED: Rejection =
@@ -163,6 +166,30 @@ impl Queue {
     ) {
         if !self.logs.make(priority).append(segments, record, 1, now) {
             self.append_to_new(segments, priority, (record, 1), now);
+        }
+    }
+
+    /// Appends messages whose records are only on the disk: their number and length, their stub,
+    /// and the sequence under which the first one is stored, if that is not its own.
+    pub(super) fn append_outlined(
+        &mut self,
+        segments: &mut Segments,
+        priority: usize,
+        ((mut left, length), stub, mut origin): ((u32, u32), &[u8], Option<u64>),
+        now: Now,
+    ) {
+        while left > 0 {
+            let wanted = (self.logs.held_bytes() / 4).max(u64::from(left) * u64::from(length));
+            let size = size_for(wanted, self.options.bytes_max);
+            // The largest record fits the middle segment.
+            let size = size.max(usize::from(length as usize > SEGMENT_BYTES[0]));
+            let (slot, log) = (self.id.slot() as u32, self.logs.make(priority));
+            let count = log.append_outlined(segments, (size, slot), ((left, length), stub), now);
+            if let Some(origin) = &mut origin {
+                segments[log.tail].note_origin(*origin, count);
+                *origin += u64::from(count);
+            }
+            left -= count;
         }
     }
 

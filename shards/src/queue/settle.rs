@@ -41,6 +41,8 @@ const REFUSED_MS: u32 = 1_000;
 /// Milliseconds until the next attempt to make dead letters that exceeded the limit of one turn:
 /// one tick of the timing wheel.
 const PUT_OFF_MS: u32 = 1;
+/// Milliseconds until the next attempt to make a dead letter whose record is being loaded.
+pub(super) const LOADED_MS: u32 = 10;
 
 /// Nanoseconds between two reports of late consumers in the log.
 const LATE_NS: u64 = 500_000_000;
@@ -472,12 +474,13 @@ pub(super) fn find(
 /// Handles the outcome of a job: a failed job runs again or becomes a dead letter, and a job that
 /// was not begun returns to its queue.
 impl Store {
-    /// Returns the first message that a finish names, or `None` if it is not leased any more.
+    /// Returns the first message that a finish names, or `None` if it is not leased any more. It
+    /// has the attributes that name its caller, but perhaps no others and no payload.
     pub fn leased(&self, finish: &Finish<'_>) -> Result<Option<Record<'_>>, Rejection> {
         self.catalog.get(finish.queue)?;
         let Some((_, piece)) = self.leased_piece(finish) else { return Ok(None) };
-        let bytes = self.segments[piece.segment].records(piece.offset, piece.bytes);
-        Ok(record::first(bytes).map(|(record, _)| record))
+        let segment = &self.segments[piece.segment];
+        Ok(Some(segment.traits_of(segment.index(piece.sequence), piece.offset)))
     }
 
     /// Returns the index of the lease's group, and the first message that a finish names.
@@ -661,7 +664,8 @@ impl Store {
         self.keep_back((slot, group), piece, claimed, deadline_ns(now.ns, delay_ms));
     }
 
-    /// Postpones dead letters because this turn has reached its limit.
+    /// Postpones dead letters because this turn has reached its limit, or until their records are
+    /// loaded.
     #[cold]
     fn postpone_dead_letter(
         &mut self,
@@ -670,7 +674,8 @@ impl Store {
         (reason, claimed): (Reason, bool),
         now: Now,
     ) {
-        let due_ns = deadline_ns(now.ns, PUT_OFF_MS);
+        let is_cold = self.segments[piece.segment].is_cold();
+        let due_ns = deadline_ns(now.ns, if is_cold { LOADED_MS } else { PUT_OFF_MS });
         if reason == Reason::Expired {
             // The next check finds that the messages have expired, and tries again.
             return self.keep_back(holder, piece, claimed, due_ns);
@@ -930,7 +935,7 @@ impl Store {
     ) {
         let (slot, group) = holder;
         while piece.count > 0 {
-            if self.dead_letters_left == 0 {
+            if self.dead_letters_left == 0 || !self.segments.is_ready(piece.segment) {
                 return self.postpone_dead_letter(holder, piece, (reason, claimed), now);
             }
             self.dead_letters_left -= 1;

@@ -163,6 +163,7 @@ impl Store {
             self.make_ready(place, piece, now);
         }
         self.selection.first = first;
+        taken.is_cold |= self.selection.is_cold;
         self.offer(take.queue, group);
         if found { self.hand_out(take, group, None, consumer, now, taken) } else { Ok(()) }
     }
@@ -249,7 +250,8 @@ impl Store {
             self.look_behind_expired(take, group, limits, now)?;
         }
         if self.selection.count == 0 {
-            // All ready messages have expired or have busy keys.
+            // All ready messages have expired, have busy keys or have to be loaded.
+            taken.is_cold |= self.selection.is_cold;
             return Ok(());
         }
         self.hand_out(take, group, None, consumer, now, taken)
@@ -430,6 +432,10 @@ impl Queue {
                 break;
             }
             let log = self.logs.at_mut(priority);
+            if log.is_next_cold(segments, group) {
+                selection.is_cold = true;
+                break;
+            }
             let piece = log.next_piece(segments, group, (messages, bytes), selection.count == 0);
             let Some(piece) = piece else { break };
             selection.sifted += piece.count;
@@ -462,8 +468,12 @@ impl Queue {
         if self.options.ttl_ms == 0 || cursor.returned() + cursor.suspects() > 0 {
             return None;
         }
-        let before_ms = self.oldest_put_ms(now);
+        let (before_ms, needs_records) =
+            (self.oldest_put_ms(now), self.options.dead_letter_expired);
         let log = self.logs.at_mut(priority);
+        if needs_records && log.is_cold_ahead(segments, group) {
+            return None;
+        }
         let (_, expired) = log.first_put(segments, group, before_ms)?;
         log.next_ahead(segments, group, (expired, u32::MAX), true)
     }
@@ -534,6 +544,9 @@ pub struct Taken {
     pub dropped: u32,
     /// The messages, in the order of their indices in the lease.
     pub runs: Vec<TakenRun>,
+    /// Whether the next messages have to be loaded. If there are none, the take should be repeated
+    /// after that.
+    pub is_cold: bool,
 }
 
 /// Adjacent messages, and their records in wire format.
@@ -548,14 +561,15 @@ pub struct TakenRun {
 impl Taken {
     /// Creates an empty result.
     pub const fn new() -> Self {
-        Self { lease: LeaseId::NONE, lease_ms: 0, count: 0, dropped: 0, runs: Vec::new() }
+        let runs = Vec::new();
+        Self { lease: LeaseId::NONE, lease_ms: 0, count: 0, dropped: 0, runs, is_cold: false }
     }
 
     /// Removes the result, and releases the memory of its records.
     #[inline]
     pub fn clear(&mut self) {
         (self.lease, self.lease_ms) = (LeaseId::NONE, 0);
-        (self.count, self.dropped) = (0, 0);
+        (self.count, self.dropped, self.is_cold) = (0, 0, false);
         self.runs.clear();
     }
 }
@@ -670,6 +684,8 @@ pub(super) struct Selection {
     stretches: Vec<(Piece, bool)>,
     /// The number of examined messages.
     pub sifted: u32,
+    /// Whether the selection has ended before messages that have to be loaded.
+    is_cold: bool,
 }
 
 impl Selection {
@@ -678,7 +694,7 @@ impl Selection {
         self.first_ms = short_ms(now);
         self.pieces.clear();
         self.expired.clear();
-        (self.count, self.bytes, self.sifted) = (0, 0, 0);
+        (self.count, self.bytes, self.sifted, self.is_cold) = (0, 0, 0, false);
     }
 
     /// Replaces the selection by messages that were found in another way.
@@ -690,6 +706,10 @@ impl Selection {
     /// Adds messages from one log of a queue without keys and times to live.
     fn fill(&mut self, log: &mut Log, group: usize, segments: &mut Segments, limits: (u32, u32)) {
         while self.wants_more(limits) {
+            if log.is_next_cold(segments, group) {
+                self.is_cold = true;
+                break;
+            }
             let piece = log.next_piece(segments, group, self.left(limits), self.count == 0);
             let Some(piece) = piece else { break };
             self.add(piece);
@@ -698,7 +718,7 @@ impl Selection {
 
     #[inline]
     fn wants_more(&self, (messages_max, _): (u32, u32)) -> bool {
-        self.count < messages_max && self.pieces.len() < RUNS_PER_TAKE_MAX
+        self.count < messages_max && self.pieces.len() < RUNS_PER_TAKE_MAX && !self.is_cold
     }
 
     /// Returns the unused part of the limits.

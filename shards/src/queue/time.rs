@@ -14,8 +14,9 @@ use super::log::logs::{SCHEDULED, priority_of};
 use super::log::piece::Piece;
 use super::log::segments::{Segments, Spot};
 use super::put::placements::due;
-use super::settle::Reason;
+use super::settle::{LOADED_MS, Reason};
 use super::slab::NIL;
+use super::take::deadline_ns;
 use super::{Store, Timer};
 use crate::limits::{DUE_PER_CALL_MAX, FREED_PIECES_MAX, TIMERS_PER_CALL_MAX};
 use crate::world::{Now, prefetch, prefetch_all};
@@ -121,11 +122,10 @@ impl Store {
         }
     }
 
-    /// Returns the record of a message, unless the message has gone.
+    /// Returns the attributes of a message, unless the message has gone.
     fn scheduled(&self, place: u64) -> Option<Record<'_>> {
         let spot = self.segments.spot(place)?;
-        let segment = &self.segments[spot.segment];
-        record::first(&segment.bytes()[segment.locate(spot.offset)..]).map(|(record, _)| record)
+        Some(self.segments[spot.segment].traits_of(spot.index, spot.offset))
     }
 
     /// Moves a scheduled message that is due to the end of its priority's log. Returns the slot of
@@ -151,8 +151,13 @@ impl Store {
         let segment = &self.segments[spot.segment];
         let mut copy = std::mem::take(&mut self.record);
         copy.clear();
-        copy.extend_from_slice(segment.record(spot.offset));
-        let (slot, bytes) = (segment.queue, copy.len() as u32);
+        let cold = segment.outline().filter(|_| segment.is_cold());
+        copy.extend_from_slice(match cold {
+            Some(outline) => outline.stub(spot.index).0,
+            None => segment.record(spot.offset),
+        });
+        let (slot, is_cold) = (segment.queue, cold.is_some());
+        let bytes = if is_cold { segment.span(spot.offset, 1) } else { copy.len() as u32 };
         let sequence = segment.first_sequence + u64::from(spot.index);
         let piece = Piece { bytes, ..Piece::unseen((sequence, spot.segment, spot.offset), 1) };
         let queue = self.catalog.at_mut(slot);
@@ -165,7 +170,15 @@ impl Store {
         let (record, _) = record::first(&copy).expect("a stored record is whole");
         let traits = record.traits();
         let priority = usize::from(traits.priority);
-        queue.append_copy(&mut self.segments, priority, &copy, now);
+        if is_cold {
+            let row = ((1, bytes), &copy[..], Some(sequence));
+            queue.append_outlined(&mut self.segments, priority, row, now);
+        } else {
+            queue.append_copy(&mut self.segments, priority, &copy, now);
+            if self.segments.cache.is_some() {
+                self.segments[queue.logs.at(priority).tail].note_origin(sequence, 1);
+            }
+        }
         let key =
             traits.key.or_else(|| record.session()).filter(|_| !self.segments.changes.follows);
         let key = key.map_or(NO_KEY, |_| queue.keys().hold_record(&record));
@@ -335,7 +348,8 @@ fn fetch(segments: &Segments, places: &[u64]) {
     known().for_each(|spot| segments[spot.segment].prefetch_way(spot.offset));
     let mut room = [&[][..]; TOGETHER];
     let mut count = 0;
-    for spot in places.iter().filter_map(|place| segments.spot(*place)) {
+    let spots = places.iter().filter_map(|place| segments.spot(*place));
+    for spot in spots.filter(|spot| !segments[spot.segment].is_cold()) {
         room[count] = segments[spot.segment].from(spot.offset);
         count += 1;
     }
@@ -415,6 +429,10 @@ impl Store {
             return self.segments.entry_ended(place);
         }
         let unseen = self.unseen_by(slot, &piece);
+        let needs_record = !unseen.is_empty() && self.catalog.at(slot).keeps_expired();
+        if needs_record && !self.segments.is_ready(piece.segment) {
+            return self.schedule.insert_expiry(deadline_ns(now.ns, LOADED_MS), place);
+        }
         let log = self.catalog.at(slot).logs.at(priority_of(sequence));
         let needing = log.needing(&self.segments[piece.segment], sequence);
         if unseen.len() == usize::from(needing)
@@ -450,7 +468,7 @@ impl Store {
         now: Now,
     ) -> Result<(), Rejection> {
         let queue = self.catalog.at_mut(slot);
-        if queue.options.dead_letter_expired && queue.has_dead_letters() {
+        if queue.keeps_expired() {
             self.send_dead_letters(slot, groups, &piece, (Reason::Expired, None), now)?;
         }
         let queue = self.catalog.at_mut(slot);
@@ -494,7 +512,7 @@ impl Store {
     ) {
         let queue = self.catalog.at_mut(slot);
         let (id, keyed) = (queue.id, queue.keys.is_some());
-        if queue.options.dead_letter_expired && queue.has_dead_letters() {
+        if queue.keeps_expired() {
             self.dead_letter((slot, group), piece, (Reason::Expired, claimed), now);
         } else {
             queue.groups.at_mut(group).counters.expired += u64::from(piece.count);
@@ -618,11 +636,11 @@ impl Store {
         loop {
             let queue = self.catalog.at_mut(slot);
             queue.logs.get(priority)?;
-            let before_ms = queue.oldest_put_ms(now);
+            let (before_ms, needs_records) = (queue.oldest_put_ms(now), queue.keeps_expired());
             let log = queue.logs.at_mut(priority);
             let (put_ms, expired) = log.first_put(&mut self.segments, group, before_ms)?;
             let count = expired.min(*left);
-            if count == 0 {
+            if count == 0 || needs_records && log.is_next_cold(&mut self.segments, group) {
                 return Some(put_ms);
             }
             let (piece, claimed) = log.next_of_all(&mut self.segments, group, count)?;
@@ -715,6 +733,11 @@ impl Queue {
         self.mortal || self.options.ttl_ms > 0
     }
 
+    /// Returns true if expired messages become dead letters.
+    fn keeps_expired(&self) -> bool {
+        self.options.dead_letter_expired && self.has_dead_letters()
+    }
+
     /// Returns true if a message has expired.
     pub fn has_expired(&self, segments: &Segments, piece: &Piece, now: Now) -> bool {
         self.expires_at_ms(segments, piece).is_some_and(|at_ms| now.ms() >= at_ms)
@@ -724,9 +747,7 @@ impl Queue {
     pub fn expires_at_ms(&self, segments: &Segments, piece: &Piece) -> Option<u64> {
         let segment = &segments[piece.segment];
         let own = if self.mortal {
-            let (record, _) = record::first(segment.records(piece.offset, piece.bytes))
-                .expect("a piece has a record");
-            record.traits().ttl_ms
+            segment.traits_of(segment.index(piece.sequence), piece.offset).traits().ttl_ms
         } else {
             0
         };

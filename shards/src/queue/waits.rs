@@ -1005,7 +1005,8 @@ impl Store {
                 self.end_expired((slot, group), piece, true, now);
                 continue;
             }
-            if !pieces.is_empty() && piece.bytes > bytes_left {
+            taken.is_cold = !self.segments.is_ready(piece.segment);
+            if taken.is_cold || !pieces.is_empty() && piece.bytes > bytes_left {
                 queue.logs.of_mut(piece.sequence).cursors.at_mut(group).give_back(piece);
                 break;
             }

@@ -11,10 +11,11 @@ use ringway_protocol::request::{Put, Take};
 use ringway_protocol::{Code, FullPolicy, GroupId, QueueId, Record, Rejection};
 use ringway_workflows::words::Ask;
 use ringway_workflows::{
-    Change as Part, Inquiry, Now as Clocks, Question, Refused, SUFFIX, Send, Stored, Ticket,
+    Change as Part, Inquiry, Now as Clocks, Question, Refused, SUFFIX, Send, Shed, Stored, Ticket,
     Trouble, Workflow, fingerprint,
 };
 
+use super::cache::{COLD, Key, Load, StoredRun, Want};
 use super::catalog::Queue;
 use super::changes::Change;
 use super::log::logs::priority_of;
@@ -71,6 +72,8 @@ pub(super) struct Workflows {
     all: BTreeMap<u32, Box<Entry>>,
     /// The slots of the workflows that have work to do.
     pub woken: Vec<u32>,
+    /// The instances that [`Store::apply`] has changed lately, with their slots.
+    applied: Vec<(u32, String)>,
 }
 
 impl Table for Workflow {
@@ -81,8 +84,12 @@ impl Table for Workflow {
 }
 
 /// Wraps a change of a workflow as a change of its store.
-fn change(queue: u32, part: Part<'_>) -> Change<'_> {
+fn change(whole: QueueId, part: Part<'_>) -> Change<'_> {
+    let queue = whole.slot() as u32;
     match part {
+        Part::Shed { id, part, hash, length } => {
+            Change::OutlinedPart { queue: whole, id, part, hash, length }
+        }
         Part::Defined { version, text } => Change::Workflow { queue, version, text },
         Part::Part { id, part, bytes } => Change::Instance { queue, id, part, bytes },
         Part::Removed { id } => Change::InstanceGone { queue, id },
@@ -101,7 +108,10 @@ impl Entry {
         segments: &mut Segments,
         act: impl FnOnce(&mut Workflow, &mut dyn FnMut(Part<'_>)) -> R,
     ) -> R {
-        act(&mut self.workflow, &mut |part| segments.changes.record(|| change(slot, part)))
+        self.workflow.sheds = segments.cache.is_some() && segments.changes.is_stored(slot);
+        // Only checkpoints need more of the queue's id than its slot.
+        let queue = QueueId(slot.into());
+        act(&mut self.workflow, &mut |part| segments.changes.record(|| change(queue, part)))
     }
 }
 
@@ -390,11 +400,19 @@ impl Store {
 
     /// Applies a change of a workflow that another store has recorded.
     pub(super) fn change_workflow(&mut self, slot: u32, part: Part<'_>) -> Result<(), Rejection> {
+        let applied = &mut self.workflows.applied;
+        if let Part::Part { id, .. } = part
+            && self.segments.keeps_outlines()
+            && applied.last().is_none_or(|last| (last.0, &*last.1) != (slot, id))
+        {
+            applied.push((slot, id.to_owned()));
+        }
         self.workflows.all.entry(slot).or_default().workflow.apply(part)
     }
 
     /// Makes the workflows usable after their changes were applied.
     pub(super) fn lead_workflows(&mut self, now: Now) {
+        self.workflows.applied = Vec::new();
         let slots: Vec<u32> = self.workflows.all.keys().copied().collect();
         for slot in slots {
             if let Some(entry) = self.workflows.all.get_mut(&slot)
@@ -415,9 +433,65 @@ impl Store {
         mut write: impl FnMut(&Change<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         match self.workflows.all.get(&slot) {
-            Some(entry) => entry.workflow.write(|part| write(&change(slot, part))),
+            Some(entry) => {
+                entry.workflow.write(|part| write(&change(self.catalog.at(slot).id, part)))
+            }
             None => Ok(()),
         }
+    }
+}
+
+/// Finished instances keep their long inputs and results only on the disk.
+impl Store {
+    /// Refuses a request that needs such payloads, and notes that they are wanted.
+    pub fn check_instance(&self, queue: QueueId, ask: &Ask) -> Result<(), Rejection> {
+        let entry = self.workflows.all.get(&(queue.slot() as u32));
+        let Some(id) = entry.and_then(|entry| entry.workflow.needs_payloads(ask)) else {
+            return Ok(());
+        };
+        let want = Want::Instance(queue, id.to_owned());
+        self.segments.cache.iter().for_each(|cache| cache.demand(want.clone()));
+        Err(COLD)
+    }
+
+    /// Drops the payloads of an instance again, after the requests that wanted them.
+    pub fn shed_instance(&mut self, queue: QueueId, id: &str) {
+        let exists = self.has_workflow(queue);
+        let entry = self.workflows.all.get_mut(&(queue.slot() as u32));
+        entry.filter(|_| exists).into_iter().for_each(|entry| entry.workflow.shed(id));
+    }
+
+    pub(super) fn begin_instance(&self, queue: QueueId, id: &str) -> Option<Load> {
+        let entry = self.workflows.all.get(&(queue.slot() as u32));
+        let shed = entry.filter(|_| self.has_workflow(queue))?.workflow.shed_parts(id);
+        let run =
+            |it: &Shed| StoredRun { key: Key::Part(queue.0, it.hash), first: 0, count: it.length };
+        (!shed.is_empty()).then(|| Load::new(shed.iter().map(run).collect()))
+    }
+
+    /// Gives an instance the payloads that were read. `None` means that they are damaged.
+    pub(super) fn end_instance(&mut self, (queue, id): (QueueId, &str), load: Option<Load>) {
+        let exists = self.has_workflow(queue);
+        if let Some(entry) = self.workflows.all.get_mut(&(queue.slot() as u32)).filter(|_| exists) {
+            entry.workflow.load(id, load.as_ref().map(|load| load.memory.as_slice()));
+        }
+    }
+
+    /// Drops the payloads of the instances that applied changes have finished. The last one
+    /// waits, because its remaining parts may be in the next part of a checkpoint.
+    pub(super) fn shed_applied(&mut self) {
+        let complete = self.workflows.applied.len().saturating_sub(1);
+        for (slot, id) in self.workflows.applied.drain(..complete) {
+            self.workflows.all.get_mut(&slot).into_iter().for_each(|it| it.workflow.shed(&id));
+        }
+    }
+
+    /// Calls `visit` for the long parts of a workflow's instances, which are shed now or later.
+    pub(super) fn visit_parts(&self, queue: QueueId, mut visit: impl FnMut(StoredRun)) {
+        let Some(entry) = self.workflows.all.get(&(queue.slot() as u32)) else { return };
+        entry.workflow.visit_long_parts(|Shed { hash, length: count, .. }| {
+            visit(StoredRun { key: Key::Part(queue.0, hash), first: 0, count });
+        });
     }
 }
 
@@ -429,7 +503,7 @@ impl Store {
     /// Returns the sequence of a step's message if the queue has had it since before the start. The
     /// workflow sends it again if the server ended before the workflow knew that it had arrived.
     pub fn find_resent(&mut self, id: QueueId, record: &[u8], now: Now) -> Option<u64> {
-        self.earlier(id, now)?.get(&fingerprint_of(record)?).copied()
+        self.earlier(id, now)?.get(&fingerprint_of(&record::first(record)?.0)?).copied()
     }
 
     /// Finds a step's message from before the start by its fingerprint, so that its workflow can
@@ -601,15 +675,15 @@ impl Queue {
         });
         let held = newest.take(RESENT_AMONG_MAX).filter(|(segment, at)| !segment.is_gone(*at));
         held.filter_map(|(segment, sequence)| {
-            Some((fingerprint_of(segment.record(segment.offset_of(sequence)))?, sequence))
+            let record = segment.traits_of(segment.index(sequence), segment.offset_of(sequence));
+            Some((fingerprint_of(&record)?, sequence))
         })
         .collect()
     }
 }
 
 /// Returns the fingerprint of a record, if it is that of a step.
-fn fingerprint_of(record: &[u8]) -> Option<u64> {
-    let (record, _) = record::first(record)?;
+fn fingerprint_of(record: &Record<'_>) -> Option<u64> {
     let run = record.header(RUN)?;
     Some(fingerprint([record.header(REPLY_TO)?, record.header(CORRELATION)?, run]))
 }

@@ -122,6 +122,7 @@ impl<W: World> Shard<W> {
             std::mem::take(&mut connection.asks_elsewhere) || connection.elsewhere > 0;
         let Performer { stores, now, .. } = &mut self.performer;
         stores.forget(self.config.shard as u8, peer, *now);
+        self.performer.forget_parked(self.config.shard as u8, peer);
         if may_wait_elsewhere {
             self.handoffs.tell_all(|| Handoff::Gone(peer));
         }

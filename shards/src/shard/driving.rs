@@ -37,6 +37,7 @@ impl<W: World> Shard<W> {
             || !self.closing.is_empty()
             || self.operations.have_work(journal.committed())
             || self.log.as_ref().is_some_and(|log| log.has_work(&self.performer.stores))
+            || self.loader.as_ref().is_some_and(|loader| loader.has_work())
             || self.proposer.as_ref().is_some_and(|it| it.has_work(&self.performer.stores))
             || self.must_hand_over()
             || (self.operations.has_spent() && !self.stalled.is_empty())
@@ -75,6 +76,7 @@ impl<W: World> Shard<W> {
             self.executor.next_deadline(),
             self.listeners.retry_at(),
             self.log.as_ref().and_then(Log::next_deadline),
+            self.loader.as_ref().and_then(|loader| loader.next_deadline()),
             self.stops_by_ns.filter(|at| !self.operations.is_empty() && *at > self.now_ns()),
         ];
         deadlines.into_iter().flatten().min()

@@ -76,7 +76,8 @@ impl<W: World> Shard<W> {
     /// Removes the waiting requests of a peer on another shard. Tells that shard how many of them
     /// get no reply, unless the peer is an operation, which counts its requests itself.
     pub(super) fn forget_asker(&mut self, shard: usize, peer: u64) {
-        let requests = self.performer.stores.forget(shard as u8, peer, self.performer.now);
+        let requests = self.performer.stores.forget(shard as u8, peer, self.performer.now)
+            + self.performer.forget_parked(shard as u8, peer);
         if requests > 0 && !is_operation(peer) {
             self.handoffs.signal(shard, Handoff::Forgotten(peer, requests));
         }
@@ -142,7 +143,7 @@ impl<W: World> Shard<W> {
     /// Adds a reply to the next batch for another shard. `write` appends the reply, or nothing if
     /// the request has to wait. The reply releases `promise`. `pushed` means that it comes from a
     /// subscription and answers no request.
-    fn reply_to_other_shard(
+    pub(super) fn reply_to_other_shard(
         &mut self,
         asker: Asker,
         (promise, pushed): (Promise, bool),

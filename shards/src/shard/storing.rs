@@ -13,7 +13,8 @@ use crate::queue::{GroupsOfPart, Store};
 use crate::remote::Place;
 use crate::replication::Proposer;
 use crate::storage::StorageError;
-use crate::storage::folder::{Folder, StoredFile};
+use crate::storage::archive::Archive;
+use crate::storage::loader::Loader;
 use crate::storage::log::Log;
 use crate::storage::recovery::{Progress, recover};
 use crate::world::{Purpose, World};
@@ -98,13 +99,12 @@ impl<W: World> Shard<W> {
     /// See [`StorageError`].
     pub fn restore(
         &mut self,
-        folder: &Folder,
-        files: &[StoredFile],
+        archive: &Archive,
         progress: &Progress,
     ) -> Result<Restored, StorageError> {
         let stores = &mut self.performer.stores;
-        let last = recover(folder, files, self.config.shard, (stores, progress))?;
-        Ok(Restored { last, ..self.restored(folder.created_ms()) })
+        let last = recover(archive, self.config.shard, (stores, progress))?;
+        Ok(Restored { last, ..self.restored(archive.folder().created_ms()) })
     }
 
     /// Summarizes the changes that this shard has applied, for the start of all shards.
@@ -152,13 +152,16 @@ impl<W: World> Shard<W> {
     pub fn begin_to_serve(&mut self, begin: Begin) {
         self.performer.now = read_clocks(&mut self.world);
         self.performer.started_ms = self.performer.now.ms();
-        match begin.destination {
-            Destination::Log(log) => self.log = Some(*log),
-            Destination::Cluster { proposer, first_id_number } => {
+        let archive = match begin.destination {
+            Destination::Log(log) => self.log.insert(*log).archive().clone(),
+            Destination::Cluster { proposer, first_id_number, archive } => {
                 self.proposer = Some(Box::new(proposer));
                 self.config.first_id_number = first_id_number;
+                archive
             }
-        }
+        };
+        let loader = self.loader.insert(Box::new(Loader::new(archive, &mut self.performer.stores)));
+        self.performer.cache = Some(loader.cache().clone());
         let (now, number) = (self.performer.now, self.config.first_id_number);
         self.performer.stores.iter_mut().for_each(|store| {
             store.tell_time(now);
@@ -273,5 +276,7 @@ pub enum Destination {
         proposer: Proposer,
         /// The first number for ids, which is above those of earlier leaders.
         first_id_number: u64,
+        /// Knows where this host has stored the payloads.
+        archive: Arc<Archive>,
     },
 }

@@ -1,338 +1,390 @@
-//! Turns log files into checkpoints: one file for each partition with its whole state.
+//! A checkpoint: the state of all partitions after some entries, and the places of the payloads
+//! that this state needs. Only the log files after it have to be read at a start.
 //!
-//! This runs on a separate thread, so no shard waits. The old checkpoint and the log files are
-//! applied to a scratch store, which then writes its state as changes, so a checkpoint is read like
-//! a log. This needs the memory of one partition at a time.
+//! Its entries are parts with changes of a partition, then the [`Contents`], then the
+//! [places](super::places). Before format 5 a single host had a checkpoint for each partition, and
+//! all checkpoints contained their payloads. They are read like the current ones, and are the place
+//! of these payloads until they have been copied.
 
-use std::fs::{self, File};
-use std::io::{self, BufWriter, Write};
+use std::fs::File;
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::sync::Arc;
 
-use ringway_protocol::Rejection;
+use bytes::Bytes;
+use ringway_protocol::{QueueId, Rejection};
 
 use super::StorageError;
-use super::entries::{Current, Entries};
-use super::files::{FileSizes, Shared};
-use super::folder::{Folder, StoredFile, file_name, last_checkpoint, publish, unfinished};
+use super::extent::{DataFile, Extent};
+use super::folder::file_name;
 use super::format::{
-    ENTRY_HEADER_BYTES, EntryHeader, FILE_HEADER_BYTES, FileHeader, FileKind, begin_entry,
-    end_entry, seal_entries,
+    ALL, CONTENTS, ENTRY_HEADER_BYTES, EntryHeader, FILE_HEADER_BYTES, FileHeader, FileKind,
+    OUTLINED_VERSION, PARTITIONS_MAX, PLACES, StoredFile, first_entry,
 };
-use super::reading::Reader;
-use crate::limits::SYNC_STEP_BYTES;
-use crate::queue::{Store, StoreConfig};
+use super::places::Places;
+use super::replicated::CLUSTER;
+use crate::queue::cache::StoredRun;
+use crate::queue::{Payloads, fill_in, varint};
 
-/// Maximum number of log files that are kept for reuse. It is a few more than one round of
-/// checkpoints replaces.
-pub const SPARE_FILES_MAX: usize = 12;
-/// The pause between two rounds of checkpoints while the disk is full, as a multiple of the
-/// duration of the last round.
-const PAUSES_WHILE_FULL: u32 = 4;
-/// File systems record the modification time of a file with this precision or better.
-const CHANGE_PRECISION: Duration = Duration::from_secs(1);
-/// The time after which checkpoints are tried again on a full disk, even if the queues have not
-/// changed.
-const FULL_RETRY: Duration = Duration::from_secs(60);
+/// The bits of a position in [`Checkpoint::filled_part`] for the offset within a part.
+const OFFSET_BITS: u32 = 32;
 
-/// Turns log files into checkpoints when there are many of them, or when the disk is full.
-#[derive(Debug)]
-pub struct Checkpointing {
-    folder: Arc<Folder>,
-    sizes: FileSizes,
-    shared: Arc<Shared>,
-    /// The configuration of the scratch stores into which log files are replayed.
-    store: StoreConfig,
-    /// The total size of the last checkpoints in bytes.
-    bytes: u64,
-    /// While the disk is full: when the last round of checkpoints began, and how long it took.
-    while_full: Option<(SystemTime, Duration)>,
+/// What a checkpoint says about the logs and the other files.
+#[derive(Clone, Debug, Default)]
+pub struct Contents {
+    /// Log files from this number on, and those in `open_logs`, may have later entries.
+    pub logs_from: u64,
+    /// See `logs_from`.
+    pub open_logs: Vec<u64>,
+    /// For each partition, the index of the last entry that is included, and its queues.
+    pub partitions: Vec<(u64, Vec<QueueId>)>,
+    /// The kind, owner and number of each file that has payloads.
+    pub files: Vec<(FileKind, u16, u64)>,
 }
 
-impl Checkpointing {
-    pub(super) fn new(
-        folder: Arc<Folder>,
-        sizes: FileSizes,
-        shared: Arc<Shared>,
-        store: StoreConfig,
-    ) -> Self {
-        Self { folder, sizes, shared, store, bytes: 0, while_full: None }
+impl Contents {
+    /// Returns the encoding, a list of varints.
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut numbers = vec![self.logs_from, self.open_logs.len() as u64];
+        numbers.extend(self.open_logs.iter().chain([&(self.partitions.len() as u64)]));
+        for (last, queues) in &self.partitions {
+            numbers.extend(
+                [*last, queues.len() as u64].into_iter().chain(queues.iter().map(|it| it.0)),
+            );
+        }
+        numbers.extend(
+            self.files
+                .iter()
+                .flat_map(|(kind, owner, number)| [*kind as u64, (*owner).into(), *number]),
+        );
+        let mut out = Vec::new();
+        numbers.into_iter().for_each(|number| varint::write(&mut out, number));
+        out
     }
 
-    /// Writes checkpoints if the full log files have become large, or if the disk is full. Returns
-    /// false if there was nothing to do or an error.
-    pub fn step(&mut self) -> bool {
-        let closed = self.shared.closed.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let was_full = self.while_full.is_some();
-        let outcome = if self.shared.is_full.load(Ordering::Relaxed) {
-            self.free_room()
-        } else {
-            self.while_full = None;
-            let bytes: u64 = closed.iter().map(|file| file.bytes).sum();
-            if closed.is_empty() || bytes < self.sizes.checkpoint_bytes.max(self.bytes) {
-                return false;
-            }
-            write_all(&self.folder, &closed, self.store).map(Some)
-        };
-        match outcome {
-            Ok(None) => false,
-            Ok(Some(bytes)) => {
-                self.bytes = bytes;
-                let mut left = self.shared.closed.lock().unwrap_or_else(PoisonError::into_inner);
-                left.drain(..closed.len());
-                drop(left);
-                if let Err(error) = self.retire(&closed) {
-                    log::warn!("log files that are not needed any more stay: {error}");
-                }
-                true
-            }
-            Err(error) => {
-                if !was_full {
-                    log::error!("cannot write checkpoints, so the log files stay: {error}");
-                }
-                // Delete the spare log files, because the next attempt may need their disk space.
-                let mut spare = self.shared.spare.lock().unwrap_or_else(PoisonError::into_inner);
-                spare.drain(..).for_each(|path| drop(fs::remove_file(path)));
-                false
-            }
+    fn decode(mut rest: &[u8]) -> Option<Self> {
+        let mut number = || varint::read(&mut rest);
+        let mut contents = Self { logs_from: number()?, ..Self::default() };
+        contents.open_logs = (0..number()?).map(|_| number()).collect::<Option<_>>()?;
+        for _ in 0..number().filter(|count| *count <= PARTITIONS_MAX as u64)? {
+            let (last, queues) = (number()?, number()?);
+            let queues = (0..queues).map(|_| number().map(QueueId)).collect::<Option<_>>()?;
+            contents.partitions.push((last, queues));
         }
-    }
-
-    /// Writes checkpoints that also include the log files in use. These files show which messages
-    /// in the full files are done, and only the remaining messages need room. Returns `None` if
-    /// another attempt would not help yet.
-    fn free_room(&mut self) -> Result<Option<u64>, StorageError> {
-        let is_log = |file: &StoredFile| file.header.kind == FileKind::Log;
-        let logs: Vec<_> = self.folder.files()?.into_iter().filter(is_log).collect();
-        let began = SystemTime::now();
-        if let Some((before, took)) = self.while_full {
-            let changed = |log: &StoredFile| fs::metadata(&log.path).and_then(|it| it.modified());
-            let changes = logs.iter().filter_map(|log| changed(log).ok());
-            let has_changed = changes.max().is_some_and(|last| last + CHANGE_PRECISION > before);
-            let since = began.duration_since(before).unwrap_or(FULL_RETRY);
-            if since < took * PAUSES_WHILE_FULL || !has_changed && since < FULL_RETRY {
-                return Ok(None);
-            }
+        while let Some(kind) = number() {
+            contents.files.push((
+                FileKind::from_number(kind)?,
+                number()?.try_into().ok()?,
+                number()?,
+            ));
         }
-        let outcome = write_all(&self.folder, &logs, self.store);
-        self.while_full = Some((began, began.elapsed().unwrap_or_default()));
-        outcome.map(Some)
-    }
-
-    /// Keeps log files that checkpoints have replaced for reuse, or deletes them.
-    fn retire(&self, logs: &[StoredFile]) -> Result<(), StorageError> {
-        let mut spare = self.shared.spare.lock().unwrap_or_else(PoisonError::into_inner);
-        for StoredFile { path, bytes, .. } in logs {
-            if *bytes == self.sizes.log_bytes && spare.len() < SPARE_FILES_MAX {
-                let name = path.file_name().unwrap_or_default().to_string_lossy();
-                let unfinished = self.folder.path().join(unfinished(&name));
-                fs::rename(path, &unfinished).map_err(StorageError::at(path))?;
-                spare.push(unfinished);
-            } else {
-                fs::remove_file(path).map_err(StorageError::at(path))?;
-            }
-        }
-        Ok(())
+        Some(contents)
     }
 }
 
-/// The location of an entry: the index of its log file in the list, and its offset in that file.
-type Place = (usize, u64);
-
-/// Writes a checkpoint for each partition that includes the current entries of these log files.
-/// After that, the full files are not needed any more. Returns the bytes of the checkpoints.
-///
-/// # Errors
-/// See [`StorageError`]. After an error, everything can still be recovered.
-pub fn write_all(
-    folder: &Folder,
-    logs: &[StoredFile],
-    config: StoreConfig,
-) -> Result<u64, StorageError> {
-    let mut places: Vec<Current<Place>> = Vec::new();
-    places.resize_with(folder.partitions(), || Current::new(0));
-    for (file, log) in logs.iter().enumerate() {
-        let opened = File::open(&log.path).map_err(StorageError::at(&log.path))?;
-        let mut entries = Entries::new(&opened, log.header.seed(), FILE_HEADER_BYTES as u64);
-        entries.complete_turns(|offset, header| {
-            if let Some(places) = places.get_mut(usize::from(header.partition)) {
-                places.add(header, (file, offset));
-            }
-        });
-        // Check for a read error, which would otherwise look like the end of the file. Then sync
-        // the file: the shard may still write to it, and a checkpoint must not include entries that
-        // are not durable.
-        let read = entries.error.map_or(Ok(()), Err).and_then(|()| opened.sync_data());
-        read.map_err(StorageError::at(&log.path))?;
-    }
-    let files = folder.files()?;
-    let mut sum = 0;
-    for (partition, Current { entries, .. }) in places.iter().enumerate() {
-        let before = last_checkpoint(&files, partition as u16);
-        let last = entries.last().map_or(EntryHeader::default(), |(header, _)| *header);
-        if before.map_or(0, |before| before.header.number) >= last.index {
-            sum += before.map_or(0, |before| before.bytes);
-            continue;
-        }
-        let mut store = Store::new(StoreConfig { partition: partition as u8, ..config });
-        let mut reader = Reader::new([partition as u16]);
-        if let Some(before) = before {
-            reader.checkpoint(before, &mut |_, changes| store.apply(changes))?;
-        }
-        replay(logs, entries, reader.last(partition as u16), |changes| store.apply(changes))?;
-        sum += write(folder, last, &store)?;
-        if let Some(before) = before {
-            fs::remove_file(&before.path).map_err(StorageError::at(&before.path))?;
-        }
-    }
-    Ok(sum)
+/// An entry of a checkpoint.
+#[derive(Clone, Copy, Debug)]
+struct Part {
+    /// The index of its file, and where it begins.
+    file: usize,
+    offset: u64,
+    header: EntryHeader,
 }
 
-fn replay(
-    logs: &[StoredFile],
-    entries: &[(EntryHeader, Place)],
-    included: u64,
-    mut apply: impl FnMut(&[u8]) -> Result<(), Rejection>,
-) -> Result<(), StorageError> {
-    let (mut open, mut changes) = (None::<(usize, File)>, Vec::new());
-    for (header, (file, offset)) in entries.iter().filter(|(it, _)| it.index > included) {
-        let path = &logs[*file].path;
-        if open.as_ref().is_none_or(|(number, _)| number != file) {
-            open = Some((*file, File::open(path).map_err(StorageError::at(path))?));
-        }
-        let (_, opened) = open.as_ref().expect("it was opened a moment ago");
-        changes.resize(header.length as usize, 0);
-        let read = opened.read_exact_at(&mut changes, offset + ENTRY_HEADER_BYTES as u64);
-        read.map_err(StorageError::at(path))?;
-        apply(&changes).map_err(|why| StorageError::unfit(path, *offset, why))?;
-    }
-    Ok(())
+/// An open checkpoint. It keeps the files that it needs from being deleted. The default is the
+/// state before the first entry.
+#[derive(Debug, Default)]
+pub struct Checkpoint {
+    files: Vec<(Arc<DataFile>, Arc<File>)>,
+    /// The parts with changes, and in a cluster the one with the members.
+    parts: Vec<Part>,
+    /// What it says about other files.
+    pub contents: Contents,
+    /// The places of the payloads, by partition.
+    pub places: Vec<Arc<Places>>,
+    /// The files with payloads that the directory does not have.
+    missing: Vec<Arc<DataFile>>,
 }
 
-/// Writes the state of a store after its entry `last` as the checkpoint of its partition. Returns
-/// how many bytes it has.
-fn write(folder: &Folder, last: EntryHeader, store: &Store) -> Result<u64, StorageError> {
-    let EntryHeader { index: number, term, partition, .. } = last;
-    let mut writer = CheckpointWriter::create(folder, partition, (number, term))?;
-    writer.add_store(partition, store)?;
-    writer.finish().map(|stored| stored.bytes)
-}
-
-/// Writes the file of a checkpoint, completely or not at all.
-///
-/// Dropping the writer before the checkpoint is finished deletes the file.
-#[derive(Debug)]
-pub struct CheckpointWriter {
-    folder: PathBuf,
-    path: PathBuf,
-    file: BufWriter<Paced>,
-    header: FileHeader,
-    term: u32,
-    parts: u64,
-    /// A reused buffer for the entry of one part.
-    entry: Vec<u8>,
-}
-
-impl CheckpointWriter {
-    /// Begins the checkpoint of `owner` after the entry with this index and term.
+impl Checkpoint {
+    /// Opens the newest checkpoint among the files of a directory. Does not verify its changes,
+    /// unless it has an old format.
     ///
     /// # Errors
-    /// See [`StorageError`], as for all methods.
-    pub fn create(
-        folder: &Folder,
-        owner: u16,
-        (index, term): (u64, u32),
-    ) -> Result<Self, StorageError> {
-        let header = folder.header(FileKind::Checkpoint, owner, index);
-        let folder = folder.path().to_owned();
-        let path = folder.join(unfinished(&file_name(&header)));
-        let file = File::create(&path).map_err(StorageError::at(&path))?;
-        let file = BufWriter::with_capacity(1 << 20, Paced::new(file));
-        let mut writer = Self { folder, path, file, header, term, parts: 0, entry: Vec::new() };
-        writer.file.write_all(&header.encode()).map_err(StorageError::at(&writer.path))?;
-        Ok(writer)
-    }
-
-    /// Adds a part, which must not be empty.
-    pub fn add(&mut self, partition: u16, changes: &[u8]) -> Result<(), StorageError> {
-        self.write(partition, changes).map_err(StorageError::at(&self.path))
-    }
-
-    /// Adds the whole state of a partition.
-    pub fn add_store(&mut self, partition: u16, store: &Store) -> Result<(), StorageError> {
-        let written = store.write_state(&mut |changes| self.write(partition, changes));
-        written.map_err(StorageError::at(&self.path))
-    }
-
-    /// Writes the end marker, syncs the file, and renames it to its final name.
-    pub fn finish(mut self) -> Result<StoredFile, StorageError> {
-        let written = self.write(self.header.owner, &[]).and_then(|()| {
-            self.file.flush()?;
-            self.file.get_ref().finish()?.metadata()
-        });
-        let bytes = written.map_err(StorageError::at(&self.path))?.len();
-        let name = file_name(&self.header);
-        publish(&self.folder, &name)?;
-        Ok(StoredFile { path: self.folder.join(name), header: self.header, bytes })
-    }
-
-    fn write(&mut self, partition: u16, changes: &[u8]) -> io::Result<()> {
-        self.parts += 1;
-        self.entry.clear();
-        let start = begin_entry(&mut self.entry);
-        self.entry.extend_from_slice(changes);
-        let (index, term) = (self.parts, self.term);
-        let header = EntryHeader { index, partition, term, ..EntryHeader::default() };
-        end_entry(&mut self.entry, start, header);
-        seal_entries(&mut self.entry, self.header.seed(), 0);
-        self.file.write_all(&self.entry)
-    }
-}
-
-impl Drop for CheckpointWriter {
-    fn drop(&mut self) {
-        // A finished checkpoint was renamed, so this deletes only an unfinished one.
-        let _ = fs::remove_file(&self.path);
-    }
-}
-
-/// A file that is synced while it is written, so that at most [`SYNC_STEP_BYTES`] are unsynced.
-///
-/// One sync at the end would give the disk all bytes at once, and each sync of a log would wait
-/// behind them.
-#[derive(Debug)]
-pub(super) struct Paced {
-    file: File,
-    unsynced_bytes: usize,
-}
-
-impl Paced {
-    pub fn new(file: File) -> Self {
-        Self { file, unsynced_bytes: 0 }
-    }
-
-    /// Syncs the rest and the metadata, and returns the file.
-    pub fn finish(&self) -> io::Result<&File> {
-        self.file.sync_all().map(|()| &self.file)
-    }
-}
-
-impl Write for Paced {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.unsynced_bytes == SYNC_STEP_BYTES {
-            self.file.sync_data()?;
-            self.unsynced_bytes = 0;
+    /// See [`StorageError`].
+    pub fn open(files: &[Arc<DataFile>]) -> Result<Self, StorageError> {
+        let mut checkpoint = Self::default();
+        let of = |owner: u16| {
+            let is_its = |it: &&Arc<DataFile>| {
+                (it.stored.header.kind, it.stored.header.owner) == (FileKind::Checkpoint, owner)
+            };
+            files.iter().filter(is_its).max_by_key(|file| file.stored.header.number)
+        };
+        match of(CLUSTER).or_else(|| of(ALL)) {
+            Some(file) => checkpoint.list_parts(file)?,
+            None => (0..PARTITIONS_MAX as u16)
+                .filter_map(of)
+                .try_for_each(|it| checkpoint.list_parts(it))?,
         }
-        let count = bytes.len().min(SYNC_STEP_BYTES - self.unsynced_bytes);
-        let written = self.file.write(&bytes[..count])?;
-        self.unsynced_bytes += written;
-        Ok(written)
+        match checkpoint.is_outlined() {
+            true => checkpoint.read_places(files)?,
+            false => checkpoint.find_payloads()?,
+        }
+        Ok(checkpoint)
     }
 
-    fn flush(&mut self) -> io::Result<()> {
+    /// Opens a checkpoint that was just written.
+    pub(super) fn written(
+        file: &Arc<DataFile>,
+        (contents, places): (Contents, Vec<Arc<Places>>),
+    ) -> Result<Self, StorageError> {
+        let mut checkpoint = Self { contents, places, ..Self::default() };
+        checkpoint.list_parts(file)?;
+        checkpoint.parts.retain(|part| !matches!(part.header.partition, CONTENTS | PLACES));
+        Ok(checkpoint)
+    }
+
+    /// Returns the file, or the first one of several.
+    pub fn file(&self) -> Option<&Arc<DataFile>> {
+        self.files.first().map(|(file, _)| file)
+    }
+
+    /// Fails if a file with payloads is missing, or if the settings have not got the number of
+    /// partitions of this checkpoint yet.
+    ///
+    /// # Errors
+    /// It names the file.
+    pub fn check_files(&self, partitions: usize) -> Result<(), StorageError> {
+        let own = self.file().filter(|file| file.stored.header.owner == ALL);
+        if let Some(own) = own.filter(|_| self.places.len() != partitions) {
+            return Err(own.damaged(0, "`ringway data repartition` was interrupted: run it again"));
+        }
+        let what = "this file has payloads, and is missing: copy it from a backup";
+        self.missing.first().map_or(Ok(()), |file| Err(file.damaged(0, what)))
+    }
+
+    /// Returns the bytes of its own files.
+    pub fn bytes(&self) -> u64 {
+        self.files.iter().map(|(file, _)| file.stored.bytes).sum()
+    }
+
+    /// Returns true if it has the current format.
+    pub fn is_outlined(&self) -> bool {
+        self.file().is_some_and(|file| file.stored.header.version >= OUTLINED_VERSION)
+    }
+
+    /// Returns true if a host of a cluster has written it.
+    pub fn is_of_cluster(&self) -> bool {
+        self.file().is_some_and(|file| file.stored.header.owner == CLUSTER)
+    }
+
+    /// Returns the index of the last entry that it includes for a partition.
+    pub fn last(&self, partition: u16) -> u64 {
+        match self.file() {
+            Some(file) if self.is_of_cluster() => file.stored.header.number,
+            _ => self.contents.partitions.get(usize::from(partition)).map_or(0, |it| it.0),
+        }
+    }
+
+    /// Returns true if a file is a log that may have entries after the checkpoint.
+    pub fn is_continued_by(&self, file: &FileHeader) -> bool {
+        let Contents { logs_from, open_logs, .. } = &self.contents;
+        let is_later = file.number >= *logs_from || open_logs.contains(&file.number);
+        file.kind == FileKind::Log
+            && match (self.is_of_cluster(), file.owner == CLUSTER) {
+                (true, false) => false,
+                (false, true) => true,
+                _ => is_later,
+            }
+    }
+
+    /// Returns the kinds or partitions of the parts, in order.
+    pub fn kinds(&self) -> impl Iterator<Item = u16> {
+        self.parts.iter().map(|part| part.header.partition)
+    }
+
+    /// Reads and verifies the part with this index.
+    ///
+    /// # Errors
+    /// See [`StorageError`], as for all reads.
+    pub fn part(&self, index: usize) -> Result<(EntryHeader, Bytes), StorageError> {
+        let part = self.parts[index];
+        self.read(part).map(|changes| (part.header, changes))
+    }
+
+    /// Calls `apply` with the changes of a partition.
+    pub fn restore(
+        &self,
+        partition: u16,
+        mut apply: impl FnMut(&[u8]) -> Result<(), Rejection>,
+    ) -> Result<(), StorageError> {
+        for part in self.parts.iter().filter(|part| part.header.partition == partition) {
+            apply(&self.read(*part)?).map_err(|why| self.unfit(*part, why))?;
+        }
         Ok(())
     }
+
+    /// Returns about `bytes` of a part with its payloads, as every version can apply them: its
+    /// kind or partition, the changes, and the next position. The first position is 0. Returns
+    /// `None` after the last part.
+    pub fn filled_part(
+        &self,
+        position: u64,
+        bytes: usize,
+    ) -> Result<Option<(u16, Vec<u8>, u64)>, StorageError> {
+        let (index, from) = (position >> OFFSET_BITS, position as u32 as usize);
+        let Some(part) = self.parts.get(index as usize).copied() else { return Ok(None) };
+        let (kind, changes, next) =
+            (part.header.partition, self.read(part)?, (index + 1) << OFFSET_BITS);
+        let Some(places) = self.places.get(usize::from(kind)) else {
+            return Ok(Some((kind, changes.into(), next)));
+        };
+        let (mut out, mut extent, mut failed) = (Vec::new(), (None, Vec::new()), None);
+        let changes = changes.get(from..).unwrap_or_default();
+        let used = fill_in(changes, (&mut out, bytes.max(1)), |run, out| {
+            let unfit = || Rejection::malformed("a payload has no place");
+            let read =
+                read_run(places, run, &mut extent, out).map_err(|error| failed = Some(error));
+            read.ok().flatten().ok_or_else(unfit)
+        });
+        let used = used.map_err(|why| failed.unwrap_or_else(|| self.unfit(part, why)))?;
+        Ok(Some((kind, out, if used == changes.len() { next } else { position + used as u64 })))
+    }
+
+    fn read(&self, Part { file, offset, header }: Part) -> Result<Bytes, StorageError> {
+        let (data, file) = &self.files[file];
+        let mut entry = vec![0; ENTRY_HEADER_BYTES + header.length as usize];
+        file.read_exact_at(&mut entry, offset).map_err(StorageError::at(&data.stored.path))?;
+        first_entry(&entry, data.stored.header.seed()).ok_or_else(|| invalid(data, offset))?;
+        Ok(Bytes::from(entry).slice(ENTRY_HEADER_BYTES..))
+    }
+
+    fn unfit(&self, part: Part, why: Rejection) -> StorageError {
+        StorageError::unfit(&self.files[part.file].0.stored.path, part.offset, why)
+    }
+
+    /// Adds the parts of a file from their headers, which are verified with their changes.
+    fn list_parts(&mut self, data: &Arc<DataFile>) -> Result<(), StorageError> {
+        let (opened, file) = (data.open()?, self.files.len());
+        self.files.push((data.clone(), opened.clone()));
+        let (mut offset, mut before) = (FILE_HEADER_BYTES as u64, None);
+        for index in 1.. {
+            let mut bytes = [0; ENTRY_HEADER_BYTES];
+            let is_inside = offset + bytes.len() as u64 <= data.stored.bytes;
+            if is_inside {
+                opened
+                    .read_exact_at(&mut bytes, offset)
+                    .map_err(StorageError::at(&data.stored.path))?;
+            }
+            let part = Part { file, offset, header: EntryHeader::decode(&bytes) };
+            let (kind, end) = (part.header.partition, offset + part.header.bytes() as u64);
+            if part.header.index != index || end > data.stored.bytes {
+                // The length of the part before may be wrong.
+                before.map(|before| self.read(before)).transpose()?;
+                return Err(invalid(data, offset));
+            }
+            if part.header.length == 0 {
+                self.read(part)?;
+                let is_last = end == data.stored.bytes;
+                return if is_last {
+                    Ok(())
+                } else {
+                    Err(data.damaged(end, "there are bytes after the end"))
+                };
+            }
+            // Each shard verifies only the parts of its partitions.
+            if kind >= data.stored.header.shards {
+                self.read(part)?;
+            }
+            self.parts.push(part);
+            (offset, before) = (end, Some(part));
+        }
+        unreachable!("a file has fewer parts")
+    }
+
+    fn read_places(&mut self, all: &[Arc<DataFile>]) -> Result<(), StorageError> {
+        let is_added = |part: &mut Part| matches!(part.header.partition, CONTENTS | PLACES);
+        let parts: Vec<Part> = self.parts.extract_if(.., is_added).collect();
+        let own = self.files[0].0.clone();
+        let (first, rest) = parts.split_first().ok_or_else(|| invalid(&own, own.stored.bytes))?;
+        self.contents =
+            Contents::decode(&self.read(*first)?).ok_or_else(|| invalid(&own, first.offset))?;
+        let by_name: std::collections::BTreeMap<_, _> =
+            all.iter().map(|it| (it.stored.header.name(), it)).collect();
+        let mut files = Vec::new();
+        for (kind, owner, number) in self.contents.files.iter().copied() {
+            let file = by_name.get(&(kind, owner, number)).map(|it| Arc::clone(it));
+            files.push(file.unwrap_or_else(|| {
+                let header = FileHeader { kind, owner, number, ..own.stored.header };
+                let path = own.stored.path.with_file_name(file_name(&header));
+                let file = DataFile::new(StoredFile { path, header, bytes: 0 }, None);
+                self.missing.push(file.clone());
+                file
+            }));
+        }
+        let mut places = vec![Places::default(); self.contents.partitions.len()];
+        for part in rest {
+            let bytes = self.read(*part)?;
+            let (partition, extents) = bytes.split_first().expect("a part is not empty");
+            let decoded =
+                places.get_mut(usize::from(*partition)).and_then(|it| it.decode(extents, &files));
+            decoded.ok_or_else(|| invalid(&own, part.offset))?;
+        }
+        self.places = places.into_iter().map(Arc::new).collect();
+        Ok(())
+    }
+
+    /// Notes where the payloads are within a checkpoint of an old format.
+    fn find_payloads(&mut self) -> Result<(), StorageError> {
+        let count = self.file().map_or(0, |file| usize::from(file.stored.header.shards));
+        let mut all = vec![(Payloads::default(), Places::default()); count];
+        for part in &self.parts {
+            let Some((payloads, places)) = all.get_mut(usize::from(part.header.partition)) else {
+                continue;
+            };
+            let (changes, start) = (self.read(*part)?, part.offset + ENTRY_HEADER_BYTES as u64);
+            let found = payloads.find(&changes, |payload| {
+                places.add(
+                    payload,
+                    (&self.files[part.file].0, start + offset_in(&changes, payload.bytes)),
+                );
+            });
+            found.map_err(|why| self.unfit(*part, why))?;
+        }
+        for (partition, (payloads, places)) in (0..).zip(all) {
+            let mut headers = self.files.iter().map(|(file, _)| file.stored.header);
+            let last = headers.find(|header| header.owner == partition).map_or(0, |it| it.number);
+            self.contents.partitions.push((last, payloads.queues()));
+            self.places.push(Arc::new(places));
+        }
+        Ok(())
+    }
+}
+
+/// Appends stored bytes to `out`. Returns `None` if some have no place. `last` is the extent that
+/// `bytes` has, since many runs can follow each other in one.
+fn read_run<'a>(
+    places: &'a Places,
+    mut run: StoredRun,
+    (last, bytes): &mut (Option<&'a Extent>, Vec<u8>),
+    out: &mut Vec<u8>,
+) -> Result<Option<()>, StorageError> {
+    while run.count > 0 {
+        let Some(extent) = places.find(run.key, run.first) else { return Ok(None) };
+        let count = run.count.min((extent.end() - run.first) as u32);
+        if !last.replace(extent).is_some_and(|last| std::ptr::eq(last, extent)) {
+            extent.read(&*extent.file.open()?, bytes)?;
+        }
+        out.extend_from_slice(extent.cut(bytes, StoredRun { count, ..run }));
+        (run.first, run.count) = (run.first + u64::from(count), run.count - count);
+    }
+    Ok(Some(()))
+}
+
+/// Returns where `part`, which is a slice of `whole`, begins there.
+pub(super) fn offset_in(whole: &[u8], part: &[u8]) -> u64 {
+    (part.as_ptr().addr() - whole.as_ptr().addr()) as u64
+}
+
+fn invalid(file: &DataFile, offset: u64) -> StorageError {
+    file.damaged(offset, "an entry of the checkpoint is not valid")
 }

@@ -1,10 +1,9 @@
 //! Reads the entries of a file one after the other, with little memory.
 
-use super::StorageError;
-use super::format::{ENTRY_HEADER_BYTES, EntryHeader, FILE_HEADER_BYTES, StoredFile, first_entry};
-use ringway_protocol::Rejection;
+use super::format::{ENTRY_HEADER_BYTES, EntryHeader, first_entry};
 use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io;
+use std::os::unix::fs::FileExt;
 
 /// The number of bytes that are read at once. This is enough for several parts of a checkpoint.
 const READ_BYTES: u64 = 1 << 20;
@@ -68,7 +67,7 @@ impl<'a> Entries<'a> {
         };
         let length = u32::from_le_bytes(length.try_into().expect("4 bytes"));
         let bytes = ENTRY_HEADER_BYTES as u64 + u64::from(length);
-        if bytes > READ_BYTES {
+        if bytes > READ_BYTES && self.at + bytes <= self.file.metadata()?.len() {
             read_part(self.file, (self.at, bytes), &mut self.bytes)?;
         }
         Ok(())
@@ -93,73 +92,23 @@ pub fn complete_turns(
     end
 }
 
-/// The entries of a partition, except those that later entries have replaced.
-#[derive(Debug)]
-pub struct Current<T> {
-    /// The entries in the order of their indices.
-    pub entries: Vec<(EntryHeader, T)>,
-    /// The highest index that an entry has declared durable.
-    pub durable: u64,
-}
-
-impl<T> Current<T> {
-    /// Continues after entries that are durable up to this index.
-    pub fn new(durable: u64) -> Self {
-        Self { entries: Vec::new(), durable }
-    }
-
-    /// Adds the next entry of the log, with its location. It replaces the entry with the same index
-    /// and all later entries, but never a durable entry.
-    pub fn add(&mut self, header: EntryHeader, place: T) {
-        if header.index <= self.durable {
-            return;
-        }
-        while self.entries.pop_if(|(last, _)| last.index >= header.index).is_some() {}
-        // After a gap, the entry may be in the wrong place, so its `durable` field proves nothing.
-        if self.entries.last().is_none_or(|(last, _)| last.index + 1 == header.index) {
-            self.durable = self.durable.max(header.durable);
-        }
-        self.entries.push((header, place));
-    }
-}
-
 /// Replaces the content of `read` with `bytes` bytes of a file from the offset `at`, or fewer if
 /// the file ends earlier.
-pub fn read_part(mut file: &File, (at, bytes): (u64, u64), read: &mut Vec<u8>) -> io::Result<()> {
-    read.clear();
-    file.seek(SeekFrom::Start(at))?;
-    file.take(bytes).read_to_end(read).map(drop)
-}
-
-/// Reads a checkpoint, and calls `apply` with the changes of each part.
-///
-/// # Errors
-/// See [`StorageError`].
-pub fn read_checkpoint(
-    file: &File,
-    stored: &StoredFile,
-    mut apply: impl FnMut(EntryHeader, &[u8]) -> Result<(), Rejection>,
-) -> Result<(), StorageError> {
-    let damaged = |offset, what: String| {
-        Err(StorageError::Damaged { path: stored.path.clone(), offset, what })
-    };
-    let mut entries = Entries::new(file, stored.header.seed(), FILE_HEADER_BYTES as u64);
-    let mut part = 0;
-    while let Some((at, header, changes)) = entries.next_entry() {
-        part += 1;
-        if header.index != part {
-            return damaged(at, format!("part {part} of the checkpoint is missing"));
-        }
-        if !changes.is_empty() {
-            apply(header, changes).map_err(|why| StorageError::unfit(&stored.path, at, why))?;
-        } else if entries.at == stored.bytes {
-            return Ok(());
-        } else {
-            return damaged(entries.at, "there are bytes after the end".to_owned());
+pub fn read_part(file: &File, (at, bytes): (u64, u64), read: &mut Vec<u8>) -> io::Result<()> {
+    let left = file.metadata().inspect_err(|_| read.clear())?.len().saturating_sub(at);
+    read.resize(bytes.min(left) as usize, 0);
+    // Other threads use the same open file, so its position must not matter.
+    let mut done = 0;
+    while done < read.len() {
+        match file.read_at(&mut read[done..], at + done as u64) {
+            Ok(0) => read.truncate(done),
+            Ok(more) => done += more,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => {
+                read.clear();
+                return Err(error);
+            }
         }
     }
-    match entries.error {
-        Some(error) => Err(StorageError::at(&stored.path)(error)),
-        None => damaged(entries.at, "an entry of the checkpoint is not valid".to_owned()),
-    }
+    Ok(())
 }

@@ -78,7 +78,8 @@ impl StorageError {
         move |source| Self::Io { path, source }
     }
 
-    pub(super) fn unfit(path: &Path, offset: u64, why: Rejection) -> Self {
+    /// Describes an entry whose checksum is right, but whose changes do not fit.
+    pub fn unfit(path: &Path, offset: u64, why: Rejection) -> Self {
         let what = format!("a valid entry cannot be applied: {why}");
         Self::Damaged { path: path.to_owned(), offset, what }
     }

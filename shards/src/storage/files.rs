@@ -1,11 +1,10 @@
-//! The log files of a plane: creates them before they are needed, and turns full ones into
-//! checkpoints.
+//! The log files of a single host, and the threads of its data directory.
 //!
 //! While a shard writes to one log file, the next file is ready. If the disk has no room for a
 //! third file, puts are refused, and takes and acknowledgements use the space that is left in the
 //! second.
 
-use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
+use rustix::fs::{FallocateFlags, IFlags, fallocate, ioctl_getflags, ioctl_setflags};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
@@ -14,23 +13,24 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::Instant;
 
 use super::StorageError;
-use super::checkpoint::{Checkpointing, Paced};
+use super::archive::Archive;
+use super::checkpointing::Checkpointing;
 use super::entries::Entries;
-use super::folder::{Folder, StoredFile, file_name, publish, unfinished};
+use super::extent::DataFile;
+use super::folder::{StoredFile, file_name, publish, unfinished};
 use super::format::{FILE_HEADER_BYTES, FileHeader, FileKind};
-use crate::machine::file_memory::reserve;
+use super::upkeep::STEP;
+use super::writer::Paced;
 use crate::queue::StoreConfig;
 
-/// The pause of a thread that has nothing to do, or after an error.
-const PAUSE: Duration = Duration::from_millis(500);
 /// Bytes of zeros that are written at once to a new file. The kernel caches them as one unit. Later
 /// writes to larger or smaller units are up to twice as slow.
 const ZEROS_BYTES: usize = 64 << 10;
 /// The minimum size of the first log file in bytes.
-const FIRST_BYTES_MIN: u64 = 1 << 20;
+pub(super) const FIRST_BYTES_MIN: u64 = 1 << 20;
 /// Bytes that a disk writes in the time that a sync needs for the metadata of new blocks: 85 us at
 /// 400 MB/s.
 const METADATA_BYTES: u64 = 32 << 10;
@@ -40,8 +40,8 @@ const METADATA_BYTES: u64 = 32 << 10;
 pub struct FileSizes {
     /// Bytes of a log file.
     pub log_bytes: u64,
-    /// Checkpoints are written when the full log files have this many bytes. If the last
-    /// checkpoints are larger than this, their size is the threshold instead.
+    /// A checkpoint is written when the full log files have this many bytes, or more if the last
+    /// checkpoint is large.
     pub checkpoint_bytes: u64,
 }
 
@@ -55,13 +55,13 @@ impl Default for FileSizes {
 /// The state that the threads and the shards share.
 #[derive(Debug, Default)]
 pub(super) struct Shared {
-    /// Whether the last attempt to create a log file failed.
-    pub is_full: AtomicBool,
+    /// Whether a shard cannot write because its next file is missing.
+    is_awaited: AtomicBool,
     ends: AtomicBool,
-    /// Files that no shard writes to any more.
-    pub closed: Mutex<Vec<StoredFile>>,
-    /// Log files that can be reused. They are named like unfinished files.
-    pub spare: Mutex<Vec<PathBuf>>,
+    /// Files that no shard writes to any more, and that the checkpoint does not include.
+    pub closed: Mutex<Vec<Arc<DataFile>>>,
+    /// The thread that writes checkpoints.
+    checkpoints: std::sync::OnceLock<thread::Thread>,
 }
 
 /// A request for a log file: the number of the shard, and how a new file is filled.
@@ -71,6 +71,7 @@ type Ask = (usize, Fill);
 #[derive(Debug)]
 pub struct ShardFiles {
     shard: usize,
+    archive: Arc<Archive>,
     shared: Arc<Shared>,
     asks: Sender<Ask>,
     prepared: Receiver<Prepared>,
@@ -80,33 +81,35 @@ impl ShardFiles {
     /// Returns the next file if it is ready. In that case the shard must not write to `before` any
     /// more. `syncs` is how often `before` was synced.
     pub fn next(&mut self, before: &Prepared, syncs: u64) -> Option<Prepared> {
-        let next = self.prepared.try_recv().ok()?;
+        let Ok(next) = self.prepared.try_recv() else {
+            self.shared.is_awaited.store(true, Ordering::Relaxed);
+            return None;
+        };
         // This fails only if the thread has ended, which happens when the process ends.
-        let _ = self.asks.send((self.shard, Fill::for_writes(before.stored.bytes, syncs)));
-        let mut closed = self.shared.closed.lock().unwrap_or_else(PoisonError::into_inner);
-        closed.push(before.stored.clone());
+        let _ = self.asks.send((self.shard, Fill::for_writes(before.data.stored.bytes, syncs)));
+        self.shared.closed.lock().unwrap_or_else(PoisonError::into_inner).push(before.data.clone());
+        self.shared.checkpoints.get().into_iter().for_each(thread::Thread::unpark);
         Some(next)
     }
 
-    /// Returns true if the disk has no room for another file.
+    /// Returns the archive that the files belong to.
     #[inline]
-    pub fn is_full(&self) -> bool {
-        self.shared.is_full.load(Ordering::Relaxed)
+    pub fn archive(&self) -> &Arc<Archive> {
+        &self.archive
     }
 }
 
 /// Creates the log files of all shards.
 #[derive(Debug)]
 pub struct Preparing {
-    folder: Arc<Folder>,
-    sizes: FileSizes,
+    archive: Arc<Archive>,
     shared: Arc<Shared>,
     /// The number of the next file.
     number: u64,
     asked: Receiver<Ask>,
     to_shards: Vec<Sender<Prepared>>,
-    /// The request for a file that could not be created, which is tried again.
-    unserved: Option<Ask>,
+    /// The requests for files that could not be created, which are tried again.
+    unserved: Vec<Ask>,
 }
 
 /// The source of a shard's log files, and its first file.
@@ -117,53 +120,47 @@ pub type OfShard = (ShardFiles, Prepared);
 /// # Errors
 /// See [`StorageError`].
 pub fn open_files(
-    folder: &Arc<Folder>,
+    archive: &Arc<Archive>,
     shards: usize,
-    (sizes, store): (FileSizes, StoreConfig),
+    store: StoreConfig,
 ) -> Result<(Preparing, Checkpointing, Vec<OfShard>), StorageError> {
-    let (mut closed, checkpoints): (Vec<_>, Vec<_>) =
-        folder.files()?.into_iter().partition(|file| file.header.kind == FileKind::Log);
-    // A crash can leave a checkpoint beside the one that replaces it.
-    for old in &checkpoints {
-        let replaces = |other: &StoredFile| {
-            other.header.owner == old.header.owner && other.header.number > old.header.number
-        };
-        if checkpoints.iter().any(replaces) {
-            fs::remove_file(&old.path).map_err(StorageError::at(&old.path))?;
-        }
-    }
-    let number = closed.iter().map(|file| file.header.number).max().unwrap_or(0) + 1;
-    // Delete log files that an earlier run has prepared but not used.
+    let (mut closed, number) = (archive.logs(), archive.next_log_number());
     for unused in closed.extract_if(.., |file| is_unused(file)) {
-        fs::remove_file(&unused.path).map_err(StorageError::at(&unused.path))?;
+        archive.delete_unused(&unused)?;
     }
     // If the last run has crashed, the entries that were read may only be in the page cache.
     for log in &closed {
-        let synced = File::open(&log.path).and_then(|file| file.sync_all());
-        synced.map_err(StorageError::at(&log.path))?;
+        log.open()?.sync_all().map_err(StorageError::at(&log.stored.path))?;
     }
+    archive.set_may_free(true);
     let shared = Arc::new(Shared { closed: Mutex::new(closed), ..Shared::default() });
     let (asks, asked) = channel();
     let (to_shards, prepared): (Vec<_>, Vec<_>) = (0..shards).map(|_| channel()).unzip();
-    let (folder, unserved) = (folder.clone(), None);
-    let checkpointing = Checkpointing::new(folder.clone(), sizes, shared.clone(), store);
-    let mut preparing =
-        Preparing { folder, sizes, shared: shared.clone(), number, asked, to_shards, unserved };
+    let checkpointing = Checkpointing::new(archive.clone(), shared.clone(), store);
+    let (archive, unserved) = (archive.clone(), Vec::new());
+    let mut preparing = Preparing {
+        archive: archive.clone(),
+        shared: shared.clone(),
+        number,
+        asked,
+        to_shards,
+        unserved,
+    };
     let mut of_shards = Vec::new();
     for (shard, prepared) in prepared.into_iter().enumerate() {
         let ask = (shard, Fill::Zeros);
-        let first = as_large_as_fits(sizes.log_bytes, |bytes| preparing.prepare(ask, bytes))?;
+        let first = preparing.prepare(ask, Need::First { others: shards - 1 - shard })?;
         let _ = asks.send(ask);
-        let (shared, asks) = (shared.clone(), asks.clone());
-        of_shards.push((ShardFiles { shard, shared, asks, prepared }, first));
+        let (archive, shared, asks) = (archive.clone(), shared.clone(), asks.clone());
+        of_shards.push((ShardFiles { shard, archive, shared, asks, prepared }, first));
     }
     Ok((preparing, checkpointing, of_shards))
 }
 
 /// Returns true if a log file has no entry.
-fn is_unused(log: &StoredFile) -> bool {
-    let Ok(file) = File::open(&log.path) else { return false };
-    let mut entries = Entries::new(&file, log.header.seed(), Prepared::START);
+fn is_unused(log: &DataFile) -> bool {
+    let Ok(file) = log.open() else { return false };
+    let mut entries = Entries::new(&file, log.stored.header.seed(), Prepared::START);
     entries.next_entry().is_none() && entries.error.is_none()
 }
 
@@ -171,49 +168,54 @@ impl Preparing {
     /// Creates a file for each shard that needs one. Returns false if one cannot be created, or if
     /// no shard is left.
     pub fn step(&mut self) -> bool {
-        loop {
-            let ask = match self.unserved.take().ok_or(()).or_else(|()| self.asked.try_recv()) {
-                Ok(ask) => ask,
-                Err(TryRecvError::Empty) => return true,
-                Err(TryRecvError::Disconnected) => return false,
-            };
-            match self.prepare(ask, self.sizes.log_bytes) {
-                Ok(prepared) => {
-                    if self.shared.is_full.swap(false, Ordering::Relaxed) {
-                        log::warn!("the data directory has room again: puts are accepted");
-                    }
-                    // A shard that has stopped needs no file.
-                    let _ = self.to_shards[ask.0].send(prepared);
-                }
-                Err(error) => {
-                    error.end_if_disk_failed();
-                    if !self.shared.is_full.swap(true, Ordering::Relaxed) {
-                        log::error!(
-                            "puts are refused, because no log file can be created: {error}"
-                        );
-                    }
-                    self.unserved = Some(ask);
-                    return false;
-                }
+        let is_left = loop {
+            match self.asked.try_recv() {
+                Ok(ask) => self.unserved.push(ask),
+                Err(error) => break error == TryRecvError::Empty,
+            }
+        };
+        let is_awaited = self.shared.is_awaited.swap(false, Ordering::Relaxed);
+        let need = if is_awaited && self.archive.is_full() { Need::Awaited } else { Need::Later };
+        for ask in std::mem::take(&mut self.unserved) {
+            match self.prepare(ask, need) {
+                // A shard that has stopped needs no file.
+                Ok(prepared) => _ = self.to_shards[ask.0].send(prepared),
+                Err(_) => self.unserved.push(ask),
             }
         }
+        is_left && self.unserved.is_empty()
     }
 
     /// Waits a while for a shard to ask for a file, unless a request is pending, and then does a
     /// step.
     fn wait_and_step(&mut self) -> bool {
-        self.unserved = self.unserved.or_else(|| self.asked.recv_timeout(PAUSE).ok());
+        if self.unserved.is_empty() {
+            self.unserved.extend(self.asked.recv_timeout(STEP));
+        }
         self.step()
     }
 
-    fn prepare(&mut self, (shard, fill): Ask, bytes: u64) -> Result<Prepared, StorageError> {
-        let header = self.folder.header(FileKind::Log, shard as u16, self.number);
+    fn prepare(&mut self, (shard, fill): Ask, need: Need) -> Result<Prepared, StorageError> {
+        let header = self.archive.folder().header(FileKind::Log, shard as u16, self.number);
         let header = FileHeader { shards: self.to_shards.len() as u16, ..header };
-        let spare = self.shared.spare.lock().unwrap_or_else(PoisonError::into_inner).pop();
-        let prepared = Prepared::create(self.folder.path(), header, (bytes, fill), spare)?;
+        let prepared = self.archive.prepare(header, fill, need)?;
         self.number += 1;
         Ok(prepared)
     }
+}
+
+/// How much a log file is needed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Need {
+    /// The log still has room.
+    Later,
+    /// Nothing can be written without the file, so a small one is better than none.
+    Awaited,
+    /// The server cannot start without the file, nor without those of so many other logs.
+    First {
+        /// The number of these logs.
+        others: usize,
+    },
 }
 
 /// The threads of an open data directory. Dropping this ends them; all shards must have stopped.
@@ -224,20 +226,26 @@ pub struct FileThreads {
 }
 
 impl FileThreads {
-    /// Starts the threads. The thread that writes checkpoints, which needs memory for messages,
-    /// calls `begin` first.
+    /// Starts the threads.
     ///
     /// # Errors
     /// If the system allows no more threads.
     pub fn start(
         mut preparing: Preparing,
         mut checkpointing: Checkpointing,
-        begin: impl FnOnce() + Send + 'static,
     ) -> std::io::Result<Self> {
         let shared = preparing.shared.clone();
-        let mut threads = Self { shared, threads: Vec::new() };
-        threads.add("log-files", || {}, move || preparing.wait_and_step())?;
-        threads.add("checkpoints", begin, move || checkpointing.step())?;
+        let mut threads = Self { shared: shared.clone(), threads: Vec::new() };
+        threads.add("log-files", move || preparing.wait_and_step())?;
+        let mut stepped = Instant::now();
+        let thread = threads.add("checkpoints", move || {
+            if stepped.elapsed() < STEP {
+                return checkpointing.write_if_due();
+            }
+            stepped = Instant::now();
+            checkpointing.step()
+        })?;
+        shared.checkpoints.get_or_init(|| thread);
         Ok(threads)
     }
 
@@ -245,20 +253,20 @@ impl FileThreads {
     fn add(
         &mut self,
         name: &str,
-        begin: impl FnOnce() + Send + 'static,
         mut step: impl FnMut() -> bool + Send + 'static,
-    ) -> std::io::Result<()> {
+    ) -> std::io::Result<thread::Thread> {
         let shared = self.shared.clone();
         let run = move || {
-            begin();
             while !shared.ends.load(Ordering::Relaxed) {
                 if !step() {
-                    thread::park_timeout(PAUSE);
+                    thread::park_timeout(STEP);
                 }
             }
         };
-        self.threads.push(thread::Builder::new().name(name.to_owned()).spawn(run)?);
-        Ok(())
+        let handle = thread::Builder::new().name(name.to_owned()).spawn(run)?;
+        let thread = handle.thread().clone();
+        self.threads.push(handle);
+        Ok(thread)
     }
 }
 
@@ -302,7 +310,7 @@ pub struct Prepared {
     /// The open file.
     pub file: Arc<File>,
     /// Its name, header and length.
-    pub stored: StoredFile,
+    pub data: Arc<DataFile>,
     /// The seed of the checksums of its entries.
     pub seed: u32,
 }
@@ -335,7 +343,7 @@ impl Prepared {
         let file = Arc::new(created.map_err(StorageError::at(&new))?);
         publish(folder, &name)?;
         let stored = StoredFile { path: folder.join(name), header, bytes };
-        Ok(Self { file, stored, seed: header.seed() })
+        Ok(Self { data: DataFile::new(stored, Some(&file)), file, seed: header.seed() })
     }
 }
 
@@ -370,14 +378,26 @@ fn begin_again(spare: &Path, new: &Path, header: &FileHeader) -> io::Result<Opti
     Ok(Some(file))
 }
 
+/// Gives a file exactly this length, and reserves its room on the disk.
+pub(super) fn reserve_in(path: &Path, bytes: u64) -> io::Result<()> {
+    let file = OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
+    let before = file.metadata()?.len();
+    let reserved = fallocate(&file, FallocateFlags::empty(), 0, bytes);
+    file.set_len(if reserved.is_ok() { bytes } else { before })?;
+    Ok(reserved?)
+}
+
 fn create_new(path: &Path, header: &FileHeader, bytes: u64, fill: Fill) -> io::Result<File> {
     let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path)?;
     overwrite_in_place(&file);
     let mut writer = Paced::new(file.try_clone()?);
     writer.write_all(&header.encode())?;
-    match fill {
-        Fill::Allocated => reserve(&file, bytes)?,
-        Fill::Zeros => {
+    let allocated =
+        (fill == Fill::Allocated).then(|| fallocate(&file, FallocateFlags::empty(), 0, bytes));
+    // Some file systems cannot allocate blocks without writing them.
+    match allocated.filter(|outcome| *outcome != Err(rustix::io::Errno::OPNOTSUPP)) {
+        Some(outcome) => outcome?,
+        None => {
             let (zeros, mut left) = ([0; ZEROS_BYTES], bytes as usize - FILE_HEADER_BYTES);
             while left > 0 {
                 // Align the writes to multiples of `ZEROS_BYTES`, like the units of the page cache.
@@ -402,6 +422,7 @@ mod tests {
     use std::os::unix::fs::MetadataExt;
 
     use super::*;
+    use crate::storage::folder::Folder;
 
     #[test]
     fn only_long_writes_do_without_zeros() {
@@ -418,7 +439,7 @@ mod tests {
         for (number, fill) in [(1, Fill::Zeros), (2, Fill::Allocated)] {
             let header = folder.header(FileKind::Log, 0, number);
             let log = Prepared::create(folder.path(), header, (bytes, fill), None).expect("room");
-            let content = fs::read(&log.stored.path).expect("it has its name");
+            let content = fs::read(&log.data.stored.path).expect("it has its name");
             let (start, rest) = content.split_at(FILE_HEADER_BYTES);
             assert_eq!((start, content.len() as u64), (&header.encode()[..], bytes), "{fill:?}");
             assert!(rest.iter().all(|byte| *byte == 0), "{fill:?}");

@@ -2,12 +2,15 @@
 //! server out.
 
 use super::StorageError;
-use super::format::{BadHeader, CLUSTER_VERSION, FILE_HEADER_BYTES, FileHeader, FileKind, VERSION};
+use super::format::{
+    ALL, BadHeader, CLUSTER_VERSION, FILE_HEADER_BYTES, FileHeader, FileKind, VERSION,
+};
 use super::replicated::CLUSTER;
 use crate::machine::clock;
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -28,7 +31,7 @@ pub struct Folder {
     path: PathBuf,
     settings: FileHeader,
     /// The open settings file, which holds the lock.
-    _lock: File,
+    lock: File,
 }
 
 impl Folder {
@@ -98,7 +101,7 @@ impl Folder {
             }
         }
         let settings = Self::read_settings(path)?;
-        Ok(Self { path: path.to_owned(), settings, _lock: lock })
+        Ok(Self { path: path.to_owned(), settings, lock })
     }
 
     /// Reads the settings of a data directory, which another server may use.
@@ -122,6 +125,14 @@ impl Folder {
     /// Returns the number of partitions.
     pub fn partitions(&self) -> usize {
         self.settings.shards.into()
+    }
+
+    /// Stores another number of partitions. The settings are within one sector, and keep their
+    /// lock.
+    pub(super) fn set_partitions(&mut self, partitions: usize) -> Result<(), StorageError> {
+        self.settings.shards = partitions as u16;
+        let written = self.lock.write_all_at(&self.settings.encode(), 0);
+        written.and_then(|()| self.lock.sync_all()).map_err(StorageError::at(&self.path))
     }
 
     /// Returns the seed of hashes that are stored.
@@ -184,7 +195,12 @@ pub fn files(folder: &Path, id: u64) -> Result<Vec<StoredFile>, StorageError> {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
             Err(source) => return Err(StorageError::Io { path, source }),
         };
-        let header = read_header(&path)?;
+        let header = match read_header(&path) {
+            Err(StorageError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
+                continue;
+            }
+            header => header?,
+        };
         if header.folder != id {
             return Err(damaged(&path, "this file belongs to another data directory"));
         }
@@ -192,13 +208,6 @@ pub fn files(folder: &Path, id: u64) -> Result<Vec<StoredFile>, StorageError> {
     }
     files.sort_by_key(|file| (file.header.kind as u8, file.header.number, file.header.owner));
     Ok(files)
-}
-
-/// Returns the last checkpoint of a partition. `files` are in the order of [`files`].
-pub fn last_checkpoint(files: &[StoredFile], partition: u16) -> Option<&StoredFile> {
-    files
-        .iter()
-        .rfind(|file| file.header.kind == FileKind::Checkpoint && file.header.owner == partition)
 }
 
 /// The suffix of the names of log files and checkpoints.
@@ -212,6 +221,8 @@ pub fn file_name(header: &FileHeader) -> String {
         (FileKind::Log, CLUSTER) => format!("log-{number:010}-cluster{SUFFIX}"),
         (FileKind::Log, shard) => log_name(shard.into(), number),
         (FileKind::Checkpoint, CLUSTER) => format!("checkpoint-cluster-{number}{SUFFIX}"),
+        (FileKind::Checkpoint, ALL) => format!("checkpoint-all-{number}{SUFFIX}"),
+        (FileKind::Records, _) => format!("records-{number:010}{SUFFIX}"),
         (FileKind::Checkpoint, partition) => checkpoint_name(partition, number),
     }
 }

@@ -31,10 +31,20 @@ use std::path::PathBuf;
 
 /// The first bytes of each file.
 const MAGIC: [u8; 8] = *b"ringway\n";
-/// The version of the format that a single host writes.
+/// The version of the settings, and of the log files that a single host writes.
 pub const VERSION: u16 = 3;
-/// The newest version, which only [hosts of a cluster](super::replicated) write.
+/// The version of the log files that [hosts of a cluster](super::replicated) write.
 pub const CLUSTER_VERSION: u16 = 4;
+/// The newest version: that of checkpoints without payloads, and of files of records.
+pub const OUTLINED_VERSION: u16 = 5;
+/// Maximum number of partitions.
+pub const PARTITIONS_MAX: usize = 256;
+/// The owner of a single host's checkpoint, and of files of records.
+pub const ALL: u16 = 1 << 13;
+/// The kind of the part of a checkpoint that has its [`Contents`](super::checkpoint::Contents).
+pub const CONTENTS: u16 = ALL + 1;
+/// The kind of a part of a checkpoint that has a partition as one byte, and places of its payloads.
+pub const PLACES: u16 = ALL + 2;
 /// Bytes of a file's header.
 pub const FILE_HEADER_BYTES: usize = 64;
 /// Bytes of an entry's header.
@@ -45,15 +55,25 @@ const SYNCED_AT: usize = 32;
 pub const ALIGNMENT: usize = 8;
 
 /// What a file contains.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[repr(u8)]
 pub enum FileKind {
     /// The settings of the directory.
     Settings = 0,
     /// Changes of the partitions of one shard.
     Log = 1,
-    /// The whole state of one partition.
+    /// The state of the queues.
     Checkpoint = 2,
+    /// Payloads that were copied from other files or received from another host, without entries.
+    Records = 3,
+}
+
+impl FileKind {
+    /// Returns the kind with this number.
+    pub fn from_number(number: u64) -> Option<Self> {
+        let all = [Self::Settings, Self::Log, Self::Checkpoint, Self::Records];
+        all.into_iter().find(|kind| *kind as u64 == number)
+    }
 }
 
 /// The header of a file.
@@ -124,15 +144,11 @@ impl FileHeader {
         let short = "a header has all of its fields";
         let mut reader = Reader::new(&covered[8..]);
         let version = reader.u16().expect(short);
-        if version > CLUSTER_VERSION {
+        if version > OUTLINED_VERSION {
             return Err(BadHeader::Newer(version));
         }
-        let kind = match reader.u8().expect(short) {
-            0 => FileKind::Settings,
-            1 => FileKind::Log,
-            2 => FileKind::Checkpoint,
-            _ => return Err(BadHeader::Damaged),
-        };
+        let kind =
+            FileKind::from_number(reader.u8().expect(short).into()).ok_or(BadHeader::Damaged)?;
         reader.u8().expect(short);
         Ok(Self {
             version,
@@ -143,6 +159,16 @@ impl FileHeader {
             folder: reader.u64().expect(short),
             created_ms: reader.u64().expect(short),
         })
+    }
+
+    /// Returns what distinguishes the file from all others of its directory.
+    pub fn name(&self) -> (FileKind, u16, u64) {
+        (self.kind, self.owner, self.number)
+    }
+
+    /// Returns true if the shard that has written this log file ran a partition.
+    pub fn has_entries_of(&self, partition: u16) -> bool {
+        partition.checked_rem(self.shards) == Some(self.owner)
     }
 
     /// Returns the seed for the checksums of the file's entries.
@@ -177,6 +203,23 @@ pub struct EntryHeader {
 }
 
 impl EntryHeader {
+    /// Reads a header without verifying it.
+    pub fn decode(bytes: &[u8; ENTRY_HEADER_BYTES]) -> Self {
+        fn at<const N: usize>(bytes: &[u8], offset: usize) -> [u8; N] {
+            *bytes[offset..].first_chunk().expect("a header has all of its fields")
+        }
+        Self {
+            length: u32::from_le_bytes(at(bytes, 4)),
+            index: u64::from_le_bytes(at(bytes, 8)),
+            durable: u64::from_le_bytes(at(bytes, 16)),
+            term: u32::from_le_bytes(at(bytes, 24)),
+            partition: u16::from_le_bytes(at(bytes, 28)),
+            more: u16::from_le_bytes(at(bytes, 30)),
+            synced: u32::from_le_bytes(at(bytes, SYNCED_AT)),
+            made_us: u32::from_le_bytes(at(bytes, 36)),
+        }
+    }
+
     /// Returns the bytes that the entry has in its file.
     pub fn bytes(&self) -> usize {
         (ENTRY_HEADER_BYTES + self.length as usize).next_multiple_of(ALIGNMENT)
@@ -225,21 +268,11 @@ pub fn seal_entries(entries: &mut [u8], seed: u32, synced: u64) {
 /// Reads the entry at the start of `bytes`: its header and its changes. Returns `None` if there is
 /// no valid one.
 pub fn first_entry(bytes: &[u8], seed: u32) -> Option<(EntryHeader, &[u8])> {
-    let (header, rest) = bytes.split_first_chunk::<ENTRY_HEADER_BYTES>()?;
-    let mut reader = Reader::new(header);
-    let (checksum, length) = (reader.u32().ok()?, reader.u32().ok()?);
-    let (index, durable) = (reader.u64().ok()?, reader.u64().ok()?);
-    let (term, partition, more) = (reader.u32().ok()?, reader.u16().ok()?, reader.u16().ok()?);
-    let (synced, made_us) = (reader.u32().ok()?, reader.u32().ok()?);
-    if index == 0 || rest.len() < length as usize {
-        return None;
-    }
-    let end = ENTRY_HEADER_BYTES + length as usize;
-    if crc32c::crc32c_append(seed, &bytes[4..end]) != checksum {
-        return None;
-    }
-    let header = EntryHeader { length, index, durable, term, partition, more, synced, made_us };
-    Some((header, &rest[..length as usize]))
+    let (encoded, rest) = bytes.split_first_chunk::<ENTRY_HEADER_BYTES>()?;
+    let header = EntryHeader::decode(encoded);
+    let changes = rest.get(..header.length as usize).filter(|_| header.index > 0)?;
+    let checksum = crc32c::crc32c_append(seed, &bytes[4..ENTRY_HEADER_BYTES + changes.len()]);
+    (checksum.to_le_bytes() == encoded[..4]).then_some((header, changes))
 }
 
 #[cfg(test)]

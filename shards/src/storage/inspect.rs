@@ -2,8 +2,8 @@
 //!
 //! The server adds log files, appends to them, and replaces old ones by checkpoints. So all files
 //! are opened first, because an open file can be read after it was deleted, and the directory is
-//! listed again until nothing has changed. Then the files belong together: each partition has its
-//! checkpoint and all log files after it.
+//! listed again until nothing has changed. Then the files belong together: the checkpoint, the
+//! files with its payloads, and all log files after it.
 //!
 //! The logs are read from the newest file to the oldest. If a file has an entry, the files before
 //! it are complete, so no entry is missing between two files. Only entries up to these ends count.
@@ -17,17 +17,24 @@ use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use ringway_protocol::{Level, QueueOptions, Rejection};
 
 use super::StorageError;
-use super::entries::{Current, Entries, read_checkpoint, read_part};
+use super::checkpoint::Checkpoint;
+use super::entries::{Entries, read_part};
+use super::extent::DataFile;
 use super::folder::{
     Folder, SETTINGS, SUFFIX, StoredFile, create, names, read_header, sync_folder,
 };
-use super::format::{ENTRY_HEADER_BYTES, EntryHeader, FILE_HEADER_BYTES, FileHeader, FileKind};
+use super::format::{
+    ALL, ENTRY_HEADER_BYTES, EntryHeader, FILE_HEADER_BYTES, FileHeader, FileKind, PARTITIONS_MAX,
+};
+use super::places::Places;
 use super::reading::has_lost_entry;
-use super::replicated::{CHANGES, CLUSTER, DISCARD, MEMBERS, VOTE, sections};
+use super::replicated::{CHANGES, CLUSTER, DISCARD, VOTE, sections};
+use crate::queue::cache::Key;
 use crate::queue::{Store, StoreConfig};
 
 /// The number of rounds after which a snapshot is taken even if a server still appends to its logs.
@@ -36,6 +43,8 @@ use crate::queue::{Store, StoreConfig};
 const ROUNDS: u32 = 2;
 /// The number of rounds after which the snapshot fails because the files change too often.
 const ROUNDS_MAX: u32 = 1_000;
+/// Maximum number of damaged payloads that a check lists.
+const DAMAGES_MAX: usize = 1_000;
 
 /// The files of a data directory at one moment.
 #[derive(Debug)]
@@ -46,6 +55,8 @@ pub struct Snapshot {
     files: Vec<OpenFile>,
     /// The files whose headers are not valid.
     unreadable: Vec<Damage>,
+    /// The newest checkpoint, or why it cannot be opened.
+    checkpoint: Result<Checkpoint, Damage>,
 }
 
 /// A place where stored bytes were changed or lost.
@@ -66,6 +77,8 @@ pub struct Report {
     pub damages: Vec<Damage>,
     /// The recoverable entries of each partition.
     pub partitions: Vec<Recoverable>,
+    /// How many of the damages are in old payloads, which do not keep a server from starting.
+    damaged_payloads: usize,
 }
 
 /// The recoverable entries of a partition.
@@ -90,7 +103,8 @@ impl Snapshot {
 
     fn with_settings(path: &Path, settings: FileHeader) -> Result<Self, StorageError> {
         let (files, unreadable) = (Vec::new(), Vec::new());
-        let mut snapshot = Self { path: path.to_owned(), settings, files, unreadable };
+        let (path, checkpoint) = (path.to_owned(), Ok(Checkpoint::default()));
+        let mut snapshot = Self { path: path.clone(), settings, files, unreadable, checkpoint };
         let mut before_us = None;
         for round in 0..ROUNDS_MAX {
             let has_changed = snapshot.list()?;
@@ -103,12 +117,12 @@ impl Snapshot {
         }
         let source =
             io::Error::other("its files change too often: try again when there is less load");
-        Err(StorageError::Io { path: path.to_owned(), source })
+        Err(StorageError::Io { path, source })
     }
 
     /// Reads the entries that were appended to the logs. Returns the time of the newest one.
     fn read_on(&mut self) -> Option<u32> {
-        let logs = self.files.iter_mut().rev().filter(|file| file.is(FileKind::Log));
+        let logs = self.files.iter_mut().rev().filter(|file| file.is_read);
         let newer = |one, other| if is_after(one, other) { one } else { other };
         logs.filter_map(OpenFile::read_on).reduce(newer)
     }
@@ -124,6 +138,7 @@ impl Snapshot {
     /// Opens new files and closes those that were deleted. Returns true if there were any.
     fn list(&mut self) -> Result<bool, StorageError> {
         let (mut before, mut has_changed) = (std::mem::take(&mut self.files), false);
+        let mut has_checkpoint = false;
         self.unreadable.clear();
         for name in names(&self.path)?.into_iter().filter(|name| name.ends_with(SUFFIX)) {
             let path = self.path.join(name);
@@ -132,7 +147,10 @@ impl Snapshot {
                 continue;
             }
             match OpenFile::open(&path, self.settings.folder) {
-                Ok(file) => self.files.push(file),
+                Ok(file) => {
+                    has_checkpoint |= file.is(FileKind::Checkpoint);
+                    self.files.push(file);
+                }
                 Err(StorageError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => {}
                 Err(error @ StorageError::Io { .. }) => return Err(error),
                 Err(error) => {
@@ -145,7 +163,19 @@ impl Snapshot {
         self.files.sort_by_key(|OpenFile { stored: StoredFile { header, .. }, .. }| {
             (header.kind as u8, header.number, header.owner)
         });
-        Ok(has_changed || !before.is_empty())
+        has_changed |= !before.is_empty();
+        if has_checkpoint || has_changed && self.check_files().is_err() {
+            let all = self.files.iter().map(|it| DataFile::new(it.stored.clone(), Some(&it.file)));
+            self.checkpoint = Checkpoint::open(&all.collect::<Vec<_>>()).map_err(Damage::from);
+        }
+        let (none, checkpoint) = (Checkpoint::default(), self.checkpoint.as_ref());
+        for file in &mut self.files {
+            file.is_read = checkpoint.unwrap_or(&none).is_continued_by(&file.stored.header);
+            if !file.is_read {
+                (file.end, file.places) = (file.stored.bytes, Vec::new());
+            }
+        }
+        Ok(has_changed)
     }
 
     /// Returns the log files, then the checkpoints, each kind in the order of their numbers.
@@ -158,57 +188,63 @@ impl Snapshot {
         &self.unreadable
     }
 
-    fn logs(&self) -> impl Iterator<Item = &OpenFile> {
-        self.files.iter().filter(|file| file.is(FileKind::Log))
+    /// Returns the log files that may have entries after the checkpoint.
+    fn logs(&self) -> impl Iterator<Item = &OpenFile> + Clone {
+        self.files.iter().filter(|file| file.is_read)
     }
 
-    /// Returns the checkpoints of a partition. Only the last one is needed. An earlier one is left
-    /// if a crash has prevented its deletion.
-    fn checkpoints(&self, partition: u16) -> impl DoubleEndedIterator<Item = &OpenFile> {
-        let is_its = move |file: &&OpenFile| {
-            file.is(FileKind::Checkpoint) && file.stored.header.owner == partition
-        };
-        self.files.iter().filter(is_its)
+    /// Returns the index of the last entry of a partition that the checkpoint includes.
+    fn included(&self, partition: u16) -> u64 {
+        self.checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.last(partition))
     }
 
-    /// Reads every byte, and applies all changes to scratch stores, one partition after the other.
+    /// Verifies every byte that is needed, and applies all changes to scratch stores, one partition
+    /// after the other.
     pub fn check(&self) -> Report {
         let mut report = Report { damages: self.unreadable.clone(), ..Report::default() };
         let damaged = self.check_ends(&mut report);
+        report.add(self.check_files());
+        let before = report.damages.len();
+        let places = self.checkpoint.iter().flat_map(|it| &it.places);
+        let lost: Vec<_> = places.map(|it| verify(it, &mut report)).collect();
+        report.damaged_payloads = report.damages.len() - before;
         if self.is_of_cluster() {
             return self.check_replica(report);
         }
         for partition in 0..self.settings.shards {
-            for replaced in self.checkpoints(partition).rev().skip(1) {
-                report.add(replaced.read_checkpoint(|_, _| Ok(())));
-            }
-            let mut store = Store::new(self.store_config(partition));
-            let mut entries = 0;
+            let (mut store, mut entries) = (self.new_store(partition), 0);
             let outcome = self.replay(partition, &mut store, &mut entries);
+            let lost = lost.get(usize::from(partition)).copied().flatten();
             let is_whole = outcome.is_ok()
                 && self.unreadable.is_empty()
-                && !damaged.iter().any(|log| log.has_entries_of(partition));
+                && lost.is_none()
+                && !damaged.iter().any(|log| log.stored.header.has_entries_of(partition));
             report.add(outcome);
-            let messages = store.messages();
+            let messages = store.messages().saturating_sub(lost.unwrap_or(0));
             report.partitions.push(Recoverable { entries, messages, is_whole });
         }
         report
     }
 
-    fn store_config(&self, partition: u16) -> StoreConfig {
+    /// Fails if the checkpoint cannot be opened, or does not fit the other files.
+    fn check_files(&self) -> Result<(), Damage> {
+        let checkpoint = self.checkpoint.as_ref().map_err(Damage::clone)?;
+        checkpoint.check_files(self.settings.shards.into()).map_err(Damage::from)
+    }
+
+    fn new_store(&self, partition: u16) -> Store {
         let defaults = QueueOptions { level: Level::Durable, ..QueueOptions::default() };
         let config = StoreConfig::for_checkpoints(defaults, self.settings.number);
-        StoreConfig { partition: partition as u8, ..config }
+        let mut store = Store::new(StoreConfig { partition: partition as u8, ..config });
+        store.keep_outlines();
+        store
     }
 
     /// Checks the bytes after the valid entries of each log file. Returns the damaged files.
     fn check_ends(&self, report: &mut Report) -> Vec<&OpenFile> {
         // The last entry of each partition so far.
         let mut last = vec![0; 1 << 16];
-        let checkpoints = self.files.iter().filter(|file| file.is(FileKind::Checkpoint));
-        for FileHeader { owner, number, .. } in checkpoints.map(|file| &file.stored.header) {
-            last[usize::from(*owner)] = *number;
-        }
+        (0..PARTITIONS_MAX).for_each(|partition| last[partition] = self.included(partition as u16));
         let mut damaged = Vec::new();
         for log in self.logs() {
             for (_, header) in &log.places {
@@ -230,39 +266,36 @@ impl Snapshot {
 
     /// Applies the entries of a partition up to the first damage. Counts them in `last`.
     fn replay(&self, partition: u16, store: &mut Store, last: &mut u64) -> Result<(), Damage> {
-        if let Some(checkpoint) = self.checkpoints(partition).next_back() {
-            checkpoint.read_checkpoint(|_, changes| store.apply(changes))?;
-            *last = checkpoint.stored.header.number;
-        }
-        let (mut current, mut before) = (Current::new(0), None::<&OpenFile>);
-        for log in self.logs().filter(|log| log.has_entries_of(partition)) {
+        let checkpoint = self.checkpoint.as_ref().map_err(Damage::clone)?;
+        checkpoint.restore(partition, |changes| store.apply(changes))?;
+        *last = checkpoint.last(partition);
+        let mut before = None::<&OpenFile>;
+        for log in self.logs().filter(|log| log.stored.header.has_entries_of(partition)) {
             for (offset, header) in log.places.iter().filter(|(_, it)| it.partition == partition) {
-                current.add(*header, (log, *offset, before));
+                if header.index <= *last {
+                    continue;
+                }
+                if header.index > *last + 1 {
+                    // The missing entries were in an earlier file, whose remainder is not valid.
+                    let (file, offset) = before.map_or((log, *offset), |it| (it, it.end));
+                    let (first, end) = (*last + 1, header.index - 1);
+                    let what =
+                        format!("entries {first} to {end} of partition {partition} are missing");
+                    return Err(file.damage(offset, what));
+                }
+                let changes = log.read(offset + ENTRY_HEADER_BYTES as u64, header.length.into());
+                let changes = changes.map_err(|error| log.damage(*offset, error))?;
+                store.apply(&changes).map_err(|why| log.unfit(*offset, why))?;
+                *last = header.index;
             }
             before = Some(log);
-        }
-        for (header, (log, offset, before)) in current.entries {
-            if header.index <= *last {
-                continue;
-            }
-            if header.index > *last + 1 {
-                // The missing entries were in an earlier file, whose remainder is not valid.
-                let (file, offset) = before.map_or((log, offset), |it| (it, it.end));
-                let (first, end) = (*last + 1, header.index - 1);
-                let what = format!("entries {first} to {end} of partition {partition} are missing");
-                return Err(file.damage(offset, what));
-            }
-            let start = offset + ENTRY_HEADER_BYTES as u64;
-            let changes = log.read(start, header.length.into());
-            let changes = changes.map_err(|error| log.damage(offset, error))?;
-            store.apply(&changes).map_err(|why| log.unfit(offset, why))?;
-            *last = header.index;
         }
         Ok(())
     }
 
     /// Copies the files to a directory that does not exist or is empty, and checks the copy. A
-    /// server can use it afterwards. Returns the result of the check.
+    /// server can use it afterwards. Returns the result of the check, whose only damages are old
+    /// payloads that are damaged in the original too.
     ///
     /// The settings are written last. Without them no server uses a directory, so an unfinished
     /// copy is not mistaken for a whole one.
@@ -273,14 +306,25 @@ impl Snapshot {
         // The bytes after the valid entries of the log files are not copied, so check them here.
         let mut original = Report { damages: self.unreadable.clone(), ..Report::default() };
         self.check_ends(&mut original);
+        original.add(self.check_files());
         original.into_result()?;
+        let payloads = self.checkpoint.iter().flat_map(|it| &it.contents.files);
+        let payloads: std::collections::BTreeSet<_> = payloads.collect();
+        let is_needed = |file: &&OpenFile| match file.is_read {
+            true => file.end > FILE_HEADER_BYTES as u64,
+            false => file.is(FileKind::Checkpoint) || payloads.contains(&file.stored.header.name()),
+        };
         self.create_empty(target)?;
-        for file in self.files.iter().filter(|file| file.end > FILE_HEADER_BYTES as u64) {
+        for file in self.files.iter().filter(is_needed) {
             let copy = target.join(file.stored.path.file_name().unwrap_or_default());
             file.copy_to(&copy).map_err(StorageError::at(&copy))?;
         }
         sync_folder(target)?;
-        let report = Self::with_settings(target, self.settings)?.check().into_result()?;
+        let mut report = Self::with_settings(target, self.settings)?.check();
+        let count = report.damages.len();
+        if count > report.damaged_payloads || count > 0 && count != self.check().damaged_payloads {
+            report = report.into_result()?;
+        }
         create(target, SETTINGS, &self.settings.encode())?;
         Ok(report)
     }
@@ -322,9 +366,9 @@ impl Snapshot {
 
     /// Adds the entries of the Raft log to `replica`, up to the first gap.
     fn find<'a>(&'a self, replica: &mut Replica<'a>) -> Result<(), Damage> {
-        let files = self.files.iter().filter(|file| file.stored.header.owner == CLUSTER);
-        replica.checkpoint = files.clone().rfind(|file| file.is(FileKind::Checkpoint));
-        let first = replica.checkpoint.map_or(0, OpenFile::entries) + 1;
+        let checkpoint = self.checkpoint.as_ref().map_err(Damage::clone)?;
+        let first = if checkpoint.is_of_cluster() { checkpoint.last(0) + 1 } else { 1 };
+        let files = self.logs().filter(|file| file.stored.header.owner == CLUSTER);
         for file in files {
             for (offset, header) in file.places.iter().copied() {
                 let found = Found { file, offset, header };
@@ -353,12 +397,12 @@ impl Snapshot {
     fn check_replica(&self, mut report: Report) -> Report {
         let mut replica = Replica::default();
         report.add(self.find(&mut replica));
-        let new = |partition| (Store::new(self.store_config(partition)), 0);
-        let mut stores: Vec<_> = (0..self.settings.shards).map(new).collect();
-        report.add(replica.replay(|partition, changes| {
+        let checkpoint = self.checkpoint.as_ref().ok().filter(|it| it.is_of_cluster());
+        // The directory of a host that has joined a cluster may have had another number.
+        let count = checkpoint.map_or(self.settings.shards, |it| it.places.len() as u16);
+        let mut stores: Vec<_> = (0..count).map(|it| (self.new_store(it), 0)).collect();
+        report.add(replica.replay(checkpoint, |partition, changes| {
             let unknown = Rejection::malformed("the entry names an unknown partition");
-            // A host that has joined can have more partitions than its settings say.
-            stores.extend((stores.len() as u16..=partition.min(u8::MAX.into())).map(new));
             let (store, entries) = stores.get_mut(usize::from(partition)).ok_or(unknown)?;
             *entries += 1;
             store.apply(changes)
@@ -369,6 +413,22 @@ impl Snapshot {
         }
         report
     }
+}
+
+/// Verifies payloads. If some are damaged, returns how many messages a server removes at most.
+fn verify(places: &Places, report: &mut Report) -> Option<u64> {
+    let (mut bytes, mut lost) = (Vec::new(), None);
+    for (key, extent) in places.after(None) {
+        let read = extent.file.open().and_then(|file| extent.read(&file, &mut bytes));
+        if read.is_err() {
+            let records = if matches!(key, Key::Log(..)) { extent.count } else { 0 };
+            *lost.get_or_insert(0) += u64::from(records);
+        }
+        if report.damages.len() < DAMAGES_MAX {
+            report.add(read.map_err(Damage::from));
+        }
+    }
+    lost
 }
 
 /// Returns true if `one_us` is later than `other_us`. Both are the lower bits of times that are
@@ -421,9 +481,11 @@ impl Report {
 pub struct OpenFile {
     /// Its name, header and length.
     pub stored: StoredFile,
-    file: File,
-    /// The offset at which its valid entries end. For a checkpoint this is its length, because a
-    /// checkpoint is read only when it is checked.
+    file: Arc<File>,
+    /// Whether it is a log file that may have entries after the checkpoint. Other files are read
+    /// only when they are checked.
+    pub is_read: bool,
+    /// The offset at which its valid entries end, or its length if it is not read.
     pub end: u64,
     /// The offsets and headers of the entries of a log file.
     places: Vec<(u64, EntryHeader)>,
@@ -445,24 +507,20 @@ impl OpenFile {
         let bytes = file.metadata().map_err(StorageError::at(path))?.len();
         let end = if header.kind == FileKind::Log { FILE_HEADER_BYTES as u64 } else { bytes };
         let stored = StoredFile { path: path.to_owned(), header, bytes };
-        Ok(Self { stored, file, end, places: Vec::new(), known: 0 })
+        Ok(Self { stored, file: Arc::new(file), is_read: false, end, places: Vec::new(), known: 0 })
     }
 
-    /// Returns the number of entries that a log file has, or that a checkpoint includes.
+    /// Returns the number of entries that a log file has unless the checkpoint has replaced it, or
+    /// that the checkpoint of one partition or of a cluster includes.
     pub fn entries(&self) -> u64 {
         match self.stored.header.kind {
-            FileKind::Checkpoint => self.stored.header.number,
+            FileKind::Checkpoint if self.stored.header.owner != ALL => self.stored.header.number,
             _ => self.places.len() as u64,
         }
     }
 
     fn is(&self, kind: FileKind) -> bool {
         self.stored.header.kind == kind
-    }
-
-    /// Returns true if the shard that has written this log file ran the partition.
-    fn has_entries_of(&self, partition: u16) -> bool {
-        partition.checked_rem(self.stored.header.shards) == Some(self.stored.header.owner)
     }
 
     /// Reads the complete turns that were appended to a log file since the last call. Returns when
@@ -489,9 +547,8 @@ impl OpenFile {
     /// Returns true if an entry was lost after the valid ones of a log file. `last` has the index
     /// of the last entry of each partition up to this file.
     fn has_lost_entry(&self, last: &[u64]) -> io::Result<bool> {
-        let bytes = self.read(self.end, u64::MAX)?;
         let last = |partition: u16| last.get(usize::from(partition)).copied();
-        let is_lost = has_lost_entry((&bytes, self.end as usize), self.stored.header.seed(), last);
+        let is_lost = has_lost_entry((&self.file, self.end), self.stored.header.seed(), last)?;
         // A server may have appended entries since the last call of `read_on`.
         Ok(is_lost && !self.has_grown())
     }
@@ -499,14 +556,6 @@ impl OpenFile {
     /// Returns true if a complete turn follows the last one that was read.
     fn has_grown(&self) -> bool {
         self.entries_from(self.end).complete_turns(|_, _| {}) > self.end
-    }
-
-    /// Reads a checkpoint, and calls `apply` with the changes of each part.
-    fn read_checkpoint(
-        &self,
-        apply: impl FnMut(EntryHeader, &[u8]) -> Result<(), Rejection>,
-    ) -> Result<(), Damage> {
-        Ok(read_checkpoint(&self.file, &self.stored, apply)?)
     }
 
     /// Reads `bytes` bytes, or fewer if the file ends before.
@@ -518,7 +567,7 @@ impl OpenFile {
 
     /// Copies the valid entries to a new file.
     fn copy_to(&self, path: &Path) -> io::Result<()> {
-        let (mut file, mut copy) = (&self.file, File::create_new(path)?);
+        let (mut file, mut copy) = (&*self.file, File::create_new(path)?);
         file.seek(SeekFrom::Start(0))?;
         io::copy(&mut file.take(self.end), &mut copy)?;
         copy.sync_all()
@@ -557,8 +606,6 @@ pub struct Found<'a> {
 /// The stored state of a cluster's host.
 #[derive(Debug, Default)]
 pub struct Replica<'a> {
-    /// The last checkpoint.
-    pub checkpoint: Option<&'a OpenFile>,
     /// The entries of the Raft log after the checkpoint, without those that were replaced.
     pub entries: Vec<Found<'a>>,
     /// The entry that ends the last write. It has the term, the vote and the commit index.
@@ -568,13 +615,13 @@ pub struct Replica<'a> {
 impl Replica<'_> {
     fn replay(
         &self,
+        checkpoint: Option<&Checkpoint>,
         mut apply: impl FnMut(u16, &[u8]) -> Result<(), Rejection>,
     ) -> Result<(), Damage> {
-        if let Some(checkpoint) = self.checkpoint {
-            checkpoint.read_checkpoint(|header, changes| match header.partition {
-                MEMBERS => Ok(()),
-                partition => apply(partition, changes),
-            })?;
+        if let Some(checkpoint) = checkpoint {
+            for partition in 0..checkpoint.places.len() as u16 {
+                checkpoint.restore(partition, |changes| apply(partition, changes))?;
+            }
         }
         let of_queues = self.entries.iter().filter(|found| found.header.partition == CHANGES);
         for Found { file, offset, header } in of_queues.copied() {

@@ -4,8 +4,11 @@
 //! Changes that must be durable are synced before the replies that depend on them are sent. Changes
 //! of queues with the level `written` are synced within a second.
 
+use std::sync::Arc;
+
+use super::archive::Archive;
 use super::files::{Prepared, ShardFiles};
-use super::format::{EntryHeader, begin_entry, end_entry, seal_entries};
+use super::format::{ENTRY_HEADER_BYTES, EntryHeader, begin_entry, end_entry, seal_entries};
 use crate::limits::{LOG_BEHIND_BYTES_MAX, LOG_SYNC_NS};
 use crate::queue::stores::Stores;
 use crate::world::Disk;
@@ -134,7 +137,13 @@ impl Log {
     /// Returns true if there is no room for another log file. The remaining space is reserved for
     /// requests that free space.
     pub fn is_full(&self) -> bool {
-        self.files.is_full()
+        self.archive().is_full()
+    }
+
+    /// Returns the archive that knows where the log has written payloads.
+    #[inline]
+    pub fn archive(&self) -> &Arc<Archive> {
+        self.files.archive()
     }
 
     /// Returns true if the stores have recorded changes that were not gathered.
@@ -209,7 +218,7 @@ impl Log {
             return self.sync(disk);
         }
         let Some(next) = self.next else { return };
-        let is_full = self.at + self.gathered.len() as u64 > self.file.stored.bytes;
+        let is_full = self.at + self.gathered.len() as u64 > self.file.data.stored.bytes;
         // Changes that are larger than a whole file are written to an empty file, which grows.
         if is_full && self.at > Prepared::START {
             if self.unsynced_since_ns.is_some() {
@@ -244,7 +253,7 @@ impl Log {
         assert!(
             result >= 0,
             "cannot write to {}: {}",
-            self.file.stored.path.display(),
+            self.file.data.stored.path.display(),
             std::io::Error::from_raw_os_error(-result)
         );
         let mut is_synced = true;
@@ -255,6 +264,7 @@ impl Log {
                 self.write(disk, bytes, syncs);
                 return None;
             }
+            self.note_payloads(&bytes);
             self.at += self.length as u64;
             self.written_bytes += self.length as u64;
             self.keep(bytes);
@@ -278,6 +288,21 @@ impl Log {
         let batch = self.under_way.take();
         self.advance(disk, now_ns);
         batch.map(|batch| batch.position)
+    }
+
+    /// Tells the archive where the payloads of the entries are that were just written.
+    fn note_payloads(&self, entries: &[u8]) {
+        let mut at = 0;
+        while let Some(header) = entries[at..].first_chunk().map(EntryHeader::decode) {
+            let start = at + ENTRY_HEADER_BYTES;
+            let (changes, place) = (
+                &entries[start..][..header.length as usize],
+                (&self.file.data, self.at + start as u64),
+            );
+            let added = self.archive().add((header.partition, header.index), changes, place);
+            added.expect("the stores have encoded these changes");
+            at += header.bytes();
+        }
     }
 
     /// Adds an empty entry for each partition. If entries at the end of the previous file are

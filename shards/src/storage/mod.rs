@@ -1,22 +1,32 @@
 //! The data directory, in which a plane stores its queues and from which it restores them.
 //!
-//! Each shard appends the changes of its partitions to a log of its own, one write at a time.
-//! Replies are sent when the changes that they depend on are stored. From time to time a thread of
-//! the process replays the full log files into a scratch store, and writes the result as a
-//! checkpoint for each partition. The files are then used again or deleted. A start reads the
-//! checkpoints and the log files after them.
+//! The log is the store. Each shard appends the changes of its partitions to a [`log`] of its own,
+//! and replies are sent when the changes that they depend on are stored. A payload stays where it
+//! was written: the [`archive`] knows its place, and the [`loader`] reads it when a queue needs it.
+//! From time to time a thread writes a [`checkpoint`] with the state of the queues and the places
+//! of their payloads. Files without needed payloads are then used again or deleted. A start reads
+//! the checkpoint and the log files after it.
 
+pub mod archive;
 pub mod checkpoint;
+pub mod checkpointing;
 pub mod entries;
 mod error;
+pub mod extent;
 pub mod files;
 pub mod folder;
 pub mod format;
 pub mod inspect;
+pub mod loader;
 pub mod log;
+pub mod places;
 pub mod reading;
 pub mod recovery;
+pub mod repartition;
 pub mod replicated;
+pub mod room;
+pub mod upkeep;
+pub mod writer;
 
 pub use self::error::StorageError;
 

@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::StorageError;
-use super::folder::{Folder, StoredFile, last_checkpoint};
-use super::format::{EntryHeader, FileKind};
+use super::archive::Archive;
 use super::reading::Reader;
+use crate::queue::Store;
 use crate::queue::stores::Stores;
 
 /// How much of the data directory the shards have read.
@@ -37,39 +37,37 @@ impl Progress {
     }
 }
 
-/// Applies the checkpoints and log files of a shard's partitions. Returns the index of the last
-/// entry of each partition.
+/// Applies the checkpoint and the log files of a shard's partitions, without keeping payloads, and
+/// tells the archive where these are. Returns the index of the last entry of each partition.
 ///
 /// # Errors
 /// See [`StorageError`].
 pub fn recover(
-    folder: &Folder,
-    files: &[StoredFile],
+    archive: &Archive,
     shard: usize,
     (stores, progress): (&mut Stores, &Progress),
 ) -> Result<Vec<(u16, u64)>, StorageError> {
-    debug_assert_eq!(stores.partitions().count(), folder.partitions());
+    debug_assert_eq!(stores.partitions().count(), archive.folder().partitions());
     let own: Vec<u16> = stores.partitions().of_shard(shard).map(|it| it as u16).collect();
-    let mut reader = Reader::new(own.iter().copied());
-    let checkpoints: Vec<_> = own.iter().filter_map(|it| last_checkpoint(files, *it)).collect();
+    let (checkpoint, mut logs) = (archive.checkpoint(), archive.logs());
     // Another number of shards may have written the logs.
-    let has_own =
-        |log: &StoredFile| own.iter().any(|it| it % log.header.shards == log.header.owner);
-    let logs = files.iter().filter(|file| file.header.kind == FileKind::Log && has_own(file));
-    let logs: Vec<_> = logs.collect();
-    progress.expect(checkpoints.iter().chain(&logs).map(|file| file.bytes).sum());
-    for checkpoint in checkpoints {
-        reader.checkpoint(checkpoint, &mut |header, changes| {
+    logs.retain(|log| own.iter().any(|it| log.stored.header.has_entries_of(*it)));
+    let share = checkpoint.bytes() / stores.partitions().shards() as u64;
+    progress.expect(share + logs.iter().map(|log| log.length()).sum::<u64>());
+    stores.iter_mut().for_each(Store::keep_outlines);
+    for partition in own.iter().copied() {
+        checkpoint.restore(partition, |changes| {
             progress.note_read(changes.len() as u64);
-            stores.at(header.partition.into()).apply(changes)
+            stores.at(partition.into()).apply(changes)
         })?;
     }
-    let mut apply =
-        |header: EntryHeader, changes: &[u8]| stores.at(header.partition.into()).apply(changes);
+    let mut reader = Reader::new(own.iter().map(|it| (*it, checkpoint.last(*it))));
     for log in logs {
-        reader.log(log, &mut apply)?;
-        progress.note_read(log.bytes);
+        reader.log((&log.stored, &*log.open()?), &mut |header, changes, offset| {
+            stores.at(header.partition.into()).apply(changes)?;
+            archive.add((header.partition, header.index), changes, (&log, offset))
+        })?;
+        progress.note_read(log.length());
     }
-    reader.finish(&mut apply)?;
     Ok(own.into_iter().map(|partition| (partition, reader.last(partition))).collect())
 }

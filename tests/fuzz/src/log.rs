@@ -2,14 +2,18 @@
 //! after the other, without a gap.
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Write;
 use std::path::PathBuf;
 
 use ringway_shards::storage::StorageError;
+use ringway_shards::storage::entries::Entries;
 use ringway_shards::storage::format::{
     ALIGNMENT, ENTRY_HEADER_BYTES, EntryHeader, FILE_HEADER_BYTES, FileHeader, FileKind,
     StoredFile, VERSION, seal_entries,
 };
-use ringway_shards::storage::reading::{Reader, complete_turns};
+use ringway_shards::storage::reading::Reader;
+use rustix::fs::{MemfdFlags, memfd_create};
 
 use crate::bounded;
 
@@ -44,25 +48,26 @@ fn seal(entries: &mut [u8], seed: u32) {
 pub fn check(input: &[u8]) {
     let (mut bytes, seed) = ([&HEADER.encode(), input].concat(), HEADER.seed());
     seal(&mut bytes[FILE_HEADER_BYTES..], seed);
+    let mut file = File::from(memfd_create("log", MemfdFlags::CLOEXEC).expect("a file in memory"));
+    file.write_all(&bytes).expect("there is room");
     let mut before = 0;
-    let end = complete_turns(&bytes, seed, |at, header| {
+    let end = Entries::new(&file, seed, FILE_HEADER_BYTES as u64).complete_turns(|at, header| {
+        let at = at as usize;
         assert!(at >= before.max(FILE_HEADER_BYTES) && at % ALIGNMENT == 0);
         before = at + header.bytes();
     });
-    assert_eq!(end, before.max(FILE_HEADER_BYTES));
+    assert_eq!(end as usize, before.max(FILE_HEADER_BYTES));
 
-    let file = StoredFile { path: PathBuf::new(), header: HEADER, bytes: bytes.len() as u64 };
-    let (mut reader, mut applied) = (Reader::new(0..PARTITIONS), BTreeMap::new());
-    let mut apply = |header: EntryHeader, changes: &[u8]| {
-        assert!(changes.len() < bytes.len());
+    let stored = StoredFile { path: PathBuf::new(), header: HEADER, bytes: bytes.len() as u64 };
+    let (mut reader, mut applied) =
+        (Reader::new((0..PARTITIONS).map(|it| (it, 0))), BTreeMap::new());
+    let mut apply = |header: EntryHeader, changes: &[u8], offset: u64| {
+        assert_eq!(changes, &bytes[offset as usize..][..changes.len()]);
         *applied.entry(header.partition).or_insert(0) += 1;
         assert_eq!(header.index, applied[&header.partition], "entries are counted from 1");
         Ok(())
     };
-    let read = bounded(16 * bytes.len() + (16 << 10), || {
-        let read = reader.log_in_memory(&file, &bytes, &mut apply);
-        reader.finish(&mut apply).and(read)
-    });
+    let read = bounded(16 * bytes.len() + (16 << 10), || reader.log((&stored, &file), &mut apply));
     for partition in 0..PARTITIONS {
         let count = applied.get(&partition).copied().unwrap_or(0);
         assert_eq!(reader.last(partition), count, "the last entry was applied");

@@ -2,6 +2,7 @@
 
 mod alerts;
 mod asking;
+mod backlog;
 mod balanced;
 mod failover;
 mod forming;
@@ -33,6 +34,8 @@ pub struct Cluster {
     /// The first three parts of its addresses, which no other cluster has.
     network: String,
     flags: Vec<String>,
+    /// The size of the log files.
+    log_bytes: u64,
 }
 
 /// Runs `ringway cluster`.
@@ -62,7 +65,7 @@ impl Cluster {
         let network = networks.find(|network| reserve(network)).expect("a network is free");
         let folder = tempfile::tempdir().expect("a temporary folder");
         let flags = flags.iter().map(ToString::to_string).collect();
-        Self { servers: Default::default(), folder, network, flags }
+        Self { servers: Default::default(), folder, network, flags, log_bytes: 128 << 10 }
     }
 
     pub fn of(hosts: usize, flags: &[&str]) -> Self {
@@ -93,7 +96,8 @@ impl Cluster {
     fn start(&mut self, host: usize) {
         let (ip, data, shards) = (self.ip(host), self.data(host), (1 + host % 3).to_string());
         let mut flags = vec!["--listen", &ip, "--cluster-listen", &ip, "--data", &data];
-        flags.extend(["--shards", &shards, "--spin=0s", "--cluster-log-bytes=131072"]);
+        let log_bytes = format!("--cluster-log-bytes={}", self.log_bytes);
+        flags.extend(["--shards", &shards, "--spin=0s", &log_bytes]);
         flags.extend(self.flags.iter().map(String::as_str));
         self.servers[host] = Some(Server::start(&flags));
     }

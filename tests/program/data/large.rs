@@ -1,8 +1,9 @@
 //! Queues that are larger than the memory of the server.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ringway_client::{Client, NewMessage, Options, TakeOptions};
+use ringway_client::{Batch, Client, GroupFlags, GroupId, NewMessage, Options, Start, TakeOptions};
 
 use super::Data;
 use crate::command::Server;
@@ -62,4 +63,48 @@ fn a_queue_may_be_larger_than_the_memory() {
     data.kill(server);
     let server = data.serve(&MEMORY);
     take(&connect(&server), MESSAGES / 3..MESSAGES);
+}
+
+#[test]
+fn messages_with_keys_and_delays_are_kept_beyond_the_memory_for_each_group() {
+    const COUNT: u32 = 6_000;
+    let payload = |number: u32| number.to_le_bytes().repeat(4 << 10);
+    let data = Data::new();
+    let server = data.serve(&MEMORY);
+    let client = connect(&server);
+    let queue = client.declare("large", None).expect("declared");
+    client.create_group(queue, "audit", Start::Earliest, GroupFlags::default()).expect("created");
+    for first in (0..COUNT).step_by(BATCH as usize) {
+        let mut batch = Batch::default();
+        for number in first..first + BATCH {
+            let message = NewMessage::new(payload(number));
+            let message = match number % 3 {
+                0 => message.key(format!("customer {}", number % 300)),
+                1 => message.delay(Duration::from_millis((number % 7 * 100).into())),
+                _ => message,
+            };
+            batch.add(&message).expect("a valid message");
+        }
+        client.put_batch(queue, &batch).expect("a batch is accepted");
+    }
+    data.kill(server);
+    let server = data.serve(&MEMORY);
+    let client = connect(&server);
+    for group in [GroupId::DEFAULT, client.group(queue, "audit").expect("it is stored")] {
+        let (mut seen, mut last_of_key) = (BTreeSet::new(), BTreeMap::new());
+        let wait = Duration::from_secs(30);
+        while seen.len() < COUNT as usize {
+            let options = TakeOptions { messages_max: 50, wait, group, ..Default::default() };
+            let taken = client.take(queue, &options).expect("takes are always served");
+            assert!(!taken.is_empty(), "only {} messages are left", seen.len());
+            for message in taken.messages() {
+                let bytes = message.record.payload;
+                let number = u32::from_le_bytes(*bytes.first_chunk().expect("a number"));
+                assert!(bytes == payload(number) && seen.insert(number), "message {number}");
+                let is_keyed = number.is_multiple_of(3);
+                assert!(!is_keyed || last_of_key.insert(number % 300, number) < Some(number));
+            }
+            client.ack(&taken, &[taken.all()]).expect("settled");
+        }
+    }
 }

@@ -17,8 +17,12 @@ use std::time::{Duration, Instant};
 
 use ringway_client::{Batch, Client, Level, NewMessage, QueueId, QueueOptions, TakeOptions};
 use ringway_shards::queue::StoreConfig;
+use ringway_shards::queue::partitions::Partitions;
+use ringway_shards::queue::stores::Stores;
+use ringway_shards::storage::archive::Archive;
 use ringway_shards::storage::files::{FileSizes, open_files};
 use ringway_shards::storage::folder::Folder;
+use ringway_shards::storage::recovery::{Progress, recover};
 use tempfile::TempDir;
 
 use crate::command::{Server, run};
@@ -100,15 +104,21 @@ fn shorten_logs(folder: &Path) {
     }
 }
 
-/// Turns all log files into checkpoints, as a server does when it has many of them.
+/// Turns all log files into a checkpoint, as a server does when it has many of them.
 fn write_checkpoints(folder: &Path) {
     let folder = Arc::new(Folder::open_existing(folder).expect("a data directory"));
     let defaults = QueueOptions { level: Level::Durable, ..QueueOptions::default() };
     let store = StoreConfig::for_checkpoints(defaults, folder.seed());
     let sizes = FileSizes { log_bytes: 4_096, checkpoint_bytes: 1 };
-    let opened = open_files(&folder, 1, (sizes, store)).expect("there is room");
+    let archive = Archive::open(folder, sizes).expect("a valid directory");
+    let partitions = Partitions::new(archive.folder().partitions(), 1);
+    let mut stores = Stores::new(partitions, 0, store);
+    recover(&archive, 0, (&mut stores, &Progress::default())).expect("a valid directory");
+    let opened = open_files(&archive, 1, store).expect("there is room");
     let (_preparing, mut checkpointing, _files) = opened;
     assert!(checkpointing.step(), "there are log files");
+    // Later checkpoints copy the payloads out of the old files.
+    (0..30).for_each(|_| _ = checkpointing.step());
 }
 
 /// Takes and acknowledges messages until the queue has stayed empty for a while. Returns their

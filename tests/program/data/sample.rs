@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use ringway_client::{Client, GroupFlags, NewMessage, Paused, Retry, Start, TakeOptions};
-use ringway_shards::storage::format::{CLUSTER_VERSION, VERSION};
+use ringway_shards::storage::format::{CLUSTER_VERSION, OUTLINED_VERSION, VERSION};
 
 use super::{Data, batch_of, drain, wait_for_message, write_checkpoints};
 use crate::cluster::{Cluster, ask};
@@ -119,7 +119,7 @@ fn check(client: &Client) {
 
 #[test]
 fn the_directories_of_all_versions_are_opened() {
-    for version in 1..=VERSION {
+    for version in (1..=VERSION).chain([OUTLINED_VERSION]) {
         let data = Data::new();
         copy(&sample(version), data.path());
         let server = data.serve(&["--shards", "1"]);
@@ -127,6 +127,17 @@ fn the_directories_of_all_versions_are_opened() {
         if version >= 3 {
             check_workflows(&server.client());
         }
+    }
+}
+
+/// The first checkpoint of this version takes the payloads from those of the old one.
+#[test]
+fn the_directories_of_all_versions_are_converted() {
+    for version in 1..=VERSION {
+        let data = Data::new();
+        copy(&sample(version), data.path());
+        write_checkpoints(data.path());
+        check(&data.serve(&["--shards", "1"]).client());
     }
 }
 
@@ -180,7 +191,7 @@ fn the_sample_of_a_cluster_is_written() {
 #[test]
 #[ignore = "writes the directory of a new version, which must never change"]
 fn the_sample_is_written() {
-    let sample = sample(VERSION);
+    let sample = sample(OUTLINED_VERSION);
     assert!(!sample.exists(), "{} is there and must not change", sample.display());
     let data = Data::new();
     let server = data.serve(&["--shards", "2"]);
@@ -193,4 +204,26 @@ fn the_sample_is_written() {
     data.kill(server);
     fs::create_dir_all(&sample).expect("the repository is writable");
     copy(data.path(), &sample);
+}
+
+#[test]
+fn a_directory_gets_another_number_of_partitions() {
+    let data = Data::new();
+    copy(&sample(VERSION), data.path());
+    let path = data.path().to_str().expect("a plain path");
+    let convert =
+        |count| crate::command::run(&["data", "repartition", path, "--partitions", count]);
+    let settings = fs::read(data.path().join("settings")).expect("it was copied");
+    assert!(convert("5").well().contains("5 partitions; it had 16"));
+    // The command ends before its last step.
+    fs::write(data.path().join("settings"), settings).expect("the test's own file");
+    let refused = crate::command::run(&["serve", "--data", path, "--listen", "127.0.0.1:0"]);
+    assert!(refused.stderr.contains("was interrupted: run it again"), "{refused:?}");
+    assert_eq!(crate::command::run(&["data", "check", path]).code, Some(1));
+    convert("96").well();
+    crate::command::run(&["data", "check", path]).well();
+    let server = data.serve(&["--shards", "3"]);
+    assert_eq!(server.client().welcome().expect("a greeting").partitions.len(), 96);
+    check(&server.client());
+    check_workflows(&server.client());
 }

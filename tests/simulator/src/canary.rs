@@ -76,6 +76,9 @@ canaries! {
     ChecksumSkipped = "checksum-skipped", "entries that a crash has cut off are taken for valid";
     NameForgotten = "name-forgotten", "a directory is not synced: its newest file loses its name";
     CheckpointTwice = "checkpoint-twice", "what a checkpoint includes is applied again";
+    CheckpointUnsynced = "checkpoint-unsynced", "a checkpoint refers to bytes that were not synced";
+    FileFreed = "file-freed", "a file is freed although its payloads are needed";
+    ReadUnchecked = "read-unchecked", "the checksum of a read is skipped";
     CloseForgotten = "close-forgotten", "the socket of a connection that has gone is never closed";
 }
 
@@ -95,6 +98,18 @@ impl Canary {
             | Canary::CheckpointTwice => {
                 (faults.stores, faults.crash, faults.disk_error) = (true, Rate(500), Rate(100_000));
             }
+            Canary::CheckpointUnsynced => {
+                (faults.stores, faults.storage.log_bytes) = (true, 4 << 10);
+                (faults.crash, faults.disk_error) = (Rate::NEVER, Rate::NEVER);
+                (faults.storage.syncs_later, faults.storage.cut) = (true, Rate(1_000_000));
+            }
+            Canary::FileFreed => (faults.stores, faults.storage.log_bytes) = (true, 4 << 10),
+            Canary::ReadUnchecked => {
+                faults.stores = true;
+                (faults.storage.cache_bytes, faults.storage.wrong_read) = (0, Rate(500_000));
+            }
+            // Waiting for the disk leaves too little time to exceed a credit.
+            Canary::CreditExceeded => faults.stores = false,
             Canary::IgnoreMore => faults.multishot_ends = Rate(100_000),
             Canary::TwoSends | Canary::FreeEarly | Canary::ShortUnsaid => {
                 faults.pipe_bytes = faults.pipe_bytes.min(700);

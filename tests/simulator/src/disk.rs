@@ -4,11 +4,15 @@
 //! Until a write is synced, a power failure can undo it, whole or in part. A write that has not
 //! completed can also be lost when only the process ends.
 
+mod reads;
+
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use ringway_checker::chance::{Chance, Rate};
+
+use reads::Reads;
 
 /// A disk writes so many bytes completely or not at all.
 const SECTOR_BYTES: usize = 512;
@@ -25,6 +29,8 @@ struct Undo {
     under_way: Option<usize>,
     /// A sync has failed, and the kernel has forgotten that the disk does not have this.
     is_lost: bool,
+    /// The write has completed.
+    is_written: bool,
 }
 
 /// The operation of a shard that is under way.
@@ -43,12 +49,14 @@ pub struct SimDisk {
     /// The bytes of the last write of each shard.
     written: Vec<Vec<u8>>,
     has_failed: bool,
+    pub reads: Reads,
 }
 
 impl SimDisk {
-    pub fn new(shards: usize, chance: Chance) -> Self {
+    pub fn new(shards: usize, mut chance: Chance) -> Self {
         let works = (0..shards).map(|_| None).collect();
         Self {
+            reads: Reads::new(chance.fork()),
             chance,
             undo: Vec::new(),
             works,
@@ -79,6 +87,7 @@ impl SimDisk {
             before,
             under_way: Some(shard),
             is_lost: false,
+            is_written: false,
         });
         let syncs = (syncs && !lies).then(|| file.clone());
         self.begin(shard, Work { result: length as i32, syncs });
@@ -116,10 +125,21 @@ impl SimDisk {
             Some(_) => self.undo.retain(|undo| undo.under_way != Some(shard)),
             None => {
                 let own = self.undo.iter_mut().filter(|undo| undo.under_way == Some(shard));
-                own.for_each(|undo| undo.under_way = None);
+                own.for_each(|undo| (undo.under_way, undo.is_written) = (None, true));
             }
         }
         result
+    }
+
+    /// Returns true if the operation of a shard syncs earlier writes, and is late at this rate.
+    pub fn is_sync_late(&mut self, shard: usize, rate: Rate) -> bool {
+        let is_synced = |undo: &Undo| undo.is_written && undo.under_way == Some(shard);
+        self.undo.iter().any(is_synced) && self.chance.happens(rate)
+    }
+
+    /// Makes all writes safe that have completed.
+    pub fn sync_written(&mut self) {
+        self.undo.retain(|undo| !undo.is_written || undo.is_lost);
     }
 
     /// Returns true if an operation has failed since the last crash.
@@ -135,6 +155,7 @@ impl SimDisk {
     /// that was not synced may have its old content.
     pub fn crash(&mut self, has_power: bool) {
         self.has_failed = false;
+        self.reads.crash();
         for Undo { file, at, before, under_way, .. } in std::mem::take(&mut self.undo).iter().rev()
         {
             if has_power && under_way.is_none() {

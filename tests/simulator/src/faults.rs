@@ -44,6 +44,8 @@ pub struct Faults {
     pub disk_error: Rate,
     /// Whether it stores what it does.
     pub stores: bool,
+    /// What else goes wrong if it does.
+    pub storage: StorageFaults,
     /// The wall clock is set, by an hour or by little, ahead or back.
     pub clock_step: Rate,
     /// Every receive completes once: the path for kernels without multishot.
@@ -58,16 +60,76 @@ pub struct Faults {
     pub buffers: [(u16, usize); 2],
 }
 
+/// The faults of reads and checkpoints, and the sizes of files and caches.
+#[derive(Clone, Copy, Debug)]
+pub struct StorageFaults {
+    /// A read fails.
+    pub read_error: Rate,
+    /// A read takes some milliseconds.
+    pub late_read: Rate,
+    /// A read returns only some of its bytes.
+    pub short_read: Rate,
+    /// A read returns a wrong bit, although the file is intact.
+    pub wrong_read: Rate,
+    /// The power fails during a checkpoint.
+    pub cut: Rate,
+    /// Bytes of payloads that a shard keeps in memory: few, so that it has to load them.
+    pub cache_bytes: u64,
+    /// Bytes of a log file: few, so that a run has many of them, and many checkpoints.
+    pub log_bytes: u64,
+    /// The sync of a log file does not get on, so that checkpoints meet bytes that are not safe.
+    pub late_sync: Rate,
+    /// See [`Faults::has_written_queues`].
+    pub syncs_later: bool,
+}
+
+impl StorageFaults {
+    const NONE: Self = Self {
+        read_error: Rate::NEVER,
+        late_read: Rate::NEVER,
+        short_read: Rate::NEVER,
+        wrong_read: Rate::NEVER,
+        cut: Rate::NEVER,
+        cache_bytes: u64::MAX,
+        log_bytes: 64 << 10,
+        late_sync: Rate::NEVER,
+        syncs_later: false,
+    };
+
+    /// Draws them.
+    pub fn draw(chance: &mut Chance) -> Self {
+        Self {
+            read_error: draw_rate(chance, 30_000),
+            late_read: draw_rate(chance, 300_000),
+            short_read: draw_rate(chance, 500_000),
+            wrong_read: draw_rate(chance, 500_000),
+            cut: draw_rate(chance, 600_000),
+            cache_bytes: chance.pick(&[0, 0, 20 << 10, 100 << 10, 1 << 20]),
+            log_bytes: chance.pick(&[4 << 10, 16 << 10, 64 << 10]),
+            late_sync: draw_rate(chance, 900_000),
+            syncs_later: chance.once_in(2),
+        }
+    }
+
+    /// The same sizes with nothing going wrong any more.
+    pub fn calm(self) -> Self {
+        Self { cache_bytes: self.cache_bytes, log_bytes: self.log_bytes, ..Self::NONE }
+    }
+}
+
+/// Half of the worlds are free of a fault, a quarter have it now and then, a quarter have it often.
+fn draw_rate(chance: &mut Chance, largest: u32) -> Rate {
+    match chance.below(4) {
+        0 | 1 => Rate::NEVER,
+        2 => Rate(chance.magnitude(largest as usize) as u32),
+        _ => Rate(chance.between(u64::from(largest / 4), u64::from(largest)) as u32),
+    }
+}
+
 impl Faults {
     /// Draws a world.
-    pub fn draw(chance: &mut Chance) -> Self {
-        // Half of the worlds are free of a fault, a quarter have it now and then, a quarter have it
-        // often.
-        let mut rate = |largest: u32| match chance.below(4) {
-            0 | 1 => Rate::NEVER,
-            2 => Rate(chance.magnitude(largest as usize) as u32),
-            _ => Rate(chance.between(u64::from(largest / 4), u64::from(largest)) as u32),
-        };
+    pub fn draw(chance: &mut Chance, storage: StorageFaults) -> Self {
+        let mut rate = |largest| draw_rate(chance, largest);
         let (short_send, soft_send_error) = (rate(500_000), rate(100_000));
         let (partial_receive, multishot_ends) = (rate(900_000), rate(500_000));
         let (soft_receive_error, cancel_race) = (rate(100_000), rate(800_000));
@@ -97,6 +159,7 @@ impl Faults {
             crash,
             disk_error: Rate(10 * crash.0),
             stores: chance.once_in(2),
+            storage,
             single_shot: chance.once_in(8),
             delay_ns_max: chance.magnitude(200_000) as u64,
             doorbell_ns_max: chance.magnitude(500_000) as u64,
@@ -106,6 +169,13 @@ impl Faults {
                 (chance.pick(&[2, 4, 16]), chance.pick(&[1 << 10, 16 << 10, LARGE_BUFFER_BYTES])),
             ],
         }
+    }
+
+    /// Returns true if most queues have the level `written`. The checker allows no loss, so the
+    /// power may then fail only during checkpoints, which have synced the logs.
+    pub fn has_written_queues(&self) -> bool {
+        let never_crashes = [self.crash, self.disk_error] == [Rate::NEVER; 2];
+        self.stores && self.storage.syncs_later && never_crashes
     }
 
     /// A world in which nothing goes wrong, with plenty of everything.
@@ -131,6 +201,7 @@ impl Faults {
             crash: never,
             disk_error: never,
             stores: false,
+            storage: StorageFaults::NONE,
             single_shot: false,
             delay_ns_max: 1_000,
             doorbell_ns_max: 1_000,
@@ -143,6 +214,7 @@ impl Faults {
     pub fn calm(&self) -> Self {
         Self {
             stores: self.stores,
+            storage: self.storage.calm(),
             single_shot: self.single_shot,
             delay_ns_max: self.delay_ns_max,
             doorbell_ns_max: self.doorbell_ns_max,

@@ -32,21 +32,25 @@ struct Arguments {
     /// Lets a client run workflows.
     #[arg(long)]
     workflows: bool,
+    /// Gives every seed a data directory.
+    #[arg(long)]
+    data: bool,
 }
 
 fn canary(word: &str) -> Result<Canary, String> {
     Canary::from_word(word).ok_or_else(|| {
         let known = Canary::ALL
             .iter()
-            .map(|canary| format!("\n  {:16} {}", canary.as_str(), canary.meaning()));
+            .map(|canary| format!("\n  {:20} {}", canary.as_str(), canary.meaning()));
         format!("unknown; the planted bugs are:{}", known.collect::<String>())
     })
 }
 
 fn main() -> ExitCode {
-    let Arguments { seed, seeds, steps, shards, canary, trace, workflows } = Arguments::parse();
+    let Arguments { seed, seeds, steps, shards, canary, trace, workflows, data } =
+        Arguments::parse();
     let shards = shards.map(usize::from);
-    let options = Options { steps, shards, canary, planted: true, trace, workflows };
+    let options = Options { steps, shards, canary, planted: true, trace, workflows, data };
     // A failed assertion is a verdict here: it is reported below, with its seed.
     std::panic::set_hook(Box::new(|panic| {
         if let Some(location) = panic.location()

@@ -27,7 +27,7 @@ use ringway_shards::world::PeerEnd;
 pub(crate) use kernel::{Posted, Work};
 
 /// Bytes that the plane may use, by the account of this world.
-pub(crate) const MEMORY_BYTES: u64 = 100;
+pub(crate) const MEMORY_BYTES: u64 = 100 << 20;
 /// Connections that can wait at a listener to be accepted.
 const BACKLOG_MAX: usize = 16;
 
@@ -129,6 +129,7 @@ impl Network {
         self.faults = self.faults.calm();
         if let Some(canary) = self.canary {
             canary.provoke(&mut self.faults);
+            self.faults.storage = self.faults.storage.calm();
         }
     }
 

@@ -6,7 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::rc::Rc;
 
 use crate::canary::Canary;
-use crate::faults::Faults;
+use crate::faults::{Faults, StorageFaults};
 use crate::network::Network;
 use crate::scheduler::Scheduler;
 use crate::trace::Trace;
@@ -14,6 +14,7 @@ use ringway_checker::Verdict;
 use ringway_checker::chance::Chance;
 use ringway_checker::clients::ClientSide;
 use ringway_checker::clients::queues::{self, Scene};
+use ringway_protocol::Level;
 
 thread_local! {
     /// Whether a panic of this thread is a part of the run.
@@ -59,6 +60,8 @@ pub struct Options {
     pub trace: bool,
     /// Whether a client runs workflows. It changes what else happens under a seed.
     pub workflows: bool,
+    /// Whether the plane has a data directory in any case. Otherwise half of the seeds have one.
+    pub data: bool,
 }
 
 impl Default for Options {
@@ -70,6 +73,7 @@ impl Default for Options {
             planted: true,
             trace: false,
             workflows: false,
+            data: false,
         }
     }
 }
@@ -145,7 +149,8 @@ pub fn run_in(
     change: impl FnOnce(&mut Faults),
 ) -> Result<Report, Failure> {
     let mut chance = Chance::new(seed);
-    let mut faults = Faults::draw(&mut chance);
+    let mut faults = Faults::draw(&mut chance, StorageFaults::draw(&mut Chance::new(!seed)));
+    faults.stores |= options.data;
     change(&mut faults);
     if let Some(canary) = options.canary {
         canary.provoke(&mut faults);
@@ -162,6 +167,9 @@ pub fn run_in(
     let mut plans = queues::draw(Scene::simulated(), &mut chance);
     if let Some(canary) = options.canary {
         canary.season(&mut plans);
+    }
+    if network.borrow().faults().has_written_queues() {
+        plans.iter_mut().skip(1).for_each(|plan| plan.options.level = Level::Written);
     }
     let plans: Rc<[_]> = plans.into();
     let mut scheduler = Scheduler::new(network.clone(), shards, plans, chance.fork());
@@ -223,6 +231,9 @@ fn replay(seed: u64, options: Options) -> String {
     let mut command = format!("cargo run -p ringway-simulator -- --seed {seed}");
     if options.workflows {
         command += " --workflows";
+    }
+    if options.data {
+        command += " --data";
     }
     if let Some(shards) = options.shards {
         command += &format!(" --shards {shards}");

@@ -33,6 +33,8 @@ const QUIET_ROUNDS: u32 = 3;
 /// every lease: half a second where 400 seeds needed 0.14 s at most, since no wait or lease of a
 /// run is longer than 60 ms. A shard that is woken only by some later timer is caught by this.
 const ANSWERED_NS: u64 = 500_000_000;
+/// Nanoseconds after which a shard repeats a read that has failed.
+const REREAD_NS: u64 = 1_000_000_000;
 /// Nanoseconds within which every message is there: a step of the wall clock is noticed after a
 /// second at the latest.
 const COMES_NS: u64 = 1_500_000_000;
@@ -196,7 +198,9 @@ impl Scheduler {
 
     /// A shard gets its turn, goes to sleep, or sleeps on.
     fn visit(&mut self, shard: usize) {
-        self.shards.tend_files();
+        if self.shards.tend_files() {
+            return self.crash_with(false);
+        }
         if self.network.borrow().now_ns() < self.starved_until_ns[shard] {
             return;
         }

@@ -1,9 +1,11 @@
-//! The real shards, in the simulated world: the only file that knows how a shard is made and
+//! The real shards, in the simulated world: the only module that knows how a shard is made and
 //! driven.
+
+mod cut;
+mod data;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -15,29 +17,18 @@ use ringway_shards::gateway::GatewayPorts;
 use ringway_shards::limits;
 use ringway_shards::path::dispatch::Reception;
 use ringway_shards::path::handoff::Handoffs;
-use ringway_shards::queue::StoreConfig;
 use ringway_shards::queue::ids::{FIRST_NUMBER, NS_PER_NUMBER};
 use ringway_shards::queue::partitions::Partitions;
-use ringway_shards::shard::{Begin, Destination, Known, Life, Shard, ShardConfig, Turn};
+use ringway_shards::shard::{Life, Shard, ShardConfig, Turn};
 use ringway_shards::shedding::Budget;
 use ringway_shards::stats::ShardStats;
-use ringway_shards::storage::StorageError;
-use ringway_shards::storage::checkpoint::Checkpointing;
-use ringway_shards::storage::files::{FileSizes, Preparing, open_files};
-use ringway_shards::storage::folder::Folder;
-use ringway_shards::storage::log::Log;
-use ringway_shards::storage::recovery::Progress;
-use tempfile::{TempDir, tempdir, tempdir_in};
 
 use crate::network::{MEMORY_BYTES, Network};
 use crate::world::SimWorld;
+use data::Data;
 
 /// Queues looked at in one go.
 const QUEUES_LISTED: u32 = 64;
-
-/// Bytes of a log file, and bytes of full ones that become checkpoints: little, so that a run has
-/// many of both.
-const SIZES: FileSizes = FileSizes { log_bytes: 64 << 10, checkpoint_bytes: 256 << 10 };
 
 /// Every shard of a plane, connected by the real rings.
 pub struct ShardsUnderTest {
@@ -45,13 +36,6 @@ pub struct ShardsUnderTest {
     network: Rc<RefCell<Network>>,
     partitions: Partitions,
     data: Option<Data>,
-}
-
-/// The data directory of a plane, and what prepares and shortens its files.
-struct Data {
-    path: TempDir,
-    seed: u64,
-    files: Option<(Preparing, Checkpointing)>,
 }
 
 impl ShardsUnderTest {
@@ -62,12 +46,7 @@ impl ShardsUnderTest {
         partitions: Partitions,
         stores: Option<u64>,
     ) -> Self {
-        let memory = Path::new("/dev/shm");
-        let path = || if memory.is_dir() { tempdir_in(memory) } else { tempdir() };
-        let data = stores.map(|seed| {
-            let path = path().expect("there is room for a folder");
-            Data { path, seed, files: None }
-        });
+        let data = stores.map(Data::new);
         let (shards, network) = (Vec::new(), network.clone());
         let mut under_test = Self { shards, network, partitions, data };
         under_test.start();
@@ -80,7 +59,7 @@ impl ShardsUnderTest {
         self.shards.clear();
         let canary = self.network.borrow().canary();
         if let (Some(canary), Some(data)) = (canary, &self.data) {
-            canary.tamper_with_files(data.path.path(), has_power);
+            canary.tamper_with_files(data.path(), has_power);
         }
         self.start();
     }
@@ -148,23 +127,17 @@ impl ShardsUnderTest {
             self.shards.push(Shard::new(config, world, handoffs, stats.clone()));
         }
         if let Some(data) = &mut self.data {
-            data.files = None;
-            data.restore(&mut self.shards, self.partitions).expect("what was stored is intact");
+            let faults = self.network.borrow().faults().storage;
+            self.shards.iter_mut().for_each(|shard| shard.limit_cache(faults.cache_bytes));
+            let restored = data.restore(&mut self.shards, (self.partitions, faults.log_bytes));
+            restored.expect("what was stored is intact");
         }
     }
 
-    /// Prepares log files that shards have asked for, and writes checkpoints if it is time.
-    pub fn tend_files(&mut self) {
-        let canary = self.network.borrow().canary();
-        if let (Some(canary), Some(data)) = (canary, &self.data) {
-            canary.keep_files(data.path.path());
-        }
-        if let Some((preparing, checkpointing)) =
-            self.data.as_mut().and_then(|data| data.files.as_mut())
-        {
-            preparing.step();
-            checkpointing.step();
-        }
+    /// Prepares log files that shards have asked for, and writes checkpoints if it is time. Returns
+    /// true if the power has failed in the middle of that.
+    pub fn tend_files(&mut self) -> bool {
+        self.data.as_mut().is_some_and(|data| data.tend(&self.network))
     }
 
     /// Lets a shard do one turn; says whether it did anything.
@@ -226,33 +199,6 @@ impl ShardsUnderTest {
     /// Whether every shard has gone down.
     pub fn have_stopped(&self) -> bool {
         self.shards.iter().all(|shard| shard.life() == Life::Stopped)
-    }
-}
-
-impl Data {
-    fn restore(
-        &mut self,
-        shards: &mut [Shard<SimWorld>],
-        partitions: Partitions,
-    ) -> Result<(), StorageError> {
-        let identity = (0, [self.seed, self.seed]);
-        let folder = Arc::new(Folder::open(self.path.path(), partitions.count(), identity)?);
-        let files = folder.files()?;
-        let progress = Progress::default();
-        let restored = shards.iter_mut().map(|shard| shard.restore(&folder, &files, &progress));
-        let mut restored: Vec<_> = restored.collect::<Result<_, _>>()?;
-        let defaults = QueueOptions { level: Level::Durable, ..QueueOptions::default() };
-        let store = StoreConfig::for_checkpoints(defaults, 1);
-        let (preparing, checkpointing, of_shards) =
-            open_files(&folder, shards.len(), (SIZES, store))?;
-        self.files = Some((preparing, checkpointing));
-        let known = Known::of_all(&mut restored);
-        for ((shard, restored), (files, file)) in shards.iter_mut().zip(restored).zip(of_shards) {
-            let log = Log::new(files, file, restored.last.into_iter());
-            let destination = Destination::Log(Box::new(log));
-            shard.begin_to_serve(Begin { destination, known: known.clone() });
-        }
-        Ok(())
     }
 }
 

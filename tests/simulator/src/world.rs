@@ -4,6 +4,7 @@
 use std::cell::RefCell;
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -91,6 +92,19 @@ impl Disk for SimWorld {
 
     fn take_back_written(&mut self) -> Vec<u8> {
         self.network.borrow_mut().disk.take_back_written(self.shard)
+    }
+
+    fn read_file(&mut self, slot: u32, from: (&Arc<File>, u64), into: (Vec<u8>, Range<usize>)) {
+        let mut network = self.network.borrow_mut();
+        let (faults, now_ns) = (network.faults().storage, network.now_ns());
+        if network.disk.reads.begin((self.shard, slot), from, into, (&faults, now_ns)) {
+            network.count("late reads");
+        }
+        network.ask(self.shard, Token::new(Purpose::Read, slot, 0), Work::Read { slot });
+    }
+
+    fn take_back_read(&mut self, slot: u32) -> Vec<u8> {
+        self.network.borrow_mut().disk.reads.take_back((self.shard, slot))
     }
 }
 

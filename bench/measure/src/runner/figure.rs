@@ -43,6 +43,12 @@ pub enum Figure {
     CpuPercent,
     /// Resident memory, bytes.
     ResidentBytes,
+    /// Bytes written to the disk for each byte of payload.
+    WrittenPerByte,
+    /// The most disk space for each byte of payload.
+    SpacePerByte,
+    /// Disk space, bytes.
+    DiskBytes,
 }
 
 impl Figure {
@@ -73,9 +79,13 @@ impl Figure {
             Self::BytesBeyondPayload | Self::BytesPerConnection | Self::BytesPerQueue => {
                 format!("{} B", digits(value))
             }
-            Self::Ratio => format!("{} x", digits(value)),
+            Self::Ratio | Self::WrittenPerByte | Self::SpacePerByte => {
+                format!("{} x", digits(value))
+            }
             Self::CpuPercent => format!("{} %", digits(value)),
-            Self::ResidentBytes => scaled(value, 1024.0, &[" B", " KiB", " MiB", " GiB"]),
+            Self::ResidentBytes | Self::DiskBytes => {
+                scaled(value, 1024.0, &[" B", " KiB", " MiB", " GiB"])
+            }
             // All others are times.
             _ => scaled(value, 1e3, &[" ns", " us", " ms", " s"]),
         }

@@ -50,6 +50,12 @@ pub fn resident_bytes(process: u32) -> io::Result<u64> {
     first_number(line.unwrap_or_default()).map(|kibibytes| kibibytes * 1024)
 }
 
+/// Bytes that `process` has written to disks.
+pub fn written_bytes(process: u32) -> io::Result<u64> {
+    let counts = fs::read_to_string(format!("/proc/{process}/io"))?;
+    first_number(counts.lines().find_map(|it| it.strip_prefix("write_bytes:")).unwrap_or_default())
+}
+
 /// Descriptors that `process` has open.
 pub fn descriptors(process: u32) -> io::Result<usize> {
     Ok(fs::read_dir(format!("/proc/{process}/fd"))?.count())

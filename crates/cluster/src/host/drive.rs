@@ -10,10 +10,8 @@ use ringway_gateway::cluster::{Answer, Request, Survey};
 use ringway_gateway::resources::Monitor;
 use ringway_protocol::greeting::ClusterId;
 use ringway_shards::machine::listeners::Listener;
-use ringway_shards::shedding::Budget;
 use ringway_shards::storage::StorageError;
-use ringway_shards::storage::files::FileSizes;
-use ringway_shards::storage::folder::Folder;
+use ringway_shards::storage::archive::Archive;
 use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
@@ -120,19 +118,16 @@ impl Driver {
     }
 }
 
-/// Starts the threads for jobs. Messages of a checkpoint continue in files if the process needs
-/// much of `memory_bytes`.
+/// Starts the threads for jobs.
 pub fn start_workers(
-    folder: &Arc<Folder>,
-    (sizes, memory_bytes): (FileSizes, u64),
+    archive: &Arc<Archive>,
     events: &mpsc::Sender<Event>,
 ) -> io::Result<Vec<Sender<Job>>> {
     let names: [_; Job::WORKERS] = ["log-writes", "log-files", "checkpoints"];
     let start = |name| {
-        let ((to, jobs), folder, events) = (channel(), folder.clone(), events.clone());
+        let ((to, jobs), archive, events) = (channel(), archive.clone(), events.clone());
         spawn(name, move || -> Result<(), StorageError> {
-            Arc::new(Budget::new(memory_bytes)).continue_in_files(folder.path());
-            let mut worker = Worker::new(folder, sizes.log_bytes);
+            let mut worker = Worker::new(archive);
             for job in jobs {
                 // The node may have stopped.
                 worker

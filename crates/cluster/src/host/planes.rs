@@ -12,9 +12,9 @@ use ringway_protocol::{Level, Rejection};
 use ringway_shards::plane::{Plane, PlaneConfig, Ports, Standby, StartError};
 use ringway_shards::remote::Hosts;
 use ringway_shards::replication::Proposer;
+use ringway_shards::storage::archive::Archive;
 use ringway_shards::users::User;
 use std::io;
-use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -25,7 +25,7 @@ use tokio::sync::{mpsc, oneshot};
 pub struct Planes {
     current: Mutex<Current>,
     ports: Ports,
-    folder: PathBuf,
+    archive: Arc<Archive>,
     proxy: mpsc::UnboundedSender<Accepting>,
 }
 
@@ -39,11 +39,11 @@ impl Planes {
     pub fn new(
         mut config: PlaneConfig,
         ports: Ports,
-        folder: PathBuf,
+        archive: Arc<Archive>,
         proxy: mpsc::UnboundedSender<Accepting>,
     ) -> Arc<Self> {
         config.defaults.level = Level::Replicated;
-        Arc::new(Self { current: Current { config, leading: None }.into(), ports, folder, proxy })
+        Arc::new(Self { current: Current { config, leading: None }.into(), ports, archive, proxy })
     }
 
     /// Starts the thread, and returns where it takes orders.
@@ -118,6 +118,7 @@ impl Planes {
             for (queue, messages) in plane.stop()?.left_over {
                 log::warn!("{queue} has lost {messages} messages, because its level is memory");
             }
+            self.archive.unpin_all();
             self.let_proxy_accept(true);
         }
         Ok(())
@@ -147,8 +148,11 @@ impl Planes {
             );
         }
         let config = PlaneConfig { partitions, seed, ..config };
-        let standby =
-            Standby::start(&config, self.ports.duplicate()?, (&self.folder, roster.created_ms))?;
+        let standby = Standby::start(
+            &config,
+            self.ports.duplicate()?,
+            (self.archive.clone(), roster.created_ms),
+        )?;
         for section in checkpoint.sections() {
             standby.apply(vec![section?]);
         }

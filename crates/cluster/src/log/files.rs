@@ -9,7 +9,7 @@ use crate::limits::{REPEAT_TICKS, STALLED_TICKS, UNWRITTEN_BYTES_MAX};
 use bytes::Bytes;
 use raft::eraftpb::HardState;
 use ringway_shards::storage::StorageError;
-use ringway_shards::storage::files::{Fill, Prepared};
+use ringway_shards::storage::files::{Fill, Need, Prepared};
 use ringway_shards::storage::format::{ENTRY_HEADER_BYTES, EntryHeader};
 use ringway_shards::storage::replicated::VOTE;
 use std::collections::VecDeque;
@@ -55,7 +55,7 @@ pub struct Files {
     writes_before: u64,
     /// How the next file is filled.
     fill: Fill,
-    /// Whether the last attempt to create a file has failed.
+    /// Whether the last attempt to create a whole file has failed.
     pub is_full: bool,
     /// The entries of the next write, if one is needed, and their bytes.
     queued: Option<Vec<(EntryHeader, Bytes)>>,
@@ -101,14 +101,17 @@ impl Files {
         self.waited_ticks >= STALLED_TICKS
     }
 
-    /// Returns the files with entries, oldest first.
-    pub fn used(&self) -> &VecDeque<Used> {
-        &self.used
+    /// Returns the highest index in the file before the current one, and the bytes of all files up
+    /// to that one.
+    pub fn full(&self) -> (u64, u64) {
+        let full = self.used.iter().rev().skip(1);
+        let newest = full.clone().next().map_or(0, |used| used.last);
+        (newest, full.map(|used| used.file.data.length()).sum())
     }
 
     pub fn numbered(&self, number: u32) -> Arc<Prepared> {
         let place =
-            self.used.binary_search_by_key(&number.into(), |it| it.file.stored.header.number);
+            self.used.binary_search_by_key(&number.into(), |it| it.file.data.stored.header.number);
         self.used[place.expect("a file stays while it has entries of the log")].file.clone()
     }
 
@@ -119,34 +122,48 @@ impl Files {
         }
     }
 
-    /// Adds the jobs that are due. The checkpoint includes the entries up to `base`.
-    pub fn advance(&mut self, state: &HardState, base: u64, jobs: &mut Vec<Job>) {
+    /// Returns the number of the first file that a start needs after a checkpoint with the entries
+    /// up to an index. The last file with a complete write has the vote.
+    pub fn first_needed(&self, index: u64) -> u64 {
+        let kept = 1 + usize::from(self.under_way.is_some());
+        let included = self.used.iter().take_while(|used| used.last <= index).count();
+        let first = self.used.get(included.min(self.used.len().saturating_sub(kept)));
+        first.map_or(0, |used| used.file.data.stored.header.number)
+    }
+
+    /// Adds the jobs that are due. The checkpoint includes the entries up to `base`, and the files
+    /// with numbers below `logs_from`.
+    pub fn advance(
+        &mut self,
+        state: &HardState,
+        (base, logs_from): (u64, u64),
+        jobs: &mut Vec<Job>,
+    ) {
+        let included =
+            self.used.partition_point(|it| it.file.data.stored.header.number < logs_from);
+        if included > 0 {
+            self.used.drain(..included);
+            jobs.push(Job::Sweep);
+        }
         if self.under_way.is_none() {
-            // The last file has the vote.
-            while self.used.len() > 1
-                && let Some(used) = self.used.pop_front_if(|used| used.last <= base)
-            {
-                jobs.push(Job::Retire(used.file));
-            }
             jobs.extend(self.begin_write(state).map(Job::Write));
         }
         // The directory of a single host stays as it is until the host becomes a member.
         if matches!(self.next, Next::Missing) && (base > 0 || !self.is_synced()) {
             (self.next, self.number) = (Next::Preparing, self.number + 1);
-            jobs.push(Job::Prepare {
-                number: self.number,
-                is_first: self.at.is_none(),
-                fill: self.fill,
-            });
+            let is_awaited = self.is_full && self.under_way.is_none() && self.queued.is_some();
+            let need = match self.at {
+                None => Need::First { others: 0 },
+                Some(_) if is_awaited => Need::Awaited,
+                Some(_) => Need::Later,
+            };
+            jobs.push(Job::Prepare { number: self.number, need, fill: self.fill });
         }
     }
 
-    pub fn prepared(&mut self, outcome: Result<Prepared, StorageError>) {
-        match (&outcome, std::mem::replace(&mut self.is_full, outcome.is_err())) {
-            (Ok(_), true) => log::warn!("the data directory has room again"),
-            (Err(error), false) => log::error!("no log file can be created: {error}"),
-            _ => {}
-        }
+    /// Notes the outcome of creating a file. A whole one has `log_bytes`.
+    pub fn prepared(&mut self, outcome: Result<Prepared, StorageError>, log_bytes: u64) {
+        self.is_full = !outcome.as_ref().is_ok_and(|file| file.data.stored.bytes >= log_bytes);
         self.next = outcome.map_or(Next::Failed(REPEAT_TICKS), Next::Ready);
     }
 
@@ -162,7 +179,7 @@ impl Files {
         let current = self.used.back_mut()?;
         let (file, mut end, mut placed) = (current.file.clone(), at, Vec::new());
         for (header, _) in self.queued.iter().flatten() {
-            placed.push((*header, file.stored.header.number as u32, end as u32));
+            placed.push((*header, file.data.stored.header.number as u32, end as u32));
             end += header.bytes() as u64;
             current.last = current.last.max(header.index);
         }
@@ -177,7 +194,7 @@ impl Files {
     /// fit no file make a new one longer.
     fn room_for(&mut self, bytes: u64) -> Option<u64> {
         if let (Some(at), Some(current)) = (self.at, self.used.back())
-            && at + bytes <= current.file.stored.bytes
+            && at + bytes <= current.file.data.stored.bytes
         {
             return Some(at);
         }

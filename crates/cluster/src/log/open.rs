@@ -7,29 +7,25 @@ use crate::roster::Roster;
 use bytes::Buf;
 use prost::Message;
 use ringway_shards::storage::StorageError;
-use ringway_shards::storage::entries::read_checkpoint;
+use ringway_shards::storage::archive::Archive;
 use ringway_shards::storage::files::Prepared;
-use ringway_shards::storage::folder::{Folder, sync_folder};
-use ringway_shards::storage::format::FileKind;
 use ringway_shards::storage::inspect::{Found, Replica, Snapshot};
 use ringway_shards::storage::replicated::{CLUSTER, MEMBERS};
 use std::collections::VecDeque;
-use std::fs::{self, File};
 use std::sync::Arc;
 
 impl Log {
-    /// Verifies all files, and deletes those that a crash has left behind.
-    pub fn open(folder: &Folder) -> Result<Self, StorageError> {
-        let snapshot = Snapshot::open(folder.path())?;
+    /// Verifies the log files after the checkpoint, and deletes those that were never used.
+    pub fn open(archive: &Archive) -> Result<Self, StorageError> {
+        let snapshot = Snapshot::open(archive.folder().path())?;
         let replica = snapshot.replica()?;
-        let checkpoint = replica.checkpoint.map(|file| Checkpoint::open(file.stored.clone()));
-        let checkpoint = checkpoint.transpose()?;
+        let checkpoint = Some(archive.checkpoint()).filter(|it| it.is_of_cluster());
+        let checkpoint = checkpoint.map(Checkpoint::open).transpose()?;
         checkpoint
             .iter()
-            .try_for_each(|it| read_checkpoint(&it.file, &it.stored, |_, _| Ok(())))?;
-        // The last run may have ended before the name of the checkpoint was synced.
-        sync_folder(folder.path())?;
-        let mut log = Self { files: open_files(&snapshot, &replica)?, ..Self::default() };
+            .flat_map(Checkpoint::sections)
+            .try_for_each(|section| section.map(drop))?;
+        let mut log = Self { files: open_files(archive, &snapshot, &replica)?, ..Self::default() };
         if let Some(found) = replica.vote {
             let mut vote = log.content(found)?;
             let short = |_| damaged(&found.file.stored, found.offset, "the vote is too short");
@@ -37,13 +33,13 @@ impl Log {
             log.state.vote = vote.try_get_u64_le().map_err(short)?;
             log.state.commit = vote.try_get_u64_le().map_err(short)?;
         }
-        checkpoint.into_iter().for_each(|checkpoint| _ = log.compact(checkpoint));
+        checkpoint.into_iter().for_each(|checkpoint| log.compact(checkpoint));
         replica.entries.iter().try_for_each(|found| log.add(*found))?;
         match replica.vote.filter(|_| log.state.commit > log.last()) {
             Some(Found { file, offset, .. }) => {
                 Err(damaged(&file.stored, offset, "committed entries are missing"))
             }
-            None => Ok(log),
+            None => log.note_payloads(archive, log.state.commit).map(|()| log),
         }
     }
 
@@ -64,29 +60,29 @@ impl Log {
 
     fn content(&self, found: Found<'_>) -> Result<bytes::Bytes, StorageError> {
         let file = self.files.numbered(found.file.stored.header.number as u32);
-        read_entry((&file.file, &file.stored), found.offset).map(|(_, content)| content)
+        read_entry((&file.file, &file.data.stored), found.offset).map(|(_, content)| content)
     }
 }
 
-fn open_files(snapshot: &Snapshot, replica: &Replica<'_>) -> Result<Files, StorageError> {
-    let (mut used, mut number) = (VecDeque::new(), 0);
-    for found in snapshot.files() {
-        let (stored, failed) = (found.stored.clone(), StorageError::at(&found.stored.path));
-        let is_log = stored.header.kind == FileKind::Log;
-        number = number.max(if is_log { stored.header.number } else { 0 });
-        let is_needed = match stored.header.owner {
-            CLUSTER if is_log => found.entries() > 0,
-            _ => replica.checkpoint.is_none_or(|last| last.stored == stored),
+fn open_files(
+    archive: &Archive,
+    snapshot: &Snapshot,
+    replica: &Replica<'_>,
+) -> Result<Files, StorageError> {
+    let (mut used, number) = (VecDeque::new(), archive.next_log_number() - 1);
+    for data in archive.logs().into_iter().filter(|log| log.stored.header.owner == CLUSTER) {
+        let found = snapshot.files().iter().find(|found| found.stored.path == data.stored.path);
+        let Some(found) = found.filter(|found| found.entries() > 0) else {
+            archive.delete_unused(&data)?;
+            continue;
         };
-        if !is_needed {
-            fs::remove_file(&stored.path).map_err(failed)?;
-        } else if is_log && stored.header.owner == CLUSTER {
-            // What was read may only be in the cache of the host, if the last run has crashed.
-            let file = File::open(&stored.path).and_then(|file| file.sync_all().map(|()| file));
-            let (file, seed) = (Arc::new(file.map_err(failed)?), stored.header.seed());
-            let file = Arc::new(Prepared { file, stored, seed });
-            used.push_back(Used { file, last: found.highest_index() });
-        }
+        // What was read may only be in the cache of the host, if the last run has crashed.
+        let (file, seed) = (data.open()?, data.stored.header.seed());
+        file.sync_all().map_err(StorageError::at(&data.stored.path))?;
+        used.push_back(Used {
+            file: Arc::new(Prepared { file, data, seed }),
+            last: found.highest_index(),
+        });
     }
     Ok(Files::new(used, number, replica.vote.map_or(0, |vote| vote.header.index)))
 }

@@ -21,7 +21,7 @@ const WHOLE: &str = "a shard proposes whole sections";
 pub enum Payload {
     /// In memory.
     Memory(Bytes),
-    /// In a log file, which is not used again while this refers to it.
+    /// In a log file, which stays while this refers to it.
     File {
         /// The file.
         file: Arc<Prepared>,
@@ -54,7 +54,8 @@ impl Payload {
         match self {
             Self::Memory(bytes) => Ok(bytes.clone()),
             Self::File { file, offset, .. } => {
-                read_entry((&file.file, &file.stored), (*offset).into()).map(|(_, bytes)| bytes)
+                read_entry((&file.file, &file.data.stored), (*offset).into())
+                    .map(|(_, bytes)| bytes)
             }
         }
     }
@@ -75,7 +76,9 @@ impl Payload {
             Self::File { file, offset, .. } => {
                 buffer.resize(range.len(), 0);
                 let at = u64::from(*offset) + (ENTRY_HEADER_BYTES + range.start) as u64;
-                file.file.read_exact_at(buffer, at).map_err(StorageError::at(&file.stored.path))?;
+                file.file
+                    .read_exact_at(buffer, at)
+                    .map_err(StorageError::at(&file.data.stored.path))?;
                 Ok(buffer)
             }
         }

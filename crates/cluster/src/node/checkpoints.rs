@@ -3,10 +3,12 @@
 use super::{Node, status};
 use crate::checkpoint::{Checkpoint, Plan};
 use crate::jobs::{Job, OUTDATED};
-use crate::limits::{CHECKPOINT_ENTRIES, REPEAT_TICKS};
+use crate::limits::{CHECKPOINT_ENTRIES, REPEAT_TICKS, TICK};
 use crate::roster::{Member, Roster};
 use raft::Storage;
+use raft::eraftpb::Entry;
 use ringway_shards::storage::StorageError;
+use ringway_shards::storage::upkeep::STEP;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 #[derive(Debug, Default)]
@@ -17,6 +19,9 @@ pub struct Checkpoints {
     pub is_founding: bool,
     /// The tick before which no checkpoint is planned, after a failure.
     due: u64,
+    /// When the last one was complete, and when it was last checked whether one would free files.
+    written_at: u64,
+    checked_at: u64,
 }
 
 impl Checkpoints {
@@ -27,34 +32,93 @@ impl Checkpoints {
 }
 
 impl Node {
-    /// Begins a checkpoint if the full log files have become large, or if the disk is full.
+    /// Begins a checkpoint if the full log files have become large, or if it frees files.
     pub(super) fn plan_checkpoint(&mut self) {
-        let Checkpoints { busy_since: None, due, .. } = self.checkpoints else { return };
-        let log = self.log();
-        let full = log.files.used().iter().rev().skip(1);
-        let (Some(before), Some(newest)) = (&log.checkpoint, full.clone().next()) else { return };
-        let bytes: u64 = full.clone().map(|used| used.file.stored.bytes).sum();
-        let enough = self.config.sizes.checkpoint_bytes.max(before.stored.bytes);
-        let entries = newest.last.saturating_sub(before.index);
-        let times_due = (bytes / enough).max(entries / CHECKPOINT_ENTRIES);
-        // Entries that a follower still needs stay, up to a limit.
-        let index = if log.files.is_full || times_due >= 2 {
+        let Checkpoints { busy_since: None, due, checked_at, .. } = self.checkpoints else {
+            return;
+        };
+        if due > self.now || checked_at == self.now {
+            return;
+        }
+        self.checkpoints.checked_at = self.now;
+        let (log, archive) = (self.log(), &self.config.archive);
+        let Some(before) = &log.checkpoint else { return };
+        let (newest, bytes) = log.files.full();
+        let entries = newest.saturating_sub(before.index);
+        let is_idle = bytes < archive.logs_bytes_max() && entries < CHECKPOINT_ENTRIES;
+        if is_idle && !self.may_free_files() {
+            return;
+        }
+        // Entries that a follower or the standby still needs stay, up to a limit. It grows with the
+        // backlog, because a follower that copies the queues needs all entries of that time.
+        let kept_bytes = 2 * archive.logs_bytes_max().max(archive.retained_bytes());
+        let is_overdue = bytes >= kept_bytes || entries >= 2 * CHECKPOINT_ENTRIES;
+        let index = if log.files.is_full || is_overdue {
             self.core.raft.raft_log.applied
-        } else if times_due == 1 && self.copied_by_all() >= newest.last {
-            self.copied_by_all()
+        } else if self.unneeded() >= newest {
+            self.unneeded()
         } else {
             return;
         };
-        let frees_file = (before.index + 1..=index).contains(&log.files.used()[0].last);
-        if frees_file && due <= self.now {
+        let index = index.min(log.noted());
+        let frees_file = log.files.first_needed(index) > before.state.contents.logs_from;
+        if index > before.index && (frees_file || is_idle) {
             let term = log.term(index).expect("the entry is after the checkpoint") as u32;
-            self.begin_checkpoint((index, term), log.roster_at(index));
+            archive.set_may_free(index < log.last());
+            self.begin_checkpoint((index, term), log.roster_at(index), is_idle);
+        }
+    }
+
+    fn may_free_files(&self) -> bool {
+        let since_ms = (self.now - self.checkpoints.written_at) * TICK.as_millis() as u64;
+        self.config.archive.is_idle_checkpoint_due(since_ms, self.log().files.full().1)
+    }
+
+    /// Returns true if another checkpoint would free files, but the last one has all entries.
+    pub(super) fn wants_entry(&self) -> bool {
+        self.log().base() == self.log().last() && self.may_free_files()
+    }
+
+    /// Appends an empty entry if a member waits for one. A checkpoint is named by its last entry,
+    /// so a cluster without requests could otherwise not write the next one.
+    pub(super) fn append_if_wanted(&mut self) {
+        if !self.now.is_multiple_of(REPEAT_TICKS) || !self.may_change_roster() {
+            return;
+        }
+        let mut reports = self.roster.members.iter().map(|member| self.report_of(member.id));
+        if reports.any(|report| report.wants_entry && report.last_index == self.log().last()) {
+            self.append(vec![Entry::default()]);
+        }
+    }
+
+    /// Tells the archive where the payloads of the entries up to this index are.
+    pub(super) fn note_payloads(&mut self, last: u64) {
+        let noted = self.core.mut_store().note_payloads(&self.config.archive, last);
+        noted.unwrap_or_else(|error| panic!("{error}"));
+    }
+
+    /// Has the background work of the directory done. A host with damaged payloads leaves its
+    /// cluster to those that have them.
+    pub(super) fn tend_files(&mut self) {
+        if self.now.is_multiple_of((STEP.as_millis() / TICK.as_millis()) as u64) {
+            self.output.jobs.push(Job::Upkeep);
+        }
+        let has_copies = self.roster.voters().any(|voter| voter.id != self.id());
+        self.config.archive.set_has_copies(has_copies);
+        // The only voter removes damaged messages instead, which is no reason to leave later.
+        let damages = self.config.archive.damages();
+        let is_new = std::mem::replace(&mut self.damages, damages) < damages;
+        if is_new && has_copies && self.takes_part() {
+            log::error!("{}", status::OUTDATED.sentence);
+            self.exclude(status::OUTDATED);
         }
     }
 
     /// Begins a new cluster with all queues of this host, which is one of the voters.
     pub(super) fn found_cluster(&mut self, voters: Vec<Member>) {
-        let (folder, log) = (&self.config.folder, self.log());
+        // The new cluster also keeps the entries that are not known to be committed.
+        self.note_payloads(self.log().last());
+        let (folder, log) = (self.config.archive.folder(), self.log());
         let of_folder = Roster {
             seed: folder.seed(),
             partitions: folder.partitions() as u32,
@@ -68,14 +132,16 @@ impl Node {
             is_balanced: false,
             ..log.checkpoint.as_ref().map_or(of_folder, |before| before.roster.clone())
         };
-        self.begin_checkpoint((log.last() + 1, log.state.term as u32 + 1), roster);
+        self.begin_checkpoint((log.last() + 1, log.state.term as u32 + 1), roster, false);
         self.checkpoints.is_founding = true;
     }
 
-    fn begin_checkpoint(&mut self, (index, term): (u64, u32), roster: Roster) {
+    fn begin_checkpoint(&mut self, (index, term): (u64, u32), roster: Roster, is_idle: bool) {
         let log = self.log();
         let entries = (log.base() + 1..=index.min(log.last())).map(|it| log.payload(it)).collect();
-        let plan = Plan { before: log.checkpoint.clone(), entries, index, term, roster };
+        let (before, logs_from) = (log.checkpoint.clone(), log.files.first_needed(index));
+        let plan = Plan { before, entries, index, term, roster, logs_from, is_idle };
+        self.config.archive.freeze();
         self.output.jobs.push(Job::Checkpoint(plan));
         self.checkpoints.busy_since = Some(self.now);
         self.transfers.receiving = None;
@@ -83,7 +149,9 @@ impl Node {
 
     /// Continues after a checkpoint that was written or received.
     pub(super) fn adopt(&mut self, outcome: Result<Box<Checkpoint>, StorageError>) {
-        let Checkpoints { busy_since, is_founding, due } = std::mem::take(&mut self.checkpoints);
+        let Checkpoints { busy_since, is_founding, due, .. } =
+            std::mem::take(&mut self.checkpoints);
+        self.checkpoints.written_at = self.now;
         let receiving = self.transfers.receiving.take();
         let checkpoint = match outcome {
             Ok(checkpoint) => *checkpoint,
@@ -91,8 +159,11 @@ impl Node {
                 if due == 0 {
                     log::error!("cannot write a checkpoint: {error}");
                 }
-                // Attempts on a full disk get a fifth of the time, and the room of spare files.
-                self.output.jobs.push(Job::DeleteSpare);
+                if is_founding {
+                    self.core.mut_store().forget_payloads(&self.config.archive);
+                }
+                self.config.archive.set_may_free(true);
+                // Attempts on a full disk get a fifth of the time.
                 let took = busy_since.map_or(0, |since| self.now - since);
                 self.checkpoints.due = self.now + REPEAT_TICKS + 4 * took;
                 return self.fail_founding(&error);
@@ -100,8 +171,7 @@ impl Node {
         };
         self.run_core();
         let is_ahead = checkpoint.index > self.core.raft.raft_log.applied;
-        let before = self.core.mut_store().compact(checkpoint);
-        self.output.jobs.extend(before.map(|before| Job::Delete(before.stored.path.clone())));
+        self.core.mut_store().compact(checkpoint);
         if is_ahead {
             self.restart_core();
         }
@@ -109,7 +179,9 @@ impl Node {
         receiving.into_iter().for_each(|receiving| self.ask_for(receiving));
         if is_founding {
             if self.excluded.take() == Some(status::OUTDATED) {
-                self.output.jobs.push(Job::Delete(self.config.folder.path().join(OUTDATED)));
+                self.output
+                    .jobs
+                    .push(Job::Delete(self.config.archive.folder().path().join(OUTDATED)));
             }
             self.led_at = self.now;
             self.core.campaign().expect("this node is a voter");

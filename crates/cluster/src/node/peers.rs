@@ -84,19 +84,18 @@ impl Node {
             return self.peers.get(&id).map(|peer| peer.report.clone()).unwrap_or_default();
         }
         let log = self.log();
-        let files = log.files.used().iter().map(|used| &used.file.stored);
-        let files = files.chain(log.checkpoint.iter().map(|checkpoint| &checkpoint.stored));
         Report {
             last_term: self.core.raft.raft_log.last_term(),
             last_index: self.core.raft.raft_log.last_index(),
             is_full: log.files.is_full,
             is_stalled: log.files.is_stalled(),
-            disk_bytes: files.map(|file| file.bytes).sum(),
+            disk_bytes: self.config.archive.bytes(),
             clients: self.config.clients.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             shards: self.config.shards.clone(),
             handoffs: remote::VERSION,
             resources: Some(self.resources),
+            wants_entry: self.wants_entry(),
             is_ready: self.standby.is_ready() && self.stopped_at.is_none(),
             hears: self
                 .roster

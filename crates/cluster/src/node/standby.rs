@@ -85,11 +85,16 @@ impl Node {
         if self.standby.is_ready() != was_ready && self.roster.is_balanced {
             self.report_now();
         }
-        let unneeded = match self.standby.state {
+        let unneeded = self.unneeded();
+        self.core.mut_store().evict(unneeded);
+    }
+
+    /// Returns the index up to which neither the standby nor a follower needs entries.
+    pub(super) fn unneeded(&self) -> u64 {
+        match self.standby.state {
             State::Following { index, .. } => index.min(self.copied_by_all()),
             _ => self.copied_by_all(),
-        };
-        self.core.mut_store().evict(unneeded);
+        }
     }
 
     fn restore(&mut self) {

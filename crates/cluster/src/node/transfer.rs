@@ -9,6 +9,7 @@ use crate::jobs::Job;
 use crate::limits::REPEAT_TICKS;
 use crate::wire::{Body, END, Piece};
 use raft::SnapshotStatus;
+use ringway_shards::storage::StorageError;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -22,9 +23,9 @@ pub struct Transfers {
 #[derive(Debug)]
 struct Sending {
     checkpoint: Arc<Checkpoint>,
-    /// The offset of the last piece, and the tick at which it was sent.
+    /// The offset of the last piece, and the tick at which it was sent; `None` while it is read.
     offset: u64,
-    sent_at: u64,
+    sent_at: Option<u64>,
 }
 
 /// The piece that a follower needs next.
@@ -63,7 +64,7 @@ impl Node {
         for (to, sending) in std::mem::take(&mut self.transfers.sending) {
             if !self.is_leader() || !self.is_reachable(to) {
                 self.core.report_snapshot(to, SnapshotStatus::Failure);
-            } else if self.now - sending.sent_at >= REPEAT_TICKS {
+            } else if sending.sent_at.is_some_and(|at| self.now - at >= REPEAT_TICKS) {
                 self.send_piece(to, sending.checkpoint, sending.offset);
             } else {
                 self.transfers.sending.insert(to, sending);
@@ -72,10 +73,28 @@ impl Node {
     }
 
     fn send_piece(&mut self, to: u64, checkpoint: Arc<Checkpoint>, offset: u64) {
-        let piece = checkpoint.piece(offset, self.config.piece_bytes);
-        let piece = piece.unwrap_or_else(|error| panic!("{error}"));
-        self.send(to, Body::Piece(Piece { leader_term: self.core.raft.term, ..piece }));
-        self.transfers.sending.insert(to, Sending { checkpoint, offset, sent_at: self.now });
+        let bytes = self.config.piece_bytes;
+        self.output.jobs.push(Job::Read { to, checkpoint: checkpoint.clone(), offset, bytes });
+        self.transfers.sending.insert(to, Sending { checkpoint, offset, sent_at: None });
+    }
+
+    /// Sends a piece that was read, unless the transfer has ended or needs another one by now.
+    pub(super) fn piece_read(&mut self, to: u64, piece: Result<Piece, StorageError>) {
+        let is_leader = self.is_leader();
+        let Some(sending) = self.transfers.sending.get_mut(&to) else { return };
+        match piece {
+            Ok(piece)
+                if (piece.index, piece.offset) != (sending.checkpoint.index, sending.offset) => {}
+            Ok(piece) if is_leader => {
+                sending.sent_at = Some(self.now);
+                self.send(to, Body::Piece(Piece { leader_term: self.core.raft.term, ..piece }));
+            }
+            other => {
+                other.err().into_iter().for_each(|error| self.config.archive.report(&error));
+                self.transfers.sending.remove(&to);
+                self.core.report_snapshot(to, SnapshotStatus::Failure);
+            }
+        }
     }
 
     pub(super) fn receive_piece(&mut self, leader: u64, piece: Piece) {
@@ -103,7 +122,8 @@ impl Node {
         }
         self.transfers.receiving = Some(Receiving { offset: piece.next, ..first });
         self.checkpoints.busy_since = Some(self.now);
-        self.output.jobs.push(Job::Receive(piece));
+        let logs_from = self.log().files.first_needed(u64::MAX);
+        self.output.jobs.push(Job::Receive(piece, logs_from));
     }
 
     pub(super) fn piece_stored(&mut self) {

@@ -14,6 +14,7 @@ use ringway_cluster::wire::{Body, Envelope, LayoutId};
 use ringway_gateway::cluster::Request;
 use ringway_proto::ClusterStatus;
 use ringway_shards::storage::StorageError;
+use ringway_shards::storage::archive::Archive;
 use ringway_shards::storage::files::FileSizes;
 use ringway_shards::storage::folder::Folder;
 use ringway_shards::storage::inspect::Snapshot;
@@ -215,16 +216,16 @@ impl Host {
 
     fn start(&self, shared: &mut Shared) -> Process {
         let folder = Folder::open(self.folder.path(), PARTITIONS, (0, [self.id; 2]));
-        let (folder, chance) = (Arc::new(folder.expect("it is intact")), &mut shared.chance);
+        let archive = folder.and_then(|folder| Archive::open(Arc::new(folder), SIZES));
+        let (archive, chance) = (archive.expect("it is intact"), &mut shared.chance);
         let shards = 1 + chance.below(PARTITIONS + 1);
         let node = Node::open(NodeConfig {
-            folder: folder.clone(),
+            archive: archive.clone(),
             address: self.address.clone(),
             clients: String::new(),
             hosts: self.list.clone(),
             shards: vec![String::new(); shards],
-            sizes: SIZES,
-            piece_bytes: chance.pick(&[1, 1 << 20]),
+            piece_bytes: chance.pick(&[1 << 10, 1 << 20]),
             run: chance.between(1, u64::MAX),
         });
         let node = node.expect("what was stored is intact");
@@ -232,11 +233,11 @@ impl Host {
         assert!(remembers, "{} has forgotten its vote", self.address);
         Process {
             node,
-            worker: Worker::new(folder, SIZES.log_bytes),
+            worker: Worker::new(archive.clone()),
             jobs: Default::default(),
             orders: VecDeque::new(),
             inbox: Vec::new(),
-            shards: Shards::new(shards, chance.pick(&[0, 0, 300, 5_000])),
+            shards: Shards::new(archive, shards, chance.pick(&[0, 0, 300, 5_000])),
             tick_ms: chance.between(75, 120),
             ticks_at_ms: 0,
             last_written: 0,
@@ -255,7 +256,7 @@ impl Process {
                 || StorageError::Io { path: "".into(), source: ErrorKind::StorageFull.into() };
             let done = match &mut job {
                 Job::Prepare { .. } if is_full => Some(Done::Prepared(Err(full()))),
-                Job::Checkpoint(_) | Job::Receive(_) if is_full => {
+                Job::Checkpoint(_) | Job::Receive(..) if is_full => {
                     Some(Done::Checkpoint(Err(full())))
                 }
                 other => {
@@ -272,7 +273,7 @@ impl Process {
     fn observe(&mut self, job: &mut Job, shared: &mut Shared) {
         let write = match job {
             Job::Checkpoint(_) => return shared.count("checkpoints"),
-            Job::Receive(_) => return shared.count("pieces"),
+            Job::Receive(..) => return shared.count("pieces"),
             Job::Write(write) => write,
             _ => return,
         };

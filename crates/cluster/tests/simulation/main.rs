@@ -7,6 +7,7 @@ mod clients;
 mod faults;
 mod forming;
 mod host;
+mod payloads;
 mod scripted;
 mod shards;
 mod world;
@@ -35,6 +36,8 @@ fn clusters_keep_what_they_have_acknowledged() {
     println!("{seeds} seeds: {happened:#?}");
     let expected = ["checkpoints", "erased disks", "outdated disks", "pieces", "torn writes"];
     for what in expected.into_iter().chain([
+        "compared states",
+        "loads",
         "hosts that left",
         "replaced entries",
         "followers that led partitions",

@@ -11,7 +11,8 @@ use ringway_cluster::node::{Node, NodeConfig};
 use ringway_cluster::roster::Roster;
 use ringway_cluster::wire::{Body, END, Envelope, Piece, Raft};
 use ringway_gateway::cluster::Request;
-use ringway_proto::{LeaveClusterRequest, MoveLeaderRequest};
+use ringway_proto::{LeaveClusterRequest, MoveLeaderRequest, RecoverClusterRequest};
+use ringway_shards::storage::archive::Archive;
 use ringway_shards::storage::folder::Folder;
 use ringway_shards::storage::inspect::Snapshot;
 use ringway_shards::storage::replicated::MEMBERS;
@@ -30,9 +31,9 @@ fn a_leader_with_a_bad_disk_hands_over_and_delays_no_put_afterwards() {
         fault(&mut world.hosts[old]);
         world.pass(5_000);
         assert!(world.leader().is_some_and(|new| new != old), "seed {seed}");
-        let entries = world.shared.states.len();
+        let entries = world.shared.applied;
         world.pass(1_000);
-        assert!(world.shared.states.len() > entries + 5, "seed {seed}");
+        assert!(world.shared.applied > entries + 5, "seed {seed}");
     }
 }
 
@@ -73,10 +74,10 @@ fn partitions_move_away_from_a_host_that_fails_and_return_later() {
 fn a_layout_outlasts_lost_messages_and_ends_on_request() {
     for seed in 1..=4 {
         let (mut world, follower) = balanced(seed);
-        let (before, entries) = (world.shared.layout(), world.shared.states.len());
+        let (before, entries) = (world.shared.layout(), world.shared.applied);
         world.loss = Rate(20_000);
         world.pass(20_000);
-        assert!(world.shared.layout() == before && world.shared.states.len() > entries + 100);
+        assert!(world.shared.layout() == before && world.shared.applied > entries + 100);
         world.heal();
         let member = world.hosts[follower].address.clone();
         world.hosts[follower].ask(Request::Lead(MoveLeaderRequest { member }));
@@ -112,18 +113,35 @@ fn a_host_stays_while_the_cluster_needs_it_after_a_failure() {
 }
 
 #[test]
+fn a_recovery_keeps_entries_that_were_not_committed() {
+    for seed in 1..=8 {
+        let mut world = World::new(seed, None);
+        world.until("the cluster is whole", World::is_whole);
+        let last = world.leader().expect("it is whole");
+        for other in (0..world.hosts.len()).filter(|host| *host != last) {
+            world.hosts[other].crash(u64::MAX, &mut world.shared);
+        }
+        world.pass(5_000);
+        assert_eq!(world.leader(), None);
+        world.hosts[last].ask(Request::Recover(RecoverClusterRequest { accept_data_loss: true }));
+        world.until("the last host leads", |world| world.leader() == Some(last));
+        world.consume_all();
+    }
+}
+
+#[test]
 fn a_checkpoint_ends_later_entries_of_an_earlier_leader() {
     let path = tempfile::tempdir().expect("a temporary folder");
     let folder = Arc::new(Folder::open(path.path(), 1, (0, [7, 7])).expect("it is empty"));
-    let mut worker = Worker::new(folder.clone(), SIZES.log_bytes);
+    let archive = Archive::open(folder, SIZES).expect("it is empty");
+    let mut worker = Worker::new(archive.clone());
     let (address, clients) = Default::default();
     let config = NodeConfig {
-        folder,
+        archive: archive.clone(),
         address,
         clients,
         hosts: Vec::new(),
         shards: vec![String::new()],
-        sizes: SIZES,
         piece_bytes: 1,
         run: 1,
     };
@@ -137,7 +155,7 @@ fn a_checkpoint_ends_later_entries_of_an_earlier_leader() {
         }
         let files = Snapshot::open(path.path()).expect("it is readable");
         let replica = files.replica().expect("it is intact");
-        (replica.checkpoint.map(|file| file.entries()), replica.entries.len())
+        (archive.checkpoint().last(0), replica.entries.len())
     };
     let append = |term, count| {
         let (msg_type, entries) =
@@ -160,9 +178,9 @@ fn a_checkpoint_ends_later_entries_of_an_earlier_leader() {
     };
     receive(1, append(1, 0));
     receive(1, checkpoint(1, 1));
-    assert_eq!(receive(1, append(1, 8)), (Some(1), 8));
+    assert_eq!(receive(1, append(1, 8)), (1, 8));
     receive(2, append(2, 0));
-    assert_eq!(receive(2, checkpoint(2, 5)), (Some(1), 3));
+    assert_eq!(receive(2, checkpoint(2, 5)), (1, 3));
     receive(2, append(2, 0));
-    assert_eq!(receive(2, checkpoint(2, 5)), (Some(5), 0));
+    assert_eq!(receive(2, checkpoint(2, 5)), (5, 0));
 }

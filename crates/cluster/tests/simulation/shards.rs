@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
 
 use ringway_cluster::jobs::Done;
 use ringway_cluster::node::Order;
@@ -13,16 +14,25 @@ use ringway_shards::queue::partitions::Partitions;
 use ringway_shards::queue::stores::Stores;
 use ringway_shards::queue::{Store, StoreConfig};
 use ringway_shards::replication::Proposer;
+use ringway_shards::storage::archive::Archive;
+use ringway_shards::storage::loader::Loader;
 use ringway_shards::world::Now;
 
 use crate::clients::{QUEUE, Reply, message_of};
+use crate::payloads::{Reads, filled_state};
 use crate::world::{Bug, Shared};
 
 pub const PARTITIONS: usize = 3;
+/// The hosts compare their queues after so many entries. That reads all payloads.
+const COMPARED_EVERY: u64 = 64;
 /// The time at the start of a run.
 const START_MS: u64 = 1_800_000_000_000;
 
+/// A message with its sequence, its state and its deliveries.
+type Message = (u64, u64, u8, u32);
+
 pub struct Shards {
+    archive: Arc<Archive>,
     partitions: Partitions,
     /// The standby, and the last entry that it has applied.
     stores: Vec<Stores>,
@@ -39,15 +49,17 @@ struct Leading {
     number: usize,
     stores: Stores,
     proposer: Proposer,
+    loader: Loader,
+    reads: Reads,
     /// With their positions.
     replies: VecDeque<(u64, Reply)>,
 }
 
 impl Shards {
-    pub fn new(shards: usize, skew_ms: u64) -> Self {
+    pub fn new(archive: Arc<Archive>, shards: usize, skew_ms: u64) -> Self {
         let (partitions, ahead_ms) = (Partitions::new(PARTITIONS, shards), START_MS + skew_ms);
         let (stores, index, leading, layout, hosts) = Default::default();
-        Self { partitions, stores, index, ahead_ms, leading, layout, hosts }
+        Self { archive, partitions, stores, index, ahead_ms, leading, layout, hosts }
     }
 
     pub fn served_layout(&self) -> Option<LayoutId> {
@@ -69,6 +81,7 @@ impl Shards {
             Order::Restore(number, checkpoint) => {
                 let new = |shard| new_stores(self.partitions, shard, checkpoint.roster.seed);
                 self.stores = (0..self.partitions.shards()).map(new).collect();
+                self.all().for_each(Store::keep_outlines);
                 let now = self.now(shared);
                 self.all().for_each(|store| store.begin_ids_at(now.ns / NS_PER_NUMBER, now));
                 let sections = checkpoint.sections().map(|it| it.expect("it is intact"));
@@ -94,7 +107,9 @@ impl Shards {
         shared: &mut Shared,
     ) {
         assert!(self.leading.is_empty(), "the last shards were not deposed");
-        shared.clients.check_kept(layout.id(), &self.state().iter().map(|it| it.0).collect());
+        if let Some(state) = self.state() {
+            shared.clients.check_kept(layout.id(), &state.iter().map(|it| it.0).collect());
+        }
         for partition in layout.partitions_of(layout.hosts[here].id, PARTITIONS as u32) {
             let is_first = shared.led.insert((layout.id(), partition));
             assert!(is_first, "partition {partition} has two leaders in {layout:?}");
@@ -107,13 +122,16 @@ impl Shards {
             let number = layout.first_shard(here) + index;
             let mut stores = new_stores(layout.partitions(PARTITIONS), number, 0);
             stores.adopt(number, (before, index));
+            let loader = Loader::new(self.archive.clone(), &mut stores);
+            loader.cache().set_bytes_max(shared.chance.pick(&[0, u64::MAX]));
             for store in stores.iter_mut() {
                 store.tell_time(now);
                 store.lead();
                 store.continue_ids_at(now.ns / NS_PER_NUMBER);
                 store.record_changes();
             }
-            self.leading.push(Leading { number, stores, proposer, replies: VecDeque::new() });
+            let (reads, replies) = Default::default();
+            self.leading.push(Leading { number, stores, proposer, loader, reads, replies });
         }
         self.layout = layout.id();
         self.hosts = layout.hosts.iter().map(|host| (host.address.clone(), host.id)).collect();
@@ -124,10 +142,17 @@ impl Shards {
         let now = self.now(shared);
         let is_old = shared.layout() > self.layout;
         let delivers_at_once = is_old && shared.bug == Some(Bug::OldLeaderDelivers);
-        for Leading { number: shard, stores, proposer, replies } in &mut self.leading {
+        for Leading { number: shard, stores, proposer, loader, reads, replies } in &mut self.leading
+        {
             proposer.note_committed(stores, |_| {});
             stores.tell_time(now);
             stores.expire(now);
+            if reads.complete(loader) {
+                shared.count("loads");
+            }
+            if let Some(loaded) = loader.advance(stores, reads, now) {
+                assert!(loaded.is_read, "{:?} cannot be read", loaded.want);
+            }
             for partition in stores.partitions().of_shard(*shard).filter(|_| !proposer.must_stop())
             {
                 let Shared { clients, chance, .. } = shared;
@@ -138,6 +163,7 @@ impl Shards {
                 }
             }
             proposer.propose(*shard, stores, || now.ns);
+            loader.evict(stores, usize::from(shared.chance.once_in(30)));
             while let Some((_, reply)) =
                 replies.pop_front_if(|it| it.0 <= stores.journal().committed())
             {
@@ -150,32 +176,31 @@ impl Shards {
         for (partition, changes) in sections {
             self.store(partition.into()).apply(&changes).expect("the changes fit");
         }
+        self.index = index;
+        shared.applied = shared.applied.max(index);
+        let state = index.is_multiple_of(COMPARED_EVERY).then(|| self.state());
+        let Some(state) = state.flatten() else { return };
+        shared.count("compared states");
         let mut hasher = DefaultHasher::new();
-        self.state().hash(&mut hasher);
+        state.hash(&mut hasher);
         let first = *shared.states.entry(index).or_insert(hasher.finish());
         // With this bug, the verdict should be the loss that follows.
         let is_expected = shared.bug == Some(Bug::ConfirmedBeforeSync);
         assert!(first == hasher.finish() || is_expected, "hosts differ after entry {index}");
-        self.index = index;
     }
 
-    /// Returns each message with its sequence, its state and its deliveries.
-    fn state(&mut self) -> Vec<(u64, u64, u8, u32)> {
-        let mut all = Vec::new();
+    /// Returns the messages of the standby, as the files of this host have them. Returns `None` if
+    /// the standby is ahead of the disk, or behind the checkpoint.
+    fn state(&mut self) -> Option<Vec<Message>> {
+        let (archive, mut all) = (self.archive.clone(), Vec::new());
         for partition in 0..PARTITIONS {
             let store = self.store(partition);
-            let Ok(queue) = store.open(QUEUE) else { continue };
-            for state in [MessageState::Ready, MessageState::Leased, MessageState::Delayed] {
-                let (group, limit) = (GroupId::DEFAULT, 1_024);
-                let browse = Browse { queue, group, state, cursor: 0, limit, bytes_max: 0 };
-                let next = store.browse(&browse, Now::default(), |it, record| {
-                    all.push((message_of(record), it.sequence, it.state as u8, it.deliveries));
-                });
-                assert_eq!(next, Ok(0), "the queues are short");
+            if !store.queue_ids().is_empty() {
+                all.extend(messages_after(&filled_state(store, partition, &archive)?, partition));
             }
         }
         all.sort_unstable();
-        all
+        Some(all)
     }
 
     fn store(&mut self, partition: usize) -> &mut Store {
@@ -192,7 +217,26 @@ impl Shards {
     }
 }
 
+fn messages_after(changes: &[u8], partition: usize) -> Vec<Message> {
+    let mut store = Store::new(StoreConfig { partition: partition as u8, ..config(0) });
+    store.apply(changes).expect("the changes fit");
+    let (queue, mut all) = (store.open(QUEUE).expect("it is the only queue"), Vec::new());
+    for state in [MessageState::Ready, MessageState::Leased, MessageState::Delayed] {
+        let (group, limit) = (GroupId::DEFAULT, 1_024);
+        let browse = Browse { queue, group, state, cursor: 0, limit, bytes_max: 0 };
+        let next = store.browse(&browse, Now::default(), |it, record| {
+            all.push((message_of(record), it.sequence, it.state as u8, it.deliveries));
+        });
+        assert_eq!(next, Ok(0), "the queues are short");
+    }
+    all
+}
+
 fn new_stores(partitions: Partitions, shard: usize, seed: u64) -> Stores {
+    Stores::new(partitions, shard, config(seed))
+}
+
+fn config(seed: u64) -> StoreConfig {
     let defaults = QueueOptions { level: Level::Replicated, ..QueueOptions::default() };
-    Stores::new(partitions, shard, StoreConfig::for_checkpoints(defaults, seed))
+    StoreConfig::for_checkpoints(defaults, seed)
 }

@@ -33,7 +33,9 @@ pub struct Shared {
     pub chance: Chance,
     pub bug: Option<Bug>,
     pub clients: Clients,
-    /// The hash of the queues after each entry.
+    /// The last entry that a host has applied.
+    pub applied: u64,
+    /// The hash of the queues after some entries.
     pub states: BTreeMap<u64, u64>,
     /// The id of the leader of each term.
     pub leaders: BTreeMap<u64, u64>,
@@ -82,9 +84,10 @@ impl World {
 
     /// Creates three or five hosts that have not started yet.
     pub fn without_cluster(seed: u64, bug: Option<Bug>) -> Self {
-        let (clients, states, leaders, led, counts) = Default::default();
+        let (clients, applied, states, leaders, led, counts) = Default::default();
         let chance = Chance::new(seed);
-        let mut shared = Shared { now_ms: 0, chance, bug, clients, states, leaders, led, counts };
+        let mut shared =
+            Shared { now_ms: 0, chance, bug, clients, applied, states, leaders, led, counts };
         let count = shared.chance.pick(&[3, 3, 5]);
         let hosts = (0..count).map(|number| Host::new(number, &mut shared)).collect();
         let (cut, loss, left_ms, in_flight, first_proposals) = Default::default();
@@ -115,16 +118,21 @@ impl World {
         }
         world.heal();
         world.until("the cluster is whole", Self::is_whole);
-        world.shared.clients.puts_no_more = true;
-        let is_empty = |world: &Self| {
+        let messages = world.consume_all();
+        world.shared.counts.insert("messages", messages);
+        world.shared.counts.insert("leaders", world.shared.leaders.len() as u64);
+        world.shared.counts
+    }
+
+    /// Ends the puts, and waits until all messages are delivered. Returns their number.
+    pub fn consume_all(&mut self) -> u64 {
+        self.shared.clients.puts_no_more = true;
+        self.until("the queues are empty", |world| {
             let newest = Some(world.shared.layout());
             let serving = world.hosts.iter().filter(|host| host.served_layout() == newest);
             serving.map(Host::empty_partitions).sum::<usize>() == PARTITIONS
-        };
-        world.until("the queues are empty", is_empty);
-        world.shared.counts.insert("messages", world.shared.clients.check_all_delivered());
-        world.shared.counts.insert("leaders", world.shared.leaders.len() as u64);
-        world.shared.counts
+        });
+        self.shared.clients.check_all_delivered()
     }
 
     pub fn pass(&mut self, ms: u64) {

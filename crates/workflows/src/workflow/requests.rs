@@ -52,6 +52,11 @@ impl Workflow {
             }
             Ask::Show(id) => {
                 let (instance, definition) = self.find(id)?;
+                if instance.is_damaged {
+                    let why =
+                        "its payloads are damaged on the disk: the server's log names the place";
+                    return Err(refused(Code::Conflict, why));
+                }
                 let state = show::whole(name, id, (definition, instance));
                 Ok(json(serde_json::to_vec(&state)))
             }

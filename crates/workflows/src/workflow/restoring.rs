@@ -6,7 +6,7 @@ use ringway_protocol::Rejection;
 
 use super::{Change, Marks, Version, Workflow};
 use crate::definition::Definition;
-use crate::instance::{Instance, Part};
+use crate::instance::{Instance, Part, Shed, UNFIT};
 
 impl Workflow {
     /// Applies a change of another workflow. [`Workflow::lead`] must be called before anything
@@ -26,6 +26,12 @@ impl Workflow {
                 }
                 let instance = self.instances.get_mut(id).expect("it was just inserted");
                 instance.set(part, bytes)?;
+            }
+            Change::Shed { id, part, hash, length } => {
+                let has =
+                    |it: &&mut Instance| Part::from_number(part).is_some_and(|part| it.has(part));
+                let instance = self.instances.get_mut(id).filter(has).ok_or(UNFIT)?;
+                instance.shed.push(Shed { part, hash, length });
             }
             Change::Removed { id } => _ = self.instances.remove(id),
         }
@@ -60,6 +66,9 @@ impl Workflow {
                 bytes.clear();
                 instance.encode(part, &mut bytes);
                 visit(Change::Part { id, part: part.number(), bytes: &bytes })?;
+            }
+            for Shed { part, hash, length } in instance.shed.iter().copied() {
+                visit(Change::Shed { id, part, hash, length })?;
             }
         }
         Ok(())

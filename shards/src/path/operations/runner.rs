@@ -326,6 +326,7 @@ impl<'a> Runner<'a> {
             if shard == self.here() {
                 let now = self.performer.now;
                 self.performer.stores.of(*part).forget(shard as u8, peer, now);
+                self.performer.forget_parked(shard as u8, peer);
             } else {
                 self.handoffs.call_off(shard, peer);
             }

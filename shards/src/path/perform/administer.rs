@@ -414,7 +414,8 @@ impl Performer {
             Ok(_) => unreachable!("the kind was set"),
             Err(why) => Err(why),
         };
-        given.unwrap_or_else(|why| self.refuse(asker, Some(Kind::Move), why, out))
+        given
+            .unwrap_or_else(|why| self.park_or_refuse((asker, frame), (Some(Kind::Move), why), out))
     }
 
     /// Returns the queue whose dead letters this queue receives. If that is a part of a spread

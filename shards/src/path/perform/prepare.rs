@@ -52,7 +52,7 @@ impl Performer {
             Ok(_) => unreachable!("other requests are not about one part"),
             Err(_) => {}
         }
-        self.carry_out(asker, frame.header.kind, request, out)
+        self.carry_out(asker, &frame, request, out)
     }
 
     /// Puts a batch for an operation. A full queue refuses it, even if clients' puts would wait for

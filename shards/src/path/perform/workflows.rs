@@ -51,6 +51,7 @@ impl Performer {
         let reply = match Ask::parse(ask) {
             Ok(ask) => {
                 self.may_ask_workflow(asker.origin.identity.user, queue, &ask)?;
+                self.stores.get(queue).check_instance(queue, &ask)?;
                 self.stores.of(queue).ask_workflow(queue, &ask, self.now)
             }
             Err(why) => Err(why),

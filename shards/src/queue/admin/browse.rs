@@ -20,6 +20,7 @@ use ringway_protocol::{Rejection, record};
 use crate::limits::{BROWSE_BYTES_DEFAULT, BROWSE_BYTES_MAX, BROWSE_LOOKED_AT_MAX};
 use crate::queue::Store;
 use crate::queue::bits::{has, set};
+use crate::queue::cache::COLD;
 use crate::queue::catalog::Queue;
 use crate::queue::groups::Group;
 use crate::queue::keys::{KeyStates, NO_KEY};
@@ -55,20 +56,19 @@ impl Store {
             bytes_left,
             looks_left: BROWSE_LOOKED_AT_MAX,
             is_empty: true,
+            is_cold: false,
             show: &mut show,
         };
         let cursor = browse.cursor;
-        if browse.state == MessageState::Scheduled {
-            return Ok(next_cursor(queue.show_scheduled(cursor, &mut page)));
-        }
-        let (group, _) = queue.groups.find(browse.group)?;
-        Ok(next_cursor(match browse.state {
-            MessageState::Ready => queue.show_ready(group, cursor, &mut page),
-            MessageState::Blocked => queue.show_blocked(group, cursor, &mut page),
-            MessageState::Leased => self.show_leased(browse, group, &mut page),
-            MessageState::Delayed => queue.show_delayed(group, cursor, &mut page),
-            MessageState::Scheduled => Ok(()),
-        }))
+        let group = || queue.groups.find(browse.group).map(|(group, _)| group);
+        let shown = match browse.state {
+            MessageState::Ready => queue.show_ready(group()?, cursor, &mut page),
+            MessageState::Blocked => queue.show_blocked(group()?, cursor, &mut page),
+            MessageState::Leased => self.show_leased(browse, group()?, &mut page),
+            MessageState::Delayed => queue.show_delayed(group()?, cursor, &mut page),
+            MessageState::Scheduled => queue.show_scheduled(cursor, &mut page),
+        };
+        if page.is_cold && page.is_empty { Err(COLD) } else { Ok(next_cursor(shown)) }
     }
 
     /// Shows leased messages of a group, from a position among the shard's leases on.
@@ -115,6 +115,8 @@ struct Page<'a> {
     /// The number of messages whose keys this page may still examine.
     looks_left: u32,
     is_empty: bool,
+    /// Whether the page has ended before a message that has to be loaded.
+    is_cold: bool,
     /// Called for each message of the page.
     show: &'a mut dyn FnMut(&Standing, &[u8]),
 }
@@ -132,6 +134,10 @@ impl Page<'_> {
             let one = rest.split_front(1, segment.span(rest.offset, 1));
             let bytes = one.bytes as usize;
             if self.messages_left == 0 || bytes > self.bytes_left && !self.is_empty {
+                return Err(one.sequence);
+            }
+            self.is_cold = !self.segments.is_ready(one.segment);
+            if self.is_cold {
                 return Err(one.sequence);
             }
             self.messages_left -= 1;

@@ -18,6 +18,7 @@ use ringway_protocol::{Attribute, QueueId, Record, Records, Rejection, record};
 
 use super::search::{Search, Sifted, passes};
 use crate::limits::{MOVES_GO_ON_MS, RUNS_PER_TAKE_MAX};
+use crate::queue::cache::COLD;
 use crate::queue::catalog::NO_SUCH_QUEUE;
 use crate::queue::changes::Change;
 use crate::queue::keys::NO_KEY;
@@ -47,7 +48,7 @@ impl Store {
             pieces_max: usize::MAX,
             now,
         };
-        let (sifted, from) = self.sift(wanted.from, &search);
+        let (sifted, from) = self.sift(wanted.from, &search)?;
         let stays = sifted.passed;
         let (mut moved, mut round) = (Moved::default(), sifted.pieces);
         moved.more = sifted.stopped_at.is_some();
@@ -62,7 +63,7 @@ impl Store {
             }
             let left = wanted.limit - moved.moved - moved.refused;
             moved.more |= released.len() > left as usize;
-            round = self.sift_released(wanted, group, released, left, now);
+            round = self.sift_released(wanted, group, released, (left, &mut moved.more), now);
         }
         // The group can set more messages aside, now that some have moved.
         moved.more |= sifted.held_up && moved.moved > 0;
@@ -93,7 +94,7 @@ impl Store {
             Search { group, filter, messages_max, bytes_max, pieces_max: RUNS_PER_TAKE_MAX, now };
         // The next request continues behind these messages. It does not examine those that return
         // from this lease, because the operation that leased them has already tried to move them.
-        let (sifted, _) = self.sift(take.queue, &search);
+        let (sifted, _) = self.sift(take.queue, &search)?;
         self.note_progress(take.queue, &search, sifted.stopped_at);
         let blocks = self.catalog.get(take.queue)?.groups.at(group).keys.count > 0;
         self.selection.fill_with(sifted.pieces, now);
@@ -109,7 +110,11 @@ impl Store {
 
     /// Takes out the messages that a search selects, continuing where the last request stopped.
     /// Also returns the position from which it continued, if any.
-    fn sift(&mut self, id: QueueId, search: &Search<'_>) -> (Sifted, Option<u64>) {
+    fn sift(
+        &mut self,
+        id: QueueId,
+        search: &Search<'_>,
+    ) -> Result<(Sifted, Option<u64>), Rejection> {
         let slot = id.slot() as u32;
         let queue = self.catalog.at_mut(slot);
         let known = queue.known_rare().and_then(|rare| rare.moves).filter(|progress| {
@@ -121,7 +126,8 @@ impl Store {
         for piece in sifted.expired.drain(..) {
             self.end_expired((slot, search.group), piece, false, search.now);
         }
-        (sifted, from)
+        let has_nothing = sifted.count + sifted.passed == 0;
+        if sifted.is_cold && has_nothing { Err(COLD) } else { Ok((sifted, from)) }
     }
 
     /// Notes where the next request can continue, or that it has to begin again.
@@ -135,13 +141,13 @@ impl Store {
     }
 
     /// Takes out messages that pass the filter and became ready because messages of their keys
-    /// moved.
+    /// moved. Sets `more` if some have to be loaded first.
     fn sift_released(
         &mut self,
         wanted: &Move<'_>,
         group: usize,
         mut released: Vec<u64>,
-        left: u32,
+        (left, more): (u32, &mut bool),
         now: Now,
     ) -> Vec<Piece> {
         // In the order of takes: the most urgent priority first, then by sequence.
@@ -156,6 +162,11 @@ impl Store {
             }
             let cursor = queue.logs.of_mut(sequence).cursors.at_mut(group);
             let Some(piece) = cursor.remove_returned(&self.segments, sequence) else { continue };
+            if !self.segments.is_ready(piece.segment) {
+                *more = true;
+                cursor.give_back(piece);
+                continue;
+            }
             let bytes = self.segments[piece.segment].records(piece.offset, piece.bytes);
             let (record, _) = record::first(bytes).expect("a stored record is whole");
             if passes(wanted.filter, &record) && !queue.has_expired(&self.segments, &piece, now) {

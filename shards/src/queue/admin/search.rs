@@ -53,6 +53,8 @@ pub(in crate::queue) struct Sifted {
     /// Whether new messages were left out because the group has set aside as many messages as it
     /// may.
     pub held_up: bool,
+    /// Whether the search has stopped at messages that have to be loaded.
+    pub is_cold: bool,
 }
 
 impl Sifted {
@@ -143,6 +145,10 @@ impl Queue {
                 if sifted.is_full(search) {
                     return Some(at);
                 }
+                sifted.is_cold = !segments.is_ready(rest.segment);
+                if sifted.is_cold {
+                    return Some(at);
+                }
                 let one = rest.split_front(1, segment.span(rest.offset, 1));
                 sifted.looked_at += 1;
                 let expired = self.is_mortal() && self.has_expired(segments, &one, search.now);
@@ -175,7 +181,8 @@ impl Queue {
             if sifted.closed_at.is_some() {
                 return sifted.closed_at;
             }
-            if sifted.is_full(search) {
+            sifted.is_cold = !sifted.is_full(search) && log.is_cold_ahead(segments, search.group);
+            if sifted.is_full(search) || sifted.is_cold {
                 return Some(log.cursors.at(search.group).sequence);
             }
             let mut left = (search.messages_max - sifted.count)

@@ -12,6 +12,7 @@ use ringway_protocol::{
 };
 use ringway_workflows::Change as Part;
 
+use super::payloads::write_outlined;
 use super::{Change, List};
 use crate::queue::Store;
 use crate::queue::admin::Going;
@@ -35,7 +36,7 @@ const PART_BYTES: usize = 256 << 10;
 /// The maximum number of messages, and below it of their bytes, in one change of a checkpoint.
 const MESSAGES_MAX: u32 = 4_096;
 const RECORD_BYTES_MAX: usize = 1 << 20;
-const UNFIT: Rejection =
+pub(super) const UNFIT: Rejection =
     Rejection::new(Code::Conflict, "a change does not fit the state of the queues");
 
 /// The longest gap between sequences that is filled with empty, removed messages when a checkpoint
@@ -128,7 +129,7 @@ impl Store {
     /// parts of the state, in order.
     pub fn write_state(&self, write: Write<'_>) -> io::Result<()> {
         debug_assert!(self.segments.changes.follows, "purges and keys are not written");
-        let mut writer = Writer { write, part: Vec::new(), time: None };
+        let mut writer = Writer { write, part: Vec::new(), time_ms: None };
         writer.add(&self.catalog.began())?;
         let mut blobs = BTreeSet::new();
         for queue in self.catalog.iter() {
@@ -168,11 +169,19 @@ impl Store {
         for slot in needed.into_iter().filter(|slot| written.insert(*slot)) {
             let (queue, mut offset) = (queue.id.slot() as u32, 0);
             let blob = &segments.blobs[slot];
-            let total = blob.announced();
+            let (total, now_ms) = (blob.announced(), self.segments.changes.now.ms());
+            for offset in (0..blob.length()).step_by(RECORD_BYTES_MAX).filter(|_| blob.is_cold) {
+                let length = (blob.length() - offset).min(RECORD_BYTES_MAX as u64) as u32;
+                let blob = blob.id;
+                writer.add_at(
+                    now_ms,
+                    &Change::OutlinedChunk { queue, blob, offset, total, length },
+                )?;
+            }
             for bytes in blob.read(0, usize::MAX) {
                 let change =
                     Change::Chunk { queue, blob: blob.id, offset, total, bytes: &bytes[..] };
-                writer.add_at(self.segments.changes.now.ms(), &change)?;
+                writer.add_at(now_ms, &change)?;
                 offset += bytes.len() as u64;
             }
         }
@@ -193,6 +202,12 @@ impl Store {
             while index < segment.messages {
                 let (erased, mut left) = segment.done.next_of_use(index, segment.messages);
                 index += erased;
+                if segment.is_cold() && left > 0 {
+                    let sequence = segment.first_sequence + u64::from(index);
+                    skip(writer, sequence, sequence + u64::from(left))?;
+                    write_outlined((queue.id, segment), (index, left), writer)?;
+                    index += std::mem::take(&mut left);
+                }
                 while left > 0 {
                     let sequence = segment.first_sequence + u64::from(index);
                     let put_ms = segment.put_at_ms(sequence);
@@ -338,20 +353,26 @@ impl Store {
 type Write<'a> = &'a mut dyn FnMut(&[u8]) -> io::Result<()>;
 
 /// Encodes changes, and passes them on in parts.
-struct Writer<'a> {
+pub(super) struct Writer<'a> {
     write: Write<'a>,
     part: Vec<u8>,
-    time: Option<Now>,
+    time_ms: Option<u64>,
 }
 
 impl Writer<'_> {
     /// Adds a change that happened at a time in milliseconds of the monotonic clock.
     fn add_at(&mut self, ms: u64, change: &Change<'_>) -> io::Result<()> {
-        // Use the last nanosecond of the millisecond, so that nothing is due too early.
-        let now = Now { ns: ms.saturating_mul(1_000_000).saturating_add(999_999), wall_ms: ms };
-        if self.time.replace(now) != Some(now) {
-            self.add(&Change::Time { ns: now.ns, wall_ms: now.wall_ms })?;
+        if self.time_ms.replace(ms) != Some(ms) {
+            self.add(&time_at(ms))?;
         }
+        self.add(change)
+    }
+
+    /// Adds a change directly after its time, in the same part. The change may continue to later
+    /// times.
+    pub(super) fn add_timed(&mut self, ms: u64, change: &Change<'_>) -> io::Result<()> {
+        self.time_ms = None;
+        time_at(ms).encode(&mut self.part);
         self.add(change)
     }
 
@@ -368,6 +389,12 @@ impl Writer<'_> {
         self.part.clear();
         Ok(())
     }
+}
+
+/// Returns the time of a checkpoint's changes in a millisecond of the monotonic clock. It is the
+/// last nanosecond of that millisecond, so that nothing is due too early.
+pub(super) fn time_at(ms: u64) -> Change<'static> {
+    Change::Time { ns: ms.saturating_mul(1_000_000).saturating_add(999_999), wall_ms: ms }
 }
 
 /// Returns the runs of messages in a segment that are neither gone nor erased. Each run has its
@@ -437,6 +464,7 @@ impl Store {
         while !reader.is_empty() {
             self.apply_one(Change::decode(&mut reader)?)?;
         }
+        self.shed_applied();
         Ok(())
     }
 
@@ -485,6 +513,16 @@ impl Store {
             }
             Change::Held { queue, sequence, count, records } => {
                 self.store_again(queue, sequence, Records::parse(records, count)?, now)?;
+            }
+            Change::Outlined { queue, sequence, rows } => {
+                self.outline_again(queue, sequence, rows)?
+            }
+            Change::OutlinedChunk { queue, blob, offset, total, length } => {
+                let queue = self.catalog.at(queue).id;
+                self.add_again((&Upload { queue, blob, offset, total, bytes: &[] }, length), now)?;
+            }
+            Change::OutlinedPart { queue, id, part, hash, length } => {
+                self.change_workflow(queue.slot() as u32, Part::Shed { id, part, hash, length })?;
             }
             Change::Continued { queue, sequence } => self.skip_to(queue, sequence)?,
             Change::Numbered { queue, producer, number, count, answer } => {
@@ -581,7 +619,7 @@ impl Store {
             }
             Change::Chunk { queue, blob, offset, total, bytes } => {
                 let queue = self.catalog.at(queue).id;
-                self.add_again(&Upload { queue, blob, offset, total, bytes }, now)?;
+                self.add_again((&Upload { queue, blob, offset, total, bytes }, 0), now)?;
             }
         }
         Ok(())
@@ -891,14 +929,15 @@ impl Queue {
     /// Notes the keys of consecutive messages of a segment, none of which is gone.
     fn find_keys_of(&mut self, segments: &mut Segments, (slot, first, count): (u32, u32, u32)) {
         let segment = &segments[slot];
-        let mut rest = segment.from(segment.offset_of(segment.first_sequence + u64::from(first)));
+        let mut offset = segment.offset_of(segment.first_sequence + u64::from(first));
         let mut keys = Vec::new();
         for index in first..first + count {
-            let (record, after) = record::first(rest).expect("a stored record is whole");
+            let record = segment.traits_of(index, offset);
             if record.ordered_by().is_some() {
                 keys.push((index, self.keys().hold_record(&record)));
             }
-            rest = after;
+            // Stubs are found by their index.
+            offset += if segment.outline().is_none() { segment.span(offset, 1) } else { 0 };
         }
         keys.into_iter().for_each(|(index, key)| segments[slot].set_key(index, key));
     }
@@ -953,6 +992,7 @@ impl Store {
     /// the queues that have keys.
     pub fn lead(&mut self) {
         self.segments.changes.follows = false;
+        self.segments.keep_payloads();
         let now = self.segments.changes.now;
         self.catalog.find_free(now.ns);
         for queue in self.catalog.iter_mut().filter(|queue| queue.options.level.is_memory()) {

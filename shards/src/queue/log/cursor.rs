@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::Log;
-use super::piece::{Piece, walk};
+use super::piece::Piece;
 use super::segment::Segment;
 use super::segments::Segments;
 use crate::queue::pages::Table;
@@ -55,7 +55,7 @@ impl Cursor {
     }
 
     /// Takes the next messages of the cursor's segment. None of them may be gone, and the segment
-    /// must not be compacted. If `one` is true, returns at least one message, whatever its size.
+    /// must be plain. If `one` is true, returns at least one message, whatever its size.
     #[inline(always)]
     fn next_in(
         &mut self,
@@ -174,6 +174,33 @@ impl Cursors {
 }
 
 impl Log {
+    /// Returns true if the messages that [`Log::next_piece`] would return have to be loaded, and
+    /// notes that.
+    #[inline]
+    pub fn is_next_cold(&mut self, segments: &mut Segments, group: usize) -> bool {
+        if segments.outlined == 0 {
+            return false;
+        }
+        match self.cursors.at(group).returned.pieces.first_key_value() {
+            Some((_, piece)) => !segments.is_ready(piece.segment),
+            None => self.is_cold_ahead(segments, group),
+        }
+    }
+
+    /// Like [`Log::is_next_cold`] for [`Log::next_ahead`].
+    #[inline(never)]
+    pub fn is_cold_ahead(&mut self, segments: &mut Segments, group: usize) -> bool {
+        if segments.outlined == 0 || self.step_over_holes(segments, group).is_none() {
+            return false;
+        }
+        let slot = self.cursors.at(group).segment;
+        let is_ready = segments.is_ready(slot);
+        if !segments[slot].is_plain() {
+            segments.read_ahead(slot);
+        }
+        !is_ready
+    }
+
     /// Takes the oldest ready messages of a group out of the log, all from one segment. `limits`
     /// are the most messages and bytes. If `one` is true, returns at least one message, whatever
     /// its size. Leaves out suspects.
@@ -225,7 +252,7 @@ impl Log {
             return None;
         }
         let segment = &segments[cursor.segment];
-        if cursor.holes > 0 || segment.is_compacted() {
+        if cursor.holes > 0 || !segment.is_plain() {
             return self.next_among_holes(segments, group, limits, one);
         }
         let piece = cursor.next_in(segment, limits, one)?;
@@ -251,7 +278,7 @@ impl Log {
         let segment = &segments[cursor.segment];
         let goes_on = segment.order.next != NIL;
         let messages = segment.end() - cursor.sequence;
-        if segment.is_compacted() || goes_on && messages < u64::from(limits.0) {
+        if !segment.is_plain() || goes_on && messages < u64::from(limits.0) {
             return None;
         }
         let piece = cursor.next_in(segment, limits, true)?;
@@ -344,9 +371,9 @@ impl Log {
         let segment = &segments[cursor.segment];
         let (index, end) = (segment.index(cursor.sequence), segment.messages);
         let live = cursor.run_from(segment, index);
-        let records = &segment.bytes()[segment.locate(cursor.offset)..];
-        let (count, bytes) = match walk(records, messages_max.min(live), bytes_max as usize) {
-            (0, _) if one && messages_max > 0 => walk(records, 1, usize::MAX),
+        let (count, bytes) = match segment.reach(cursor.offset, (messages_max.min(live), bytes_max))
+        {
+            (0, _) if one && messages_max > 0 => (1, segment.span(cursor.offset, 1)),
             (0, _) => return None,
             some => some,
         };
@@ -452,9 +479,9 @@ impl Cursor {
         let (count, bytes) = if piece.count <= messages_max && piece.bytes <= bytes_max {
             (piece.count, piece.bytes)
         } else {
-            let records = segments[piece.segment].records(piece.offset, piece.bytes);
-            match walk(records, messages_max, bytes_max as usize) {
-                (0, _) if one && messages_max > 0 => walk(records, 1, usize::MAX),
+            let segment = &segments[piece.segment];
+            match segment.reach(piece.offset, (messages_max.min(piece.count), bytes_max)) {
+                (0, _) if one && messages_max > 0 => (1, segment.span(piece.offset, 1)),
                 some => some,
             }
         };

@@ -4,19 +4,24 @@
 //! are the positions where records were put. Compaction moves records, and `locate` returns their
 //! current position. Adjacent records stay together.
 
+mod cold;
 mod done;
 mod marks;
-mod moves;
+pub(in crate::queue) mod moves;
 mod named;
+pub(in crate::queue) mod outline;
 mod stamps;
 
-use ringway_protocol::record::{self};
+use std::cell::Cell;
+
 use ringway_protocol::{Record, Records};
 
+use self::cold::Origin;
 use self::done::Done;
 use self::marks::Marks;
 use self::moves::{Moved, Moves};
 use self::named::Named;
+use self::outline::Outline;
 use self::stamps::Stamps;
 use super::piece::walk;
 use crate::queue::keys::NO_KEY;
@@ -71,8 +76,21 @@ pub(in crate::queue) struct Segment {
     /// The slot of each message's key. Messages beyond the end have no key.
     keys: Vec<u32>,
     pub(super) named: Named,
-    /// Empty unless the segment is compacted.
+    /// Empty unless the segment is compacted or loaded.
     moves: Moves,
+    /// Set once the segment has been cold. It then knows the lengths of the records.
+    outline: Option<Box<Outline>>,
+    /// True if all records are in memory at the offsets where they were put.
+    is_plain: bool,
+    origins: Vec<Origin>,
+    /// The bytes for which the segment counts in the cache of its shard.
+    pub cached_bytes: u64,
+    /// Whether the slot is among the candidates for eviction.
+    pub is_listed: bool,
+    /// Whether the segment was used since it last was the next candidate.
+    pub was_used: Cell<bool>,
+    /// Whether the segments after this one were wanted.
+    pub has_read_ahead: Cell<bool>,
 }
 
 impl Segment {
@@ -100,6 +118,13 @@ impl Segment {
             keys: Vec::new(),
             named: Named::default(),
             moves: Moves::default(),
+            outline: None,
+            is_plain: true,
+            origins: Vec::new(),
+            cached_bytes: 0,
+            is_listed: false,
+            was_used: Cell::new(false),
+            has_read_ahead: Cell::new(false),
         }
     }
 
@@ -146,12 +171,15 @@ impl Segment {
         self.stamps.clear();
         self.keys.clear();
         self.named.clear();
+        self.origins.clear();
     }
 
-    /// Releases the memory. The allocator gets it after the last send that refers to it.
-    pub fn strip(&mut self) {
+    /// Releases the memory. The allocator gets it after the last send that refers to it, unless
+    /// the caller keeps it.
+    pub fn strip(&mut self) -> Option<SegmentMemory> {
         assert!(self.live + self.kept == 0, "a segment that is given up is all dead");
-        *self = Self::bare();
+        let bare = Self { is_listed: self.is_listed, ..Self::bare() };
+        std::mem::replace(self, bare).memory
     }
 
     /// Returns the slot of a message's key.
@@ -176,16 +204,10 @@ impl Segment {
         self.named.of(self.index(sequence), count)
     }
 
-    /// Returns true if another queue can use the memory: it has one of the usual sizes, and is not
-    /// in a file.
+    /// Returns true if all records are in memory at the offsets where they were put.
     #[inline]
-    pub fn is_reusable(&self) -> bool {
-        !self.is_compacted() && !self.memory().is_in_file()
-    }
-
-    /// Returns true if the segment's records have moved.
-    pub fn is_compacted(&self) -> bool {
-        !self.moves.is_empty()
+    pub fn is_plain(&self) -> bool {
+        self.is_plain
     }
 
     #[inline]
@@ -195,13 +217,19 @@ impl Segment {
 
     #[inline]
     pub fn capacity(&self) -> u64 {
-        self.memory().capacity() as u64
+        match &self.outline {
+            None => self.memory().capacity() as u64,
+            Some(outline) => outline.capacity.into(),
+        }
     }
 
     /// Returns the number of bytes appended, including those of dead records.
     #[inline]
     pub fn len(&self) -> u32 {
-        self.memory().len() as u32
+        match &self.outline {
+            None => self.memory().len() as u32,
+            Some(outline) => outline.len(),
+        }
     }
 
     #[inline]
@@ -211,7 +239,7 @@ impl Segment {
 
     #[inline]
     pub fn is_pinned(&self) -> bool {
-        self.memory().is_pinned()
+        self.memory.as_ref().is_some_and(SegmentMemory::is_pinned)
     }
 
     /// Returns the sequence after the last message.
@@ -222,7 +250,7 @@ impl Segment {
 
     /// Appends whole records that this many groups need. Returns false if they do not fit.
     pub fn append(&mut self, records: &[u8], count: u32, groups: u16, now: Now) -> bool {
-        let memory = self.memory.as_mut().expect("a segment in use has memory");
+        let Some(memory) = &mut self.memory else { return self.append_cold(records, groups, now) };
         let Some(start) = memory.append(records) else { return false };
         self.note_appended((start + records.len()) as u32, count, groups, now);
         self.live_bytes += records.len() as u32;
@@ -233,7 +261,7 @@ impl Segment {
     #[inline(always)]
     pub fn append_batch(&mut self, records: &Records<'_>, groups: u16, now: Now) -> bool {
         let (bytes, count) = (records.as_bytes(), records.count());
-        let memory = self.memory.as_mut().expect("a segment in use has memory");
+        let Some(memory) = &mut self.memory else { return self.append_cold(bytes, groups, now) };
         let Some(start) = memory.append(bytes) else { return false };
         if count > 1 {
             for (more, length) in records.milestones().inside(count) {
@@ -360,7 +388,7 @@ impl Segment {
 /// Finds the records of messages in a segment, by sequence or by offset.
 impl Segment {
     /// Returns how many messages fit both limits, starting with the given one, and their bytes. The
-    /// segment must not be compacted.
+    /// segment must be plain.
     #[inline]
     pub fn within(
         &self,
@@ -372,6 +400,14 @@ impl Segment {
         let rest = &self.bytes()[(offset + bytes) as usize..];
         let more = walk(rest, messages_max - count, (bytes_max - bytes) as usize);
         (count + more.0, bytes + more.1)
+    }
+
+    /// Like [`Segment::within`] for any segment. The first `messages_max` messages must be live.
+    pub fn reach(&self, offset: u32, (messages_max, bytes_max): (u32, u32)) -> (u32, u32) {
+        match &self.outline {
+            None => walk(self.from(offset), messages_max, bytes_max as usize),
+            Some(outline) => outline.reach(offset, (messages_max, bytes_max)),
+        }
     }
 
     /// Returns the current position of the records that were put at `offset`.
@@ -402,7 +438,7 @@ impl Segment {
     /// Prefetches the memory for the next record.
     #[inline]
     pub fn prefetch_end(&self) {
-        self.memory().prefetch_end();
+        self.memory.iter().for_each(SegmentMemory::prefetch_end);
     }
 
     /// Prefetches the data that tells whether a message is gone and where to search for its record.
@@ -443,6 +479,9 @@ impl Segment {
     /// gone.
     pub fn seek(&self, (sequence, offset): (u64, u32), to: u64) -> u32 {
         let target = (to - self.first_sequence) as u32;
+        if let Some(outline) = &self.outline {
+            return outline.offset_of(target);
+        }
         let (mut index, mut was_at) = (self.index(sequence), offset);
         let known = match self.moves.is_empty() {
             true => self.marks.before(target),
@@ -461,7 +500,7 @@ impl Segment {
     #[inline]
     pub fn span_from(&self, (sequence, offset): (u64, u32), count: u32) -> u32 {
         let to = sequence + u64::from(count);
-        if self.moves.is_empty() {
+        if self.is_plain {
             self.seek((sequence, offset), to) - offset
         } else {
             self.span(offset, count)
@@ -473,14 +512,17 @@ impl Segment {
         if count == 0 {
             return 0;
         }
-        walk(&self.bytes()[self.locate(offset)..], count, usize::MAX).1
+        self.reach(offset, (count, u32::MAX)).1
     }
 
     /// Returns the offset at which a message was put. In a compacted segment, the message must be
     /// live.
     pub fn offset_of(&self, sequence: u64) -> u32 {
         let index = self.index(sequence);
-        if self.is_compacted() {
+        if let Some(outline) = &self.outline {
+            return outline.offset_of(index);
+        }
+        if !self.is_plain {
             let moved = self.moves.of_index(index);
             return moved.was_at() + self.span(moved.was_at(), index - moved.first());
         }
@@ -543,8 +585,7 @@ impl Segment {
         let (mut back, mut erased) = (Amount::default(), Amount::default());
         self.visit_kept(from, self.messages, |segment, index, offset| {
             let bytes = segment.span(offset, 1);
-            let (record, _) = record::first(segment.records(offset, bytes)).expect("a record");
-            let revival = look(segment.stamps.at_ms(index), record);
+            let revival = look(segment.stamps.at_ms(index), segment.traits_of(index, offset));
             segment.kept -= 1;
             segment.kept_bytes -= bytes;
             let amount = match revival {
@@ -650,6 +691,10 @@ impl Segment {
     /// bytes saved.
     pub fn compact(&mut self) -> u64 {
         assert!(!self.is_pinned() && self.live + self.kept > 0, "of use, and nobody reads it");
+        if self.outline.is_some() {
+            return self.compact_outline();
+        }
+        self.is_plain = false;
         let from = self.memory.take().expect("a segment in use has memory");
         let mut to = SegmentMemory::new(self.bytes_of_use() as usize);
         self.marks = Marks::default();

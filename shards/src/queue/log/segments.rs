@@ -10,7 +10,8 @@
 //!       PendingFree -> free or given back
 //! ```
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
 
 use ringway_protocol::record::RECORD_HEADER_BYTES;
 
@@ -18,6 +19,7 @@ use super::segment::Segment;
 use super::{Lingering, Log};
 use crate::limits::{SEGMENT_BYTES, SEGMENT_POOL_BYTES_MAX};
 use crate::queue::blobs::Blobs;
+use crate::queue::cache::Cache;
 use crate::queue::changes::Changes;
 use crate::queue::slab::{NIL, Slab, index_by_slot};
 use crate::queue::surplus::Surplus;
@@ -58,6 +60,14 @@ pub(in crate::queue) struct Segments {
     pub room: VecDeque<u32>,
     /// The changes that a journal has to store.
     pub changes: Changes,
+    pub partition: u8,
+    /// The cache of the shard, if payloads can be loaded from a data directory.
+    pub cache: Option<Rc<Cache>>,
+    /// The number of segments with an outline.
+    pub outlined: u32,
+    /// Set while the store applies changes and keeps no payloads. It has the slots of the segments
+    /// by their queue and first sequence, because changes name messages by their sequences.
+    directory: Option<BTreeMap<(u32, u64), u32>>,
 }
 
 impl Segments {
@@ -74,6 +84,10 @@ impl Segments {
             watched: 0,
             room: VecDeque::new(),
             changes: Changes::default(),
+            partition: shard,
+            cache: None,
+            outlined: 0,
+            directory: None,
         }
     }
 
@@ -81,6 +95,9 @@ impl Segments {
     /// last. `size` is an index into [`SEGMENT_BYTES`].
     #[inline]
     pub fn open(&mut self, size: usize, queue: u32, first_sequence: u64) -> u32 {
+        if self.directory.is_some() {
+            return self.open_cold(size, queue, first_sequence);
+        }
         let pooled = self.pooled[size];
         let slot = if pooled != NIL {
             self.pooled[size] = self[pooled].links.next;
@@ -90,7 +107,78 @@ impl Segments {
             self.create(size)
         };
         self[slot].open(queue, first_sequence);
+        if self.cache.is_some() && self.changes.is_stored(queue) {
+            self.count_cached(slot, SEGMENT_BYTES[size] as u64);
+        }
         slot
+    }
+
+    /// Like [`Segments::open`], but the segment has no memory.
+    #[cold]
+    pub fn open_cold(&mut self, size: usize, queue: u32, first_sequence: u64) -> u32 {
+        let slot = self.slots.reuse(Segment::bare);
+        self[slot].begin_cold(SEGMENT_BYTES[size]);
+        self[slot].open(queue, first_sequence);
+        self.outlined += 1;
+        self.directory.iter_mut().for_each(|it| _ = it.insert((queue, first_sequence), slot));
+        slot
+    }
+
+    /// Opens only cold segments and blobs from now on.
+    pub fn keep_outlines(&mut self) {
+        self.directory.get_or_insert_default();
+        self.blobs.keeps_outlines = true;
+    }
+
+    /// Ends [`Segments::keep_outlines`].
+    pub fn keep_payloads(&mut self) {
+        (self.directory, self.blobs.keeps_outlines) = (None, false);
+    }
+
+    /// Returns true if new segments are cold.
+    pub fn keeps_outlines(&self) -> bool {
+        self.directory.is_some()
+    }
+
+    /// Returns the segment of a queue that has this sequence, if that is known without a search.
+    pub fn known(&self, queue: u32, sequence: u64) -> Option<u32> {
+        let (_, slot) = self.directory.as_ref()?.range(..=(queue, sequence)).next_back()?;
+        (self[*slot].queue == queue && sequence < self[*slot].end()).then_some(*slot)
+    }
+
+    /// Makes a segment cold, and pools its memory.
+    pub fn evict(&mut self, slot: u32) {
+        self.count_cached(slot, 0);
+        self.outlined += u32::from(self[slot].outline().is_none());
+        let memory = self[slot].evict();
+        self[slot].has_read_ahead.set(false);
+        self.pool(memory);
+    }
+
+    /// Returns memory of the largest size, preferably from the pool.
+    pub fn largest_memory(&mut self) -> SegmentMemory {
+        let size = SEGMENT_BYTES.len() - 1;
+        let slot = self.pooled[size];
+        if slot == NIL {
+            return SegmentMemory::new(SEGMENT_BYTES[size]);
+        }
+        self.pooled[size] = self[slot].links.next;
+        self.surplus.note_taken(SEGMENT_BYTES[size]);
+        let memory = self[slot].strip().expect("a pooled segment has memory");
+        self.slots.free(slot);
+        memory
+    }
+
+    /// Pools memory that has left its segment, if it has a usual size and no send refers to it.
+    fn pool(&mut self, memory: Option<SegmentMemory>) {
+        let Some(mut memory) = memory.filter(|memory| !memory.is_pinned()) else { return };
+        let capacity = memory.capacity();
+        let Some(size) = SEGMENT_BYTES.iter().position(|bytes| *bytes == capacity) else { return };
+        memory.clear();
+        let slot = self.slots.reuse(Segment::bare);
+        self[slot].fill(memory);
+        self[slot].links.next = std::mem::replace(&mut self.pooled[size], slot);
+        self.surplus.note_returned(capacity);
     }
 
     #[cold]
@@ -107,17 +195,20 @@ impl Segments {
         if self[slot].handle != NIL {
             self.close_handle(slot);
         }
+        if !self[slot].is_plain() {
+            let memory = self.strip(slot);
+            return self.pool(memory);
+        }
+        if self[slot].cached_bytes > 0 {
+            self.count_cached(slot, 0);
+        }
         let segment = &mut self.slots[slot];
         segment.close();
         let capacity = segment.capacity() as usize;
         let size = SEGMENT_BYTES.iter().position(|bytes| *bytes == capacity);
-        match size.filter(|_| segment.is_reusable()) {
-            Some(size) => {
-                segment.links.next = std::mem::replace(&mut self.pooled[size], slot);
-                self.surplus.note_returned(capacity);
-            }
-            None => self.strip(slot),
-        }
+        let size = size.expect("a plain segment has a usual size");
+        segment.links.next = std::mem::replace(&mut self.pooled[size], slot);
+        self.surplus.note_returned(capacity);
     }
 
     /// Frees pooled memory that no queue has needed for a while, the largest segments first. Each
@@ -195,12 +286,21 @@ impl Segments {
         true
     }
 
-    /// Releases the memory of a free segment to the allocator, and keeps its slot.
+    /// Frees the slot of a segment, and returns its memory.
     #[cold]
-    fn strip(&mut self, slot: u32) {
-        self[slot].strip();
+    fn strip(&mut self, slot: u32) -> Option<SegmentMemory> {
+        self.count_cached(slot, 0);
+        let Segment { queue, first_sequence, .. } = self[slot];
+        if let Some(directory) = &mut self.directory
+            && directory.get(&(queue, first_sequence)) == Some(&slot)
+        {
+            directory.remove(&(queue, first_sequence));
+        }
+        self.outlined -= u32::from(self[slot].outline().is_some());
+        let memory = self[slot].strip();
         self.note_freed();
         self.slots.free(slot);
+        memory
     }
 
     /// Releases the blobs of the given messages, except for messages that are still needed or kept.

@@ -18,7 +18,7 @@ use crate::queue::groups::Group;
 use crate::queue::log::Log;
 use crate::queue::log::cursor::Cursor;
 use crate::queue::log::logs::{SCHEDULED, first_of, priority_of};
-use crate::queue::log::piece::{FreeRun, Piece, walk};
+use crate::queue::log::piece::{FreeRun, Piece};
 use crate::queue::log::segment::Segment;
 use crate::queue::log::segments::Segments;
 use crate::queue::slab::NIL;
@@ -185,20 +185,18 @@ impl Queue {
                 let Some(mut place) = next else { break };
                 let segment = &segments[place.slot];
                 let offset = segment.offset_of(place.sequence);
-                let records = segment.from(offset);
                 // Take the records that fit into one byte less than is needed. One more record then
                 // frees enough.
                 let most = if over.messages == 0 { over.bytes - 1 } else { u64::MAX };
                 let most = u32::try_from(most).unwrap_or(u32::MAX);
-                let (mut count, mut bytes) = match segment.is_compacted() {
-                    true => walk(records, place.count, most as usize),
+                let (mut count, mut bytes) = match segment.is_plain() {
+                    false => segment.reach(offset, (place.count, most)),
                     // Old records are not in the CPU's cache, so use the marks instead of reading
                     // each length.
-                    false => segment.within((place.sequence, offset), (place.count, most)),
+                    true => segment.within((place.sequence, offset), (place.count, most)),
                 };
                 if count < place.count {
-                    let (_, last) = walk(&records[bytes as usize..], 1, usize::MAX);
-                    (count, bytes) = (count + 1, bytes + last);
+                    (count, bytes) = (count + 1, bytes + segment.span(offset + bytes, 1));
                 }
                 place.count = count;
                 let freed = segments.blob_bytes(place.slot, (place.sequence, count));

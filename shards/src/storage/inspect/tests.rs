@@ -1,19 +1,24 @@
 //! Data directories that are whole, damaged, or written to meanwhile.
 
 use super::{Damage, Recoverable, Snapshot};
+use crate::queue::partitions::Partitions;
+use crate::queue::stores::Stores;
 use crate::queue::{Store, StoreConfig, Stored};
 use crate::storage::StorageError;
-use crate::storage::checkpoint;
+use crate::storage::archive::Archive;
+use crate::storage::files::{FileSizes, open_files};
 use crate::storage::folder::{Folder, log_name};
 use crate::storage::format::{
     ENTRY_HEADER_BYTES, EntryHeader, FILE_HEADER_BYTES, FileHeader, FileKind, VERSION, begin_entry,
     end_entry, seal_entries,
 };
+use crate::storage::recovery::{Progress, recover};
 use crate::world::Now;
 use ringway_protocol::request::Put;
 use ringway_protocol::{Level, QueueOptions, Records, record};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use tempfile::TempDir;
 
 /// The partition that has a queue, and the number of partitions.
@@ -53,7 +58,7 @@ fn changes(messages: usize) -> Vec<Vec<u8>> {
 /// A data directory with log files of one shard.
 struct Directory {
     path: TempDir,
-    folder: Folder,
+    folder: Arc<Folder>,
     /// The entries so far.
     last: u64,
 }
@@ -62,7 +67,7 @@ impl Directory {
     fn new() -> Self {
         let path = tempfile::tempdir().expect("a temporary directory");
         let folder = Folder::open(path.path(), PARTITIONS, (1, [1, 2])).expect("it is empty");
-        Self { path, folder, last: 0 }
+        Self { path, folder: Arc::new(folder), last: 0 }
     }
 
     /// Adds a log file with an entry for each of these changes. Returns its path, and where each
@@ -226,15 +231,18 @@ fn a_log_ends_at_the_time_that_another_shard_had_reached() {
 fn checkpoints_are_checked_and_copied() {
     let (mut directory, changes) = (Directory::new(), changes(5));
     directory.add_log(1, &changes[..4]);
-    let full = directory.folder.files().expect("there are files");
-    checkpoint::write_all(&directory.folder, &full, config()).expect("there is room");
-    directory.add_log(2, &changes[4..]);
+    let sizes = FileSizes { log_bytes: 1 << 20, checkpoint_bytes: 1 };
+    let archive = Archive::open(directory.folder.clone(), sizes).expect("it is whole");
+    let mut stores = Stores::new(Partitions::new(PARTITIONS, 1), 0, config());
+    recover(&archive, 0, (&mut stores, &Progress::default())).expect("it is whole");
+    assert!(open_files(&archive, 1, config()).expect("there is room").1.step());
+    directory.add_log(3, &changes[4..]);
     assert_eq!(directory.check(), (vec![], recoverable(6, 5, true)));
     let copies = tempfile::tempdir().expect("a temporary directory");
     let copy = copies.path().join("copy");
     // A server may replace files after they were opened.
     let snapshot = directory.open();
-    let checkpoint = snapshot.files().last().expect("a checkpoint").stored.path.clone();
+    let checkpoint = archive.checkpoint().file().expect("it was written").stored.path.clone();
     let bytes = fs::read(&checkpoint).expect("it is there");
     fs::remove_file(&checkpoint).expect("it is there");
     let report = snapshot.copy_to(&copy).expect("it is whole");

@@ -34,6 +34,16 @@ fn fill_logs(plane: &mut TestPlane, payload: &str) {
     (0..20).for_each(|_| plane.work(&payload.repeat(100)));
 }
 
+fn delete_queues(plane: &mut TestPlane) {
+    plane.shards[0].turn(|stores| {
+        for partition in 0..PARTITIONS {
+            let store = stores.at(partition);
+            let queue = store.open(&name_in(partition)).expect("it was declared");
+            store.delete(queue).expect("it is there");
+        }
+    });
+}
+
 #[test]
 fn old_log_files_are_used_again_unless_a_backup_reads_them() {
     let folder = tempfile::tempdir().expect("a temporary folder");
@@ -43,6 +53,7 @@ fn old_log_files_are_used_again_unless_a_backup_reads_them() {
     let snapshot = Snapshot::open(folder.path()).expect("a data directory");
     let state = plane.state();
     for payload in ["second", "third"] {
+        delete_queues(&mut plane);
         assert!(plane.checkpointing.step(), "there are full log files");
         let before = spare();
         fill_logs(&mut plane, payload);
@@ -70,13 +81,7 @@ fn checkpoints_of_a_full_disk_include_the_log_files_in_use() {
     while plane.preparing.step() {
         plane.shards[0].turn(|stores| put_in(stores, 0, &[7; 1_000], at(SECOND)));
     }
-    plane.shards[0].turn(|stores| {
-        for partition in 0..PARTITIONS {
-            let store = stores.at(partition);
-            let queue = store.open(&name_in(partition)).expect("it was declared");
-            store.delete(queue).expect("it is there");
-        }
-    });
+    delete_queues(&mut plane);
     assert!(plane.checkpointing.step(), "the disk is full");
     let (state, files) = (plane.state(), names(folder.path()));
     let logs = files.iter().filter(|name| name.starts_with("log-") && !name.ends_with(".new"));
@@ -84,6 +89,8 @@ fn checkpoints_of_a_full_disk_include_the_log_files_in_use() {
     let checkpoints = files.iter().filter(|name| name.starts_with("checkpoint-"));
     let bytes = |name| fs::metadata(folder.path().join(name)).expect("it is there").len();
     assert!(checkpoints.map(bytes).sum::<u64>() < 2_000, "nothing is left in the queues");
+    // One more may follow, which looks for payloads to copy.
+    plane.checkpointing.step();
     assert!(!plane.checkpointing.step(), "nothing has changed");
     drop(plane);
     numbers.for_each(|number| fs::remove_dir(blocked(number)).expect("it is empty"));
@@ -107,9 +114,12 @@ fn a_crash_between_two_steps_of_a_checkpoint_changes_nothing() {
     let after = copy(folder.path());
     assert!(TestPlane::start(after.path(), 1, 4).checkpointing.step());
     let (old, new) = (names(folder.path()), names(after.path()));
-    let checkpoints = new.iter().filter(|name| name.starts_with("checkpoint-"));
-    let written: Vec<_> = checkpoints.filter(|name| !old.contains(name)).collect();
-    assert_eq!(written.len(), super::stage::PARTITIONS, "each partition has changed");
+    let is_written = |name: &&String| !old.contains(name) && !name.ends_with(".new");
+    let mut written: Vec<_> = new.iter().filter(is_written).collect();
+    written.retain(|name| !name.starts_with("log-"));
+    // The payloads get their name before the checkpoint that refers to them.
+    written.reverse();
+    assert!(written[0].starts_with("records-") && written.len() == 2, "{written:?}");
 
     // The same steps one by one.
     let crashed = copy(folder.path());
@@ -118,20 +128,18 @@ fn a_crash_between_two_steps_of_a_checkpoint_changes_nothing() {
         let content = fs::read(after.path().join(name)).expect("it was written");
         let new = path(&unfinished(name));
         fs::write(&new, &content[..content.len() / 2]).expect("there is room");
-        check(crashed.path(), &state, "a part of a checkpoint");
+        check(crashed.path(), &state, "a part of a file");
         assert!(!new.exists(), "a start deletes unfinished files");
         fs::write(&new, &content).expect("there is room");
-        check(crashed.path(), &state, "a checkpoint without its name");
+        check(crashed.path(), &state, "a file without its name");
         fs::write(path(name), &content).expect("there is room");
-        check(crashed.path(), &state, "two checkpoints of a partition");
-        let partition = &name[.."checkpoint-000-".len()];
-        let before = old.iter().find(|name| name.starts_with(partition)).expect("an older one");
-        fs::remove_file(path(before)).expect("it is there");
-        check(crashed.path(), &state, "without the older checkpoint");
+        check(crashed.path(), &state, "the new file beside the old ones");
     }
-    // After a power failure, any of the log files may be there again.
-    for name in old.iter().rev().filter(|name| name.starts_with("log-")) {
+    // After a power failure, any of the freed files may be there again.
+    let freed: Vec<_> = old.iter().filter(|it| !new.contains(it) && path(it).exists()).collect();
+    assert!(freed.len() > 2, "{freed:?}");
+    for name in freed.into_iter().rev() {
         fs::remove_file(path(name)).expect("it is there");
-        check(crashed.path(), &state, "without some of the log files");
+        check(crashed.path(), &state, "without some of the freed files");
     }
 }

@@ -13,8 +13,11 @@ use ringway_shards::storage::format::{
 use ringway_shards::storage::reading::Reader;
 use tempfile::TempDir;
 
-use super::image::Image;
-use super::stage::{PARTITIONS, TestPlane, TestShard, fast_folder, open, put_in, setting};
+use super::image::{Image, read_log};
+use super::stage::{
+    LOG_BYTES, PARTITIONS, TestPlane, TestShard, fast_folder, open, open_archive, put_in, restore,
+    setting,
+};
 
 /// A disk writes so many bytes completely or not at all.
 const SECTOR: usize = 512;
@@ -203,14 +206,13 @@ fn a_valid_entry_at_the_place_of_another_one_is_found() {
             let mut changed = bytes.clone();
             changed.copy_within(place(from)..place(from + 1), place(to));
             fs::write(&second.path, &changed).expect("the test's own file");
-            let (mut reader, mut applied) = (Reader::new([0]), Vec::new());
-            let mut apply = |_: EntryHeader, changes: &[u8]| {
+            let (mut reader, mut applied) = (Reader::new([(0, 0)]), Vec::new());
+            let mut apply = |_: EntryHeader, changes: &[u8], _| {
                 applied.push(changes[0]);
                 Ok(())
             };
-            reader.log(&first, &mut apply).expect("it is as it was written");
-            let read = reader.log(&second, &mut apply);
-            reader.finish(&mut apply).expect("there is nothing to refuse");
+            read_log(&mut reader, &first, &mut apply).expect("it is as it was written");
+            let read = read_log(&mut reader, &second, &mut apply);
             assert_eq!(applied, (1..4 + to as u8).collect::<Vec<_>>());
             match read {
                 Ok(()) => assert_eq!(to, 5, "only the last entry may be missing"),
@@ -235,10 +237,12 @@ fn the_end_of_a_log_is_missed_when_another_log_follows() {
     let bytes = fs::read(&first.path).expect("the test's own file");
     for length in (FILE_HEADER_BYTES..bytes.len()).step_by(7) {
         fs::write(&first.path, &bytes[..length]).expect("the test's own file");
-        let mut reader = Reader::new([0]);
-        reader.log(&first, &mut |_, _| Ok(())).expect("it could be a write that was cut off");
-        reader.log(&unused, &mut |_, _| Ok(())).expect("it is empty");
-        let error = reader.log(&second, &mut |_, _| Ok(())).expect_err("entries are missing");
+        let mut reader = Reader::new([(0, 0)]);
+        read_log(&mut reader, &first, &mut |_, _, _| Ok(()))
+            .expect("it could be a write that was cut off");
+        read_log(&mut reader, &unused, &mut |_, _, _| Ok(())).expect("it is empty");
+        let error =
+            read_log(&mut reader, &second, &mut |_, _, _| Ok(())).expect_err("entries are missing");
         let end = length - (length - FILE_HEADER_BYTES) % SECTOR;
         assert_eq!(place_of(error), (first.path.clone(), end as u64));
     }
@@ -246,7 +250,7 @@ fn the_end_of_a_log_is_missed_when_another_log_follows() {
 
 #[test]
 fn each_changed_bit_and_each_cut_of_a_checkpoint_is_found() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let folder = fast_folder();
     TestPlane::start(folder.path(), 1, 1).work("a job");
     assert!(TestPlane::start(folder.path(), 1, 2).checkpointing.step());
     let is_checkpoint = |file: &StoredFile| file.header.kind == FileKind::Checkpoint;
@@ -254,7 +258,7 @@ fn each_changed_bit_and_each_cut_of_a_checkpoint_is_found() {
     let bytes = fs::read(&file.path).expect("the test's own file");
     let offset_of_damage = |changed: &[u8]| {
         fs::write(&file.path, changed).expect("the test's own file");
-        match Reader::new([file.header.owner]).checkpoint(&file, &mut |_, _| Ok(())) {
+        match open_archive(folder.path(), LOG_BYTES).and_then(|it| restore(&it, 0, 1).map(drop)) {
             Err(StorageError::Damaged { path, offset, .. }) if path == file.path => offset,
             other => panic!("{other:?}"),
         }

@@ -5,11 +5,18 @@ use std::io::Write;
 use std::ops::Range;
 
 use ringway_shards::storage::StorageError;
+use ringway_shards::storage::entries::Entries;
+use ringway_shards::storage::files::Prepared;
 use ringway_shards::storage::folder::StoredFile;
 use ringway_shards::storage::format::{ALIGNMENT, ENTRY_HEADER_BYTES, EntryHeader};
-use ringway_shards::storage::reading::{Reader, complete_turns};
+use ringway_shards::storage::reading::{Apply, Reader};
 
 use super::stage::PARTITIONS;
+
+/// Lets a reader read a log file.
+pub fn read_log(reader: &mut Reader, log: &StoredFile, apply: Apply) -> Result<(), StorageError> {
+    reader.log((log, &fs::File::open(&log.path).expect("the test's own file")), apply)
+}
 
 /// An entry of the log.
 pub struct Entry {
@@ -38,8 +45,9 @@ impl Image {
     pub fn of(file: StoredFile) -> Self {
         let bytes = fs::read(&file.path).expect("the test's own file");
         let (mut entries, mut turn) = (Vec::new(), 0);
-        complete_turns(&bytes, file.header.seed(), |start, header| {
-            entries.push(Entry { turn, start, header });
+        let opened = fs::File::open(&file.path).expect("the test's own file");
+        Entries::new(&opened, file.header.seed(), Prepared::START).complete_turns(|at, header| {
+            entries.push(Entry { turn, start: at as usize, header });
             turn += usize::from(header.more == 0);
         });
         assert!(turn > 2, "a log with several turns");
@@ -58,8 +66,9 @@ impl Image {
         let file = fs::File::options().write(true).open(&self.file.path);
         file.and_then(|mut file| file.write_all(bytes).and(file.set_len(bytes.len() as u64)))
             .expect("the test's own file");
-        let (mut reader, mut applied) = (Reader::new(0..PARTITIONS as u16), [0; PARTITIONS]);
-        let mut apply = |header: EntryHeader, changes: &[u8]| {
+        let mut reader = Reader::new((0..PARTITIONS as u16).map(|partition| (partition, 0)));
+        let mut applied = [0; PARTITIONS];
+        let mut apply = |header: EntryHeader, changes: &[u8], _| {
             let count = &mut applied[usize::from(header.partition)];
             let is_its = |entry: &&Entry| entry.header.partition == header.partition;
             let entry = self.entries.iter().filter(is_its).nth(*count).expect("it was written");
@@ -68,8 +77,7 @@ impl Image {
             *count += 1;
             Ok(())
         };
-        reader.log(&self.file, &mut apply)?;
-        reader.finish(&mut apply)?;
+        read_log(&mut reader, &self.file, &mut apply)?;
         Ok(applied.iter().sum())
     }
 

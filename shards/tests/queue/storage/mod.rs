@@ -5,7 +5,7 @@
 //! | `stage` | shards without sockets, and a disk whose operations can fail |
 //! | `image` | a log file whose bytes a test can change |
 //! | `damage` | changed, lost and misplaced bytes of log files and checkpoints |
-//! | `replaced` | logs whose end was replaced |
+//! | `payloads` | payloads that stay in the log files, are copied forward, or are damaged |
 //! | `directory` | directories that must not be opened, and other numbers of shards |
 //! | `checkpoints` | a crash between any two steps of a checkpoint |
 //! | `writes` | short and failed writes, and a full disk |
@@ -16,8 +16,8 @@ mod checkpoints;
 mod damage;
 mod directory;
 mod image;
+mod payloads;
 mod power;
-mod replaced;
 mod stage;
 mod times;
 mod writes;

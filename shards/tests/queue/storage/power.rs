@@ -69,7 +69,9 @@ impl Run {
                 shard.log.advance(&mut shard.disk, shard.now.ns);
             }
             14 => assert!(self.plane.preparing.step(), "there is room"),
-            _ => _ = self.plane.checkpointing.step(),
+            // A checkpoint syncs the log files that it refers to.
+            _ if self.plane.checkpointing.step() => shard.disk.note_synced(),
+            _ => {}
         }
         let shard = &self.plane.shards[0];
         let committed = shard.stores.journal().committed();

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -11,16 +12,18 @@ use ringway_shards::queue::StoreConfig;
 use ringway_shards::queue::partitions::Partitions;
 use ringway_shards::queue::stores::Stores;
 use ringway_shards::storage::StorageError;
-use ringway_shards::storage::checkpoint::Checkpointing;
+use ringway_shards::storage::archive::Archive;
+use ringway_shards::storage::checkpointing::Checkpointing;
 use ringway_shards::storage::files::{FileSizes, Preparing, open_files};
 use ringway_shards::storage::folder::Folder;
+use ringway_shards::storage::loader::Loader;
 use ringway_shards::storage::log::Log;
 use ringway_shards::storage::recovery::{Progress, recover};
 use ringway_shards::world::{Disk, Now};
 use tempfile::TempDir;
 
 use crate::blobs::stage::{SECOND, take};
-use crate::support::real::follower::contents;
+use crate::support::real::follower::{contents, contents_if_loaded};
 use crate::support::{at, put, record_of};
 
 /// Partitions of the data directories here.
@@ -56,6 +59,8 @@ pub struct TestDisk {
     unsynced: Vec<(Arc<File>, u64, Vec<u8>)>,
     /// The file of the last sync.
     syncing: Option<Arc<File>>,
+    /// The reads under way by their slots: the results and the buffers.
+    reads: BTreeMap<u32, (i32, Vec<u8>)>,
 }
 
 impl TestDisk {
@@ -75,6 +80,11 @@ impl TestDisk {
             _ => {}
         }
         Some(result)
+    }
+
+    /// Notes that another thread has synced all writes so far.
+    pub fn note_synced(&mut self) {
+        self.unsynced.clear();
     }
 
     /// Gives each sector that is not synced its old content if `is_lost` returns true.
@@ -124,6 +134,16 @@ impl Disk for TestDisk {
         assert!(self.result.is_none(), "taken back when the write has completed");
         std::mem::take(&mut self.written)
     }
+
+    fn read_file(&mut self, slot: u32, from: (&Arc<File>, u64), into: (Vec<u8>, Range<usize>)) {
+        let ((file, at), (mut buffer, range)) = (from, into);
+        let result = file.read_at(&mut buffer[range], at).expect("the test's own file");
+        assert!(self.reads.insert(slot, (result as i32, buffer)).is_none(), "the slot is free");
+    }
+
+    fn take_back_read(&mut self, slot: u32) -> Vec<u8> {
+        self.reads.remove(&slot).expect("the slot has a read").1
+    }
 }
 
 /// The stores of a shard, and where their changes are stored.
@@ -168,6 +188,7 @@ impl TestShard {
 /// A plane with a data directory.
 pub struct TestPlane {
     pub shards: Vec<TestShard>,
+    pub archive: Arc<Archive>,
     pub preparing: Preparing,
     pub checkpointing: Checkpointing,
 }
@@ -180,11 +201,11 @@ impl TestPlane {
 
     /// Starts a plane whose log files have this size.
     pub fn start_with(path: &Path, shards: usize, start: u64, log_bytes: u64) -> Self {
-        let folder = Arc::new(open(path).expect("a valid directory"));
+        let archive = open_archive(path, log_bytes).expect("a valid directory");
         let now = at(start * SECOND);
         let mut restored = Vec::new();
         for shard in 0..shards {
-            let (mut stores, last) = restore(&folder, shard, shards).expect("a valid directory");
+            let (mut stores, last) = restore(&archive, shard, shards).expect("a valid directory");
             for store in stores.iter_mut() {
                 store.tell_time(now);
                 store.lead();
@@ -193,15 +214,14 @@ impl TestPlane {
             }
             restored.push((stores, last));
         }
-        let sizes = FileSizes { log_bytes, checkpoint_bytes: 1 };
-        let scratch = StoreConfig::for_checkpoints(config().defaults, folder.seed());
+        let scratch = StoreConfig::for_checkpoints(config().defaults, archive.folder().seed());
         let (preparing, checkpointing, files) =
-            open_files(&folder, shards, (sizes, scratch)).expect("there is room");
+            open_files(&archive, shards, scratch).expect("there is room");
         let shards = restored.into_iter().zip(files).map(|((stores, last), (files, file))| {
             let log = Log::new(files, file, last.into_iter());
             TestShard { stores, log, disk: TestDisk::default(), now }
         });
-        Self { shards: shards.collect(), preparing, checkpointing }
+        Self { shards: shards.collect(), archive, preparing, checkpointing }
     }
 
     /// Stores messages in each partition: some that are ready, one that is leased, and one that is
@@ -273,10 +293,26 @@ pub fn open(path: &Path) -> Result<Folder, StorageError> {
 
 type Restored = (Stores, Vec<(u16, u64)>);
 
-fn restore(folder: &Folder, shard: usize, shards: usize) -> Result<Restored, StorageError> {
-    let partitions = Partitions::new(folder.partitions(), shards);
+/// Opens the files of a data directory, or creates it.
+pub fn open_archive(path: &Path, log_bytes: u64) -> Result<Arc<Archive>, StorageError> {
+    Archive::open(Arc::new(open(path)?), FileSizes { log_bytes, checkpoint_bytes: 1 })
+}
+
+/// Restores the stores of a shard, and loads their payloads.
+pub fn restore(archive: &Arc<Archive>, shard: usize, of: usize) -> Result<Restored, StorageError> {
+    let partitions = Partitions::new(archive.folder().partitions(), of);
     let mut stores = Stores::new(partitions, shard, config());
-    let last = recover(folder, &folder.files()?, shard, (&mut stores, &Progress::default()))?;
+    let last = recover(archive, shard, (&mut stores, &Progress::default()))?;
+    let (mut loader, mut disk) = (Loader::new(archive.clone(), &mut stores), TestDisk::default());
+    while stores.iter().any(|store| contents_if_loaded(store, at(0)).is_none()) {
+        while loader.cache().has_wants() || !loader.is_quiet() {
+            while let Some(loaded) = loader.advance(&mut stores, &mut disk, at(0)) {
+                assert!(loaded.is_read, "{loaded:?}");
+            }
+            let results: Vec<_> = disk.reads.iter().map(|(slot, read)| (*slot, read.0)).collect();
+            results.into_iter().for_each(|(slot, it)| loader.completed(slot, it, &mut disk));
+        }
+    }
     Ok((stores, last))
 }
 
@@ -290,8 +326,8 @@ fn state_of<'a>(shards: impl Iterator<Item = &'a Stores>) -> State {
 
 /// Returns what a plane with so many shards restores from a directory.
 pub fn restored(path: &Path, shards: usize) -> State {
-    let folder = open(path).expect("a valid directory");
-    let restore = |shard| restore(&folder, shard, shards).expect("a valid directory").0;
+    let archive = open_archive(path, LOG_BYTES).expect("a valid directory");
+    let restore = |shard| restore(&archive, shard, shards).expect("a valid directory").0;
     let stores: Vec<Stores> = (0..shards).map(restore).collect();
     state_of(stores.iter())
 }

@@ -5,9 +5,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::Canary;
-use ringway_shards::storage::folder::{Folder, StoredFile, files, last_checkpoint};
+use ringway_shards::queue::varint;
+use ringway_shards::storage::archive::Archive;
+use ringway_shards::storage::folder::{Folder, StoredFile, files};
 use ringway_shards::storage::format::{
-    ALIGNMENT, ENTRY_HEADER_BYTES, FILE_HEADER_BYTES, FileHeader, FileKind, first_entry,
+    ALIGNMENT, CONTENTS, ENTRY_HEADER_BYTES, FILE_HEADER_BYTES, FileHeader, FileKind, first_entry,
     seal_entries,
 };
 
@@ -34,8 +36,21 @@ impl Canary {
         fs::create_dir_all(&kept).expect("the folder is writable");
         for log in logs(folder) {
             let name = log.file_name().expect("a file has a name");
-            // It was kept before, or it still grows under both names.
-            let _ = fs::hard_link(&log, kept.join(name));
+            fs::copy(&log, kept.join(name)).expect("the folder is writable");
+        }
+    }
+
+    /// Called after a checkpoint.
+    pub fn free_files(self, archive: &Archive) {
+        if self != Canary::FileFreed {
+            return;
+        }
+        let checkpoint = archive.checkpoint();
+        let extents = checkpoint.places.iter().flat_map(|places| places.after(None));
+        let mut files = extents.map(|(_, extent)| &extent.file.stored);
+        if let Some(file) = files.find(|file| !checkpoint.is_continued_by(&file.header)) {
+            // It may have been deleted after an earlier checkpoint.
+            let _ = fs::remove_file(&file.path);
         }
     }
 
@@ -79,22 +94,41 @@ fn make_valid(log: &Path) {
     fs::write(log, bytes).expect("the folder is writable");
 }
 
-/// Brings back the log files that the checkpoints include, and lets the checkpoints forget that.
+/// Brings back the log files that the checkpoint includes, and lets the checkpoint forget that.
 fn apply_again(folder: &Path) {
-    let files = stored(folder);
-    let checkpoints: Vec<_> =
-        (0..=u8::MAX.into()).filter_map(|partition| last_checkpoint(&files, partition)).collect();
-    if checkpoints.is_empty() {
+    let files = stored(folder).into_iter().filter(|it| it.header.kind == FileKind::Checkpoint);
+    let Some(StoredFile { path, header, .. }) = files.max_by_key(|it| it.header.number) else {
         return;
-    }
+    };
     for kept in fs::read_dir(folder.join(KEPT)).into_iter().flatten().flatten() {
+        // A file that still exists may have grown since it was kept.
         let _ = fs::hard_link(kept.path(), folder.join(kept.file_name()));
     }
-    for StoredFile { path, header, .. } in checkpoints {
-        let header = FileHeader { number: 0, ..*header };
-        let mut bytes = fs::read(path).expect("the folder is readable");
-        bytes[..FILE_HEADER_BYTES].copy_from_slice(&header.encode());
-        seal_entries(&mut bytes[FILE_HEADER_BYTES..], header.seed(), 0);
-        fs::write(path, bytes).expect("the folder is writable");
+    let (mut bytes, mut at) = (fs::read(&path).expect("the folder is readable"), FILE_HEADER_BYTES);
+    while let Some((entry, _)) = first_entry(&bytes[at..], header.seed()) {
+        if entry.partition == CONTENTS {
+            forget_logs(&mut bytes[at + ENTRY_HEADER_BYTES..]);
+        }
+        at += entry.bytes();
+    }
+    seal_entries(&mut bytes[FILE_HEADER_BYTES..], header.seed(), 0);
+    fs::write(path, bytes).expect("the folder is writable");
+}
+
+/// Sets the first log and the last entry of each partition in the contents of a checkpoint to 0.
+fn forget_logs(mut contents: &mut [u8]) {
+    let mut next = |clears: bool| {
+        let mut rest = &*contents;
+        let number = varint::read(&mut rest).expect("the contents are valid");
+        let length = contents.len() - rest.len();
+        let encoded = contents.split_off_mut(..length).expect("it was just read");
+        encoded.iter_mut().filter(|_| clears).for_each(|byte| *byte &= 0x80);
+        number
+    };
+    next(true);
+    (0..next(false)).for_each(|_open_log| _ = next(false));
+    for _partition in 0..next(false) {
+        next(true);
+        (0..next(false)).for_each(|_queue| _ = next(false));
     }
 }

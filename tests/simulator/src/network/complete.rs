@@ -61,12 +61,16 @@ impl Network {
             }
             (_, &Work::Send { connection, .. }) => self.progress_send(shard, index, connection),
             (_, Work::Disk) => {
+                if self.disk.is_sync_late(shard, self.faults.storage.late_sync) {
+                    return self.count("late syncs");
+                }
                 let result = {
                     let hidden = self.canary == Some(Canary::SyncRepeated);
                     self.disk.complete(shard, (self.faults.disk_error, hidden))
                 };
                 self.end(shard, index, result);
             }
+            (_, &Work::Read { slot }) => self.progress_read(shard, index, slot),
             (_, &Work::Ghost { connection, .. }) => self.progress_ghost(shard, index, connection),
         }
     }
@@ -97,6 +101,15 @@ impl Network {
         let (buffer, bytes) = received.unzip();
         let completion = Completion { token: operation.token, result, more: told_more, buffer };
         kernel.posted.push_back(Posted { completion, bytes: bytes.unwrap_or_default() });
+    }
+
+    fn progress_read(&mut self, shard: usize, index: usize, slot: u32) {
+        let is_unchecked = self.canary == Some(Canary::ReadUnchecked);
+        let world = (&self.faults.storage, self.clock_ns);
+        if let Some((result, name)) = self.disk.reads.complete((shard, slot), world, is_unchecked) {
+            self.count(name);
+            self.end(shard, index, result);
+        }
     }
 
     fn progress_accept(&mut self, shard: usize, index: usize, listener: usize) {

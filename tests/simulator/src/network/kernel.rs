@@ -50,6 +50,8 @@ pub enum Work {
     Send { connection: usize, outgoing: Outgoing, bytes: Vec<u8>, written: usize },
     /// Writes to a file, or syncs it.
     Disk,
+    /// Reads from a file.
+    Read { slot: u32 },
     /// The rest of a send that the planted bug said was done.
     Ghost { connection: usize, bytes: Vec<u8>, written: usize },
 }
@@ -87,7 +89,7 @@ impl Operation {
 
     fn connection(&self) -> Option<usize> {
         match self.work {
-            Work::Accept { .. } | Work::Disk | Work::Ghost { .. } => None,
+            Work::Accept { .. } | Work::Disk | Work::Read { .. } | Work::Ghost { .. } => None,
             Work::Receive { connection, .. } | Work::Send { connection, .. } => Some(connection),
         }
     }
@@ -228,7 +230,8 @@ impl Network {
     /// How much of [`MEMORY_BYTES`] the plane uses: next to nothing, or any part for a moment.
     pub(crate) fn memory_bytes(&mut self) -> u64 {
         let short = self.strikes(self.faults.short_memory, "short memory");
-        if short { self.chance.below(MEMORY_BYTES as usize) as u64 } else { 1 }
+        let percent = if short { self.chance.below(100) as u64 } else { 1 };
+        MEMORY_BYTES / 100 * percent
     }
 
     /// The shard has seen the end of an operation.

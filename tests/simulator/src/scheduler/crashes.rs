@@ -18,9 +18,13 @@ impl Scheduler {
     }
 
     pub(super) fn crash(&mut self) {
+        let has_power = self.chance.once_in(2);
+        self.crash_with(has_power);
+    }
+
+    pub(super) fn crash_with(&mut self, has_power: bool) {
         // Figures begin again after a restart.
         self.shards.gone().into_iter().for_each(|gone| self.checker.record(gone));
-        let has_power = self.chance.once_in(2);
         self.network.borrow_mut().crash(has_power);
         // A start takes so long that its ids differ from those before it.
         self.network.borrow_mut().advance(START_NS);

@@ -82,6 +82,7 @@ impl Scheduler {
     ) -> Result<(), String> {
         let mut quiet = 0;
         let (mut came_to, mut until_ns) = ((0, usize::MAX), 0);
+        let reread_ns = self.network.borrow().disk.reads.failed_ns().map_or(0, |at| at + REREAD_NS);
         loop {
             if done(self) {
                 return Ok(());
@@ -91,7 +92,7 @@ impl Scheduler {
             if until_ns == 0 || came_to != comes_to {
                 // One message of a key at a time, or one put after the other that waits for room:
                 // it may take long while it gets on.
-                (came_to, until_ns) = (comes_to, now_ns + within_ns);
+                (came_to, until_ns) = (comes_to, now_ns.max(reread_ns) + within_ns);
             }
             if now_ns >= until_ns {
                 break;

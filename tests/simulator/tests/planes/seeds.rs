@@ -11,19 +11,25 @@ const MORE: [u64; 10] = [408, 564, 591, 5_270, 6_640, 7_072, 9_144, 9_192, 11_94
 
 /// Everything that must have gone wrong, or been used, somewhere in the seeds, or they test less
 /// than they say.
-const TRIED: [&str; 53] = [
+const TRIED: [&str; 65] = [
     "accept errors",
     "batches between shards",
     "bindings taken back",
     "cancels that raced",
+    "checkpoints",
+    "corrupted reads",
     "credits changed",
     "dead letters",
     "doorbells",
+    "files of copied records",
+    "files of payloads freed",
     "groups paused",
     "groups resumed",
     "groups that start at a sequence",
     "groups that start at a time",
     "late doorbells",
+    "late reads",
+    "late syncs",
     "leases extended",
     "messages browsed",
     "messages delivered again",
@@ -36,6 +42,9 @@ const TRIED: [&str; 53] = [
     "multishots that ended with data",
     "parks",
     "partial receives",
+    "power failures while a checkpoint was written",
+    "power failures while files were freed",
+    "power failures while records were copied",
     "puts cut for several parts",
     "puts held",
     "puts known to be repeats",
@@ -46,6 +55,7 @@ const TRIED: [&str; 53] = [
     "queues renamed",
     "queues resumed",
     "queues spread further",
+    "reads that failed",
     "receives that ended without data",
     "receives without a buffer",
     "redrives",
@@ -53,6 +63,7 @@ const TRIED: [&str; 53] = [
     "resets",
     "sends that failed softly",
     "short memory",
+    "short reads",
     "short reaps",
     "short sends",
     "single active groups that failed over",
@@ -65,6 +76,7 @@ const TRIED: [&str; 53] = [
     "subscriptions ended",
     "takes from groups",
     "transfers",
+    "whole reads",
 ];
 
 /// Seeds with a client that runs workflows.

@@ -45,7 +45,9 @@ impl Runner<'_> {
         take: Take,
     ) -> Result<Begun, Rejection> {
         let spread = self.spread(take.queue)?;
-        let own = self.performer.spreads.on(&spread, self.here());
+        // If the messages of this shard have to be loaded, it is asked again.
+        let own =
+            self.performer.spreads.on(&spread, self.here()).filter(|_| !self.performer.was_cold());
         let first = self.performer.spreads.turn() % spread.parts.len();
         if let Some(shard) = self.full(&spread.parts)? {
             return Ok(Begun::Full(shard));

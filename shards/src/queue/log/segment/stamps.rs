@@ -45,6 +45,11 @@ impl Stamps {
         self.until_ns = 0;
     }
 
+    /// Frees the memory that further stamps would use.
+    pub fn shrink(&mut self) {
+        self.stamps.shrink_to_fit();
+    }
+
     /// Records that the message at index `first` is put now.
     #[inline]
     pub fn note(&mut self, first: u32, now: Now) {

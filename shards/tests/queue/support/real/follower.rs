@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use ringway_protocol::request::{Browse, GroupFlags, MessageState, Take};
 use ringway_protocol::{GroupId, QueueId};
 use ringway_shards::origin::Origin;
+use ringway_shards::queue::cache::COLD;
 use ringway_shards::queue::{Store, Taken};
 use ringway_shards::world::Now;
 
@@ -18,6 +19,11 @@ type Messages = BTreeMap<(u8, u64), String>;
 
 /// All queues, groups and messages that a journal has to restore.
 pub fn contents(store: &Store, now: Now) -> BTreeMap<String, (String, Messages)> {
+    contents_if_loaded(store, now).expect("all payloads are in memory")
+}
+
+/// Like [`contents`]. Returns `None` if a payload has to be loaded first.
+pub fn contents_if_loaded(store: &Store, now: Now) -> Option<BTreeMap<String, (String, Messages)>> {
     let (mut queues, mut from) = (Vec::new(), Some(0));
     while let Some(slot) = from {
         from = store.list(slot, 100, "", &mut |entry| {
@@ -34,14 +40,14 @@ pub fn contents(store: &Store, now: Now) -> BTreeMap<String, (String, Messages)>
         };
         store.groups(queue, visit).expect("the queue is there");
         for (group, flags) in groups {
-            let messages = messages(store, queue, group, now);
+            let messages = messages(store, queue, group, now)?;
             all.insert(format!("{name} {group:?}"), (flags, messages));
         }
     }
-    all
+    Some(all)
 }
 
-fn messages(store: &Store, queue: QueueId, group: GroupId, now: Now) -> Messages {
+fn messages(store: &Store, queue: QueueId, group: GroupId, now: Now) -> Option<Messages> {
     let mut all = Messages::new();
     for state in MessageState::ALL {
         let mut cursor = 0;
@@ -62,13 +68,13 @@ fn messages(store: &Store, queue: QueueId, group: GroupId, now: Now) -> Messages
                 let before = all.insert((place, message.sequence), text);
                 assert!(before.is_none(), "a message is shown only once");
             });
-            cursor = next.expect("the group is there");
+            cursor = Some(next).filter(|next| *next != Err(COLD))?.expect("the group is there");
             if cursor == 0 {
                 break;
             }
         }
     }
-    all
+    Some(all)
 }
 
 /// Panics with the first difference between the contents of two stores.

@@ -1,0 +1,91 @@
+//! Instances that cannot change any more drop their long inputs and results, which the log of the
+//! server has. A request that needs them gets them back for a moment.
+
+use super::Workflow;
+use crate::instance::{Instance, Part, Shed};
+use crate::task::Progress;
+use crate::words::Ask;
+
+/// Bytes of the shortest part that is shed. Shorter ones need less memory than a reference.
+pub const SHED_BYTES_MIN: usize = 512;
+
+/// Returns the hash under which an encoded part of an instance is stored.
+pub fn part_hash(id: &str, bytes: &[u8]) -> u64 {
+    use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+    xxh3_64_with_seed(bytes, xxh3_64(id.as_bytes()))
+}
+
+impl Instance {
+    /// Returns the long inputs and results that are in memory.
+    fn long_parts(&self, id: &str) -> Vec<Shed> {
+        let results = self.tasks().filter(|(_, task)| task.progress == Progress::Done);
+        let results =
+            results.map(|((step, at), task)| (Part::Task(step as u16, at as u16), &task.text));
+        let long = [(Part::Input, &self.input)].into_iter().chain(results);
+        let long = long.filter(|(_, payload)| payload.len() >= SHED_BYTES_MIN);
+        let mut bytes = Vec::new();
+        long.map(|(part, _)| {
+            bytes.clear();
+            self.encode(part, &mut bytes);
+            Shed { part: part.number(), hash: part_hash(id, &bytes), length: bytes.len() as u32 }
+        })
+        .collect()
+    }
+
+    /// Drops the long inputs and results if the instance has ended and has told its end.
+    pub(super) fn shed(&mut self, id: &str) {
+        if self.status.is_open() || self.has_unfinished_messages() {
+            return;
+        }
+        for shed in self.long_parts(id) {
+            match Part::from_number(shed.part) {
+                Some(Part::Task(step, at)) => self.task((step.into(), at.into())).text = [].into(),
+                _ => self.input = [].into(),
+            }
+            self.shed.push(shed);
+        }
+    }
+}
+
+impl Workflow {
+    /// Drops the long inputs and results of an instance, unless it still needs them.
+    pub fn shed(&mut self, id: &str) {
+        self.instances.get_mut(id).into_iter().for_each(|instance| instance.shed(id));
+    }
+
+    /// Returns the id of the instance whose shed parts a request needs, if there is one.
+    pub fn needs_payloads<'a>(&self, ask: &'a Ask) -> Option<&'a str> {
+        let id = match ask {
+            Ask::Show(id) => id,
+            Ask::Signal(step) | Ask::Complete(step) => &step.id,
+            _ => return None,
+        };
+        let instance = self.instances.get(&**id)?;
+        (!instance.shed.is_empty() && !instance.is_damaged).then_some(id)
+    }
+
+    /// Returns the parts that an instance has shed.
+    pub fn shed_parts(&self, id: &str) -> &[Shed] {
+        self.instances.get(id).map_or(&[], |instance| &instance.shed)
+    }
+
+    /// Gives an instance the encodings of its shed parts, one after the other. `None` means that
+    /// they are damaged. Does nothing if these are the parts of an earlier instance with this id.
+    pub fn load(&mut self, id: &str, bytes: Option<&[u8]>) {
+        let Some(instance) = self.instances.get_mut(id) else { return };
+        let Some(mut bytes) = bytes else { return instance.is_damaged = true };
+        for shed in instance.shed.clone() {
+            let encoded = bytes.split_off(..shed.length as usize);
+            let Some(encoded) = encoded.filter(|it| part_hash(id, it) == shed.hash) else { return };
+            let part = Part::from_number(shed.part).expect("it was checked when it was shed");
+            instance.set(part, encoded).expect("the instance had this part");
+        }
+    }
+
+    /// Calls `visit` for the long inputs and results of all instances, shed or not.
+    pub fn visit_long_parts(&self, mut visit: impl FnMut(Shed)) {
+        for (id, instance) in &self.instances {
+            instance.shed.iter().copied().chain(instance.long_parts(id)).for_each(&mut visit);
+        }
+    }
+}

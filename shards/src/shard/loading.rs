@@ -1,0 +1,115 @@
+//! Evicts and loads payloads, and repeats the requests that have waited for them.
+
+use ringway_protocol::{Code, Frame, Kind, Rejection, Request};
+
+use super::Shard;
+use crate::limits::{CACHE_BYTES_MAX, CACHE_BYTES_MIN, CACHE_DIVISOR, EVICTED_PER_TURN_MAX};
+use crate::path::handoff::Promise;
+use crate::path::operations::{among, is_operation};
+use crate::path::perform::{Parked, Performed, Performer};
+use crate::queue::cache::Want;
+use crate::storage::loader::Loaded;
+use crate::world::{Outgoing, Purpose, World};
+
+const UNREADABLE: Rejection = Rejection::new(
+    Code::ResourceExhausted,
+    "the server cannot read the payload from its disk: its log names the file",
+);
+
+impl<W: World> Shard<W> {
+    /// Uses the reads that have completed, and begins the next ones.
+    #[inline]
+    pub(super) fn load(&mut self) {
+        let Self { loader: Some(loader), world, completions, .. } = self else { return };
+        for completion in completions.iter().filter(|it| it.token.purpose() == Some(Purpose::Read))
+        {
+            loader.completed(completion.token.slot(), completion.result, world);
+        }
+        self.continue_loads();
+    }
+
+    /// Frees memory while the cache is over its limit.
+    #[inline]
+    pub(super) fn tend_cache(&mut self) {
+        let Self { loader: Some(loader), performer, config, .. } = self else { return };
+        loader.pass_pins();
+        // The operating system caches the files too, and can give that memory back at any time.
+        let (bytes, used) = (config.budget.bytes(), config.budget.used());
+        let share = bytes / CACHE_DIVISOR / self.handoffs.local().len() as u64;
+        let share = if used > bytes / 3 * 2 { 0 } else { share };
+        loader.cache().set_bytes_max(
+            share.clamp(CACHE_BYTES_MIN.min(bytes / 16), CACHE_BYTES_MAX).min(self.cache_bytes_max),
+        );
+        if loader.has_work() {
+            loader.evict(&mut performer.stores, EVICTED_PER_TURN_MAX);
+            self.worked(1);
+        }
+    }
+
+    /// Limits the bytes of payloads that the shard keeps in memory, below what its budget allows.
+    pub fn limit_cache(&mut self, bytes: u64) {
+        self.cache_bytes_max = bytes;
+    }
+
+    fn continue_loads(&mut self) {
+        while let Self { loader: Some(loader), performer, world, .. } = self
+            && (!loader.is_quiet()
+                || loader.cache().has_wants()
+                || loader.next_deadline().is_some())
+            && let Some(Loaded { want, is_read }) =
+                loader.advance(&mut performer.stores, world, performer.now)
+        {
+            for parked in self.performer.parked.remove(&want).unwrap_or_default() {
+                self.repeat(&parked, is_read);
+            }
+            if let Want::Instance(queue, id) = &want {
+                self.performer.stores.of(*queue).shed_instance(*queue, id);
+            }
+            self.worked(1);
+            if !self.has_time() {
+                break;
+            }
+        }
+    }
+
+    /// Carries out a request again, or refuses it if its payload could not be read.
+    fn repeat(&mut self, parked: &Parked, is_read: bool) {
+        let (asker, frame) = (parked.asker, Frame { header: parked.header, body: &parked.body });
+        let perform = |performer: &mut Performer, out: &mut Outgoing| match is_read {
+            true => among::perform(performer, asker, frame, out),
+            // Operations ask for messages to move with a kind of their own.
+            false => {
+                let kind = Kind::from_number(frame.header.kind).unwrap_or(Kind::Move);
+                performer.refuse(asker, Some(kind), UNREADABLE, out)
+            }
+        };
+        let peer = asker.origin.peer;
+        if usize::from(asker.origin.shard) != self.config.shard {
+            let waits =
+                matches!(Request::decode(frame), Ok(Request::Take(take)) if take.wait_ms > 0);
+            let promise = match is_operation(peer) {
+                true => Promise::default(),
+                false => Promise { bytes: asker.wait_bytes, waits },
+            };
+            return self.reply_to_other_shard(asker, (promise, false), perform);
+        }
+        if is_operation(peer) {
+            return self.operation_runner().answered(peer, false, perform);
+        }
+        let Self { connections, performer, spare_outboxes, .. } = self;
+        let Some((slot, connection)) = connections.of_peer(peer) else { return };
+        connection.open_outbox(spare_outboxes);
+        // The bytes that were promised while the request was parked are released, or promised
+        // again.
+        connection.promised -= parked.promised;
+        match perform(performer, &mut connection.outbox) {
+            Performed::Waiting(promised) => connection.promised += promised,
+            _ => connection.waiting -= 1,
+        }
+        let waits = connection.is_behind();
+        self.list_for_sending(slot);
+        if waits {
+            self.serve_kept(slot);
+        }
+    }
+}

@@ -1,0 +1,483 @@
+//! The files of an open data directory, and where each payload is in them. One host and a cluster
+//! share it: it prepares their log files, and frees the files that are not needed any more.
+//!
+//! A file is needed if the current checkpoint says that a start has to read it, or while an
+//! [`Extent`] or a checkpoint refers to it. The places of a partition's payloads have levels: those
+//! of the current checkpoint, frozen ones from which the next checkpoint is made, and recent ones.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use ringway_protocol::{BlobId, Rejection};
+
+use super::StorageError;
+use super::checkpoint::{Checkpoint, offset_in};
+use super::entries::Entries;
+use super::extent::{DataFile, Extent};
+use super::files::{
+    FIRST_BYTES_MIN, FileSizes, Fill, Need, Prepared, as_large_as_fits, reserve_in,
+};
+use super::folder::{Folder, file_name, sync_folder, unfinished};
+use super::format::{ALL, FileHeader, FileKind, OUTLINED_VERSION, PARTITIONS_MAX};
+use super::places::Places;
+use super::replicated::CLUSTER;
+use super::room::check_memory;
+use crate::queue::Payloads;
+use crate::queue::cache::Key;
+
+/// Maximum number of log files that are kept for reuse: as many as one checkpoint replaces.
+const SPARE_FILES_MAX: usize = 5;
+/// Maximum number of files that one sweep frees. Syncs of the log can wait for each.
+const FREED_PER_SWEEP_MAX: usize = 16;
+/// Maximum number of damaged places that are reported.
+const REPORTED_MAX: usize = 1_000;
+/// The file whose room a checkpoint can use when the disk is full.
+const RESERVE: &str = "reserve";
+
+/// The places of one partition's payloads.
+#[derive(Debug, Default)]
+struct Index {
+    /// The places of the current checkpoint, and its last entry.
+    base: (u64, Arc<Places>),
+    /// Later places, each with its last entry.
+    frozen: Vec<(u64, Arc<Places>)>,
+    recent: Places,
+    /// The last entry that was added.
+    last: u64,
+    payloads: Payloads,
+    /// The blobs that consumers may still download although the log has ended them.
+    pinned: BTreeSet<u64>,
+}
+
+/// The files of a directory.
+#[derive(Debug, Default)]
+struct Files {
+    all: BTreeMap<(FileKind, u16, u64), Arc<DataFile>>,
+    /// Log files that can be reused. They are named like unfinished files.
+    spare: Vec<PathBuf>,
+    /// The bytes of the reserve, if it exists.
+    reserved: u64,
+}
+
+/// An open data directory with its files and payloads. All threads share it.
+#[derive(Debug)]
+pub struct Archive {
+    folder: Arc<Folder>,
+    sizes: FileSizes,
+    indices: Vec<Mutex<Index>>,
+    current: Mutex<Arc<Checkpoint>>,
+    files: Mutex<Files>,
+    /// The number of the last file of records.
+    records: AtomicU64,
+    /// The bytes that the directory may have if its file system is memory.
+    memory_bytes: AtomicU64,
+    is_full: AtomicBool,
+    may_free: AtomicBool,
+    has_copies: AtomicBool,
+    reported: Mutex<BTreeSet<(PathBuf, u64)>>,
+    damages: AtomicU64,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Archive {
+    /// Lists the files of a directory, and opens its checkpoint.
+    ///
+    /// # Errors
+    /// See [`StorageError`], as for all methods.
+    pub fn open(folder: Arc<Folder>, sizes: FileSizes) -> Result<Arc<Self>, StorageError> {
+        let files: Vec<_> = folder.files()?.into_iter().map(|it| DataFile::new(it, None)).collect();
+        let checkpoint = Arc::new(Checkpoint::open(&files)?);
+        checkpoint.check_files(folder.partitions())?;
+        // The last run may have ended before the name of the checkpoint was synced.
+        sync_folder(folder.path())?;
+        let records = files.iter().map(|file| file.stored.header);
+        let records = records.filter(|it| it.kind == FileKind::Records).map(|it| it.number).max();
+        let all = files.into_iter().map(|file| (file.stored.header.name(), file)).collect();
+        let archive = Self {
+            folder,
+            sizes,
+            indices: (0..PARTITIONS_MAX).map(|_| Mutex::default()).collect(),
+            current: Mutex::new(checkpoint),
+            files: Mutex::new(Files { all, ..Files::default() }),
+            records: AtomicU64::new(records.unwrap_or(0)),
+            memory_bytes: AtomicU64::new(u64::MAX),
+            is_full: AtomicBool::new(false),
+            may_free: AtomicBool::new(false),
+            has_copies: AtomicBool::new(false),
+            reported: Mutex::default(),
+            damages: AtomicU64::new(0),
+        };
+        archive.forget_entries();
+        Ok(Arc::new(archive))
+    }
+
+    /// Returns the directory.
+    pub fn folder(&self) -> &Arc<Folder> {
+        &self.folder
+    }
+
+    /// Returns the sizes of its files.
+    pub fn sizes(&self) -> FileSizes {
+        self.sizes
+    }
+
+    /// Returns the current checkpoint.
+    pub fn checkpoint(&self) -> Arc<Checkpoint> {
+        lock(&self.current).clone()
+    }
+
+    /// Returns the log files that may have entries after the checkpoint, oldest first.
+    pub fn logs(&self) -> Vec<Arc<DataFile>> {
+        let checkpoint = self.checkpoint();
+        let mut logs: Vec<_> = lock(&self.files).all.values().cloned().collect();
+        logs.retain(|file| checkpoint.is_continued_by(&file.stored.header));
+        logs.sort_by_key(|file| file.stored.header.number);
+        logs
+    }
+
+    /// Returns a number that no log file has had.
+    pub fn next_log_number(&self) -> u64 {
+        let logs_from = self.checkpoint().contents.logs_from;
+        let files = lock(&self.files);
+        let numbers = files.all.keys().filter(|it| it.0 == FileKind::Log).map(|it| it.2 + 1);
+        numbers.max().unwrap_or(1).max(logs_from)
+    }
+
+    /// Reports damage or a failed read in the log, once for each place.
+    pub fn report(&self, error: &StorageError) {
+        let place = match error {
+            StorageError::Damaged { path, offset, .. } => (path.clone(), *offset),
+            StorageError::Io { path, .. } => (path.clone(), u64::MAX),
+            _ => return log::error!("{error}"),
+        };
+        let mut reported = lock(&self.reported);
+        if reported.len() < REPORTED_MAX && reported.insert(place) {
+            log::error!("{error}");
+        }
+        self.damages.fetch_add(matches!(error, StorageError::Damaged { .. }).into(), Relaxed);
+    }
+
+    /// Returns true if damaged payloads were found.
+    pub fn is_damaged(&self) -> bool {
+        self.damages.load(Relaxed) > 0
+    }
+
+    /// Returns how often they were found.
+    pub fn damages(&self) -> u64 {
+        self.damages.load(Relaxed)
+    }
+
+    /// Says whether other hosts have the payloads too. Damaged messages are then not removed.
+    pub fn set_has_copies(&self, has_copies: bool) {
+        self.has_copies.store(has_copies, Relaxed);
+    }
+
+    /// See [`Archive::set_has_copies`].
+    pub fn has_copies(&self) -> bool {
+        self.has_copies.load(Relaxed)
+    }
+}
+
+/// Knows where the payloads are.
+impl Archive {
+    fn index(&self, partition: usize) -> MutexGuard<'_, Index> {
+        lock(&self.indices[partition % PARTITIONS_MAX])
+    }
+
+    /// Notes the payloads in the changes of an entry, which are at an offset of a file. The entries
+    /// of a partition are added in order. Those that the checkpoint includes are ignored.
+    pub fn add(
+        &self,
+        (partition, entry): (u16, u64),
+        changes: &[u8],
+        (file, offset): (&Arc<DataFile>, u64),
+    ) -> Result<(), Rejection> {
+        let Index { base, recent, last, payloads, .. } = &mut *self.index(partition.into());
+        if entry <= base.0 {
+            return Ok(());
+        }
+        *last = entry;
+        let ends_payloads = payloads.find(changes, |payload| {
+            recent.add(payload, (file, offset + offset_in(changes, payload.bytes)));
+        })?;
+        if ends_payloads && !self.may_free() {
+            self.may_free.store(true, Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Returns the extent with a position of a key, or `None` if its entry was not added yet.
+    pub fn find(&self, partition: usize, key: Key, position: u64) -> Option<Extent> {
+        let index = self.index(partition);
+        let mut levels =
+            [&index.base].into_iter().chain(&index.frozen).map(|it| &*it.1).chain([&index.recent]);
+        levels.find_map(|level| level.find(key, position)).cloned()
+    }
+
+    /// Keeps the places of a blob whatever the log says, or ends that.
+    pub fn pin(&self, blob: BlobId, is_pinned: bool) {
+        let pinned = &mut self.index(blob.partition()).pinned;
+        _ = if is_pinned { pinned.insert(blob.0) } else { pinned.remove(&blob.0) };
+    }
+
+    /// Ends all pins, because the shards that have asked for them have ended.
+    pub fn unpin_all(&self) {
+        self.indices.iter().for_each(|index| lock(index).pinned.clear());
+    }
+
+    /// Lets a checkpoint use the places so far. Returns the last entry of each partition.
+    pub fn freeze(&self) -> Vec<u64> {
+        let freeze = |mut index: MutexGuard<'_, Index>| {
+            if !index.recent.is_empty() {
+                let level = (index.last, Arc::new(std::mem::take(&mut index.recent)));
+                index.frozen.push(level);
+            }
+            index.last
+        };
+        self.indices.iter().map(lock).map(freeze).collect()
+    }
+
+    /// Returns true if entries since the last call of [`Archive::set_may_free`] have ended
+    /// payloads, so that a checkpoint may free files.
+    pub fn may_free(&self) -> bool {
+        self.may_free.load(Relaxed)
+    }
+
+    /// See [`Archive::may_free`].
+    pub fn set_may_free(&self, may_free: bool) {
+        self.may_free.store(may_free, Relaxed);
+    }
+
+    /// Returns the places that a checkpoint may use, oldest first, and the pinned blobs.
+    pub(super) fn frozen(&self, partition: u16) -> (Vec<Arc<Places>>, Vec<u64>) {
+        let index = self.index(partition.into());
+        let levels = [&index.base].into_iter().chain(&index.frozen).map(|it| it.1.clone());
+        (levels.collect(), index.pinned.iter().copied().collect())
+    }
+
+    /// Forgets all entries after the checkpoint, so that they can be added again.
+    pub fn forget_entries(&self) {
+        self.use_places(&self.checkpoint(), true);
+    }
+
+    /// Continues after a checkpoint that is durable.
+    pub(super) fn adopt(&self, checkpoint: &Arc<Checkpoint>) {
+        let before = std::mem::replace(&mut *lock(&self.current), checkpoint.clone());
+        // The entries of a single host and those of its cluster are counted separately.
+        self.use_places(checkpoint, before.is_of_cluster() != checkpoint.is_of_cluster());
+    }
+
+    fn use_places(&self, checkpoint: &Checkpoint, forgets: bool) {
+        for partition in 0..PARTITIONS_MAX {
+            let (included, places) =
+                (checkpoint.last(partition as u16), checkpoint.places.get(partition));
+            let queues = checkpoint.contents.partitions.get(partition).map_or(&[][..], |it| &it.1);
+            let mut index = self.index(partition);
+            let is_all = forgets || index.last <= included;
+            // Large levels are freed after the lock, for which a shard may wait.
+            let old: Vec<_> =
+                index.frozen.extract_if(.., |it| is_all || it.0 <= included).collect();
+            let base =
+                std::mem::replace(&mut index.base, (included, places.cloned().unwrap_or_default()));
+            let recent = is_all.then(|| std::mem::take(&mut index.recent));
+            if is_all {
+                (index.last, index.payloads) = (included, Payloads::after(queues));
+            }
+            drop(index);
+            drop((old, base, recent));
+        }
+    }
+}
+
+/// Creates and frees files.
+impl Archive {
+    /// Returns true if the last attempt to create a whole log file has failed.
+    #[inline]
+    pub fn is_full(&self) -> bool {
+        self.is_full.load(Relaxed)
+    }
+
+    /// Limits the bytes of the directory if its file system is memory, such as tmpfs.
+    pub fn set_memory_bytes(&self, bytes: u64) {
+        self.memory_bytes.store(bytes, Relaxed);
+    }
+
+    /// Returns the bytes of the files in use.
+    pub fn bytes(&self) -> u64 {
+        lock(&self.files).all.values().map(|file| file.length()).sum()
+    }
+
+    /// Returns the bytes of the files that only have payloads or wait to be freed.
+    pub fn retained_bytes(&self) -> u64 {
+        let checkpoint = self.checkpoint();
+        let files = lock(&self.files);
+        let retained =
+            files.all.values().filter(|it| !checkpoint.is_continued_by(&it.stored.header));
+        retained.map(|file| file.length()).sum::<u64>().saturating_sub(checkpoint.bytes())
+    }
+
+    /// Creates a log file, or reuses one. If it is smaller than usual, the disk counts as full.
+    pub fn prepare(
+        &self,
+        header: FileHeader,
+        fill: Fill,
+        need: Need,
+    ) -> Result<Prepared, StorageError> {
+        let (whole, path) = (self.sizes.log_bytes, self.folder.path());
+        // Zeros would double the bytes that a growing backlog writes.
+        let fill = if self.retained_bytes() > 2 * whole { Fill::Allocated } else { fill };
+        let create = |bytes| {
+            let spare = lock(&self.files).spare.pop_if(|_| bytes == whole);
+            if spare.is_none() && need == Need::Later {
+                check_memory(path, self.bytes() + bytes, self.memory_bytes.load(Relaxed))?;
+            }
+            Prepared::create(path, header, (bytes, fill), spare)
+        };
+        let outcome = match need {
+            Need::Later => {
+                self.keep_reserve();
+                create(whole)
+            }
+            Need::Awaited => as_large_as_fits(whole, create),
+            Need::First { others } => {
+                let free = || {
+                    rustix::fs::statvfs(path)
+                        .map_or(u64::MAX, |it| it.f_bavail.saturating_mul(it.f_frsize))
+                };
+                if free() / whole < 2 * (others as u64 + 1) {
+                    self.trim_logs()?;
+                }
+                // Leave room for the other logs, and for a checkpoint.
+                let share = free() / (others as u64 + 2);
+                as_large_as_fits(whole.min(share.max(FIRST_BYTES_MIN)), create)
+            }
+        };
+        let is_full = outcome.as_ref().map_or(true, |it| it.data.stored.bytes < whole);
+        outcome.as_ref().err().into_iter().for_each(StorageError::end_if_disk_failed);
+        match (self.is_full.swap(is_full, Relaxed), is_full, &outcome) {
+            (true, false, _) => log::warn!("the data directory has room again: puts are accepted"),
+            (false, true, Err(error)) => {
+                log::error!("puts are refused, because no log file can be created: {error}")
+            }
+            (false, true, Ok(_)) => {
+                log::error!("puts are refused, because {} is nearly full", path.display())
+            }
+            _ => {}
+        }
+        outcome.inspect(|prepared| _ = self.register(prepared.data.clone()))
+    }
+
+    /// Frees the end of each log file that an earlier run has not used, for a start on a full disk.
+    fn trim_logs(&self) -> Result<(), StorageError> {
+        // The files of this run are open.
+        for log in self
+            .logs()
+            .into_iter()
+            .filter(|log| !log.is_open() || log.stored.header.owner == CLUSTER)
+        {
+            let (file, path) = (log.open()?, &log.stored.path);
+            let mut entries = Entries::new(&file, log.stored.header.seed(), Prepared::START);
+            while entries.next_entry().is_some() {}
+            let trimmed = entries.error.take().map_or(Ok(()), Err);
+            let trimmed =
+                trimmed.and_then(|()| File::options().write(true).open(path)?.set_len(entries.at));
+            trimmed.map_err(StorageError::at(path))?;
+            log.set_length(entries.at);
+        }
+        Ok(())
+    }
+
+    /// Deletes a log file that an earlier run has prepared but not used.
+    pub fn delete_unused(&self, log: &DataFile) -> Result<(), StorageError> {
+        lock(&self.files).all.remove(&log.stored.header.name());
+        fs::remove_file(&log.stored.path).map_err(StorageError::at(&log.stored.path))
+    }
+
+    /// Deletes some of the files that are not needed, or keeps them to use them again. Returns true
+    /// if there were any.
+    pub fn sweep(&self) -> Result<bool, StorageError> {
+        let checkpoint = self.checkpoint();
+        let is_free = |file: &Arc<DataFile>| {
+            Arc::strong_count(file) == 1 && !checkpoint.is_continued_by(&file.stored.header)
+        };
+        let mut files = lock(&self.files);
+        let free = files.all.extract_if(.., |_, file| is_free(file)).take(FREED_PER_SWEEP_MAX);
+        let free: Vec<_> = free.map(|(_, file)| file).collect();
+        drop(files);
+        for file in &free {
+            let (header, path) = (&file.stored.header, &file.stored.path);
+            let is_reusable = header.kind == FileKind::Log && file.length() == self.sizes.log_bytes;
+            if is_reusable && !file.is_open() && lock(&self.files).spare.len() < SPARE_FILES_MAX {
+                let spare = self.folder.path().join(unfinished(&file_name(header)));
+                fs::rename(path, &spare).map_err(StorageError::at(path))?;
+                lock(&self.files).spare.push(spare);
+            } else {
+                fs::remove_file(path).map_err(StorageError::at(path))?;
+            }
+        }
+        Ok(!free.is_empty())
+    }
+
+    /// Deletes the log files that are kept for reuse, except for so many.
+    pub fn delete_spare(&self, kept: usize) {
+        let spare = || Some(lock(&self.files)).filter(|it| it.spare.len() > kept)?.spare.pop();
+        // The next start deletes a file that stays.
+        std::iter::from_fn(spare).for_each(|path| _ = fs::remove_file(path));
+    }
+
+    /// Writes a checkpoint with `write`. If the disk is full, tries again with the room of the
+    /// reserve and of the spare log files.
+    pub fn with_room<T>(
+        &self,
+        mut write: impl FnMut() -> Result<T, StorageError>,
+    ) -> Result<T, StorageError> {
+        if self.is_full() {
+            self.use_reserve();
+        }
+        match write() {
+            Err(error) if error.is_full() => {
+                self.use_reserve();
+                self.delete_spare(0);
+                write()
+            }
+            outcome => outcome,
+        }
+    }
+
+    fn use_reserve(&self) {
+        lock(&self.files).reserved = 0;
+        // There may be none.
+        let _ = fs::remove_file(self.folder.path().join(unfinished(RESERVE)));
+    }
+
+    /// Reserves room for a checkpoint and for the payloads that it copies, if there is any. Without
+    /// a checkpoint no file is freed, however many messages consumers take.
+    fn keep_reserve(&self) {
+        let checkpoint = Some(self.checkpoint()).filter(|it| it.is_outlined());
+        let bytes = 2 * checkpoint.map_or(0, |it| it.bytes()) + self.sizes.log_bytes / 2;
+        let path = self.folder.path().join(unfinished(RESERVE));
+        let reserved = lock(&self.files).reserved;
+        if !(bytes - bytes / 8..2 * bytes).contains(&reserved) && reserve_in(&path, bytes).is_ok() {
+            lock(&self.files).reserved = bytes;
+        }
+    }
+
+    /// Returns the header of the next file of records.
+    pub(super) fn next_records(&self) -> FileHeader {
+        let header =
+            self.folder.header(FileKind::Records, ALL, self.records.fetch_add(1, Relaxed) + 1);
+        FileHeader { version: OUTLINED_VERSION, ..header }
+    }
+
+    /// Adds a file that has got its name.
+    pub(super) fn register(&self, file: Arc<DataFile>) -> Arc<DataFile> {
+        lock(&self.files).all.insert(file.stored.header.name(), file.clone());
+        file
+    }
+}

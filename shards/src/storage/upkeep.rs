@@ -1,0 +1,117 @@
+//! The background work of a data directory, on one host and in a cluster: frees files, verifies
+//! old payloads, and says when a checkpoint is worth writing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::archive::Archive;
+use crate::limits::{
+    CHECKPOINT_RATE_BYTES, IDLE_CHECKPOINT_MS, LOG_BYTES_PER_CHECKPOINT_BYTE,
+    VERIFIED_PER_STEP_BYTES,
+};
+use crate::queue::cache::Key;
+
+/// The pause between two steps.
+pub const STEP: Duration = Duration::from_millis(500);
+/// Steps without a freed file after which all spare log files but one are deleted: 10 s.
+const SPARE_STEPS: u64 = 20;
+/// Steps between the end of one pass over all payloads and the next pass: a day.
+const VERIFY_STEPS: u64 = 2 * 24 * 3_600;
+/// Bytes for which a read counts at least.
+const READ_BYTES_MIN: u64 = 16 << 10;
+
+/// The state of the background work.
+#[derive(Debug)]
+pub struct Upkeep {
+    archive: Arc<Archive>,
+    steps: u64,
+    freed_at: u64,
+    /// The step at which the verification continues, its partition, and the last extent that it has
+    /// verified there.
+    verifies_at: u64,
+    verified: (usize, Option<(Key, u64)>),
+}
+
+impl Upkeep {
+    /// Begins the work for an archive.
+    pub fn new(archive: Arc<Archive>) -> Self {
+        Self { archive, steps: 0, freed_at: 0, verifies_at: 1, verified: (0, None) }
+    }
+
+    /// Does the work of one [`STEP`].
+    pub fn step(&mut self) {
+        self.sweep();
+        self.steps += 1;
+        if self.steps - self.freed_at == SPARE_STEPS {
+            self.archive.delete_spare(1);
+        }
+        if self.steps > self.verifies_at {
+            self.verify();
+        }
+    }
+
+    /// Frees some files. Returns true if there were any.
+    pub fn sweep(&mut self) -> bool {
+        let has_freed = self.archive.sweep().unwrap_or_else(|error| {
+            error.end_if_disk_failed();
+            log::warn!("a file that is not needed any more stays: {error}");
+            false
+        });
+        if has_freed {
+            self.freed_at = self.steps;
+        }
+        has_freed
+    }
+
+    /// Verifies the next payloads of the checkpoint.
+    fn verify(&mut self) {
+        let (checkpoint, mut left) = (self.archive.checkpoint(), VERIFIED_PER_STEP_BYTES);
+        let (mut bytes, mut open) = (Vec::new(), None);
+        while let Some(places) = checkpoint.places.get(self.verified.0) {
+            for (key, extent) in places.after(self.verified.1) {
+                if left == 0 {
+                    return;
+                }
+                let read =
+                    extent.file.open().and_then(|file| extent.read(open.insert(file), &mut bytes));
+                read.err().into_iter().for_each(|error| self.archive.report(&error));
+                left = left.saturating_sub(READ_BYTES_MIN.max(extent.bytes.into()));
+                self.verified.1 = Some((key, extent.end()));
+            }
+            self.verified = (self.verified.0 + 1, None);
+        }
+        (self.verified, self.verifies_at) = ((0, None), self.steps + VERIFY_STEPS);
+    }
+}
+
+/// Decides when a checkpoint is written.
+impl Archive {
+    /// Returns the bytes of full log files at which a checkpoint is due. They grow with the
+    /// checkpoint, so that it adds little to the bytes that are written.
+    pub fn logs_bytes_max(&self) -> u64 {
+        let checkpoint = Some(self.checkpoint()).filter(|it| it.is_outlined());
+        let own = checkpoint.map_or(0, |checkpoint| checkpoint.bytes());
+        self.sizes().checkpoint_bytes.max(LOG_BYTES_PER_CHECKPOINT_BYTE * own)
+    }
+
+    /// Returns true if a checkpoint is worth writing although the logs are short, because it may
+    /// free files. The last one was written `since_ms` ago, and the full log files have
+    /// `log_bytes`.
+    pub fn is_idle_checkpoint_due(&self, since_ms: u64, log_bytes: u64) -> bool {
+        let checkpoint = self.checkpoint();
+        let is_old = checkpoint.file().is_some() && !checkpoint.is_outlined();
+        let own_ms = if is_old { 0 } else { checkpoint.bytes() * 1_000 / CHECKPOINT_RATE_BYTES };
+        let pause_ms = if self.is_full() { own_ms / 8 } else { own_ms.max(IDLE_CHECKPOINT_MS) };
+        let has_room_to_gain = || {
+            let least = if self.is_full() { 1 } else { 2 * self.sizes().log_bytes };
+            log_bytes + self.retained_bytes() + checkpoint.bytes() >= least
+        };
+        since_ms >= pause_ms && (is_old || self.may_free() && has_room_to_gain())
+    }
+
+    /// Returns how many bytes of payloads a checkpoint may copy.
+    pub fn copied_bytes_max(&self) -> u64 {
+        let whole = self.sizes().log_bytes;
+        if self.is_full() { whole / 4 } else { 2 * whole }
+    }
+}

@@ -1,0 +1,123 @@
+//! The data directory of a simulated plane, and the work of its threads.
+
+use std::cell::RefCell;
+use std::path::Path;
+use std::sync::Arc;
+
+use ringway_checker::chance::Chance;
+use ringway_checker::clients::ClientSide;
+use ringway_protocol::{Level, QueueOptions};
+use ringway_shards::queue::StoreConfig;
+use ringway_shards::queue::partitions::Partitions;
+use ringway_shards::shard::{Begin, Destination, Known, Shard};
+use ringway_shards::storage::StorageError;
+use ringway_shards::storage::archive::Archive;
+use ringway_shards::storage::checkpointing::Checkpointing;
+use ringway_shards::storage::files::{FileSizes, Preparing, open_files};
+use ringway_shards::storage::folder::Folder;
+use ringway_shards::storage::log::Log;
+use ringway_shards::storage::recovery::Progress;
+use tempfile::{TempDir, tempdir, tempdir_in};
+
+use super::cut::{Listing, Saved};
+use crate::canary::Canary;
+use crate::network::Network;
+use crate::world::SimWorld;
+
+/// Log files after which a checkpoint is due.
+const LOGS_PER_CHECKPOINT: u64 = 4;
+/// One in so many visits is a step of the thread that writes checkpoints. A run is shorter than the
+/// real pause between two steps.
+const VISITS_PER_STEP: u32 = 32;
+/// Each checkpoint adds so many visits, or they would take most of the time of a long run.
+const VISITS_PER_CHECKPOINT: u32 = 16;
+
+/// The data directory of a plane.
+pub struct Data {
+    path: TempDir,
+    seed: u64,
+    chance: Chance,
+    visits_per_step: u32,
+    open: Option<Open>,
+}
+
+/// What prepares and frees the files of an open directory.
+struct Open {
+    archive: Arc<Archive>,
+    preparing: Preparing,
+    checkpointing: Checkpointing,
+}
+
+impl Data {
+    pub fn new(seed: u64) -> Self {
+        let memory = Path::new("/dev/shm");
+        let path = if memory.is_dir() { tempdir_in(memory) } else { tempdir() };
+        let path = path.expect("there is room for a folder");
+        Self { path, seed, chance: Chance::new(seed), visits_per_step: VISITS_PER_STEP, open: None }
+    }
+
+    pub fn path(&self) -> &Path {
+        self.path.path()
+    }
+
+    /// Opens the directory, and lets the shards serve what it has.
+    pub fn restore(
+        &mut self,
+        shards: &mut [Shard<SimWorld>],
+        (partitions, log_bytes): (Partitions, u64),
+    ) -> Result<(), StorageError> {
+        self.open = None;
+        let folder = Folder::open(self.path(), partitions.count(), (0, [self.seed, self.seed]))?;
+        let sizes = FileSizes { log_bytes, checkpoint_bytes: LOGS_PER_CHECKPOINT * log_bytes };
+        let (archive, progress) = (Archive::open(Arc::new(folder), sizes)?, Progress::default());
+        let restored = shards.iter_mut().map(|shard| shard.restore(&archive, &progress));
+        let mut restored: Vec<_> = restored.collect::<Result<_, _>>()?;
+        let defaults = QueueOptions { level: Level::Durable, ..QueueOptions::default() };
+        let store = StoreConfig::for_checkpoints(defaults, 1);
+        let (preparing, checkpointing, of_shards) = open_files(&archive, shards.len(), store)?;
+        self.open = Some(Open { archive, preparing, checkpointing });
+        let known = Known::of_all(&mut restored);
+        for ((shard, restored), (files, file)) in shards.iter_mut().zip(restored).zip(of_shards) {
+            let log = Log::new(files, file, restored.last.into_iter());
+            let destination = Destination::Log(Box::new(log));
+            shard.begin_to_serve(Begin { destination, known: known.clone() });
+        }
+        Ok(())
+    }
+
+    /// Prepares log files, and sometimes writes a checkpoint and frees files. Returns true if the
+    /// power has failed in the middle of that.
+    pub fn tend(&mut self, network: &RefCell<Network>) -> bool {
+        let Self { path, chance, visits_per_step, open: Some(open), .. } = self else {
+            return false;
+        };
+        let (path, network) = (path.path(), &mut *network.borrow_mut());
+        assert!(!open.archive.is_damaged(), "stored payloads are damaged");
+        open.preparing.step();
+        // A failed write ends the process before its threads do more.
+        if !chance.once_in(*visits_per_step) || network.disk.has_failed() {
+            return false;
+        }
+        let canary = network.canary();
+        canary.iter().for_each(|canary| canary.keep_files(path));
+        let before = Listing::of(path);
+        let saved = chance.happens(network.faults().storage.cut).then(|| Saved::new(&before));
+        let has_written = open.checkpointing.step();
+        assert!(!open.checkpointing.has_failed(), "a checkpoint could not be written");
+        if !has_written {
+            return false;
+        }
+        *visits_per_step += VISITS_PER_CHECKPOINT;
+        // The thread has synced the log files itself.
+        if canary != Some(Canary::CheckpointUnsynced) {
+            network.disk.sync_written();
+        }
+        canary.iter().for_each(|canary| canary.free_files(&open.archive));
+        let change = before.change_to(&Listing::of(path));
+        network.note("checkpoint with freed files", change.freed.len());
+        network.count("checkpoints");
+        network.count_many("files of copied records", change.records.len() as u64);
+        network.count_many("files of payloads freed", change.freed_payloads() as u64);
+        saved.map(|saved| network.count(saved.cut(&change, chance))).is_some()
+    }
+}
