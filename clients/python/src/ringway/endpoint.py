@@ -89,7 +89,8 @@ class Endpoint:
             self._end(error)
         if not was_ready and self.link.greeting:
             self._changed()
-            if self._connection:
+            # An error in the same data, or a timeout, may have ended the wait.
+            if self._connection and not self._connection.greeted.done():
                 self._connection.greeted.set_result(None)
         self.progress.set()
         self.wake()
