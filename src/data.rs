@@ -18,7 +18,7 @@ use crate::output::print_rows;
 use crate::output::{print, print_document};
 use crate::queue::moment::Moment;
 use crate::text::several;
-use crate::units::{Size, Span};
+use crate::units::{Size, Span, count_within};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -68,7 +68,7 @@ enum Verb {
         #[arg(value_name = "DIR")]
         directory: PathBuf,
         /// The new number, 1 to 256
-        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
+        #[arg(long, value_name = "N", value_parser = count_within::<u16>(1..=256))]
         partitions: u16,
     },
 }

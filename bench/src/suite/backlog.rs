@@ -35,7 +35,7 @@ pub(super) fn life(bench: &Bench) -> Result<Figures, Failure> {
     let megabytes = std::env::var("BACKLOG_MB").map_or(Ok(BACKLOG_MB), |it| it.parse());
     let bytes = if bench.is_quick { 4 } else { megabytes.map_err(failed)? } * 1_000_000;
     let batches = bytes / THREADS / (u64::from(BATCH) * PAYLOAD.len() as u64);
-    let Stored { server, folder } = Stored::start(bench, FLAGS)?;
+    let Stored { folder, server } = Stored::start(bench, FLAGS)?;
     let data = folder.data();
     let filled = on_cpu(bench.cpus.client, || fill(&server[0], &data, batches))?;
     let written = written_bytes(server[0].id())?;

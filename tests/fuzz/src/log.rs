@@ -53,7 +53,7 @@ pub fn check(input: &[u8]) {
     let mut before = 0;
     let end = Entries::new(&file, seed, FILE_HEADER_BYTES as u64).complete_turns(|at, header| {
         let at = at as usize;
-        assert!(at >= before.max(FILE_HEADER_BYTES) && at % ALIGNMENT == 0);
+        assert!(at >= before.max(FILE_HEADER_BYTES) && at.is_multiple_of(ALIGNMENT));
         before = at + header.bytes();
     });
     assert_eq!(end as usize, before.max(FILE_HEADER_BYTES));

@@ -143,13 +143,13 @@ fn a_disk_that_fills_up_until_nothing_is_answered() {
         command.args(["--map-root-user", "--mount", "sh", "-c", &line, PROGRAM]);
         Server::start_as(command, &["--shards=1", "--spin=0s", "--data", &format!("{disk}/data")])
     };
-    let server = on_disk_of("160m");
+    let server = on_disk_of("194m");
     let free = |it: &Scrape| it.sum("disk_free_bytes") / f64::from(1 << 20);
-    // Two log files take 128 MiB.
-    let roomy = Scrape::when(&[&server.address], |it| free(it) < 33.0);
+    // Two log files take 128 MiB, and the reserve takes 32 MiB.
+    let roomy = Scrape::when(&[&server.address], |it| free(it) < 35.0);
     Recording::of(&roomy).with(FREE).fires(&[]);
     let other = format!("/proc/{}/root{disk}/other", server.pid());
-    fs::write(other, vec![0; 24 << 20]).expect("there is room");
+    fs::write(other, vec![0; 26 << 20]).expect("there is room");
     let tight = Scrape::when(&[&server.address], |it| free(it) < 9.0);
     Recording::of(&tight).with(FREE).fires(&["RingwayDiskAlmostFull"]);
 
