@@ -66,6 +66,8 @@ pub const LOG_BYTES_PER_CHECKPOINT_BYTE: u64 = 8;
 pub const IDLE_CHECKPOINT_MS: u64 = 5_000;
 /// Bytes that such checkpoints write in a second at most.
 pub const CHECKPOINT_RATE_BYTES: u64 = 2 << 20;
+/// The abstracts from which a checkpoint is made may use this fraction of the memory budget.
+pub const ABSTRACTS_DIVISOR: u64 = 16;
 /// Bytes of payloads that have one checksum. They are read together, and damage takes all of them.
 pub const EXTENT_BYTES: usize = 64 << 10;
 /// The same for scheduled messages, which are read in the order in which they become due.

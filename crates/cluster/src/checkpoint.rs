@@ -6,18 +6,19 @@ use crate::wire::{END, Piece};
 use bytes::Bytes;
 use prost::Message;
 use ringway_protocol::{Level, QueueOptions};
+use ringway_shards::queue::StoreConfig;
 use ringway_shards::queue::partitions::Partitions;
 use ringway_shards::queue::stores::Stores;
-use ringway_shards::queue::{Store, StoreConfig};
 use ringway_shards::storage::StorageError;
+use ringway_shards::storage::abstracts::Abstracts;
 use ringway_shards::storage::archive::Archive;
 use ringway_shards::storage::checkpoint;
 use ringway_shards::storage::entries::Entries;
 use ringway_shards::storage::folder::{Folder, StoredFile, files};
-use ringway_shards::storage::format::{FILE_HEADER_BYTES, FileHeader, FileKind};
+use ringway_shards::storage::format::{FILE_HEADER_BYTES, FileKind};
 use ringway_shards::storage::recovery::{Progress, recover};
 use ringway_shards::storage::replicated::{CLUSTER, MEMBERS};
-use ringway_shards::storage::writer::CheckpointWriter;
+use ringway_shards::storage::writer::{CheckpointWriter, Scratch};
 use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
@@ -96,7 +97,9 @@ pub fn roster_in(directory: &Path) -> Result<Option<Roster>, StorageError> {
 pub struct Plan {
     /// `None` for the first checkpoint of a cluster, which has the queues of a single host.
     pub(crate) before: Option<Arc<Checkpoint>>,
+    /// The entries after it. They are read only if the abstracts are missing.
     pub(crate) entries: Vec<Payload>,
+    pub(crate) abstracts: Option<Vec<Abstracts>>,
     pub(crate) index: u64,
     pub(crate) term: u32,
     pub(crate) roster: Roster,
@@ -111,20 +114,17 @@ impl Plan {
         let owner = (CLUSTER, self.roster.partitions as usize);
         let mut writer = CheckpointWriter::create(archive, owner, (self.index, self.term))?;
         writer.add(MEMBERS, &self.roster.encode_to_vec())?;
-        match &self.before {
-            Some(before) => self.continue_from(before, &mut writer)?,
-            None => self.import(archive, &mut writer)?,
+        match (&self.before, &self.abstracts) {
+            (Some(before), Some(abstracts)) => {
+                let last = vec![self.index; owner.1];
+                writer.add_abstracts((&before.state, self.config()), abstracts, &last)?;
+            }
+            (Some(before), None) => self.continue_from(before, &mut writer)?,
+            (None, _) => self.import(archive, &mut writer)?,
         }
-        let before = archive.checkpoint();
-        let is_settled = |file: &FileHeader| match before.is_continued_by(file) {
-            true => self.is_idle && file.number < self.logs_from,
-            false => true,
-        };
-        writer.copy_forward(archive.copied_bytes_max(), is_settled);
-        if writer.has_more_to_copy() || !self.is_idle {
-            archive.set_may_free(true);
-        }
-        Checkpoint::open(writer.finish(|_| self.index, (self.logs_from, Vec::new()))?)
+        let logs = (self.logs_from, Vec::new());
+        writer.copy_forward(&logs, self.is_idle);
+        Checkpoint::open(writer.finish(|_| self.index, logs)?)
     }
 
     /// Needs the memory of one partition at a time, without its payloads.
@@ -144,21 +144,11 @@ impl Plan {
         };
         let mut buffer = Vec::new();
         for (partition, places) in (0..).zip(places) {
-            let mut store = None;
-            let new = || {
-                let mut store =
-                    Store::new(StoreConfig { partition: partition as u8, ..self.config() });
-                store.keep_outlines();
-                store
-            };
-            before
-                .state
-                .restore(partition, |changes| store.get_or_insert_with(new).apply(changes))?;
+            let mut scratch = Scratch::restore((&before.state, self.config()), partition)?;
             for (entry, range) in places {
-                let changes = entry.read_range(range, &mut buffer)?;
-                store.get_or_insert_with(new).apply(changes).map_err(unfit)?;
+                scratch.apply(entry.read_range(range, &mut buffer)?).map_err(unfit)?;
             }
-            store.iter().try_for_each(|store| writer.add_store(partition, store))?;
+            writer.add_scratch(&scratch)?;
         }
         Ok(())
     }
@@ -170,10 +160,7 @@ impl Plan {
         archive.forget_entries();
         let last = recover(archive, 0, (&mut stores, &Progress::default()))?;
         archive.freeze();
-        // If the last run has crashed, the entries that were read may only be in the page cache.
-        for log in archive.logs() {
-            log.open()?.sync_all().map_err(StorageError::at(&log.stored.path))?;
-        }
+        archive.logs().iter().try_for_each(|log| log.sync())?;
         let mut used = last.into_iter().zip(stores.iter()).filter(|((_, last), _)| *last > 0);
         used.try_for_each(|((partition, _), store)| writer.add_store(partition, store))
     }

@@ -8,6 +8,7 @@ use crate::wire::{END, Piece};
 use bytes::Bytes;
 use prost::Message;
 use ringway_shards::storage::StorageError;
+use ringway_shards::storage::appender::Appender;
 use ringway_shards::storage::archive::Archive;
 use ringway_shards::storage::files::{Fill, Need, Prepared};
 use ringway_shards::storage::format::{
@@ -113,12 +114,16 @@ impl Write {
     /// Replaces `bytes` by those that go to the file.
     pub fn encode(&self, bytes: &mut Vec<u8>) {
         bytes.clear();
-        for (header, content) in &self.entries {
-            let start = begin_entry(bytes);
-            bytes.extend_from_slice(content);
-            end_entry(bytes, start, *header);
-        }
+        self.append_to(bytes);
         seal_entries(bytes, self.file.seed, self.at);
+    }
+
+    fn append_to(&self, out: &mut Vec<u8>) {
+        for (header, content) in &self.entries {
+            let start = begin_entry(out);
+            out.extend_from_slice(content);
+            end_entry(out, start, *header);
+        }
     }
 }
 
@@ -127,14 +132,15 @@ impl Write {
 pub struct Worker {
     archive: Arc<Archive>,
     upkeep: Upkeep,
-    buffer: Vec<u8>,
+    appender: Appender,
     receiving: Option<CheckpointWriter>,
 }
 
 impl Worker {
     /// Creates a worker for a directory.
     pub fn new(archive: Arc<Archive>) -> Self {
-        Self { upkeep: Upkeep::new(archive.clone()), archive, buffer: Vec::new(), receiving: None }
+        let (upkeep, appender) = (Upkeep::new(archive.clone()), Appender::default());
+        Self { archive, upkeep, appender, receiving: None }
     }
 
     /// Does a job, and returns what the node has to know.
@@ -176,15 +182,27 @@ impl Worker {
     }
 
     fn write(&mut self, write: &Write) -> io::Result<()> {
-        write.encode(&mut self.buffer);
-        // Only a write that makes its file longer needs room. It waits, as on a stalled disk.
-        while let Err(error) = write.file.file.write_all_at(&self.buffer, write.at) {
-            if !matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
-                return Err(error);
-            }
-            std::thread::sleep(TICK);
+        let log = &*write.file;
+        if write.at == Prepared::START {
+            self.appender.begin_file(log);
         }
-        write.file.file.sync_data()
+        assert_eq!(write.at, self.appender.at(), "one worker does all writes to a file");
+        write.append_to(self.appender.out());
+        let (bytes, sealed) = self.appender.seal(log, write.at);
+        let mut direct = log.direct.as_ref().filter(|_| sealed.is_aligned());
+        let blocks = &bytes[sealed.blocks];
+        while let Err(error) = direct.unwrap_or(&log.file).write_all_at(blocks, sealed.offset) {
+            match error.kind() {
+                // The file system may need larger blocks for direct writes.
+                ErrorKind::InvalidInput if direct.take().is_some() => {}
+                // Only a write that makes its file longer needs room. It waits, as on a stalled
+                // disk.
+                ErrorKind::StorageFull | ErrorKind::QuotaExceeded => std::thread::sleep(TICK),
+                _ => return Err(error),
+            }
+        }
+        self.appender.reuse(bytes);
+        log.file.sync_data()
     }
 
     fn receive(

@@ -218,6 +218,17 @@ pub trait Disk {
     /// `syncs` is true, these bytes then survive a power failure.
     fn write_file(&mut self, file: &Arc<File>, at: u64, bytes: (Vec<u8>, usize), syncs: bool);
 
+    /// Like a [`Disk::write_file`] that syncs, for whole blocks in aligned memory. The second file
+    /// is the first one, opened to bypass the page cache.
+    fn write_blocks(
+        &mut self,
+        (file, _): (&Arc<File>, &Arc<File>),
+        at: u64,
+        bytes: (Vec<u8>, usize),
+    ) {
+        self.write_file(file, at, bytes, true);
+    }
+
     /// Lets everything survive a power failure that was written to a file before.
     fn sync_file(&mut self, file: &Arc<File>);
 
@@ -228,6 +239,11 @@ pub trait Disk {
     /// this slot, and the number of bytes read, which can be too small. A slot has one read at a
     /// time.
     fn read_file(&mut self, slot: u32, from: (&Arc<File>, u64), into: (Vec<u8>, Range<usize>));
+
+    /// Returns true if [`Disk::read_file`] accepts files that bypass the page cache.
+    fn reads_directly(&self) -> bool {
+        false
+    }
 
     /// Returns the buffer of the read in a slot, which must have completed.
     fn take_back_read(&mut self, slot: u32) -> Vec<u8>;

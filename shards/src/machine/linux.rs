@@ -4,11 +4,11 @@
 //! buffers, bytes being sent, the alarm's time) until the terminal completion of the operation.
 //! When it is dropped, it first cancels all operations and waits for them.
 
+mod disk;
+
 use std::collections::VecDeque;
-use std::fs::File;
 use std::mem::ManuallyDrop;
 use std::net::{Shutdown, SocketAddr};
-use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd, FromRawFd, IntoRawFd, OwnedFd, RawFd};
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,11 +19,12 @@ use io_uring::{opcode, squeue};
 use socket2::SockRef;
 use thiserror::Error;
 
+use self::disk::DiskWork;
 use super::buffer_rings::{BufferGroup, buffer_of, group};
 use super::clock;
 use super::doorbell::Doorbell;
 use super::interface::{
-    BufferId, BufferSize, Completion, Disk, Outgoing, PeerEnd, Purpose, Token, World,
+    BufferId, BufferSize, Completion, Outgoing, PeerEnd, Purpose, Token, World,
 };
 use super::listeners::Listener;
 use super::memory_use::MemoryUse;
@@ -444,11 +445,11 @@ impl LinuxWorld {
                 Some(Completion { token, result, more, buffer: None })
             }
             Purpose::Disk => {
-                self.disk.completed();
+                let result = self.disk.completed(result);
                 Some(Completion { token, result, more, buffer: None })
             }
             Purpose::Read => {
-                self.disk.reads[token.slot() as usize].0 = None;
+                self.disk.read_completed(token.slot());
                 Some(Completion { token, result, more, buffer: None })
             }
             Purpose::Cancel | Purpose::Close => {
@@ -729,92 +730,6 @@ impl Place {
         assert!(!self.slices.is_empty(), "a send of nothing would never complete as sent");
         self.header.msg_iov = self.slices.as_mut_ptr();
         self.header.msg_iovlen = self.slices.len();
-    }
-}
-
-/// Writes to the log file of a shard, and syncs it: one operation at a time.
-///
-/// The kernel reads the bytes until the operation has completed, so they stay here meanwhile.
-impl LinuxWorld {
-    fn begin(&mut self, file: &Arc<File>, entry: squeue::Entry) {
-        assert!(self.disk.file.replace(file.clone()).is_none(), "one disk operation at a time");
-        // Such an operation always waits for the disk, so the kernel need not try first whether it
-        // can complete at once. It uses a thread of its own.
-        let entry = entry.flags(squeue::Flags::ASYNC).user_data(token());
-        // SAFETY: `disk` keeps the file and the bytes until `completed`.
-        unsafe { self.push(&entry) };
-    }
-}
-
-/// The operation in flight, or the bytes of the last one.
-#[derive(Debug, Default)]
-struct DiskWork {
-    /// `Some` while the operation is in flight. Keeps the file open.
-    file: Option<Arc<File>>,
-    bytes: Vec<u8>,
-    /// The same for the read in each slot.
-    reads: Vec<(Option<Arc<File>>, Vec<u8>)>,
-}
-
-impl DiskWork {
-    /// Notes the completion: the kernel does not use the bytes any more.
-    pub fn completed(&mut self) {
-        assert!(self.file.take().is_some(), "a completion matches the operation in flight");
-    }
-}
-
-/// The token of all disk operations.
-fn token() -> u64 {
-    Token::new(Purpose::Disk, 0, 0).0
-}
-
-impl Disk for LinuxWorld {
-    fn write_file(&mut self, file: &Arc<File>, at: u64, bytes: (Vec<u8>, usize), syncs: bool) {
-        let (bytes, written) = bytes;
-        let rest = &bytes[written..];
-        // A longer write completes partially.
-        let length = u32::try_from(rest.len()).unwrap_or(u32::MAX);
-        let flags = if syncs { libc::RWF_DSYNC } else { 0 };
-        let entry = opcode::Write::new(types::Fd(file.as_raw_fd()), rest.as_ptr(), length);
-        let entry = entry.offset(at).rw_flags(flags).build();
-        // Moving the vector does not move its bytes.
-        self.disk.bytes = bytes;
-        self.begin(file, entry);
-    }
-
-    fn sync_file(&mut self, file: &Arc<File>) {
-        let entry = opcode::Fsync::new(types::Fd(file.as_raw_fd()));
-        self.begin(file, entry.flags(types::FsyncFlags::DATASYNC).build());
-    }
-
-    fn take_back_written(&mut self) -> Vec<u8> {
-        assert!(self.disk.file.is_none(), "taken back when the write has completed");
-        std::mem::take(&mut self.disk.bytes)
-    }
-
-    fn read_file(
-        &mut self,
-        slot: u32,
-        (file, at): (&Arc<File>, u64),
-        into: (Vec<u8>, Range<usize>),
-    ) {
-        let reads = &mut self.disk.reads;
-        reads.resize_with(reads.len().max(slot as usize + 1), Default::default);
-        let read = &mut reads[slot as usize];
-        assert!(read.0.replace(file.clone()).is_none(), "one read at a time in a slot");
-        read.1 = into.0;
-        let part = &mut read.1[into.1];
-        let entry =
-            opcode::Read::new(types::Fd(file.as_raw_fd()), part.as_mut_ptr(), part.len() as u32);
-        let entry = entry.offset(at).build().user_data(Token::new(Purpose::Read, slot, 0).0);
-        // SAFETY: `disk` keeps the file and the buffer, and leaves them alone until the completion.
-        unsafe { self.push(&entry) };
-    }
-
-    fn take_back_read(&mut self, slot: u32) -> Vec<u8> {
-        let (file, buffer) = &mut self.disk.reads[slot as usize];
-        assert!(file.is_none(), "taken back when the read has completed");
-        std::mem::take(buffer)
     }
 }
 

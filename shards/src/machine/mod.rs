@@ -25,6 +25,7 @@ pub mod probe;
 pub mod ring;
 mod slices;
 pub mod wheel;
+mod writer;
 
 #[cfg(test)]
 mod alone;

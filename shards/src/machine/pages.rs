@@ -13,6 +13,17 @@ pub fn page_bytes() -> usize {
     usize::try_from(bytes).expect("every system has pages")
 }
 
+/// Bytes of a huge page, if pages have 4 KiB.
+pub const HUGE_BYTES: usize = 2 << 20;
+
+/// Asks for huge pages for memory that has not been used yet. The kernel may refuse.
+pub fn prefer_huge(memory: &mut [u8]) {
+    let start = memory.as_mut_ptr() as usize;
+    let pages = whole_pages(start, start + memory.len(), page_bytes());
+    // SAFETY: this changes no byte, and the pages are in the slice.
+    unsafe { libc::madvise(pages.start as *mut libc::c_void, pages.len(), libc::MADV_HUGEPAGE) };
+}
+
 /// Returns the addresses of the whole pages within `start..end`; empty if there are none.
 pub fn whole_pages(start: usize, end: usize, page_bytes: usize) -> Range<usize> {
     let first = start.next_multiple_of(page_bytes);

@@ -9,7 +9,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use ringway_protocol::Level;
 
 use super::{PlaneConfig, StartError};
-use crate::limits::MEMORY_PERCENT_MAX;
+use crate::limits::{ABSTRACTS_DIVISOR, MEMORY_PERCENT_MAX};
 use crate::machine::linux::LinuxSocket;
 use crate::machine::{clock, memory_use};
 use crate::queue::StoreConfig;
@@ -132,6 +132,7 @@ pub fn open_archive(
     config: &PlaneConfig,
 ) -> Result<Arc<Archive>, StorageError> {
     let archive = Archive::open(Arc::new(folder), sizes)?;
+    archive.limit_abstracts((config.memory_budget() / ABSTRACTS_DIVISOR) as usize);
     let path = archive.folder().path();
     if is_memory(path) {
         log::warn!("{} is in memory, so a restart of the host loses all queues", path.display());

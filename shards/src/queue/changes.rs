@@ -143,12 +143,15 @@ changes! {
     /// An instance of the workflow was deleted.
     37 InstanceGone { queue: u32, id: &'a str }
     /// Like `Held`, without the records: see [`payloads`]. This change and the next two occur only
-    /// in checkpoints, and are never sent to other hosts.
+    /// in checkpoints and abstracts, and are never sent to other hosts.
     38 Outlined { queue: QueueId, sequence: u64, rows: &'a [u8] }
     /// Like `Chunk`, without the bytes.
     39 OutlinedChunk { queue: u32, blob: BlobId, offset: u64, total: u64, length: u32 }
     /// The payload of a part that the instance has already is stored under this hash.
     40 OutlinedPart { queue: QueueId, id: &'a str, part: u64, hash: u64, length: u32 }
+    /// The deduplication ids of messages that were just outlined, in otherwise empty records. This
+    /// change occurs only in abstracts, and is never stored.
+    41 Identified { queue: u32, sequence: u64, count: u32, records: &'a [u8] }
 }
 
 impl<'a> Change<'a> {
@@ -305,6 +308,7 @@ impl Change<'_> {
             | Change::Spread { queue, .. }
             | Change::Continued { queue, .. }
             | Change::Held { queue, .. }
+            | Change::Identified { queue, .. }
             | Change::Remembered { queue, .. }
             | Change::Forgot { queue, .. }
             | Change::Workflow { queue, .. }

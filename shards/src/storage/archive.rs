@@ -8,12 +8,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ringway_protocol::{BlobId, Rejection};
 
 use super::StorageError;
+use super::abstracts::Abstracts;
 use super::checkpoint::{Checkpoint, offset_in};
 use super::entries::Entries;
 use super::extent::{DataFile, Extent};
@@ -25,8 +26,8 @@ use super::format::{ALL, FileHeader, FileKind, OUTLINED_VERSION, PARTITIONS_MAX}
 use super::places::Places;
 use super::replicated::CLUSTER;
 use super::room::check_memory;
-use crate::queue::Payloads;
 use crate::queue::cache::Key;
+use crate::queue::{Payload, Payloads};
 
 /// Maximum number of log files that are kept for reuse: as many as one checkpoint replaces.
 const SPARE_FILES_MAX: usize = 5;
@@ -48,6 +49,7 @@ struct Index {
     /// The last entry that was added.
     last: u64,
     payloads: Payloads,
+    abstracts: Abstracts,
     /// The blobs that consumers may still download although the log has ended them.
     pinned: BTreeSet<u64>,
 }
@@ -74,6 +76,11 @@ pub struct Archive {
     records: AtomicU64,
     /// The bytes that the directory may have if its file system is memory.
     memory_bytes: AtomicU64,
+    /// The memory of all abstracts, and its limit.
+    abstract_bytes: AtomicUsize,
+    abstract_bytes_max: AtomicUsize,
+    /// Whether they have exceeded it since the last freeze. No further ones are made then.
+    skips_abstracts: AtomicBool,
     is_full: AtomicBool,
     may_free: AtomicBool,
     has_copies: AtomicBool,
@@ -107,6 +114,9 @@ impl Archive {
             files: Mutex::new(Files { all, ..Files::default() }),
             records: AtomicU64::new(records.unwrap_or(0)),
             memory_bytes: AtomicU64::new(u64::MAX),
+            abstract_bytes: AtomicUsize::new(0),
+            abstract_bytes_max: AtomicUsize::new(sizes.checkpoint_bytes as usize / 4),
+            skips_abstracts: AtomicBool::new(false),
             is_full: AtomicBool::new(false),
             may_free: AtomicBool::new(false),
             has_copies: AtomicBool::new(false),
@@ -198,18 +208,56 @@ impl Archive {
         changes: &[u8],
         (file, offset): (&Arc<DataFile>, u64),
     ) -> Result<(), Rejection> {
-        let Index { base, recent, last, payloads, .. } = &mut *self.index(partition.into());
+        let Index { base, recent, last, payloads, abstracts, .. } =
+            &mut *self.index(partition.into());
         if entry <= base.0 {
             return Ok(());
         }
         *last = entry;
-        let ends_payloads = payloads.find(changes, |payload| {
+        let place = |payload: Payload<'_>| {
             recent.add(payload, (file, offset + offset_in(changes, payload.bytes)));
+        };
+        let ends_payloads = self.change_abstracts(abstracts, |abstracts| {
+            if self.skips_abstracts.load(Relaxed) {
+                *abstracts = Abstracts::after(entry);
+                return payloads.find(changes, place);
+            }
+            abstracts.add(entry, |out| payloads.outline(changes, out, place))
         })?;
         if ends_payloads && !self.may_free() {
             self.may_free.store(true, Relaxed);
         }
         Ok(())
+    }
+
+    /// Counts the memory that `change` adds to abstracts or frees.
+    fn change_abstracts<T>(
+        &self,
+        abstracts: &mut Abstracts,
+        change: impl FnOnce(&mut Abstracts) -> T,
+    ) -> T {
+        let (before, outcome) = (abstracts.bytes(), change(abstracts));
+        let added = abstracts.bytes().wrapping_sub(before);
+        if added != 0 {
+            let all = self.abstract_bytes.fetch_add(added, Relaxed).wrapping_add(added);
+            self.skips_abstracts.fetch_or(all > self.abstract_bytes_max.load(Relaxed), Relaxed);
+        }
+        outcome
+    }
+
+    /// Returns the abstracts of each partition, unless some after a checkpoint are missing.
+    pub fn abstracts_after(&self, checkpoint: &Checkpoint) -> Option<Vec<Abstracts>> {
+        let of = |partition: usize| {
+            let shared =
+                self.change_abstracts(&mut self.index(partition).abstracts, Abstracts::share);
+            shared.continues(checkpoint.last(partition as u16)).then_some(shared)
+        };
+        (0..PARTITIONS_MAX).map(of).collect()
+    }
+
+    /// Lowers the bytes of memory that abstracts may have.
+    pub fn limit_abstracts(&self, bytes: usize) {
+        self.abstract_bytes_max.fetch_min(bytes, Relaxed);
     }
 
     /// Returns the extent with a position of a key, or `None` if its entry was not added yet.
@@ -233,6 +281,7 @@ impl Archive {
 
     /// Lets a checkpoint use the places so far. Returns the last entry of each partition.
     pub fn freeze(&self) -> Vec<u64> {
+        self.skips_abstracts.store(false, Relaxed);
         let freeze = |mut index: MutexGuard<'_, Index>| {
             if !index.recent.is_empty() {
                 let level = (index.last, Arc::new(std::mem::take(&mut index.recent)));
@@ -289,6 +338,10 @@ impl Archive {
             if is_all {
                 (index.last, index.payloads) = (included, Payloads::after(queues));
             }
+            self.change_abstracts(&mut index.abstracts, |abstracts| match is_all {
+                true => *abstracts = Abstracts::after(included),
+                false => abstracts.forget_up_to(included),
+            });
             drop(index);
             drop((old, base, recent));
         }

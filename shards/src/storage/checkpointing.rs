@@ -2,7 +2,8 @@
 //!
 //! This runs on a separate thread, so no shard waits. The last checkpoint and the entries after it
 //! are applied to a scratch store, one partition after the other. The store keeps no payloads, and
-//! writes its state as changes.
+//! writes its state as changes. The entries are read from the log files only if their
+//! [abstracts](super::abstracts) did not fit into memory.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -15,10 +16,10 @@ use super::checkpoint::Checkpoint;
 use super::entries::Entries;
 use super::extent::DataFile;
 use super::files::{Prepared, Shared};
-use super::format::{ALL, ENTRY_HEADER_BYTES, FileHeader};
+use super::format::{ALL, ENTRY_HEADER_BYTES};
 use super::upkeep::{STEP, Upkeep};
-use super::writer::CheckpointWriter;
-use crate::queue::{Store, StoreConfig};
+use super::writer::{CheckpointWriter, Scratch};
+use crate::queue::StoreConfig;
 
 /// Steps after a failure before the next attempt.
 const RETRY_STEPS: u64 = 4;
@@ -55,9 +56,7 @@ impl Checkpointing {
         store: StoreConfig,
     ) -> Result<(), StorageError> {
         let logs = archive.logs();
-        for log in &logs {
-            log.open()?.sync_all().map_err(StorageError::at(&log.stored.path))?;
-        }
+        logs.iter().try_for_each(|log| log.sync())?;
         Self::new(archive.clone(), Arc::default(), store).write(&logs, false)
     }
 
@@ -114,53 +113,53 @@ impl Checkpointing {
         let is_open = |log: &&Arc<DataFile>| !closed.iter().any(|it| Arc::ptr_eq(it, log));
         let open_logs: Vec<u64> =
             logs.iter().filter(is_open).map(|it| it.stored.header.number).collect();
+        // A checkpoint must not refer to bytes that a power failure can take.
+        logs.iter().filter(is_open).try_for_each(|log| log.sync())?;
         let partitions = archive.folder().partitions();
-        let (mut entries, mut files, mut resumed) =
-            (vec![Vec::new(); partitions], Vec::new(), BTreeMap::new());
-        for (index, log) in (0..).zip(&logs) {
-            let (file, number) = (log.open()?, log.stored.header.number);
-            let from = self.resumed.get(&number).copied().unwrap_or(Prepared::START);
-            let next = list((index, log, &file), from, (&before, &last), &mut entries)?;
-            // A checkpoint must not refer to bytes that a power failure can take.
-            if open_logs.contains(&number) {
-                file.sync_data().map_err(StorageError::at(&log.stored.path))?;
-                resumed.insert(number, next);
-            }
-            files.push(file);
-        }
         let number =
             before.file().filter(|_| before.is_outlined()).map_or(0, |it| it.stored.header.number);
         let mut writer = CheckpointWriter::create(archive, (ALL, partitions), (number + 1, 1))?;
-        for (partition, entries) in (0..).zip(entries) {
-            let (included, last) = (before.last(partition), last[usize::from(partition)]);
-            if entries.len() as u64 != last - included {
+        let last = &last[..partitions];
+        let mut resumed = BTreeMap::new();
+        match archive.abstracts_after(&before) {
+            Some(abstracts) => writer.add_abstracts((&before, self.store), &abstracts, last)?,
+            None => resumed = self.add_entries(&mut writer, &logs, (&before, last))?,
+        }
+        let logs = (logs_from, open_logs);
+        writer.copy_forward(&logs, is_idle);
+        resumed.retain(|number, _| logs.1.contains(number));
+        writer.finish(|partition| last[usize::from(partition)], logs)?;
+        self.resumed = resumed;
+        Ok(())
+    }
+
+    /// Adds the state after the entries of the logs up to `last`. Returns for each log where its
+    /// first later entry may begin.
+    fn add_entries(
+        &self,
+        writer: &mut CheckpointWriter,
+        logs: &[Arc<DataFile>],
+        (before, last): (&Checkpoint, &[u64]),
+    ) -> Result<BTreeMap<u64, u64>, StorageError> {
+        let (mut entries, mut files, mut resumed) =
+            (vec![Vec::new(); last.len()], Vec::new(), BTreeMap::new());
+        for (index, log) in (0..).zip(logs) {
+            let (file, number) = (log.open()?, log.stored.header.number);
+            let from = self.resumed.get(&number).copied().unwrap_or(Prepared::START);
+            resumed.insert(number, list((index, log, &file), from, (before, last), &mut entries)?);
+            files.push(file);
+        }
+        for ((partition, entries), last) in (0..).zip(entries).zip(last) {
+            if entries.len() as u64 != last - before.last(partition) {
                 let what =
                     format!("entries of partition {partition} up to {last} are not valid any more");
                 return Err(logs[0].damaged(Prepared::START, what));
             }
-            let mut store = Store::new(StoreConfig { partition: partition as u8, ..self.store });
-            store.keep_outlines();
-            let mut is_used = entries.iter().any(|(.., length)| *length > 0);
-            before.restore(partition, |changes| {
-                is_used = true;
-                store.apply(changes)
-            })?;
-            replay((&logs, &files), &entries, &mut store)?;
-            if is_used {
-                writer.add_store(partition, &store)?;
-            }
+            let mut scratch = Scratch::restore((before, self.store), partition)?;
+            replay((logs, &files), &entries, &mut scratch)?;
+            writer.add_scratch(&scratch)?;
         }
-        let is_settled = |file: &FileHeader| match before.is_continued_by(file) {
-            true => is_idle && !open_logs.contains(&file.number),
-            false => true,
-        };
-        writer.copy_forward(archive.copied_bytes_max(), is_settled);
-        if writer.has_more_to_copy() || !is_idle {
-            archive.set_may_free(true);
-        }
-        writer.finish(|partition| last[usize::from(partition)], (logs_from, open_logs))?;
-        self.resumed = resumed;
-        Ok(())
+        Ok(resumed)
     }
 }
 
@@ -190,7 +189,7 @@ fn list(
 fn replay(
     (logs, files): (&[Arc<DataFile>], &[Arc<File>]),
     mut entries: &[Entry],
-    store: &mut Store,
+    store: &mut Scratch,
 ) -> Result<(), StorageError> {
     let mut buffer = Vec::new();
     while let Some((log, start, length)) = entries.first().copied() {

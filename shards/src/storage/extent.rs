@@ -2,8 +2,9 @@
 
 use std::fs::File;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use ringway_protocol::record::record_bytes;
@@ -28,6 +29,9 @@ pub struct DataFile {
     length: AtomicU64,
     /// A backlog can have more files than a process may open, so only users keep it open.
     open: Mutex<Weak<File>>,
+    direct: Mutex<Weak<File>>,
+    /// Whether this run has written to it through the page cache.
+    is_cached: AtomicBool,
 }
 
 impl DataFile {
@@ -37,6 +41,8 @@ impl DataFile {
             length: stored.bytes.into(),
             stored,
             open: Mutex::new(open.map(Arc::downgrade).unwrap_or_default()),
+            direct: Mutex::default(),
+            is_cached: AtomicBool::new(false),
         })
     }
 
@@ -53,6 +59,33 @@ impl DataFile {
         let file = Arc::new(File::open(path).map_err(StorageError::at(path))?);
         *open = Arc::downgrade(&file);
         Ok(file)
+    }
+
+    /// Like [`DataFile::open`], for reads that bypass the page cache. Returns `None` if the file
+    /// system does not allow them.
+    pub(super) fn open_direct(&self) -> Option<Arc<File>> {
+        let mut open = self.direct.lock().unwrap_or_else(PoisonError::into_inner);
+        let file = open.upgrade().or_else(|| open_direct(&self.stored.path, false))?;
+        *open = Arc::downgrade(&file);
+        Some(file)
+    }
+
+    /// Returns true if the page cache probably has the file.
+    pub(super) fn is_cached(&self) -> bool {
+        self.is_cached.load(Relaxed)
+    }
+
+    pub(super) fn note_cached(&self) {
+        self.is_cached.store(true, Relaxed);
+    }
+
+    /// Makes everything durable that can be read from the file. After a crash, or before a log has
+    /// synced its last write, some of it is only in the page cache.
+    ///
+    /// # Errors
+    /// See [`StorageError`].
+    pub fn sync(&self) -> Result<(), StorageError> {
+        self.open()?.sync_data().map_err(StorageError::at(&self.stored.path))
     }
 
     /// Returns the bytes of the file.
@@ -75,6 +108,12 @@ impl DataFile {
     }
 }
 
+/// Opens a file so that reads or writes bypass the page cache, if its file system allows that.
+pub(super) fn open_direct(path: &Path, writes: bool) -> Option<Arc<File>> {
+    let mut options = File::options();
+    options.read(!writes).write(writes).custom_flags(libc::O_DIRECT).open(path).ok().map(Arc::new)
+}
+
 /// Consecutive positions of a [`Key`] in one file, with one checksum. The payloads of different
 /// changes are *fragments* with gaps between them.
 #[derive(Clone, Debug)]
@@ -91,7 +130,8 @@ pub struct Extent {
     pub file: Arc<DataFile>,
     /// See `file`.
     pub offset: u64,
-    gaps: Option<Box<Gaps>>,
+    /// The checkpoints that need the extent share them.
+    gaps: Option<Arc<Gaps>>,
 }
 
 /// The fragments of an extent that has several.
@@ -133,12 +173,12 @@ impl Extent {
         }
         let end = at + bytes.len() as u64;
         if at > last.end {
-            let gaps = self.gaps.get_or_insert_default();
+            let gaps = Arc::make_mut(self.gaps.get_or_insert_default());
             varint::write(&mut gaps.encoded, last.end - last.start);
             varint::write(&mut gaps.encoded, at - last.end);
             (gaps.count, gaps.last) = (count + 1, at..end);
         } else if let Some(gaps) = &mut self.gaps {
-            gaps.last.end = end;
+            Arc::make_mut(gaps).last.end = end;
         }
         self.checksum = crc32c::crc32c_append(self.checksum, bytes);
         self.count += run.count;
@@ -245,7 +285,7 @@ impl Extent {
         }
         let encoded = encoded[..encoded.len() - rest.len()].to_vec();
         let gaps =
-            (gaps > 0).then(|| Box::new(Gaps { encoded, count: gaps as u32, last: at..at + left }));
+            (gaps > 0).then(|| Arc::new(Gaps { encoded, count: gaps as u32, last: at..at + left }));
         let checksum = u32::from_le_bytes(rest.split_off(..4)?.try_into().ok()?);
         Some(Self { first, count, bytes, checksum, file, offset, gaps })
     }

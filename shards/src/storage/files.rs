@@ -19,7 +19,7 @@ use super::StorageError;
 use super::archive::Archive;
 use super::checkpointing::Checkpointing;
 use super::entries::Entries;
-use super::extent::DataFile;
+use super::extent::{DataFile, open_direct};
 use super::folder::{StoredFile, file_name, publish, unfinished};
 use super::format::{FILE_HEADER_BYTES, FileHeader, FileKind};
 use super::upkeep::STEP;
@@ -128,10 +128,7 @@ pub fn open_files(
     for unused in closed.extract_if(.., |file| is_unused(file)) {
         archive.delete_unused(&unused)?;
     }
-    // If the last run has crashed, the entries that were read may only be in the page cache.
-    for log in &closed {
-        log.open()?.sync_all().map_err(StorageError::at(&log.stored.path))?;
-    }
+    closed.iter().try_for_each(|log| log.sync())?;
     archive.set_may_free(true);
     let shared = Arc::new(Shared { closed: Mutex::new(closed), ..Shared::default() });
     let (asks, asked) = channel();
@@ -309,6 +306,8 @@ impl Fill {
 pub struct Prepared {
     /// The open file.
     pub file: Arc<File>,
+    /// The same for writes that bypass the page cache, if the file system allows them.
+    pub direct: Option<Arc<File>>,
     /// Its name, header and length.
     pub data: Arc<DataFile>,
     /// The seed of the checksums of its entries.
@@ -343,7 +342,8 @@ impl Prepared {
         let file = Arc::new(created.map_err(StorageError::at(&new))?);
         publish(folder, &name)?;
         let stored = StoredFile { path: folder.join(name), header, bytes };
-        Ok(Self { data: DataFile::new(stored, Some(&file)), file, seed: header.seed() })
+        let direct = open_direct(&stored.path, true);
+        Ok(Self { data: DataFile::new(stored, Some(&file)), file, direct, seed: header.seed() })
     }
 }
 

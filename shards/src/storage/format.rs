@@ -247,7 +247,7 @@ pub fn end_entry(out: &mut Vec<u8>, start: usize, header: EntryHeader) {
     out.u32s([0, made_us]);
     out.copy_within(end.., start + 4);
     out.truncate(end);
-    out.resize(end.next_multiple_of(ALIGNMENT), 0);
+    out.resize(start + (end - start).next_multiple_of(ALIGNMENT), 0);
 }
 
 /// Completes the headers of all entries in `entries`, for a file with this seed, of which `synced`

@@ -2,6 +2,9 @@
 //!
 //! A load reads its extents in windows of about a segment, verifies each extent, and appends the
 //! wanted bytes to the memory of the load. Nothing else waits for it.
+//!
+//! Long reads bypass the page cache: their bytes are rarely needed twice. So does the second
+//! attempt after a wrong checksum, which would otherwise get the same bytes from the cache.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -10,6 +13,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::StorageError;
+use super::appender::BLOCK_BYTES;
 use super::archive::Archive;
 use super::extent::{DataFile, Extent, is_near};
 use crate::limits::{LOADS_MAX, READS_PER_LOAD_MAX, SEGMENT_BYTES};
@@ -27,6 +31,8 @@ const FAILED_NS: u64 = 1_000_000_000;
 const ATTEMPTS: u32 = 3;
 /// The number of files that stay open between loads.
 const OPEN_FILES: usize = 2;
+/// Reads of at least so many bytes bypass the page cache.
+const DIRECT_FROM_BYTES: usize = 256 << 10;
 
 /// One read of a window.
 #[derive(Debug)]
@@ -36,6 +42,21 @@ struct Read {
     /// The bytes that have arrived, and the buffer unless the disk has it.
     done: usize,
     buffer: Vec<u8>,
+    /// Where the span begins in the buffer. The blocks around it have room there too.
+    start: usize,
+    /// Whether the read under way bypasses the page cache.
+    is_direct: bool,
+}
+
+impl Read {
+    fn length(&self) -> usize {
+        (self.span.end - self.span.start) as usize
+    }
+
+    /// Returns the bytes between the beginning of the first block and the span.
+    fn lead(&self) -> usize {
+        self.span.start as usize % BLOCK_BYTES
+    }
 }
 
 /// A load in progress.
@@ -143,17 +164,20 @@ impl Loader {
         let index = loading.slots[place].take().expect("the slot has a read");
         let read = &mut loading.reads[index];
         read.buffer = disk.take_back_read(slot);
-        let length = (read.span.end - read.span.start) as usize;
+        let length = read.length();
         match usize::try_from(result) {
+            Ok(bytes) if read.is_direct && bytes >= read.lead() + length => {}
+            // The file system may need larger blocks. A failure of the disk will be repeated.
+            _ if read.is_direct => loading.begin_read((index, slot), false, disk, &mut self.open),
             Err(_) => {
                 let error = std::io::Error::from_raw_os_error(-result);
                 loading.error = Some(StorageError::at(&read.data.stored.path)(error));
             }
             // The file is shorter than it was.
-            Ok(0) => read.buffer[read.done..length].fill(0),
+            Ok(0) => read.buffer[read.start..][read.done..length].fill(0),
             Ok(bytes) if read.done + bytes < length => {
                 read.done += bytes;
-                loading.begin_read((index, slot), disk, &mut self.open);
+                loading.begin_read((index, slot), false, disk, &mut self.open);
             }
             Ok(_) => {}
         }
@@ -205,7 +229,10 @@ impl Loader {
                 if loading.reads[index].buffer.is_empty() {
                     loading.reads[index].buffer = buffers.pop().unwrap_or_default();
                 }
-                loading.begin_read((index, slot), disk, open);
+                let read = &loading.reads[index];
+                let is_long = read.length() >= DIRECT_FROM_BYTES && !read.data.is_cached();
+                let is_direct = (is_long || loading.attempts > 0) && disk.reads_directly();
+                loading.begin_read((index, slot), is_direct, disk, open);
             }
             if loading.slots.iter().any(Option::is_some) {
                 return false;
@@ -297,7 +324,8 @@ impl Loading {
                     _ => {
                         bytes += fragment.end - fragment.start;
                         let (data, buffer) = (extent.file.clone(), Vec::new());
-                        self.reads.push(Read { data, span: fragment, done: 0, buffer });
+                        let (span, done, start, is_direct) = (fragment, 0, 0, false);
+                        self.reads.push(Read { data, span, done, buffer, start, is_direct });
                     }
                 }
             }
@@ -311,21 +339,30 @@ impl Loading {
     fn begin_read(
         &mut self,
         (index, slot): (usize, u32),
+        is_direct: bool,
         disk: &mut impl Disk,
         open: &mut VecDeque<Arc<File>>,
     ) {
-        let Read { data, span, done, buffer } = &mut self.reads[index];
-        let file = match data.open() {
+        let read = &mut self.reads[index];
+        let direct = is_direct.then(|| read.data.open_direct()).flatten();
+        read.is_direct = direct.is_some();
+        let file = match direct.map_or_else(|| read.data.open(), Ok) {
             Ok(file) => file,
             Err(error) => return self.error = Some(error),
         };
-        let length = (span.end - span.start) as usize;
-        buffer.resize(buffer.len().max(length), 0);
-        disk.read_file(
-            slot,
-            (&file, span.start + *done as u64),
-            (std::mem::take(buffer), *done..length),
-        );
+        let (lead, length, mut buffer) =
+            (read.lead(), read.length(), std::mem::take(&mut read.buffer));
+        let blocks = (lead + length).next_multiple_of(BLOCK_BYTES);
+        buffer.resize(buffer.len().max(blocks + BLOCK_BYTES), 0);
+        let first = buffer.as_ptr().align_offset(BLOCK_BYTES);
+        read.start = first + lead;
+        let (at, into) = match read.is_direct {
+            true => (read.span.start - lead as u64, first..first + blocks),
+            false => {
+                (read.span.start + read.done as u64, read.start + read.done..read.start + length)
+            }
+        };
+        disk.read_file(slot, (&file, at), (buffer, into));
         self.slots[slot as usize % READS_PER_LOAD_MAX] = Some(index);
         if !open.iter().any(|it| Arc::ptr_eq(it, &file)) {
             open.push_front(file);
@@ -346,8 +383,8 @@ impl Loading {
                         && fragment.end <= it.span.end
                 };
                 reads = &reads[reads.iter().position(has).expect("each fragment is read")..];
-                let start = reads[0].span.start;
-                &reads[0].buffer[(fragment.start - start) as usize..(fragment.end - start) as usize]
+                let (start, bytes) = (reads[0].span.start, &reads[0].buffer[reads[0].start..]);
+                &bytes[(fragment.start - start) as usize..(fragment.end - start) as usize]
             });
             let mut bytes = fragments.next().expect("an extent has a fragment");
             if bytes.len() < extent.bytes as usize {

@@ -6,17 +6,16 @@
 
 use std::sync::Arc;
 
+use super::appender::{Appender, Sealed};
 use super::archive::Archive;
 use super::files::{Prepared, ShardFiles};
-use super::format::{ENTRY_HEADER_BYTES, EntryHeader, begin_entry, end_entry, seal_entries};
+use super::format::{ENTRY_HEADER_BYTES, EntryHeader, begin_entry, end_entry};
 use crate::limits::{LOG_BEHIND_BYTES_MAX, LOG_SYNC_NS};
 use crate::queue::stores::Stores;
 use crate::world::Disk;
 
 /// Nanoseconds between two checks whether the next file is ready.
 const RETRY_NS: u64 = 1_000_000;
-/// Maximum capacity in bytes of a write buffer that is reused. A shard keeps two such buffers.
-const KEPT_BYTES_MAX: usize = 8 << 20;
 
 /// The indices of a partition's entries.
 #[derive(Clone, Copy, Debug)]
@@ -65,8 +64,6 @@ struct Batch {
 pub struct Log {
     files: ShardFiles,
     file: Prepared,
-    /// Where the next write begins.
-    at: u64,
     /// The offset up to which the file is synced.
     synced: u64,
     /// How often the file was synced.
@@ -75,18 +72,17 @@ pub struct Log {
     sequences: Vec<Sequence>,
     /// The position up to which changes were gathered.
     position: u64,
-    gathered: Vec<u8>,
-    /// The buffer of the last write, which is reused for the changes that arrive during the next
-    /// write.
-    spare: Vec<u8>,
+    appender: Appender,
     /// When changes were last gathered: see [`EntryHeader::made_us`].
     made_us: u32,
     next: Option<Batch>,
     step: Step,
     under_way: Option<Batch>,
-    /// The length of the write in progress, and how many of its bytes are written.
-    length: usize,
+    /// The write in progress, and how many of its bytes are written.
+    sealed: Sealed,
     done: usize,
+    /// The last write, until the archive knows its payloads. The next write does not wait for that.
+    unnoted: Option<(Vec<u8>, Sealed)>,
     /// When the oldest change that is not synced yet was written.
     unsynced_since_ns: Option<u64>,
     /// When the last write or sync began.
@@ -104,22 +100,23 @@ impl Log {
     pub fn new(files: ShardFiles, file: Prepared, last: impl Iterator<Item = (u16, u64)>) -> Self {
         let sequence =
             |(partition, last)| Sequence { partition, last, written: last, durable: last };
+        let mut appender = Appender::default();
+        appender.begin_file(&file);
         Self {
             files,
-            at: Prepared::START,
             synced: Prepared::START,
             syncs: 0,
             file,
             sequences: last.map(sequence).collect(),
             position: 0,
-            gathered: Vec::new(),
-            spare: Vec::new(),
+            appender,
             made_us: 0,
             next: None,
             step: Step::Idle,
             under_way: None,
-            length: 0,
+            sealed: Sealed::default(),
             done: 0,
+            unnoted: None,
             unsynced_since_ns: None,
             began_ns: 0,
             sync_ns: None,
@@ -131,7 +128,7 @@ impl Log {
     /// Returns true if so many changes wait to be written that no more puts should be accepted.
     #[inline]
     pub fn is_behind(&self) -> bool {
-        self.gathered.len() > LOG_BEHIND_BYTES_MAX
+        self.appender.gathered() > LOG_BEHIND_BYTES_MAX
     }
 
     /// Returns true if there is no room for another log file. The remaining space is reserved for
@@ -200,9 +197,10 @@ impl Log {
             }
             more -= 1;
             let sequence = &mut self.sequences[partitions.place(partition)];
-            let start = begin_entry(&mut self.gathered);
-            must_sync |= store.append_changes(&mut self.gathered);
-            end_entry(&mut self.gathered, start, sequence.next(more, self.made_us));
+            let out = self.appender.out();
+            let start = begin_entry(out);
+            must_sync |= store.append_changes(out);
+            end_entry(out, start, sequence.next(more, self.made_us));
         }
         self.next = Some(Batch { position, must_sync });
     }
@@ -218,26 +216,29 @@ impl Log {
             return self.sync(disk);
         }
         let Some(next) = self.next else { return };
-        let is_full = self.at + self.gathered.len() as u64 > self.file.data.stored.bytes;
+        let at = self.appender.at();
+        let is_full = at + self.appender.gathered() as u64 > self.file.data.stored.bytes;
         // Changes that are larger than a whole file are written to an empty file, which grows.
-        if is_full && self.at > Prepared::START {
+        if is_full && at > Prepared::START {
             if self.unsynced_since_ns.is_some() {
                 // Sync this file completely before the next one begins.
                 return self.sync(disk);
             }
+            // A checkpoint includes all entries of a file that is closed.
+            self.note_payloads();
             let Some(file) = self.files.next(&self.file, self.syncs) else {
                 self.retry_ns = Some(now_ns.saturating_add(RETRY_NS));
                 return;
             };
-            (self.at, self.file, self.retry_ns) = (Prepared::START, file, None);
+            self.appender.begin_file(&file);
+            (self.file, self.retry_ns) = (file, None);
             (self.synced, self.syncs) = (Prepared::START, 0);
             self.mention_all();
         }
         (self.next, self.under_way) = (None, Some(next));
         self.sequences.iter_mut().for_each(|sequence| sequence.written = sequence.last);
-        let mut bytes = std::mem::replace(&mut self.gathered, std::mem::take(&mut self.spare));
-        seal_entries(&mut bytes, self.file.seed, self.synced);
-        (self.length, self.done) = (bytes.len(), 0);
+        let (bytes, sealed) = self.appender.seal(&self.file, self.synced);
+        (self.sealed, self.done) = (sealed, 0);
         // A write syncs only its own bytes. If earlier bytes are not synced, the whole file is
         // synced after the write instead.
         let syncs = next.must_sync && self.unsynced_since_ns.is_none();
@@ -250,6 +251,10 @@ impl Log {
     /// Panics if the disk has failed, which ends the process. After a failure, the content of the
     /// file is unknown until it is read again.
     pub fn completed<W: Disk>(&mut self, result: i32, disk: &mut W, now_ns: u64) -> Option<u64> {
+        // The file system may need larger blocks for direct writes.
+        let is_refused = result == -libc::EINVAL && self.is_direct();
+        let result = if is_refused { 0 } else { result };
+        self.file.direct.take_if(|_| is_refused);
         assert!(
             result >= 0,
             "cannot write to {}: {}",
@@ -260,18 +265,17 @@ impl Log {
         if let Step::Writing { syncs } = self.step {
             let bytes = disk.take_back_written();
             self.done += result as usize;
-            if self.done < self.length {
+            if self.done < self.sealed.blocks.len() {
                 self.write(disk, bytes, syncs);
                 return None;
             }
-            self.note_payloads(&bytes);
-            self.at += self.length as u64;
-            self.written_bytes += self.length as u64;
-            self.keep(bytes);
+            self.written_bytes += self.sealed.entries.len() as u64;
+            self.unnoted = Some((bytes, self.sealed.clone()));
             if !syncs {
                 self.unsynced_since_ns.get_or_insert(now_ns);
                 if self.under_way.is_some_and(|batch| batch.must_sync) {
                     self.sync(disk);
+                    self.note_payloads();
                     return None;
                 }
             }
@@ -282,53 +286,63 @@ impl Log {
         if is_synced {
             self.sync_ns = Some(now_ns.saturating_sub(self.began_ns));
             self.sequences.iter_mut().for_each(|sequence| sequence.durable = sequence.written);
-            (self.synced, self.syncs) = (self.at, self.syncs + 1);
+            (self.synced, self.syncs) = (self.appender.at(), self.syncs + 1);
         }
         self.step = Step::Idle;
         let batch = self.under_way.take();
         self.advance(disk, now_ns);
+        self.note_payloads();
         batch.map(|batch| batch.position)
     }
 
     /// Tells the archive where the payloads of the entries are that were just written.
-    fn note_payloads(&self, entries: &[u8]) {
-        let mut at = 0;
+    fn note_payloads(&mut self) {
+        let Some((bytes, sealed)) = self.unnoted.take() else { return };
+        let (entries, mut at) = (&bytes[sealed.entries], 0);
         while let Some(header) = entries[at..].first_chunk().map(EntryHeader::decode) {
             let start = at + ENTRY_HEADER_BYTES;
             let (changes, place) = (
                 &entries[start..][..header.length as usize],
-                (&self.file.data, self.at + start as u64),
+                (&self.file.data, sealed.at + start as u64),
             );
             let added = self.archive().add((header.partition, header.index), changes, place);
             added.expect("the stores have encoded these changes");
             at += header.bytes();
         }
+        self.appender.reuse(bytes);
     }
 
     /// Adds an empty entry for each partition. If entries at the end of the previous file are
     /// damaged later, these entries reveal that they are missing.
     fn mention_all(&mut self) {
         for sequence in &mut self.sequences {
-            let start = begin_entry(&mut self.gathered);
-            end_entry(&mut self.gathered, start, sequence.next(0, self.made_us));
+            let start = begin_entry(self.appender.out());
+            end_entry(self.appender.out(), start, sequence.next(0, self.made_us));
         }
     }
 
     fn write<W: Disk>(&mut self, disk: &mut W, bytes: Vec<u8>, syncs: bool) {
         self.step = Step::Writing { syncs };
-        disk.write_file(&self.file.file, self.at + self.done as u64, (bytes, self.done), syncs);
+        let Self { file: Prepared { file, direct, .. }, sealed, done, .. } = &*self;
+        let (at, bytes) = (sealed.offset + *done as u64, (bytes, sealed.blocks.start + done));
+        match direct.as_ref().filter(|_| self.is_direct()) {
+            Some(direct) => disk.write_blocks((file, direct), at, bytes),
+            None => {
+                self.file.data.note_cached();
+                disk.write_file(file, at, bytes, syncs);
+            }
+        }
+    }
+
+    /// Returns true if the write in progress bypasses the page cache. One that is not synced would
+    /// then have to wait for the disk.
+    fn is_direct(&self) -> bool {
+        let is_whole = self.sealed.is_aligned() && self.done == 0;
+        self.step == Step::Writing { syncs: true } && is_whole && self.file.direct.is_some()
     }
 
     fn sync<W: Disk>(&mut self, disk: &mut W) {
         self.step = Step::Syncing;
         disk.sync_file(&self.file.file);
-    }
-
-    /// Keeps the buffer of a write for later changes, unless it is too large.
-    fn keep(&mut self, mut bytes: Vec<u8>) {
-        if bytes.capacity() <= KEPT_BYTES_MAX {
-            bytes.clear();
-            self.spare = bytes;
-        }
     }
 }

@@ -7,6 +7,8 @@
 //! of their payloads. Files without needed payloads are then used again or deleted. A start reads
 //! the checkpoint and the log files after it.
 
+pub mod abstracts;
+pub mod appender;
 pub mod archive;
 pub mod checkpoint;
 pub mod checkpointing;

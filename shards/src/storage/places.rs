@@ -53,6 +53,21 @@ impl Places {
         self.0.entry(key).or_insert_with(|| Vec::with_capacity(1)).push(extent);
     }
 
+    /// Removes the extents with these keys and ends, which are sorted, and adds their copies.
+    pub fn replace(&mut self, copied: &[(Key, u64)], copies: Self) {
+        for (key, copies) in copies.0 {
+            let extents = self.0.entry(key).or_default();
+            extents.retain(|extent| copied.binary_search(&(key, extent.end())).is_err());
+            extents.extend(copies);
+            extents.sort_by_key(Extent::end);
+        }
+    }
+
+    /// Frees the memory that further extents would use.
+    pub fn shrink(&mut self) {
+        self.0.values_mut().for_each(Vec::shrink_to_fit);
+    }
+
     /// Returns the extent with a position of a key.
     pub fn find(&self, key: Key, position: u64) -> Option<&Extent> {
         let extents = self.0.get(&key)?;

@@ -7,7 +7,10 @@ use std::io::{self, BufWriter, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use ringway_protocol::Rejection;
+
 use super::StorageError;
+use super::abstracts::Abstracts;
 use super::archive::Archive;
 use super::checkpoint::{Checkpoint, Contents};
 use super::extent::{DataFile, Extent};
@@ -19,29 +22,64 @@ use super::format::{
 use super::places::{self, Places};
 use crate::limits::SYNC_STEP_BYTES;
 use crate::queue::cache::{Key, StoredRun};
-use crate::queue::{Payload, Payloads, Store};
+use crate::queue::{Payload, Payloads, Store, StoreConfig};
 
 /// Bytes at which a part with places is complete.
 const PART_BYTES: usize = 256 << 10;
 /// A file counts for at least this fraction of a log file, so that many small ones are merged.
 const SMALL_FILE_DIVISOR: u64 = 64;
 
-/// An extent that a partition needs.
-#[derive(Debug)]
-struct Needed {
-    key: Key,
-    extent: Extent,
-    /// The first position and the length of each run that is needed; empty if all positions are.
-    runs: Vec<(u64, u32)>,
-}
+/// The first position and the length of each run of an extent that is needed.
+type Runs = Vec<(u64, u32)>;
 
 /// What is known of a partition.
 #[derive(Debug, Default)]
 struct Partition {
     payloads: Payloads,
-    needed: Vec<Needed>,
-    /// The places of payloads that were written for this checkpoint.
-    received: Places,
+    /// The extents that it needs.
+    places: Places,
+    /// Those of them that it needs only in part, by their keys and ends.
+    partial: BTreeMap<(Key, u64), Runs>,
+}
+
+/// The state of a partition while a checkpoint is made. It keeps no payloads.
+#[derive(Debug)]
+pub struct Scratch {
+    config: StoreConfig,
+    /// `None` before the first change.
+    store: Option<Store>,
+}
+
+impl Scratch {
+    /// Begins with the state of a partition in a checkpoint.
+    ///
+    /// # Errors
+    /// See [`StorageError`].
+    pub fn restore(
+        (before, config): (&Checkpoint, StoreConfig),
+        partition: u16,
+    ) -> Result<Self, StorageError> {
+        let config = StoreConfig { partition: partition as u8, ..config };
+        let mut scratch = Self { config, store: None };
+        before.restore(partition, |changes| scratch.apply(changes))?;
+        Ok(scratch)
+    }
+
+    /// Applies the changes of the next entry.
+    ///
+    /// # Errors
+    /// If they do not fit the state.
+    pub fn apply(&mut self, changes: &[u8]) -> Result<(), Rejection> {
+        if changes.is_empty() {
+            return Ok(());
+        }
+        let new = || {
+            let mut store = Store::new(self.config);
+            store.keep_outlines();
+            store
+        };
+        self.store.get_or_insert_with(new).apply(changes)
+    }
 }
 
 /// A checkpoint that is being written. Dropping it deletes the unfinished file.
@@ -56,8 +94,6 @@ pub struct CheckpointWriter {
     partitions: Vec<Partition>,
     /// The file that gets payloads, and its length.
     records: Option<(NewFile, Arc<DataFile>, u64)>,
-    /// Whether files are left whose payloads should be copied.
-    has_more_to_copy: bool,
 }
 
 impl CheckpointWriter {
@@ -80,7 +116,6 @@ impl CheckpointWriter {
             entry: Vec::new(),
             partitions: (0..partitions).map(|_| Partition::default()).collect(),
             records: None,
-            has_more_to_copy: false,
         })
     }
 
@@ -103,36 +138,65 @@ impl CheckpointWriter {
             runs.extend(extents.map(|it| StoredRun { key, first: it.first, count: it.count }));
         }
         runs.sort_unstable_by_key(|run| (run.key, run.first));
-        let (mut needed, mut done) = (Vec::<Needed>::new(), None);
+        let of_partition = &mut self.partitions[usize::from(partition)];
+        let (mut needed, mut done) = (None::<(Key, &Extent, Runs)>, None);
         for StoredRun { key, first, count } in runs {
             let end = first + u64::from(count);
             let mut at = done.filter(|(of, _)| *of == key).map_or(first, |(_, to)| first.max(to));
             while at < end {
-                if needed.last().is_none_or(|last| last.key != key || last.extent.end() <= at) {
+                let passed = needed.take_if(|(of, extent, _)| *of != key || extent.end() <= at);
+                passed.into_iter().for_each(|passed| of_partition.add(passed));
+                if needed.is_none() {
                     let missing =
                         || io::Error::other(format!("position {at} of {key:?} has no place"));
                     let extent = find(key, at)
                         .ok_or_else(missing)
                         .map_err(StorageError::at(&self.file.path))?;
-                    needed.push(Needed { key, extent: extent.clone(), runs: Vec::new() });
+                    needed = Some((key, extent, Vec::new()));
                 }
-                let last = needed.last_mut().expect("one was just added");
-                let count = (end.min(last.extent.end()) - at) as u32;
-                last.add(at, count);
+                let (_, extent, runs) = needed.as_mut().expect("it was just found");
+                let count = (end.min(extent.end()) - at) as u32;
+                match runs.last_mut() {
+                    Some((first, before)) if *first + u64::from(*before) == at => *before += count,
+                    _ => runs.push((at, count)),
+                }
                 at += u64::from(count);
             }
             done = Some((key, at));
         }
-        let of_partition = &mut self.partitions[usize::from(partition)];
-        (of_partition.payloads, of_partition.needed) =
-            (Payloads::after(&store.queue_ids()), needed);
+        needed.into_iter().for_each(|last| of_partition.add(last));
+        of_partition.payloads = Payloads::after(&store.queue_ids());
+        Ok(())
+    }
+
+    /// Adds the state of a partition, if it has any. See [`CheckpointWriter::add_store`].
+    pub fn add_scratch(&mut self, scratch: &Scratch) -> Result<(), StorageError> {
+        let partition = scratch.config.partition.into();
+        scratch.store.iter().try_for_each(|store| self.add_store(partition, store))
+    }
+
+    /// Adds the state of each partition after a checkpoint and its abstracts up to an entry. This
+    /// needs the memory of one partition at a time.
+    pub fn add_abstracts(
+        &mut self,
+        (before, config): (&Checkpoint, StoreConfig),
+        abstracts: &[Abstracts],
+        last: &[u64],
+    ) -> Result<(), StorageError> {
+        for ((partition, abstracts), last) in (0..).zip(abstracts).zip(last) {
+            let mut scratch = Scratch::restore((before, config), partition)?;
+            let replayed =
+                abstracts.replay((before.last(partition), *last), |it| scratch.apply(it));
+            replayed.map_err(|why| StorageError::unfit(&self.file.path, 0, why))?;
+            self.add_scratch(&scratch)?;
+        }
         Ok(())
     }
 
     /// Adds changes of a partition's state that contain their payloads.
     pub fn add_filled(&mut self, partition: u16, changes: &[u8]) -> Result<(), StorageError> {
         let (mut outlined, mut found) = (Vec::new(), Vec::new());
-        let unknown = ringway_protocol::Rejection::malformed("there is no such partition");
+        let unknown = Rejection::malformed("there is no such partition");
         let outcome =
             self.partitions.get_mut(usize::from(partition)).ok_or(unknown).and_then(|it| {
                 it.payloads.outline(changes, &mut outlined, |payload| found.push(payload))
@@ -140,34 +204,37 @@ impl CheckpointWriter {
         outcome.map_err(|why| StorageError::unfit(&self.file.path, 0, why))?;
         for payload in found {
             let (file, offset) = self.store(payload.bytes)?;
-            self.partitions[usize::from(partition)].received.add(payload, (&file, offset));
+            self.partitions[usize::from(partition)].places.add(payload, (&file, offset));
         }
         self.add(partition, &outlined)
     }
 
-    /// Copies the payloads of files that have few of them left, up to about `bytes_max`.
-    /// `is_settled` tells the files whose payloads are not about to end anyway.
+    /// Copies the payloads of some files that have few of them left. For `logs`, see [`Contents`].
+    /// The payloads of the newest files are about to end anyway, unless the server `is_idle`.
     ///
     /// If there is no room for the copies, the payloads stay where they are.
-    pub fn copy_forward(&mut self, bytes_max: u64, is_settled: impl Fn(&FileHeader) -> bool) {
-        let sparse = self.sparse_files(bytes_max, is_settled);
+    pub fn copy_forward(&mut self, (logs_from, open_logs): &(u64, Vec<u64>), is_idle: bool) {
+        let before = self.archive.checkpoint();
+        let is_closed = |number| number < *logs_from && !open_logs.contains(&number);
+        let is_settled =
+            |file: &FileHeader| !before.is_continued_by(file) || is_idle && is_closed(file.number);
+        let (sparse, mut has_more) = self.sparse_files(is_settled);
         let mut copies = Vec::new();
-        let outcome = self.copy(&sparse, &mut copies).and_then(|()| self.finish_records());
-        match outcome {
+        match self.copy(&sparse, &mut copies).and_then(|()| self.finish_records()) {
             Ok(()) => {
-                self.partitions.iter_mut().zip(copies).for_each(|(it, copies)| it.replace(copies))
+                for (partition, (copied, copies)) in self.partitions.iter_mut().zip(copies) {
+                    partition.places.replace(&copied, copies);
+                }
             }
             Err(error) => {
                 error.end_if_disk_failed();
                 log::warn!("old files stay, because their payloads cannot be copied: {error}");
-                (self.records, self.has_more_to_copy) = (None, false);
+                (self.records, has_more) = (None, false);
             }
         }
-    }
-
-    /// Returns true if another checkpoint would free more files.
-    pub fn has_more_to_copy(&self) -> bool {
-        self.has_more_to_copy
+        if has_more || !is_idle {
+            self.archive.set_may_free(true);
+        }
     }
 
     /// Completes the checkpoint, and makes it the current one of the archive. `last` returns the
@@ -180,12 +247,12 @@ impl CheckpointWriter {
         self.finish_records()?;
         let (mut partitions, mut all, mut files) = (Vec::new(), Vec::new(), BTreeMap::new());
         for (number, mut partition) in (0..).zip(std::mem::take(&mut self.partitions)) {
-            partition.needed.into_iter().for_each(|it| partition.received.push(it.key, it.extent));
+            partition.places.shrink();
             files.extend(
-                partition.received.after(None).map(|(_, it)| (it.file.stored.header.name(), 0)),
+                partition.places.after(None).map(|(_, it)| (it.file.stored.header.name(), 0)),
             );
             partitions.push((last(number), partition.payloads.queues()));
-            all.push(Arc::new(partition.received));
+            all.push(Arc::new(partition.places));
         }
         files.values_mut().zip(0..).for_each(|(it, number)| *it = number);
         let contents =
@@ -228,17 +295,20 @@ impl CheckpointWriter {
         self.file.writer.write_all(&self.entry)
     }
 
-    /// Returns the names of the files whose payloads are worth copying, the emptiest first.
+    /// Returns the names of the files whose payloads are most worth copying, and whether
+    /// another checkpoint would find more.
     fn sparse_files(
-        &mut self,
-        bytes_max: u64,
+        &self,
         is_settled: impl Fn(&FileHeader) -> bool,
-    ) -> Vec<(FileKind, u16, u64)> {
-        let log_bytes = self.archive.sizes().log_bytes;
+    ) -> (Vec<(FileKind, u16, u64)>, bool) {
+        let (log_bytes, bytes_max) =
+            (self.archive.sizes().log_bytes, self.archive.copied_bytes_max());
         let mut files = BTreeMap::new();
-        for needed in self.partitions.iter().flat_map(|partition| &partition.needed) {
-            let file = &needed.extent.file;
-            files.entry(file.stored.header.name()).or_insert((file, 0)).1 += needed.bytes();
+        for partition in &self.partitions {
+            for (key, extent @ Extent { file, .. }) in partition.places.after(None) {
+                let (_, live) = files.entry(file.stored.header.name()).or_insert((file, 0));
+                *live += partition.bytes(key, extent);
+            }
         }
         files.retain(|_, (file, _)| is_settled(&file.stored.header));
         let size = |file: &DataFile| file.length().max(log_bytes / SMALL_FILE_DIVISOR);
@@ -251,40 +321,37 @@ impl CheckpointWriter {
         let mut sparse: Vec<_> = files.into_values().collect();
         sparse.retain(|(file, live)| 100 * live < percent * size(file));
         sparse.sort_by_key(|(file, live)| 1_000 * live / size(file));
-        let (mut chosen, mut bytes) = (Vec::new(), 0);
+        let (mut chosen, mut bytes, mut has_more) = (Vec::new(), 0, false);
         for (file, live) in sparse {
             if wasted <= allowed {
                 break;
             }
             if bytes > 0 && bytes + live > bytes_max {
-                self.has_more_to_copy = true;
+                has_more = true;
                 break;
             }
             (bytes, wasted) = (bytes + live, wasted - (size(file) - live));
             chosen.push(file.stored.header.name());
         }
         chosen.sort_unstable();
-        chosen
+        (chosen, has_more)
     }
 
-    /// Copies the needed payloads of these files. For each partition, adds to `copies` the indices
-    /// of the extents that were copied, and the new places.
+    /// Copies the needed payloads of these files. For each partition, adds to `copies` the keys and
+    /// ends of the extents that were copied, and the new places.
     fn copy(
         &mut self,
         files: &[(FileKind, u16, u64)],
-        copies: &mut Vec<(Vec<usize>, Places)>,
+        copies: &mut Vec<(Vec<(Key, u64)>, Places)>,
     ) -> Result<(), StorageError> {
         let (mut bytes, mut open) = (Vec::new(), None);
-        for partition in 0..self.partitions.len() {
+        for partition in (0..self.partitions.len()).filter(|_| !files.is_empty()) {
             let (mut copied, mut places) = (Vec::new(), Places::default());
-            for index in 0..self.partitions[partition].needed.len() {
-                let Needed { key, extent, runs } = &self.partitions[partition].needed[index];
-                if files.binary_search(&extent.file.stored.header.name()).is_err() {
-                    continue;
-                }
-                let (key, extent) = (*key, extent.clone());
-                let runs =
-                    if runs.is_empty() { vec![(extent.first, extent.count)] } else { runs.clone() };
+            let of_partition = &self.partitions[partition];
+            let chosen = (of_partition.places.after(None))
+                .filter(|(_, it)| files.binary_search(&it.file.stored.header.name()).is_ok())
+                .map(|(key, extent)| (key, extent.clone(), of_partition.runs(key, extent)));
+            for (key, extent, runs) in chosen.collect::<Vec<_>>() {
                 let file = extent.file.open()?;
                 if let Err(error) = extent.read(open.insert(file), &mut bytes) {
                     self.archive.report(&error);
@@ -296,7 +363,7 @@ impl CheckpointWriter {
                     let (file, offset) = self.store(payload.bytes)?;
                     places.add(payload, (&file, offset));
                 }
-                copied.push(index);
+                copied.push((key, extent.end()));
             }
             copies.push((copied, places));
         }
@@ -339,41 +406,26 @@ impl CheckpointWriter {
     }
 }
 
-impl Needed {
-    fn add(&mut self, at: u64, count: u32) {
-        match self.runs.last_mut() {
-            Some((first, before)) if *first + u64::from(*before) == at => *before += count,
-            _ if count == self.extent.count => {}
-            _ => self.runs.push((at, count)),
-        }
-        if self.runs.first().is_some_and(|(_, count)| *count == self.extent.count) {
-            self.runs = Vec::new();
-        }
-    }
-
-    /// Estimates the bytes that are needed.
-    fn bytes(&self) -> u64 {
-        let Extent { count, bytes, .. } = self.extent;
-        let needed: u64 = self.runs.iter().map(|(_, count)| u64::from(*count)).sum();
-        if needed == 0 { bytes.into() } else { needed * u64::from(bytes) / u64::from(count) }
-    }
-}
-
 impl Partition {
-    /// Replaces the extents with these indices by their copies.
-    fn replace(&mut self, (copied, copies): (Vec<usize>, Places)) {
-        if copied.is_empty() {
-            return;
+    /// Adds an extent that ends after all others of its key, with the runs that are needed.
+    fn add(&mut self, (key, extent, runs): (Key, &Extent, Runs)) {
+        self.places.push(key, extent.clone());
+        if runs != [(extent.first, extent.count)] {
+            self.partial.insert((key, extent.end()), runs);
         }
-        let mut indices = 0..;
-        self.needed.retain(|_| copied.binary_search(&indices.next().unwrap_or(0)).is_err());
-        let copies = copies.after(None);
-        self.needed.extend(copies.map(|(key, it)| Needed {
-            key,
-            extent: it.clone(),
-            runs: Vec::new(),
-        }));
-        self.needed.sort_by_key(|needed| (needed.key, needed.extent.end()));
+    }
+
+    /// Returns the needed runs of an extent.
+    fn runs(&self, key: Key, extent: &Extent) -> Runs {
+        let partial = self.partial.get(&(key, extent.end()));
+        partial.map_or_else(|| vec![(extent.first, extent.count)], Vec::clone)
+    }
+
+    /// Estimates the needed bytes of an extent.
+    fn bytes(&self, key: Key, extent: &Extent) -> u64 {
+        let Some(runs) = self.partial.get(&(key, extent.end())) else { return extent.bytes.into() };
+        let needed: u64 = runs.iter().map(|(_, count)| u64::from(*count)).sum();
+        needed * u64::from(extent.bytes) / u64::from(extent.count)
     }
 }
 

@@ -76,11 +76,10 @@ fn open_files(
             archive.delete_unused(&data)?;
             continue;
         };
-        // What was read may only be in the cache of the host, if the last run has crashed.
+        data.sync()?;
         let (file, seed) = (data.open()?, data.stored.header.seed());
-        file.sync_all().map_err(StorageError::at(&data.stored.path))?;
         used.push_back(Used {
-            file: Arc::new(Prepared { file, data, seed }),
+            file: Arc::new(Prepared { file, direct: None, data, seed }),
             last: found.highest_index(),
         });
     }

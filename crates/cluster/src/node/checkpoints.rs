@@ -140,8 +140,10 @@ impl Node {
         let log = self.log();
         let entries = (log.base() + 1..=index.min(log.last())).map(|it| log.payload(it)).collect();
         let (before, logs_from) = (log.checkpoint.clone(), log.files.first_needed(index));
-        let plan = Plan { before, entries, index, term, roster, logs_from, is_idle };
         self.config.archive.freeze();
+        let abstracts =
+            before.as_ref().and_then(|it| self.config.archive.abstracts_after(&it.state));
+        let plan = Plan { before, entries, abstracts, index, term, roster, logs_from, is_idle };
         self.output.jobs.push(Job::Checkpoint(plan));
         self.checkpoints.busy_since = Some(self.now);
         self.transfers.receiving = None;

@@ -12,9 +12,9 @@ use std::collections::BTreeMap;
 use std::io;
 
 use ringway_protocol::bytes::Reader;
-use ringway_protocol::record::RECORD_HEADER_BYTES;
+use ringway_protocol::record::{self, RECORD_HEADER_BYTES};
 use ringway_protocol::request::Put;
-use ringway_protocol::{QueueId, Records, Rejection, Tags};
+use ringway_protocol::{Attribute, QueueId, Records, Rejection, Tags};
 use ringway_workflows::{SHED_BYTES_MIN, part_hash};
 
 use super::Change;
@@ -84,35 +84,38 @@ impl Payloads {
         Ok(ends)
     }
 
-    /// Like [`Payloads::find`] for the changes of a checkpoint. Appends them to `out` in their
-    /// outlined form.
+    /// Like [`Payloads::find`], and appends the changes to `out` in their outlined form.
     pub fn outline<'a>(
         &mut self,
         changes: &'a [u8],
         out: &mut Vec<u8>,
         mut visit: impl FnMut(Payload<'a>),
-    ) -> Result<(), Rejection> {
-        let (mut reader, mut rows) = (Reader::new(changes), Vec::new());
+    ) -> Result<bool, Rejection> {
+        let (mut reader, mut ends) = (Reader::new(changes), false);
         while !reader.is_empty() {
-            let change = Change::decode(&mut reader)?;
+            let (rest, change) = (reader.peek(), Change::decode(&mut reader)?);
             self.of(&change)?.into_iter().for_each(&mut visit);
+            ends |= change.may_end_payloads();
             match change {
-                Change::Held { queue, sequence, count, records } => {
-                    rows.clear();
-                    visit_records(Records::parse(records, count)?.as_bytes(), |run, stub| {
-                        write_row(&mut rows, (run.0, 0, None), stub);
-                        write_lengths(&mut rows, run);
-                    });
-                    Change::Outlined { queue: self.id(queue)?, sequence, rows: &rows }.encode(out);
+                Change::Held { queue, sequence, count, records }
+                | Change::Stored { queue, sequence, count, records } => {
+                    let records = Records::parse(records, count)?;
+                    let head = Change::Outlined { queue: self.id(queue)?, sequence, rows: &[] };
+                    encode_with(&head, out, |out| write_rows(records, out));
+                    let has_ids = records.tags().meets(Tags::DEDUPLICATION);
+                    if has_ids && matches!(change, Change::Stored { .. }) {
+                        let head = Change::Identified { queue, sequence, count, records: &[] };
+                        encode_with(&head, out, |out| write_ids(records, out));
+                    }
                 }
                 Change::Chunk { queue, blob, offset, total, bytes } => {
                     let length = bytes.len() as u32;
                     Change::OutlinedChunk { queue, blob, offset, total, length }.encode(out);
                 }
-                other => other.encode(out),
+                _ => out.extend_from_slice(&rest[..rest.len() - reader.peek().len()]),
             }
         }
-        Ok(())
+        Ok(ends)
     }
 
     fn id(&self, slot: u32) -> Result<QueueId, Rejection> {
@@ -143,6 +146,35 @@ impl Payloads {
             _ => return Ok(None),
         };
         Ok(Some(Payload::new(StoredRun { key, first, count }, bytes)))
+    }
+}
+
+/// Encodes a change whose last field is empty, with the bytes that `write` appends in this field.
+fn encode_with(change: &Change<'_>, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+    change.encode(out);
+    let start = out.len();
+    write(out);
+    let length = (out.len() - start) as u32;
+    out[start - 4..start].copy_from_slice(&length.to_le_bytes());
+}
+
+/// Appends the rows of messages that were put together.
+fn write_rows(records: Records<'_>, out: &mut Vec<u8>) {
+    let is_plain = records.tags() == Tags::NONE;
+    if is_plain && records.count() > 0 {
+        write_row(out, (records.count(), 0, None), PLAIN);
+    }
+    visit_records(records.as_bytes(), |run, stub| {
+        if !is_plain {
+            write_row(out, (run.0, 0, None), stub);
+        }
+        write_lengths(out, run);
+    });
+}
+
+fn write_ids(records: Records<'_>, out: &mut Vec<u8>) {
+    for id in records.iter().map(|record| record.deduplication_id()) {
+        record::write(out, id.map(Attribute::DeduplicationId).as_slice(), &[]);
     }
 }
 

@@ -514,6 +514,9 @@ impl Store {
             Change::Held { queue, sequence, count, records } => {
                 self.store_again(queue, sequence, Records::parse(records, count)?, now)?;
             }
+            Change::Identified { queue, sequence, count, records } => {
+                self.remember_again(queue, sequence, Records::parse(records, count)?, now);
+            }
             Change::Outlined { queue, sequence, rows } => {
                 self.outline_again(queue, sequence, rows)?
             }

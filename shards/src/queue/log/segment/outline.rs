@@ -168,9 +168,9 @@ pub fn visit_records(mut records: &[u8], mut visit: impl FnMut((u32, u32), &[u8]
             write_stub(&first, &records[RECORD_HEADER_BYTES..], &mut stub);
             visit((count, length as u32), &stub);
         } else {
-            let header = &records[..RECORD_HEADER_BYTES];
-            count +=
-                rest.chunks_exact(length).take_while(|it| it.starts_with(header)).count() as u32;
+            let header = records.first_chunk::<RECORD_HEADER_BYTES>();
+            count += rest.chunks_exact(length).take_while(|it| it.first_chunk() == header).count()
+                as u32;
             visit((count, length as u32), PLAIN);
         }
         records = &records[count as usize * length..];

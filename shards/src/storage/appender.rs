@@ -1,0 +1,179 @@
+//! Turns entries into the writes of a log file, on one host and in a cluster.
+//!
+//! A write consists of whole blocks: it repeats the end of the write before it, and ends with
+//! zeros. So it can bypass the page cache, which saves a copy and the allocation of pages. A write
+//! through the page cache never has to read a block first.
+
+use std::ops::Range;
+
+use super::files::Prepared;
+use super::format::seal_entries;
+use crate::machine::pages::{HUGE_BYTES, prefer_huge};
+
+/// The alignment of the offset, the length and the memory of direct reads and writes.
+pub const BLOCK_BYTES: usize = 4 << 10;
+/// Longer writes get huge pages. A disk takes memory that is not scattered up to twice as fast.
+const HUGE_FROM_BYTES: usize = 256 << 10;
+/// Maximum capacity in bytes of a buffer that is reused.
+const KEPT_BYTES_MAX: usize = 5 * HUGE_BYTES;
+
+/// Gathers the entries of the next write.
+#[derive(Debug, Default)]
+pub struct Appender {
+    bytes: Vec<u8>,
+    /// Where in `bytes` the first block and the first entry begin.
+    start: usize,
+    first: usize,
+    /// The offset of the first entry in its file.
+    at: u64,
+    /// The buffers of earlier writes.
+    spare: Vec<Vec<u8>>,
+}
+
+/// The parts of a write's buffer.
+#[derive(Clone, Debug, Default)]
+pub struct Sealed {
+    /// The bytes that are written, up to the end of the buffer, and their offset in the file.
+    pub blocks: Range<usize>,
+    /// See `blocks`.
+    pub offset: u64,
+    /// The new entries, and their offset in the file.
+    pub entries: Range<usize>,
+    /// See `entries`.
+    pub at: u64,
+}
+
+impl Sealed {
+    /// Returns true unless the file ends within the last block.
+    pub fn is_aligned(&self) -> bool {
+        self.blocks.len().is_multiple_of(BLOCK_BYTES)
+    }
+}
+
+impl Appender {
+    /// Returns the buffer to which entries are appended.
+    #[inline]
+    pub fn out(&mut self) -> &mut Vec<u8> {
+        &mut self.bytes
+    }
+
+    /// Returns the bytes of the gathered entries.
+    #[inline]
+    pub fn gathered(&self) -> usize {
+        self.bytes.len() - self.first
+    }
+
+    /// Returns their offset in the file.
+    pub fn at(&self) -> u64 {
+        self.at
+    }
+
+    /// Makes the gathered entries the first ones of a file.
+    pub fn begin_file(&mut self, file: &Prepared) {
+        let header = file.data.stored.header.encode();
+        self.bytes.splice(self.start..self.first, header);
+        (self.first, self.at) = (self.start + header.len(), Prepared::START);
+    }
+
+    /// Completes the gathered entries for their file, of which `synced` bytes are durable. Returns
+    /// the buffer of the write, which [`Appender::reuse`] takes back.
+    pub fn seal(&mut self, file: &Prepared, synced: u64) -> (Vec<u8>, Sealed) {
+        seal_entries(&mut self.bytes[self.first..], file.seed, synced);
+        let (at, end, before) =
+            (self.at, self.at + self.gathered() as u64, self.first - self.start);
+        let padded = end.next_multiple_of(BLOCK_BYTES as u64).min(end.max(file.data.stored.bytes));
+        let (mut bytes, mut start) = (std::mem::take(&mut self.bytes), self.start);
+        let used = bytes.len() - start;
+        bytes.resize(bytes.len() + (padded - end) as usize, 0);
+        let length = bytes.len() - start;
+        if start != start_of(&bytes) || length > HUGE_FROM_BYTES && !is_huge(&bytes) {
+            let mut moved = aligned(length + length / 2);
+            moved.extend_from_slice(&bytes[start..]);
+            (start, bytes) = (start_of(&moved), moved);
+        }
+        self.bytes = self.spare.pop().unwrap_or_else(|| aligned(length.min(HUGE_FROM_BYTES)));
+        (self.start, self.at) = (start_of(&self.bytes), end);
+        self.bytes.truncate(self.start);
+        self.bytes.extend_from_slice(&bytes[start..][used - used % BLOCK_BYTES..used]);
+        self.first = self.bytes.len();
+        let (blocks, entries) = (start..bytes.len(), start + before..start + used);
+        (bytes, Sealed { blocks, offset: at - before as u64, entries, at })
+    }
+
+    /// Keeps the buffer of a write for later entries, unless it is too large.
+    pub fn reuse(&mut self, bytes: Vec<u8>) {
+        if bytes.capacity() <= KEPT_BYTES_MAX {
+            self.spare.push(bytes);
+        }
+    }
+}
+
+fn is_huge(buffer: &Vec<u8>) -> bool {
+    buffer.capacity() >= 2 * HUGE_BYTES
+}
+
+/// Returns where the first block of a buffer begins.
+fn start_of(buffer: &Vec<u8>) -> usize {
+    buffer.as_ptr().align_offset(if is_huge(buffer) { HUGE_BYTES } else { BLOCK_BYTES })
+}
+
+/// Returns a buffer that ends where its first block begins, and has room for so many bytes.
+fn aligned(room: usize) -> Vec<u8> {
+    let unit = if room > HUGE_FROM_BYTES { HUGE_BYTES } else { BLOCK_BYTES };
+    // Zeroed memory gets its pages when it is used, so those before the start cost nothing.
+    let mut buffer = vec![0; room.next_multiple_of(unit) + unit];
+    let start = start_of(&buffer);
+    if is_huge(&buffer) {
+        prefer_huge(&mut buffer[start..]);
+    }
+    buffer.truncate(start);
+    buffer
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::FileExt;
+
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::storage::entries::Entries;
+    use crate::storage::files::Fill;
+    use crate::storage::folder::{Folder, read_header};
+    use crate::storage::format::{EntryHeader, FileKind, begin_entry, end_entry};
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(16))]
+        #[test]
+        fn whole_blocks_leave_all_entries_in_the_file(
+            lengths in prop::collection::vec(prop_oneof![9 => 0..9_000_usize, 1 => 0..3_000_000_usize], 1..20),
+            file_bytes in 64..50_000_u64,
+        ) {
+            let path = tempfile::tempdir()?;
+            let folder = Folder::open(path.path(), 1, (0, [1, 2]))?;
+            let header = folder.header(FileKind::Log, 0, 1);
+            let log = Prepared::create(path.path(), header, (file_bytes, Fill::Zeros), None)?;
+            let mut appender = Appender::default();
+            appender.begin_file(&log);
+            for (index, length) in (1..).zip(&lengths) {
+                let out = appender.out();
+                let start = begin_entry(out);
+                out.resize(out.len() + length, index as u8);
+                end_entry(out, start, EntryHeader { index, ..EntryHeader::default() });
+                let (bytes, sealed) = appender.seal(&log, 0);
+                let blocks = &bytes[sealed.blocks.clone()];
+                prop_assert_eq!(blocks.as_ptr().addr() % BLOCK_BYTES, 0);
+                let direct = log.direct.as_ref().filter(|_| sealed.is_aligned());
+                direct.unwrap_or(&log.file).write_all_at(blocks, sealed.offset)?;
+                appender.reuse(bytes);
+            }
+            prop_assert_eq!(read_header(&log.data.stored.path)?, header);
+            prop_assert_eq!(log.file.metadata()?.len(), file_bytes.max(appender.at()));
+            let mut entries = Entries::new(&log.file, log.seed, Prepared::START);
+            for (index, length) in (1..).zip(lengths) {
+                prop_assert!(entries.next_entry().is_some_and(|it| it.2 == vec![index; length]));
+            }
+            prop_assert!(entries.next_entry().is_none());
+        }
+    }
+}
