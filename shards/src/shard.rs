@@ -248,6 +248,7 @@ impl<W: World> Shard<W> {
         self.rearm(); //          restart receives that have ended
         self.close_sockets(); //  close the sockets of connections that have ended
         self.world.submit(); //   pass all operations to the kernel in one call
+        self.log.iter_mut().for_each(Log::note_payloads);
         self.performer.stores.active_mut().for_each(Store::publish_usage);
         self.performer.stats().turns.add(1);
         self.performer.stats().messages.set(self.messages());

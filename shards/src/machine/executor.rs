@@ -17,7 +17,7 @@
 
 use super::affinity;
 use super::doorbell::Doorbell;
-use super::slices::request_short_slices;
+use super::slices::{SLICE_NS, request_short_slices};
 use crate::limits::PASS_NS;
 use glommio::io::BufferedFile;
 use glommio::{GlommioError, LocalExecutor, LocalExecutorBuilder, Placement};
@@ -192,7 +192,7 @@ fn executor(name: &str, cpu: Option<usize>) -> Result<LocalExecutor, ExecutorErr
             source,
         })?;
     }
-    request_short_slices();
+    request_short_slices(SLICE_NS);
     let started = Instant::now();
     loop {
         let builder = LocalExecutorBuilder::new(Placement::Unbound).name(name);

@@ -4,16 +4,19 @@
 //! a few milliseconds by default. From Linux 6.12 on a thread can request shorter slices. It gets
 //! no more CPU time, but preempts threads with longer slices as soon as it has work.
 
-/// The shortest slice that Linux grants.
-const SLICE_NS: u64 = 100_000;
+/// The slice of a shard.
+pub const SLICE_NS: u64 = 200_000;
+/// The shortest slice that Linux grants. The writer of a shard has it, so that the disk does not
+/// wait for the shard.
+pub const WRITER_SLICE_NS: u64 = 100_000;
 
 /// Requests short time slices for the calling thread and for those that it starts later. Older
 /// kernels ignore this, and sandboxes may refuse it. The shard is then slower on a busy CPU.
-pub fn request_short_slices() {
+pub fn request_short_slices(slice_ns: u64) {
     let Some(mut attributes) = attributes() else { return };
     // Other policies use this field differently, and were chosen by the operator.
     if attributes.sched_policy == libc::SCHED_OTHER as u32 {
-        attributes.sched_runtime = SLICE_NS;
+        attributes.sched_runtime = slice_ns;
         // SAFETY: the kernel reads the structure, whose size is in it.
         unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) };
     }
@@ -38,7 +41,7 @@ mod tests {
         let slice_ns = || attributes().map_or(0, |attributes| attributes.sched_runtime);
         let thread = std::thread::spawn(move || {
             let before_ns = slice_ns();
-            request_short_slices();
+            request_short_slices(SLICE_NS);
             (before_ns, slice_ns())
         });
         let (before_ns, after_ns) = thread.join().expect("no panic");

@@ -14,6 +14,8 @@ use std::thread::{self, JoinHandle};
 use rustix::event::{EventfdFlags, eventfd};
 use rustix::io::{ReadWriteFlags, pwritev2, retry_on_intr};
 
+use super::slices::{WRITER_SLICE_NS, request_short_slices};
+
 /// A file, an offset, a buffer, and where in the buffer the bytes begin.
 type Order = (Arc<File>, u64, (Vec<u8>, usize));
 
@@ -34,6 +36,7 @@ impl Writer {
         let ((orders, ordered), (done, results)) = (channel::<Order>(), channel());
         let signal = event.clone();
         let thread = thread::Builder::new().name("log-writes".to_owned()).spawn(move || {
+            request_short_slices(WRITER_SLICE_NS);
             for (file, at, (bytes, start)) in ordered {
                 let slices = [IoSlice::new(&bytes[start..])];
                 let written = retry_on_intr(|| pwritev2(&file, &slices, at, ReadWriteFlags::DSYNC));
@@ -51,6 +54,8 @@ impl Writer {
     pub fn begin(&self, order: Order) -> RawFd {
         let orders = self.orders.as_ref().expect("only the drop takes it");
         orders.send(order).expect("the thread runs");
+        // The disk can then work during the rest of the shard's turn.
+        thread::yield_now();
         self.event.as_raw_fd()
     }
 

@@ -26,6 +26,8 @@ pub struct Appender {
     first: usize,
     /// The offset of the first entry in its file.
     at: u64,
+    /// The bytes of the entries that [`Appender::seal_early`] has completed.
+    early: usize,
     /// The buffers of earlier writes.
     spare: Vec<Vec<u8>>,
 }
@@ -72,13 +74,21 @@ impl Appender {
     pub fn begin_file(&mut self, file: &Prepared) {
         let header = file.data.stored.header.encode();
         self.bytes.splice(self.start..self.first, header);
-        (self.first, self.at) = (self.start + header.len(), Prepared::START);
+        (self.first, self.at, self.early) = (self.start + header.len(), Prepared::START, 0);
+    }
+
+    /// Completes the entries so far, expecting that all before them will be durable when they are
+    /// written. They are in the processor's cache now, and the disk need not wait for this later.
+    pub fn seal_early(&mut self, file: &Prepared) {
+        seal_entries(&mut self.bytes[self.first + self.early..], file.seed, self.at);
+        self.early = self.gathered();
     }
 
     /// Completes the gathered entries for their file, of which `synced` bytes are durable. Returns
     /// the buffer of the write, which [`Appender::reuse`] takes back.
     pub fn seal(&mut self, file: &Prepared, synced: u64) -> (Vec<u8>, Sealed) {
-        seal_entries(&mut self.bytes[self.first..], file.seed, synced);
+        let early = if synced == self.at { self.early } else { 0 };
+        seal_entries(&mut self.bytes[self.first + early..], file.seed, synced);
         let (at, end, before) =
             (self.at, self.at + self.gathered() as u64, self.first - self.start);
         let padded = end.next_multiple_of(BLOCK_BYTES as u64).min(end.max(file.data.stored.bytes));
@@ -92,7 +102,7 @@ impl Appender {
             (start, bytes) = (start_of(&moved), moved);
         }
         self.bytes = self.spare.pop().unwrap_or_else(|| aligned(length.min(HUGE_FROM_BYTES)));
-        (self.start, self.at) = (start_of(&self.bytes), end);
+        (self.start, self.at, self.early) = (start_of(&self.bytes), end, 0);
         self.bytes.truncate(self.start);
         self.bytes.extend_from_slice(&bytes[start..][used - used % BLOCK_BYTES..used]);
         self.first = self.bytes.len();
@@ -160,7 +170,10 @@ mod tests {
                 let start = begin_entry(out);
                 out.resize(out.len() + length, index as u8);
                 end_entry(out, start, EntryHeader { index, ..EntryHeader::default() });
-                let (bytes, sealed) = appender.seal(&log, 0);
+                if length % 3 > 0 {
+                    appender.seal_early(&log);
+                }
+                let (bytes, sealed) = appender.seal(&log, appender.at() * (index % 2));
                 let blocks = &bytes[sealed.blocks.clone()];
                 prop_assert_eq!(blocks.as_ptr().addr() % BLOCK_BYTES, 0);
                 let direct = log.direct.as_ref().filter(|_| sealed.is_aligned());

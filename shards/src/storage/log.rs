@@ -81,7 +81,8 @@ pub struct Log {
     /// The write in progress, and how many of its bytes are written.
     sealed: Sealed,
     done: usize,
-    /// The last write, until the archive knows its payloads. The next write does not wait for that.
+    /// The last write, until the archive knows its payloads. Replies and the next write do not wait
+    /// for that.
     unnoted: Option<(Vec<u8>, Sealed)>,
     /// When the oldest change that is not synced yet was written.
     unsynced_since_ns: Option<u64>,
@@ -202,6 +203,9 @@ impl Log {
             must_sync |= store.append_changes(out);
             end_entry(out, start, sequence.next(more, self.made_us));
         }
+        if must_sync {
+            self.appender.seal_early(&self.file);
+        }
         self.next = Some(Batch { position, must_sync });
     }
 
@@ -270,12 +274,12 @@ impl Log {
                 return None;
             }
             self.written_bytes += self.sealed.entries.len() as u64;
+            self.note_payloads();
             self.unnoted = Some((bytes, self.sealed.clone()));
             if !syncs {
                 self.unsynced_since_ns.get_or_insert(now_ns);
                 if self.under_way.is_some_and(|batch| batch.must_sync) {
                     self.sync(disk);
-                    self.note_payloads();
                     return None;
                 }
             }
@@ -291,12 +295,12 @@ impl Log {
         self.step = Step::Idle;
         let batch = self.under_way.take();
         self.advance(disk, now_ns);
-        self.note_payloads();
         batch.map(|batch| batch.position)
     }
 
-    /// Tells the archive where the payloads of the entries are that were just written.
-    fn note_payloads(&mut self) {
+    /// Tells the archive where the payloads of the last write are. A shard calls this at the end of
+    /// each turn.
+    pub fn note_payloads(&mut self) {
         let Some((bytes, sealed)) = self.unnoted.take() else { return };
         let (entries, mut at) = (&bytes[sealed.entries], 0);
         while let Some(header) = entries[at..].first_chunk().map(EntryHeader::decode) {
