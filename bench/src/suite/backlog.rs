@@ -24,7 +24,10 @@ const PAYLOAD: [u8; 1_000] = [0x5a; 1_000];
 const BATCH: u32 = 500;
 const BACKLOG_MB: u64 = 2_500;
 /// Threads that put or consume, each with one request in flight.
-const THREADS: u64 = 4;
+const THREADS: u64 = 8;
+/// Bytes of a take. It and its acknowledgement each wait for a sync, so with the default of 256 KiB
+/// the consumers would measure the disk's latency.
+const TAKE_BYTES: u32 = 1 << 20;
 /// The pause between two puts to the other queue.
 const PAUSE: Duration = Duration::from_millis(10);
 /// How long after its last acknowledgement the space of an empty queue is measured.
@@ -108,7 +111,8 @@ fn consume(server: &Server, messages: u64) -> Result<(), Failure> {
         while left > 0 {
             let messages_max = left.min(2 * u64::from(BATCH)) as u32;
             let wait = Duration::from_secs(10);
-            let options = TakeOptions { messages_max, wait, ..TakeOptions::default() };
+            let options =
+                TakeOptions { messages_max, bytes_max: TAKE_BYTES, wait, ..TakeOptions::default() };
             let taken = client.take(queue, &options).map_err(failed)?;
             if taken.is_empty() {
                 return Err(failed("the server has not restored all messages"));

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use ringway_client::{
     Attribute, Batch, Client, FullPolicy, NewMessage, Options, QueueOptions, Tls,
 };
-use ringway_measure::floors::disk::synced_writes;
+use ringway_measure::floors::disk::{synced_echo, synced_writes};
 use ringway_measure::load::Settings;
 use ringway_measure::runner::bare::of_latency;
 use ringway_measure::runner::figure::{Failure, Figure, Figures};
@@ -100,15 +100,16 @@ impl Subject for InMemory {
     }
 }
 
-/// A load on stored queues.
+/// A load on stored queues. It sleeps while it waits, like the plain writer: the host of a virtual
+/// machine may count the work of the disk among the machine's CPU time.
 #[derive(Debug)]
 pub(super) struct OnDisk(pub LoadRun);
 
 impl Subject for OnDisk {
     fn measure(&self, bench: &Bench) -> Result<Figures, Failure> {
         let stored = Stored::start(bench, NO_SPIN)?;
-        fill_log_files(bench, &stored.server, BATCHES)?;
-        drive(bench, &stored.server, self.0)
+        fill_log_files(bench, &stored.server, LoadRun { wait: "block", ..BATCHES })?;
+        drive(bench, &stored.server, LoadRun { wait: "block", ..self.0 })
     }
 }
 
@@ -154,6 +155,12 @@ pub(super) fn writes(bench: &Bench, messages: usize) -> Result<Figures, Failure>
     let latency = on_cpu(bench.cpus.server, writes)?;
     let rate = latency.count as f64 * messages as f64 / bench.duration.as_secs_f64();
     Ok(of_latency(latency).with(Figure::MessagesPerSecond, Some(rate)))
+}
+
+/// The least that a server can do for one synced message.
+pub(super) fn echo_with_sync(bench: &Bench) -> Result<Figures, Failure> {
+    let folder = Folder::on_disk(bench)?;
+    Ok(of_latency(synced_echo(&folder.data(), bench.cpus, MESSAGE_BYTES, bench.duration)?))
 }
 
 /// The resident memory of a waiting message with these attributes, without its payload.

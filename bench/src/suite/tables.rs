@@ -182,6 +182,8 @@ pub const SYNCED_TRIP: Table = Table {
     rows: &[
         Row::ours("Ringway", &Loaded(Ringway, SYNCED_ONE)).against("plain synced write"),
         Row::reference("plain synced write", &Run(|bench| server::writes(bench, 1))),
+        Row::reference("echo with a synced write", &Run(server::echo_with_sync))
+            .against("plain synced write"),
         peer("Redis streams", &Loaded(RedisStreams, SYNCED_ONE)).against("plain synced write"),
         peer("beanstalkd", &Loaded(Beanstalkd, SYNCED_ONE)).against("plain synced write"),
         peer("RabbitMQ", &Loaded(RabbitMq, SYNCED_ONE)).against("plain synced write").once(),

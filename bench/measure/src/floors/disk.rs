@@ -1,13 +1,17 @@
 //! A disk: synced writes of one size, one after the other.
 
 use std::fs::File;
-use std::io::{self, ErrorKind, IoSlice, Write};
+use std::io::{self, ErrorKind, IoSlice, Read, Write};
+use std::net::TcpListener;
 use std::path::Path;
 use std::time::Duration;
 
 use rustix::io::{ReadWriteFlags, pwritev2};
 
+use super::client::{ClientWait, now_or_later, ping_pong};
+use super::cpus::CpuPair;
 use super::latency::{Latency, of_trips};
+use super::pair;
 
 /// Bytes of the file, as many as a log file of the server has. When it is full, the next write goes
 /// to its beginning.
@@ -16,17 +20,48 @@ const FILE_BYTES: usize = 64 << 20;
 const ZEROS_BYTES: usize = 64 << 10;
 
 /// Writes so many bytes at a time into a new file and syncs them, and returns how long that took.
+pub fn synced_writes(path: &Path, bytes: usize, duration: Duration) -> io::Result<Latency> {
+    of_trips(duration, writer(path, bytes)?)
+}
+
+/// Ping-pong with a server that writes and syncs each message before it answers. Both sides poll.
+pub fn synced_echo(
+    path: &Path,
+    cpus: CpuPair,
+    bytes: usize,
+    duration: Duration,
+) -> io::Result<Latency> {
+    let mut write = writer(path, bytes)?;
+    let serve = |listener: TcpListener| {
+        let (mut socket, mut message) = (listener.accept()?.0, vec![0; bytes]);
+        socket.set_nodelay(true)?;
+        socket.set_nonblocking(true)?;
+        // An error ends the connection, which the client reports unless it has ended it.
+        while let Ok(received) = now_or_later(socket.read(&mut message)) {
+            if received == 0 {
+                cpus.pause();
+            } else {
+                write()?;
+                socket.write_all(&message[..received])?;
+            }
+        }
+        Ok(())
+    };
+    pair::run(cpus, serve, |address| ping_pong(address, cpus, ClientWait::Polling, bytes, duration))
+}
+
+/// Creates a file, and returns a function that writes and syncs its next bytes.
 ///
 /// The file is filled with zeros first, like a log file of the server: then a write changes nothing
 /// but its content, and syncing it is faster.
-pub fn synced_writes(path: &Path, bytes: usize, duration: Duration) -> io::Result<Latency> {
+fn writer(path: &Path, bytes: usize) -> io::Result<impl FnMut() -> io::Result<()>> {
     let mut file = File::create(path)?;
     for _ in 0..FILE_BYTES / ZEROS_BYTES {
         file.write_all(&[0; ZEROS_BYTES])?;
     }
     file.sync_all()?;
     let (content, mut at) = (vec![0x5a_u8; bytes], 0_usize);
-    of_trips(duration, || -> io::Result<()> {
+    Ok(move || {
         let content = [IoSlice::new(&content)];
         if pwritev2(&file, &content, at as u64, ReadWriteFlags::DSYNC)? < bytes {
             return Err(io::Error::from(ErrorKind::WriteZero));

@@ -11,7 +11,7 @@
 //! | `latency` | percentiles from an `hdrhistogram` |
 //! | `client` | the ping-pong client and the streaming client |
 //! | `epoll` | echo and sink servers, busy-polling or sleeping |
-//! | `disk` | synced writes |
+//! | `disk` | synced writes, also behind an echo |
 
 pub mod client;
 pub mod cpus;
