@@ -6,14 +6,10 @@
 
 use std::ops::Range;
 
+use super::blocks::{BLOCK_BYTES, HUGE_BYTES, LONG_BYTES, aligned, is_huge, start_of};
 use super::files::Prepared;
 use super::format::seal_entries;
-use crate::machine::pages::{HUGE_BYTES, prefer_huge};
 
-/// The alignment of the offset, the length and the memory of direct reads and writes.
-pub const BLOCK_BYTES: usize = 4 << 10;
-/// Longer writes get huge pages. A disk takes memory that is not scattered up to twice as fast.
-const HUGE_FROM_BYTES: usize = 256 << 10;
 /// Maximum capacity in bytes of a buffer that is reused.
 const KEPT_BYTES_MAX: usize = 5 * HUGE_BYTES;
 
@@ -96,12 +92,12 @@ impl Appender {
         let used = bytes.len() - start;
         bytes.resize(bytes.len() + (padded - end) as usize, 0);
         let length = bytes.len() - start;
-        if start != start_of(&bytes) || length > HUGE_FROM_BYTES && !is_huge(&bytes) {
+        if start != start_of(&bytes) || length > LONG_BYTES && !is_huge(&bytes) {
             let mut moved = aligned(length + length / 2);
             moved.extend_from_slice(&bytes[start..]);
             (start, bytes) = (start_of(&moved), moved);
         }
-        self.bytes = self.spare.pop().unwrap_or_else(|| aligned(length.min(HUGE_FROM_BYTES)));
+        self.bytes = self.spare.pop().unwrap_or_else(|| aligned(length.min(LONG_BYTES)));
         (self.start, self.at, self.early) = (start_of(&self.bytes), end, 0);
         self.bytes.truncate(self.start);
         self.bytes.extend_from_slice(&bytes[start..][used - used % BLOCK_BYTES..used]);
@@ -116,28 +112,6 @@ impl Appender {
             self.spare.push(bytes);
         }
     }
-}
-
-fn is_huge(buffer: &Vec<u8>) -> bool {
-    buffer.capacity() >= 2 * HUGE_BYTES
-}
-
-/// Returns where the first block of a buffer begins.
-fn start_of(buffer: &Vec<u8>) -> usize {
-    buffer.as_ptr().align_offset(if is_huge(buffer) { HUGE_BYTES } else { BLOCK_BYTES })
-}
-
-/// Returns a buffer that ends where its first block begins, and has room for so many bytes.
-fn aligned(room: usize) -> Vec<u8> {
-    let unit = if room > HUGE_FROM_BYTES { HUGE_BYTES } else { BLOCK_BYTES };
-    // Zeroed memory gets its pages when it is used, so those before the start cost nothing.
-    let mut buffer = vec![0; room.next_multiple_of(unit) + unit];
-    let start = start_of(&buffer);
-    if is_huge(&buffer) {
-        prefer_huge(&mut buffer[start..]);
-    }
-    buffer.truncate(start);
-    buffer
 }
 
 #[cfg(test)]

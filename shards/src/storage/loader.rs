@@ -13,8 +13,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::StorageError;
-use super::appender::BLOCK_BYTES;
 use super::archive::Archive;
+use super::blocks::{BLOCK_BYTES, HUGE_BYTES, LONG_BYTES, aligned, is_huge, start_of};
 use super::extent::{DataFile, Extent, is_near};
 use crate::limits::{LOADS_MAX, READS_PER_LOAD_MAX, SEGMENT_BYTES};
 use crate::queue::cache::{Cache, Load, StoredRun, Want};
@@ -31,8 +31,10 @@ const FAILED_NS: u64 = 1_000_000_000;
 const ATTEMPTS: u32 = 3;
 /// The number of files that stay open between loads.
 const OPEN_FILES: usize = 2;
-/// Reads of at least so many bytes bypass the page cache.
-const DIRECT_FROM_BYTES: usize = 256 << 10;
+/// The number of loads that have a huge page for their reads.
+const HUGE_LOADS: usize = 4;
+/// Nanoseconds without a load after which these pages are freed.
+const HUGE_KEPT_NS: u64 = 1_000_000_000;
 
 /// One read of a window.
 #[derive(Debug)]
@@ -57,6 +59,11 @@ impl Read {
     fn lead(&self) -> usize {
         self.span.start as usize % BLOCK_BYTES
     }
+
+    /// Returns the bytes of all blocks.
+    fn blocks(&self) -> usize {
+        (self.lead() + self.length()).next_multiple_of(BLOCK_BYTES)
+    }
 }
 
 /// A load in progress.
@@ -74,6 +81,8 @@ struct Loading {
     /// The number of reads that have begun, and the index of the one in each slot.
     begun: usize,
     slots: [Option<usize>; READS_PER_LOAD_MAX],
+    /// Whether one of the reads has the huge page of the load.
+    has_huge: bool,
     attempts: u32,
     error: Option<StorageError>,
     began_ns: u64,
@@ -99,6 +108,9 @@ pub struct Loader {
     /// When a load checks again whether its payloads were written.
     retry_ns: Option<u64>,
     buffers: Vec<Vec<u8>>,
+    /// The buffers with a huge page by the numbers of their loads, and when they are freed.
+    huge: [Vec<u8>; HUGE_LOADS],
+    huge_until_ns: Option<u64>,
     /// The fragments of one extent.
     joined: Vec<u8>,
     open: VecDeque<Arc<File>>,
@@ -110,8 +122,9 @@ impl Loader {
         let cache = Rc::<Cache>::default();
         cache.set_bytes_max(u64::MAX);
         stores.iter_mut().for_each(|store| store.use_cache(cache.clone()));
-        let (loads, failed, retry_ns, buffers, joined, open) = Default::default();
-        Self { archive, cache, loads, failed, retry_ns, buffers, joined, open }
+        let (loads, failed, retry_ns, buffers, huge, huge_until_ns, joined, open) =
+            Default::default();
+        Self { archive, cache, loads, failed, retry_ns, buffers, huge, huge_until_ns, joined, open }
     }
 
     /// Returns the cache of the shard.
@@ -135,7 +148,10 @@ impl Loader {
     /// Returns when [`Loader::advance`] has something to do, apart from completions and new wants.
     pub fn next_deadline(&self) -> Option<u64> {
         let failed_ns = self.failed.front().map(|(at_ns, _)| *at_ns);
-        [self.retry_ns, failed_ns, self.cache.held_until_ns()].into_iter().flatten().min()
+        [self.retry_ns, failed_ns, self.huge_until_ns, self.cache.held_until_ns()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Keeps the places of blobs that outlive their messages. The changes that end the messages
@@ -214,24 +230,35 @@ impl Loader {
             self.open.clear();
             self.buffers.truncate(2);
         }
+        if self.huge_until_ns.take_if(|until_ns| *until_ns <= now.ns).is_some() {
+            self.huge = Default::default();
+        }
         None
     }
 
     /// Continues a load. Returns true if it is complete or has failed.
     fn go_on(&mut self, number: usize, disk: &mut impl Disk, now_ns: u64) -> bool {
-        let Self { archive, loads, buffers, joined, open, retry_ns, .. } = self;
+        let Self { archive, loads, buffers, huge, huge_until_ns, joined, open, retry_ns, .. } =
+            self;
         let loading = loads[number].as_mut().expect("the caller has checked it");
         loop {
             while loading.begun < loading.reads.len() && loading.error.is_none() {
                 let Some(place) = loading.slots.iter().position(Option::is_none) else { break };
                 let (index, slot) = (loading.begun, (number * READS_PER_LOAD_MAX + place) as u32);
                 loading.begun += 1;
-                if loading.reads[index].buffer.is_empty() {
-                    loading.reads[index].buffer = buffers.pop().unwrap_or_default();
-                }
-                let read = &loading.reads[index];
-                let is_long = read.length() >= DIRECT_FROM_BYTES && !read.data.is_cached();
+                let read = &mut loading.reads[index];
+                let is_long = read.length() > LONG_BYTES && !read.data.is_cached();
                 let is_direct = (is_long || loading.attempts > 0) && disk.reads_directly();
+                if read.buffer.is_empty() {
+                    let fits = is_direct && is_long && read.blocks() <= HUGE_BYTES;
+                    let own = huge.get_mut(number).filter(|_| fits && !loading.has_huge);
+                    loading.has_huge |= own.is_some();
+                    read.buffer = match own {
+                        Some(own) if is_huge(own) => std::mem::take(own),
+                        Some(_) => aligned(HUGE_BYTES),
+                        None => buffers.pop().unwrap_or_default(),
+                    };
+                }
                 loading.begin_read((index, slot), is_direct, disk, open);
             }
             if loading.slots.iter().any(Option::is_some) {
@@ -243,8 +270,13 @@ impl Loader {
             if !loading.use_window(archive, joined) {
                 continue;
             }
-            let used = loading.reads.drain(..).map(|read| read.buffer);
-            buffers.extend(used.take((2 * LOADS_MAX).saturating_sub(buffers.len())));
+            for Read { buffer, .. } in loading.reads.drain(..) {
+                if is_huge(&buffer) && std::mem::take(&mut loading.has_huge) {
+                    (huge[number], *huge_until_ns) = (buffer, Some(now_ns + HUGE_KEPT_NS));
+                } else if buffers.len() < 2 * LOADS_MAX {
+                    buffers.push(buffer);
+                }
+            }
             if loading.left.is_empty() || loading.error.is_some() {
                 return true;
             }
@@ -285,7 +317,8 @@ impl Loader {
 impl Loading {
     fn new(want: Want, mut load: Load, began_ns: u64) -> Self {
         let left = std::mem::take(&mut load.runs).into();
-        let (passed, lost, window, reads, begun, slots, attempts, error) = Default::default();
+        let (passed, lost, window, reads, begun, slots, has_huge, attempts, error) =
+            Default::default();
         Self {
             want,
             load,
@@ -296,6 +329,7 @@ impl Loading {
             reads,
             begun,
             slots,
+            has_huge,
             attempts,
             error,
             began_ns,
@@ -352,9 +386,12 @@ impl Loading {
         };
         let (lead, length, mut buffer) =
             (read.lead(), read.length(), std::mem::take(&mut read.buffer));
-        let blocks = (lead + length).next_multiple_of(BLOCK_BYTES);
-        buffer.resize(buffer.len().max(blocks + BLOCK_BYTES), 0);
-        let first = buffer.as_ptr().align_offset(BLOCK_BYTES);
+        let blocks = read.blocks();
+        if buffer.capacity() < blocks + BLOCK_BYTES {
+            buffer = vec![0; blocks + BLOCK_BYTES];
+        }
+        let first = start_of(&buffer);
+        buffer.resize(buffer.len().max(first + blocks), 0);
         read.start = first + lead;
         let (at, into) = match read.is_direct {
             true => (read.span.start - lead as u64, first..first + blocks),

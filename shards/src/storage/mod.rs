@@ -10,6 +10,7 @@
 pub mod abstracts;
 pub mod appender;
 pub mod archive;
+mod blocks;
 pub mod checkpoint;
 pub mod checkpointing;
 pub mod entries;
