@@ -47,6 +47,11 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} refuses puts, because its disk is full"
+      - alert: RingwayDiskDamaged
+        expr: ringway_disk_damaged == 1 unless on (job, instance) ringway:repeats
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has found damaged payloads: its log names the files"
       - alert: RingwayDiskAlmostFull
         expr: >
           ringway_disk_free_bytes < clamp_max(ringway_disk_size_bytes / 10, 20 * 2^30)

@@ -121,6 +121,7 @@ pub(crate) struct Shared {
     sheds_puts: Cell<bool>,
     /// True if puts to stored queues are refused for lack of room on the disk.
     is_disk_full: Cell<bool>,
+    damages: Cell<u64>,
     /// Connections whose sessions have requests for the shard, by the number of the peer.
     calling: RefCell<Vec<u64>>,
     /// Blobs to delete, because no message will refer to them.
@@ -218,6 +219,11 @@ impl Sessions {
     /// Tells the sessions whether the disk is full.
     pub fn note_disk(&self, is_full: bool) {
         self.shared.is_disk_full.set(is_full);
+    }
+
+    /// Tells the sessions how often damaged payloads were found.
+    pub fn note_damages(&self, damages: u64) {
+        self.shared.damages.set(damages);
     }
 
     pub fn given_up_blobs(&self) -> Vec<BlobId> {

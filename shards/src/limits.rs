@@ -68,6 +68,8 @@ pub const IDLE_CHECKPOINT_MS: u64 = 5_000;
 pub const CHECKPOINT_RATE_BYTES: u64 = 2 << 20;
 /// The abstracts from which a checkpoint is made may use this fraction of the memory budget.
 pub const ABSTRACTS_DIVISOR: u64 = 16;
+/// Bytes that they use at most. Beyond that, reading the log files adds little to applying them.
+pub const ABSTRACT_BYTES_MAX: usize = 64 << 20;
 /// Bytes of payloads that have one checksum. They are read together, and damage takes all of them.
 pub const EXTENT_BYTES: usize = 64 << 10;
 /// The same for scheduled messages, which are read in the order in which they become due.

@@ -125,7 +125,7 @@ fn report(session: &Session, moved: MovedAll, how: &str) -> Outcome {
         return Err(Failure::failed(
             format!("{} had to stay", counted(moved.refused)),
             "their queue is full or paused, or it or their group is gone: see `ringway queue stat` \
-             and `ringway queue group ls`",
+             and `ringway queue group ls`; long messages move only within their partition",
         ));
     }
     Ok(())
@@ -149,7 +149,10 @@ pub fn rename(session: &mut Session, arguments: &RenameArguments) -> Outcome {
     if renamed.left > 0 {
         return Err(Failure::failed(
             format!("{} stayed in {name}, which is still there", counted(renamed.left)),
-            format!("settle them, then: ringway queue move {name} {to}"),
+            format!(
+                "settle leased ones, then: ringway queue move {name} {to}; long messages cannot \
+                 move, so consume them from {name}"
+            ),
         ));
     }
     Ok(())

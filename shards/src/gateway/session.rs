@@ -189,6 +189,11 @@ impl Session {
         self.state.shared.is_disk_full.get()
     }
 
+    /// Returns how often this process has found damaged payloads in its data directory.
+    pub fn damages(&self) -> u64 {
+        self.state.shared.damages.get()
+    }
+
     /// Returns how many queues were renamed on the shard to which this name belongs. While this
     /// number stays the same, no rename has changed which queue the name refers to.
     pub fn renames(&self, name: &str) -> u64 {

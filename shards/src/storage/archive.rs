@@ -26,6 +26,7 @@ use super::format::{ALL, FileHeader, FileKind, OUTLINED_VERSION, PARTITIONS_MAX}
 use super::places::Places;
 use super::replicated::CLUSTER;
 use super::room::check_memory;
+use crate::limits::ABSTRACT_BYTES_MAX;
 use crate::queue::cache::Key;
 use crate::queue::{Payload, Payloads};
 
@@ -115,7 +116,7 @@ impl Archive {
             records: AtomicU64::new(records.unwrap_or(0)),
             memory_bytes: AtomicU64::new(u64::MAX),
             abstract_bytes: AtomicUsize::new(0),
-            abstract_bytes_max: AtomicUsize::new(sizes.checkpoint_bytes as usize / 4),
+            abstract_bytes_max: AtomicUsize::new(ABSTRACT_BYTES_MAX),
             skips_abstracts: AtomicBool::new(false),
             is_full: AtomicBool::new(false),
             may_free: AtomicBool::new(false),

@@ -32,6 +32,7 @@ pub struct DataFile {
     direct: Mutex<Weak<File>>,
     /// Whether this run has written to it through the page cache.
     is_cached: AtomicBool,
+    syncs: AtomicU64,
 }
 
 impl DataFile {
@@ -43,6 +44,7 @@ impl DataFile {
             open: Mutex::new(open.map(Arc::downgrade).unwrap_or_default()),
             direct: Mutex::default(),
             is_cached: AtomicBool::new(false),
+            syncs: AtomicU64::new(0),
         })
     }
 
@@ -85,7 +87,13 @@ impl DataFile {
     /// # Errors
     /// See [`StorageError`].
     pub fn sync(&self) -> Result<(), StorageError> {
+        self.syncs.fetch_add(1, Relaxed);
         self.open()?.sync_data().map_err(StorageError::at(&self.stored.path))
+    }
+
+    /// Returns how often [`DataFile::sync`] was called, for a simulated disk.
+    pub fn syncs(&self) -> u64 {
+        self.syncs.load(Relaxed)
     }
 
     /// Returns the bytes of the file.

@@ -127,6 +127,11 @@ impl Loader {
         Self { archive, cache, loads, failed, retry_ns, buffers, huge, huge_until_ns, joined, open }
     }
 
+    /// Returns the archive that knows where the payloads are.
+    pub fn archive(&self) -> &Archive {
+        &self.archive
+    }
+
     /// Returns the cache of the shard.
     #[inline]
     pub fn cache(&self) -> &Rc<Cache> {

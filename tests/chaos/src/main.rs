@@ -16,6 +16,7 @@
 //! | `tally`, `recovery`, `report` | figures, causes and the verdict |
 
 mod application;
+mod backlog;
 mod cluster;
 mod fault;
 mod ground;
@@ -40,6 +41,7 @@ use ringway_chaos::crew::Plant;
 use ringway_checker::chance::Chance;
 use ringway_client::Level;
 
+use backlog::Backlog;
 use fault::{Deck, Fault};
 use ground::{Ground, Recipe};
 use member::MemberArguments;
@@ -126,6 +128,9 @@ struct Settings {
     /// other round, in a temporary one]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
+    /// Keep a queue of so many MiB through all rounds, which then all store their queues
+    #[arg(long, value_name = "MIB", conflicts_with = "application")]
+    backlog: Option<u64>,
     /// Only this fault (may be repeated) [default: all]
     #[arg(long, value_name = "FAULT")]
     only: Vec<Fault>,
@@ -226,13 +231,15 @@ fn run(settings: &Settings, seed: u64, data: &Path, report: &mut Report) -> Resu
     }
     let (mut chance, mut deck) = (Chance::new(seed), Deck::new(faults));
     let (began, mut left) = (Instant::now(), *settings.duration);
+    let backlog = settings.backlog.map(|mib| Backlog::start(ground.direct()?, seed, mib << 20));
+    let backlog = backlog.transpose()?;
     for number in 1.. {
         if left.is_zero() || interrupted.load(Ordering::Relaxed) {
             break;
         }
         let (time, members) = (left.min(*settings.round), settings.clients.into());
         left -= time;
-        ground.store(settings.data.is_some() || number % 2 == 1)?;
+        ground.store(settings.data.is_some() || backlog.is_some() || number % 2 == 1)?;
         let until = Instant::now() + time;
         let mut round = Round::begin(&mut ground, (seed, number, members), chance.fork())?;
         let mut broken = None;
@@ -254,7 +261,7 @@ fn run(settings: &Settings, seed: u64, data: &Path, report: &mut Report) -> Resu
             return Err(sentence);
         }
     }
-    Ok(())
+    backlog.map_or(Ok(()), Backlog::end)
 }
 
 /// Lets time pass until the next fault; returns whether there is to be one.

@@ -26,6 +26,13 @@ fn real_processes_keep_the_contract_while_everything_fails() {
     assert!(good, "{said}");
 }
 
+#[test]
+fn a_backlog_outlives_a_killed_server() {
+    let kills = ["--only", "kill-server", "--every", "2s", "--duration", "5s", "--clients", "1"];
+    let (good, said) = run(&[&["--backlog", "20"][..], &kills].concat());
+    assert!(good && said.contains("of the backlog were delivered unchanged"), "{said}");
+}
+
 /// In the first round the server stores its queues, and in the second one it does not.
 #[test]
 fn what_is_stored_outlives_a_killed_server() {

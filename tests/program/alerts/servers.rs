@@ -2,10 +2,11 @@
 
 use std::fs;
 use std::net::TcpStream;
+use std::os::unix::fs::FileExt;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
-use ringway_client::{Client, Code, Options};
+use ringway_client::{Client, Code, Options, TakeOptions};
 
 use super::recording::curl;
 use super::{Recording, Scrape};
@@ -166,6 +167,30 @@ fn a_disk_that_fills_up_until_nothing_is_answered() {
     }
     let stalled = Scrape::when(&[&server.address], |it| it.sum("scrape_complete") == 0.0);
     Recording::of(&stalled).fires(&["RingwayDiskFull", "RingwayNotAnswering"]);
+}
+
+#[ignore = "needs promtool"]
+#[test]
+fn a_disk_that_changes_a_payload() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let data = folder.path().display().to_string();
+    let server = Server::start(&["--shards=1", "--spin=0s", "--memory=64MiB", "--data", &data]);
+    let (client, batch) = (server.client(), vec![vec![7_u8; 10_000]; 50]);
+    let queue = client.declare("jobs", None).expect("declared");
+    // The first of these do not stay in memory.
+    (0..80).for_each(|_| drop(client.put(queue, &batch).expect("put")));
+    Recording::of(&Scrape::of(&[&server.address])).fires(&[]);
+    let log = folder.path().join("log-0000000001-0.ringway");
+    let log = fs::File::options().write(true).open(log).expect("the first log file");
+    log.write_all_at(&[8; 100], 2 << 20).expect("it is writable");
+    let wait = Duration::from_secs(10);
+    let options = TakeOptions { messages_max: 100, wait, ..TakeOptions::default() };
+    for _ in 0..40 {
+        let taken = client.take(queue, &options).expect("taken");
+        assert!(taken.messages().all(|message| message.record.payload == batch[0]));
+    }
+    let damaged = Scrape::when(&[&server.address], |it| it.sum("disk_damaged") == 1.0);
+    Recording::of(&damaged).fires(&["RingwayDiskDamaged"]);
 }
 
 #[ignore = "needs promtool"]

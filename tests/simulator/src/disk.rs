@@ -137,9 +137,9 @@ impl SimDisk {
         self.undo.iter().any(is_synced) && self.chance.happens(rate)
     }
 
-    /// Makes all writes safe that have completed.
-    pub fn sync_written(&mut self) {
-        self.undo.retain(|undo| !undo.is_written || undo.is_lost);
+    /// Makes all writes to a file safe that have completed.
+    pub fn sync_written(&mut self, file: &Arc<File>) {
+        self.undo.retain(|undo| !undo.is_written || undo.is_lost || !Arc::ptr_eq(&undo.file, file));
     }
 
     /// Returns true if an operation has failed since the last crash.

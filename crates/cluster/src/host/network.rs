@@ -9,7 +9,7 @@ use crate::limits::{
     APPEND_BYTES, ENVELOPE_BYTES_MAX, HANDSHAKES_MAX, LOOKUP_PAUSE, QUEUED_ENVELOPES_MAX, TICK,
     UNCONFIRMED,
 };
-use crate::wire::Envelope;
+use crate::wire::{CHECKSUM_BYTES, Envelope};
 use bytes::BufMut;
 use prost::Message;
 use std::collections::BTreeMap;
@@ -185,8 +185,8 @@ async fn write_all(
 }
 
 fn write(envelope: &Envelope, bytes: &mut Vec<u8>) {
-    bytes.put_u32_le(envelope.encoded_len() as u32);
-    envelope.encode(bytes).expect("a vector grows");
+    bytes.put_u32_le((envelope.encoded_len() + CHECKSUM_BYTES) as u32);
+    envelope.encode_checked(bytes);
 }
 
 /// Reads a message into memory of its own, in which its entries stay.
@@ -195,7 +195,7 @@ async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Envelope> {
     if length > ENVELOPE_BYTES_MAX {
         return Err(Error::other("a message is too long"));
     }
-    Ok(Envelope::decode(bytes::Bytes::from(read_into(stream, Vec::new(), length).await?))?)
+    Envelope::decode_checked(read_into(stream, Vec::new(), length).await?.into())
 }
 
 /// Reads so many bytes into an empty buffer.

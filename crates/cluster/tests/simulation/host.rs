@@ -218,6 +218,8 @@ impl Host {
         let folder = Folder::open(self.folder.path(), PARTITIONS, (0, [self.id; 2]));
         let archive = folder.and_then(|folder| Archive::open(Arc::new(folder), SIZES));
         let (archive, chance) = (archive.expect("it is intact"), &mut shared.chance);
+        // Checkpoints are made from abstracts, from the log files, or from both in turn.
+        archive.limit_abstracts(chance.pick(&[usize::MAX, 0, SIZES.log_bytes as usize]));
         let shards = 1 + chance.below(PARTITIONS + 1);
         let node = Node::open(NodeConfig {
             archive: archive.clone(),

@@ -69,6 +69,24 @@ fn old_log_files_are_used_again_unless_a_backup_reads_them() {
 }
 
 #[test]
+fn a_checkpoint_is_the_same_from_abstracts_and_from_the_log_files() {
+    let states = [usize::MAX, 0].map(|bytes| {
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let mut plane = TestPlane::start(folder.path(), 1, 1);
+        let archive = plane.shards[0].log.archive().clone();
+        archive.limit_abstracts(bytes);
+        fill_logs(&mut plane, "many");
+        assert_eq!(archive.abstracts_after(&archive.checkpoint()).is_some(), bytes > 0);
+        assert!(plane.checkpointing.step(), "there are full log files");
+        let state = plane.state();
+        drop((plane, archive));
+        assert_eq!(restored(folder.path(), 1), state);
+        state
+    });
+    assert_eq!(states[0], states[1]);
+}
+
+#[test]
 fn checkpoints_of_a_full_disk_include_the_log_files_in_use() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let mut plane = TestPlane::start(folder.path(), 1, 1);

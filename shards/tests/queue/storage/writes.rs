@@ -48,8 +48,8 @@ fn a_short_write_is_continued() {
         panic!("{:?}", shard.disk.operations)
     };
     let rest = |done: usize| {
-        let (at, length) = ((FILE_HEADER_BYTES + done) as u64, whole - done);
-        Operation::Write { at, length, syncs: true }
+        // The first write repeats the header of its file.
+        Operation::Write { at: done as u64, length: whole - done, syncs: true }
     };
     assert_eq!(shard.disk.operations, [rest(0), rest(10), rest(11)]);
     let state = plane.state();

@@ -14,6 +14,7 @@ use ringway_checker::Event;
 use ringway_checker::chance::Chance;
 use ringway_client::{Client, Level, Options};
 
+use crate::backlog::Backlog;
 use crate::fault::{Deck, Fault};
 use crate::member::{self, Member};
 use crate::recovery::{Relief, recoveries};
@@ -56,6 +57,9 @@ pub fn run(
     report: &mut Report,
 ) -> Result<(), String> {
     let hosts = Hosts::create(launch, settings.hosts.into(), 1)?;
+    let client = Client::new(&hosts.address(), &Options::default());
+    let backlog =
+        settings.backlog.map(|mib| Backlog::start(client, seed, mib << 20)).transpose()?;
     let faults = if settings.only.is_empty() { &Fault::OF_CLUSTER[..] } else { &settings.only };
     let (chance, deck, began) = (Chance::new(seed), Deck::new(faults.to_vec()), Instant::now());
     let mut run = Run { settings, seed, hosts, chance, deck, interrupted, report, began };
@@ -66,7 +70,7 @@ pub fn run(
         let outcome = outcome.inspect_err(|_| run.print_logs())?;
         println!("{:8.1} s  {}", began.elapsed().as_secs_f64(), run.report.add(number, outcome));
     }
-    Ok(())
+    backlog.map_or(Ok(()), Backlog::end)
 }
 
 impl Run<'_> {

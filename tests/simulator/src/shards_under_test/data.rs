@@ -13,6 +13,7 @@ use ringway_shards::shard::{Begin, Destination, Known, Shard};
 use ringway_shards::storage::StorageError;
 use ringway_shards::storage::archive::Archive;
 use ringway_shards::storage::checkpointing::Checkpointing;
+use ringway_shards::storage::extent::DataFile;
 use ringway_shards::storage::files::{FileSizes, Preparing, open_files};
 use ringway_shards::storage::folder::Folder;
 use ringway_shards::storage::log::Log;
@@ -70,6 +71,8 @@ impl Data {
         let folder = Folder::open(self.path(), partitions.count(), (0, [self.seed, self.seed]))?;
         let sizes = FileSizes { log_bytes, checkpoint_bytes: LOGS_PER_CHECKPOINT * log_bytes };
         let (archive, progress) = (Archive::open(Arc::new(folder), sizes)?, Progress::default());
+        // Checkpoints are made from abstracts, from the log files, or from both in turn.
+        archive.limit_abstracts(self.chance.pick(&[usize::MAX, usize::MAX, 0, log_bytes as usize]));
         let restored = shards.iter_mut().map(|shard| shard.restore(&archive, &progress));
         let mut restored: Vec<_> = restored.collect::<Result<_, _>>()?;
         let defaults = QueueOptions { level: Level::Durable, ..QueueOptions::default() };
@@ -102,15 +105,19 @@ impl Data {
         canary.iter().for_each(|canary| canary.keep_files(path));
         let before = Listing::of(path);
         let saved = chance.happens(network.faults().storage.cut).then(|| Saved::new(&before));
+        // A reference would keep a file from being freed.
+        let syncs = |log: &Arc<DataFile>| (log.stored.header.number, log.syncs());
+        let syncs_before: Vec<_> = open.archive.logs().iter().map(syncs).collect();
         let has_written = open.checkpointing.step();
         assert!(!open.checkpointing.has_failed(), "a checkpoint could not be written");
         if !has_written {
             return false;
         }
         *visits_per_step += VISITS_PER_CHECKPOINT;
-        // The thread has synced the log files itself.
-        if canary != Some(Canary::CheckpointUnsynced) {
-            network.disk.sync_written();
+        for log in open.archive.logs() {
+            if !syncs_before.contains(&syncs(&log)) && canary != Some(Canary::CheckpointUnsynced) {
+                network.disk.sync_written(&log.open().expect("the folder is readable"));
+            }
         }
         canary.iter().for_each(|canary| canary.free_files(&open.archive));
         let change = before.change_to(&Listing::of(path));
