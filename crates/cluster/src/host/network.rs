@@ -240,8 +240,9 @@ mod tests {
     #[test]
     fn fields_of_later_versions_are_ignored() {
         let (message, mut bytes) = append();
-        bytes[0] += 3;
-        bytes.extend([0xf8, 0x07, 1]);
+        // Such a field takes the place of the checksum, which earlier versions do not send either.
+        bytes.splice(bytes.len() - CHECKSUM_BYTES.., [0xf8, 0x07, 1]);
+        bytes[0] = bytes.len() as u8 - 4;
         assert_eq!(understood(&bytes), Some(message));
         assert!((0..bytes.len()).all(|end| understood(&bytes[..end]).is_none()));
     }

@@ -5,7 +5,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use ringway_protocol::{Level, QueueOptions, Records};
 use ringway_shards::storage::folder::{log_name, unfinished};
-use ringway_shards::storage::format::FILE_HEADER_BYTES;
 
 use super::stage::{Fault, Operation, TestPlane, TestShard, name_in, put_in, restored};
 use crate::blobs::stage::take;
