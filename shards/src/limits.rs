@@ -70,6 +70,8 @@ pub const CHECKPOINT_RATE_BYTES: u64 = 2 << 20;
 pub const ABSTRACTS_DIVISOR: u64 = 16;
 /// Bytes that they use at most. Beyond that, reading the log files adds little to applying them.
 pub const ABSTRACT_BYTES_MAX: usize = 64 << 20;
+/// Bytes of the memory budget for each shard from which on it reads and writes with huge pages.
+pub const HUGE_PAGES_FROM_BYTES: u64 = 128 << 20;
 /// Bytes of payloads that have one checksum. They are read together, and damage takes all of them.
 pub const EXTENT_BYTES: usize = 64 << 10;
 /// The same for scheduled messages, which are read in the order in which they become due.
@@ -124,6 +126,9 @@ pub const WRONG_TOKENS_MAX: u32 = 20;
 pub const WRONG_TOKENS_ADDRESSES_MAX: usize = 4096;
 /// Unanswered requests of one connection. At this limit the shard stops reading from it.
 pub const REQUESTS_IN_FLIGHT_MAX: u32 = 1024;
+/// A request that waits for a payload from the disk counts as so many of them. Its reply can be a
+/// whole frame, and is made even if the peer reads nothing.
+pub const PARKED_WEIGHT: u32 = 64;
 /// Bytes of unsent replies at which the shard stops reading from a connection.
 pub const OUTBOUND_BYTES_MAX: usize = 8 << 20;
 /// Bytes of unsent replies at which reading continues. Half of the limit keeps a slow reader from

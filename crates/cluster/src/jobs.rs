@@ -139,7 +139,8 @@ pub struct Worker {
 impl Worker {
     /// Creates a worker for a directory.
     pub fn new(archive: Arc<Archive>) -> Self {
-        let (upkeep, appender) = (Upkeep::new(archive.clone()), Appender::default());
+        let (upkeep, appender) =
+            (Upkeep::new(archive.clone()), Appender::new(archive.uses_huge_pages()));
         Self { archive, upkeep, appender, receiving: None }
     }
 

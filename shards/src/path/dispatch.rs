@@ -20,7 +20,7 @@ use super::handoff::{Handoffs, NO_SUCH_SHARD};
 use super::operations::holds::transfer_queues;
 use super::operations::{Begun, Operations, Runner, begins_here};
 use super::perform::{Asker, Performed, Performer, TOO_MUCH, download_bytes, promised_bytes};
-use crate::limits::{OUTBOUND_BYTES_MAX, WAIT_BYTES_MAX};
+use crate::limits::{OUTBOUND_BYTES_MAX, PARKED_WEIGHT, WAIT_BYTES_MAX};
 use crate::origin::Origin;
 use crate::queue::listing;
 use crate::queue::partitions::Partitions;
@@ -141,6 +141,11 @@ impl<S> Dispatcher<'_, S> {
                 connection.waiting += 1;
                 connection.promised += promised;
                 // A take waits for messages, not for the server, so its duration is not measured.
+                connection.timed.take_if(|_| promised > 0);
+            }
+            Performed::Parked(promised) => {
+                connection.waiting += PARKED_WEIGHT;
+                connection.promised += promised;
                 connection.timed.take_if(|_| promised > 0);
             }
             Performed::Promising(more) => {

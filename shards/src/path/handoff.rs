@@ -545,7 +545,7 @@ pub fn complete_entry(batch: &mut Vec<u8>, start: usize, performed: Performed) {
             let released = (i64::from(promised) - more).max(0) as u32;
             batch[at].copy_from_slice(&released.to_le_bytes());
         }
-        Performed::Waiting(_) => batch.truncate(start),
+        Performed::Waiting(_) | Performed::Parked(_) => batch.truncate(start),
         Performed::Broken(why) => reply::refused(batch, Kind::Goodbye, (0, 0), why),
     }
 }

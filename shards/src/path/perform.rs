@@ -123,6 +123,8 @@ pub enum Performed {
     /// The request waits for its answer. The value is the number of bytes that are promised to the
     /// connection for the reply.
     Waiting(usize),
+    /// Like `Waiting`, for a payload from the disk.
+    Parked(usize),
     /// The reply was written, and a subscription has more credit than before, or less if the number
     /// is negative. The bytes promised to the connection change by this number.
     Promising(i64),

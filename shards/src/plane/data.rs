@@ -9,7 +9,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use ringway_protocol::Level;
 
 use super::{PlaneConfig, StartError};
-use crate::limits::{ABSTRACTS_DIVISOR, MEMORY_PERCENT_MAX};
+use crate::limits::{ABSTRACTS_DIVISOR, HUGE_PAGES_FROM_BYTES, MEMORY_PERCENT_MAX};
 use crate::machine::linux::LinuxSocket;
 use crate::machine::{clock, memory_use};
 use crate::queue::StoreConfig;
@@ -132,13 +132,15 @@ pub fn open_archive(
     config: &PlaneConfig,
 ) -> Result<Arc<Archive>, StorageError> {
     let archive = Archive::open(Arc::new(folder), sizes)?;
-    archive.limit_abstracts((config.memory_budget() / ABSTRACTS_DIVISOR) as usize);
+    let budget = config.memory_budget();
+    archive.limit_abstracts((budget / ABSTRACTS_DIVISOR) as usize);
+    archive.set_uses_huge_pages(budget >= config.shards as u64 * HUGE_PAGES_FROM_BYTES);
     let path = archive.folder().path();
     if is_memory(path) {
         log::warn!("{} is in memory, so a restart of the host loses all queues", path.display());
         let all = memory_use::host_or_group_bytes().unwrap_or(u64::MAX);
         let usable = all / 100 * MEMORY_PERCENT_MAX;
-        archive.set_memory_bytes(usable.saturating_sub(config.memory_budget()));
+        archive.set_memory_bytes(usable.saturating_sub(budget));
     }
     Ok(archive)
 }

@@ -51,6 +51,13 @@ const DAMAGED: Rejection = Rejection::new(
     Code::NoSuchBlob,
     "the payload is damaged on the disk of the server, whose log names the place",
 );
+const NOT_STORED: Rejection = Rejection::new(
+    Code::Conflict,
+    "the payload of this long message is only in memory: upload it again for the stored queue",
+);
+/// The total of an empty chunk which records that an upload was dropped. Earlier versions take it
+/// for a chunk that they have already.
+const DROPPED: u64 = u64::MAX;
 /// A cold blob is loaded in aligned windows of so many bytes.
 const WINDOW_BYTES: u64 = 1 << 20;
 const ELSEWHERE: Rejection =
@@ -138,6 +145,24 @@ impl Blobs {
         Ok(slot)
     }
 
+    /// Creates an empty blob with the id that another store has given it.
+    fn begin_again(&mut self, id: BlobId) -> Result<u32, Rejection> {
+        let slot = self.begin()?;
+        self.ids.rename_last(self.id(slot).0, id.0);
+        self[slot].id = id;
+        Ok(slot)
+    }
+
+    /// Keeps the place of a blob on the disk until the blob is freed, whatever the log says.
+    fn pin(&mut self, slot: u32) {
+        let blob = &mut self.slots[slot];
+        if let Some(cache) = &self.cache
+            && !std::mem::replace(&mut blob.outlives, true)
+        {
+            cache.pin(blob.id, true);
+        }
+    }
+
     fn id(&self, slot: u32) -> BlobId {
         self[slot].id
     }
@@ -199,6 +224,7 @@ impl Blobs {
     fn hold_all(
         &mut self,
         (queue, records): (QueueId, Records<'_>),
+        follows: bool,
         scratch: &mut Scratch,
     ) -> Result<u64, Rejection> {
         let mut counts = [0; LOGS];
@@ -212,8 +238,15 @@ impl Blobs {
             let index = counts[priority];
             counts[priority] += 1;
             let Some((id, length)) = record.blob() else { continue };
-            let blob = self.find(id)?;
-            if !self[blob].is_complete(length) {
+            let blob = match self.find(id) {
+                // Earlier versions have let stored messages refer to blobs of queues in memory.
+                // That must cost only this payload, and not the whole directory.
+                Err(why) if follows && why == NO_SUCH_BLOB => {
+                    self.begin_again(id).inspect(|slot| self[*slot].is_damaged = true)?
+                }
+                found => found?,
+            };
+            if !self[blob].is_complete(length) && !self[blob].is_lost() {
                 return Err(OTHER_LENGTH);
             }
             scratch.blobs.push(Naming { priority, index, blob });
@@ -309,13 +342,8 @@ impl Blobs {
         for slot in named {
             let counted = segments.blobs.counted(slot);
             segments.blobs.wait((slot, counted), queue, wheel, now);
-            let Blobs { slots, cache, .. } = &mut segments.blobs;
             // For the log, the blob ends with its message.
-            if let Some(cache) = cache
-                && !std::mem::replace(&mut slots[slot].outlives, true)
-            {
-                cache.pin(slots[slot].id, true);
-            }
+            segments.blobs.pin(slot);
         }
     }
 
@@ -366,6 +394,9 @@ impl Blobs {
         let has = |(start, piece): &(u64, SegmentMemory)| {
             *start <= from && to <= start + piece.len() as u64
         };
+        if blob.is_lost() {
+            return Err(DAMAGED);
+        }
         if !blob.is_cold || from >= to || blob.pieces.first().is_some_and(has) {
             return Ok(());
         }
@@ -420,8 +451,31 @@ impl Store {
         if !put.records.tags().meets(Tags::BLOB) {
             return Ok(0);
         }
-        let held = self.segments.blobs.hold_all((put.queue, put.records), scratch);
-        held.inspect_err(|_| scratch.blobs.clear())
+        let follows = self.segments.changes.follows;
+        let held = self.segments.blobs.hold_all((put.queue, put.records), follows, scratch);
+        let bytes = held.inspect_err(|_| scratch.blobs.clear())?;
+        let is_stored = self.segments.changes.is_stored(put.queue.slot() as u32);
+        if is_stored && !scratch.blobs.iter().all(|naming| self.is_in_log(naming.blob)) {
+            self.let_blobs_go(scratch);
+            return Err(NOT_STORED);
+        }
+        Ok(bytes)
+    }
+
+    /// Returns true if a store that applies the recorded changes has a blob too.
+    #[cold]
+    fn is_in_log(&self, slot: u32) -> bool {
+        let (segments, blob) = (&self.segments, &self.segments.blobs[slot]);
+        let names_it = |queue: &Queue| {
+            let mut all =
+                queue.logs.iter().flat_map(|log| log.slots(segments)).map(|it| &segments[it]);
+            all.any(|it| it.blobs_of(it.first_sequence, it.messages).any(|named| named == slot))
+        };
+        let stored = blob.queues.iter().filter(|queue| self.is_recorded(**queue));
+        !blob.is_in_memory
+            && (blob.is_upload
+                || !blob.outlives
+                || stored.flat_map(|queue| self.catalog.get(*queue)).any(names_it))
     }
 
     /// Removes the references to the blobs of a batch that was refused.
@@ -435,7 +489,7 @@ impl Store {
     /// Passes the blob references of a stored batch to the segments of its messages.
     #[cold]
     pub(super) fn name_blobs(&mut self, queue: QueueId, scratch: &mut Scratch) {
-        let Self { catalog, segments, wheel, .. } = self;
+        let Self { catalog, segments, .. } = self;
         for (priority, part) in scratch.parts.iter().enumerate().filter(|(_, part)| part.count > 0)
         {
             let of_priority = scratch.blobs.iter().filter(|naming| naming.priority == priority);
@@ -443,10 +497,18 @@ impl Store {
             let log = catalog.at_mut(queue.slot() as u32).logs.at_mut(priority);
             log.name_blobs(segments, part.count, named);
         }
-        for naming in scratch.blobs.drain(..) {
-            segments.blobs[naming.blob].is_whole = true;
-            if let Some(wait) = segments.blobs.end_wait(naming.blob, catalog) {
-                wheel.disarm(wait.timer);
+        let is_stored = segments.changes.follows || segments.changes.is_stored(queue.slot() as u32);
+        for Naming { blob: slot, .. } in scratch.blobs.drain(..) {
+            let blob = &mut self.segments.blobs[slot];
+            (blob.is_whole, blob.is_upload) = (true, blob.is_upload && !is_stored);
+            if !is_stored && !blob.is_in_memory {
+                // The log does not hear of this message.
+                self.segments.blobs.pin(slot);
+            }
+            if !self.segments.blobs[slot].is_upload
+                && let Some(wait) = self.end_blob_wait(slot)
+            {
+                self.wheel.disarm(wait.timer);
             }
         }
     }
@@ -510,7 +572,10 @@ impl Store {
             blobs.wait((slot, counted(total)), queue, wheel, now);
             let blob = blobs.id(slot);
             if segments.changes.is_stored(chunk.queue.slot() as u32) {
+                blobs[slot].is_upload = true;
                 blobs.count_cached(slot);
+            } else {
+                blobs[slot].is_in_memory = true;
             }
             segments.changes.record(|| {
                 let Upload { offset, total, bytes, .. } = *chunk;
@@ -530,17 +595,14 @@ impl Store {
         (chunk, cold): (&Upload<'_>, u32),
         now: Now,
     ) -> Result<(), Rejection> {
+        let is_empty = chunk.bytes.is_empty() && cold == 0;
+        if is_empty && chunk.total == DROPPED && self.segments.blobs.find(chunk.blob).is_ok() {
+            self.give_up_blob(chunk.blob);
+            return Ok(());
+        }
         let Self { segments, catalog, wheel, .. } = self;
         let blobs = &mut segments.blobs;
-        let slot = match blobs.find(chunk.blob) {
-            Ok(slot) => slot,
-            Err(_) => {
-                let slot = blobs.begin()?;
-                blobs.ids.rename_last(blobs.id(slot).0, chunk.blob.0);
-                blobs[slot].id = chunk.blob;
-                slot
-            }
-        };
+        let slot = blobs.find(chunk.blob).or_else(|_| blobs.begin_again(chunk.blob))?;
         let Blobs { slots, pool, .. } = blobs;
         let (blob, end) = (&mut slots[slot], chunk.offset.saturating_add(cold.into()));
         let total = match blob.length_with(chunk)? {
@@ -548,6 +610,7 @@ impl Store {
             None if cold > 0 && blob.is_cold && end > blob.length => chunk.total.max(end),
             None => return Ok(()),
         };
+        blob.is_upload = true;
         if cold > 0 {
             (blob.total, blob.length) = (blob.total.max(chunk.total), end);
         } else {
@@ -645,7 +708,12 @@ pub struct Blob {
     /// Whether the bytes are only on the disk, and whether some of them are damaged there.
     pub is_cold: bool,
     is_damaged: bool,
-    /// Whether the blob is kept for a consumer although its message may be gone.
+    /// Whether it was uploaded for a queue whose messages are not stored.
+    is_in_memory: bool,
+    /// Whether the log has it as an upload, to which no stored message has referred.
+    is_upload: bool,
+    /// Whether the blob is kept for a consumer or for such a queue, although the log may have ended
+    /// it.
     outlives: bool,
     /// The bytes for which the blob counts in the cache, and whether its slot is among the
     /// candidates for eviction.
@@ -697,6 +765,11 @@ impl Blob {
     /// Returns the length that the client has announced, or 0.
     pub fn announced(&self) -> u64 {
         self.total
+    }
+
+    /// Returns true if a message refers to the blob, but the log has none of its chunks.
+    fn is_lost(&self) -> bool {
+        self.is_damaged && self.length == 0
     }
 
     /// Returns true if the blob has exactly `length` bytes and is complete.
@@ -765,6 +838,7 @@ impl Blob {
         self.queues.clear();
         (self.length, self.total, self.uploader) = (0, 0, None);
         (self.is_held, self.is_whole, self.is_damaged) = (false, false, false);
+        (self.is_in_memory, self.is_upload) = (false, false);
     }
 
     fn drop_pieces(&mut self, pool: &mut Pool) {
@@ -784,16 +858,34 @@ impl Store {
     /// Frees a blob whose upload the client has given up. Does nothing if a message has referred to
     /// it.
     pub fn give_up_blob(&mut self, id: BlobId) {
-        let Self { segments, catalog, wheel, .. } = self;
-        let Ok(slot) = segments.blobs.find(id) else { return };
-        let blob = &segments.blobs[slot];
+        let Ok(slot) = self.segments.blobs.find(id) else { return };
+        let blob = &self.segments.blobs[slot];
         if blob.is_whole || blob.names > 0 {
             return;
         }
-        let Some(wait) = segments.blobs.end_wait(slot, catalog) else { return };
-        wheel.disarm(wait.timer);
+        let Some(wait) = self.end_blob_wait(slot) else { return };
+        self.wheel.disarm(wait.timer);
         self.note_held(wait.queue);
         self.segments.note_room(wait.queue.slot() as u32);
+    }
+
+    /// Like [`Blobs::end_wait`]. Records if this ends an upload. Otherwise checkpoints would keep
+    /// it, and the log files of its chunks.
+    fn end_blob_wait(&mut self, slot: u32) -> Option<Wait> {
+        let is_dropped = std::mem::take(&mut self.segments.blobs[slot].is_upload);
+        let blob = self.segments.blobs.id(slot);
+        let wait = self.segments.blobs.end_wait(slot, &mut self.catalog)?;
+        if is_dropped && self.catalog.get(wait.queue).is_ok() {
+            let (queue, total) = (wait.queue.slot() as u32, DROPPED);
+            self.segments.changes.record(|| Change::Chunk {
+                queue,
+                blob,
+                offset: 0,
+                total,
+                bytes: &[],
+            });
+        }
+        Some(wait)
     }
 
     /// Handles the timer of a blob: arms it again if the time was extended, and otherwise ends the
@@ -806,7 +898,7 @@ impl Store {
             return;
         }
         let queue = wait.queue;
-        blobs.end_wait(slot, &mut self.catalog);
+        self.end_blob_wait(slot);
         self.note_held(queue);
         self.segments.note_room(queue.slot() as u32);
     }
@@ -863,7 +955,7 @@ impl Store {
         if self.short_of_memory
             || blobs.uploads.abandoned_bytes.total() as u64 > ABANDONED_BYTES_MAX
         {
-            let wait = blobs.end_wait(slot, &mut self.catalog).expect("it waited a moment ago");
+            let wait = self.end_blob_wait(slot).expect("it waited a moment ago");
             self.wheel.disarm(wait.timer);
         }
         self.note_held(queue);

@@ -3,7 +3,9 @@
 use ringway_protocol::{Code, Frame, Kind, Rejection, Request};
 
 use super::Shard;
-use crate::limits::{CACHE_BYTES_MAX, CACHE_BYTES_MIN, CACHE_DIVISOR, EVICTED_PER_TURN_MAX};
+use crate::limits::{
+    CACHE_BYTES_MAX, CACHE_BYTES_MIN, CACHE_DIVISOR, EVICTED_PER_TURN_MAX, PARKED_WEIGHT,
+};
 use crate::path::handoff::Promise;
 use crate::path::operations::{among, is_operation};
 use crate::path::perform::{Parked, Performed, Performer};
@@ -102,10 +104,14 @@ impl<W: World> Shard<W> {
         // The bytes that were promised while the request was parked are released, or promised
         // again.
         connection.promised -= parked.promised;
-        match perform(performer, &mut connection.outbox) {
-            Performed::Waiting(promised) => connection.promised += promised,
-            _ => connection.waiting -= 1,
-        }
+        connection.waiting -= PARKED_WEIGHT;
+        let (weight, promised) = match perform(performer, &mut connection.outbox) {
+            Performed::Waiting(promised) => (1, promised),
+            Performed::Parked(promised) => (PARKED_WEIGHT, promised),
+            _ => (0, 0),
+        };
+        connection.waiting += weight;
+        connection.promised += promised;
         let waits = connection.is_behind();
         self.list_for_sending(slot);
         if waits {

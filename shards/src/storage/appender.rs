@@ -26,6 +26,7 @@ pub struct Appender {
     early: usize,
     /// The buffers of earlier writes.
     spare: Vec<Vec<u8>>,
+    uses_huge_pages: bool,
 }
 
 /// The parts of a write's buffer.
@@ -49,6 +50,11 @@ impl Sealed {
 }
 
 impl Appender {
+    /// Creates an appender that has no file yet.
+    pub fn new(uses_huge_pages: bool) -> Self {
+        Self { uses_huge_pages, ..Self::default() }
+    }
+
     /// Returns the buffer to which entries are appended.
     #[inline]
     pub fn out(&mut self) -> &mut Vec<u8> {
@@ -93,11 +99,11 @@ impl Appender {
         bytes.resize(bytes.len() + (padded - end) as usize, 0);
         let length = bytes.len() - start;
         if start != start_of(&bytes) || length > LONG_BYTES && !is_huge(&bytes) {
-            let mut moved = aligned(length + length / 2);
+            let mut moved = aligned(length + length / 2, self.uses_huge_pages);
             moved.extend_from_slice(&bytes[start..]);
             (start, bytes) = (start_of(&moved), moved);
         }
-        self.bytes = self.spare.pop().unwrap_or_else(|| aligned(length.min(LONG_BYTES)));
+        self.bytes = self.spare.pop().unwrap_or_else(|| aligned(length.min(LONG_BYTES), false));
         (self.start, self.at, self.early) = (start_of(&self.bytes), end, 0);
         self.bytes.truncate(self.start);
         self.bytes.extend_from_slice(&bytes[start..][used - used % BLOCK_BYTES..used]);
@@ -137,7 +143,7 @@ mod tests {
             let folder = Folder::open(path.path(), 1, (0, [1, 2]))?;
             let header = folder.header(FileKind::Log, 0, 1);
             let log = Prepared::create(path.path(), header, (file_bytes, Fill::Zeros), None)?;
-            let mut appender = Appender::default();
+            let mut appender = Appender::new(true);
             appender.begin_file(&log);
             for (index, length) in (1..).zip(&lengths) {
                 let out = appender.out();

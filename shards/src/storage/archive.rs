@@ -85,6 +85,7 @@ pub struct Archive {
     is_full: AtomicBool,
     may_free: AtomicBool,
     has_copies: AtomicBool,
+    uses_huge_pages: AtomicBool,
     reported: Mutex<BTreeSet<(PathBuf, u64)>>,
     damages: AtomicU64,
 }
@@ -121,6 +122,7 @@ impl Archive {
             is_full: AtomicBool::new(false),
             may_free: AtomicBool::new(false),
             has_copies: AtomicBool::new(false),
+            uses_huge_pages: AtomicBool::new(false),
             reported: Mutex::default(),
             damages: AtomicU64::new(0),
         };
@@ -182,6 +184,16 @@ impl Archive {
     /// Returns how often they were found.
     pub fn damages(&self) -> u64 {
         self.damages.load(Relaxed)
+    }
+
+    /// Says whether there is enough memory for buffers with huge pages.
+    pub fn set_uses_huge_pages(&self, uses_huge_pages: bool) {
+        self.uses_huge_pages.store(uses_huge_pages, Relaxed);
+    }
+
+    /// See [`Archive::set_uses_huge_pages`].
+    pub fn uses_huge_pages(&self) -> bool {
+        self.uses_huge_pages.load(Relaxed)
     }
 
     /// Says whether other hosts have the payloads too. Damaged messages are then not removed.

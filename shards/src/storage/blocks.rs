@@ -13,12 +13,12 @@ pub const BLOCK_BYTES: usize = 4 << 10;
 pub const LONG_BYTES: usize = 256 << 10;
 
 /// Returns a buffer that ends where its first block begins, and has room for so many bytes.
-pub fn aligned(room: usize) -> Vec<u8> {
+pub fn aligned(room: usize, uses_huge_pages: bool) -> Vec<u8> {
     let unit = if room > LONG_BYTES { HUGE_BYTES } else { BLOCK_BYTES };
     // Zeroed memory gets its pages when it is used, so those before the start cost nothing.
     let mut buffer = vec![0; room.next_multiple_of(unit) + unit];
     let start = start_of(&buffer);
-    if is_huge(&buffer) {
+    if is_huge(&buffer) && uses_huge_pages {
         prefer_huge(&mut buffer[start..]);
     }
     buffer.truncate(start);

@@ -255,12 +255,15 @@ impl Loader {
                 let is_long = read.length() > LONG_BYTES && !read.data.is_cached();
                 let is_direct = (is_long || loading.attempts > 0) && disk.reads_directly();
                 if read.buffer.is_empty() {
-                    let fits = is_direct && is_long && read.blocks() <= HUGE_BYTES;
+                    let fits = is_direct
+                        && is_long
+                        && read.blocks() <= HUGE_BYTES
+                        && archive.uses_huge_pages();
                     let own = huge.get_mut(number).filter(|_| fits && !loading.has_huge);
                     loading.has_huge |= own.is_some();
                     read.buffer = match own {
                         Some(own) if is_huge(own) => std::mem::take(own),
-                        Some(_) => aligned(HUGE_BYTES),
+                        Some(_) => aligned(HUGE_BYTES, true),
                         None => buffers.pop().unwrap_or_default(),
                     };
                 }

@@ -101,7 +101,7 @@ impl Log {
     pub fn new(files: ShardFiles, file: Prepared, last: impl Iterator<Item = (u16, u64)>) -> Self {
         let sequence =
             |(partition, last)| Sequence { partition, last, written: last, durable: last };
-        let mut appender = Appender::default();
+        let mut appender = Appender::new(files.archive().uses_huge_pages());
         appender.begin_file(&file);
         Self {
             files,

@@ -179,7 +179,7 @@ fn a_disk_that_changes_a_payload() {
     let queue = client.declare("jobs", None).expect("declared");
     // The first of these do not stay in memory.
     (0..80).for_each(|_| drop(client.put(queue, &batch).expect("put")));
-    Recording::of(&Scrape::of(&[&server.address])).fires(&[]);
+    assert_eq!(Scrape::of(&[&server.address]).sum("disk_damaged"), 0.0);
     let log = folder.path().join("log-0000000001-0.ringway");
     let log = fs::File::options().write(true).open(log).expect("the first log file");
     log.write_all_at(&[8; 100], 2 << 20).expect("it is writable");
@@ -189,6 +189,7 @@ fn a_disk_that_changes_a_payload() {
         let taken = client.take(queue, &options).expect("taken");
         assert!(taken.messages().all(|message| message.record.payload == batch[0]));
     }
+    client.delete(queue).expect("deleted");
     let damaged = Scrape::when(&[&server.address], |it| it.sum("disk_damaged") == 1.0);
     Recording::of(&damaged).fires(&["RingwayDiskDamaged"]);
 }

@@ -1,10 +1,11 @@
 //! Each level of acknowledgement keeps what it promises, and says so.
 
-use std::time::Duration;
+use std::io::Read;
+use std::time::{Duration, Instant};
 
-use ringway_client::{Client, Code, Error, Level, QueueOptions};
+use ringway_client::{Client, Code, Error, Level, NewMessage, QueueOptions, TakeOptions};
 
-use super::{Data, drain};
+use super::{Data, drain, logs};
 
 /// The levels in the options of queues, and what puts are acknowledged with.
 const LEVELS: [(&str, Level, Level); 4] = [
@@ -66,4 +67,35 @@ fn a_stopped_server_names_only_messages_that_are_lost() {
     assert!(said.contains("lost with the process: 2 messages of memory"), "{said}");
     assert!(said.contains("the drain left 2 messages behind"), "{said}");
     check(&data.serve(&["--shards", "1"]).client());
+}
+
+#[test]
+fn a_long_message_moves_to_a_queue_in_memory_but_not_back() {
+    let data = Data::new();
+    let flags = ["--shards", "1", "--partitions", "1", "--memory", "64MiB"];
+    let server = data.serve(&flags);
+    let (client, long) = (server.client(), vec![7; 300_000]);
+    let stored = client.declare("stored", None).expect("declared");
+    let in_memory = client.declare("in-memory", with(Level::OnlyMemory)).expect("declared");
+    client.put_from(stored, &NewMessage::new(""), long.len() as u64, &long[..]).expect("put");
+    server.queue(&["move", "stored", "in-memory"]).well();
+    assert!(
+        server.queue(&["move", "in-memory", "stored"]).stderr.contains("1 message had to stay")
+    );
+    // The payload leaves the memory, and the log has no message for it.
+    let (first_log, batch) = (logs(data.path()).remove(0), vec![vec![0_u8; 60_000]; 16]);
+    (0..150).for_each(|_| drop(client.put(stored, &batch).expect("put")));
+    client.purge(stored).expect("purged");
+    let began = Instant::now();
+    while first_log.exists() {
+        assert!(began.elapsed() < Duration::from_secs(120), "no checkpoint has freed the file");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    let (taken, mut read) = (client.take(in_memory, &TakeOptions::default()), Vec::new());
+    let taken = taken.expect("taken");
+    let message = taken.messages().next().expect("it has stayed");
+    client.read_body(&taken, &message).read_to_end(&mut read).expect("the whole message");
+    assert!(read == long);
+    data.kill(server);
+    data.serve(&flags).client().open("stored").expect("the directory is whole");
 }

@@ -44,7 +44,7 @@ impl Performer {
         }
         let parked = Parked { asker, header: frame.header, body: frame.body.to_vec(), promised };
         self.parked.entry(want).or_default().push(parked);
-        Performed::Waiting(promised)
+        Performed::Parked(promised)
     }
 
     /// Removes the parked requests of a peer that has ended. Returns their number.

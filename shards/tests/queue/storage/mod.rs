@@ -12,6 +12,7 @@
 //! | `power` | random work that ends with a power cut or an error of the disk |
 //! | `times` | when messages come after a restart |
 
+mod blobs;
 mod checkpoints;
 mod damage;
 mod directory;

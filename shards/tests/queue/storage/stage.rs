@@ -266,7 +266,7 @@ pub fn name_in(partition: usize) -> String {
     names.find(|name| partitions.named(name) == partition).expect("each partition has names")
 }
 
-fn config() -> StoreConfig {
+pub fn config() -> StoreConfig {
     StoreConfig {
         partition: 0,
         defaults: QueueOptions { level: Level::Durable, ..QueueOptions::default() },
