@@ -83,11 +83,12 @@ fn a_long_message_moves_to_a_queue_in_memory_but_not_back() {
         server.queue(&["move", "in-memory", "stored"]).stderr.contains("1 message had to stay")
     );
     // The payload leaves the memory, and the log has no message for it.
-    let (first_log, batch) = (logs(data.path()).remove(0), vec![vec![0_u8; 60_000]; 16]);
+    let batch = vec![vec![0_u8; 60_000]; 16];
     (0..150).for_each(|_| drop(client.put(stored, &batch).expect("put")));
+    let second_log = logs(data.path()).remove(1);
     client.purge(stored).expect("purged");
     let began = Instant::now();
-    while first_log.exists() {
+    while second_log.exists() {
         assert!(began.elapsed() < Duration::from_secs(120), "no checkpoint has freed the file");
         std::thread::sleep(Duration::from_millis(100));
     }
