@@ -355,6 +355,10 @@ impl<W: World> Shard<W> {
             let is_short = shed > Shed::Nothing;
             let stores = self.performer.stores.iter_mut();
             stores.for_each(|store| store.set_short_of_memory(is_short));
+            self.loader.iter().filter(|_| is_short).for_each(|it| it.archive().drop_abstracts());
+        }
+        if shed > Shed::Nothing {
+            self.log.iter_mut().for_each(Log::release_memory);
         }
         let is_short = shed > Shed::Nothing && self.config.budget.may_release(now_ns);
         if self.performer.stores.has_freed_much() || is_short {

@@ -45,6 +45,8 @@ pub const PROPOSALS_IN_FLIGHT_MAX: usize = 64;
 pub const UNWRITTEN_BYTES_MAX: usize = 32 << 20;
 /// Bytes of written entries that stay in memory for slow followers. Older ones are read again.
 pub const CACHED_BYTES_MAX: usize = 32 << 20;
+/// They may also use no more than this fraction of the memory budget.
+pub const CACHED_DIVISOR: u64 = 16;
 /// Bytes of a checkpoint that are sent at once, and of entries that the shards get at once.
 pub const PIECE_BYTES: usize = 1 << 20;
 /// Entries after which a checkpoint is due, however large the last one was. Each needs memory, and

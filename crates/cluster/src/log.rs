@@ -12,7 +12,7 @@ pub(crate) use payload::damaged;
 use payload::read_entry;
 
 use crate::checkpoint::Checkpoint;
-use crate::limits::{CACHED_BYTES_MAX, PIECE_BYTES};
+use crate::limits::{CACHED_BYTES_MAX, CACHED_DIVISOR, PIECE_BYTES};
 use crate::roster::Roster;
 use crate::wire;
 use bytes::Bytes;
@@ -164,12 +164,14 @@ impl Log {
         Ok(())
     }
 
-    /// Frees the memory of written entries up to this index, and of later ones if there are many.
-    pub fn evict(&mut self, unneeded: u64) {
+    /// Frees the memory of written entries up to this index, and of later ones if there are many
+    /// for this memory budget.
+    pub fn evict(&mut self, unneeded: u64, budget: u64) {
+        let bytes_max = CACHED_BYTES_MAX.min((budget / CACHED_DIVISOR) as usize);
         while let Some(oldest) = self.slots.get(self.slots.len() - self.cached.len())
             && oldest.file != 0
             && (self.last() - (self.cached.len() as u64) < unneeded
-                || self.cached_bytes > CACHED_BYTES_MAX)
+                || self.cached_bytes > bytes_max)
         {
             self.cached_bytes -= self.cached.pop_front().map_or(0, |it| it.len());
         }

@@ -9,7 +9,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use ringway_protocol::Level;
 
 use super::{PlaneConfig, StartError};
-use crate::limits::{ABSTRACTS_DIVISOR, HUGE_PAGES_FROM_BYTES, MEMORY_PERCENT_MAX};
+use crate::limits::MEMORY_PERCENT_MAX;
 use crate::machine::linux::LinuxSocket;
 use crate::machine::{clock, memory_use};
 use crate::queue::StoreConfig;
@@ -133,8 +133,7 @@ pub fn open_archive(
 ) -> Result<Arc<Archive>, StorageError> {
     let archive = Archive::open(Arc::new(folder), sizes)?;
     let budget = config.memory_budget();
-    archive.limit_abstracts((budget / ABSTRACTS_DIVISOR) as usize);
-    archive.set_uses_huge_pages(budget >= config.shards as u64 * HUGE_PAGES_FROM_BYTES);
+    archive.set_budget(budget, config.shards);
     let path = archive.folder().path();
     if is_memory(path) {
         log::warn!("{} is in memory, so a restart of the host loses all queues", path.display());

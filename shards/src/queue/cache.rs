@@ -375,8 +375,8 @@ impl Store {
     }
 
     /// Uses what was read for a want. `lost` has the positions whose bytes are damaged, counted
-    /// through all runs; their messages are removed. Returns how many messages that were.
-    pub fn end_load(&mut self, want: &Want, load: Load, lost: &[(u32, u32)], now: Now) -> usize {
+    /// through all runs; their messages are removed. Returns their sequences.
+    pub fn end_load(&mut self, want: &Want, load: Load, lost: &[(u32, u32)], now: Now) -> Vec<u64> {
         let bytes = load.memory.capacity() as u64;
         self.segments.cache.iter().for_each(|cache| cache.last_bytes.set(bytes));
         let slot = match want {
@@ -384,19 +384,19 @@ impl Store {
             Want::Blob(id, from, _) => {
                 let memory = lost.is_empty().then_some(load.memory);
                 self.segments.blobs.end_load(BlobId(*id), *from, memory);
-                return 0;
+                return Vec::new();
             }
             Want::Instance(queue, id) => {
                 self.end_instance((*queue, id), lost.is_empty().then_some(load));
-                return 0;
+                return Vec::new();
             }
         };
         let (Some(queue), Some(SegmentLoad { queue: wanted, first, stretches, moves })) =
             (self.queue_of_cold(slot), load.segment)
         else {
-            return 0;
+            return Vec::new();
         };
-        let mut removed = 0;
+        let mut removed = Vec::new();
         // Another segment may have got the slot meanwhile.
         let is_same = (queue, self.segments[slot].first_sequence) == (wanted, first);
         if is_same && lost.is_empty() {
@@ -420,13 +420,13 @@ impl Store {
         removed
     }
 
-    /// Removes messages of one segment whose records are damaged, whatever their state. Returns how
-    /// many of them a group still needed.
-    fn lose(&mut self, id: QueueId, sequences: &[u64], now: Now) -> usize {
+    /// Removes messages of one segment whose records are damaged, whatever their state. Returns
+    /// those that a group still needed.
+    fn lose(&mut self, id: QueueId, sequences: &[u64], now: Now) -> Vec<u64> {
         self.finish_purges(id);
         self.release_waiting_of(id);
         self.end_leases_of(id, sequences, now);
-        let (queue, mut removed) = (id.slot() as u32, 0);
+        let (queue, mut removed) = (id.slot() as u32, Vec::new());
         let Self { catalog, segments, .. } = self;
         for sequence in sequences.iter().copied() {
             let found = catalog.at_mut(queue);
@@ -436,7 +436,7 @@ impl Store {
                 continue;
             };
             if !segments[slot].is_gone(sequence) {
-                removed += 1;
+                removed.push(sequence);
                 let run = FreeRun { sequence, slot, count: 1 };
                 found.remove_all(segments, &[run], |group, count| {
                     group.counters.removed += u64::from(count);

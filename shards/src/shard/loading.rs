@@ -37,10 +37,12 @@ impl<W: World> Shard<W> {
         loader.pass_pins();
         // The operating system caches the files too, and can give that memory back at any time.
         let (bytes, used) = (config.budget.bytes(), config.budget.used());
-        let share = bytes / CACHE_DIVISOR / self.handoffs.local().len() as u64;
-        let share = if used > bytes / 3 * 2 { 0 } else { share };
+        let of_shard = bytes / self.handoffs.local().len() as u64;
+        let share = if used > bytes / 3 * 2 { 0 } else { of_shard / CACHE_DIVISOR };
         loader.cache().set_bytes_max(
-            share.clamp(CACHE_BYTES_MIN.min(bytes / 16), CACHE_BYTES_MAX).min(self.cache_bytes_max),
+            share
+                .clamp(CACHE_BYTES_MIN.min(of_shard / 16), CACHE_BYTES_MAX)
+                .min(self.cache_bytes_max),
         );
         if loader.has_work() {
             loader.evict(&mut performer.stores, EVICTED_PER_TURN_MAX);

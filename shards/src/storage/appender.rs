@@ -112,6 +112,17 @@ impl Appender {
         (bytes, Sealed { blocks, offset: at - before as u64, entries, at })
     }
 
+    /// Frees the large buffers that have no entries, because memory is short.
+    pub fn release_memory(&mut self) {
+        self.spare.retain(|buffer| !is_huge(buffer));
+        if is_huge(&self.bytes) && self.gathered() == 0 {
+            let mut small = aligned(BLOCK_BYTES, false);
+            let start = small.len();
+            small.extend_from_slice(&self.bytes[self.start..]);
+            (self.start, self.first, self.bytes) = (start, small.len(), small);
+        }
+    }
+
     /// Keeps the buffer of a write for later entries, unless it is too large.
     pub fn reuse(&mut self, bytes: Vec<u8>) {
         if bytes.capacity() <= KEPT_BYTES_MAX {
@@ -124,6 +135,7 @@ impl Appender {
 mod tests {
     use std::os::unix::fs::FileExt;
 
+    use proptest::collection::vec;
     use proptest::prelude::*;
 
     use super::*;
@@ -136,7 +148,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(16))]
         #[test]
         fn whole_blocks_leave_all_entries_in_the_file(
-            lengths in prop::collection::vec(prop_oneof![9 => 0..9_000_usize, 1 => 0..3_000_000_usize], 1..20),
+            lengths in vec(prop_oneof![9 => 0..9_000_usize, 1 => 0..3_000_000_usize], 1..20),
             file_bytes in 64..50_000_u64,
         ) {
             let path = tempfile::tempdir()?;
@@ -159,6 +171,9 @@ mod tests {
                 let direct = log.direct.as_ref().filter(|_| sealed.is_aligned());
                 direct.unwrap_or(&log.file).write_all_at(blocks, sealed.offset)?;
                 appender.reuse(bytes);
+                if length % 4 == 0 {
+                    appender.release_memory();
+                }
             }
             prop_assert_eq!(read_header(&log.data.stored.path)?, header);
             prop_assert_eq!(log.file.metadata()?.len(), file_bytes.max(appender.at()));

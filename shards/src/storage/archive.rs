@@ -7,9 +7,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use ringway_protocol::{BlobId, Rejection};
 
@@ -21,12 +21,12 @@ use super::extent::{DataFile, Extent};
 use super::files::{
     FIRST_BYTES_MIN, FileSizes, Fill, Need, Prepared, as_large_as_fits, reserve_in,
 };
-use super::folder::{Folder, file_name, sync_folder, unfinished};
+use super::folder::{Folder, RESERVE, file_name, sync_folder, unfinished};
 use super::format::{ALL, FileHeader, FileKind, OUTLINED_VERSION, PARTITIONS_MAX};
 use super::places::Places;
 use super::replicated::CLUSTER;
 use super::room::check_memory;
-use crate::limits::ABSTRACT_BYTES_MAX;
+use crate::limits::{ABSTRACT_BYTES_MAX, ABSTRACTS_DIVISOR, HUGE_PAGES_FROM_BYTES};
 use crate::queue::cache::Key;
 use crate::queue::{Payload, Payloads};
 
@@ -36,8 +36,6 @@ const SPARE_FILES_MAX: usize = 5;
 const FREED_PER_SWEEP_MAX: usize = 16;
 /// Maximum number of damaged places that are reported.
 const REPORTED_MAX: usize = 1_000;
-/// The file whose room a checkpoint can use when the disk is full.
-const RESERVE: &str = "reserve";
 
 /// The places of one partition's payloads.
 #[derive(Debug, Default)]
@@ -61,8 +59,6 @@ struct Files {
     all: BTreeMap<(FileKind, u16, u64), Arc<DataFile>>,
     /// Log files that can be reused. They are named like unfinished files.
     spare: Vec<PathBuf>,
-    /// The bytes of the reserve, if it exists.
-    reserved: u64,
 }
 
 /// An open data directory with its files and payloads. All threads share it.
@@ -83,9 +79,13 @@ pub struct Archive {
     /// Whether they have exceeded it since the last freeze. No further ones are made then.
     skips_abstracts: AtomicBool,
     is_full: AtomicBool,
+    /// Whether a checkpoint is being written with the room of the reserve. The lock is held while
+    /// the reserve changes, so that no thread changes it after it has become the checkpoint.
+    lends_reserve: Mutex<bool>,
     may_free: AtomicBool,
     has_copies: AtomicBool,
-    uses_huge_pages: AtomicBool,
+    /// The memory budget of the process, and its number of shards.
+    budget: OnceLock<(u64, usize)>,
     reported: Mutex<BTreeSet<(PathBuf, u64)>>,
     damages: AtomicU64,
 }
@@ -122,7 +122,8 @@ impl Archive {
             is_full: AtomicBool::new(false),
             may_free: AtomicBool::new(false),
             has_copies: AtomicBool::new(false),
-            uses_huge_pages: AtomicBool::new(false),
+            budget: OnceLock::new(),
+            lends_reserve: Mutex::new(false),
             reported: Mutex::default(),
             damages: AtomicU64::new(0),
         };
@@ -186,14 +187,22 @@ impl Archive {
         self.damages.load(Relaxed)
     }
 
-    /// Says whether there is enough memory for buffers with huge pages.
-    pub fn set_uses_huge_pages(&self, uses_huge_pages: bool) {
-        self.uses_huge_pages.store(uses_huge_pages, Relaxed);
+    /// Fits the buffers for the directory to the memory budget of a process with so many shards.
+    pub fn set_budget(&self, bytes: u64, shards: usize) {
+        self.budget.get_or_init(|| (bytes, shards));
+        self.limit_abstracts((bytes / ABSTRACTS_DIVISOR) as usize);
     }
 
-    /// See [`Archive::set_uses_huge_pages`].
+    /// Returns this budget in bytes.
+    pub fn budget(&self) -> u64 {
+        self.budget.get().map_or(u64::MAX, |(bytes, _)| *bytes)
+    }
+
+    /// Returns true if there is enough memory for buffers with huge pages.
     pub fn uses_huge_pages(&self) -> bool {
-        self.uses_huge_pages.load(Relaxed)
+        self.budget
+            .get()
+            .is_some_and(|(bytes, shards)| *bytes >= *shards as u64 * HUGE_PAGES_FROM_BYTES)
     }
 
     /// Says whether other hosts have the payloads too. Damaged messages are then not removed.
@@ -266,6 +275,15 @@ impl Archive {
             shared.continues(checkpoint.last(partition as u16)).then_some(shared)
         };
         (0..PARTITIONS_MAX).map(of).collect()
+    }
+
+    /// Frees all abstracts, because memory is short.
+    pub fn drop_abstracts(&self) {
+        self.skips_abstracts.store(true, Relaxed);
+        for mut index in self.indices.iter().map(lock) {
+            let none = Abstracts::after(index.last);
+            self.change_abstracts(&mut index.abstracts, |abstracts| *abstracts = none);
+        }
     }
 
     /// Lowers the bytes of memory that abstracts may have.
@@ -418,6 +436,11 @@ impl Archive {
                 };
                 if free() / whole < 2 * (others as u64 + 1) {
                     self.trim_logs()?;
+                    self.shrink_reserve();
+                }
+                if free() < FIRST_BYTES_MIN {
+                    // There may be none.
+                    let _ = fs::remove_file(self.reserve());
                 }
                 // Leave room for the other logs, and for a checkpoint.
                 let share = free() / (others as u64 + 2);
@@ -503,34 +526,72 @@ impl Archive {
         &self,
         mut write: impl FnMut() -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
-        if self.is_full() {
-            self.use_reserve();
-        }
-        match write() {
+        let mut attempt = |is_full| {
+            if is_full {
+                *lock(&self.lends_reserve) = true;
+                self.shrink_reserve();
+            }
+            let outcome = write();
+            if std::mem::take(&mut *lock(&self.lends_reserve)) {
+                self.keep_reserve();
+            }
+            outcome
+        };
+        match attempt(self.is_full()) {
             Err(error) if error.is_full() => {
-                self.use_reserve();
                 self.delete_spare(0);
-                write()
+                attempt(true)
             }
             outcome => outcome,
         }
     }
 
-    fn use_reserve(&self) {
-        lock(&self.files).reserved = 0;
-        // There may be none.
-        let _ = fs::remove_file(self.folder.path().join(unfinished(RESERVE)));
+    /// On a full disk, turns the reserve into the file of a checkpoint. If it were deleted instead,
+    /// another program could take its room.
+    pub(super) fn lend_reserve(&self, checkpoint: &Path) {
+        let is_lent = lock(&self.lends_reserve);
+        if *is_lent {
+            // There may be none.
+            let _ = fs::rename(self.reserve(), checkpoint);
+        }
     }
 
-    /// Reserves room for a checkpoint and for the payloads that it copies, if there is any. Without
-    /// a checkpoint no file is freed, however many messages consumers take.
-    fn keep_reserve(&self) {
+    fn reserve(&self) -> PathBuf {
+        self.folder.path().join(RESERVE)
+    }
+
+    fn reserved_bytes(&self) -> u64 {
+        fs::metadata(self.reserve()).map_or(0, |reserve| reserve.len())
+    }
+
+    /// Returns the bytes of the reserve that are for the checkpoint itself.
+    fn least_reserve(&self) -> u64 {
         let checkpoint = Some(self.checkpoint()).filter(|it| it.is_outlined());
-        let bytes = 2 * checkpoint.map_or(0, |it| it.bytes()) + self.sizes.log_bytes / 2;
-        let path = self.folder.path().join(unfinished(RESERVE));
-        let reserved = lock(&self.files).reserved;
-        if !(bytes - bytes / 8..2 * bytes).contains(&reserved) && reserve_in(&path, bytes).is_ok() {
-            lock(&self.files).reserved = bytes;
+        2 * checkpoint.map_or(0, |it| it.bytes()) + self.sizes.log_bytes / 256
+    }
+
+    fn shrink_reserve(&self) {
+        let (_unchanged, least) = (lock(&self.lends_reserve), self.least_reserve());
+        if self.reserved_bytes() > least {
+            // If this fails, so will the write that needs the room.
+            let _ = reserve_in(&self.reserve(), least);
+        }
+    }
+
+    /// Reserves room for a checkpoint and, if there is enough, for the payloads that it copies.
+    /// Without a checkpoint no file is freed, however many messages consumers take.
+    fn keep_reserve(&self) {
+        let is_lent = lock(&self.lends_reserve);
+        if *is_lent {
+            return;
+        }
+        let (least, reserved) = (self.least_reserve(), self.reserved_bytes());
+        let bytes = least + self.sizes.log_bytes / 2;
+        let is_kept = (bytes - bytes / 8..2 * bytes).contains(&reserved)
+            || reserve_in(&self.reserve(), bytes).is_ok();
+        if !is_kept && reserved < least {
+            // The next attempt follows with the next log file.
+            let _ = reserve_in(&self.reserve(), least);
         }
     }
 

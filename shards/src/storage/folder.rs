@@ -24,6 +24,8 @@ const LOCK_WAIT: Duration = Duration::from_secs(3);
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
 /// The suffix of the names of files that are not complete yet.
 const UNFINISHED: &str = ".new";
+/// The file whose room a checkpoint can use when the disk is full. It outlives a restart.
+pub(super) const RESERVE: &str = "reserve.new";
 
 /// An open data directory.
 #[derive(Debug)]
@@ -70,7 +72,9 @@ impl Folder {
             create(path, SETTINGS, &header.encode())?;
         }
         let folder = Self::open_existing(path)?;
-        for left in folder.names()?.into_iter().filter(|name| name.ends_with(UNFINISHED)) {
+        for left in
+            folder.names()?.into_iter().filter(|name| name.ends_with(UNFINISHED) && name != RESERVE)
+        {
             let left = path.join(left);
             fs::remove_file(&left).map_err(StorageError::at(&left))?;
         }

@@ -306,9 +306,14 @@ impl Loader {
         if is_complete && has_lengths {
             let (store, queue) = (stores.at(want.partition()), load.queue());
             let removed = store.end_load(&want, load, &lost, now);
-            if let Some(name) = queue.filter(|_| removed > 0).and_then(|it| store.name(it).ok()) {
+            if let Some(name) =
+                queue.filter(|_| !removed.is_empty()).and_then(|it| store.name(it).ok())
+            {
+                let (first, last) = (removed[0], removed[removed.len() - 1]);
                 log::error!(
-                    "{removed} messages of {name} were removed: their payloads are damaged"
+                    "{} messages of {name} were removed: their payloads are damaged; their \
+                     sequences are from {first} to {last}",
+                    removed.len()
                 );
             }
             self.cache.end(&want);

@@ -161,6 +161,11 @@ impl Log {
         self.step == Step::Idle && self.next.is_none() && self.unsynced_since_ns.is_none()
     }
 
+    /// Frees the buffers of earlier writes, because memory is short.
+    pub fn release_memory(&mut self) {
+        self.appender.release_memory();
+    }
+
     /// Returns the bytes that were written since the start.
     pub fn written_bytes(&self) -> u64 {
         self.written_bytes

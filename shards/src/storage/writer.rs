@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, BufWriter, Write};
+use std::io::{self, BufWriter, Seek, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -440,7 +440,11 @@ struct NewFile {
 impl NewFile {
     fn create(archive: &Archive, header: FileHeader) -> Result<Self, StorageError> {
         let path = archive.folder().path().join(unfinished(&file_name(&header)));
-        let file = File::create(&path).map_err(StorageError::at(&path))?;
+        if header.kind == FileKind::Checkpoint {
+            archive.lend_reserve(&path);
+        }
+        let file = File::options().write(true).create(true).truncate(false).open(&path);
+        let file = file.map_err(StorageError::at(&path))?;
         let mut new =
             Self { path, header, writer: BufWriter::with_capacity(1 << 20, Paced::new(file)) };
         new.writer.write_all(&header.encode()).map_err(StorageError::at(&new.path))?;
@@ -449,7 +453,8 @@ impl NewFile {
 
     /// Syncs the file, and gives it its name.
     fn finish(&mut self, archive: &Archive) -> Result<StoredFile, StorageError> {
-        let written = self.writer.flush().and_then(|()| self.writer.get_ref().finish()?.metadata());
+        let written = self.writer.flush().and_then(|()| self.writer.get_ref().cut_off());
+        let written = written.and_then(|()| self.writer.get_ref().finish()?.metadata());
         let bytes = written.map_err(StorageError::at(&self.path))?.len();
         let (folder, name) = (archive.folder().path(), file_name(&self.header));
         publish(folder, &name)?;
@@ -484,6 +489,11 @@ pub(super) struct Paced {
 impl Paced {
     pub fn new(file: File) -> Self {
         Self { file, unsynced_bytes: 0 }
+    }
+
+    /// Frees the room after the written bytes.
+    fn cut_off(&self) -> io::Result<()> {
+        self.file.set_len((&self.file).stream_position()?)
     }
 
     /// Syncs the rest and the metadata, and returns the file.

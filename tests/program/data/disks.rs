@@ -145,6 +145,37 @@ fn fill(disk: Disk) {
     assert_eq!(drain(&disk.serve().client(), queue, Duration::ZERO), ["next"]);
 }
 
+#[ignore = "needs mkfs, and root for loop devices"]
+#[test]
+fn files_are_freed_after_a_restart_on_a_disk_that_another_program_keeps_full() {
+    let disk = Disk::new("xfs", 450 << 20);
+    let take_all_room = |server: &Server| {
+        let inside = format!("/proc/{}/root{}", server.pid(), disk.path().display());
+        let mut shell = Command::new("sh");
+        let filled = shell.args(["-c", "cat /dev/zero >>other"]).current_dir(inside).output();
+        assert!(!filled.expect("a shell").status.success());
+    };
+    let (server, batch) = (disk.serve(), vec![vec![b'x'; 60_000]; 16]);
+    let (client, mut stored) = (server.client(), 0);
+    let queue = client.declare("jobs", None).expect("declared");
+    while client.put(queue, &batch).is_ok() {
+        stored += batch.len();
+        if stored == 140 * batch.len() {
+            take_all_room(&server);
+        }
+    }
+    drop(server);
+    let server = disk.serve();
+    take_all_room(&server);
+    let client = server.client();
+    assert_eq!(drain(&client, queue, Duration::ZERO).len(), stored);
+    let until = Instant::now() + PATIENCE;
+    while let Err(error) = client.put(queue, &["next"]) {
+        assert!(Instant::now() < until, "{error:?}");
+        thread::sleep(Duration::from_millis(20));
+    }
+}
+
 #[ignore = "needs mkfs.btrfs, and root for loop devices"]
 #[test]
 fn consumers_continue_on_btrfs_that_another_program_has_filled() {

@@ -86,7 +86,7 @@ impl Node {
             self.report_now();
         }
         let unneeded = self.unneeded();
-        self.core.mut_store().evict(unneeded);
+        self.core.mut_store().evict(unneeded, self.config.archive.budget());
     }
 
     /// Returns the index up to which neither the standby nor a follower needs entries.
