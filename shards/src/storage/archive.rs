@@ -19,7 +19,7 @@ use super::checkpoint::{Checkpoint, offset_in};
 use super::entries::Entries;
 use super::extent::{DataFile, Extent};
 use super::files::{
-    FIRST_BYTES_MIN, FileSizes, Fill, Need, Prepared, as_large_as_fits, reserve_in,
+    FIRST_BYTES_MIN, FileSizes, Fill, Need, Prepared, as_large_as_fits, delete_in_steps, reserve_in,
 };
 use super::folder::{Folder, RESERVE, file_name, sync_folder, unfinished};
 use super::format::{ALL, FileHeader, FileKind, OUTLINED_VERSION, PARTITIONS_MAX};
@@ -507,7 +507,7 @@ impl Archive {
                 fs::rename(path, &spare).map_err(StorageError::at(path))?;
                 lock(&self.files).spare.push(spare);
             } else {
-                fs::remove_file(path).map_err(StorageError::at(path))?;
+                delete_in_steps(path).map_err(StorageError::at(path))?;
             }
         }
         Ok(!free.is_empty())
@@ -517,7 +517,7 @@ impl Archive {
     pub fn delete_spare(&self, kept: usize) {
         let spare = || Some(lock(&self.files)).filter(|it| it.spare.len() > kept)?.spare.pop();
         // The next start deletes a file that stays.
-        std::iter::from_fn(spare).for_each(|path| _ = fs::remove_file(path));
+        std::iter::from_fn(spare).for_each(|path| _ = delete_in_steps(&path));
     }
 
     /// Writes a checkpoint with `write`. If the disk is full, tries again with the room of the

@@ -7,7 +7,7 @@
 use rustix::fs::{FallocateFlags, IFlags, fallocate, ioctl_getflags, ioctl_setflags};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
@@ -29,6 +29,8 @@ use crate::queue::StoreConfig;
 /// Bytes of zeros that are written at once to a new file. The kernel caches them as one unit. Later
 /// writes to larger or smaller units are up to twice as slow.
 const ZEROS_BYTES: usize = 64 << 10;
+/// Bytes of a deleted file that are freed at once.
+const FREED_BYTES: u64 = 4 << 20;
 /// The minimum size of the first log file in bytes.
 pub(super) const FIRST_BYTES_MIN: u64 = 1 << 20;
 /// Bytes that a disk writes in the time that a sync needs for the metadata of new blocks: 85 us at
@@ -378,6 +380,20 @@ fn begin_again(spare: &Path, new: &Path, header: &FileHeader) -> io::Result<Opti
     Ok(Some(file))
 }
 
+/// Deletes a file. Unless a backup still reads it, it is
+/// freed in steps: a disk that discards freed blocks delays all writes meanwhile, by 45 ms for a
+/// whole log file.
+pub(super) fn delete_in_steps(path: &Path) -> io::Result<()> {
+    let file = OpenOptions::new().write(true).open(path);
+    fs::remove_file(path)?;
+    // A file with another name belongs to a copy of the directory.
+    let is_unused =
+        |it: &File| it.try_lock().is_ok() && it.metadata().is_ok_and(|it| it.nlink() == 0);
+    let Some(file) = file.ok().filter(is_unused) else { return Ok(()) };
+    let steps = file.metadata()?.len() / FREED_BYTES;
+    (1..steps).rev().try_for_each(|step| file.set_len(step * FREED_BYTES))
+}
+
 /// Gives a file exactly this length, and reserves its room on the disk.
 pub(super) fn reserve_in(path: &Path, bytes: u64) -> io::Result<()> {
     let file = OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
@@ -419,8 +435,6 @@ fn overwrite_in_place(file: &File) {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::MetadataExt;
-
     use super::*;
     use crate::storage::folder::Folder;
 
@@ -429,6 +443,21 @@ mod tests {
         assert_eq!(Fill::for_writes(64 << 20, 1_000), Fill::Allocated);
         assert_eq!(Fill::for_writes(64 << 20, 0), Fill::Allocated);
         assert_eq!(Fill::for_writes(64 << 20, 3_000), Fill::Zeros);
+    }
+
+    #[test]
+    fn a_deleted_file_stays_whole_for_a_backup_and_under_another_name() {
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let [path, other] = ["file", "other"].map(|name| folder.path().join(name));
+        for (is_locked, is_linked) in [(false, false), (true, false), (false, true)] {
+            let file = File::create(&path).expect("a file");
+            file.set_len(3 * FREED_BYTES).expect("it can be sparse");
+            is_locked.then(|| file.lock_shared()).transpose().expect("locked");
+            is_linked.then(|| fs::hard_link(&path, &other)).transpose().expect("linked");
+            delete_in_steps(&path).expect("deleted");
+            let is_whole = file.metadata().expect("it is open").len() == 3 * FREED_BYTES;
+            assert_eq!((path.exists(), is_whole), (false, is_locked || is_linked));
+        }
     }
 
     #[test]

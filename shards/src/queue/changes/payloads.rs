@@ -191,6 +191,7 @@ impl Change<'_> {
                 | Change::Forgotten { .. }
                 | Change::Altered { .. }
                 | Change::InstanceGone { .. }
+                | Change::Chunk { bytes: [], .. }
         )
     }
 }
