@@ -5,14 +5,15 @@
 //! slice: 1.7 ms beside a write of 0.8 ms.
 
 use std::fs::File;
-use std::io::{self, IoSlice, Write};
+use std::io::{self, Write};
 use std::os::fd::{AsRawFd, RawFd};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{self, JoinHandle};
 
 use rustix::event::{EventfdFlags, eventfd};
-use rustix::io::{ReadWriteFlags, pwritev2, retry_on_intr};
+use rustix::fs::fdatasync;
+use rustix::io::{pwrite, retry_on_intr};
 
 use super::slices::{WRITER_SLICE_NS, request_short_slices};
 
@@ -38,10 +39,11 @@ impl Writer {
         let thread = thread::Builder::new().name("log-writes".to_owned()).spawn(move || {
             request_short_slices(WRITER_SLICE_NS);
             for (file, at, (bytes, start)) in ordered {
-                let slices = [IoSlice::new(&bytes[start..])];
-                let written = retry_on_intr(|| pwritev2(&file, &slices, at, ReadWriteFlags::DSYNC));
+                // Filters of system calls allow these two more often than `pwritev2`.
+                let written = retry_on_intr(|| pwrite(&file, &bytes[start..], at));
+                let synced = written.and_then(|it| retry_on_intr(|| fdatasync(&file)).map(|()| it));
                 // Linux writes less than 2 GiB at once.
-                let result = written.map_or_else(|error| -error.raw_os_error(), |it| it as i32);
+                let result = synced.map_or_else(|error| -error.raw_os_error(), |it| it as i32);
                 drop(file);
                 done.send((result, bytes)).expect("the shard waits for this thread to end");
                 (&*signal).write_all(&1_u64.to_ne_bytes()).expect("an eventfd is written whole");
