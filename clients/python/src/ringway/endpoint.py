@@ -6,8 +6,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
+import select
 import socket
 from collections.abc import Callable
+from math import inf
+from time import monotonic
 
 from ringway.core.clusters import OtherCluster, certain, undisputed
 from ringway.core.link import Abilities, Link
@@ -25,6 +28,7 @@ from ringway.errors import (
     Unreachable,
     UnsupportedVersion,
 )
+from ringway.loan import LOAN_SECONDS, LONE_PUTS, Loan
 from ringway.settings import Settings, host_and_port, hosts_of
 
 GREETING_SECONDS = 2
@@ -36,6 +40,8 @@ CONTRADICTION_SECONDS = 2
 election."""
 GOODBYE_SECONDS = 2
 """How long the last replies may take; the server allows itself one second."""
+TIMERS_SECONDS = 0.25
+"""The interval at which unanswered requests get their timers. Most requests never need one."""
 
 
 class Endpoint:
@@ -61,12 +67,64 @@ class Endpoint:
         self._connection: _Connection | None = None
         self._task: asyncio.Task[None] | None = None
         self._is_flushing = False
+        self._will_set_timers = False
+        self._loan: Loan | None = None
+        self._lone_puts = 0
 
     def submit(self, ticket: Ticket) -> None:
         """Sends a request together with others of this iteration of the loop. Connects if
         necessary."""
+        self._lone_puts = 0
+        if ticket.end - monotonic() < 2 * TIMERS_SECONDS:
+            self._set_timer(ticket)
+        elif not self._will_set_timers:
+            self._will_set_timers = True
+            self._loop.call_later(TIMERS_SECONDS, self._set_timers)
         self.link.submit(ticket, self._loop.time())
         self.wake()
+
+    def lend_or_submit(self, ticket: Ticket) -> Loan | None:
+        """Lends the connection if it only carries a loop of puts. Otherwise submits this put."""
+        if self._loan and self._loan.is_free():
+            return self._loan
+        is_lone = self.link.is_idle() and self._loop.time() - self.link.used < LOAN_SECONDS
+        lone_puts = self._lone_puts + 1 if is_lone and not self._loan else 0
+        if lone_puts >= LONE_PUTS and self._connection and not self._settings.tls:
+            self._loan = self._connection.lend(self.link.next_number())
+            if self._loan:
+                self._loop.call_later(LOAN_SECONDS, self._recall_if_unused, self._loan)
+                return self._loan
+        self.submit(ticket)
+        self._lone_puts = lone_puts
+        return None
+
+    def recall(self) -> None:
+        """Ends the loan of the connection, if there is one, and continues its put."""
+        loan, self._loan = self._loan, None
+        if loan is None:
+            return
+        assert self._connection and self._connection.transport, "a loan ends before its connection"
+        transport = self._connection.transport
+        exchange = loan.end()
+        self._lone_puts = 0
+        to_loop_time = self._loop.time() - monotonic()
+        self.link.note_use(loan.used + to_loop_time)
+        transport.resume_reading()
+        if exchange is None:
+            # No reply is due, so this is a goodbye or the end. New requests must not be sent there.
+            if self._connection.is_readable():
+                self._end(ConnectionLost("the connection ended"))
+            return
+        request = exchange.request
+        ticket = Ticket(request, exchange.waiter, exchange.deadline.end(request.wait))
+        self._set_timer(ticket)
+        data = self.link.send(ticket, exchange.began + to_loop_time)
+        if exchange.is_in_doubt:
+            self._end(ConnectionLost("a thread was suspended while it used the connection"))
+            return
+        transport.write(data[exchange.sent_bytes() :])
+        if received := exchange.received():
+            self.received(received)
 
     def is_in_use(self) -> bool:
         """Whether it has a connection, or is making one."""
@@ -74,6 +132,8 @@ class Endpoint:
 
     def wake(self) -> None:
         """Checks for requests to send."""
+        if self._loan:
+            self.recall()
         if self._task is None and self.link.is_wanted():
             self._task = self._loop.create_task(self._stay_connected())
         if self.link.waiting and not self._is_flushing:
@@ -113,6 +173,25 @@ class Endpoint:
             self._task.cancel()
         if self._connection:
             self._connection.close()
+
+    def _set_timers(self) -> None:
+        self._will_set_timers = False
+        for ticket in (*self.link.flight.values(), *self.link.waiting):
+            if ticket.timer is None and not ticket.waiter.done():
+                self._set_timer(ticket)
+
+    def _set_timer(self, ticket: Ticket) -> None:
+        if ticket.end != inf:
+            ticket.timer = self._loop.call_later(ticket.end - monotonic(), self.link.expire, ticket)
+
+    def _recall_if_unused(self, loan: Loan) -> None:
+        """The engine does not see the end of a lent connection, so it soon takes it back."""
+        if loan is not self._loan:
+            return
+        if monotonic() - loan.used < LOAN_SECONDS:
+            self._loop.call_later(LOAN_SECONDS, self._recall_if_unused, loan)
+        else:
+            self.recall()
 
     def _flush(self) -> None:
         self._is_flushing = False
@@ -271,6 +350,7 @@ class Endpoint:
         beat = min(heartbeat / 2, self._settings.idle / 2)
         while True:
             done, _ = await asyncio.wait([connection.ended], timeout=beat)
+            self.recall()
             now = self._loop.time()
             if done:
                 return connection.ended.result()
@@ -323,6 +403,25 @@ class _Connection(asyncio.Protocol):
             transport.get_extra_info("sockname") == transport.get_extra_info("peername")
         )
 
+    def lend(self, number: int) -> Loan | None:
+        """Stops reading and lends the socket. None if that is not possible."""
+        transport = self.transport
+        if not transport or transport.is_closing() or not hasattr(select, "poll"):
+            return None
+        try:
+            loan = Loan(transport.get_extra_info("socket").fileno(), number)
+        except OSError:  # the process has no free descriptors
+            return None
+        transport.pause_reading()
+        return loan
+
+    def is_readable(self) -> bool:
+        """Whether data or the end of the connection waits to be read."""
+        readable = select.poll()
+        if self.transport:
+            readable.register(self.transport.get_extra_info("socket"), select.POLLIN)
+        return bool(readable.poll(0))
+
     def data_received(self, data: bytes) -> None:
         if not self.ended.done():
             self._endpoint.received(data)
@@ -339,6 +438,7 @@ class _Connection(asyncio.Protocol):
         self.end(ConnectionLost(f"the connection ended{f' ({exc})' if exc else ''}"))
 
     def end(self, error: RingwayError) -> None:
+        self.can_write = False
         for future in (self.greeted, self.ended):
             if not future.done():
                 future.set_result(error)

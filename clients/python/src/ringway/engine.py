@@ -28,6 +28,7 @@ from ringway.core.subscription import Subscription
 from ringway.core.ticket import Callback, Ticket, Waiter
 from ringway.endpoint import Endpoint
 from ringway.errors import ClientClosed, DeadlineExceeded, NoSuchLease, NoSuchQueue
+from ringway.loan import Loan
 from ringway.mailbox import Mailbox
 from ringway.settings import Settings, hosts_of
 
@@ -70,6 +71,9 @@ class Engine:
         self.losses = 0
         """Connections that have ended. Ids of queues from before may be outdated."""
         self.watchers: list[Callable[[State], None]] = []
+        self.loans: dict[int | None, Loan] = {}
+        """The latest loan for each partition, which may have ended. Any thread may read this."""
+        self._is_closing = False
         self._settings = settings
         self._loop = asyncio.get_running_loop()
         self._abilities = Abilities()
@@ -92,16 +96,26 @@ class Engine:
 
     def start(self, request: Request[Any], timeout: Timeout, waiter: Waiter) -> None:
         """Sends a request; its answer or error goes to ``waiter`` within the deadline."""
-        settles = self.state is State.DRAINING and request.kind in _SETTLING
-        if self.state in (State.DRAINING, State.CLOSED) and not settles:
+        if self._is_closing and (self.state is State.CLOSED or request.kind not in _SETTLING):
             waiter.set_exception(ClientClosed("the client was closed"))
             return
-        endpoint = self._endpoint_of(request)
-        ticket = Ticket(request, waiter)
-        seconds = self.deadline(timeout).left(request.wait)
-        if seconds != inf:
-            ticket.timer = self._loop.call_later(seconds, endpoint.link.expire, ticket)
-        endpoint.submit(ticket)
+        ticket = Ticket(request, waiter, self.deadline(timeout).end(request.wait))
+        self._endpoint_of(request).submit(ticket)
+
+    def lend_or_start(self, put: Request[Any], deadline: Deadline, waiter: Waiter) -> None:
+        """Like :meth:`start`, but may answer with a :class:`Loan` instead of sending the put."""
+        if self._is_closing:
+            self.start(put, deadline, waiter)
+            return
+        ticket = Ticket(put, waiter, deadline.end(put.wait))
+        if loan := self._endpoint_of(put).lend_or_submit(ticket):
+            self.loans[put.partition] = loan
+            waiter.set_result(loan)
+
+    def recall(self) -> None:
+        """Ends all loans, and continues their puts."""
+        for endpoint in self.endpoints():
+            endpoint.recall()
 
     def unclaimed(self, request: Request[Any], value: Any) -> None:
         """Handles a reply whose caller was cancelled: its messages return to the queue."""
@@ -126,7 +140,7 @@ class Engine:
         This uses a connection of its own. An older server ends it, which would also end the leases
         of a subscription.
         """
-        if self._abilities.finish is not None or self.state in (State.DRAINING, State.CLOSED):
+        if self._abilities.finish is not None or self._is_closing:
             waiter.set_result(None)
             return
         endpoint = Endpoint(self._settings, self._first.addresses[:], lambda: None, self._abilities)
@@ -145,7 +159,7 @@ class Engine:
 
     def subscribe(self, subscription: Subscription, deadline: Deadline) -> None:
         """Begins a subscription, which begins again on each new connection."""
-        if self.state in (State.DRAINING, State.CLOSED):
+        if self._is_closing:
             subscription.set_exception(ClientClosed("the client was closed"))
             return
         endpoint = self._endpoint_of(subscription.request)
@@ -189,7 +203,7 @@ class Engine:
 
     def retire(self, queue: int, subscription: Subscription, ahead: Iterable[Lease] = ()) -> None:
         """Ends a subscription that the program has dropped, once its messages are settled."""
-        if subscription.closed or self.state in (State.DRAINING, State.CLOSED):
+        if subscription.closed or self._is_closing:
             return
         if not subscription.is_in_use():
             self.unsubscribe(queue, subscription, ahead)
@@ -278,6 +292,8 @@ class Engine:
         """Takes no more requests, waits for the answers of those that are there, and ends."""
         if self.state is State.CLOSED:
             return
+        self._is_closing = True
+        self.recall()
         self._enter(State.DRAINING)
         endpoints = self.endpoints()
         self.mailbox.close()
@@ -334,6 +350,7 @@ class Engine:
         """Stores a greeting of the first endpoint. After a restart or a move of partitions, the
         server may have other shards and partitions."""
         before, self._greeting = self._greeting, greeting
+        self.loans.clear()
         if before is None or before.shards != greeting.shards:
             self._first_shard = greeting.shard
             # Endpoints of shards that no longer exist complete their requests at the client's
@@ -363,7 +380,7 @@ class Engine:
         ready = {endpoint for endpoint in endpoints if endpoint.link.greeting}
         self.losses += len(self._ready - ready)
         self._ready = ready
-        if self.state in (State.DRAINING, State.CLOSED):
+        if self._is_closing:
             return
         if ready:
             self._enter(State.READY)

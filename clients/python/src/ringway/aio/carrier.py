@@ -8,7 +8,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, TypeVar
 
-from ringway.core.deadline import Timeout
+from ringway.core.deadline import Deadline, Timeout
+from ringway.core.replies import Placed
 from ringway.core.requests import Request
 from ringway.core.ticket import Waiter
 from ringway.engine import Engine
@@ -43,6 +44,12 @@ class Carrier:
             partial(engine.start, request, deadline), partial(engine.unclaimed, request)
         )
         return answer
+
+    def put(self, request: Request[Placed], deadline: Deadline) -> asyncio.Future[Placed]:
+        """A faster :meth:`call` for a put, which has nothing to undo after a cancellation."""
+        waiter: asyncio.Future[Placed] = asyncio.Future()
+        self.engine.start(request, deadline, waiter)
+        return waiter
 
     async def wait(self, begin: Callable[[Waiter], None], undo: Callable[[Any], None]) -> Any:
         """Calls ``begin`` and waits for the result. ``undo`` gets a result that came after a

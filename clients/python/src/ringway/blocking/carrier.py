@@ -7,20 +7,23 @@ program works. Any thread may use a client.
 from __future__ import annotations
 
 import asyncio
-import concurrent.futures
 import os
 import threading
 import time
 import weakref
+from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any, TypeVar
 
-from ringway.core.deadline import Timeout
+from ringway.core.deadline import Deadline, Timeout
+from ringway.core.replies import Placed
 from ringway.core.requests import Request
 from ringway.core.ticket import Waiter
 from ringway.engine import Engine
 from ringway.errors import ClientClosed
+from ringway.loan import Exchange, Loan
 from ringway.settings import Settings
 
 T = TypeVar("T")
@@ -51,24 +54,50 @@ class Carrier:
         )
         return answer
 
+    def put(self, request: Request[Placed], deadline: Deadline) -> Placed:
+        """Like :meth:`call`, but within this thread if the engine lends the connection."""
+        running = self._run()
+        engine = running.engine
+        loan = engine.loans.get(request.partition)
+        # A put must not overtake requests that are still on their way to the engine.
+        if running.told or loan is None or not loan.is_free():
+            begin = partial(engine.lend_or_start, request, deadline)
+            answer: Placed | Loan = self.wait(begin, lambda _: None)
+            if isinstance(answer, Placed):
+                return answer
+            loan = answer
+        waiter = _Waiter()
+        exchange = Exchange(request, deadline, waiter, time.monotonic(), [])
+        try:
+            placed = loan.put(exchange)
+            if placed is None and (exchange.sent_bytes() or exchange.is_in_doubt):
+                with suppress(ClientClosed):  # closing has recalled the loan
+                    self.tell(engine.recall)
+                placed = waiter.result()
+        except BaseException:  # also Ctrl-C: the put is not repeated after that
+            waiter.is_abandoned = True
+            raise
+        return placed or self.call(request, deadline)
+
     def wait(self, begin: Callable[[Waiter], None], undo: Callable[[Any], None]) -> Any:
         """Calls ``begin`` and waits for the result. ``undo`` gets a result that came after a
         cancellation."""
-        waiter: concurrent.futures.Future[Any] = concurrent.futures.Future()
+        waiter = _Waiter()
         self.tell(_begin, begin, waiter)
         try:
             return waiter.result()
         except Exception:
             raise
         except BaseException:  # Ctrl-C during the request
-            self.tell(_abandon, waiter, undo)
+            self.tell(waiter.abandon, undo)
             raise
 
     def tell(self, do: Callable[..., object], *arguments: Any) -> None:
         """Calls a function of the engine without waiting for its result."""
         running = self._run()
+        running.told.append(partial(do, *arguments))
         try:
-            running.loop.call_soon_threadsafe(do, *arguments)
+            running.loop.call_soon_threadsafe(running.call_told)
         except RuntimeError as error:  # the loop was closed meanwhile
             raise ClientClosed("the client was closed") from error
 
@@ -105,6 +134,8 @@ class _Running:
 
     def __init__(self, settings: Settings) -> None:
         self.process = os.getpid()
+        self.told: deque[Callable[[], object]] = deque()
+        """Calls from other threads. Each stays here until it has returned."""
         self.loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._run, name="ringway", daemon=True)
         self._thread.start()
@@ -117,6 +148,14 @@ class _Running:
 
     async def _begin(self, settings: Settings) -> Engine:
         return Engine(settings)
+
+    def call_told(self) -> None:
+        """Makes the calls that other threads have asked for, in their order."""
+        for _ in range(len(self.told)):
+            try:
+                self.told[0]()
+            finally:
+                self.told.popleft()
 
     def end(self, timeout: float) -> None:
         """Closes the engine and ends the thread. Further calls do nothing."""
@@ -133,13 +172,48 @@ class _Running:
         self.loop.close()
 
 
-def _begin(begin: Callable[[Waiter], None], waiter: concurrent.futures.Future[Any]) -> None:
+class _Waiter:
+    """Passes one result from the engine to a thread, at a fraction of the cost of a future."""
+
+    __slots__ = ("_outcome", "_pending", "is_abandoned")
+
+    def __init__(self) -> None:
+        self.is_abandoned = False
+        self._outcome: tuple[Any, Exception | None] | None = None
+        self._pending = threading.Lock()
+        self._pending.acquire()
+
+    def done(self) -> bool:
+        return self.is_abandoned or self._outcome is not None
+
+    def set_result(self, result: Any, /) -> None:
+        self._set(result, None)
+
+    def set_exception(self, exception: Any, /) -> None:
+        self._set(None, exception)
+
+    def result(self) -> Any:
+        """Waits for the result. Only one call is allowed."""
+        self._pending.acquire()
+        assert self._outcome, "it is set before the lock is released"
+        if self._outcome[1] is not None:
+            raise self._outcome[1]
+        return self._outcome[0]
+
+    def abandon(self, undo: Callable[[Any], None]) -> None:
+        """Notes that the caller has gone, and passes a result that has come to ``undo``."""
+        self.is_abandoned = True
+        if self._outcome and self._outcome[1] is None:
+            undo(self._outcome[0])
+
+    def _set(self, result: Any, error: Exception | None) -> None:
+        if self._outcome is None:
+            self._outcome = result, error
+            self._pending.release()
+
+
+def _begin(begin: Callable[[Waiter], None], waiter: Waiter) -> None:
     try:
         begin(waiter)
     except Exception as error:  # the caller would otherwise wait without end
         waiter.set_exception(error)
-
-
-def _abandon(waiter: concurrent.futures.Future[Any], undo: Callable[[Any], None]) -> None:
-    if not waiter.cancel() and not waiter.cancelled() and not waiter.exception():
-        undo(waiter.result())

@@ -21,7 +21,7 @@ from ringway.core.arguments import Seconds, Text
 from ringway.core.deadline import Deadline, Timeout
 from ringway.core.job import SESSION
 from ringway.core.options import Options, OptionValues, options_of
-from ringway.core.records import BATCH_BYTES_MAX, NewMessage
+from ringway.core.records import BATCH_BYTES_MAX, PAYLOAD_BYTES_MAX, NewMessage, plain_record
 from ringway.core.replies import (
     Description,
     GroupFigures,
@@ -96,12 +96,19 @@ class Queue(Source):
 
         Payloads over 64 KiB, files and iterables of bytes are sent in chunks.
         """
-        if not isinstance(payload, bytes | str):
+        if isinstance(payload, str):
+            payload = arguments.payload(payload)
+        blob = None
+        if type(payload) is not bytes or len(payload) > PAYLOAD_BYTES_MAX:
             # Reports invalid attributes before a large payload is sent.
+            headers = arguments.pairs(headers, "headers") if headers else ()
             NewMessage(b"", key, delay, at, ttl, priority, dedup_id, headers).record()
-        rest, blob = store(self._carrier, self.ask, payload, timeout)
-        message = NewMessage(rest, key, delay, at, ttl, priority, dedup_id, headers, blob)
-        return self.put_many([message], timeout=timeout)
+            payload, blob = store(self._carrier, self.ask, payload, timeout)
+        has_attributes = blob or delay or ttl or priority or headers
+        if has_attributes or key is not None or at is not None or dedup_id is not None:
+            message = NewMessage(payload, key, delay, at, ttl, priority, dedup_id, headers, blob)
+            return self._put([message.record()], dedup_id is not None, timeout)
+        return self._put([plain_record(payload)], False, timeout)
 
     def put_many(
         self,
@@ -122,20 +129,8 @@ class Queue(Source):
             error = TooLarge("a batch has 1 MiB at most: put it in several")
             error.fate = Fate.NOT_SENT
             raise error
-        deadline = self._carrier.engine.deadline(timeout)
-        description = self.describe_once(deadline)
-        options = description.options
-        # A spread queue detects repeats only by deduplication ids.
-        is_numbered = options.dedup > 0 and description.parts == 1
-        producer = self._client.producer() if is_numbered else None
-        is_known = is_numbered or all(message.dedup_id is not None for message in batch)
-        repeat_for = options.dedup if is_known else 0
-        held = options.wait_max if options.when_full == "hold" else 0
-
-        def make(queue: int) -> Request[Placed]:
-            return requests.put(queue, records, producer, repeat_for, held)
-
-        return self.ask(make, deadline)
+        have_ids = all(message.dedup_id is not None for message in batch)
+        return self._put(records, have_ids, timeout)
 
     def describe(self) -> Description:
         """The queue's current options and pause state."""
@@ -290,11 +285,7 @@ class Queue(Source):
         except NoSuchQueue:
             if place.losses == self._carrier.engine.losses:
                 raise
-        if not self._has_lost_queues(place, deadline):
-            self._check_name(deadline)
-        # The refused request had no effect, so it can be repeated with the queue's new id.
-        self._place = None
-        place = self.find(deadline)
+        place = self._find_again(place, deadline)
         if found_again:
             found_again(deadline)
         return self._carrier.call(make(place.id), deadline)
@@ -339,6 +330,38 @@ class Queue(Source):
     def wait_max(self, timeout: Timeout = None) -> float:
         """The longest wait of a take, in seconds."""
         return (self.describe_once(timeout)).options.wait_max
+
+    def _put(self, records: list[bytes], have_ids: bool, timeout: Timeout) -> Placed:
+        """Puts records. This is :meth:`ask` with fewer calls, since it runs for each message."""
+        carrier = self._carrier
+        deadline = carrier.engine.deadline(timeout)
+        place = self._place
+        if place is None or (description := place.description) is None:
+            description = self.describe_once(deadline)
+            place = self.find(deadline)
+        options = description.options
+        # A spread queue detects repeats only by deduplication ids.
+        is_numbered = options.dedup > 0 and description.parts == 1
+        producer = self._client.producer() if is_numbered else None
+        repeat_for = options.dedup if is_numbered or have_ids else 0
+        held = options.wait_max if options.when_full == "hold" else 0
+        request = requests.put(place.id, records, producer, repeat_for, held)
+        try:
+            return carrier.put(request, deadline)
+        except NoSuchQueue:
+            if place.losses == carrier.engine.losses:
+                raise
+        place = self._find_again(place, deadline)
+        request = requests.put(place.id, records, producer, repeat_for, held)
+        return carrier.put(request, deadline)
+
+    def _find_again(self, place: _Place, deadline: Deadline) -> _Place:
+        """Finds the queue after its id was refused. The refused request had no effect, so it can be
+        repeated with the new id."""
+        if not self._has_lost_queues(place, deadline):
+            self._check_name(deadline)
+        self._place = None
+        return self.find(deadline)
 
     def _has_lost_queues(self, place: _Place, deadline: Deadline) -> bool:
         """Whether the server was started without its queues after the queue was found, so that its

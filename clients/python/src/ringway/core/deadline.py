@@ -17,10 +17,16 @@ class Deadline:
     The default is extended by the time for which the server was asked to wait.
     """
 
+    __slots__ = ("_end", "_is_default")
+
     def __init__(self, timeout: Seconds | None, default: float) -> None:
         seconds = default if timeout is None else arguments.forever(timeout, "timeout")
         self._end = monotonic() + seconds
         self._is_default = timeout is None
+
+    def end(self, wait: float) -> float:
+        """The monotonic time at which :meth:`left` runs out for a request that begins now."""
+        return max(self._end, monotonic()) + wait if wait and self._is_default else self._end
 
     def left(self, wait: float = 0) -> float:
         """Seconds for a request that the server answers after up to ``wait`` seconds."""

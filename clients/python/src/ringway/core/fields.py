@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import struct
-from functools import lru_cache
+from functools import cache
 from typing import Any
 
 from ringway.errors import ProtocolBroken
 
-_layout = lru_cache(maxsize=None)(struct.Struct)
+
+@cache
+def _layout(layout: str) -> struct.Struct:
+    return struct.Struct("<" + layout)
 
 
 class Fields:
@@ -27,7 +30,7 @@ class Fields:
 
     def take(self, layout: str) -> tuple[Any, ...]:
         """The next numbers, in a layout of :mod:`struct` without its byte order."""
-        numbers = _layout("<" + layout)
+        numbers = _layout(layout)
         try:
             values = numbers.unpack_from(self._body, self._at)
         except struct.error as error:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator
-from typing import NamedTuple
+from dataclasses import dataclass
 
 from ringway.errors import ProtocolBroken
 
@@ -17,7 +17,8 @@ FRAME_BYTES_MAX = 1_048_576
 """The largest body of a frame."""
 
 
-class Frame(NamedTuple):
+@dataclass(slots=True)
+class Frame:
     """A received frame."""
 
     kind: int
@@ -36,6 +37,10 @@ class FrameReader:
 
     def __init__(self) -> None:
         self._held = bytearray()
+
+    def is_within_frame(self) -> bool:
+        """Whether it has an incomplete frame."""
+        return bool(self._held)
 
     def feed(self, received: bytes) -> Iterator[Frame]:
         """The complete frames. :class:`ProtocolBroken` if one is longer than allowed."""

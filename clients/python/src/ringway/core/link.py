@@ -150,7 +150,7 @@ class Link:
             if not ticket.may_be_sent(now):
                 ticket.fail(ConnectionLost("there was no connection again while it was safe"))
                 continue
-            if ticket.request.kind == Kind.FINISH and self._abilities.finish is False:
+            if self._abilities.finish is False and ticket.request.kind == Kind.FINISH:
                 if ticket.request.fallback is None:
                     ticket.fail(Unsupported("the server is too old for this: upgrade it"))
                     continue
@@ -158,10 +158,21 @@ class Link:
             if ticket.request.wait and self._waits >= waits_max:
                 put_off.append(ticket)
                 continue
-            frames.append(self._send(ticket, now))
+            frames.append(self.send(ticket, now))
             size += len(frames[-1])
         self.waiting.extendleft(reversed(put_off))
         return b"".join(frames)
+
+    def send(self, ticket: Ticket, now: float) -> bytes:
+        """Notes that a request is in flight, and returns its frame."""
+        self._number = self.next_number()
+        if ticket.first_sent is None:
+            ticket.first_sent = now
+        ticket.sendings += 1
+        self._waits += ticket.request.wait > 0
+        self.flight[self._number] = ticket
+        self._fence = ticket if ticket.is_fence else None
+        return frame(ticket.request.kind, self._number, ticket.request.body)
 
     def lost(self, error: RingwayError, now: float) -> None:
         """Handles the end of a connection, or a failed attempt to connect.
@@ -232,6 +243,22 @@ class Link:
             not ticket.waiter.done() for ticket in self.waiting
         )
 
+    def is_idle(self) -> bool:
+        """Whether it has a working connection on which no data is expected or waits to be sent."""
+        is_used = self.waiting or self.flight or self.pushes or self._reader.is_within_frame()
+        return self.greeting is not None and not self._goodbye and not is_used
+
+    def next_number(self) -> int:
+        """The number that the next request gets."""
+        number = self._number % 0xFFFF_FFFF + 1
+        while number in self.flight or number in self.pushes:
+            number = number % 0xFFFF_FFFF + 1
+        return number
+
+    def note_use(self, when: float) -> None:
+        """Notes that the server has answered a request on the lent connection."""
+        self.used = self._heard = when
+
     def forget(self, push: Subscription, _: object) -> None:
         """Removes a subscription that the client has ended."""
         self.pushes = {number: one for number, one in self.pushes.items() if one is not push}
@@ -271,18 +298,6 @@ class Link:
             self._abilities.cluster = greeting.cluster
         return greeting
 
-    def _send(self, ticket: Ticket, now: float) -> bytes:
-        self._number = self._number % 0xFFFF_FFFF + 1
-        while self._number in self.flight or self._number in self.pushes:
-            self._number = self._number % 0xFFFF_FFFF + 1
-        if ticket.first_sent is None:
-            ticket.first_sent = now
-        ticket.sendings += 1
-        self._waits += ticket.request.wait > 0
-        self.flight[self._number] = ticket
-        self._fence = ticket if ticket.is_fence else None
-        return frame(ticket.request.kind, self._number, ticket.request.body)
-
     def _answered(self, one: Frame, now: float) -> None:
         push = self.pushes.get(one.request)
         if push and one.kind == Kind.TAKE | REPLY:
@@ -300,7 +315,7 @@ class Link:
             raise error
         self._failures = 0
         self._waits -= ticket.request.wait > 0
-        if one.code == Code.UNSUPPORTED and ticket.request.fallback:
+        if ticket.request.fallback and one.code == Code.UNSUPPORTED:
             ticket.request = ticket.request.fallback
             ticket.sendings -= 1
             self.submit_first([ticket])

@@ -85,6 +85,11 @@ class NewMessage:
             yield _attribute(_BLOB, struct.pack("<QQ", *self.blob))
 
 
+def plain_record(payload: bytes) -> bytes:
+    """An encoded message without attributes."""
+    return _RECORD.pack(len(payload), 0, 0) + payload
+
+
 def _attribute(tag: int, value: bytes) -> bytes:
     if len(value) > 1024:
         raise InvalidArgument(

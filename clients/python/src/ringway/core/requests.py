@@ -29,10 +29,12 @@ VERSIONS = 1, 3
 REJECT = 0xFFFF_FFFF
 """The delay of a nack that means: make dead letters."""
 _DONE, _FAILED, _NOT_BEGUN, _PROGRESS = range(1, 5)
+_PUT = struct.Struct("<QII")
 _FINISH = struct.Struct("<QQIIB3xIII")
 
 
-@dataclass(frozen=True, slots=True)
+# Never changed, but not frozen: that would make its creation several times slower.
+@dataclass(slots=True)
 class Request(Generic[T]):
     """An encoded request, with what is needed to send it and to read its reply."""
 
@@ -142,7 +144,7 @@ def put_body(
     queue: int, records: Sequence[bytes], producer: tuple[int, int] | None = None
 ) -> bytes:
     """The body of a put, which is also part of a transfer."""
-    start = struct.pack("<QII", queue, len(records), producer is not None)
+    start = _PUT.pack(queue, len(records), producer is not None)
     return start + (struct.pack("<QQ", *producer) if producer else b"") + b"".join(records)
 
 

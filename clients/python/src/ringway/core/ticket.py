@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from math import inf
 from typing import Any, Protocol
 
 from ringway.core.requests import Request
@@ -62,6 +63,8 @@ class Ticket:
 
     request: Request[Any]
     waiter: Waiter
+    end: float = inf
+    """The monotonic time of its deadline, if the endpoint is to set the timer."""
     timer: Timer | None = None
     first_sent: float | None = None
     sendings: int = 0
