@@ -91,11 +91,7 @@ pub fn run(arguments: &ServeArguments) -> Outcome {
     let files = WatchedFiles::new(&settings);
     let config = Config::check(&settings)?;
     let cpus = choose_cpus(&config.plane.cpus)?;
-    let shards = config.shards.unwrap_or_else(|| match config.plane.cpus[..] {
-        [] => affinity::shards_by_default(&cpus),
-        // CPUs that are named are meant for shards.
-        _ => one_for_each(&cpus),
-    });
+    let shards = config.shards.unwrap_or_else(|| count_shards(&config.plane.cpus, &cpus));
     if arguments.print_config {
         settings.shards = ShardCount::Exactly(shards as u64);
         settings.cpus = CpuList(cpus);
@@ -166,7 +162,7 @@ pub fn run(arguments: &ServeArguments) -> Outcome {
 }
 
 /// The CPUs of the shards, in the order in which shards take them.
-fn choose_cpus(asked: &[usize]) -> Result<Vec<usize>, Failure> {
+pub fn choose_cpus(asked: &[usize]) -> Result<Vec<usize>, Failure> {
     let allowed = affinity::allowed_cpus().map_err(|error| {
         Failure::unable(format!("cannot ask for the allowed CPUs: {error}"), "mount /proc")
     })?;
@@ -178,8 +174,12 @@ fn choose_cpus(asked: &[usize]) -> Result<Vec<usize>, Failure> {
         .map_err(|error| Failure::usage(format!("cpus: {error}"), "give --cpus allowed ones"))
 }
 
-/// One for each CPU, but no more than a quota pays for.
-fn one_for_each(cpus: &[usize]) -> usize {
+/// The number of shards of `--shards auto`. Each CPU that was asked for gets one, as far as a quota
+/// pays for it.
+pub fn count_shards(asked: &[usize], cpus: &[usize]) -> usize {
+    if asked.is_empty() {
+        return affinity::shards_by_default(cpus);
+    }
     let paid = cgroup::cpu_quota().map_or(usize::MAX, |quota| quota as usize);
     cpus.len().min(paid).clamp(1, SHARDS_MAX)
 }

@@ -25,16 +25,14 @@ type Read<'a> = &'a dyn Fn(&str) -> Option<String>;
 /// Every check of the host, in the order in which they matter.
 pub fn findings(read: Read<'_>) -> Vec<Finding> {
     let cpus = affinity::allowed_cpus().unwrap_or_default();
-    let mut findings = vec![
+    vec![
         allowed(&cpus),
         quota(cgroup::cpu_quota()),
         memory(memory_use::limit(MemoryUse::open().usage())),
         clock(read),
         huge_pages(read),
         backlog(read),
-    ];
-    findings.extend(governor(read, &cpus));
-    findings
+    ]
 }
 
 /// A finding whose remedy counts only if it is not good.
@@ -99,20 +97,6 @@ fn backlog(read: Read<'_>) -> Finding {
     finding("accept backlog", found, &wanted, enough, &remedy)
 }
 
-/// The slowest governor of the allowed CPUs; nothing where the host does not scale them.
-fn governor(read: Read<'_>, cpus: &[usize]) -> Option<Finding> {
-    let governors: Vec<String> = cpus
-        .iter()
-        .filter_map(|cpu| {
-            read(&format!("/sys/devices/system/cpu/cpu{cpu}/cpufreq/scaling_governor"))
-        })
-        .collect();
-    let slow = governors.iter().find(|governor| *governor != "performance");
-    let found = slow.or(governors.first())?;
-    let remedy = "cpupower frequency-set -g performance";
-    Some(finding("CPU governor", found, "performance", slow.is_none(), remedy))
-}
-
 #[cfg(test)]
 mod tests {
     use ringway_shards::machine::memory_use::LimitedBy;
@@ -130,7 +114,6 @@ mod tests {
         for finding in [clock(&nothing), huge_pages(&nothing), backlog(&nothing)] {
             assert_eq!(finding.severity, Severity::Good, "{finding:?}");
         }
-        assert_eq!(governor(&nothing, &[0, 1]), None);
     }
 
     #[test]
@@ -139,13 +122,10 @@ mod tests {
             ("/sys/devices/system/clocksource/clocksource0/current_clocksource", "hpet"),
             ("/sys/kernel/mm/transparent_hugepage/enabled", "always madvise [never]"),
             ("/proc/sys/net/core/somaxconn", "128"),
-            ("/sys/devices/system/cpu/cpu0/cpufreq/scaling_governor", "performance"),
-            ("/sys/devices/system/cpu/cpu1/cpufreq/scaling_governor", "powersave"),
         ]);
-        let governor = governor(&slow, &[0, 1]).expect("two governors");
-        let findings = [clock(&slow), huge_pages(&slow), backlog(&slow), governor];
+        let findings = [clock(&slow), huge_pages(&slow), backlog(&slow)];
         let found: Vec<_> = findings.iter().map(|finding| finding.found.as_str()).collect();
-        assert_eq!(found, ["hpet", "never", "128", "powersave"]);
+        assert_eq!(found, ["hpet", "never", "128"]);
         for finding in findings {
             assert!(
                 finding.severity == Severity::Advice && !finding.remedy.is_empty(),

@@ -2,26 +2,32 @@
 
 mod host;
 mod partitions;
+mod placement;
 
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use comfy_table::ContentArrangement;
 use ringway_command::table::{columns, plain};
 use ringway_shards::limits::CONNECTIONS_MAX;
-use ringway_shards::machine::affinity;
 use ringway_shards::machine::probe::{Finding, Probe, ProbeOptions, Severity};
 use serde_json::{Value, json};
 
 use crate::failure::{Failure, Outcome};
-use crate::units::count;
+use crate::serve::{choose_cpus, count_shards};
+use crate::units::{CpuList, count};
+use placement::Placement;
 
 #[derive(Args)]
 pub struct DoctorArguments {
     /// Look at what so many shards need [default: as many as `ringway serve` starts]
     #[arg(long, value_name = "N", value_parser = count::<u16>)]
     shards: Option<u16>,
+
+    /// Look at shards on these CPUs, like 0-3,8 [default: those that `ringway serve` chooses]
+    #[arg(long, value_name = "LIST", env = "RINGWAY_CPUS")]
+    cpus: Option<CpuList>,
 
     /// Look at what so many connections need
     #[arg(long, value_name = "N", default_value_t = CONNECTIONS_MAX as u64,
@@ -43,12 +49,14 @@ const PIPE_COLUMNS: u16 = 120;
 /// Looks at everything, prints it, and fails with 1 if something was found, with 78 if the plane
 /// cannot run here.
 pub fn run(arguments: &DoctorArguments) -> Outcome {
-    let cpus = affinity::allowed_cpus().unwrap_or_default();
-    let by_default = || affinity::shards_by_default(&cpus);
-    let shards = arguments.shards.map_or_else(by_default, usize::from);
+    let CpuList(asked) = arguments.cpus.clone().unwrap_or_default();
+    let (allowed, cpus) = (&choose_cpus(&[])?, choose_cpus(&asked)?);
+    let shards = arguments.shards.map_or_else(|| count_shards(&asked, &cpus), usize::from);
+    let pinned: Vec<_> = cpus.into_iter().cycle().take(shards).collect();
     let connections = usize::try_from(arguments.connections).unwrap_or(usize::MAX);
     let mut findings = Probe::run(&ProbeOptions::new(shards, connections)).findings;
     findings.extend(host::findings(&host::read));
+    findings.extend(Placement { root: Path::new("/"), allowed, shards: &pinned }.findings());
     findings
         .extend(arguments.data.iter().map(|path| partitions::check(path, shards.clamp(1, 256))));
     let text = if arguments.json {
