@@ -13,6 +13,9 @@ use crate::queue_figures::{Requests, Subject, Work, decode, put};
 /// Instructions of one operation, by the name of the case.
 pub type Counts = BTreeMap<String, u64>;
 
+/// The flags with which Valgrind only counts instructions.
+pub(crate) const CACHEGRIND: [&str; 3] =
+    ["--tool=cachegrind", "--cache-sim=no", "--cachegrind-out-file=/dev/null"];
 /// Operations of the two runs of a case.
 const OPERATIONS: [u64; 2] = [64, 2112];
 
@@ -66,7 +69,7 @@ pub fn count() -> Result<Counts, String> {
 fn instructions(case: &str, operations: u64) -> Result<u64, String> {
     let own = std::env::current_exe().map_err(|error| error.to_string())?;
     let output = Command::new("valgrind")
-        .args(["--tool=cachegrind", "--cache-sim=no", "--cachegrind-out-file=/dev/null"])
+        .args(CACHEGRIND)
         .arg(own)
         .args(["run", case, &operations.to_string()])
         .output()
@@ -77,7 +80,7 @@ fn instructions(case: &str, operations: u64) -> Result<u64, String> {
 
 /// The number in Cachegrind's line `==4711== I   refs:      1,234,567`; other versions write it
 /// with one space.
-fn counted(told: &str) -> Option<u64> {
+pub(crate) fn counted(told: &str) -> Option<u64> {
     let line = told.lines().find_map(|line| line.split("refs:").nth(1))?;
     line.trim().replace(',', "").parse().ok()
 }

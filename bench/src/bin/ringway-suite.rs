@@ -12,7 +12,7 @@ use ringway_bench::overload::{scenarios::OVERLOAD, soak};
 use ringway_bench::page::{Run, Setup};
 use ringway_bench::scale::Scale;
 use ringway_bench::suite::tables::{HEADLINES, TABLES};
-use ringway_bench::suite::{Entry, Results, Row, Table};
+use ringway_bench::suite::{Entry, Results, Row, Table, shards};
 use ringway_measure::floors::CpuPair;
 use ringway_measure::floors::cpus::pin_to;
 use ringway_measure::live::Live;
@@ -60,6 +60,9 @@ struct Arguments {
     #[arg(long, conflicts_with_all = ["soak", "only", "list", "rounds", "rate", "json",
           "server_cpu", "client_cpu"])]
     scale: bool,
+    /// Count the instructions of a message with 1 to 12 shards, under Valgrind
+    #[arg(long, conflicts_with_all = ["set", "soak", "only", "list", "rounds", "rate", "json"])]
+    instructions: bool,
     /// Load one server for so long, and report whether its memory or its descriptors grow
     #[arg(long, value_name = "DURATION", value_parser = ringway_command::values::duration)]
     soak: Option<Duration>,
@@ -127,6 +130,10 @@ fn measure(arguments: &Arguments) -> Result<bool, Box<dyn Error>> {
         let scale = Scale::measure(&bench, &|text| live.show(text));
         drop(live);
         println!("{}", scale.map_err(|failure| failure.to_string())?);
+        return Ok(true);
+    }
+    if arguments.instructions {
+        shards::instructions(&bench, |line| println!("{line}")).map_err(|why| why.to_string())?;
         return Ok(true);
     }
     if let Some(rate) = arguments.rate {

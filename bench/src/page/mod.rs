@@ -18,7 +18,7 @@ use ringway_measure::runner::subject::Bench;
 use serde::{Deserialize, Serialize};
 
 use crate::suite::tables::{HEADLINES, MEMORY, REPLICATED, SYNCED, SYNCED_TRIP, TABLES, TRIP};
-use crate::suite::{Entry, Results, Role, Table};
+use crate::suite::{Entry, Results, Role, Table, peers};
 
 const PAGE: &str = "docs/benchmarks.md";
 const README: &str = "README.md";
@@ -35,14 +35,8 @@ const CHARTS: [(&str, &str, &[&Table]); 2] = [
     ("latency", "Median time of one put (logarithmic; left is better)", &[&TRIP, &SYNCED_TRIP]),
 ];
 
-/// Other systems, each with a command that prints its version.
-const VERSIONS: [(&str, &[&str]); 5] = [
-    ("Redis", &["redis-server", "--version"]),
-    ("NATS", &["/usr/sbin/nats-server", "--version"]),
-    ("beanstalkd", &["beanstalkd", "-v"]),
-    ("RabbitMQ", &["ls", "/usr/lib/rabbitmq/lib"]),
-    ("Celery", &["python3", "-c", "import celery, redis; print(celery.__version__)"]),
-];
+/// The command that prints the version of Celery.
+const CELERY: &[&str] = &["python3", "-c", "import celery, redis; print(celery.__version__)"];
 
 /// The circumstances of a run, which all figures of the page share.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -65,14 +59,10 @@ impl Setup {
     /// When one of them is not installed, or a marker is missing: a run would be in vain.
     pub fn read(bench: &Bench, rounds: u32) -> Result<Self, String> {
         Run::default().files(read)?;
-        let version = |(name, command): &(&str, &[&str])| {
-            let text = output(command).unwrap_or_default();
-            let mut numbers = text.split(|it: char| !it.is_ascii_digit() && it != '.');
-            let number = numbers.find(|number| number.contains('.'));
-            let missing = || format!("{name} is not installed; {PAGE} says how to install it");
-            number.map(|number| format!("{name} {number}")).ok_or_else(missing)
-        };
-        let versions = VERSIONS.iter().map(version).collect::<Result<Vec<_>, _>>()?.join(", ");
+        let missing = |why: &str| format!("{why} {PAGE} says how to install all systems");
+        let servers = peers::versions().map_err(|why| missing(&why.to_string()))?;
+        let celery = output(CELERY).ok_or_else(|| missing("Celery is not installed."))?;
+        let versions = format!("{servers}, Celery {celery}");
         let commit = output(&["git", "rev-parse", "--short=8", "HEAD"]);
         let mut commit = commit.ok_or("git does not know the commit of this folder")?;
         let changes = output(&["git", "status", "--porcelain", "--", ":!docs", ":!*.md"]);

@@ -7,8 +7,9 @@
 mod backlog;
 mod cluster;
 mod gateways;
-mod peers;
+pub(crate) mod peers;
 mod server;
+pub mod shards;
 pub mod tables;
 mod workers;
 
@@ -67,11 +68,22 @@ pub struct Row {
     figure: Option<Figure>,
     /// Whether it takes so long that it is measured in one round only.
     is_once: bool,
+    /// The heading under which it is a single cell, in one line with all rows of its label.
+    column: Option<&'static str>,
 }
 
 impl Row {
     const fn new(label: &'static str, role: Role, subject: &'static dyn Subject) -> Self {
-        Self { label, role, subject, note: "", against: None, figure: None, is_once: false }
+        Self {
+            label,
+            role,
+            subject,
+            note: "",
+            against: None,
+            figure: None,
+            is_once: false,
+            column: None,
+        }
     }
 
     pub(crate) const fn ours(label: &'static str, subject: &'static dyn Subject) -> Self {
@@ -123,7 +135,8 @@ impl Table {
 impl Entry {
     /// Returns its name for `--only` and in the file of results.
     pub fn name(self) -> String {
-        format!("{}: {}", self.table.name, self.row.label)
+        let column = self.row.column.map(|column| format!(", {column}")).unwrap_or_default();
+        format!("{}: {}{column}", self.table.name, self.row.label)
     }
 
     /// Returns its figures, in the order of the columns.
@@ -213,6 +226,9 @@ impl Results {
 
     /// Returns the measured rows of a table in Markdown, or nothing if there is none.
     pub fn markdown(&self, table: &'static Table) -> String {
+        if table.rows.iter().all(|row| row.column.is_some()) {
+            return self.grid(table);
+        }
         let line = |cells: Vec<&str>| format!("| {} |\n", cells.join(" | "));
         let has_ratios = table.rows.iter().any(|row| row.against.is_some());
         let has_notes = table.rows.iter().any(|row| !row.note.is_empty());
@@ -232,6 +248,28 @@ impl Results {
         heads.extend(has_ratios.then_some("ratio").into_iter().chain(has_notes.then_some("note")));
         let rule = format!("|{}\n", "---|".repeat(heads.len()));
         line(heads) + &rule + &rows
+    }
+
+    /// Returns a table whose rows are cells. Further figures follow the first in parentheses.
+    fn grid(&self, table: &'static Table) -> String {
+        let cell = |entry: &Entry| {
+            let mut figures = entry.figures().map(|figure| self.cell(*entry, figure));
+            let first = figures.next().unwrap_or_default();
+            let further = figures.filter(|text| !text.is_empty());
+            further.fold(first, |cell, text| format!("{cell} ({})", text.replace(" %", "%")))
+        };
+        let (entries, mut text) = (Vec::from_iter(table.entries()), String::new());
+        let lines = entries.chunk_by(|one, next| one.row.label == next.row.label);
+        for line in lines.filter(|line| line.iter().any(|entry| self.count(*entry) > 0)) {
+            if text.is_empty() {
+                let heads = Vec::from_iter(line.iter().filter_map(|it| it.row.column)).join(" | ");
+                text =
+                    format!("| {} | {heads} |\n|{}\n", table.head, "---|".repeat(1 + line.len()));
+            }
+            let cells = Vec::from_iter(line.iter().map(cell)).join(" | ");
+            text += &format!("| {} | {cells} |\n", line[0].row.label);
+        }
+        text
     }
 
     /// Returns the median. The first column adds half the distance of the extremes, in percent.

@@ -13,6 +13,7 @@ use ringway_measure::runner::subject::Subject;
 use super::peers::host::Safety::{Memory, Replicated, Synced, Written};
 use super::peers::{Idle, Loaded, PeerRun, System::*};
 use super::server::{self, BATCHES, IN_A_WRITE, InMemory, OnDisk};
+use super::shards::{SHARDS, balance};
 use super::{Role, Row, Run, Table, backlog, cluster, gateways, workers};
 use crate::overload::scenarios::{ALONE, GROWING_QUEUE};
 
@@ -35,6 +36,7 @@ pub const TABLES: &[&Table] = &[
     &CLUSTER,
     &LATENCY,
     &NEIGHBOURS,
+    &SHARDS,
     &SIZING,
 ];
 
@@ -58,6 +60,8 @@ const WINDOWS: PeerRun =
 const SYNCED_WINDOWS: PeerRun = PeerRun { safety: Synced, ..WINDOWS };
 const WRITTEN_WINDOWS: PeerRun = PeerRun { safety: Written, ..WINDOWS };
 const REPLICATED_WINDOWS: PeerRun = PeerRun { safety: Replicated, ..WINDOWS };
+/// For servers that sync each message by itself. More messages in flight would only wait longer.
+const SYNCED_FEW: PeerRun = PeerRun { pipeline: 16, batch: 16, ..SYNCED_WINDOWS };
 /// One message a request, as `redis-benchmark -c 50 -P 64` sends them.
 const SINGLE: PeerRun = PeerRun { connections: 50, pipeline: 64, batch: 1, ..WINDOWS };
 /// One put at a time.
@@ -68,6 +72,7 @@ const LEASED: LoadRun = LoadRun { op: "put-take", ..BATCHES };
 
 const KEEPS: &str = "keeps acknowledged messages";
 const KEEPS_UNCONFIRMED: &str = "keeps acknowledged messages; acknowledgements unconfirmed";
+const SYNCS_EACH: &str = "syncs each message; 16 in flight per connection";
 const RABBIT: &str = "a queue per connection; acknowledgements unconfirmed";
 
 const fn peer(label: &'static str, subject: &'static dyn Subject) -> Row {
@@ -88,6 +93,7 @@ pub const MEMORY: Table = rates(
     "in memory",
     &[
         Row::ours("Ringway", &Loaded(Ringway, WINDOWS)),
+        peer("Valkey streams", &Loaded(ValkeyStreams, WINDOWS)).note(KEEPS),
         peer("Redis streams", &Loaded(RedisStreams, WINDOWS)).note(KEEPS),
         peer("JetStream", &Loaded(JetStream, WINDOWS)).note(KEEPS_UNCONFIRMED),
         peer("beanstalkd", &Loaded(Beanstalkd, WINDOWS)).note("has no batches"),
@@ -101,13 +107,9 @@ pub const SYNCED: Table = rates(
     "synced",
     &[
         Row::ours("Ringway", &Loaded(Ringway, SYNCED_WINDOWS)),
-        peer("Redis streams", &Loaded(RedisStreams, SYNCED_WINDOWS)).note(KEEPS),
-        // More messages in flight would only wait longer.
-        peer(
-            "beanstalkd",
-            &Loaded(Beanstalkd, PeerRun { pipeline: 16, batch: 16, ..SYNCED_WINDOWS }),
-        )
-        .note("syncs each message; 16 in flight per connection"),
+        peer("Valkey streams", &Loaded(ValkeyStreams, SYNCED_WINDOWS)).note(KEEPS),
+        peer("JetStream", &Loaded(JetStream, SYNCED_FEW)).note(SYNCS_EACH),
+        peer("beanstalkd", &Loaded(Beanstalkd, SYNCED_FEW)).note(SYNCS_EACH),
         peer("RabbitMQ", &Loaded(RabbitMq, SYNCED_WINDOWS)).note(RABBIT),
     ],
 );
@@ -118,6 +120,7 @@ const WRITTEN: Table = rates(
     &[
         Row::ours("Ringway", &Loaded(Ringway, WRITTEN_WINDOWS)),
         peer("JetStream", &Loaded(JetStream, WRITTEN_WINDOWS)).note(KEEPS_UNCONFIRMED),
+        peer("RabbitMQ", &Loaded(RabbitMq, WRITTEN_WINDOWS)).note(RABBIT).once(),
     ],
 );
 
@@ -127,6 +130,9 @@ pub const REPLICATED: Table = rates(
     "replicated",
     &[
         Row::ours("Ringway", &Loaded(Ringway, REPLICATED_WINDOWS)).note("all shards on one CPU"),
+        peer("JetStream", &Loaded(JetStream, PeerRun { safety: Replicated, ..SYNCED_FEW }))
+            .note(SYNCS_EACH)
+            .once(),
         peer("RabbitMQ quorum queues", &Loaded(RabbitMq, REPLICATED_WINDOWS)).note(RABBIT).once(),
     ],
 );
@@ -136,7 +142,7 @@ const AT_MOST_ONCE: Table = rates(
     "without acknowledgements",
     &[
         Row::ours("Ringway", &Loaded(RingwayAtOnce, WINDOWS)),
-        peer("Redis lists", &Loaded(RedisLists, WINDOWS)),
+        peer("Valkey lists", &Loaded(ValkeyLists, WINDOWS)),
         peer("NATS core", &Loaded(Nats, WINDOWS)).note("stores nothing, not even in memory"),
     ],
 );
@@ -148,7 +154,7 @@ const SINGLY: Table = rates(
         Row::ours("Ringway", &Loaded(Ringway, SINGLE)),
         Row::ours("Ringway, synced", &Loaded(Ringway, PeerRun { safety: Synced, ..SINGLE }))
             .against("Ringway"),
-        peer("Redis streams", &Loaded(RedisStreams, SINGLE)).against("Ringway"),
+        peer("Valkey streams", &Loaded(ValkeyStreams, SINGLE)).against("Ringway"),
         Row::new(
             "Redis LPUSH",
             Role::PeerWithLess,
@@ -167,7 +173,7 @@ pub const TRIP: Table = Table {
     rows: &[
         Row::ours("Ringway", &Loaded(Ringway, ONE))
             .note("polls between requests; the others sleep"),
-        peer("Redis streams", &Loaded(RedisStreams, ONE)),
+        peer("Valkey streams", &Loaded(ValkeyStreams, ONE)),
         peer("JetStream", &Loaded(JetStream, ONE)),
         peer("beanstalkd", &Loaded(Beanstalkd, ONE)),
         peer("RabbitMQ", &Loaded(RabbitMq, ONE)).once(),
@@ -184,7 +190,8 @@ pub const SYNCED_TRIP: Table = Table {
         Row::reference("plain synced write", &Run(|bench| server::writes(bench, 1))),
         Row::reference("echo with a synced write", &Run(server::echo_with_sync))
             .against("plain synced write"),
-        peer("Redis streams", &Loaded(RedisStreams, SYNCED_ONE)).against("plain synced write"),
+        peer("Valkey streams", &Loaded(ValkeyStreams, SYNCED_ONE)).against("plain synced write"),
+        peer("JetStream", &Loaded(JetStream, SYNCED_ONE)).against("plain synced write"),
         peer("beanstalkd", &Loaded(Beanstalkd, SYNCED_ONE)).against("plain synced write"),
         peer("RabbitMQ", &Loaded(RabbitMq, SYNCED_ONE)).against("plain synced write").once(),
     ],
@@ -200,7 +207,7 @@ const IDLE: Table = Table {
     ],
     rows: &[
         Row::ours("Ringway", &Idle(Ringway)).once(),
-        peer("Redis", &Idle(RedisLists)).once(),
+        peer("Valkey", &Idle(ValkeyLists)).once(),
         peer("NATS core", &Idle(Nats)).once(),
         peer("beanstalkd", &Idle(Beanstalkd)).once(),
         peer("RabbitMQ", &Idle(RabbitMq)).once(),
@@ -337,6 +344,13 @@ const SIZING: Table = Table {
         Row::ours("memory of a waiting workflow instance", &Run(workers::workflow_memory))
             .showing(ResidentBytes)
             .once(),
+        Row::ours(
+            "2,400 stored queues, mean against busiest of 11 shards",
+            &Run(|it| balance(it, 11)),
+        )
+        .showing(Ratio)
+        .once(),
+        Row::ours("likewise, of 12 shards", &Run(|it| balance(it, 12))).showing(Ratio).once(),
         Row::ours("workflow steps, 50 instances at once", &Run(workers::workflow_steps))
             .showing(MessagesPerSecond),
         Row::ours("a job in an embedded thread, one at a time", &Run(workers::thread_pool))

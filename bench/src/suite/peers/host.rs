@@ -4,6 +4,7 @@
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -21,8 +22,8 @@ const LOOK_AGAIN: Duration = Duration::from_millis(5);
 pub struct Program {
     /// Its name on the path.
     pub name: &'static str,
-    /// The package that has it.
-    pub package: &'static str,
+    /// The command that installs it.
+    pub install: &'static str,
     /// Arguments with which it listens on 127.0.0.1 and stores nothing; the port follows.
     pub arguments: &'static [&'static str],
     /// Further arguments for each [`Safety`]. If there are any, a folder follows.
@@ -33,10 +34,21 @@ pub struct Program {
     pub hello: (&'static str, &'static str),
 }
 
+impl Program {
+    /// Returns its version, such as `2.10.27`.
+    pub fn version(&self) -> Result<String, Failure> {
+        let output = Command::new(find(self.name, self.install)?).arg("-v").output()?;
+        let text = String::from_utf8_lossy(&output.stdout);
+        let mut numbers = text.split(|it: char| !it.is_ascii_digit() && it != '.');
+        let version = numbers.find(|number| number.contains('.')).map(str::to_owned);
+        version.ok_or_else(|| Failure::Failed(format!("{} -v prints no version", self.name)))
+    }
+}
+
 /// Redis without snapshots and without a log, with room for ten thousand connections.
 pub const REDIS: Program = Program {
     name: "redis-server",
-    package: "redis-server",
+    install: "apt-get install redis-server",
     arguments: &[
         "--bind",
         "127.0.0.1",
@@ -54,10 +66,17 @@ pub const REDIS: Program = Program {
     hello: ("PING\r\n", "+PONG\r\n"),
 };
 
+/// Valkey, which has the flags and the protocol of Redis.
+pub const VALKEY: Program = Program {
+    name: "valkey-server",
+    install: "micromamba install -c conda-forge valkey-server",
+    ..REDIS
+};
+
 /// beanstalkd without a log.
 pub const BEANSTALKD: Program = Program {
     name: "beanstalkd",
-    package: "beanstalkd",
+    install: "apt-get install beanstalkd",
     arguments: &["-l", "127.0.0.1", "-p"],
     synced: &["-f", "0", "-b"],
     written: &["-b"],
@@ -67,8 +86,8 @@ pub const BEANSTALKD: Program = Program {
 
 /// NATS without JetStream, which stores nothing.
 pub const NATS: Program = Program {
-    name: "/usr/sbin/nats-server",
-    package: "nats-server",
+    name: "nats-server",
+    install: "apt-get install nats-server",
     arguments: &["--addr", "127.0.0.1", "--port"],
     synced: &[],
     written: &[],
@@ -76,7 +95,7 @@ pub const NATS: Program = Program {
     hello: ("PING\r\n", "INFO "),
 };
 
-/// JetStream. Each stream chooses memory or files; version 2.9 cannot sync before it answers.
+/// JetStream that does not sync before it answers. Each stream chooses memory or files.
 pub const JETSTREAM: Program = Program {
     written: &["--jetstream", "--store_dir"],
     memory: &["--jetstream", "--store_dir"],
@@ -96,6 +115,13 @@ pub enum Safety {
     Replicated,
 }
 
+impl Safety {
+    /// Returns the number of servers that keep each message.
+    pub fn servers(self) -> u32 {
+        if self == Self::Replicated { 3 } else { 1 }
+    }
+}
+
 /// A running server of the host.
 pub struct HostServer {
     child: Child,
@@ -112,9 +138,10 @@ pub struct HostServer {
 impl HostServer {
     /// Starts `program` on the server's CPU and waits until it answers.
     pub fn start(program: &Program, bench: &Bench, safety: Safety) -> Result<Self, Failure> {
-        let Program { name, package, .. } = program;
-        need(name, package)?;
-        let (port, mut command) = (Port::reserve()?, pinned(bench.cpus.server, name));
+        let Program { name, install, .. } = program;
+        let file = find(name, install)?;
+        let (port, mut command) =
+            (Port::reserve()?, pinned(bench.cpus.server, &file.to_string_lossy()));
         command.args(program.arguments).arg(port.number.to_string());
         let stores = match safety {
             Safety::Memory => program.memory,
@@ -196,21 +223,20 @@ impl Port {
     }
 }
 
-/// Fails if the path does not have `program`, and names the package that has it.
-pub fn need(program: &str, package: &str) -> Result<(), Failure> {
-    if is_installed(program) {
-        return Ok(());
-    }
-    let told = format!(
-        "{program} was not measured: not installed, install with apt-get install {package}."
-    );
-    Err(Failure::NotInstalled(told))
+/// Returns the file of a program on the path or in `/usr/sbin`, where Debian has some servers.
+pub fn find(program: &str, install: &str) -> Result<PathBuf, Failure> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    find_in(std::env::split_paths(&path).chain(["/usr/sbin".into()]), program).ok_or_else(|| {
+        let told = format!("{program} was not measured: not installed, install with {install}.");
+        Failure::NotInstalled(told)
+    })
 }
 
-/// Whether the path has `program`.
-fn is_installed(program: &str) -> bool {
-    std::env::var_os("PATH")
-        .is_some_and(|path| std::env::split_paths(&path).any(|at| at.join(program).is_file()))
+fn find_in(folders: impl Iterator<Item = PathBuf>, program: &str) -> Option<PathBuf> {
+    // Valkey installs a link named `redis-server`, and must not be measured as Redis.
+    let is_genuine = |target: PathBuf| program == VALKEY.name || !target.ends_with(VALKEY.name);
+    let mut files = folders.map(|folder| folder.join(program));
+    files.find(|file| file.is_file() && file.canonicalize().is_ok_and(is_genuine))
 }
 
 /// `program` on one CPU; taskset becomes it, so the child's id is the program's.
@@ -252,6 +278,20 @@ mod tests {
         let told = "ringway-no-such-server was not measured: not installed, install with \
                     apt-get install redis-server.";
         assert_eq!(failure, Failure::NotInstalled(told.into()));
+    }
+
+    #[test]
+    fn valkey_is_not_taken_for_redis() {
+        let folder = Folder::new().expect("a temporary folder");
+        let folders = [VALKEY.name, REDIS.name].map(|name| {
+            let at = folder.data().join(name);
+            fs::create_dir_all(&at).and_then(|()| fs::write(at.join(name), "")).expect("a file");
+            at
+        });
+        std::os::unix::fs::symlink(VALKEY.name, folders[0].join(REDIS.name)).expect("a link");
+        for (name, at) in [VALKEY.name, REDIS.name].into_iter().zip(&folders) {
+            assert_eq!(find_in(folders.iter().cloned(), name), Some(at.join(name)));
+        }
     }
 
     #[test]

@@ -4,22 +4,32 @@
 //! would include those of other connections. The server does not answer it. The stream keeps what
 //! was acknowledged, as streams of Redis do.
 
+use std::fs;
+use std::io::{self, BufRead, BufReader, Write};
+use std::net::{Ipv4Addr, TcpStream};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
 use super::early::Early;
-use super::host::Safety;
+use super::host::{HostServer, JETSTREAM, NATS, Port, Safety, answers, find, pinned};
 use super::nats::{ACKNOWLEDGE, Sent, greet, line, next, publish};
 use super::wire::{Answers, Wire, unexpected};
 use super::{Counts, Id, Peer, PeerRun};
+use crate::suite::failed;
 use ringway_measure::runner::figure::Failure;
+use ringway_measure::runner::server::Folder;
+use ringway_measure::runner::subject::Bench;
 
 /// Subscriptions of each connection: to answers for puts, and to messages.
 const ANSWERS: u64 = 1;
 const MESSAGES: u64 = 2;
 /// What is acknowledged last may be counted so much later.
 const COUNTED_WITHIN: Duration = Duration::from_secs(2);
+/// How often a new cluster is asked whether it is complete, and the time for each answer.
+const PROBES_MAX: u32 = 240;
+const PROBE_TIME: Duration = Duration::from_millis(500);
 
 /// NATS with storage.
 pub(super) struct JetStream {
@@ -39,7 +49,12 @@ impl Peer for JetStream {
     fn prepare(&mut self, wire: &mut Wire, run: &PeerRun) -> Result<(), Failure> {
         let in_memory = run.safety == Safety::Memory;
         let storage = if in_memory { "memory" } else { "file" };
-        let stream = json!({ "name": "S", "subjects": ["s"], "storage": storage });
+        let stream = json!({
+            "name": "S",
+            "subjects": ["s"],
+            "storage": storage,
+            "num_replicas": run.safety.servers(),
+        });
         request(wire, "STREAM.CREATE.S", &stream)?;
         if !run.takes {
             return Ok(());
@@ -102,6 +117,71 @@ impl Peer for JetStream {
         }
         Ok(())
     }
+}
+
+/// Starts a server, or a cluster of three.
+pub(super) fn start(bench: &Bench, safety: Safety) -> Result<HostServer, Failure> {
+    if matches!(safety, Safety::Memory | Safety::Written) {
+        return HostServer::start(&JETSTREAM, bench, safety);
+    }
+    check_version()?;
+    let (program, is_alone) = (find(NATS.name, NATS.install)?, safety == Safety::Synced);
+    let routes = (0..safety.servers()).map(|_| Port::reserve()).collect::<Result<Vec<_>, _>>()?;
+    let url = |port: &Port| format!("nats://127.0.0.1:{}", port.number);
+    let urls = Vec::from_iter(routes.iter().map(url)).join(",");
+    let mut last = None;
+    for route in routes {
+        let (port, folder) = (Port::reserve()?, Folder::on_disk(bench)?);
+        let (data, settings) = (folder.data(), folder.data().with_extension("conf"));
+        fs::write(
+            &settings,
+            format!("jetstream {{ store_dir: {data:?}, sync_interval: always }}"),
+        )?;
+        // The members of a cluster share all CPUs, as those of Ringway do.
+        let mut command = if is_alone {
+            pinned(bench.cpus.server, &program.to_string_lossy())
+        } else {
+            Command::new(&program)
+        };
+        command.args(NATS.arguments).arg(port.number.to_string()).arg("--config").arg(settings);
+        if !is_alone {
+            command.args(["--name", &port.number.to_string(), "--cluster_name", "peers"]);
+            command.args(["--cluster", &url(&route), "--routes", &urls]);
+        }
+        let is_ready = |port| answers(port, NATS.hello);
+        let server = HostServer::spawn(NATS.name, command, vec![port, route], is_ready)?;
+        last = Some(server.with(Some(folder), last));
+    }
+    let server = last.expect("there is at least one server");
+    for _ in 0..PROBES_MAX {
+        if is_alone || can_replicate(server.port).unwrap_or(false) {
+            return Ok(server);
+        }
+        std::thread::sleep(PROBE_TIME);
+    }
+    Err(failed("the NATS servers did not form a cluster"))
+}
+
+/// Fails if the server is too old for `sync_interval: always`.
+pub(super) fn check_version() -> Result<(), Failure> {
+    let version = NATS.version()?;
+    if version.split('.').map_while(|number| number.parse::<u32>().ok()).ge([2, 10]) {
+        return Ok(());
+    }
+    let told = format!("NATS {version} cannot sync before it replies: install 2.10 or later.");
+    Err(Failure::NotInstalled(told))
+}
+
+/// Tries to create a stream with three replicas. A cluster without a leader may not answer at all.
+fn can_replicate(port: u16) -> io::Result<bool> {
+    let mut socket = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
+    socket.set_read_timeout(Some(PROBE_TIME))?;
+    let mut out = b"CONNECT {}\r\nSUB probe 1\r\n".to_vec();
+    let stream = br#"{"name":"P","storage":"memory","num_replicas":3}"#;
+    publish(&mut out, "$JS.API.STREAM.CREATE.P", "probe ", stream);
+    socket.write_all(&out)?;
+    let mut lines = BufReader::new(socket).lines().map_while(Result::ok);
+    Ok(lines.find(|line| line.starts_with('{')).is_some_and(|reply| !reply.contains("\"error\"")))
 }
 
 /// Whether the server counts as many as it should, after some time if need be.

@@ -124,6 +124,8 @@ pub(super) enum System {
     RingwayAtOnce,
     RedisLists,
     RedisStreams,
+    ValkeyLists,
+    ValkeyStreams,
     Nats,
     JetStream,
     Beanstalkd,
@@ -136,8 +138,8 @@ macro_rules! with_protocol {
         match $system {
             System::Ringway => $function::<Ringway<true>>($($argument),*),
             System::RingwayAtOnce => $function::<Ringway<false>>($($argument),*),
-            System::RedisLists => $function::<Lists>($($argument),*),
-            System::RedisStreams => $function::<Streams>($($argument),*),
+            System::RedisLists | System::ValkeyLists => $function::<Lists>($($argument),*),
+            System::RedisStreams | System::ValkeyStreams => $function::<Streams>($($argument),*),
             System::Nats => $function::<Nats>($($argument),*),
             System::JetStream => $function::<JetStream>($($argument),*),
             System::Beanstalkd => $function::<Beanstalk>($($argument),*),
@@ -151,8 +153,9 @@ impl System {
     fn start(self, bench: &Bench, safety: Safety) -> Result<HostServer, Failure> {
         let program = match self {
             Self::RedisLists | Self::RedisStreams => host::REDIS,
+            Self::ValkeyLists | Self::ValkeyStreams => host::VALKEY,
             Self::Nats => host::NATS,
-            Self::JetStream => host::JETSTREAM,
+            Self::JetStream => return jetstream::start(bench, safety),
             Self::Beanstalkd => host::BEANSTALKD,
             Self::RabbitMq => return rabbit::start(bench, safety),
             Self::Ringway | Self::RingwayAtOnce => unreachable!("`with_server` starts Ringway"),
@@ -183,6 +186,19 @@ impl System {
             Safety::Replicated => measure(&Cluster::start(bench)?.servers),
         }
     }
+}
+
+/// Returns the names and versions of the other servers. Fails if one is missing or too old.
+pub(crate) fn versions() -> Result<String, Failure> {
+    jetstream::check_version()?;
+    Ok(format!(
+        "Valkey {}, Redis {}, NATS {}, beanstalkd {}, RabbitMQ {}",
+        host::VALKEY.version()?,
+        host::REDIS.version()?,
+        host::NATS.version()?,
+        host::BEANSTALKD.version()?,
+        rabbit::version()?,
+    ))
 }
 
 /// A system under a load.

@@ -2,6 +2,9 @@
 //!
 //! Each connection has a queue of its own, so that it gets as many messages as it has put. The
 //! server confirms and acknowledges many messages at once where it can.
+//!
+//! A classic queue of version 4 confirms a message without a sync. So synced messages go to quorum
+//! queues, also on a single server.
 
 use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
@@ -9,29 +12,28 @@ use std::hash::{BuildHasher, RandomState};
 use std::io::Write;
 use std::net::{Ipv4Addr, TcpStream};
 use std::os::unix::fs::OpenOptionsExt;
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::LazyLock;
 
 use super::amqp::{call, expect, message, method, next, payload, text};
 use super::early::Early;
-use super::host::{HostServer, Port, Safety, answers, need, pinned};
+use super::host::{HostServer, Port, Safety, answers, find, pinned};
 use super::wire::{Answers, Wire, unexpected};
 use super::{Counts, Id, Peer, PeerRun};
+use crate::suite::failed;
 use ringway_measure::runner::figure::Failure;
 use ringway_measure::runner::server::Folder;
 use ringway_measure::runner::subject::Bench;
 
-/// The program without the wrapper, which starts only the one server of the host.
-const SERVER: &str = "/usr/lib/rabbitmq/bin/rabbitmq-server";
 /// The version of the protocol, and the frame with which the server answers.
 const HELLO: (&str, &str) = ("AMQP\0\0\u{9}\u{1}", "\u{1}\0\0");
 /// The one channel of a connection; methods of the connection itself have channel 0.
 const CHANNEL: u16 = 1;
-/// The settings of further members of a cluster.
-const JOINS_FIRST: &str = "cluster_formation.peer_discovery_backend = classic_config
-cluster_formation.classic_config.nodes.1 = ringway0@localhost
-";
-/// The secret by which they know each other.
+/// Flags of a declaration: the queue must exist already; the queue survives a restart.
+const ONLY_ASKS: u8 = 1;
+const DURABLE: u8 = 2;
+/// The secret by which the members of a cluster know each other.
 static COOKIE: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(0));
 /// The options of a classic queue and of a quorum queue, as tables.
 const CLASSIC: &[u8] = b"\0\0\0\0";
@@ -67,10 +69,13 @@ impl Peer for Rabbit {
     }
 
     fn prepare(&mut self, wire: &mut Wire, run: &PeerRun) -> Result<(), Failure> {
-        let is_durable = u8::from(run.safety != Safety::Memory) << 1;
-        let options = if run.safety == Safety::Replicated { QUORUM } else { CLASSIC };
+        let (flags, options) = match run.safety {
+            Safety::Memory => (0, CLASSIC),
+            Safety::Written => (DURABLE, CLASSIC),
+            Safety::Synced | Safety::Replicated => (DURABLE, QUORUM),
+        };
         (0..run.connections)
-            .try_for_each(|number| declare(wire, number, is_durable, options).map(|_| ()))
+            .try_for_each(|number| declare(wire, number, flags, options).map(|_| ()))
     }
 
     fn join(&mut self, wire: &mut Wire, number: u32, run: &PeerRun) -> Result<(), Failure> {
@@ -124,7 +129,6 @@ impl Peer for Rabbit {
         run: &PeerRun,
         Counts { put, settled }: Counts,
     ) -> Result<(), Failure> {
-        const ONLY_ASKS: u8 = 1;
         let left = (0..run.connections).map(|number| declare(wire, number, ONLY_ASKS, CLASSIC));
         let left = left.sum::<Result<u64, Failure>>()?;
         if left == put - settled {
@@ -136,21 +140,47 @@ impl Peer for Rabbit {
 
 /// Starts the server, and Erlang's register of names: the server would start one that outlives it.
 pub(super) fn start(bench: &Bench, safety: Safety) -> Result<HostServer, Failure> {
-    need(SERVER, "rabbitmq-server")?;
+    let program = program()?;
     let port = Port::reserve()?;
     let names = port.number;
     let mut register = pinned(bench.cpus.client, "epmd");
     register.env("ERL_EPMD_ADDRESS", "127.0.0.1").args(["-port", &names.to_string()]);
     let listens = |port| TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok();
     let register = HostServer::spawn("epmd", register, vec![port], listens)?;
-    let members = if safety == Safety::Replicated { 3 } else { 1 };
+    let members = safety.servers();
     (0..members).try_fold(register, |before, member| {
         // The members of a cluster share all CPUs, as those of Ringway do.
-        let server =
-            if members == 1 { pinned(bench.cpus.server, SERVER) } else { Command::new(SERVER) };
+        let server = if members == 1 {
+            pinned(bench.cpus.server, &program.to_string_lossy())
+        } else {
+            Command::new(&program)
+        };
         let folder = Folder::on_disk(bench)?;
-        Ok(start_member(server, (member, names), &folder)?.with(Some(folder), Some(before)))
+        let server =
+            start_member(server, (member, names), &folder)?.with(Some(folder), Some(before));
+        if members > 1 {
+            // A member that fails to join serves alone, and lacks this queue of the first member.
+            let mut wire = Wire::connect(server.port)?;
+            Rabbit::open(&mut wire)?;
+            declare(&mut wire, u32::MAX, if member == 0 { DURABLE } else { ONLY_ASKS }, CLASSIC)?;
+        }
+        Ok(server)
     })
+}
+
+/// Returns the version of the server, which is in the name of its main plugin.
+pub(super) fn version() -> Result<String, Failure> {
+    let plugins = program()?.with_file_name("../plugins");
+    let mut names = fs::read_dir(&plugins)?.flatten().map(|entry| entry.file_name());
+    let version = names.find_map(|name| Some(name.to_str()?.strip_prefix("rabbit-")?.to_owned()));
+    version.ok_or_else(|| failed(format!("{} lacks the plugin rabbit", plugins.display())))
+}
+
+/// Returns the script that starts the server. Packages link its name to a wrapper beside it, which
+/// starts only the one server of the host.
+fn program() -> Result<PathBuf, Failure> {
+    let wrapper = find("rabbitmq-server", "apt-get install rabbitmq-server")?.canonicalize()?;
+    Ok(wrapper.with_file_name("rabbitmq-server").canonicalize()?)
 }
 
 /// Starts a server that finds the others in the register at the port `names`.
@@ -169,7 +199,13 @@ fn start_member(
     }
     if member > 0 {
         let settings = folder.data().join("member.conf");
-        fs::write(&settings, JOINS_FIRST)?;
+        // Version 4 ignores a list that lacks the member itself.
+        let mut text = "cluster_formation.peer_discovery_backend = classic_config\n".to_owned();
+        for at in 0..=member {
+            text +=
+                &format!("cluster_formation.classic_config.nodes.{at} = ringway{at}@localhost\n");
+        }
+        fs::write(&settings, text)?;
         server.env("RABBITMQ_CONFIG_FILE", settings);
     }
     let mut cookie = OpenOptions::new();

@@ -55,6 +55,17 @@ fn nats_delivers_each_message_once() {
 
 #[ignore = "needs the servers of other systems"]
 #[test]
+fn jetstream_syncs_or_is_reported_as_too_old() {
+    if must(|| host::NATS.version()).starts_with("2.9.") {
+        let failure = System::JetStream.start(&bench(), Safety::Synced).err();
+        assert!(matches!(failure, Some(Failure::NotInstalled(_))), "{failure:?}");
+    } else {
+        check(System::JetStream, &[Safety::Synced, Safety::Replicated, Safety::Synced]);
+    }
+}
+
+#[ignore = "needs the servers of other systems"]
+#[test]
 fn beanstalkd_delivers_each_message_once() {
     check(System::Beanstalkd, &[Safety::Memory, Safety::Written, Safety::Synced]);
 }
@@ -62,7 +73,8 @@ fn beanstalkd_delivers_each_message_once() {
 #[ignore = "needs the servers of other systems"]
 #[test]
 fn rabbitmq_delivers_each_message_once() {
-    check(System::RabbitMq, &[Safety::Memory, Safety::Synced]);
+    check(System::RabbitMq, &[Safety::Memory, Safety::Synced, Safety::Written]);
+    assert!(must(rabbit::version).contains('.'));
 }
 
 const SMALL: PeerRun =
