@@ -82,6 +82,14 @@ pub struct Frame<'a> {
     pub body: &'a [u8],
 }
 
+impl<'a> Frame<'a> {
+    /// Returns the body if this is the reply to a successful request of this kind.
+    #[inline(always)]
+    pub(crate) fn body_of_reply(self, kind: Kind) -> Option<&'a [u8]> {
+        (self.header.kind == kind as u8 | REPLY && self.header.code == 0).then_some(self.body)
+    }
+}
+
 /// What [`split`] found at the front of some bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Split<'a> {

@@ -9,7 +9,7 @@
 use crate::bytes::{Append, Reader};
 use crate::code::{Code, Level, Rejection};
 use crate::copy;
-use crate::frame::{self, HEADER_BYTES, Header, Kind};
+use crate::frame::{self, Frame, HEADER_BYTES, Header, Kind};
 use crate::id::QueueId;
 use crate::limits::{PAYLOAD_BYTES_MAX, PUT_STRETCHES_MAX};
 use crate::record::{RECORD_HEADER_BYTES, Records};
@@ -208,6 +208,15 @@ impl<'a> Receipt<'a> {
         Self { first_sequence, count, level, duplicate, runs: &[] }
     }
 
+    /// Reads the reply to a put whose messages were all stored now, in a row. Returns `None` for
+    /// any other frame. This is much faster than decoding any reply.
+    #[inline(always)]
+    pub fn of_plain(frame: Frame<'_>) -> Option<Self> {
+        let body = u128::from_le_bytes(frame.body_of_reply(Kind::Put)?.try_into().ok()?);
+        let level = Level::from_number(u8::try_from(body >> 96).ok()?)?;
+        Some(Self::plain(body as u64, (body >> 64) as u32, level, false))
+    }
+
     /// The receipt of a batch in several stretches, in the order of its records: at least one, each
     /// from [`PutRun::to_bytes`].
     pub fn of_runs(level: Level, runs: &'a [[u8; PUT_RUN_BYTES]]) -> Self {
@@ -223,6 +232,7 @@ impl<'a> Receipt<'a> {
     }
 
     /// The stretches of the batch in the order of its records; at least one.
+    #[inline]
     pub fn runs(&self) -> impl Iterator<Item = PutRun> + use<'a> {
         let outcome = if self.duplicate { PutOutcome::Duplicate } else { PutOutcome::Stored };
         let (first_sequence, count) = (self.first_sequence, self.count);
@@ -230,6 +240,7 @@ impl<'a> Receipt<'a> {
         whole.into_iter().chain(self.runs.iter().map_while(PutRun::from_bytes))
     }
 
+    #[inline]
     pub(crate) fn decode(reader: &mut Reader<'a>) -> Result<Self, Rejection> {
         let mut fields = reader.part(RECEIPT_BYTES)?;
         let (first_sequence, count) = (fields.u64()?, fields.u32()?);

@@ -149,6 +149,18 @@ impl<'a> Records<'a> {
         Self::parse_plain(bytes, count).or_else(|at| Self::parse_from(bytes, count, at))
     }
 
+    /// Returns the record that `bytes` consist of, if it has no attributes.
+    #[inline(always)]
+    pub(crate) fn single(bytes: &'a [u8]) -> Option<Self> {
+        let (word, record, rest) = cut(bytes).ok()?;
+        (is_plain(word, record) && rest.is_empty()).then(|| Self {
+            bytes,
+            count: 1,
+            tags: Tags::NONE,
+            milestones: Milestones::new(1),
+        })
+    }
+
     /// The same for records that are mere payloads: the usual path, with one branch a record. At
     /// anything else it says where it stopped, for [`Records::parse_from`] to go on.
     #[inline]
@@ -373,6 +385,15 @@ fn check_rare(word: u64, record: &[u8]) -> Result<Tags, Rejection> {
 /// every server rejects.
 #[inline]
 pub fn write(out: &mut Vec<u8>, attributes: &[Attribute<'_>], payload: &[u8]) {
+    if !attributes.is_empty() {
+        return write_with_attributes(out, attributes, payload);
+    }
+    let length = u32::try_from(payload.len()).unwrap_or(u32::MAX);
+    out.extend_from_slice(&u64::from(length).to_le_bytes());
+    copy::append(out, payload);
+}
+
+fn write_with_attributes(out: &mut Vec<u8>, attributes: &[Attribute<'_>], payload: &[u8]) {
     let start = out.len();
     out.extend_from_slice(&[0; RECORD_HEADER_BYTES]);
     attributes.iter().for_each(|attribute| attribute.encode(out));

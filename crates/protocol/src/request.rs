@@ -18,8 +18,10 @@ pub use crate::group::{ChangeGroup, DEFAULT_GROUP_NAME, GroupFlags, GroupOperati
 pub use crate::moving::{HeaderFilter, Move, Transfer, encode_transfer};
 pub use crate::push::{Credit, Subscribe};
 pub use crate::put::{PUT_PREFIX_BYTES, Producer, Put, SinglePut, put_prefix};
-pub use crate::settle::{BACK_OFF, DEAD_LETTER, Range, Ranges, Settle, encode_nack, encode_settle};
-pub use crate::take::Take;
+pub use crate::settle::{
+    BACK_OFF, DEAD_LETTER, Range, Ranges, Settle, SingleAck, encode_nack, encode_settle,
+};
+pub use crate::take::{SingleTake, Take};
 
 /// Every request of version 1.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

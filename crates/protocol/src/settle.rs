@@ -9,7 +9,7 @@
 
 use crate::bytes::{Append, Reader};
 use crate::code::{Code, Rejection};
-use crate::frame::{self, Header, Kind};
+use crate::frame::{self, Frame, HEADER_BYTES, Header, Kind};
 use crate::id::{LeaseId, QueueId};
 use crate::limits::{RANGES_MAX, TAKE_MESSAGES_MAX};
 use crate::request::queue_id;
@@ -132,8 +132,41 @@ impl<'a> Settle<'a> {
     }
 }
 
+/// An acknowledgement of only the first message of a lease.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct SingleAck {
+    /// The stream and the number of the request.
+    pub ids: (u32, u32),
+    /// The queue, which may not exist.
+    pub queue: QueueId,
+    /// The lease.
+    pub lease: LeaseId,
+}
+
+impl SingleAck {
+    /// The bytes of its frame.
+    pub const BYTES: usize = HEADER_BYTES + SETTLE_BYTES + RANGE_BYTES;
+
+    /// Returns the frame at the front of `bytes`, if it is a complete and valid acknowledgement of
+    /// this kind. This is much faster than decoding any request.
+    #[inline]
+    pub fn first(bytes: &[u8]) -> Option<Self> {
+        const START: u64 = (Kind::Ack as u64) << 32 | (SETTLE_BYTES + RANGE_BYTES) as u64;
+        let (words, _) = bytes.first_chunk::<{ Self::BYTES }>()?.as_chunks();
+        let [start, ids, queue, lease, ranges, range] =
+            std::array::from_fn(|at| u64::from_le_bytes(words[at]));
+        let ids = (ids as u32, (ids >> 32) as u32);
+        ((start, ranges, range) == (START, 1, 1 << 32) && queue != 0).then_some(Self {
+            ids,
+            queue: QueueId(queue),
+            lease: LeaseId(lease),
+        })
+    }
+}
+
 /// Appends an acknowledgement (or, with [`Kind::Nack`], its opposite) of some ranges as one frame.
 /// A nack leaves it to the queue's back-off when the messages come back.
+#[inline]
 pub fn encode_settle(
     kind: Kind,
     lease: (QueueId, LeaseId),
@@ -142,6 +175,13 @@ pub fn encode_settle(
     out: &mut Vec<u8>,
 ) {
     debug_assert!(matches!(kind, Kind::Ack | Kind::Nack) && !ranges.is_empty());
+    if let [Range { first, count }] = *ranges {
+        // One write of a known length.
+        let pair = |low: u32, high: u32| u64::from(low) | u64::from(high) << 32;
+        let start = pair((SETTLE_BYTES + RANGE_BYTES) as u32, kind as u32);
+        let (ids, range) = (pair(stream, request), pair(first, count));
+        return out.u64s([start, ids, lease.0.0, lease.1.0, pair(1, BACK_OFF), range]);
+    }
     frame::write(out, Header::request(kind, stream, request), |out| {
         settle_body(out, lease, ranges, BACK_OFF);
     });
@@ -210,7 +250,16 @@ pub struct Settlement {
 }
 
 impl Settlement {
+    /// Reads the reply to an acknowledgement that has settled all of its messages. Returns `None`
+    /// for any other frame. This is much faster than decoding any reply.
+    #[inline(always)]
+    pub fn of_complete(frame: Frame<'_>) -> Option<Self> {
+        let body = u128::from_le_bytes(frame.body_of_reply(Kind::Ack)?.try_into().ok()?);
+        Some(Self { settled: body.try_into().ok()?, stale: 0, unknown: 0 })
+    }
+
     /// Reads the counts and the verdicts, which must agree where there are verdicts.
+    #[inline]
     pub(crate) fn decode<'a>(reader: &mut Reader<'a>) -> Result<(Self, Verdicts<'a>), Rejection> {
         let mut fields = reader.part(SETTLEMENT_BYTES)?;
         let (settled, stale, unknown) = (fields.u32()?, fields.u32()?, fields.u32()?);

@@ -10,6 +10,7 @@
 
 use crate::bytes::{Append, Reader};
 use crate::code::{Code, Rejection};
+use crate::frame::{Frame, HEADER_BYTES, Kind, REPLY};
 use crate::id::{GroupId, LeaseId, QueueId};
 use crate::limits::TAKE_MESSAGES_MAX;
 use crate::options::{LEASE_MS_MAX, WAIT_MS_MAX};
@@ -75,6 +76,37 @@ impl Take {
     }
 }
 
+/// A take of one message. Only its shape is checked, so that a series of equal takes has to be
+/// decoded once.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct SingleTake<'a> {
+    /// The stream and the number of the request.
+    pub ids: (u32, u32),
+    /// The body of the frame.
+    pub body: &'a [u8; TAKE_BYTES],
+}
+
+impl<'a> SingleTake<'a> {
+    /// The bytes of its frame.
+    pub const BYTES: usize = HEADER_BYTES + TAKE_BYTES;
+
+    /// Returns the frame at the front of `bytes`, if it is a complete take of one message.
+    #[inline]
+    pub fn first(bytes: &'a [u8]) -> Option<Self> {
+        let frame = bytes.first_chunk::<{ SingleTake::BYTES }>()?;
+        let [start, ids, _, limits] =
+            std::array::from_fn(|at| u64::from_le_bytes(frame.as_chunks().0[at]));
+        (start == (Kind::Take as u64) << 32 | TAKE_BYTES as u64 && limits as u32 == 1)
+            .then_some(Self { ids: (ids as u32, (ids >> 32) as u32), body: frame.last_chunk()? })
+    }
+
+    /// Returns the take, unless it is invalid.
+    #[inline]
+    pub fn decode(&self) -> Option<Take> {
+        Take::decode(&mut Reader::new(self.body)).ok()
+    }
+}
+
 /// A run of messages that follow each other in their queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Run {
@@ -105,6 +137,7 @@ impl Run {
         word.to_le_bytes()
     }
 
+    #[inline]
     fn is_valid(self) -> bool {
         self.count > 0
             && self.deliveries > 0
@@ -127,7 +160,30 @@ pub struct Delivery<'a> {
 }
 
 impl<'a> Delivery<'a> {
+    /// Reads a reply that delivers one message without attributes. Returns `None` for any other
+    /// frame. This is much faster than decoding any reply.
+    #[inline(always)]
+    pub fn of_single(frame: Frame<'a>) -> Option<Self> {
+        let (start, rest) =
+            frame.body_of_reply(Kind::Take)?.split_first_chunk::<DELIVERY_BYTES>()?;
+        let [lease, counts, runs] =
+            std::array::from_fn(|at| u64::from_le_bytes(start.as_chunks().0[at]));
+        let (encoded, record) = rest.split_first_chunk()?;
+        let run = Run::from_bytes(encoded);
+        if (counts >> 32, runs as u32, run.count) != (1, 1, 1) || !run.is_valid() {
+            return None;
+        }
+        Some(Self {
+            lease: LeaseId(lease),
+            lease_ms: counts as u32,
+            dropped: (runs >> 32) as u32,
+            runs: std::slice::from_ref(encoded),
+            records: Some(Records::single(record)?),
+        })
+    }
+
     /// The runs in the order of the records.
+    #[inline]
     pub fn runs(&self) -> impl ExactSizeIterator<Item = Run> + use<'a> {
         self.runs.iter().map(Run::from_bytes)
     }
@@ -138,6 +194,7 @@ impl<'a> Delivery<'a> {
         self.records.map_or(0, |records| records.count())
     }
 
+    #[inline]
     pub(crate) fn decode(reader: &mut Reader<'a>) -> Result<Self, Rejection> {
         let mut fields = reader.part(DELIVERY_BYTES)?;
         let lease = LeaseId(fields.u64()?);
@@ -180,4 +237,19 @@ pub fn delivery_prefix(
     let pair = |low: u32, high: u32| u64::from(low) | u64::from(high) << 32;
     out.u64s([lease.0, pair(lease_ms, count), pair(runs.len() as u32, dropped)]);
     runs.for_each(|run| out.extend_from_slice(&run.to_bytes()));
+}
+
+/// Appends a reply that delivers one message for the first time, and reports no dropped ones.
+#[inline]
+pub fn single_delivery(
+    out: &mut Vec<u8>,
+    (stream, request): (u32, u32),
+    (lease, lease_ms): (LeaseId, u32),
+    (sequence, record): (u64, &[u8]),
+) {
+    let pair = |low: u32, high: u32| u64::from(low) | u64::from(high) << 32;
+    let length = (DELIVERY_BYTES + RUN_BYTES + record.len()) as u32;
+    let (start, ids) = (pair(length, (Kind::Take as u8 | REPLY).into()), pair(stream, request));
+    out.u64s([start, ids, lease.0, pair(lease_ms, 1), pair(1, 0), sequence, pair(1, 1)]);
+    out.extend_from_slice(record);
 }

@@ -2,6 +2,7 @@
 //! gives the same bytes.
 
 use ringway_protocol::frame::REPLY;
+use ringway_protocol::reply::{Delivery, Receipt, Settlement};
 use ringway_protocol::{Kind, Reply};
 
 use crate::{bounded, bytes_of, one_frame, reply_bytes_max};
@@ -9,7 +10,17 @@ use crate::{bounded, bytes_of, one_frame, reply_bytes_max};
 pub fn check(input: &[u8]) {
     let Some(frame) = one_frame(input) else { return };
     let allowed = reply_bytes_max(frame.body);
-    let Ok(reply) = bounded(allowed, || Reply::decode(frame)) else { return };
+    let decoded = bounded(allowed, || Reply::decode(frame));
+    if let Some(receipt) = Receipt::of_plain(frame) {
+        assert!(matches!(decoded, Ok(Reply::Put(it)) if it == receipt));
+    }
+    if let Some(delivery) = Delivery::of_single(frame) {
+        assert!(matches!(decoded, Ok(Reply::Delivery(it)) if it == delivery));
+    }
+    if let Some(settlement) = Settlement::of_complete(frame) {
+        assert!(matches!(decoded, Ok(Reply::Settled(it, _)) if it == settlement));
+    }
+    let Ok(reply) = decoded else { return };
     let kind = Kind::from_number(frame.header.kind & !REPLY).expect("its reply was accepted");
     let mut written = Vec::new();
     reply.encode(kind, (frame.header.stream, frame.header.request), &mut written);

@@ -2,7 +2,7 @@
 //! bytes. The short way for single puts accepts only what the usual one accepts.
 
 use ringway_protocol::Request;
-use ringway_protocol::request::{Put, Range, Settle, SinglePut};
+use ringway_protocol::request::{Put, Range, Settle, SingleAck, SinglePut, SingleTake};
 
 use crate::{bounded, bytes_of, one_frame};
 
@@ -56,6 +56,14 @@ pub fn check(input: &[u8]) {
         let Ok(Request::Put(put)) = decoded else { panic!("{single:?} is {decoded:?}") };
         assert_eq!((single.queue, single.record), (put.queue, put.records.as_bytes()));
         assert!(rest.is_empty() && put.producer.is_none() && put.records.count() == 1);
+    }
+    if let Some(single) = SingleTake::first(&bytes) {
+        assert_eq!(single.decode().map(Request::Take), decoded.ok());
+    }
+    if let Some(single) = SingleAck::first(&bytes) {
+        let Ok(Request::Ack(ack)) = decoded else { panic!("{single:?} is {decoded:?}") };
+        assert_eq!((single.queue, single.lease), (ack.queue, ack.lease));
+        assert!(ack.ranges.iter().map(|range| (range.first, range.count)).eq([(0, 1)]));
     }
     let Ok(request) = decoded else { return };
     let mut written = Vec::new();

@@ -15,6 +15,7 @@
 
 use ringway_client::{Outbox, Pipeline, Reply};
 use ringway_protocol::frame::Frame;
+use ringway_protocol::reply::{Delivery, Receipt, Settlement};
 use ringway_protocol::request::Producer;
 
 use crate::load::control::Task;
@@ -149,34 +150,16 @@ impl Slots {
         }
         ledger.progress += 1;
         let follows = ledger.restart && self.budget > 0;
-        let waits = match (slot.step, Reply::decode(frame)) {
-            (Step::Put, Ok(Reply::Put(receipt))) => {
-                slot.on_put(ledger, &receipt);
-                false
-            }
-            (Step::Take, Ok(Reply::Delivery(delivery))) => {
-                slot.on_delivery(number, outbox, ledger, &delivery)
-            }
-            (Step::Ack, Ok(Reply::Settled(settlement, _))) => {
-                slot.on_ack(ledger, settlement.settled);
-                false
-            }
-            (Step::Nack, Ok(Reply::Settled(settlement, _))) => {
-                slot.on_nack(ledger, settlement.settled)
-            }
-            (Step::Echo, Ok(Reply::Echo(body))) => {
-                slot.on_echo(ledger, body, self.home);
-                false
-            }
-            (_, Ok(Reply::Refused { code, sentence })) => {
-                slot.on_refusal(ledger, code, sentence);
-                false
-            }
-            _ => {
-                ledger.tally.fail(u64::from(slot.weight), "a reply did not fit its request");
-                (slot.owed, slot.debt, slot.put) = (0, 0, 0);
-                false
-            }
+        let waits = if let (Step::Put, Some(receipt)) = (slot.step, Receipt::of_plain(frame)) {
+            slot.on_put(ledger, &receipt);
+            false
+        } else if let (Step::Ack, Some(settlement)) = (slot.step, Settlement::of_complete(frame)) {
+            slot.on_ack(ledger, settlement.settled);
+            false
+        } else if let (Step::Take, Some(delivery)) = (slot.step, &Delivery::of_single(frame)) {
+            slot.on_delivery(number, outbox, ledger, delivery)
+        } else {
+            on_any_reply((slot, self.home), frame, outbox, ledger)
         };
         if waits {
             return;
@@ -217,6 +200,43 @@ impl Slots {
         }
         (self.budget, self.feed) = (0, None);
         messages
+    }
+}
+
+/// Passes a reply to its slot. Returns whether the slot waits for another one.
+#[inline(never)]
+fn on_any_reply(
+    (slot, home): (&mut Slot, usize),
+    frame: Frame<'_>,
+    outbox: &mut Outbox,
+    ledger: &mut Ledger,
+) -> bool {
+    match (slot.step, Reply::decode(frame)) {
+        (Step::Put, Ok(Reply::Put(receipt))) => {
+            slot.on_put(ledger, &receipt);
+            false
+        }
+        (Step::Take, Ok(Reply::Delivery(delivery))) => {
+            slot.on_delivery(frame.header.request, outbox, ledger, &delivery)
+        }
+        (Step::Ack, Ok(Reply::Settled(settlement, _))) => {
+            slot.on_ack(ledger, settlement.settled);
+            false
+        }
+        (Step::Nack, Ok(Reply::Settled(settlement, _))) => slot.on_nack(ledger, settlement.settled),
+        (Step::Echo, Ok(Reply::Echo(body))) => {
+            slot.on_echo(ledger, body, home);
+            false
+        }
+        (_, Ok(Reply::Refused { code, sentence })) => {
+            slot.on_refusal(ledger, code, sentence);
+            false
+        }
+        _ => {
+            ledger.tally.fail(u64::from(slot.weight), "a reply did not fit its request");
+            (slot.owed, slot.debt, slot.put) = (0, 0, 0);
+            false
+        }
     }
 }
 

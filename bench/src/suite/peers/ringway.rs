@@ -2,10 +2,11 @@
 
 use ringway_measure::runner::figure::Failure;
 use ringway_protocol::greeting::Greet;
-use ringway_protocol::request::{Put, Range, Take, encode_settle};
+use ringway_protocol::reply::{Delivery, Receipt, Settlement};
+use ringway_protocol::request::{Range, Take, encode_settle, put_prefix};
 use ringway_protocol::{
     Frame, HEADER_BYTES, Header, Kind, LeaseId, Level, QueueId, QueueOptions, Records, Reply,
-    Request, record,
+    Request, frame, record,
 };
 
 use super::early::Early;
@@ -23,7 +24,8 @@ pub(super) struct Ringway<const LEASES: bool> {
     queue: QueueId,
     /// The level that the reply to each put has to confirm.
     level: Level,
-    records: Vec<u8>,
+    /// The last take: its number of messages, and its frame.
+    take: (u32, Vec<u8>),
     /// Replies may come in another order than their requests.
     early: Early,
     /// Messages whose acknowledgement the server has confirmed, and the load has not counted yet.
@@ -34,7 +36,7 @@ impl<const LEASES: bool> Peer for Ringway<LEASES> {
     fn open(wire: &mut Wire) -> Result<Self, Failure> {
         ask(wire, &Request::Greet(Greet::new(&[])))?;
         let (queue, level, early) = (QueueId(0), Level::Memory, Early::default());
-        Ok(Self { queue, level, records: Vec::new(), early, settled: 0 })
+        Ok(Self { queue, level, take: (0, Vec::new()), early, settled: 0 })
     }
 
     fn join(&mut self, wire: &mut Wire, _: u32, run: &PeerRun) -> Result<(), Failure> {
@@ -49,8 +51,7 @@ impl<const LEASES: bool> Peer for Ringway<LEASES> {
     }
 
     fn put(&mut self, out: &mut Vec<u8>, payload: &[u8]) {
-        record::write(&mut self.records, &[], payload);
-        self.put_records(out, 1);
+        self.put_records(out, 1, |out| record::write(out, &[], payload));
     }
 
     fn put_reply(&mut self, answers: &mut Answers) -> Result<(), Failure> {
@@ -58,8 +59,7 @@ impl<const LEASES: bool> Peer for Ringway<LEASES> {
     }
 
     fn put_batch(&mut self, out: &mut Vec<u8>, messages: &mut Once, count: u32) {
-        (0..count).for_each(|_| record::write(&mut self.records, &[], messages.next()));
-        self.put_records(out, count);
+        self.put_records(out, count, |out| record::write(out, &[], messages.next()));
     }
 
     fn put_batch_reply(&mut self, answers: &mut Answers, count: u32) -> Result<(), Failure> {
@@ -68,7 +68,12 @@ impl<const LEASES: bool> Peer for Ringway<LEASES> {
     }
 
     fn take(&mut self, out: &mut Vec<u8>, count: u32) {
-        Request::Take(Take { acknowledged: !LEASES, ..take(self.queue, count) }).encode(0, 1, out);
+        if self.take.0 != count {
+            self.take = (count, Vec::new());
+            let take = Take { acknowledged: !LEASES, ..take(self.queue, count) };
+            Request::Take(take).encode(0, 1, &mut self.take.1);
+        }
+        out.extend_from_slice(&self.take.1);
     }
 
     fn take_reply(
@@ -110,10 +115,12 @@ impl<const LEASES: bool> Peer for Ringway<LEASES> {
 }
 
 impl<const LEASES: bool> Ringway<LEASES> {
-    fn put_records(&mut self, out: &mut Vec<u8>, count: u32) {
-        let records = Records::parse(&self.records, count).expect("they were just written");
-        Request::Put(Put::new(self.queue, records)).encode(0, 1, out);
-        self.records.clear();
+    #[inline]
+    fn put_records(&self, out: &mut Vec<u8>, count: u32, mut write: impl FnMut(&mut Vec<u8>)) {
+        frame::write(out, Header::request(Kind::Put, 0, 1), |out| {
+            put_prefix(out, self.queue, count);
+            (0..count).for_each(|_| write(out));
+        });
     }
 }
 
@@ -125,17 +132,29 @@ fn declare(wire: &mut Wire, options: Option<QueueOptions>) -> Result<QueueId, Fa
 }
 
 /// Reads the reply to a put, a take or an acknowledgement.
+#[inline(always)]
 fn read(
     answers: &mut Answers,
     early: &mut Early,
     level: Level,
     settled: &mut u32,
 ) -> Result<(), Failure> {
-    match reply(answers)? {
-        Reply::Put(receipt) if receipt.level == level => {
-            early.confirmed += u64::from(receipt.count)
-        }
-        Reply::Settled(settlement, _) if settlement.settled > 0 => *settled += settlement.settled,
+    let frame = next_frame(answers)?;
+    if let Some(receipt) = Receipt::of_plain(frame).filter(|it| it.level == level) {
+        early.confirmed += u64::from(receipt.count);
+    } else if let Some(settlement) = Settlement::of_complete(frame) {
+        *settled += settlement.settled;
+    } else if let Some(Delivery { lease, records: Some(one), .. }) = Delivery::of_single(frame) {
+        early.push((lease.0, 0), &one.as_bytes()[record::RECORD_HEADER_BYTES..]);
+    } else {
+        return read_batch(frame, early);
+    }
+    Ok(())
+}
+
+#[inline(never)]
+fn read_batch(frame: Frame<'_>, early: &mut Early) -> Result<(), Failure> {
+    match Reply::decode(frame).map_err(failed)? {
         Reply::Delivery(delivery) if delivery.count() > 0 => {
             for (index, message) in (0..).zip(delivery.records.iter().flat_map(Records::iter)) {
                 early.push((delivery.lease.0, index), message.payload);
@@ -149,17 +168,18 @@ fn read(
 fn ask<'a>(wire: &'a mut Wire, request: &Request<'_>) -> Result<Reply<'a>, Failure> {
     request.encode(0, 1, &mut wire.outgoing);
     wire.send()?;
-    match reply(&mut wire.answers)? {
+    match Reply::decode(next_frame(&mut wire.answers)?).map_err(failed)? {
         refusal @ Reply::Refused { .. } => Err(unexpected(&refusal)),
         reply => Ok(reply),
     }
 }
 
-fn reply(answers: &mut Answers) -> Result<Reply<'_>, Failure> {
+#[inline(always)]
+fn next_frame(answers: &mut Answers) -> Result<Frame<'_>, Failure> {
     let header = answers.bytes(HEADER_BYTES)?.first_chunk().map(Header::decode);
     let header = header.expect("so many bytes were read");
     let body = answers.bytes(header.length as usize)?;
-    Reply::decode(Frame { header, body }).map_err(failed)
+    Ok(Frame { header, body })
 }
 
 fn unexpected(reply: &Reply<'_>) -> Failure {

@@ -103,17 +103,20 @@ pub(super) struct Answers {
     source: BufReader<Box<dyn Read + Send>>,
     line: Vec<u8>,
     body: Vec<u8>,
+    /// Bytes at the front of the source's buffer that were returned already.
+    lent: usize,
 }
 
 impl Answers {
     /// Answers from any source.
     pub(super) fn of(source: impl Read + Send + 'static) -> Self {
         let source = BufReader::with_capacity(READ_BYTES, Box::new(source) as Box<dyn Read + Send>);
-        Self { source, line: Vec::new(), body: Vec::new() }
+        Self { source, line: Vec::new(), body: Vec::new(), lent: 0 }
     }
 
     /// The next line without its end.
     pub(super) fn line(&mut self) -> Result<&str, Failure> {
+        self.source.consume(std::mem::take(&mut self.lent));
         self.line.clear();
         (&mut self.source).take(LINE_BYTES_MAX).read_until(b'\n', &mut self.line)?;
         if self.line.is_empty() {
@@ -140,7 +143,19 @@ impl Answers {
     }
 
     /// The next `length` bytes.
+    #[inline(always)]
     pub(super) fn bytes(&mut self, length: usize) -> Result<&[u8], Failure> {
+        if self.source.buffer().len() - self.lent < length {
+            return self.gather(length);
+        }
+        self.lent += length;
+        Ok(&self.source.buffer()[self.lent - length..self.lent])
+    }
+
+    /// Copies bytes that need more than one read.
+    #[inline(never)]
+    fn gather(&mut self, length: usize) -> Result<&[u8], Failure> {
+        self.source.consume(std::mem::take(&mut self.lent));
         if length > BODY_BYTES_MAX {
             return Err(Failure::Failed(format!("the peer announced {length} bytes")));
         }
