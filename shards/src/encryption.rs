@@ -1,18 +1,19 @@
 //! TLS: the certificates of a plane, and the encryption of single connections.
 
-use crate::world::Outgoing;
-use ringway_tls::{Peer, authorities, explain, identity};
+mod session;
+
+use ringway_tls::{authorities, identity};
+use rustls::ServerConfig;
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::CertificateDer;
 use rustls::server::WebPkiClientVerifier;
 use rustls::sign::SingleCertAndKey;
-use rustls::{ServerConfig, ServerConnection};
-use std::io::{IoSlice, Read, Write};
 use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::time::{SystemTime, UNIX_EPOCH};
-use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
+use x509_parser::prelude::{FromDer, X509Certificate};
 
+pub(crate) use self::session::Encryption;
 pub use ringway_tls::CertificateError;
 
 /// The protocols between which clients may choose in the handshake. One that names none speaks what
@@ -118,99 +119,4 @@ fn load(files: &CertificateFiles) -> Result<Loaded, CertificateError> {
     let mut configuration = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
     configuration.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
     Ok(Loaded { configuration: Arc::new(configuration), certificate })
-}
-
-/// The encryption of one connection.
-#[derive(Debug)]
-pub(crate) struct Encryption {
-    session: ServerConnection,
-    /// Whether the peer has said that it sends no more.
-    peer_has_ended: bool,
-    /// Whether the peer was told that the server sends no more, or why the encryption has failed.
-    has_ended: bool,
-}
-
-impl Encryption {
-    pub fn begin(certificates: &Certificates) -> Self {
-        let session = ServerConnection::new(certificates.current());
-        let mut session = session.expect("the configuration has no limit that could be wrong");
-        // The connection limits what is sent and received.
-        session.set_buffer_limit(None);
-        Self { session, peer_has_ended: false, has_ended: false }
-    }
-
-    /// Decrypts received bytes and appends them to `plain`. Returns true when the peer says that it
-    /// sends no more.
-    pub fn decrypt(&mut self, mut received: &[u8], plain: &mut Vec<u8>) -> Result<bool, String> {
-        while !received.is_empty() && !self.peer_has_ended {
-            self.session.read_tls(&mut received).map_err(|error| error.to_string())?;
-            let state = self.session.process_new_packets().map_err(|error| {
-                // The reason is among the bytes to send.
-                self.has_ended = true;
-                explain(&error, Peer::Client)
-            })?;
-            let (start, count) = (plain.len(), state.plaintext_bytes_to_read());
-            plain.resize(start + count, 0);
-            self.session.reader().read_exact(&mut plain[start..]).expect("it has that many");
-            if state.peer_has_closed() {
-                self.peer_has_ended = true;
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    /// Returns the names in the certificate of the peer: its common name, hosts and addresses of
-    /// mail. The certificate was verified in the handshake.
-    pub fn peer_names(&self) -> Vec<String> {
-        let chain = self.session.peer_certificates().unwrap_or_default();
-        let Some((_, certificate)) =
-            chain.first().and_then(|first| X509Certificate::from_der(first).ok())
-        else {
-            return Vec::new();
-        };
-        let common = certificate.subject().iter_common_name();
-        let mut names: Vec<_> =
-            common.filter_map(|name| name.as_str().ok().map(str::to_owned)).collect();
-        let others = certificate.subject_alternative_name().ok().flatten();
-        for name in others.iter().flat_map(|names| &names.value.general_names) {
-            if let GeneralName::DNSName(name) | GeneralName::RFC822Name(name) = name {
-                names.push((*name).to_owned());
-            }
-        }
-        names
-    }
-
-    /// Whether there are bytes to send, for example of the handshake.
-    #[inline]
-    pub fn has_to_send(&self) -> bool {
-        self.session.wants_write()
-    }
-
-    /// Replaces bytes by what to send for them. That may be nothing before the end of the handshake
-    /// and more than these bytes after it. `spare` is memory for it.
-    pub fn encrypt(&mut self, outgoing: &mut Outgoing, spare: &mut Vec<u8>) {
-        let slices: Vec<_> = outgoing.slices().map(IoSlice::new).collect();
-        // After a failure the bytes are dropped, and only its reason is sent.
-        let _ = self.session.writer().write_vectored(&slices);
-        drop(slices);
-        spare.clear();
-        while self.session.wants_write() {
-            self.session.write_tls(spare).expect("memory takes all bytes");
-        }
-        outgoing.clear();
-        std::mem::swap(&mut outgoing.bytes, spare);
-    }
-
-    /// Tells the peer that the server sends no more.
-    pub fn end(&mut self) {
-        if !std::mem::replace(&mut self.has_ended, true) {
-            self.session.send_close_notify();
-        }
-    }
-
-    /// Whether nothing is sent after what [`Encryption::encrypt`] has returned.
-    pub fn has_ended(&self) -> bool {
-        self.has_ended
-    }
 }

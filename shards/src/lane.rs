@@ -107,6 +107,13 @@ pub enum LaneRequest {
         /// Acknowledgements and their opposites as frames.
         buffer: Vec<u8>,
     },
+    /// Acknowledge a pushed message that has a lease of its own. There is no reply.
+    Acknowledge {
+        /// The queue.
+        queue: QueueId,
+        /// The lease.
+        lease: LeaseId,
+    },
     /// The lane was dropped.
     Leave,
 }
@@ -144,6 +151,13 @@ pub enum LaneReply {
         /// The records in wire format.
         buffer: Vec<u8>,
     },
+    /// One short message of the subscription, which travels in the ring itself.
+    PushedShort {
+        /// Its lease.
+        lease: LeaseId,
+        /// The record in wire format, followed by unused bytes.
+        record: [u8; SHORT_RECORD_BYTES],
+    },
     /// Nothing was changed.
     Refused {
         /// The reason.
@@ -153,7 +167,7 @@ pub enum LaneReply {
     },
 }
 
-const _: () = assert!(size_of::<LaneReply>() == 64, "a reply has one cache line");
+const _: () = assert!(size_of::<LaneReply>() <= 128, "a reply has two cache lines");
 
 /// Why a request of a lane failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]

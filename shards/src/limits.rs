@@ -142,6 +142,10 @@ pub const TAKE_BYTES_DEFAULT: usize = 256 << 10;
 pub const RUNS_PER_TAKE_MAX: usize = 64;
 /// Runs of at least this many bytes are sent from their segment instead of being copied.
 pub const PIN_BYTES_MIN: usize = 4 << 10;
+/// Bytes of single puts or takes that are served as one batch, so that they stay in the L1 cache.
+pub const SERIES_BYTES_MAX: u32 = 16 << 10;
+/// Bytes of a record in such a batch. The limit is low because each record is copied once more.
+pub const SERIES_RECORD_BYTES_MAX: u32 = 1 << 10;
 /// Slices of one vectored send. The kernel accepts 1,024.
 pub const SLICES_PER_SEND_MAX: usize = 512;
 
@@ -170,6 +174,8 @@ pub const HANDOFFS_PER_TURN_MAX: usize = HANDOFF_SLOTS;
 
 /// Batches in flight between a lane and its shard, for each direction.
 pub const LANE_SLOTS: usize = 64;
+/// Short jobs that a thread gets one after the other in one turn. Each takes about a microsecond.
+pub const LANE_ROUNDS_PER_TURN_MAX: usize = 16;
 
 /// Timers of one kind that fire in one call. A turn repeats the call while it has time.
 pub const TIMERS_PER_CALL_MAX: usize = 256;
@@ -276,6 +282,17 @@ pub const PRODUCER_BATCHES_MAX: usize = REQUESTS_IN_FLIGHT_MAX as usize;
 pub const SEGMENT_BYTES: [usize; 3] = [16 << 10, 128 << 10, 1 << 20];
 /// Bytes of empty segments that a shard keeps for reuse.
 pub const SEGMENT_POOL_BYTES_MAX: usize = 64 << 20;
+/// Bytes of new segments after which a shard prepares the next one, unless it has freed one
+/// meanwhile. Producers of smaller queues never wait for that.
+pub const GROWING_FROM_BYTES: u64 = 8 << 20;
+/// Bytes that a connection must put at once to wait for new pages. Less delays no other client.
+pub const PACED_BYTES_MIN: usize = 4 << 10;
+/// Bytes of pages that are prepared in one step, which takes 20 to 100 us.
+pub const PAGES_STEP_BYTES: usize = 32 << 10;
+/// Preparing pages makes the turns of a busy shard longer by this part of their time.
+pub const PAGES_TIME_DIVISOR: u64 = 16;
+/// Nanoseconds after a request for which its client counts as active beside a growing queue.
+pub const NEIGHBOUR_NS: u64 = 100_000_000;
 /// Bytes that a shard always keeps of each pool, since waking it for less is not worthwhile.
 pub const POOL_KEPT_BYTES: usize = 4 << 20;
 /// Bytes of the buffers of resting stores that a shard keeps for stores that get work. One store

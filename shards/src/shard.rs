@@ -7,6 +7,7 @@
 pub(crate) mod accept;
 mod closing;
 mod driving;
+mod growth;
 mod handoffs;
 mod loading;
 mod sessions;
@@ -21,6 +22,7 @@ use ringway_protocol::QueueOptions;
 
 use self::accept::Listeners;
 use self::driving::Turns;
+use self::growth::Growth;
 use crate::encryption::Certificates;
 use crate::executor::Executor;
 use crate::gateway::{GatewayPorts, Sessions};
@@ -146,6 +148,7 @@ pub struct Shard<W: World> {
     /// The time at which a stopping shard no longer waits for cross-shard operations.
     pub(crate) stops_by_ns: Option<u64>,
     pub(crate) turns: Turns,
+    growth: Growth,
     work: usize,
 }
 
@@ -209,6 +212,7 @@ impl<W: World> Shard<W> {
             spare_outboxes: Vec::new(),
             stops_by_ns: None,
             turns: Turns::new(),
+            growth: Growth::default(),
             work: 0,
             config,
         };
@@ -248,6 +252,8 @@ impl<W: World> Shard<W> {
         self.rearm(); //          restart receives that have ended
         self.close_sockets(); //  close the sockets of connections that have ended
         self.world.submit(); //   pass all operations to the kernel in one call
+        self.feed_lanes(); //     keep up with threads whose jobs are very short
+        self.prepare_pages(); //  allocate a few pages for queues that grow
         self.log.iter_mut().for_each(Log::note_payloads);
         self.performer.stores.active_mut().for_each(Store::publish_usage);
         self.performer.stats().turns.add(1);
@@ -313,7 +319,8 @@ impl<W: World> Shard<W> {
     }
 
     /// Retries connections that stalled because a ring to another shard was full, because publishes
-    /// had reached their limit for one turn, or because the name of a queue was not known.
+    /// had reached their limit for one turn, because the name of a queue was not known, or because
+    /// their queue needed new pages.
     fn resume(&mut self) {
         self.operations.end_turn();
         for _ in 0..self.stalled.len() {
@@ -329,7 +336,8 @@ impl<W: World> Shard<W> {
                 Some(Stall::Name(queue)) if self.performer.gate.awaits_name(queue) => {
                     self.stalled.push_back(slot);
                 }
-                Some(Stall::Handoff(_) | Stall::Scattered | Stall::Name(_)) => {
+                Some(Stall::Pages) if self.waits_for_pages() => self.stalled.push_back(slot),
+                Some(Stall::Handoff(_) | Stall::Scattered | Stall::Name(_) | Stall::Pages) => {
                     self.worked(1);
                     self.serve_kept(slot);
                 }

@@ -157,6 +157,11 @@ impl Traces {
         }
     }
 
+    /// Returns true if no traced message waits or is leased.
+    pub fn is_empty(&self) -> bool {
+        self.waiting.is_empty() && self.leased.is_empty()
+    }
+
     /// Notes which traced messages are delivered. `name` returns the name of the queue.
     #[inline]
     pub fn note_delivery(

@@ -325,6 +325,60 @@ fn files_that_do_not_fit_are_refused_at_the_start() {
     assert!(again.contains("exists"), "{again}");
 }
 
+/// A socket that sends at most so many bytes at a time, so that records arrive in pieces.
+struct Pieces(TcpStream, usize);
+
+impl Read for Pieces {
+    fn read(&mut self, bytes: &mut [u8]) -> std::io::Result<usize> {
+        self.0.read(bytes)
+    }
+}
+
+impl Write for Pieces {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        std::thread::sleep(Duration::from_micros(100));
+        self.0.write(&bytes[..bytes.len().min(self.1)])
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
+#[test]
+fn records_and_handshakes_may_be_split_anywhere_and_keys_may_change() {
+    use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject};
+    use tokio_rustls::rustls::version::{TLS12, TLS13};
+    use tokio_rustls::rustls::{self, ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+
+    let files = Files::make();
+    let (server, mut roots) = (files.serve(&["--greeting-timeout", "60s"]), RootCertStore::empty());
+    roots.add(CertificateDer::from_pem_file(files.path("ca.pem")).expect("PEM")).expect("valid");
+    for (version, record_bytes, piece_bytes) in
+        [(&TLS13, 32, 3), (&TLS13, 100, 257), (&TLS13, 16_000, 7), (&TLS12, 64, 50)]
+    {
+        let provider = rustls::crypto::aws_lc_rs::default_provider();
+        let config = ClientConfig::builder_with_provider(provider.into());
+        let config = config.with_protocol_versions(&[version]).expect("it has both versions");
+        let mut config = config.with_root_certificates(roots.clone()).with_no_client_auth();
+        config.max_fragment_size = Some(record_bytes);
+        let session = ClientConnection::new(config.into(), "localhost".try_into().expect("a name"));
+        let socket = TcpStream::connect(&server.address).expect("it listens");
+        socket.set_nodelay(true).and(socket.set_read_timeout(Some(PATIENCE))).expect("options");
+        let mut stream = StreamOwned::new(session.expect("valid"), Pieces(socket, piece_bytes));
+        for end in ["keep-alive", "close"] {
+            write!(stream, "GET /healthz HTTP/1.1\r\nhost: localhost\r\nconnection: {end}\r\n\r\n")
+                .expect("sent");
+            if version == &TLS13 && end != "close" {
+                stream.conn.refresh_traffic_keys().expect("the handshake is over");
+            }
+        }
+        let mut answers = String::new();
+        stream.read_to_string(&mut answers).expect("the server says that it has ended");
+        assert_eq!(answers.matches("HTTP/1.1 200").count(), 2, "{answers}");
+    }
+}
+
 #[test]
 fn a_handshake_that_does_not_end_is_ended() {
     let files = Files::make();

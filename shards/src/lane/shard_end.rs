@@ -8,7 +8,7 @@ use ringway_protocol::request::Take;
 use ringway_protocol::{GroupId, QueueId, Records, Rejection};
 use rtrb::{Consumer, Producer, RingBuffer};
 
-use super::{LaneReply, LaneRequest};
+use super::{LaneReply, LaneRequest, SHORT_RECORD_BYTES};
 use crate::limits::{LANE_SLOTS, TAKE_BYTES_DEFAULT};
 use crate::machine::doorbell::Doorbell;
 use crate::origin::{Identity, Interface, Origin, UserId};
@@ -53,6 +53,8 @@ pub struct LaneEnd {
 const ROUNDS_MAX: usize = 16;
 /// Checks of all lanes together for the next request after a reply: less than half a microsecond.
 const LOOKS_AFTER_REPLY: usize = 256;
+/// The same after a push, which includes the time of a very short job.
+const LOOKS_AFTER_PUSH: usize = 2 * LOOKS_AFTER_REPLY;
 
 /// Set in the peer number of every lane, and of no other kind of peer.
 const LANE: u64 = 1 << 62;
@@ -85,12 +87,14 @@ pub struct Lanes {
     commands: Option<Consumer<Command>>,
     /// The number of lanes that were added so far.
     made: u64,
+    /// Whether messages were pushed since the last [`Lanes::serve_after_push`].
+    has_pushed: bool,
 }
 
 impl Lanes {
     /// Creates the state without lanes. [`Command::Lane`] adds them.
     pub fn new(commands: Consumer<Command>) -> Self {
-        Self { lanes: Vec::new(), commands: Some(commands), made: 0 }
+        Self { commands: Some(commands), ..Self::default() }
     }
 
     /// Returns true if a request or a command is waiting, or a reply that can be sent when all
@@ -121,11 +125,11 @@ impl Lanes {
     pub(crate) fn serve(&mut self, performer: &mut Performer) -> usize {
         let mut served = 0;
         for _ in 0..ROUNDS_MAX {
-            let before = served;
+            let mut has_replied = false;
             for lane in &mut self.lanes {
-                served += lane.serve(performer);
+                served += lane.serve(performer, &mut has_replied);
             }
-            if served == before || !self.are_asked_again() {
+            if !has_replied || !self.are_asked_again(LOOKS_AFTER_REPLY) {
                 break;
             }
         }
@@ -138,6 +142,15 @@ impl Lanes {
         served
     }
 
+    /// Waits a moment for the outcome of jobs that were just pushed. Returns true if it has carried
+    /// out a request.
+    #[inline]
+    pub(crate) fn serve_after_push(&mut self, performer: &mut Performer) -> bool {
+        std::mem::take(&mut self.has_pushed)
+            && self.are_asked_again(LOOKS_AFTER_PUSH)
+            && self.serve(performer) > 0
+    }
+
     /// Sends the replies that waited for a journal position up to `committed`.
     #[inline]
     pub(crate) fn answer(&mut self, committed: u64) {
@@ -148,8 +161,8 @@ impl Lanes {
     /// Waits a moment for the next request. Returns false if there is none, or if replies wait for
     /// the disk.
     #[inline]
-    fn are_asked_again(&self) -> bool {
-        let mut looks = 0..LOOKS_AFTER_REPLY.div_ceil(self.lanes.len().max(1));
+    fn are_asked_again(&self, looks: usize) -> bool {
+        let mut looks = 0..looks.div_ceil(self.lanes.len().max(1));
         self.lanes.iter().all(|lane| lane.held.is_empty())
             && looks.any(|_| self.lanes.iter().any(|lane| !lane.from.is_empty()))
     }
@@ -160,14 +173,19 @@ impl Lanes {
             return performer.give_back_answer(answer);
         };
         let mut buffer = lane.spare.pop().unwrap_or_default();
-        let reply = match answer.outcome {
-            Ok(()) => {
-                let (lease, count) = performer.take_pushed(&mut buffer);
-                LaneReply::Pushed { lease, count, buffer }
+        let reply = match answer.outcome.map(|()| performer.take_pushed(&mut buffer)) {
+            Ok((lease, 1)) if buffer.len() <= SHORT_RECORD_BYTES => {
+                let mut record = [0; SHORT_RECORD_BYTES];
+                record[..buffer.len()].copy_from_slice(&buffer);
+                lane.keep(buffer);
+                LaneReply::PushedShort { lease, record }
             }
+            Ok((lease, count)) => LaneReply::Pushed { lease, count, buffer },
             Err(why) => refuse(performer, why, buffer),
         };
         lane.held.push_back((performer.stores.journal().appended(), reply));
+        lane.answer(performer.stores.journal().committed());
+        self.has_pushed = true;
     }
 }
 
@@ -175,7 +193,7 @@ impl LaneEnd {
     /// Carries out the lane's requests, and sends the replies whose changes are committed. Returns
     /// the number of requests.
     #[inline]
-    fn serve(&mut self, performer: &mut Performer) -> usize {
+    fn serve(&mut self, performer: &mut Performer, has_replied: &mut bool) -> usize {
         let committed = performer.stores.journal().committed();
         let (mut served, mut answered) = (0, false);
         while served < LANE_SLOTS
@@ -200,10 +218,13 @@ impl LaneEnd {
                 enqueued(performer, stored, Vec::new())
             } else {
                 match self.from.pop().expect("it was seen a moment ago") {
-                    LaneRequest::Settle { mut buffer } => {
+                    LaneRequest::Settle { buffer } => {
                         performer.settle_frames(&buffer);
-                        buffer.clear();
-                        self.spare.push(buffer);
+                        self.keep(buffer);
+                        continue;
+                    }
+                    LaneRequest::Acknowledge { queue, lease } => {
+                        performer.acknowledge_one(queue, lease);
                         continue;
                     }
                     LaneRequest::Leave => {
@@ -224,10 +245,18 @@ impl LaneEnd {
         }
         performer.stats().requests.add(Interface::Lane, served as u64);
         if answered {
+            *has_replied = true;
             self.bell.ring_if_parked();
         }
         self.answer(committed);
         served
+    }
+
+    fn keep(&mut self, mut buffer: Vec<u8>) {
+        if self.spare.len() < LANE_SLOTS {
+            buffer.clear();
+            self.spare.push(buffer);
+        }
     }
 
     /// Sends the replies whose changes are committed.
@@ -289,7 +318,10 @@ fn perform(performer: &mut Performer, peer: u64, request: LaneRequest) -> LaneRe
             performer.unsubscribe_lane(origin(performer, peer));
             LaneReply::Unsubscribed
         }
-        LaneRequest::EnqueueShort { .. } | LaneRequest::Settle { .. } | LaneRequest::Leave => {
+        LaneRequest::EnqueueShort { .. }
+        | LaneRequest::Settle { .. }
+        | LaneRequest::Acknowledge { .. }
+        | LaneRequest::Leave => {
             unreachable!("the lane has carried it out")
         }
     }

@@ -163,6 +163,14 @@ impl BufferGroup {
         unsafe { std::slice::from_raw_parts(self.memory.start.as_ptr().add(at), length) }
     }
 
+    /// Like [`Self::received`], to change the bytes.
+    pub fn received_mut(&mut self, index: u16, length: usize) -> &mut [u8] {
+        let length = self.received(index, length).len();
+        let at = usize::from(index) * self.buffer_bytes;
+        // SAFETY: `received` has checked that these bytes are lent, so the kernel does not use them.
+        unsafe { std::slice::from_raw_parts_mut(self.memory.start.as_ptr().add(at), length) }
+    }
+
     /// Makes a lent buffer free again. Panics if it is not lent.
     #[inline]
     pub fn give_back(&mut self, index: u16) {

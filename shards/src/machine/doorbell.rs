@@ -18,6 +18,8 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd};
 
 /// An eventfd that is rung only for a parked shard.
 #[derive(Debug)]
+// Each sleep writes the flag, which must not evict the flags of other shards from their callers.
+#[repr(align(128))]
 pub struct Doorbell {
     parked: ParkedFlag,
     event: File,

@@ -269,6 +269,16 @@ pub trait World: Disk {
     /// Returns the memory that the whole process uses, in bytes. A shard reads it now and then.
     fn memory_bytes(&mut self) -> u64;
 
+    /// Returns true if the queues keep growing, and have needed another segment since the last call.
+    fn take_growth(&mut self) -> bool {
+        false
+    }
+
+    /// Allocates a few pages of the next segment. Returns true if it lacks more.
+    fn prepare_pages(&mut self) -> bool {
+        false
+    }
+
     /// Makes the allocator return free memory to the system, without waiting for it.
     fn release_free_memory(&mut self) {}
 
@@ -300,6 +310,9 @@ pub trait World: Disk {
 
     /// Returns the first `length` bytes of a buffer that a receive has filled.
     fn received(&self, buffer: BufferId, length: usize) -> &[u8];
+
+    /// Like [`World::received`], to decrypt the bytes in place.
+    fn received_mut(&mut self, buffer: BufferId, length: usize) -> &mut [u8];
 
     /// Returns a buffer to its group.
     fn give_back(&mut self, buffer: BufferId);

@@ -239,6 +239,15 @@ impl World for LinuxWorld {
         self.memory.bytes()
     }
 
+    #[inline]
+    fn take_growth(&mut self) -> bool {
+        super::memory::take_growth()
+    }
+
+    fn prepare_pages(&mut self) -> bool {
+        super::memory::prepare_pages()
+    }
+
     fn release_free_memory(&mut self) {
         super::heap::release_free_memory();
     }
@@ -304,6 +313,10 @@ impl World for LinuxWorld {
     #[inline]
     fn received(&self, buffer: BufferId, length: usize) -> &[u8] {
         self.receives.group(buffer.size).received(buffer.index, length)
+    }
+
+    fn received_mut(&mut self, buffer: BufferId, length: usize) -> &mut [u8] {
+        self.receives.group_mut(buffer.size).received_mut(buffer.index, length)
     }
 
     #[inline]

@@ -6,8 +6,10 @@
 //! whatever the queue does.
 
 use super::pages::{page_bytes, whole_pages};
+use crate::limits::{GROWING_FROM_BYTES, PAGES_STEP_BYTES, SEGMENT_BYTES};
 use ringway_protocol::copy::steps;
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
+use std::cell::Cell;
 use std::ops::Deref;
 use std::ptr::NonNull;
 use std::rc::Rc;
@@ -34,6 +36,33 @@ const POPULATED_FROM_BYTES: usize = 256 << 10;
 /// Blocks of at least this size return their pages to the system when they are freed.
 const GIVEN_BACK_FROM_BYTES: usize = 16 << 10;
 
+/// Bytes of the segments that are prepared, and after how many in a row.
+const PREPARED_BYTES: usize = SEGMENT_BYTES[SEGMENT_BYTES.len() - 1];
+const GROWING_FROM_SEGMENTS: u32 = (GROWING_FROM_BYTES / PREPARED_BYTES as u64) as u32;
+
+thread_local! {
+    /// The next segment of this thread, with the pages that it has so far.
+    static PREPARED: Cell<Option<SegmentMemory>> = const { Cell::new(None) };
+    /// The segments of that size that were allocated since one was freed.
+    static IN_A_ROW: Cell<u32> = const { Cell::new(0) };
+    static HAS_GROWN: Cell<bool> = const { Cell::new(false) };
+}
+
+/// See [`World::take_growth`](super::interface::World::take_growth).
+#[inline]
+pub fn take_growth() -> bool {
+    HAS_GROWN.take()
+}
+
+/// See [`World::prepare_pages`](super::interface::World::prepare_pages).
+pub fn prepare_pages() -> bool {
+    let mut next = PREPARED.take().unwrap_or_else(|| SegmentMemory::allocate(PREPARED_BYTES));
+    next.populate(next.populated + PAGES_STEP_BYTES);
+    let lacks_pages = next.populated < next.capacity;
+    PREPARED.set(Some(next));
+    lacks_pages
+}
+
 struct Block {
     memory: NonNull<u8>,
     capacity: usize,
@@ -49,6 +78,9 @@ impl Drop for Block {
     /// Returns the pages to the system, because the allocator keeps free memory that lies between
     /// pieces in use.
     fn drop(&mut self) {
+        if self.capacity == PREPARED_BYTES {
+            IN_A_ROW.set(0);
+        }
         let start = self.memory.as_ptr() as usize;
         let pages = whole_pages(start, start + self.capacity, page_bytes());
         if self.capacity >= GIVEN_BACK_FROM_BYTES && !pages.is_empty() {
@@ -79,6 +111,15 @@ pub struct SegmentMemory {
 impl SegmentMemory {
     /// Allocates memory for `capacity` bytes, at least 1.
     pub fn new(capacity: usize) -> Self {
+        if capacity != PREPARED_BYTES {
+            return Self::allocate(capacity);
+        }
+        IN_A_ROW.set(IN_A_ROW.get().saturating_add(1));
+        HAS_GROWN.set(IN_A_ROW.get() >= GROWING_FROM_SEGMENTS);
+        PREPARED.take().unwrap_or_else(|| Self::allocate(capacity))
+    }
+
+    fn allocate(capacity: usize) -> Self {
         assert!(capacity > 0, "a segment holds at least one byte");
         let layout = Block::layout(capacity);
         // SAFETY: the layout's size is not zero.
@@ -95,10 +136,10 @@ impl SegmentMemory {
         Self { populated: 0, ..Self::new(capacity) }
     }
 
-    /// Allocates pages for the next bytes, at least up to `end`.
+    /// Allocates pages for the next bytes, up to `end`.
     #[cold]
     fn populate(&mut self, end: usize) {
-        let end = end.next_multiple_of(POPULATED_BYTES).min(self.capacity());
+        let end = end.min(self.capacity());
         let start = self.memory.as_ptr() as usize;
         let pages = (start + self.populated).next_multiple_of(page_bytes())..start + end;
         self.populated = end;
@@ -138,7 +179,7 @@ impl SegmentMemory {
             return None;
         }
         if start + bytes.len() > self.populated {
-            self.populate(start + bytes.len());
+            self.populate((start + bytes.len()).next_multiple_of(POPULATED_BYTES));
         }
         if bytes.len() <= SHORT_BYTES {
             // SAFETY: `bytes` fit, as was just checked.
@@ -330,6 +371,19 @@ mod tests {
             let _pin = memory.pin(0, 1);
             memory.clear();
         }));
+    }
+
+    #[test]
+    fn only_lasting_growth_is_reported_and_gets_prepared_pages() {
+        let new = || SegmentMemory::new(PREPARED_BYTES);
+        let mut held = Vec::from_iter((1..GROWING_FROM_SEGMENTS).map(|_| new()));
+        assert!(!take_growth());
+        held.push(new());
+        assert_eq!([take_growth(), take_growth()], [true, false]);
+        while prepare_pages() {}
+        assert_eq!([new().populated, new().populated], [PREPARED_BYTES, 0]);
+        held.push(new());
+        assert!(!take_growth(), "segments were freed");
     }
 
     #[test]

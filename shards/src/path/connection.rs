@@ -77,6 +77,8 @@ pub enum Stall {
     Operation,
     /// Another shard was asked for the name of this queue, on which permissions depend.
     Name(QueueId),
+    /// Its puts have used up the pages that the shard had prepared.
+    Pages,
 }
 
 /// A connection to a client, in whatever protocol.
@@ -318,7 +320,7 @@ impl<S> Connection<S> {
     pub(crate) fn begin_encryption(&mut self, certificates: &Certificates) {
         let mut encryption = Box::new(Encryption::begin(certificates));
         // The inbox has less than a whole handshake message, so there is nothing to decrypt yet.
-        let _ = encryption.decrypt(&self.inbox.bytes, &mut Vec::new());
+        let _ = encryption.decrypt(&mut self.inbox.bytes, &mut Vec::new());
         self.inbox.bytes.clear();
         self.encryption = Some(encryption);
     }

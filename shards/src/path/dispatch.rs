@@ -7,11 +7,12 @@
 mod guard;
 mod reception;
 mod spread;
+mod together;
 
 use ringway_protocol::options::OPTIONS_BYTES;
-use ringway_protocol::request::{PUT_PREFIX_BYTES, SinglePut, Take, Upload};
+use ringway_protocol::request::{Take, Upload};
 use ringway_protocol::{
-    BlobId, Code, Frame, Header, Kind, Permission, QueueId, QueueName, Rejection, Request, Target,
+    BlobId, Code, Frame, Header, Kind, QueueId, QueueName, Rejection, Request, Target,
 };
 
 use super::connection::{Connection, Phase, Stall};
@@ -22,18 +23,13 @@ use super::operations::{Begun, Operations, Runner, begins_here};
 use super::perform::{Asker, Performed, Performer, TOO_MUCH, download_bytes, promised_bytes};
 use crate::limits::{OUTBOUND_BYTES_MAX, PARKED_WEIGHT, WAIT_BYTES_MAX};
 use crate::origin::Origin;
+use crate::queue::TokenBucket;
 use crate::queue::listing;
 use crate::queue::partitions::Partitions;
-use crate::queue::{TokenBucket, Wanted};
 
 pub use self::reception::{NOT_A_GREETING, Proxy, Reception};
 pub use super::handoff::Promise;
 
-/// Maximum bytes of puts that are stored as one batch, so that they stay in the L1 cache meanwhile.
-const BYTES_MAX: u64 = 16 << 10;
-/// Maximum bytes of a record in such a batch. The limit is low because each record is copied once
-/// more.
-const RECORD_BYTES_MAX: usize = 1 << 10;
 const TOO_FAST: Rejection = Rejection::new(
     Code::QuotaExceeded,
     "the connection puts more messages a second than it may: wait before the next put",
@@ -248,7 +244,7 @@ impl<S> Serve for Served<'_, S> {
 
     #[inline]
     fn serve_together(&mut self, bytes: &[u8]) -> usize {
-        self.dispatcher.put_together(self.connection, bytes)
+        self.dispatcher.serve_together(self.connection, self.peer, bytes)
     }
 
     fn store_part(&mut self, part: &Upload<'_>) -> Option<BlobId> {
@@ -259,80 +255,6 @@ impl<S> Serve for Served<'_, S> {
             // If the gate examines uploads, it must see the whole frame first.
             && !gate.examines(connection.identity.user, Kind::Upload as u8);
         if may_go_on { self.dispatcher.performer.store_part(part) } else { None }
-    }
-}
-
-/// Stores consecutive puts of single messages as one batch, if they have arrived together.
-///
-/// Most of the time of such a put is spent on checks and counters that the next put would repeat.
-/// Puts are combined only if each of them would be stored at once, so clients see no difference.
-/// All other puts are dispatched one by one.
-impl<S> Dispatcher<'_, S> {
-    /// Serves the puts at the front of `bytes` that can be stored as one batch. Returns the number
-    /// of bytes consumed, or 0.
-    #[inline]
-    fn put_together(&mut self, connection: &mut Connection<S>, bytes: &[u8]) -> usize {
-        let Some((first, rest)) = SinglePut::split(bytes) else { return 0 };
-        if SinglePut::split(rest).is_none_or(|(next, _)| next.queue != first.queue) {
-            return 0;
-        }
-        self.put_several(connection, first, bytes)
-    }
-
-    #[inline(never)]
-    fn put_several(
-        &mut self,
-        connection: &mut Connection<S>,
-        first: SinglePut<'_>,
-        bytes: &[u8],
-    ) -> usize {
-        let Some(room) = self.room(connection, first.queue) else { return 0 };
-        let (gathered, mut rest) = (&mut self.performer.gathered, bytes);
-        gathered.clear();
-        while let Some((put, after)) = SinglePut::split(rest)
-            && put.queue == first.queue
-            && put.record.len() <= RECORD_BYTES_MAX
-            && gathered.count() < room.messages
-            && gathered.body_bytes() + (PUT_PREFIX_BYTES + put.record.len()) as u64 <= room.bytes
-        {
-            gathered.add(put);
-            rest = after;
-        }
-        let (count, body_bytes) = (gathered.count(), gathered.body_bytes());
-        if count == 0 {
-            return 0;
-        }
-        let (identity, (stream, request)) = (connection.identity, first.ids);
-        connection.frames += count;
-        connection.time(Header::request(Kind::Put, stream, request), self.performer.now);
-        let paid = self.performer.gate.pay(identity.user, count as u32, body_bytes as usize);
-        paid.expect("the shard has counted them in advance");
-        self.performer.put_gathered(first.queue, identity.interface, &mut connection.outbox);
-        bytes.len() - rest.len()
-    }
-
-    /// Returns how many puts of the connection to a queue would be stored at once, and the bytes of
-    /// their bodies. This must check every condition that [`Dispatcher::dispatch`] checks.
-    fn room(&self, connection: &Connection<S>, queue: QueueId) -> Option<Wanted> {
-        let (performer, user) = (&*self.performer, connection.identity.user);
-        let (partitions, gate) = (performer.stores.partitions(), &performer.gate);
-        let is_allowed = !gate.examines(user, Kind::Put as u8)
-            || connection.granted == Some(gate.grant(queue, user, Some(Permission::Put)));
-        let is_plain = connection.phase == Phase::Ready
-            && connection.session.is_none()
-            && connection.must_wait().is_none()
-            && connection.holds.is_empty()
-            && !connection.counted
-            && self.reception.connection_puts_max == 0
-            && partitions.has(queue.partition())
-            && partitions.shard_of(queue) == performer.shard
-            && !performer.spreads.has(queue);
-        if !(is_allowed && is_plain) {
-            return None;
-        }
-        let (room, [messages, bytes]) = (performer.room_in(queue)?, gate.advance(user));
-        let bytes = room.bytes.min(bytes).min(BYTES_MAX);
-        Some(Wanted { messages: room.messages.min(messages), bytes })
     }
 }
 

@@ -178,12 +178,14 @@ impl<S> Handoffs<S> {
     /// request is answered, since the next one could come from that shard.
     pub fn is_crowded(&self) -> bool {
         let mut links = self.links.iter().flatten();
-        links.any(|link| link.replies.len() >= HANDOFF_BATCH_BYTES)
+        (self.unsent || self.committing.is_some())
+            && links.any(|link| link.replies.len() >= HANDOFF_BATCH_BYTES)
     }
 
     /// Adds a request to the next batch for a shard, together with the promise to its peer. If
     /// `part` is given, it replaces the id of the queue. The caller must check
     /// [`Handoffs::has_room`] first.
+    #[inline]
     pub fn ask(
         &mut self,
         shard: usize,
@@ -223,6 +225,7 @@ impl<S> Handoffs<S> {
         batch
     }
 
+    #[inline]
     fn requests(&mut self, shard: usize) -> &mut Vec<u8> {
         self.unsent = true;
         let link = self.links[shard].as_mut().expect("a shard has no ring to itself");
@@ -496,12 +499,8 @@ impl Entry<'_> {
 /// Appends the first 24 bytes of an entry. The caller must append the frame.
 #[inline]
 pub fn entry_prefix(out: &mut Vec<u8>, peer: u64, queue: u64, released: u32, waits: bool) {
-    let mut prefix = [0; ENTRY_BYTES];
-    prefix[..8].copy_from_slice(&peer.to_le_bytes());
-    prefix[8..16].copy_from_slice(&queue.to_le_bytes());
-    prefix[RELEASED_AT..20].copy_from_slice(&released.to_le_bytes());
-    prefix[20] = u8::from(waits) * WAITS;
-    out.extend_from_slice(&prefix);
+    let words = [peer, queue, u64::from(released) | u64::from(u8::from(waits) * WAITS) << 32];
+    out.extend_from_slice(words.map(u64::to_le_bytes).as_flattened());
 }
 
 /// Appends the first 24 bytes of a request's entry. The caller must append the frame.
@@ -532,6 +531,7 @@ pub fn mark_pushed(batch: &mut [u8], start: usize) {
 ///   needs.
 /// - If the request waits, the entry is removed.
 /// - If the request broke the protocol, the entry gets a goodbye frame for the connection.
+#[inline]
 pub fn complete_entry(batch: &mut Vec<u8>, start: usize, performed: Performed) {
     match performed {
         Performed::Answered => {}
@@ -551,7 +551,7 @@ pub fn complete_entry(batch: &mut Vec<u8>, start: usize, performed: Performed) {
 }
 
 /// Returns the first entry of a batch, and the remaining bytes.
-#[inline]
+#[inline(always)]
 pub fn first_entry(batch: &[u8]) -> Option<(Entry<'_>, &[u8])> {
     let (prefix, rest) = batch.split_first_chunk::<ENTRY_BYTES>()?;
     let word = |at: usize| u64::from_le_bytes(prefix[at..at + 8].try_into().expect("8 bytes"));

@@ -5,6 +5,7 @@ mod chunks;
 mod finish;
 mod parking;
 mod prepare;
+mod series;
 mod workflows;
 
 use std::collections::BTreeMap;
@@ -14,12 +15,10 @@ use std::sync::Arc;
 use ringway_protocol::limits::{CREDIT_BYTES_MAX, FRAME_BYTES_MAX};
 use ringway_protocol::options::LEASE_MS_MAX;
 use ringway_protocol::reply::{self, RangeVerdict};
-use ringway_protocol::request::{
-    Credit, PUT_PREFIX_BYTES, Put, Settle, SinglePut, Subscribe, Take, Transfer,
-};
+use ringway_protocol::request::{Credit, Put, Range, Ranges, Settle, Subscribe, Take, Transfer};
 use ringway_protocol::{
-    Code, Frame, GroupId, HEADER_BYTES, Header, Kind, LeaseId, QueueId, Records, Rejection,
-    Request, Split, SubscriptionId, Tags, frame,
+    Code, Frame, GroupId, HEADER_BYTES, Header, Kind, LeaseId, QueueId, Rejection, Request, Split,
+    SubscriptionId, Tags, frame,
 };
 
 use super::bindings::Bindings;
@@ -27,10 +26,10 @@ use super::operations::is_operation;
 use super::operations::spread::Spreads;
 use super::reply as write;
 use crate::limits::{LARGE_QUEUE_DIVISOR, TAKE_BYTES_DEFAULT};
-use crate::origin::{Interface, Origin};
+use crate::origin::Origin;
 use crate::queue::cache::{COLD, Cache, Want};
 use crate::queue::stores::Stores;
-use crate::queue::{Admission, Answer, Asked, Stored, Taken, Wanted};
+use crate::queue::{Admission, Answer, Asked, Stored, Taken};
 use crate::shedding::Shed;
 use crate::stats::ShardStats;
 use crate::tracing::Traces;
@@ -40,6 +39,7 @@ use crate::world::{Now, Outgoing};
 pub use self::chunks::download_bytes;
 pub use self::finish::{Forward, Post};
 pub use self::parking::Parked;
+pub use self::series::Gathered;
 pub use self::workflows::{encode_inquiry, is_for_workflows};
 
 /// Refuses puts, and new connections, while the server is shutting down.
@@ -108,6 +108,8 @@ pub struct Performer {
     pub cache: Option<Rc<Cache>>,
     /// See `cache`.
     pub parked: BTreeMap<Want, Vec<Parked>>,
+    /// The queue of the last put, and the bytes of all puts since the shard has reset them.
+    pub(crate) last_put: (QueueId, usize),
     taken: Taken,
     stored: Stored,
     verdicts: Vec<RangeVerdict>,
@@ -185,6 +187,7 @@ impl Performer {
             gathered: Gathered::default(),
             cache: None,
             parked: BTreeMap::new(),
+            last_put: (QueueId(0), 0),
             taken: Taken::default(),
             stored: Stored::new(),
             verdicts: Vec::new(),
@@ -298,6 +301,7 @@ impl Performer {
         {
             return Ok(Performed::Waiting(0));
         }
+        self.last_put = (put.queue, self.last_put.1 + put.records.as_bytes().len());
         self.note_put(put);
         self.write_receipt(asker, out);
         Ok(Performed::Answered)
@@ -398,66 +402,6 @@ impl Performer {
         self.trace_settlement(kind, settle);
         reply::settled(&mut out.bytes, kind, asker.ids(), settlement, &self.verdicts);
         Ok(Performed::Answered)
-    }
-}
-
-/// Stores single puts that the dispatcher has gathered as one batch, and answers each of them.
-impl Performer {
-    /// Returns how many messages without attributes a queue of this shard would certainly store
-    /// now, or `None` if each put has to be checked.
-    pub fn room_in(&self, queue: QueueId) -> Option<Wanted> {
-        let refuses = self.draining || self.shed != Shed::Nothing || self.not_stored.is_some();
-        self.stores.get(queue).room(queue).filter(|_| !refuses)
-    }
-
-    /// Stores the gathered puts, which must be within [`Performer::room_in`], and writes a receipt
-    /// for each.
-    pub fn put_gathered(&mut self, queue: QueueId, interface: Interface, out: &mut Outgoing) {
-        let Self { gathered, stores, stored, .. } = self;
-        let (count, store) = (gathered.count(), stores.of(queue));
-        let records = Records::parse(&gathered.records, count as u32).expect("each was checked");
-        store.put_at_once(&Put::new(queue, records), self.now, stored).expect("there is room");
-        self.needs_no_commit &= !store.is_recorded(queue);
-        for (ids, sequence) in gathered.ids.iter().zip(stored.first_sequence()..) {
-            reply::put(&mut out.bytes, *ids, sequence, 1, stored.level());
-        }
-        self.stats().requests.add(interface, count);
-        self.stats().puts.add(count);
-    }
-}
-
-/// Single puts to one queue. The memory is reused.
-#[derive(Debug, Default)]
-pub struct Gathered {
-    records: Vec<u8>,
-    /// The stream and the number of each request.
-    ids: Vec<(u32, u32)>,
-}
-
-impl Gathered {
-    /// Removes all puts.
-    pub fn clear(&mut self) {
-        self.records.clear();
-        self.ids.clear();
-    }
-
-    /// Adds the next put.
-    #[inline]
-    pub fn add(&mut self, put: SinglePut<'_>) {
-        self.records.extend_from_slice(put.record);
-        self.ids.push(put.ids);
-    }
-
-    /// Returns the number of puts.
-    #[inline]
-    pub fn count(&self) -> u64 {
-        self.ids.len() as u64
-    }
-
-    /// Returns the total size of the bodies of their frames, in bytes.
-    #[inline]
-    pub fn body_bytes(&self) -> u64 {
-        (self.records.len() + PUT_PREFIX_BYTES * self.ids.len()) as u64
     }
 }
 
@@ -674,6 +618,16 @@ impl Performer {
         self.taken.runs.drain(..).for_each(|run| records.extend_from_slice(&run.slice));
         self.stats().takes.add(u64::from(self.taken.count));
         (self.taken.lease, self.taken.count)
+    }
+
+    /// Acknowledges the first message of a lane's lease, unless its queue was deleted.
+    #[inline]
+    pub fn acknowledge_one(&mut self, queue: QueueId, lease: LeaseId) {
+        let mut room = Default::default();
+        let ranges = Ranges::one(Range { first: 0, count: 1 }, &mut room);
+        let settle = Settle { queue, lease, ranges, delay_ms: 0 };
+        let settled = self.stores.of(queue).ack(&settle, self.now, &mut self.verdicts);
+        self.stats().acks.add(settled.map_or(0, |settled| settled.settled.into()));
     }
 
     /// Carries out the acknowledgements and outcomes of a lane. Messages whose queue was deleted

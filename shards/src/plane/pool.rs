@@ -134,8 +134,15 @@ impl<'p> Pool<'p> {
         while !self.stopper.is_stopped() {
             match lane.wait_until(|| self.stopper.is_stopped())? {
                 Some(LaneReply::Pushed { lease, count, buffer }) => {
-                    let buffer = self.process(work, (lane.queue, lease), count, buffer);
-                    lane.send(LaneRequest::Settle { buffer })?;
+                    let ended = self.run_jobs(work, count, &buffer);
+                    lane.send(ended.settle((lane.queue, lease), buffer))?;
+                }
+                Some(LaneReply::PushedShort { lease, record }) => {
+                    let (ended, queue) = (self.run_jobs(work, 1, &record), lane.queue);
+                    lane.send(match ended.count == 1 && ended.special.is_empty() {
+                        true => LaneRequest::Acknowledge { queue, lease },
+                        false => ended.settle((queue, lease), Vec::new()),
+                    })?;
                 }
                 Some(LaneReply::Refused { why, .. }) => return Err(LaneError::Refused(why)),
                 _ => {}
@@ -146,17 +153,14 @@ impl<'p> Pool<'p> {
         Ok(())
     }
 
-    /// Processes pushed messages until the pool is stopped. Returns the requests that settle them.
-    fn process<E: Display>(
+    /// Runs the jobs of pushed records until the pool is stopped.
+    fn run_jobs<E: Display>(
         &self,
         work: &impl Fn(&Job<'_>) -> Result<(), E>,
-        ids: (QueueId, LeaseId),
         count: u32,
-        mut buffer: Vec<u8>,
-    ) -> Vec<u8> {
-        // Jobs that have failed or have a caller, with their errors.
-        let mut special = Vec::new();
-        let (mut rest, mut index) = (&buffer[..], 0);
+        records: &[u8],
+    ) -> Ended {
+        let (mut rest, mut index, mut special) = (records, 0, Vec::new());
         while index < count
             && !self.stopper.is_stopped()
             && let Some((record, after)) = record::first(rest)
@@ -167,9 +171,23 @@ impl<'p> Pool<'p> {
             }
             (rest, index) = (after, index + 1);
         }
+        Ended { count: index, special }
+    }
+}
+
+/// The jobs of a lease that have run.
+struct Ended {
+    count: u32,
+    /// The indices of those that have failed or have a caller, with their errors.
+    special: Vec<(u32, Option<String>)>,
+}
+
+impl Ended {
+    /// Returns the request that settles the jobs. `buffer` is memory for it.
+    fn settle(&self, ids: (QueueId, LeaseId), mut buffer: Vec<u8>) -> LaneRequest {
         buffer.clear();
         let mut next = 0;
-        for (first, error) in &special {
+        for (first, error) in &self.special {
             acknowledge(ids, next..*first, &mut buffer);
             let failed = |error| Outcome::Failed(Failed { error, ..Failed::default() });
             let outcome = error.as_deref().map_or(Outcome::Done(b""), failed);
@@ -177,8 +195,8 @@ impl<'p> Pool<'p> {
             Request::Finish(Finish { queue, lease, range, outcome }).encode(0, 0, &mut buffer);
             next = first + 1;
         }
-        acknowledge(ids, next..index, &mut buffer);
-        buffer
+        acknowledge(ids, next..self.count, &mut buffer);
+        LaneRequest::Settle { buffer }
     }
 }
 

@@ -13,6 +13,7 @@
 pub(super) mod payloads;
 pub(super) mod repartition;
 mod replay;
+mod series;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -43,6 +44,11 @@ macro_rules! changes {
 
         impl<'a> Change<'a> {
             fn encode(&self, out: &mut Vec<u8>) {
+                self.encode_inline(out);
+            }
+
+            #[inline(always)]
+            fn encode_inline(&self, out: &mut Vec<u8>) {
                 match self {
                     $(Self::$name { $($field),* } => {
                         out.push($number);
@@ -150,8 +156,12 @@ changes! {
     /// The payload of a part that the instance has already is stored under this hash.
     40 OutlinedPart { queue: QueueId, id: &'a str, part: u64, hash: u64, length: u32 }
     /// The deduplication ids of messages that were just outlined, in otherwise empty records. This
-    /// change occurs only in abstracts, and is never stored.
+    /// change and the next two occur only in abstracts, and are never stored.
     41 Identified { queue: u32, sequence: u64, count: u32, records: &'a [u8] }
+    /// Like one `Leased` for each of the messages. The ids of the leases count up.
+    42 LeasedEach { queue: u32, group: u16, lease: LeaseId, ends_ns: u64, messages: Piece }
+    /// Like one `Acknowledged` for each of `count` leases, whose ids count up.
+    43 AcknowledgedEach { queue: u32, lease: LeaseId, count: u32 }
 }
 
 impl<'a> Change<'a> {
@@ -233,22 +243,33 @@ impl Changes {
             Change::Altered { queue, options } => recorded.set_level(*queue, options.level),
             _ => {}
         }
-        if change.is_of_messages() {
-            let level = change.queue().map_or(Level::Durable, |queue| recorded.level(queue));
-            if level.is_memory() {
-                return;
-            }
-            recorded.must_sync |= level != Level::Written;
-        } else {
-            recorded.must_sync = true;
+        let queue = change.queue().filter(|_| change.is_of_messages());
+        self.begin(queue).into_iter().for_each(|out| change.encode(out));
+    }
+
+    /// Prepares to record many changes of the messages of one queue.
+    #[inline]
+    pub fn of_messages(&mut self, queue: u32) -> Recorder<'_> {
+        Recorder(self.begin(Some(queue)))
+    }
+
+    /// Gives the next changes a position and a time, and returns their buffer. `queue` is set if
+    /// they concern its messages. Returns `None` if these are only in memory.
+    #[inline]
+    fn begin(&mut self, queue: Option<u32>) -> Option<&mut Vec<u8>> {
+        let recorded = self.recorded.as_mut()?;
+        let level = queue.map_or(Level::Durable, |queue| recorded.level(queue));
+        if level.is_memory() {
+            return None;
         }
+        recorded.must_sync |= level != Level::Written;
         self.journal.append();
         if recorded.noted != Some(self.now) {
             let Now { ns, wall_ms } = self.now;
             Change::Time { ns, wall_ms }.encode(&mut recorded.bytes);
             recorded.noted = Some(self.now);
         }
-        change.encode(&mut recorded.bytes);
+        Some(&mut recorded.bytes)
     }
 
     /// Exchanges the buffer for recorded changes. Both buffers must be empty.
@@ -267,6 +288,18 @@ impl Changes {
     #[inline]
     pub fn tell_time(&mut self, now: Now) {
         self.now = now;
+    }
+}
+
+/// Records changes of the messages of one queue, if it is stored.
+pub(super) struct Recorder<'a>(Option<&'a mut Vec<u8>>);
+
+impl Recorder<'_> {
+    #[inline(always)]
+    pub fn add(&mut self, change: &Change<'_>) {
+        if let Some(out) = &mut self.0 {
+            change.encode_inline(out);
+        }
     }
 }
 
@@ -292,6 +325,8 @@ impl Change<'_> {
             | Change::Reserved { queue, .. }
             | Change::Due { queue, .. }
             | Change::Leased { queue, .. }
+            | Change::LeasedEach { queue, .. }
+            | Change::AcknowledgedEach { queue, .. }
             | Change::Ready { queue, .. }
             | Change::Delayed { queue, .. }
             | Change::Condemned { queue, .. }
@@ -351,6 +386,7 @@ pub(super) trait Field<'a>: Sized {
 macro_rules! numbers {
     ($($type:ident)*) => {
         $(impl Field<'_> for $type {
+            #[inline]
             fn write(&self, out: &mut Vec<u8>) {
                 out.extend_from_slice(&self.to_le_bytes());
             }
@@ -367,6 +403,7 @@ numbers!(u8 u16 u32 u64);
 macro_rules! ids {
     ($($type:ident)*) => {
         $(impl Field<'_> for $type {
+            #[inline]
             fn write(&self, out: &mut Vec<u8>) {
                 self.0.write(out);
             }
@@ -381,6 +418,7 @@ macro_rules! ids {
 ids!(QueueId LeaseId GroupId BlobId);
 
 impl Field<'_> for bool {
+    #[inline]
     fn write(&self, out: &mut Vec<u8>) {
         out.push(u8::from(*self));
     }
@@ -391,6 +429,7 @@ impl Field<'_> for bool {
 }
 
 impl Field<'_> for QueueOptions {
+    #[inline]
     fn write(&self, out: &mut Vec<u8>) {
         self.encode(out);
     }
@@ -401,6 +440,7 @@ impl Field<'_> for QueueOptions {
 }
 
 impl<'a> Field<'a> for &'a [u8] {
+    #[inline]
     fn write(&self, out: &mut Vec<u8>) {
         (self.len() as u32).write(out);
         out.extend_from_slice(self);
@@ -413,6 +453,7 @@ impl<'a> Field<'a> for &'a [u8] {
 }
 
 impl<'a> Field<'a> for &'a str {
+    #[inline]
     fn write(&self, out: &mut Vec<u8>) {
         self.as_bytes().write(out);
     }
@@ -424,9 +465,11 @@ impl<'a> Field<'a> for &'a str {
 
 /// The location in memory is not encoded, because each store chooses its own.
 impl Field<'_> for Piece {
+    #[inline]
     fn write(&self, out: &mut Vec<u8>) {
         self.sequence.write(out);
-        [self.count, self.deliveries, self.first_ms].iter().for_each(|number| number.write(out));
+        let numbers = [self.count, self.deliveries, self.first_ms].map(u32::to_le_bytes);
+        out.extend_from_slice(numbers.as_flattened());
         self.losses.write(out);
     }
 
@@ -445,6 +488,7 @@ impl Field<'_> for Piece {
 }
 
 impl Field<'_> for Stretch {
+    #[inline]
     fn write(&self, out: &mut Vec<u8>) {
         self.first_sequence.write(out);
         [self.count, self.what].iter().for_each(|number| number.write(out));
@@ -481,6 +525,7 @@ impl<'a, T: Field<'a> + Copy> List<'a, T> {
 }
 
 impl<'a, T: Field<'a> + Copy> Field<'a> for List<'a, T> {
+    #[inline]
     fn write(&self, out: &mut Vec<u8>) {
         match self {
             List::Values(values) => {

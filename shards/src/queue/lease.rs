@@ -224,6 +224,11 @@ impl Leases {
         self.count.total() >= self.active_max
     }
 
+    /// Returns how many more leases the shard may have.
+    pub fn room(&self) -> usize {
+        self.active_max.saturating_sub(self.count.total())
+    }
+
     /// Creates a lease of at least one piece and inserts it at the front of its group's list.
     /// Returns its id and slot.
     #[inline(always)]
@@ -252,6 +257,15 @@ impl Leases {
             self.note_many(slot, pieces);
         }
         (id, slot)
+    }
+
+    /// Gives the lease that was just granted the id that it has in another store.
+    #[inline]
+    pub fn rename_last(&mut self, (made, slot): (LeaseId, u32), id: LeaseId) {
+        if made != id {
+            self.ids.rename_last(made.0, id.0);
+            self[slot].id = id;
+        }
     }
 
     /// Stores the additional state of a lease with several messages.

@@ -33,6 +33,7 @@ mod put;
 mod quota;
 mod rarely;
 mod rate;
+mod series;
 mod settle;
 mod shared;
 mod slab;

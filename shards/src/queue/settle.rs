@@ -402,7 +402,7 @@ impl Lease {
 impl Queue {
     /// Counts messages that a group has acknowledged.
     #[inline(always)]
-    fn count_acks(&mut self, group: usize, settled: u32, now: Now) {
+    pub fn count_acks(&mut self, group: usize, settled: u32, now: Now) {
         let acks = &mut self.groups.at_mut(group).counters.acks;
         *acks += u64::from(settled);
         let all = *acks;

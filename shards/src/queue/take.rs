@@ -337,7 +337,7 @@ impl Queue {
 
     /// Returns true if no message needs to be examined before its delivery.
     #[inline]
-    fn is_taken_in_order(&self) -> bool {
+    pub fn is_taken_in_order(&self) -> bool {
         self.logs.is_single() && self.keys.is_none() && !self.is_mortal()
     }
 
@@ -632,7 +632,7 @@ impl Delivery<'_> {
 
 /// Acknowledges messages as they are delivered.
 #[inline(never)]
-fn settle_at_once(
+pub(super) fn settle_at_once(
     queue: &mut Queue,
     group: usize,
     pieces: &[Piece],

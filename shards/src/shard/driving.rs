@@ -6,6 +6,7 @@ use ringway_protocol::Kind;
 
 use super::{Life, Shard};
 use crate::lane::Command;
+use crate::limits::LANE_ROUNDS_PER_TURN_MAX;
 use crate::queue::stores::Stores;
 use crate::stats::ShardStats;
 use crate::storage::log::Log;
@@ -138,7 +139,19 @@ impl<W: World> Shard<W> {
         self.worked(served);
     }
 
-    /// Sends messages that were pushed in this turn, so that threads do not wait for the next one.
+    /// Gives threads their next jobs while they finish them faster than a turn takes, and no socket
+    /// has work.
+    #[inline]
+    pub(super) fn feed_lanes(&mut self) {
+        for _ in 0..LANE_ROUNDS_PER_TURN_MAX {
+            if self.world.pending() || !self.lanes.serve_after_push(&mut self.performer) {
+                break;
+            }
+            self.answer();
+        }
+    }
+
+    /// Sends the replies and messages for threads whose changes were committed in this turn.
     #[inline]
     pub(super) fn push_to_lanes(&mut self) {
         self.lanes.answer(self.performer.stores.journal().committed());

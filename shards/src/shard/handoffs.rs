@@ -2,12 +2,12 @@
 //! cross-shard operations.
 
 use ringway_protocol::frame::REPLY;
-use ringway_protocol::{Frame, Kind, QueueId};
+use ringway_protocol::{Frame, Header, Kind, QueueId};
 
 use super::Shard;
 use crate::limits::HANDOFFS_PER_TURN_MAX;
 use crate::origin::{Interface, Origin};
-use crate::path::connection::{Phase, Stall};
+use crate::path::connection::{Connection, Phase, Stall};
 use crate::path::handoff::{
     Entry, Handoff, Promise, complete_entry, entry_prefix, first_entry, mark_pushed,
 };
@@ -43,7 +43,7 @@ impl<W: World> Shard<W> {
         match arrival {
             Handoff::Requests(batch) => {
                 let mut rest = &batch[..];
-                while let Some((entry, after)) = first_entry(rest) {
+                while let Some((entry, after)) = first_entry(self.serve_usual(shard, rest)) {
                     self.serve_other_shard(shard, entry);
                     rest = after;
                 }
@@ -51,7 +51,7 @@ impl<W: World> Shard<W> {
             }
             Handoff::Replies(batch) => {
                 let mut rest = &batch[..];
-                while let Some((entry, after)) = first_entry(rest) {
+                while let Some((entry, after)) = first_entry(self.bring_usual_home(rest)) {
                     self.bring_home(shard, entry);
                     rest = after;
                 }
@@ -92,6 +92,57 @@ impl<W: World> Shard<W> {
         if waits {
             self.serve_kept(slot);
         }
+    }
+
+    /// Carries out the [usual](is_usual) requests at the front of a batch like
+    /// [`Shard::serve_other_shard`], but opens the batch of replies only once. Returns the rest.
+    fn serve_usual<'a>(&mut self, shard: usize, mut rest: &'a [u8]) -> &'a [u8] {
+        let Self { performer, handoffs, .. } = self;
+        if first_entry(rest).is_none_or(|(entry, _)| !is_usual(&entry)) {
+            return rest;
+        }
+        let mut out = Outgoing { bytes: handoffs.begin_replies(shard), ..Outgoing::default() };
+        performer.needs_no_commit = true;
+        while let Some((entry, after)) = first_entry(rest)
+            && is_usual(&entry)
+        {
+            let Entry { peer, identity, released, waits, frame, .. } = entry;
+            let (Header { stream, request, .. }, start) = (frame.header, out.bytes.len());
+            let origin = Origin { identity, shard: shard as u8, peer, stream, request };
+            let asker = Asker { origin, wait_bytes: released as usize, may_pin: false };
+            entry_prefix(&mut out.bytes, peer, 0, released, waits);
+            let performed = performer.perform(asker, frame, &mut out);
+            complete_entry(&mut out.bytes, start, performed);
+            rest = after;
+        }
+        handoffs.end_replies(shard, out.bytes, performer.take_position().unwrap_or(0));
+        rest
+    }
+
+    /// Passes the [usual](is_usual) replies at the front of another shard's batch on like
+    /// [`Shard::bring_home`], but finds and lists each connection only once. Returns the rest.
+    fn bring_usual_home<'a>(&mut self, mut rest: &'a [u8]) -> &'a [u8] {
+        while let Some((Entry { peer, .. }, _)) = first_entry(rest).filter(|it| is_usual(&it.0))
+            && let Some((slot, connection)) = self.connections.of_peer(peer)
+            && connection.takes_replies()
+        {
+            connection.open_outbox(&mut self.spare_outboxes);
+            while let Some((entry, after)) = first_entry(rest)
+                && entry.peer == peer
+                && is_usual(&entry)
+            {
+                count_reply(connection, &entry);
+                connection.outbox.bytes.extend_from_slice(entry.frame_bytes);
+                rest = after;
+            }
+            let waits = connection.is_behind();
+            self.performer.needs_no_commit = true;
+            self.list_for_sending(slot);
+            if waits {
+                self.serve_kept(slot);
+            }
+        }
+        rest
     }
 
     /// Carries out a request of a connection or an operation on another shard.
@@ -177,12 +228,7 @@ impl<W: World> Shard<W> {
             self.return_undelivered(&entry);
             return;
         };
-        connection.elsewhere -= u32::from(!entry.pushed);
-        if entry.waits {
-            connection.promised -= entry.released as usize;
-        } else {
-            connection.expected -= entry.released as usize;
-        }
+        count_reply(connection, &entry);
         if !connection.takes_replies() {
             // The connection has got its goodbye frame, and no reply may follow it.
             self.return_undelivered(&entry);
@@ -276,6 +322,26 @@ impl<W: World> Shard<W> {
         if full {
             self.hold_pushes(slot);
         }
+    }
+}
+
+/// Returns true for a put, take or settlement of a connection, and for its reply.
+#[inline(always)]
+fn is_usual(entry: &Entry<'_>) -> bool {
+    let kinds = Kind::Put as u8..=Kind::Nack as u8;
+    kinds.contains(&(entry.frame.header.kind & !REPLY))
+        && !entry.pushed
+        && !is_operation(entry.peer)
+}
+
+/// Releases what a connection has reserved for a reply of another shard.
+#[inline(always)]
+fn count_reply<S>(connection: &mut Connection<S>, entry: &Entry<'_>) {
+    connection.elsewhere -= u32::from(!entry.pushed);
+    if entry.waits {
+        connection.promised -= entry.released as usize;
+    } else {
+        connection.expected -= entry.released as usize;
     }
 }
 

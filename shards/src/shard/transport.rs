@@ -239,13 +239,14 @@ impl<W: World> Shard<W> {
             }
             Ok(_) => {}
         }
+        self.pace_growth(slot);
         let Some(connection) = self.connections.at(slot) else { return };
         let is_native = connection.session.is_none();
         match connection.stall {
             None if connection.receiving == Receiving::PeerEnded && is_native => {
                 return self.end_service(slot, None);
             }
-            Some(Stall::Handoff(_) | Stall::Scattered | Stall::Name(_)) => {
+            Some(Stall::Handoff(_) | Stall::Scattered | Stall::Name(_) | Stall::Pages) => {
                 self.stalled.push_back(slot);
             }
             _ if !connection.inbox.is_empty() => self.watch_frame(slot),
@@ -336,7 +337,7 @@ impl<W: World> Shard<W> {
         let Some(connection) = self.connections.at(slot) else { return };
         let Some(encryption) = &mut connection.encryption else { return };
         let mut plain = std::mem::take(&mut self.decrypted);
-        let outcome = encryption.decrypt(self.world.received(buffer, length), &mut plain);
+        let outcome = encryption.decrypt(self.world.received_mut(buffer, length), &mut plain);
         if !plain.is_empty() {
             self.take_in(slot, buffer, length, Some(&plain));
         }

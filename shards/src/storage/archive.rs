@@ -244,7 +244,7 @@ impl Archive {
                 *abstracts = Abstracts::after(entry);
                 return payloads.find(changes, place);
             }
-            abstracts.add(entry, |out| payloads.outline(changes, out, place))
+            abstracts.add(entry, |out| payloads.write_abstract(changes, out, place))
         })?;
         if ends_payloads && !self.may_free() {
             self.may_free.store(true, Relaxed);

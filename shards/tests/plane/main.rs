@@ -3,7 +3,7 @@
 //! | file | what it tries |
 //! |---|---|
 //! | `embedded` | requests and lanes on any number of shards |
-//! | `together` | single puts that arrive together |
+//! | `together` | requests that arrive together |
 //! | `administration` | looking into queues, changing and deleting them |
 //! | `bindings`, `moving`, `redrive`, `transfer` | requests about several queues |
 //! | `spread*`, `growing` | queues that are spread over several shards |

@@ -1,8 +1,9 @@
-//! Single puts that arrive together are stored as one batch, which clients must not notice.
+//! Requests about single messages that arrive together are served as one batch, which clients must
+//! not notice.
 
-use crate::peer::{Peer, batch, plane};
-use ringway_protocol::request::Put;
-use ringway_protocol::{Code, FullPolicy, QueueOptions, Records, Reply, Request};
+use crate::peer::{Peer, Received, batch, plane, take};
+use ringway_protocol::request::{Put, Range, Take, encode_settle};
+use ringway_protocol::{Code, FullPolicy, Kind, LeaseId, QueueOptions, Records, Reply, Request};
 
 /// The sequence of a put after that of the first one, or the code of its refusal.
 type Outcome = Result<u64, Code>;
@@ -56,4 +57,87 @@ fn puts_have_the_same_results_together_as_one_after_the_other() {
         assert_eq!(alone.0.contains(&Err(Code::QueueFull)), is_refused, "{options:?}");
         assert!(outcomes(options, true) == alone, "{options:?}");
     }
+}
+
+/// Sends frames in one write, or each after the reply to the one before. Returns the replies.
+fn exchange(peer: &mut Peer, frames: &[Vec<u8>], together: bool) -> Vec<Received> {
+    let mut replies = Vec::new();
+    for frames in frames.chunks(if together { frames.len() } else { 1 }) {
+        peer.say(&frames.concat());
+        replies.extend(frames.iter().map(|_| peer.next()));
+    }
+    replies
+}
+
+/// Takes more messages than a queue has, and acknowledges them. Returns all that the client learns,
+/// except for ids.
+fn consumed(options: QueueOptions, acknowledged: bool, together: bool) -> Vec<String> {
+    let plane = plane(1);
+    let mut peer = Peer::connect(plane.address());
+    let declared = peer.ask(Request::Declare { name: "jobs", options: Some(options) });
+    let Reply::Declared { queue, .. } = declared.reply() else { panic!("{declared:?}") };
+    let first = peer.put(queue, &[b"returned"]);
+    let returned = peer.take(queue, 1).lease;
+    peer.nack(queue, returned, 1, 0);
+    for number in 0..500 {
+        let length = if number % 97 == 96 { 20_000 } else { number % 150 };
+        peer.put(queue, &[&vec![number as u8; length]]);
+    }
+    let mut frames = vec![Vec::new(); 520];
+    for (number, frame) in (0..).zip(&mut frames) {
+        let (count, lease_ms) = (1 + u32::from(number % 101 == 100), number / 200 * 600_000);
+        let take = Take { acknowledged, lease_ms, ..take(queue, count) };
+        Request::Take(take).encode(number % 3, number, frame);
+    }
+    let (mut seen, mut leases) = (Vec::new(), Vec::new());
+    for received in exchange(&mut peer, &frames, together) {
+        let Reply::Delivery(it) = received.reply() else { panic!("{received:?}") };
+        let runs =
+            Vec::from_iter(it.runs().map(|run| (run.first_sequence - first, run.deliveries)));
+        seen.push(format!("{:?}", (received.header, it.lease_ms, it.dropped, runs, it.records)));
+        leases.push(it.lease);
+    }
+    leases[20..60].reverse();
+    (leases[70], leases[80], leases[90]) = (leases[69], returned, LeaseId(u64::MAX));
+    for ((number, frame), lease) in (0..).zip(&mut frames).zip(leases) {
+        frame.clear();
+        let ranges = [Range { first: 0, count: 1 }];
+        encode_settle(Kind::Ack, (queue, lease), &ranges, (number % 3, number), frame);
+    }
+    seen.extend(exchange(&mut peer, &frames, together).iter().map(|it| format!("{it:?}")));
+    let stat = peer.ask(Request::Stat { queue: Some(queue) });
+    seen.push(format!("{:?}", ["ready", "leased", "takes", "acks"].map(|it| stat.figure(it))));
+    seen
+}
+
+#[test]
+fn takes_and_acknowledgements_have_the_same_results_together_as_one_after_the_other() {
+    let usual = QueueOptions { lease_ms: 300_000, ..QueueOptions::default() };
+    let drops = QueueOptions { messages_max: 300, full_policy: FullPolicy::DropOldest, ..usual };
+    for options in [usual, drops, QueueOptions { ttl_ms: 600_000, ..usual }] {
+        for acknowledged in [false, true] {
+            let [alone, together] = [false, true].map(|it| consumed(options, acknowledged, it));
+            alone.iter().zip(together).for_each(|(alone, together)| assert_eq!(*alone, together));
+        }
+    }
+}
+
+#[test]
+fn a_producer_that_waits_for_new_pages_gets_all_replies_in_order() {
+    const PUTS: u32 = 1_000;
+    let plane = plane(1);
+    let [mut producer, mut other] = [(); 2].map(|()| Peer::connect(plane.address()));
+    let (queue, record) = (producer.declare("grows"), batch(&[&[7; 60_000]]));
+    let put = Put::new(queue, Records::parse(&record, 1).expect("a record"));
+    let mut numbers = Vec::new();
+    for _ in 0..PUTS {
+        numbers.push(producer.send(Request::Put(put)));
+        assert_eq!(other.ask(Request::Ping).code(), Code::Ok);
+    }
+    producer.socket.shutdown(std::net::Shutdown::Write).expect("it is connected");
+    for number in numbers {
+        let reply = producer.next();
+        assert_eq!((reply.header.request, reply.code()), (number, Code::Ok));
+    }
+    assert_eq!(other.ask(Request::Stat { queue: Some(queue) }).figure("ready"), u64::from(PUTS));
 }

@@ -184,6 +184,11 @@ impl World for SimWorld {
         &bytes[..length]
     }
 
+    fn received_mut(&mut self, buffer: BufferId, length: usize) -> &mut [u8] {
+        let length = self.received(buffer, length).len();
+        &mut self.memory[buffer.size as usize][usize::from(buffer.index)][..length]
+    }
+
     fn give_back(&mut self, buffer: BufferId) {
         self.network.borrow_mut().give_back(self.shard, buffer.size, buffer.index);
         self.memory[buffer.size as usize][usize::from(buffer.index)].fill(POISON);

@@ -47,7 +47,11 @@ pub(crate) fn configuration(tls: &Tls) -> io::Result<ClientConfig> {
             trusted
         }
     };
-    let provider = Arc::new(aws_lc_rs::default_provider());
+    let mut provider = aws_lc_rs::default_provider();
+    // Like browsers, prefer AES-128: it has 10 rounds instead of 14.
+    let preferred = rustls::CipherSuite::TLS13_AES_128_GCM_SHA256;
+    provider.cipher_suites.sort_by_key(|suite| suite.suite() != preferred);
+    let provider = Arc::new(provider);
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
         .expect("the provider has ciphers for both versions")

@@ -77,7 +77,7 @@ impl Payloads {
     ) -> Result<bool, Rejection> {
         let (mut reader, mut ends) = (Reader::new(changes), false);
         while !reader.is_empty() {
-            let change = Change::decode(&mut reader)?;
+            let change = Change::decode_series(&mut reader)?;
             self.of(&change)?.into_iter().for_each(&mut visit);
             ends |= change.may_end_payloads();
         }
@@ -89,11 +89,30 @@ impl Payloads {
         &mut self,
         changes: &'a [u8],
         out: &mut Vec<u8>,
+        visit: impl FnMut(Payload<'a>),
+    ) -> Result<bool, Rejection> {
+        self.rewrite((changes, Change::decode), out, visit)
+    }
+
+    /// Like [`Payloads::outline`], and joins series of changes. The result must not be stored.
+    pub fn write_abstract<'a>(
+        &mut self,
+        changes: &'a [u8],
+        out: &mut Vec<u8>,
+        visit: impl FnMut(Payload<'a>),
+    ) -> Result<bool, Rejection> {
+        self.rewrite((changes, Change::decode_series), out, visit)
+    }
+
+    fn rewrite<'a>(
+        &mut self,
+        (changes, decode): (&'a [u8], impl Fn(&mut Reader<'a>) -> Result<Change<'a>, Rejection>),
+        out: &mut Vec<u8>,
         mut visit: impl FnMut(Payload<'a>),
     ) -> Result<bool, Rejection> {
         let (mut reader, mut ends) = (Reader::new(changes), false);
         while !reader.is_empty() {
-            let (rest, change) = (reader.peek(), Change::decode(&mut reader)?);
+            let (rest, change) = (reader.peek(), decode(&mut reader)?);
             self.of(&change)?.into_iter().for_each(&mut visit);
             ends |= change.may_end_payloads();
             match change {
@@ -112,6 +131,7 @@ impl Payloads {
                     let length = bytes.len() as u32;
                     Change::OutlinedChunk { queue, blob, offset, total, length }.encode(out);
                 }
+                Change::LeasedEach { .. } | Change::AcknowledgedEach { .. } => change.encode(out),
                 _ => out.extend_from_slice(&rest[..rest.len() - reader.peek().len()]),
             }
         }
@@ -183,6 +203,7 @@ impl Change<'_> {
         matches!(
             self,
             Change::Acknowledged { .. }
+                | Change::AcknowledgedEach { .. }
                 | Change::Done { .. }
                 | Change::Purged { .. }
                 | Change::Deleted { .. }

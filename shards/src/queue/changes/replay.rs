@@ -462,7 +462,7 @@ impl Store {
         self.segments.changes.follows = true;
         let mut reader = Reader::new(changes);
         while !reader.is_empty() {
-            self.apply_one(Change::decode(&mut reader)?)?;
+            self.apply_one(Change::decode_series(&mut reader)?)?;
         }
         self.shed_applied();
         Ok(())
@@ -559,14 +559,11 @@ impl Store {
                 let slot = self.leases.slot(lease).ok_or(UNFIT)?;
                 self.leases.end_at(slot, ends_ns, &mut self.wheel);
             }
-            Change::Acknowledged { lease, .. } => {
-                let slot = self.leases.slot(lease).ok_or(UNFIT)?;
-                let lease = &self.leases[slot];
-                let holder = (lease.queue, usize::from(lease.group));
-                for piece in self.release_again(slot, 0, lease.messages) {
-                    self.finish(holder, &piece, false);
-                }
+            Change::LeasedEach { queue, group, lease, ends_ns, messages } => {
+                self.lease_each_again((queue, group.into()), (lease, ends_ns), messages)?;
             }
+            Change::Acknowledged { lease, .. } => self.ack_each_again(lease, 1)?,
+            Change::AcknowledgedEach { lease, count, .. } => self.ack_each_again(lease, count)?,
             Change::Released { lease, first, count, .. } => {
                 let slot = self.leases.slot(lease).ok_or(UNFIT)?;
                 let holder = (self.leases[slot].queue, usize::from(self.leases[slot].group));
@@ -760,15 +757,14 @@ impl Store {
         let (list, consumer) = (&mut holder.leases, Consumer::NONE);
         let ends = (ends_ns, &mut self.wheel);
         let (made, lease) = self.leases.grant((slot, group), list, &pieces, count, consumer, ends);
-        self.leases.ids.rename_last(made.0, id.0);
-        self.leases[lease].id = id;
+        self.leases.rename_last((made, lease), id);
         let of_lease = &mut self.leases[lease];
         settled.into_iter().for_each(|(first, count)| of_lease.claim(first, count, |_, _, _| ()));
         Ok(())
     }
 
     /// Takes unsettled messages out of a lease, and ends the lease if none are left.
-    fn release_again(&mut self, slot: u32, first: u32, count: u32) -> Vec<Piece> {
+    pub(super) fn release_again(&mut self, slot: u32, first: u32, count: u32) -> Vec<Piece> {
         let lease = &mut self.leases[slot];
         let (mut claimed, mut pieces) = (Vec::new(), Vec::new());
         let known = count.min(lease.messages.saturating_sub(first));
@@ -791,7 +787,11 @@ impl Store {
 
     /// Takes out messages that wait for a group, and gives them the history of deliveries in the
     /// change.
-    fn take_named(&mut self, holder: Holder, messages: Piece) -> Result<Vec<Piece>, Rejection> {
+    pub(super) fn take_named(
+        &mut self,
+        holder: Holder,
+        messages: Piece,
+    ) -> Result<Vec<Piece>, Rejection> {
         let Piece { sequence, count, deliveries, first_ms, losses, .. } = messages;
         let found = self.take_waiting(holder, (sequence, count))?;
         Ok(found.into_iter().map(|it| Piece { deliveries, first_ms, losses, ..it }).collect())

@@ -262,6 +262,16 @@ impl Log {
         Some(piece)
     }
 
+    /// Returns the most messages and bytes that [`Log::only_run`] can return now.
+    pub fn next_run(&self, segments: &Segments, group: usize) -> Option<(u32, u32)> {
+        let cursor = self.cursors.at(group);
+        if cursor.returned() > 0 || cursor.holes > 0 || cursor.segment == NIL {
+            return None;
+        }
+        let segment = Some(&segments[cursor.segment]).filter(|it| it.is_plain())?;
+        Some(((segment.end() - cursor.sequence) as u32, segment.len() - cursor.offset))
+    }
+
     /// Takes messages that are new to the group if a single run contains everything that the group
     /// can get within the limits. Otherwise returns `None` and leaves the cursor unchanged.
     #[inline(always)]

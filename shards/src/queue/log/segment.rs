@@ -23,7 +23,7 @@ use self::moves::{Moved, Moves};
 use self::named::Named;
 use self::outline::Outline;
 use self::stamps::Stamps;
-use super::piece::walk;
+use super::piece::{Piece, walk};
 use crate::queue::keys::NO_KEY;
 use crate::queue::slab::{Links, NIL};
 use crate::world::{Now, PinnedSlice, SegmentMemory, prefetch, prefetch_all};
@@ -504,6 +504,21 @@ impl Segment {
             self.seek((sequence, offset), to) - offset
         } else {
             self.span(offset, count)
+        }
+    }
+
+    /// Calls `visit` for each message of a piece of this segment.
+    #[inline(always)]
+    pub fn for_each_message(&self, mut piece: Piece, mut visit: impl FnMut(Piece)) {
+        let mut lengths = self.outline.as_ref().map(|outline| outline.lengths_from(piece.offset));
+        let mut records = if lengths.is_none() { self.from(piece.offset) } else { &[] };
+        while piece.count > 0 {
+            let (count, length) = match &mut lengths {
+                Some(lengths) => lengths.next().expect("the outline has the piece"),
+                None => walk(records, 1, usize::MAX),
+            };
+            records = records.get(length as usize..).unwrap_or_default();
+            (0..count.min(piece.count)).for_each(|_| visit(piece.split_front(1, length)));
         }
     }
 

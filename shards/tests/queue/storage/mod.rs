@@ -10,6 +10,7 @@
 //! | `checkpoints` | a crash between any two steps of a checkpoint |
 //! | `writes` | short and failed writes, and a full disk |
 //! | `power` | random work that ends with a power cut or an error of the disk |
+//! | `series` | single takes and acknowledgements that are served and restored together |
 //! | `times` | when messages come after a restart |
 
 mod blobs;
@@ -19,6 +20,7 @@ mod directory;
 mod image;
 mod payloads;
 mod power;
+mod series;
 mod stage;
 mod times;
 mod writes;

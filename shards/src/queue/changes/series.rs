@@ -1,0 +1,143 @@
+//! Reads and applies the changes of a series of single takes or acknowledgements as one change.
+//!
+//! The log has one change for each lease, which all versions can read. Joining them makes abstracts
+//! short, and saves most of the work of checkpoints, starts and standbys.
+
+use ringway_protocol::bytes::Reader;
+use ringway_protocol::{LeaseId, Rejection};
+
+use super::replay::UNFIT;
+use super::{Change, List};
+use crate::queue::Store;
+use crate::queue::lease::Consumer;
+use crate::queue::log::piece::Piece;
+
+/// The bytes of a `Leased` with one piece, and the offsets of its lease and its sequence.
+const LEASED_BYTES: usize = 48;
+const LEASED_COUNTERS: [usize; 2] = [7, 27];
+/// The bytes of an `Acknowledged`, and the offset of its lease.
+const ACKNOWLEDGED_BYTES: usize = 13;
+const ACKNOWLEDGED_COUNTERS: [usize; 1] = [5];
+
+impl<'a> Change<'a> {
+    /// Decodes the next change, together with those that continue it as a series.
+    #[inline]
+    pub(super) fn decode_series(reader: &mut Reader<'a>) -> Result<Self, Rejection> {
+        let (bytes, change) = (reader.peek(), Self::decode(reader)?);
+        match change {
+            Self::Leased { queue, group, lease, ends_ns, messages } => {
+                let is_one = matches!(messages, List::Written { count: 1, .. });
+                let first = messages.iter().next().filter(|it| it.count == 1 && !it.is_settled());
+                let Some(first) = first.filter(|_| is_one) else { return Ok(change) };
+                let more = repeats::<LEASED_BYTES, _>(bytes, LEASED_COUNTERS);
+                reader.bytes(more * LEASED_BYTES)?;
+                let messages = Piece { count: 1 + more as u32, ..first };
+                Ok(Self::LeasedEach { queue, group, lease, ends_ns, messages })
+            }
+            Self::Acknowledged { queue, lease } => {
+                let more = repeats::<ACKNOWLEDGED_BYTES, _>(bytes, ACKNOWLEDGED_COUNTERS);
+                reader.bytes(more * ACKNOWLEDGED_BYTES)?;
+                Ok(Self::AcknowledgedEach { queue, lease, count: 1 + more as u32 })
+            }
+            _ => Ok(change),
+        }
+    }
+}
+
+/// Returns how many changes repeat the first one of `bytes`, except that the u64 at each offset in
+/// `counters` counts up.
+#[inline(always)]
+fn repeats<const BYTES: usize, const N: usize>(bytes: &[u8], counters: [usize; N]) -> usize {
+    let number = |bytes: &[u8]| u64::from_le_bytes(*bytes.first_chunk().expect("a whole field"));
+    let follows = |[before, next]: [&[u8; BYTES]; 2]| {
+        let (mut from, mut is_alike) = (0, true);
+        for at in counters {
+            is_alike &= before[from..at] == next[from..at]
+                && number(&before[at..]).checked_add(1) == Some(number(&next[at..]));
+            from = at + size_of::<u64>();
+        }
+        is_alike && before[from..] == next[from..]
+    };
+    bytes.as_chunks().0.windows(2).take_while(|pair| follows([&pair[0], &pair[1]])).count()
+}
+
+impl Store {
+    /// Applies a `LeasedEach`.
+    pub(super) fn lease_each_again(
+        &mut self,
+        (slot, group): (u32, usize),
+        (mut id, ends_ns): (LeaseId, u64),
+        messages: Piece,
+    ) -> Result<(), Rejection> {
+        let runs = self.take_named((slot, group), messages)?;
+        let Self { catalog, leases, segments, wheel, .. } = self;
+        let holder = catalog.at_mut(slot).groups.at_mut(group);
+        holder.leased += u64::from(messages.count);
+        for run in runs {
+            segments[run.segment].for_each_message(run, |piece| {
+                let (list, ends) = (&mut holder.leases, (ends_ns, &mut *wheel));
+                let made = leases.grant((slot, group), list, &[piece], 1, Consumer::NONE, ends);
+                leases.rename_last(made, id);
+                id.0 = id.0.wrapping_add(1);
+            });
+        }
+        Ok(())
+    }
+
+    /// Applies an `AcknowledgedEach`.
+    pub(super) fn ack_each_again(&mut self, first: LeaseId, count: u32) -> Result<(), Rejection> {
+        let mut run: Option<((u32, usize), Piece)> = None;
+        for id in (0..count.into()).map(|index| LeaseId(first.0.wrapping_add(index))) {
+            let slot = self.leases.slot(id).ok_or(UNFIT)?;
+            let lease = &self.leases[slot];
+            let (holder, piece) = ((lease.queue, usize::from(lease.group)), lease.first);
+            if (lease.messages, lease.unsettled) != (piece.count, piece.count) {
+                let pieces = self.release_again(slot, 0, lease.messages);
+                pieces.iter().for_each(|piece| self.finish(holder, piece, false));
+                continue;
+            }
+            let group = self.catalog.at_mut(holder.0).groups.at_mut(holder.1);
+            group.leased -= u64::from(piece.count);
+            self.leases.end(slot, &mut group.leases);
+            if !run.as_mut().is_some_and(|run| run.0 == holder && run.1.join(&piece))
+                && let Some((holder, piece)) = run.replace((holder, piece))
+            {
+                self.finish(holder, &piece, false);
+            }
+        }
+        run.into_iter().for_each(|(holder, piece)| self.finish(holder, &piece, false));
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the lengths of the series among leases with these ids, sequences and deadlines, and
+    /// then those among their acknowledgements.
+    fn lengths(leases: &[(u64, u64, u64)]) -> Vec<u32> {
+        let (mut bytes, mut acks) = (Vec::new(), Vec::new());
+        for &(id, sequence, ends_ns) in leases {
+            let pieces = [Piece { deliveries: 1, ..Piece::unseen((sequence, 0, 0), 1) }];
+            let (lease, messages) = (LeaseId(id), List::Values(&pieces));
+            Change::Leased { queue: 3, group: 1, lease, ends_ns, messages }.encode(&mut bytes);
+            Change::Acknowledged { queue: 3, lease }.encode(&mut acks);
+        }
+        bytes.append(&mut acks);
+        let mut reader = Reader::new(&bytes);
+        Vec::from_iter(std::iter::from_fn(|| match Change::decode_series(&mut reader).ok()? {
+            Change::LeasedEach { messages, .. } => Some(messages.count),
+            Change::AcknowledgedEach { count, .. } => Some(count),
+            other => panic!("{other:?}"),
+        }))
+    }
+
+    #[test]
+    fn a_series_ends_where_any_field_differs() {
+        assert_eq!(lengths(&[(255, 7, 9), (256, 8, 9), (257, 9, 9)]), [3, 3]);
+        assert_eq!(lengths(&[(1, 7, 9), (2, 8, 9), (4, 9, 9)]), [2, 1, 2, 1]);
+        assert_eq!(lengths(&[(1, 7, 9), (2, 9, 9), (3, 10, 9)]), [1, 2, 3]);
+        assert_eq!(lengths(&[(1, 7, 9), (2, 8, 10)]), [1, 1, 2]);
+    }
+}
