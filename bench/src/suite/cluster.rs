@@ -2,10 +2,11 @@
 
 use std::process::Command;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use ringway_client::{Client, Options, QueueOptions};
 use ringway_measure::floors::ClientWait::Blocking;
+use ringway_measure::floors::disk::replicated_echo;
 use ringway_measure::floors::epoll::ServerWait::Sleeping;
 use ringway_measure::floors::latency::Recorder;
 use ringway_measure::runner::bare::{EpollEcho, of_latency};
@@ -17,13 +18,13 @@ use serde_json::Value;
 
 use super::failed;
 use super::peers::host::Port;
-use super::server::{BATCHES, IN_A_WRITE, drive, fill_log_files, writes};
+use super::server::{
+    BATCHES, IN_A_WRITE, PAYLOAD, drive, fill_log_files, wait_for_log_files, writes,
+};
 
 const HOSTS: usize = 3;
 /// Leaders that are killed.
 const KILLS: u32 = 9;
-/// After this time the hosts have created their next log files.
-const SETTLES: Duration = Duration::from_secs(1);
 
 /// The running hosts. The first one leads at first, and listens on 127.0.0.1.
 pub(super) struct Cluster<'a> {
@@ -49,7 +50,7 @@ impl<'a> Cluster<'a> {
             let join = ["join", &cluster.hosts[0].1];
             cluster.ask(host, if host == 0 { &["init"] } else { &join })?;
         }
-        thread::sleep(if bench.is_quick { Duration::ZERO } else { SETTLES });
+        cluster.servers.iter().try_for_each(|server| wait_for_log_files(bench, server))?;
         Ok(cluster)
     }
 
@@ -113,6 +114,12 @@ pub(super) fn failover(bench: &Bench) -> Result<Figures, Failure> {
 pub(super) fn sync_and_round_trip(bench: &Bench) -> Result<Figures, Failure> {
     let both = [writes(bench, 1)?, EpollEcho(Sleeping, Blocking).measure(bench)?];
     Ok(Figures::default().with(Figure::P50Ns, both.iter().map(|it| it.get(Figure::P50Ns)).sum()))
+}
+
+/// The least that three hosts on one disk can do for one replicated message.
+pub(super) fn echo(bench: &Bench) -> Result<Figures, Failure> {
+    let folder = Folder::on_disk(bench)?;
+    Ok(of_latency(replicated_echo(&folder.data(), bench.cpus, PAYLOAD.len(), bench.duration)?))
 }
 
 /// One of three threads that each write and sync batches.

@@ -8,6 +8,7 @@ mod backlog;
 mod cluster;
 mod gateways;
 pub(crate) mod peers;
+mod producers;
 mod server;
 pub mod shards;
 pub mod tables;

@@ -12,7 +12,7 @@ use ringway_measure::load::Settings;
 use ringway_measure::runner::bare::of_latency;
 use ringway_measure::runner::figure::{Failure, Figure, Figures};
 use ringway_measure::runner::load_run::LoadRun;
-use ringway_measure::runner::process::resident_bytes;
+use ringway_measure::runner::process::{resident_bytes, written_bytes};
 use ringway_measure::runner::server::{Folder, Server};
 use ringway_measure::runner::subject::{Bench, Subject};
 use ringway_protocol::record::RECORD_HEADER_BYTES;
@@ -33,6 +33,9 @@ const MESSAGE_BYTES: usize = PAYLOAD.len() + RECORD_HEADER_BYTES;
 /// After so much load a server has written its first checkpoints and reuses its log files. Before
 /// that it fills new files with zeros, which doubles the bytes that the disk writes.
 const FIRST_FILES: Duration = Duration::from_secs(5);
+/// A new server has prepared its log files when it has written nothing for this time.
+const QUIET: Duration = Duration::from_millis(300);
+const QUIET_TRIES_MAX: u32 = 200;
 /// Messages of each put that fills a queue.
 const FILLING_BATCH: usize = 1_000;
 
@@ -53,13 +56,29 @@ pub(super) struct Stored {
 
 impl Stored {
     pub fn start(bench: &Bench, flags: &[&str]) -> Result<Self, Failure> {
-        Self::start_in(Folder::on_disk(bench)?, bench, flags)
+        let stored = Self::start_in(Folder::on_disk(bench)?, bench, flags)?;
+        wait_for_log_files(bench, &stored.server[0]).map(|()| stored)
     }
 
     pub fn start_in(folder: Folder, bench: &Bench, flags: &[&str]) -> Result<Self, Failure> {
         let data = folder.data().display().to_string();
         Ok(Self { server: [serve(bench, &[&["--data", &data], flags].concat())?], folder })
     }
+}
+
+/// Waits until a new server has filled its spare log files, which is no cost of a message.
+pub(super) fn wait_for_log_files(bench: &Bench, server: &Server) -> Result<(), Failure> {
+    if bench.is_quick {
+        return Ok(());
+    }
+    for _ in 0..QUIET_TRIES_MAX {
+        let before = written_bytes(server.id())?;
+        std::thread::sleep(QUIET);
+        if written_bytes(server.id())? == before {
+            return Ok(());
+        }
+    }
+    Err(failed("the idle server does not stop writing"))
 }
 
 pub(super) fn connect(server: &Server) -> Result<Client, Failure> {

@@ -13,11 +13,10 @@ use ringway_measure::load::settings::WaitMode;
 use ringway_measure::load::{Report, Settings};
 use ringway_measure::runner::figure::{Failure, Figure, Figures};
 use ringway_measure::runner::load_run::{figures, run_long_enough};
-use ringway_measure::runner::process::written_bytes;
 use ringway_measure::runner::server::{Folder, Server};
 use ringway_measure::runner::subject::{Bench, Subject};
 
-use super::server::{NO_SPIN, PAYLOAD, connect};
+use super::server::{NO_SPIN, PAYLOAD, connect, wait_for_log_files};
 use super::{Row, Table, failed};
 use crate::instructions::{CACHEGRIND, counted};
 
@@ -25,9 +24,6 @@ use crate::instructions::{CACHEGRIND, counted};
 const CONNECTIONS: usize = 4;
 /// Queues that a connection uses in turn. If it does not know the shards, it reaches all of them.
 const QUEUES: usize = 12;
-/// A new server has prepared its log files when it has written nothing for this time.
-const QUIET: Duration = Duration::from_millis(300);
-const QUIET_TRIES_MAX: u32 = 200;
 /// The version of Valgrind that is known to run the server. Under 3.19 it does not begin to serve.
 const VALGRIND_MIN: [u32; 2] = [3, 27];
 
@@ -80,8 +76,8 @@ impl Subject for Case {
     fn measure(&self, bench: &Bench) -> Result<Figures, Failure> {
         let (case, folder) = (self.sized_for(bench), Folder::on_disk(bench)?);
         let server = case.start(bench, &folder, &[])?;
-        if case.is_stored && !bench.is_quick {
-            wait_for_log_files(&server)?;
+        if case.is_stored {
+            wait_for_log_files(bench, &server)?;
         }
         let duration = if case.is_stored { bench.duration * 2 / 3 } else { bench.duration / 3 };
         let report = case.load(bench, &server, duration)?;
@@ -196,18 +192,6 @@ pub(super) fn balance(bench: &Bench, shards: usize) -> Result<Figures, Failure> 
     let stats = client.stat_plane().map_err(failed)?;
     let share = largest_share((0..case.shards).map(|shard| stats.get(shard, "messages")));
     Ok(Figures::from([(Figure::Ratio, 1.0 / (share * case.shards as f64))]))
-}
-
-/// Waits until a new server has filled its spare log files, which is no cost of a message.
-fn wait_for_log_files(server: &Server) -> Result<(), Failure> {
-    for _ in 0..QUIET_TRIES_MAX {
-        let before = written_bytes(server.id())?;
-        std::thread::sleep(QUIET);
-        if written_bytes(server.id())? == before {
-            return Ok(());
-        }
-    }
-    Err(failed("the idle server does not stop writing"))
 }
 
 /// Returns the largest value as a share of the sum.

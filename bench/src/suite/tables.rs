@@ -14,7 +14,7 @@ use super::peers::host::Safety::{Memory, Replicated, Synced, Written};
 use super::peers::{Idle, Loaded, PeerRun, System::*};
 use super::server::{self, BATCHES, IN_A_WRITE, InMemory, OnDisk};
 use super::shards::{SHARDS, balance};
-use super::{Role, Row, Run, Table, backlog, cluster, gateways, workers};
+use super::{Role, Row, Run, Table, backlog, cluster, gateways, producers, workers};
 use crate::overload::scenarios::{ALONE, GROWING_QUEUE};
 
 /// All tables, in the order of the page.
@@ -29,6 +29,7 @@ pub const TABLES: &[&Table] = &[
     &SYNCED_TRIP,
     &IDLE,
     &PYTHON,
+    &PRODUCERS,
     &PUTS,
     &FEATURES,
     &DISK,
@@ -226,6 +227,17 @@ const PYTHON: Table = Table {
     ],
 };
 
+const PRODUCERS: Table = rates(
+    "producers",
+    "Python producers",
+    &[
+        Row::ours("asyncio", &Run(producers::ringway_tasks)).against("redis-py, asyncio"),
+        peer("redis-py, asyncio", &Run(producers::redis_tasks)),
+        Row::ours("loop", &Run(producers::ringway_loop)).against("redis-py, loop"),
+        peer("redis-py, loop", &Run(producers::redis_loop)),
+    ],
+);
+
 const PUTS: Table = rates(
     "puts",
     "puts in memory",
@@ -295,6 +307,9 @@ const CLUSTER: Table = Table {
             .once(),
         Row::reference("a sync and an echo, median", &Run(cluster::sync_and_round_trip))
             .showing(P50Ns),
+        Row::reference("a replicated echo, median", &Run(cluster::echo))
+            .showing(P50Ns)
+            .against("a sync and an echo, median"),
         Row::ours("one put, median", &Run(cluster::round_trip))
             .showing(P50Ns)
             .against("a sync and an echo, median"),

@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
 
@@ -50,11 +50,63 @@ pub fn synced_echo(
     pair::run(cpus, serve, |address| ping_pong(address, cpus, ClientWait::Polling, bytes, duration))
 }
 
+/// Like [`synced_echo`] with three hosts of one thread each, which sleep while they wait. The first
+/// one passes each message on, syncs it itself, and answers when either of the others has synced it.
+pub fn replicated_echo(
+    path: &Path,
+    cpus: CpuPair,
+    bytes: usize,
+    duration: Duration,
+) -> io::Result<Latency> {
+    let [mut write, second, third] = [
+        writer(path, bytes)?,
+        writer(&path.with_extension("2"), bytes)?,
+        writer(&path.with_extension("3"), bytes)?,
+    ];
+    let confirmations = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
+    confirmations.set_read_timeout(Some(Duration::from_secs(30)))?;
+    let (listener, leader) =
+        (TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?, confirmations.local_addr()?);
+    std::thread::scope(|scope| {
+        let mut followers = Vec::new();
+        for mut write in [second, third] {
+            followers.push(TcpStream::connect(listener.local_addr()?)?);
+            let (mut socket, to_leader) =
+                (listener.accept()?.0, UdpSocket::bind((leader.ip(), 0))?);
+            // If both fail, the leader waits in vain and reports that.
+            scope.spawn(move || -> io::Result<()> {
+                let (mut messages, mut received) = (vec![0; 64 * bytes], 0);
+                loop {
+                    received += now_or_later(socket.read(&mut messages))?;
+                    write()?;
+                    to_leader.send_to(&received.to_le_bytes(), leader)?;
+                }
+            });
+        }
+        followers.iter().try_for_each(|follower| follower.set_nodelay(true))?;
+        let lead = move |listener: TcpListener| {
+            let (mut socket, mut message) = (listener.accept()?.0, vec![0; bytes]);
+            let (mut sent, mut confirmed) = (0, 0_usize.to_le_bytes());
+            while socket.read_exact(&mut message).is_ok() {
+                followers.iter_mut().try_for_each(|follower| follower.write_all(&message))?;
+                sent += bytes;
+                write()?;
+                while usize::from_le_bytes(confirmed) < sent {
+                    confirmations.recv(&mut confirmed)?;
+                }
+                socket.write_all(&message)?;
+            }
+            Ok(())
+        };
+        pair::run(cpus, lead, |to| ping_pong(to, cpus, ClientWait::Blocking, bytes, duration))
+    })
+}
+
 /// Creates a file, and returns a function that writes and syncs its next bytes.
 ///
 /// The file is filled with zeros first, like a log file of the server: then a write changes nothing
 /// but its content, and syncing it is faster.
-fn writer(path: &Path, bytes: usize) -> io::Result<impl FnMut() -> io::Result<()>> {
+fn writer(path: &Path, bytes: usize) -> io::Result<impl FnMut() -> io::Result<()> + use<>> {
     let mut file = File::create(path)?;
     for _ in 0..FILE_BYTES / ZEROS_BYTES {
         file.write_all(&[0; ZEROS_BYTES])?;
