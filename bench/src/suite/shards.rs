@@ -190,7 +190,7 @@ pub(super) fn balance(bench: &Bench, shards: usize) -> Result<Figures, Failure> 
         client.put(queue, &[PAYLOAD]).map_err(failed)?;
     }
     let stats = client.stat_plane().map_err(failed)?;
-    let share = largest_share((0..case.shards).map(|shard| stats.get(shard, "messages")));
+    let share = largest_share((0..case.shards).map(|shard| stats.get(shard, "puts")));
     Ok(Figures::from([(Figure::Ratio, 1.0 / (share * case.shards as f64))]))
 }
 
