@@ -105,8 +105,8 @@ impl Placement<'_> {
         let remedy = match list(self.spare_cpus()).as_str() {
             "" => "leave a CPU to the network card: lower --shards, or add a CPU".to_owned(),
             spare => format!(
-                "systemctl stop irqbalance; \
-                 for n in {numbers}; do echo {spare} > /proc/irq/$n/smp_affinity_list; done"
+                "systemctl stop irqbalance; cd /proc/irq; \
+                 for n in {numbers}; do echo {spare} > $n/smp_affinity_list; done"
             ),
         };
         let is_good = disturbing.is_empty();
@@ -276,7 +276,7 @@ mod tests {
     #[test]
     fn interrupts_should_go_to_the_best_spare_cpus() {
         check(&[7], "", &["3 of 3 on CPUs of shards (eth0, eth1)"]);
-        check(&[7], "", &["for n in 11 31 32; do echo 2,6 > /proc/irq/$n/smp_affinity_list; done"]);
+        check(&[7], "", &["for n in 11 31 32; do echo 2,6 > $n/smp_affinity_list; done"]);
         check(&[6, 7], "sys/class/net/eth0/operstate = down", &["in 11; do echo 0-1,4-5 >"]);
         check(&[0], "proc/irq/31/effective_affinity_list = ", &["in 31; do echo 1,5 >"]);
         check(&[0, 1, 2, 3, 4, 5, 6, 7], "", &["--cpus 0-3.", "--cpus 0-1.", "lower --shards"]);
