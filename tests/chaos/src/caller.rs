@@ -194,9 +194,13 @@ impl<'h> Caller<'h> {
             self.session.ask(Ask::Put(Asked { queue: queue.0, messages, producer: numbers }));
             match self.face.put_as(queue, producer, &batch).await {
                 Ok(placed) => return self.session.stored(&placed, repeated),
-                Err(error) => self.fail(place, &error).await,
+                Err(error) => {
+                    // A refused put has stored nothing. If the next one is called a repeat, the
+                    // client itself has sent it twice.
+                    repeated |= error.fate_unknown();
+                    self.fail(place, &error).await;
+                }
             }
-            repeated = true;
         }
     }
 
