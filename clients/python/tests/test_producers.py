@@ -308,3 +308,33 @@ def test_puts_of_tasks_keep_their_own_deadlines(proxy: Proxy, name: str) -> None
             await put(0.6)
 
     asyncio.run(run())
+
+
+@pytest.mark.parametrize("is_put", [True, False])
+def test_the_timeout_of_a_signal_handler_reaches_the_program(
+    address: str, name: str, is_put: bool
+) -> None:
+    raised: list[bool] = []
+
+    def late(_: int, frame: FrameType | None) -> None:
+        # Python itself ignores exceptions in finalizers, so only those in a request count.
+        if not raised and frame and frame.f_code.co_name in ("_call", "wake", "_write_to_self"):
+            raised.append(True)
+            raise TimeoutError("mine")
+
+    before = signal.signal(signal.SIGALRM, late)
+    timer = signal.setitimer(signal.ITIMER_REAL, 0)
+    try:
+        with ringway.connect(address) as client:
+            queue = client.declare(name)
+            for _ in range(10):
+                raised.clear()
+                with suppress(TimeoutError):
+                    signal.setitimer(signal.ITIMER_REAL, 0.02, 0.001)
+                    while not raised:
+                        _result = queue.put(b"x") if is_put else queue.stat()
+                    pytest.fail("the exception was swallowed")
+                signal.setitimer(signal.ITIMER_REAL, 0)
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, *timer)
+        signal.signal(signal.SIGALRM, before)

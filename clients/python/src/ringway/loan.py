@@ -137,8 +137,10 @@ class Loan:
             # Signal handlers run between bytecodes. This checks the loan, makes the call and notes
             # its result within one bytecode, so a handler finds all of that done or none.
             journal.extend(chain((_BEGUN,), map(call, self._sockets, (argument,)), (_ENDED,)))
-        except OSError:  # the engine finds the socket full or closed, too
-            journal.append(_ENDED)
+        except OSError:
+            if not journal or journal[-1] is not _BEGUN:
+                raise  # not of the call, but of a signal handler: TimeoutError is an OSError
+            journal.append(_ENDED)  # the engine finds the socket full or closed, too
         return None if journal[-2] is _BEGUN else journal[-2]
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import socket
 import threading
 import time
 import weakref
@@ -96,10 +97,7 @@ class Carrier:
         """Calls a function of the engine without waiting for its result."""
         running = self._run()
         running.told.append(partial(do, *arguments))
-        try:
-            running.loop.call_soon_threadsafe(running.call_told)
-        except RuntimeError as error:  # the loop was closed meanwhile
-            raise ClientClosed("the client was closed") from error
+        running.wake()
 
     tell_soon = tell
 
@@ -136,7 +134,10 @@ class _Running:
         self.process = os.getpid()
         self.told: deque[Callable[[], object]] = deque()
         """Calls from other threads. Each stays here until it has returned."""
-        self.loop = asyncio.new_event_loop()
+        self.loop = asyncio.SelectorEventLoop()
+        self._bell, self._heard = socket.socketpair()
+        self._bell.setblocking(False)
+        self.loop.add_reader(self._heard, self._hear)
         self._thread = threading.Thread(target=self._run, name="ringway", daemon=True)
         self._thread.start()
         self.engine = asyncio.run_coroutine_threadsafe(self._begin(settings), self.loop).result()
@@ -144,16 +145,41 @@ class _Running:
     def _run(self) -> None:
         self.loop.run_forever()
         # Requests that other threads made at the last moment fail with ClientClosed.
+        self.loop.remove_reader(self._heard)
+        self._bell.close()
+        self._heard.close()
+        self.loop.call_soon(self._call_told)
         self.loop.run_until_complete(asyncio.sleep(0))
 
     async def _begin(self, settings: Settings) -> Engine:
         return Engine(settings)
 
-    def call_told(self) -> None:
+    def wake(self) -> None:
+        """Lets the thread make the calls in ``told``.
+
+        ``call_soon_threadsafe`` would swallow every OSError, also a signal handler's TimeoutError.
+        """
+        try:
+            self._bell.send(b"\0")
+        except BlockingIOError:  # the thread has yet to hear earlier calls
+            pass
+        except OSError as error:
+            if error.errno is None:
+                raise
+            raise ClientClosed("the client was closed") from error
+
+    def _hear(self) -> None:
+        self._heard.recv(4096)
+        self._call_told()
+
+    def _call_told(self) -> None:
         """Makes the calls that other threads have asked for, in their order."""
         for _ in range(len(self.told)):
             try:
                 self.told[0]()
+            except BaseException:
+                self.loop.call_soon(self._call_told)
+                raise
             finally:
                 self.told.popleft()
 
@@ -161,6 +187,7 @@ class _Running:
         """Closes the engine and ends the thread. Further calls do nothing."""
         if self.loop.is_closed() or self.process != os.getpid():
             return
+        self.loop.call_soon_threadsafe(self._call_told)
         if threading.current_thread() is self._thread:
             # The last reference to the client was dropped in this thread, which must not block.
             closing = self.loop.create_task(self.engine.close(timeout))
