@@ -16,14 +16,14 @@ use serde_json::{Value, json};
 
 use crate::failure::{Failure, Outcome};
 use crate::serve::{choose_cpus, count_shards};
-use crate::units::{CpuList, count};
+use crate::units::{CpuList, ShardCount, count};
 use placement::Placement;
 
 #[derive(Args)]
 pub struct DoctorArguments {
     /// Look at what so many shards need [default: as many as `ringway serve` starts]
-    #[arg(long, value_name = "N", value_parser = count::<u16>)]
-    shards: Option<u16>,
+    #[arg(long, value_name = "N|auto", env = "RINGWAY_SHARDS")]
+    shards: Option<ShardCount>,
 
     /// Look at shards on these CPUs, like 0-3,8 [default: those that `ringway serve` chooses]
     #[arg(long, value_name = "LIST", env = "RINGWAY_CPUS")]
@@ -51,7 +51,11 @@ const PIPE_COLUMNS: u16 = 120;
 pub fn run(arguments: &DoctorArguments) -> Outcome {
     let CpuList(asked) = arguments.cpus.clone().unwrap_or_default();
     let (allowed, cpus) = (&choose_cpus(&[])?, choose_cpus(&asked)?);
-    let shards = arguments.shards.map_or_else(|| count_shards(&asked, &cpus), usize::from);
+    let shards = match arguments.shards.unwrap_or(ShardCount::Auto) {
+        ShardCount::Auto => count_shards(&asked, &cpus),
+        // Released versions accept numbers here that the server refuses.
+        ShardCount::Exactly(count) => count.min(u16::MAX.into()) as usize,
+    };
     let pinned: Vec<_> = cpus.into_iter().cycle().take(shards).collect();
     let connections = usize::try_from(arguments.connections).unwrap_or(usize::MAX);
     let mut findings = Probe::run(&ProbeOptions::new(shards, connections)).findings;

@@ -83,8 +83,9 @@ fn few_descriptors_are_raised_to_what_is_allowed() {
 #[test]
 fn the_doctor_looks_at_the_cpus_of_the_shards() {
     let cpu = ringway_shards::machine::affinity::allowed_cpus().expect("Linux says")[0].to_string();
-    for (shards, is_shared) in [("1", false), ("2", true)] {
+    for (shards, is_shared) in [("1", false), ("auto", false), ("2", true)] {
         let printed = run(&["doctor", "--json", "--cpus", &cpu, "--shards", shards]).stdout;
+        assert!(printed.contains("verdict"), "--shards {shards} was refused");
         assert_eq!(printed.contains("shards on one core"), is_shared, "{printed}");
     }
     assert!(run(&["doctor", "--cpus", "8191"]).stderr.contains("CPU 8191 is not allowed"));
