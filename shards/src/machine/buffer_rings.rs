@@ -167,7 +167,7 @@ impl BufferGroup {
     pub fn received_mut(&mut self, index: u16, length: usize) -> &mut [u8] {
         let length = self.received(index, length).len();
         let at = usize::from(index) * self.buffer_bytes;
-        // SAFETY: `received` has checked that these bytes are lent, so the kernel does not use them.
+        // SAFETY: `received` has checked that the buffer is lent, so the kernel does not use it.
         unsafe { std::slice::from_raw_parts_mut(self.memory.start.as_ptr().add(at), length) }
     }
 

@@ -269,7 +269,7 @@ pub trait World: Disk {
     /// Returns the memory that the whole process uses, in bytes. A shard reads it now and then.
     fn memory_bytes(&mut self) -> u64;
 
-    /// Returns true if the queues keep growing, and have needed another segment since the last call.
+    /// Returns true if the queues keep growing, and needed another segment since the last call.
     fn take_growth(&mut self) -> bool {
         false
     }

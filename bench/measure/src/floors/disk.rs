@@ -51,7 +51,7 @@ pub fn synced_echo(
 }
 
 /// Like [`synced_echo`] with three hosts of one thread each, which sleep while they wait. The first
-/// one passes each message on, syncs it itself, and answers when either of the others has synced it.
+/// one passes each message on, syncs it itself, and answers when a second host has synced it.
 pub fn replicated_echo(
     path: &Path,
     cpus: CpuPair,

@@ -1,5 +1,5 @@
-//! A series of single takes or acknowledgements is logged like its requests one by one, and restored
-//! with all of its leases.
+//! A series of single takes or acknowledgements is logged like its requests one by one, and
+//! restored with all of its leases.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
