@@ -338,3 +338,21 @@ def test_the_timeout_of_a_signal_handler_reaches_the_program(
     finally:
         signal.setitimer(signal.ITIMER_REAL, *timer)
         signal.signal(signal.SIGALRM, before)
+
+
+def test_an_interrupted_take_returns_its_message(
+    address: str, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    result = carrier._Waiter.result
+
+    def interrupted(waiter: carrier._Waiter) -> None:
+        result(waiter)
+        raise TimeoutError("mine")
+
+    with ringway.connect(address) as client:
+        queue = client.declare(name, lease=600)
+        queue.put(b"x")
+        with monkeypatch.context() as patch, pytest.raises(TimeoutError, match="mine"):
+            patch.setattr(carrier._Waiter, "result", interrupted)
+            queue.take()
+        assert [one.payload for one in queue.take(wait=20)] == [b"x"]

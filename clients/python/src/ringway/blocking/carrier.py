@@ -87,10 +87,10 @@ class Carrier:
         self.tell(_begin, begin, waiter)
         try:
             return waiter.result()
-        except Exception:
-            raise
-        except BaseException:  # Ctrl-C during the request
-            self.tell(waiter.abandon, undo)
+        except BaseException:
+            if not waiter.has_failed():  # Ctrl-C, or any exception of a signal handler
+                with suppress(ClientClosed):  # closing has ended the request
+                    self.tell(waiter.abandon, undo)
             raise
 
     def tell(self, do: Callable[..., object], *arguments: Any) -> None:
@@ -212,6 +212,9 @@ class _Waiter:
 
     def done(self) -> bool:
         return self.is_abandoned or self._outcome is not None
+
+    def has_failed(self) -> bool:
+        return self._outcome is not None and self._outcome[1] is not None
 
     def set_result(self, result: Any, /) -> None:
         self._set(result, None)
