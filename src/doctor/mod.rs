@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use comfy_table::ContentArrangement;
 use ringway_command::table::{columns, plain};
+use ringway_command::terminal::line;
+use ringway_protocol::limits::SHARDS_MAX;
 use ringway_shards::limits::CONNECTIONS_MAX;
 use ringway_shards::machine::probe::{Finding, Probe, ProbeOptions, Severity};
 use serde_json::{Value, json};
@@ -59,10 +61,12 @@ pub fn run(arguments: &DoctorArguments) -> Outcome {
     let pinned: Vec<_> = cpus.into_iter().cycle().take(shards).collect();
     let connections = usize::try_from(arguments.connections).unwrap_or(usize::MAX);
     let mut findings = Probe::run(&ProbeOptions::new(shards, connections)).findings;
+    findings.extend(impossible_count(shards));
     findings.extend(host::findings(&host::read));
     findings.extend(Placement { root: Path::new("/"), allowed, shards: &pinned }.findings());
-    findings
-        .extend(arguments.data.iter().map(|path| partitions::check(path, shards.clamp(1, 256))));
+    findings.extend(
+        arguments.data.iter().map(|path| partitions::check(path, shards.clamp(1, SHARDS_MAX))),
+    );
     let text = if arguments.json {
         format!("{:#}", Value::from(findings.iter().map(document).collect::<Vec<_>>()))
     } else {
@@ -73,13 +77,24 @@ pub fn run(arguments: &DoctorArguments) -> Outcome {
     verdict(&findings)
 }
 
+/// Returns a finding if the server refuses this number of shards.
+fn impossible_count(shards: usize) -> Option<Finding> {
+    (!(1..=SHARDS_MAX).contains(&shards)).then(|| Finding {
+        check: "shards",
+        found: shards.to_string(),
+        wanted: format!("1 to {SHARDS_MAX}"),
+        remedy: "use --shards auto".to_owned(),
+        severity: Severity::Fatal,
+    })
+}
+
 fn verdict(findings: &[Finding]) -> Outcome {
     let bad = findings.iter().filter(|finding| finding.severity != Severity::Good).count();
     match findings.iter().map(|finding| finding.severity).max() {
         None | Some(Severity::Good) => Ok(()),
         Some(Severity::Advice) => Err(Failure::failed(
             format!("{bad} of {} checks found something", findings.len()),
-            "the plane runs; the table says what would make it better",
+            "the plane runs; the lines below the table say what would make it better",
         )),
         Some(Severity::Fatal) => {
             Err(Failure::unable("the plane cannot run on this host", "the table says why"))
@@ -108,14 +123,17 @@ fn table(findings: &[Finding]) -> String {
             Severity::Advice => "!",
             Severity::Fatal => "NO",
         };
-        let cells = [mark, finding.check, &finding.found, &finding.wanted, &finding.remedy];
+        let cells = [mark, finding.check, &finding.found, &finding.wanted];
         cells.map(str::to_owned).into()
     };
-    let heads = ["", "check", "found", "wanted", "remedy"];
+    let heads = ["", "check", "found", "wanted"];
     let mut table = plain(&heads, heads.len(), findings.iter().map(row));
     table.set_content_arrangement(ContentArrangement::Dynamic);
     table.set_width(columns().unwrap_or(PIPE_COLUMNS));
-    table.trim_fmt()
+    // The table would break commands into lines, and then they could not be copied.
+    let remedies = findings.iter().filter(|it| !it.remedy.is_empty());
+    remedies
+        .fold(table.trim_fmt(), |text, it| format!("{text}\n\n{}: {}", it.check, line(&it.remedy)))
 }
 
 #[cfg(test)]
@@ -128,7 +146,7 @@ mod tests {
             check: "a check",
             found: "this".to_owned(),
             wanted: "that".to_owned(),
-            remedy: "do it".to_owned(),
+            remedy: if severity == Severity::Good { String::new() } else { "do it".repeat(99) },
             severity,
         };
         let (good, advice) = (finding(Severity::Good), finding(Severity::Advice));
@@ -138,6 +156,6 @@ mod tests {
         assert!(failure(&[good.clone(), advice.clone()]).contains("code: 1"));
         assert!(failure(&[fatal, good.clone(), advice.clone()]).contains("code: 78"));
         let table = table(&[good, advice]);
-        assert!(table.lines().count() == 3 && table.contains("do it"), "{table}");
+        assert!(table.lines().count() == 5 && table.contains(&"do it".repeat(99)), "{table}");
     }
 }

@@ -89,13 +89,17 @@ fn the_doctor_looks_at_the_cpus_of_the_shards() {
         assert_eq!(printed.contains("shards on one core"), is_shared, "{printed}");
     }
     assert!(run(&["doctor", "--cpus", "8191"]).stderr.contains("CPU 8191 is not allowed"));
+    for shards in ["0", "300"] {
+        let refused = run(&["doctor", "--shards", shards]);
+        assert!(refused.code == Some(78) && refused.stdout.contains("1 to 256"), "{refused:?}");
+    }
 }
 
 #[test]
 fn the_doctor_prints_a_table_and_a_document() {
     let table = run(&["doctor"]);
     assert!(matches!(table.code, Some(0 | 1)), "{table:?}");
-    for word in ["check", "found", "wanted", "remedy", "kernel", "io_uring", "CPUs allowed"] {
+    for word in ["check", "found", "wanted", "kernel", "io_uring", "CPUs allowed"] {
         assert!(table.stdout.contains(word), "no {word} in {}", table.stdout);
     }
     let document: serde_json::Value =
