@@ -18,7 +18,7 @@ pub use ringway_tls::CertificateError;
 
 /// The protocols between which clients may choose in the handshake. One that names none speaks what
 /// its first bytes show.
-const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
+const PROTOCOLS: [&[u8]; 3] = [b"h2", b"http/1.1", b"http/1.0"];
 
 /// The files with which a plane proves its identity, in PEM form.
 #[derive(Clone, PartialEq, Eq, Debug)]
