@@ -131,6 +131,17 @@ impl<'a> Reader<'a> {
     }
 }
 
+/// Returns the first `N` numbers of `bytes`, which must have them. `array::from_fn` would be a call
+/// for each number in builds with several code generation units.
+#[inline(always)]
+pub(crate) fn words<const N: usize>(bytes: &[u8]) -> [u64; N] {
+    let (mut words, chunks) = ([0; N], bytes.as_chunks().0);
+    for at in 0..N {
+        words[at] = u64::from_le_bytes(chunks[at]);
+    }
+    words
+}
+
 /// Appends fields to a body, as [`Reader`] reads them.
 pub trait Append {
     /// Appends numbers of two bytes.
@@ -154,7 +165,12 @@ impl Append for Vec<u8> {
 
     #[inline]
     fn u64s<const N: usize>(&mut self, numbers: [u64; N]) {
-        self.extend_from_slice(numbers.map(u64::to_le_bytes).as_flattened());
+        // Like `words`, this avoids `map`.
+        let mut bytes = [[0; 8]; N];
+        for at in 0..N {
+            bytes[at] = numbers[at].to_le_bytes();
+        }
+        self.extend_from_slice(bytes.as_flattened());
     }
 }
 

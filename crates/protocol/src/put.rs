@@ -6,7 +6,7 @@
 //!  run      | first_sequence u64 | count u32 | outcome u32 |
 //! ```
 
-use crate::bytes::{Append, Reader};
+use crate::bytes::{Append, Reader, words};
 use crate::code::{Code, Level, Rejection};
 use crate::copy;
 use crate::frame::{self, Frame, HEADER_BYTES, Header, Kind};
@@ -110,9 +110,8 @@ impl<'a> SinglePut<'a> {
     #[inline]
     pub fn split(bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
         const START_BYTES: usize = HEADER_BYTES + PUT_PREFIX_BYTES;
-        let (words, _) = bytes.first_chunk::<{ START_BYTES + RECORD_HEADER_BYTES }>()?.as_chunks();
-        let [start, ids, queue, count, payload_bytes] =
-            std::array::from_fn(|at| u64::from_le_bytes(words[at]));
+        let front = bytes.first_chunk::<{ START_BYTES + RECORD_HEADER_BYTES }>()?;
+        let [start, ids, queue, count, payload_bytes] = words(front);
         // Any other field of these words is 0 in such a put.
         if count != 1 || queue == 0 || payload_bytes > PAYLOAD_BYTES_MAX as u64 {
             return None;

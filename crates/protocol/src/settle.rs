@@ -7,7 +7,7 @@
 //!  verdict     | first u32 | count u32 | verdict u32 |
 //! ```
 
-use crate::bytes::{Append, Reader};
+use crate::bytes::{Append, Reader, words};
 use crate::code::{Code, Rejection};
 use crate::frame::{self, Frame, HEADER_BYTES, Header, Kind};
 use crate::id::{LeaseId, QueueId};
@@ -152,9 +152,8 @@ impl SingleAck {
     #[inline]
     pub fn first(bytes: &[u8]) -> Option<Self> {
         const START: u64 = (Kind::Ack as u64) << 32 | (SETTLE_BYTES + RANGE_BYTES) as u64;
-        let (words, _) = bytes.first_chunk::<{ Self::BYTES }>()?.as_chunks();
-        let [start, ids, queue, lease, ranges, range] =
-            std::array::from_fn(|at| u64::from_le_bytes(words[at]));
+        let front = bytes.first_chunk::<{ Self::BYTES }>()?;
+        let [start, ids, queue, lease, ranges, range] = words(front);
         let ids = (ids as u32, (ids >> 32) as u32);
         ((start, ranges, range) == (START, 1, 1 << 32) && queue != 0).then_some(Self {
             ids,

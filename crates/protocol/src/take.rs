@@ -8,7 +8,7 @@
 //!  run       | first_sequence u64 | count u32 | deliveries u32 |
 //! ```
 
-use crate::bytes::{Append, Reader};
+use crate::bytes::{Append, Reader, words};
 use crate::code::{Code, Rejection};
 use crate::frame::{Frame, HEADER_BYTES, Kind, REPLY};
 use crate::id::{GroupId, LeaseId, QueueId};
@@ -94,8 +94,7 @@ impl<'a> SingleTake<'a> {
     #[inline]
     pub fn first(bytes: &'a [u8]) -> Option<Self> {
         let frame = bytes.first_chunk::<{ SingleTake::BYTES }>()?;
-        let [start, ids, _, limits] =
-            std::array::from_fn(|at| u64::from_le_bytes(frame.as_chunks().0[at]));
+        let [start, ids, _, limits] = words(frame);
         (start == (Kind::Take as u64) << 32 | TAKE_BYTES as u64 && limits as u32 == 1)
             .then_some(Self { ids: (ids as u32, (ids >> 32) as u32), body: frame.last_chunk()? })
     }
@@ -166,8 +165,7 @@ impl<'a> Delivery<'a> {
     pub fn of_single(frame: Frame<'a>) -> Option<Self> {
         let (start, rest) =
             frame.body_of_reply(Kind::Take)?.split_first_chunk::<DELIVERY_BYTES>()?;
-        let [lease, counts, runs] =
-            std::array::from_fn(|at| u64::from_le_bytes(start.as_chunks().0[at]));
+        let [lease, counts, runs] = words(start);
         let (encoded, record) = rest.split_first_chunk()?;
         let run = Run::from_bytes(encoded);
         if (counts >> 32, runs as u32, run.count) != (1, 1, 1) || !run.is_valid() {

@@ -28,6 +28,7 @@ use crate::queue::listing;
 use crate::queue::partitions::Partitions;
 
 pub use self::reception::{NOT_A_GREETING, Proxy, Reception};
+pub(crate) use self::together::Single;
 pub use super::handoff::Promise;
 
 const TOO_FAST: Rejection = Rejection::new(

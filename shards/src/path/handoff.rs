@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::task::Waker;
 
+use ringway_protocol::bytes::Append;
 use ringway_protocol::{
     BlobId, Code, Frame, HEADER_BYTES, Header, Kind, LeaseId, QueueId, Rejection, copy, reply,
 };
@@ -37,6 +38,11 @@ pub const ENTRY_BYTES: usize = 24;
 const RELEASED_AT: usize = 16;
 const WAITS: u8 = 1;
 const PUSHED: u8 = 2;
+
+/// The kind of a frame whose body consists of the frames of a series, or of replies to them. In a
+/// request, [`Entry::released`] applies to each of them. A reply has their number in the place of
+/// the request's number. Only shards of the same host exchange such frames.
+pub const SERIES: u8 = 0x7b;
 
 /// An item that one shard sends to another.
 #[derive(Debug)]
@@ -160,7 +166,7 @@ impl<S> Handoffs<S> {
     }
 
     /// Returns true if another request to that shard can be accepted now.
-    #[inline]
+    #[inline(always)]
     pub fn has_room(&mut self, shard: usize) -> bool {
         let link = self.link(shard);
         link.requests.len() < HANDOFF_BATCH_BYTES || !link.to.is_full()
@@ -193,10 +199,7 @@ impl<S> Handoffs<S> {
         (frame, part): (Frame<'_>, Option<QueueId>),
         stats: &ShardStats,
     ) {
-        if self.link(shard).requests.len() >= HANDOFF_BATCH_BYTES {
-            self.link(shard).push_requests(stats);
-        }
-        let batch = self.requests(shard);
+        let batch = self.requests(shard, stats);
         request_prefix(batch, (peer, identity), promise);
         batch.extend_from_slice(&frame.header.encode());
         let start = batch.len();
@@ -204,6 +207,23 @@ impl<S> Handoffs<S> {
         if let Some(part) = part {
             batch[start..start + 8].copy_from_slice(&part.0.to_le_bytes());
         }
+    }
+
+    /// Like [`Handoffs::ask`] for `count` encoded frames: one, or a [`SERIES`].
+    #[inline(always)]
+    pub(crate) fn ask_encoded(
+        &mut self,
+        shard: usize,
+        (peer, identity, promise): (u64, Identity, Promise),
+        (frames, count): (&[u8], u32),
+        stats: &ShardStats,
+    ) {
+        let batch = self.requests(shard, stats);
+        request_prefix(batch, (peer, identity), promise);
+        if count > 1 {
+            batch.extend_from_slice(&series_header(frames, count));
+        }
+        copy::append(batch, frames);
     }
 
     /// Starts an entry for an operation's request in the next batch for a shard, and returns the
@@ -217,18 +237,18 @@ impl<S> Handoffs<S> {
         asker: (u64, Identity),
         stats: &ShardStats,
     ) -> &mut Vec<u8> {
-        if self.link(shard).requests.len() >= HANDOFF_BATCH_BYTES {
-            self.link(shard).push_requests(stats);
-        }
-        let batch = self.requests(shard);
+        let batch = self.requests(shard, stats);
         request_prefix(batch, asker, Promise::default());
         batch
     }
 
-    #[inline]
-    fn requests(&mut self, shard: usize) -> &mut Vec<u8> {
+    #[inline(always)]
+    fn requests(&mut self, shard: usize, stats: &ShardStats) -> &mut Vec<u8> {
         self.unsent = true;
         let link = self.links[shard].as_mut().expect("a shard has no ring to itself");
+        if link.requests.len() >= HANDOFF_BATCH_BYTES {
+            link.push_requests(stats);
+        }
         if link.requests.capacity() == 0 {
             link.requests = self.spare.pop().unwrap_or_else(new_buffer);
         }
@@ -494,21 +514,38 @@ impl Entry<'_> {
         let lease = self.frame.body.first_chunk().map_or(0, |lease| u64::from_le_bytes(*lease));
         (self.queue != 0).then_some((QueueId(self.queue), LeaseId(lease)))
     }
+
+    /// Returns the number of requests that this reply answers, and the frames for their connection.
+    #[inline(always)]
+    pub(crate) fn replies(&self) -> (u32, &[u8]) {
+        match self.frame.header.kind {
+            SERIES => (self.frame.header.request, self.frame.body),
+            _ => (u32::from(!self.pushed), self.frame_bytes),
+        }
+    }
+
+    /// Like [`Entry::delivered`], also for the replies to a series.
+    pub(crate) fn all_delivered(&self) -> impl Iterator<Item = (QueueId, LeaseId)> {
+        let mut rest = self.replies().1;
+        let leases = std::iter::from_fn(move || {
+            let frame = next_frame(&mut rest)?;
+            Entry { frame, ..*self }.delivered()
+        });
+        leases.filter(|(_, lease)| *lease != LeaseId::NONE)
+    }
 }
 
 /// Appends the first 24 bytes of an entry. The caller must append the frame.
-#[inline]
+#[inline(always)]
 pub fn entry_prefix(out: &mut Vec<u8>, peer: u64, queue: u64, released: u32, waits: bool) {
-    let words = [peer, queue, u64::from(released) | u64::from(u8::from(waits) * WAITS) << 32];
-    out.extend_from_slice(words.map(u64::to_le_bytes).as_flattened());
+    out.u64s([peer, queue, u64::from(released) | u64::from(u8::from(waits) * WAITS) << 32]);
 }
 
 /// Appends the first 24 bytes of a request's entry. The caller must append the frame.
-#[inline]
+#[inline(always)]
 fn request_prefix(out: &mut Vec<u8>, (peer, identity): (u64, Identity), promise: Promise) {
-    let start = out.len();
-    entry_prefix(out, peer, 0, promise.bytes as u32, promise.waits);
-    set_identity(&mut out[start..], identity);
+    let flags = identity.to_bits() << 8 | u32::from(u8::from(promise.waits) * WAITS);
+    out.u64s([peer, 0, promise.bytes as u64 | u64::from(flags) << 32]);
 }
 
 /// Sets the identity of the entry with which `entry` begins.
@@ -548,6 +585,27 @@ pub fn complete_entry(batch: &mut Vec<u8>, start: usize, performed: Performed) {
         Performed::Waiting(_) | Performed::Parked(_) => batch.truncate(start),
         Performed::Broken(why) => reply::refused(batch, Kind::Goodbye, (0, 0), why),
     }
+}
+
+/// Completes the entry that begins at `start`, and has room for a header and then the replies to
+/// `count` requests of a series. The promise for each of them is released.
+pub(crate) fn complete_series(batch: &mut [u8], start: usize, count: u32, promised: u32) {
+    let (head, replies) = batch[start..].split_at_mut(ENTRY_BYTES + HEADER_BYTES);
+    head[RELEASED_AT..][..4].copy_from_slice(&(count * promised).to_le_bytes());
+    head[ENTRY_BYTES..].copy_from_slice(&series_header(replies, count));
+}
+
+/// Returns the header for a [`SERIES`] of `count` frames.
+fn series_header(frames: &[u8], count: u32) -> [u8; HEADER_BYTES] {
+    let length = frames.len() as u32;
+    Header { length, kind: SERIES, flags: 0, code: 0, stream: 0, request: count }.encode()
+}
+
+/// Removes the first of some complete frames.
+#[inline(always)]
+pub(crate) fn next_frame<'a>(frames: &mut &'a [u8]) -> Option<Frame<'a>> {
+    let header = Header::decode(frames.split_off(..HEADER_BYTES)?.first_chunk()?);
+    Some(Frame { header, body: frames.split_off(..header.length as usize)? })
 }
 
 /// Returns the first entry of a batch, and the remaining bytes.

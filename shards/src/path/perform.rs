@@ -12,7 +12,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use ringway_protocol::limits::{CREDIT_BYTES_MAX, FRAME_BYTES_MAX};
+use ringway_protocol::limits::{
+    ATTRIBUTES_BYTES_MAX, CREDIT_BYTES_MAX, FRAME_BYTES_MAX, PAYLOAD_BYTES_MAX,
+};
 use ringway_protocol::options::LEASE_MS_MAX;
 use ringway_protocol::reply::{self, RangeVerdict};
 use ringway_protocol::request::{Credit, Put, Range, Ranges, Settle, Subscribe, Take, Transfer};
@@ -153,13 +155,19 @@ impl Asker {
     }
 }
 
+/// More than the longest delivery of one message, with its attributes and those of a dead letter.
+const SINGLE_DELIVERY_BYTES: usize = PAYLOAD_BYTES_MAX + 2 * ATTRIBUTES_BYTES_MAX;
+
 /// Returns how many bytes of replies a take needs at most: its own limit, or the default.
 #[inline]
 pub fn promised_bytes(take: &Take) -> usize {
-    match take.bytes_max as usize {
+    let bytes = match take.bytes_max as usize {
         0 => TAKE_BYTES_DEFAULT,
         bytes => bytes.min(FRAME_BYTES_MAX),
-    }
+    };
+    // Otherwise only 32 takes of one message could be on their way to other shards.
+    let is_single = take.messages_max == 1 && take.wait_ms == 0;
+    if is_single { bytes.min(SINGLE_DELIVERY_BYTES) } else { bytes }
 }
 
 impl Performer {

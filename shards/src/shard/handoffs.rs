@@ -2,14 +2,16 @@
 //! cross-shard operations.
 
 use ringway_protocol::frame::REPLY;
-use ringway_protocol::{Frame, Header, Kind, QueueId};
+use ringway_protocol::{Frame, HEADER_BYTES, Header, Kind, QueueId};
 
 use super::Shard;
 use crate::limits::HANDOFFS_PER_TURN_MAX;
 use crate::origin::{Interface, Origin};
 use crate::path::connection::{Connection, Phase, Stall};
+use crate::path::dispatch::Single;
 use crate::path::handoff::{
-    Entry, Handoff, Promise, complete_entry, entry_prefix, first_entry, mark_pushed,
+    Entry, Handoff, Promise, SERIES, complete_entry, complete_series, entry_prefix, first_entry,
+    mark_pushed, next_frame,
 };
 use crate::path::operations::{Runner, among, begins_here, is_operation, is_question};
 use crate::path::perform::{
@@ -96,6 +98,7 @@ impl<W: World> Shard<W> {
 
     /// Carries out the [usual](is_usual) requests at the front of a batch like
     /// [`Shard::serve_other_shard`], but opens the batch of replies only once. Returns the rest.
+    #[inline(never)]
     fn serve_usual<'a>(&mut self, shard: usize, mut rest: &'a [u8]) -> &'a [u8] {
         let Self { performer, handoffs, .. } = self;
         if first_entry(rest).is_none_or(|(entry, _)| !is_usual(&entry)) {
@@ -106,13 +109,10 @@ impl<W: World> Shard<W> {
         while let Some((entry, after)) = first_entry(rest)
             && is_usual(&entry)
         {
-            let Entry { peer, identity, released, waits, frame, .. } = entry;
-            let (Header { stream, request, .. }, start) = (frame.header, out.bytes.len());
-            let origin = Origin { identity, shard: shard as u8, peer, stream, request };
-            let asker = Asker { origin, wait_bytes: released as usize, may_pin: false };
-            entry_prefix(&mut out.bytes, peer, 0, released, waits);
-            let performed = performer.perform(asker, frame, &mut out);
-            complete_entry(&mut out.bytes, start, performed);
+            match entry.frame.header.kind {
+                SERIES => serve_series(performer, shard, &entry, &mut out),
+                _ => serve_one(performer, shard, &entry, &mut out),
+            }
             rest = after;
         }
         handoffs.end_replies(shard, out.bytes, performer.take_position().unwrap_or(0));
@@ -121,6 +121,7 @@ impl<W: World> Shard<W> {
 
     /// Passes the [usual](is_usual) replies at the front of another shard's batch on like
     /// [`Shard::bring_home`], but finds and lists each connection only once. Returns the rest.
+    #[inline(never)]
     fn bring_usual_home<'a>(&mut self, mut rest: &'a [u8]) -> &'a [u8] {
         while let Some((Entry { peer, .. }, _)) = first_entry(rest).filter(|it| is_usual(&it.0))
             && let Some((slot, connection)) = self.connections.of_peer(peer)
@@ -132,7 +133,7 @@ impl<W: World> Shard<W> {
                 && is_usual(&entry)
             {
                 count_reply(connection, &entry);
-                connection.outbox.bytes.extend_from_slice(entry.frame_bytes);
+                connection.outbox.bytes.extend_from_slice(entry.replies().1);
                 rest = after;
             }
             let waits = connection.is_behind();
@@ -147,14 +148,11 @@ impl<W: World> Shard<W> {
 
     /// Carries out a request of a connection or an operation on another shard.
     fn serve_other_shard(&mut self, shard: usize, entry: Entry<'_>) {
-        let header = entry.frame.header;
-        let (stream, request) = (header.stream, header.request);
-        let (identity, peer) = (entry.identity, entry.peer);
-        let origin = Origin { identity, shard: shard as u8, peer, stream, request };
+        let (header, origin) = (entry.frame.header, origin_of(shard, &entry));
         if header.kind == among::DEAD_LETTERS {
             return self.make_dead_letters(origin, entry.frame);
         }
-        if !is_question(entry.peer, stream) && begins_here(&self.performer, entry.frame) {
+        if !is_question(entry.peer, header.stream) && begins_here(&self.performer, entry.frame) {
             return self.begin_for_another(origin, entry.frame);
         }
         let promise = Promise { bytes: entry.released as usize, waits: entry.waits };
@@ -238,7 +236,7 @@ impl<W: World> Shard<W> {
         // Another shard has committed its changes before it sent the reply.
         self.performer.needs_no_commit = shard != self.config.shard;
         connection.open_outbox(spare_outboxes);
-        connection.outbox.bytes.extend_from_slice(entry.frame_bytes);
+        connection.outbox.bytes.extend_from_slice(entry.replies().1);
         if entry.frame.header.kind == Kind::Goodbye as u8 | REPLY {
             connection.phase = Phase::Flushing;
             return self.after_service(slot);
@@ -256,7 +254,7 @@ impl<W: World> Shard<W> {
 
     /// Returns the messages of a delivery to their queue, because their consumer is gone.
     fn return_undelivered(&mut self, entry: &Entry<'_>) {
-        if let Some((queue, lease)) = entry.delivered() {
+        for (queue, lease) in entry.all_delivered() {
             self.operation_runner().give_back(queue, lease);
         }
     }
@@ -325,19 +323,59 @@ impl<W: World> Shard<W> {
     }
 }
 
-/// Returns true for a put, take or settlement of a connection, and for its reply.
+/// Returns true for a put, take, settlement or series of a connection, and for its reply.
 #[inline(always)]
 fn is_usual(entry: &Entry<'_>) -> bool {
     let kinds = Kind::Put as u8..=Kind::Nack as u8;
-    kinds.contains(&(entry.frame.header.kind & !REPLY))
+    let kind = entry.frame.header.kind;
+    (kinds.contains(&(kind & !REPLY)) || kind == SERIES)
         && !entry.pushed
         && !is_operation(entry.peer)
+}
+
+/// Returns the sender of a request of another shard.
+#[inline(always)]
+fn origin_of(shard: usize, entry: &Entry<'_>) -> Origin {
+    let Header { stream, request, .. } = entry.frame.header;
+    Origin { identity: entry.identity, shard: shard as u8, peer: entry.peer, stream, request }
+}
+
+/// Carries out a [usual](is_usual) request, and appends the entry of its reply unless it waits.
+#[inline(always)]
+fn serve_one(performer: &mut Performer, shard: usize, entry: &Entry<'_>, out: &mut Outgoing) {
+    let (origin, start) = (origin_of(shard, entry), out.bytes.len());
+    let asker = Asker { origin, wait_bytes: entry.released as usize, may_pin: false };
+    entry_prefix(&mut out.bytes, entry.peer, 0, entry.released, entry.waits);
+    let performed = performer.perform(asker, entry.frame, out);
+    complete_entry(&mut out.bytes, start, performed);
+}
+
+/// Carries out the requests of a series: together as far as possible, and otherwise one by one.
+#[inline(never)]
+fn serve_series(performer: &mut Performer, shard: usize, series: &Entry<'_>, out: &mut Outgoing) {
+    let mut rest = series.frame.body;
+    while let Some(Single { kind, queue, .. }) = Single::first(rest) {
+        let (frames, start) = (rest, out.bytes.len());
+        let entry = Entry { frame: next_frame(&mut rest).expect("it was found"), ..*series };
+        let leased_from = if kind == Kind::Take { queue.0 } else { 0 };
+        entry_prefix(&mut out.bytes, entry.peer, leased_from, 0, entry.waits);
+        out.bytes.extend_from_slice(&[0; HEADER_BYTES]);
+        let origin = origin_of(shard, &entry);
+        let (count, consumed) = performer.perform_series(origin, (kind, queue), frames, out);
+        if count == 0 {
+            out.bytes.truncate(start);
+            serve_one(performer, shard, &entry, out);
+        } else {
+            complete_series(&mut out.bytes, start, count as u32, entry.released);
+            rest = &frames[consumed..];
+        }
+    }
 }
 
 /// Releases what a connection has reserved for a reply of another shard.
 #[inline(always)]
 fn count_reply<S>(connection: &mut Connection<S>, entry: &Entry<'_>) {
-    connection.elsewhere -= u32::from(!entry.pushed);
+    connection.elsewhere -= entry.replies().0;
     if entry.waits {
         connection.promised -= entry.released as usize;
     } else {

@@ -1,21 +1,41 @@
 //! Requests about single messages that arrive together are served as one batch, which clients must
 //! not notice.
 
-use crate::peer::{Peer, Received, batch, plane, take};
+use crate::peer::{Peer, Received, batch, name_on, plane, take};
 use ringway_protocol::request::{Put, Range, Take, encode_settle};
-use ringway_protocol::{Code, FullPolicy, Kind, LeaseId, QueueOptions, Records, Reply, Request};
+use ringway_protocol::{
+    Code, FullPolicy, Kind, LeaseId, QueueId, QueueOptions, Records, Reply, Request,
+};
+use ringway_shards::plane::Plane;
 
 /// The sequence of a put after that of the first one, or the code of its refusal.
 type Outcome = Result<u64, Code>;
 
+/// How requests reach their queue.
+#[derive(Clone, Copy, PartialEq, Debug)]
+enum Way {
+    /// Each after the reply to the one before.
+    Alone,
+    /// In one write to the queue's shard.
+    Together,
+    /// In one write to another shard.
+    Forwarded,
+}
+
+/// Starts a plane with a queue on its first shard.
+fn start(options: QueueOptions, way: Way) -> (Plane, Peer, QueueId) {
+    let (plane, name) = (plane(2), &name_on((0, 2), "jobs"));
+    let mut peer = Peer::connect(plane.shard_addresses()[usize::from(way == Way::Forwarded)]);
+    let declared = peer.ask(Request::Declare { name, options: Some(options) });
+    let Reply::Declared { queue, .. } = declared.reply() else { panic!("{declared:?}") };
+    (plane, peer, queue)
+}
+
 /// Puts messages of many lengths to a new queue, and now and then one to another queue. Returns the
 /// outcomes, and what the queue holds afterwards.
-fn outcomes(options: QueueOptions, together: bool) -> (Vec<Outcome>, Vec<Vec<u8>>) {
-    let plane = plane(1);
-    let mut peer = Peer::connect(plane.address());
-    let declared = peer.ask(Request::Declare { name: "jobs", options: Some(options) });
-    let Reply::Declared { queue, .. } = declared.reply() else { panic!("{declared:?}") };
-    let (other, first) = (peer.declare("other"), peer.put(queue, &[b"first"]));
+fn outcomes(options: QueueOptions, way: Way) -> (Vec<Outcome>, Vec<Vec<u8>>) {
+    let (_plane, mut peer, queue) = start(options, way);
+    let (other, first) = (peer.declare(&name_on((0, 2), "other")), peer.put(queue, &[b"first"]));
     let (mut bytes, mut replies) = (Vec::new(), Vec::new());
     for number in 0..600_u32 {
         let length = if number % 97 == 96 { 2_000 } else { number as usize % 50 };
@@ -23,7 +43,7 @@ fn outcomes(options: QueueOptions, together: bool) -> (Vec<Outcome>, Vec<Vec<u8>
         let records = Records::parse(&record, 1).expect("a record");
         let to = if number % 211 == 210 { other } else { queue };
         Request::Put(Put::new(to, records)).encode(number % 3, number, &mut bytes);
-        if !together {
+        if way == Way::Alone {
             peer.say(&std::mem::take(&mut bytes));
             replies.push(peer.next());
         }
@@ -53,16 +73,18 @@ fn puts_have_the_same_results_together_as_one_after_the_other() {
         (QueueOptions { messages_max: 150, ..drops }, false),
         (QueueOptions { ttl_ms: 600_000, dedup_ms: 600_000, ..usual }, false),
     ] {
-        let alone = outcomes(options, false);
+        let alone = outcomes(options, Way::Alone);
         assert_eq!(alone.0.contains(&Err(Code::QueueFull)), is_refused, "{options:?}");
-        assert!(outcomes(options, true) == alone, "{options:?}");
+        for way in [Way::Together, Way::Forwarded] {
+            assert!(outcomes(options, way) == alone, "{way:?} {options:?}");
+        }
     }
 }
 
 /// Sends frames in one write, or each after the reply to the one before. Returns the replies.
-fn exchange(peer: &mut Peer, frames: &[Vec<u8>], together: bool) -> Vec<Received> {
+fn exchange(peer: &mut Peer, frames: &[Vec<u8>], way: Way) -> Vec<Received> {
     let mut replies = Vec::new();
-    for frames in frames.chunks(if together { frames.len() } else { 1 }) {
+    for frames in frames.chunks(if way == Way::Alone { 1 } else { frames.len() }) {
         peer.say(&frames.concat());
         replies.extend(frames.iter().map(|_| peer.next()));
     }
@@ -71,11 +93,8 @@ fn exchange(peer: &mut Peer, frames: &[Vec<u8>], together: bool) -> Vec<Received
 
 /// Takes more messages than a queue has, and acknowledges them. Returns all that the client learns,
 /// except for ids.
-fn consumed(options: QueueOptions, acknowledged: bool, together: bool) -> Vec<String> {
-    let plane = plane(1);
-    let mut peer = Peer::connect(plane.address());
-    let declared = peer.ask(Request::Declare { name: "jobs", options: Some(options) });
-    let Reply::Declared { queue, .. } = declared.reply() else { panic!("{declared:?}") };
+fn consumed(options: QueueOptions, acknowledged: bool, way: Way) -> Vec<String> {
+    let (_plane, mut peer, queue) = start(options, way);
     let first = peer.put(queue, &[b"returned"]);
     let returned = peer.take(queue, 1).lease;
     peer.nack(queue, returned, 1, 0);
@@ -90,7 +109,7 @@ fn consumed(options: QueueOptions, acknowledged: bool, together: bool) -> Vec<St
         Request::Take(take).encode(number % 3, number, frame);
     }
     let (mut seen, mut leases) = (Vec::new(), Vec::new());
-    for received in exchange(&mut peer, &frames, together) {
+    for received in exchange(&mut peer, &frames, way) {
         let Reply::Delivery(it) = received.reply() else { panic!("{received:?}") };
         let runs =
             Vec::from_iter(it.runs().map(|run| (run.first_sequence - first, run.deliveries)));
@@ -104,7 +123,7 @@ fn consumed(options: QueueOptions, acknowledged: bool, together: bool) -> Vec<St
         let ranges = [Range { first: 0, count: 1 }];
         encode_settle(Kind::Ack, (queue, lease), &ranges, (number % 3, number), frame);
     }
-    seen.extend(exchange(&mut peer, &frames, together).iter().map(|it| format!("{it:?}")));
+    seen.extend(exchange(&mut peer, &frames, way).iter().map(|it| format!("{it:?}")));
     let stat = peer.ask(Request::Stat { queue: Some(queue) });
     seen.push(format!("{:?}", ["ready", "leased", "takes", "acks"].map(|it| stat.figure(it))));
     seen
@@ -116,10 +135,44 @@ fn takes_and_acknowledgements_have_the_same_results_together_as_one_after_the_ot
     let drops = QueueOptions { messages_max: 300, full_policy: FullPolicy::DropOldest, ..usual };
     for options in [usual, drops, QueueOptions { ttl_ms: 600_000, ..usual }] {
         for acknowledged in [false, true] {
-            let [alone, together] = [false, true].map(|it| consumed(options, acknowledged, it));
-            alone.iter().zip(together).for_each(|(alone, together)| assert_eq!(*alone, together));
+            let alone = consumed(options, acknowledged, Way::Alone);
+            for way in [Way::Together, Way::Forwarded] {
+                let both = alone.iter().zip(consumed(options, acknowledged, way));
+                both.for_each(|(alone, together)| assert_eq!(*alone, together, "{way:?}"));
+            }
         }
     }
+}
+
+/// The rounds together exceed the limits of a connection, so each has to release its promises.
+#[test]
+fn the_takes_of_a_forwarded_series_wait_if_messages_are_missing() {
+    let (_plane, mut peer, queue) = start(QueueOptions::default(), Way::Forwarded);
+    let (mut bytes, record) = (Vec::new(), batch(&[b"late"]));
+    let put = Put::new(queue, Records::parse(&record, 1).expect("a record"));
+    let waiting = Take { wait_ms: 60_000, ..take(queue, 1) };
+    (0..30).for_each(|number| Request::Take(waiting).encode(1, number, &mut bytes));
+    (0..10).for_each(|number| Request::Put(put).encode(2, number, &mut bytes));
+    for _ in 0..50 {
+        peer.put(queue, &[&b"early"[..]; 20]);
+        peer.say(&bytes);
+        let mut replies = Vec::from_iter((0..40).map(|_| peer.next()));
+        replies.retain(|reply| reply.header.stream == 1);
+        let payloads = Vec::from_iter(replies.iter().flat_map(|it| it.delivered().payloads));
+        assert_eq!(payloads, [vec![&b"early"[..]; 20], vec![b"late"; 10]].concat());
+    }
+}
+
+#[test]
+fn a_forwarded_series_may_exceed_the_requests_in_flight() {
+    let (_plane, mut peer, queue) = start(QueueOptions::default(), Way::Forwarded);
+    let (mut frames, record) = (vec![Vec::new(); 5_000], batch(&[b""]));
+    let put = Put::new(queue, Records::parse(&record, 1).expect("a record"));
+    (0..).zip(&mut frames).for_each(|(number, frame)| Request::Put(put).encode(0, number, frame));
+    for (number, reply) in (0..).zip(exchange(&mut peer, &frames, Way::Forwarded)) {
+        assert_eq!((reply.header.request, reply.code()), (number, Code::Ok));
+    }
+    assert_eq!(peer.ask(Request::Stat { queue: Some(queue) }).figure("ready"), 5_000);
 }
 
 #[test]

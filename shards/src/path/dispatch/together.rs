@@ -1,18 +1,65 @@
-//! Finds series of requests about one message each that have arrived together: puts, equal takes,
-//! or acknowledgements, all for one queue.
+//! Dispatches requests about one message each that have arrived together. Puts, equal takes or
+//! acknowledgements for one queue form a series, also on their way to another shard.
 //!
 //! Most of the time of such a request is spent on checks and counters that the next one would
 //! repeat. Requests are combined only if each of them would succeed at once, so clients see no
 //! difference. All other requests are dispatched one by one.
 
 use ringway_protocol::request::{SingleAck, SinglePut, SingleTake};
-use ringway_protocol::{Header, Kind, QueueId};
+use ringway_protocol::{HEADER_BYTES, Header, Kind, QueueId};
 
-use super::Dispatcher;
+use super::{Dispatcher, Promise};
+use crate::limits::{REQUESTS_IN_FLIGHT_MAX, SERIES_BYTES_MAX};
 use crate::path::connection::{Connection, Phase};
 
+/// A put, take or acknowledgement of one message.
+#[derive(Clone, Copy)]
+pub(crate) struct Single<'a> {
+    pub kind: Kind,
+    pub queue: QueueId,
+    frame: &'a [u8],
+}
+
+impl<'a> Single<'a> {
+    /// Returns the request at the front of `bytes`, if it is complete and of this sort.
+    #[inline(always)]
+    pub fn first(bytes: &'a [u8]) -> Option<Self> {
+        let (kind, queue, length) = if let Some((put, rest)) = SinglePut::split(bytes) {
+            (Kind::Put, put.queue, bytes.len() - rest.len())
+        } else if let Some(take) = SingleTake::first(bytes) {
+            (Kind::Take, QueueId(u64::from_le_bytes(*take.body.first_chunk()?)), SingleTake::BYTES)
+        } else {
+            (Kind::Ack, SingleAck::first(bytes)?.queue, SingleAck::BYTES)
+        };
+        Some(Self { kind, queue, frame: &bytes[..length] })
+    }
+
+    /// Returns the length of the frame at the front of `bytes`, if it continues this one's series.
+    #[inline(always)]
+    fn continued_by(&self, bytes: &[u8]) -> Option<usize> {
+        if u64::from_le_bytes(*bytes.get(HEADER_BYTES..)?.first_chunk()?) != self.queue.0 {
+            return None;
+        }
+        match self.kind {
+            Kind::Put => SinglePut::split(bytes).map(|(_, rest)| bytes.len() - rest.len()),
+            Kind::Take => (SingleTake::first(bytes)?.body == self.frame.last_chunk()?)
+                .then_some(SingleTake::BYTES),
+            _ => SingleAck::first(bytes).map(|_| SingleAck::BYTES),
+        }
+    }
+
+    /// Returns the promise that another shard needs for the reply, unless the request is invalid.
+    #[inline(always)]
+    fn promise(&self) -> Option<Promise> {
+        match self.kind {
+            Kind::Take => Some(Promise::of(&SingleTake::first(self.frame)?.decode()?)),
+            _ => Some(Promise::default()),
+        }
+    }
+}
+
 impl<S> Dispatcher<'_, S> {
-    /// Serves a series at the front of `bytes`. Returns the number of bytes consumed, or 0.
+    /// Serves or forwards requests at the front of `bytes`. Returns the bytes consumed, or 0.
     #[inline]
     pub(super) fn serve_together(
         &mut self,
@@ -20,22 +67,40 @@ impl<S> Dispatcher<'_, S> {
         peer: u64,
         bytes: &[u8],
     ) -> usize {
-        series(bytes).map_or(0, |series| self.serve_series((connection, peer), series, bytes))
+        let Some(first) = Single::first(bytes) else { return 0 };
+        if self.handoffs.shards() > 1 && self.other_shard(first.queue).is_some() {
+            self.forward_singles((connection, peer), bytes)
+        } else if first.continued_by(&bytes[first.frame.len()..]).is_some() {
+            self.serve_series((connection, peer), &first, bytes)
+        } else {
+            0
+        }
+    }
+
+    /// Returns the shard that runs a queue, unless that is this one or does not exist.
+    #[inline(always)]
+    fn other_shard(&self, queue: QueueId) -> Option<usize> {
+        let partitions = self.performer.stores.partitions();
+        let shard = partitions.has(queue.partition()).then(|| partitions.shard_of(queue));
+        shard.filter(|shard| *shard != self.performer.shard)
     }
 
     #[inline(never)]
     fn serve_series(
         &mut self,
         (connection, peer): (&mut Connection<S>, u64),
-        (kind, queue): (Kind, QueueId),
+        first: &Single<'_>,
         bytes: &[u8],
     ) -> usize {
-        if !self.is_served_at_once(connection, kind, queue) {
+        let is_valid = self.performer.stores.partitions().has(first.queue.partition())
+            && first.promise().is_some();
+        if !is_valid || !is_unhindered(connection) || !self.is_admitted(connection, first) {
             return 0;
         }
         let header = Header::decode(bytes.first_chunk().expect("a series begins with a frame"));
         let (origin, out) = (self.asker(connection, peer, header).origin, &mut connection.outbox);
-        let (count, consumed) = self.performer.perform_series(origin, (kind, queue), bytes, out);
+        let series = (first.kind, first.queue);
+        let (count, consumed) = self.performer.perform_series(origin, series, bytes, out);
         if count > 0 {
             connection.frames += count;
             connection.time(header, self.performer.now);
@@ -43,36 +108,78 @@ impl<S> Dispatcher<'_, S> {
         consumed
     }
 
-    /// Returns true if [`Dispatcher::dispatch`] would pass such a request straight to the queue. It
+    /// Passes requests to their shards like [`Dispatcher::forward`], until one has to wait or stays
+    /// here.
+    #[inline(never)]
+    fn forward_singles(
+        &mut self,
+        (connection, peer): (&mut Connection<S>, u64),
+        bytes: &[u8],
+    ) -> usize {
+        // The rate of a user is counted on the shard of the connection, put by put.
+        let has_rate = self.performer.gate.advance(connection.identity.user) != [u64::MAX; 2];
+        if has_rate || !is_unhindered(connection) {
+            return 0;
+        }
+        let header = Header::decode(bytes.first_chunk().expect("the caller has found a frame"));
+        connection.time(header, self.performer.now);
+        let (mut rest, before) = (bytes, connection.elsewhere);
+        while let Some(first) = Single::first(rest)
+            && let Some(shard) = self.other_shard(first.queue)
+            && let Some(promise) = first.promise()
+            && self.is_admitted(connection, &first)
+            && self.handoffs.has_room(shard)
+            && reserve(connection, promise)
+        {
+            let (mut count, mut length) = (1, first.frame.len());
+            while let Some(more) = first.continued_by(&rest[length..])
+                && length + more <= SERIES_BYTES_MAX as usize
+                && self.handoffs.local().contains(&shard)
+                && reserve(connection, promise)
+            {
+                (count, length) = (count + 1, length + more);
+            }
+            let frames = rest.split_off(..length).expect("they are complete");
+            let asker = (peer, connection.identity, promise);
+            self.handoffs.ask_encoded(shard, asker, (frames, count), self.performer.stats());
+            connection.asks_elsewhere |= promise.bytes > 0;
+        }
+        connection.frames += u64::from(connection.elsewhere - before);
+        bytes.len() - rest.len()
+    }
+
+    /// Returns true if [`Dispatcher::pass`] would route such a request straight to its queue. It
     /// must check the same conditions.
-    fn is_served_at_once(&self, connection: &Connection<S>, kind: Kind, queue: QueueId) -> bool {
-        let (performer, user) = (&*self.performer, connection.identity.user);
-        let (partitions, gate) = (performer.stores.partitions(), &performer.gate);
+    #[inline(always)]
+    fn is_admitted(&self, connection: &Connection<S>, request: &Single<'_>) -> bool {
+        let Single { kind, queue, .. } = *request;
+        let (gate, spreads) = (&self.performer.gate, &self.performer.spreads);
+        let user = connection.identity.user;
         let grant = || gate.grant(queue, user, kind.permissions().first().copied());
-        partitions.has(queue.partition())
-            && partitions.shard_of(queue) == performer.shard
-            && connection.phase == Phase::Ready
-            && connection.session.is_none()
-            && connection.must_wait().is_none()
-            && connection.holds.is_empty()
-            && !connection.counted
-            && (kind != Kind::Put || self.reception.connection_puts_max == 0)
-            && !performer.spreads.has(queue)
+        (kind != Kind::Put || self.reception.connection_puts_max == 0)
+            && (spreads.is_empty() || !spreads.has(queue))
             && (!gate.examines(user, kind as u8) || connection.granted == Some(grant()))
     }
 }
 
-/// Returns the kind and the queue of the first two frames, if they begin a series.
+/// Returns true for a native connection whose next request [`Dispatcher::dispatch`] would pass on.
 #[inline]
-fn series(bytes: &[u8]) -> Option<(Kind, QueueId)> {
-    if let Some((first, rest)) = SinglePut::split(bytes) {
-        return (SinglePut::split(rest)?.0.queue == first.queue)
-            .then_some((Kind::Put, first.queue));
+fn is_unhindered<S>(connection: &Connection<S>) -> bool {
+    connection.phase == Phase::Ready
+        && connection.session.is_none()
+        && connection.must_wait().is_none()
+        && connection.holds.is_empty()
+        && !connection.counted
+}
+
+/// Counts a request to another shard. Returns false if the connection has no room for it.
+#[inline(always)]
+fn reserve<S>(connection: &mut Connection<S>, promise: Promise) -> bool {
+    let has_room = connection.waiting + connection.elsewhere < REQUESTS_IN_FLIGHT_MAX
+        && matches!(promise.fits(connection), Ok(true));
+    if has_room {
+        connection.elsewhere += 1;
+        promise.make(connection);
     }
-    if let Some(first) = SingleTake::first(bytes) {
-        SingleTake::first(&bytes[SingleTake::BYTES..]).filter(|next| next.body == first.body)?;
-        return Some((Kind::Take, first.decode()?.queue));
-    }
-    let queue = SingleAck::first(bytes)?.queue;
-    (SingleAck::first(&bytes[SingleAck::BYTES..])?.queue == queue).then_some((Kind::Ack, queue))
+    has_room
 }

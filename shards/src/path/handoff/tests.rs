@@ -159,3 +159,18 @@ fn large_answers_both_ways_never_block_each_other() {
         assert!(quiet < 500, "both sides wait for each other in round {round}: {open:?}");
     }
 }
+
+#[test]
+fn the_replies_to_a_series_name_all_of_their_leases() {
+    let mut batch = Vec::new();
+    entry_prefix(&mut batch, 7, 9, 0, false);
+    batch.extend_from_slice(&[0; HEADER_BYTES]);
+    for lease in [LeaseId(4), LeaseId::NONE, LeaseId(5)] {
+        reply::single_delivery(&mut batch, (0, 1), (lease, 1), (1, &[0; 8]));
+    }
+    complete_series(&mut batch, 0, 3, 100);
+    let (entry, rest) = first_entry(&batch).expect("an entry");
+    assert_eq!((entry.peer, entry.released, rest.len()), (7, 300, 0));
+    assert_eq!(entry.replies(), (3, &batch[ENTRY_BYTES + HEADER_BYTES..]));
+    assert!(entry.all_delivered().eq([4, 5].map(|lease| (QueueId(9), LeaseId(lease)))));
+}
