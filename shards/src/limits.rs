@@ -175,7 +175,7 @@ pub const HANDOFFS_PER_TURN_MAX: usize = HANDOFF_SLOTS;
 /// Batches in flight between a lane and its shard, for each direction.
 pub const LANE_SLOTS: usize = 64;
 /// Short jobs that a thread gets one after the other in one turn. Each takes about a microsecond.
-pub const LANE_ROUNDS_PER_TURN_MAX: usize = 16;
+pub const LANE_ROUNDS_PER_TURN_MAX: usize = 64;
 
 /// Timers of one kind that fire in one call. A turn repeats the call while it has time.
 pub const TIMERS_PER_CALL_MAX: usize = 256;

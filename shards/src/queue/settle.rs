@@ -99,6 +99,17 @@ impl Store {
         now: Now,
         verdicts: &mut Vec<RangeVerdict>,
     ) -> Result<Settlement, Rejection> {
+        if let Some(slot) = self.leases.whole(settle)
+            && let Lease { subscription, position, first, messages, .. } = self.leases[slot]
+            && subscription != NIL
+            && first.count == messages
+        {
+            // Without its subscription, the lease is like that of a take.
+            self.refund(slot, &[first]);
+            self.detach(slot);
+            self.note_settled(subscription, position, now);
+            return self.ack(settle, now, verdicts);
+        }
         let (settlement, group) = self.settle(settle, now, verdicts, End::Acknowledged)?;
         if let Some(group) = group {
             let queue = self.catalog.at_mut(settle.queue.slot() as u32);

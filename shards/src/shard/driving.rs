@@ -144,7 +144,8 @@ impl<W: World> Shard<W> {
     #[inline]
     pub(super) fn feed_lanes(&mut self) {
         for _ in 0..LANE_ROUNDS_PER_TURN_MAX {
-            if self.world.pending() || !self.lanes.serve_after_push(&mut self.performer) {
+            let is_needed = self.world.pending() || self.handoffs.has_arrivals();
+            if is_needed || !self.lanes.serve_after_push(&mut self.performer) {
                 break;
             }
             self.answer();
