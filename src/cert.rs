@@ -11,6 +11,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
 };
+use ringway_shards::storage::checksum::crc32c;
 
 use crate::failure::{Failure, Outcome};
 use crate::units::count_within;
@@ -88,7 +89,7 @@ fn certify(arguments: &DevelopmentArguments) -> Result<[(&'static str, String); 
     };
     // Clients that know several authorities tell them apart by their names.
     let key = generate()?;
-    let number = crc32c::crc32c(key.public_key_raw());
+    let number = crc32c(key.public_key_raw());
     let mut authority = named(&format!("Ringway development {number:08x}"), Vec::new())?;
     authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     authority.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];

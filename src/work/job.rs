@@ -10,6 +10,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use ringway_client::{Message, QueueId, Range, Taken, WORKFLOW_SUFFIX};
 use ringway_protocol::record::{PARTS, REPLY_TO, SESSION};
+use ringway_shards::storage::checksum::{crc32c, crc32c_append};
 use serde::Serialize;
 
 /// A message that a worker processes.
@@ -96,7 +97,7 @@ impl Job {
             queue: lease.taken.queue,
             partition: lease.taken.lease.partition(),
             sequence: message.sequence,
-            checksum: headers.chain(key).fold(crc32c::crc32c(payload), crc32c::crc32c_append),
+            checksum: headers.chain(key).fold(crc32c(payload), crc32c_append),
         };
         let is_workflow = |queue: &[u8]| queue.ends_with(WORKFLOW_SUFFIX.as_bytes());
         Self {

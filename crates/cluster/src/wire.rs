@@ -14,6 +14,7 @@ use prost::Message as _;
 use raft::eraftpb::{self, EntryType, MessageType};
 use ringway_gateway::resources::Resources;
 use ringway_proto::ClusterStatus;
+use ringway_shards::storage::checksum::crc32c;
 use std::io;
 
 /// A message between two nodes. It may be lost.
@@ -63,14 +64,14 @@ impl Envelope {
     pub(crate) fn encode_checked(&self, out: &mut Vec<u8>) {
         let start = out.len();
         self.encode(out).expect("a vector grows");
-        let checksum = crc32c::crc32c(&out[start..]);
+        let checksum = crc32c(&out[start..]);
         out.extend(CHECKSUM_KEY.into_iter().chain(checksum.to_le_bytes()));
     }
 
     /// Decodes an envelope, and verifies its checksum if it has one.
     pub(crate) fn decode_checked(bytes: Bytes) -> io::Result<Self> {
         let covered = &bytes[..bytes.len().saturating_sub(CHECKSUM_BYTES)];
-        if Trailer::decode(&*bytes)?.checksum.is_some_and(|it| it != crc32c::crc32c(covered)) {
+        if Trailer::decode(&*bytes)?.checksum.is_some_and(|it| it != crc32c(covered)) {
             return Err(io::Error::other("a message has changed on its way"));
         }
         Ok(Self::decode(bytes)?)

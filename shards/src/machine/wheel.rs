@@ -213,7 +213,7 @@ impl<T: Copy> Wheel<T> {
     }
 
     /// Appends a timer to the list of its tick, which must not be in the past.
-    #[inline]
+    #[inline(always)]
     fn link(&mut self, index: u32, tick: u64) {
         debug_assert!(tick >= self.tick);
         // The highest bit in which the two ticks differ determines the level. The current tick
@@ -240,7 +240,7 @@ impl<T: Copy> Wheel<T> {
         (timer.previous, timer.next) = (previous, next);
     }
 
-    #[inline]
+    #[inline(always)]
     fn unlink(&mut self, index: u32) {
         let Timer { previous, next, list, .. } = self.timers[index as usize];
         let list = usize::from(list);

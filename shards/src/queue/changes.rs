@@ -13,7 +13,7 @@
 pub(super) mod payloads;
 pub(super) mod repartition;
 mod replay;
-mod series;
+pub(super) mod series;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -156,9 +156,10 @@ changes! {
     /// The payload of a part that the instance has already is stored under this hash.
     40 OutlinedPart { queue: QueueId, id: &'a str, part: u64, hash: u64, length: u32 }
     /// The deduplication ids of messages that were just outlined, in otherwise empty records. This
-    /// change and the next two occur only in abstracts, and are never stored.
+    /// change occurs only in abstracts, and is never stored.
     41 Identified { queue: u32, sequence: u64, count: u32, records: &'a [u8] }
-    /// Like one `Leased` for each of the messages. The ids of the leases count up.
+    /// Like one `Leased` for each of the messages. The ids of the leases count up. This change
+    /// and the next one are never sent to other hosts, which may not know them.
     42 LeasedEach { queue: u32, group: u16, lease: LeaseId, ends_ns: u64, messages: Piece }
     /// Like one `Acknowledged` for each of `count` leases, whose ids count up.
     43 AcknowledgedEach { queue: u32, lease: LeaseId, count: u32 }
@@ -187,6 +188,8 @@ pub(super) struct Changes {
     now: Now,
     /// Whether the store only applies the changes of another one.
     pub follows: bool,
+    /// Whether a series of leases or acknowledgements is recorded as one change.
+    joins_series: bool,
     /// The slots of the queues that got messages with keys while the store was following.
     pub keyed: BTreeSet<u32>,
 }
@@ -247,12 +250,6 @@ impl Changes {
         self.begin(queue).into_iter().for_each(|out| change.encode(out));
     }
 
-    /// Prepares to record many changes of the messages of one queue.
-    #[inline]
-    pub fn of_messages(&mut self, queue: u32) -> Recorder<'_> {
-        Recorder(self.begin(Some(queue)))
-    }
-
     /// Gives the next changes a position and a time, and returns their buffer. `queue` is set if
     /// they concern its messages. Returns `None` if these are only in memory.
     #[inline]
@@ -288,18 +285,6 @@ impl Changes {
     #[inline]
     pub fn tell_time(&mut self, now: Now) {
         self.now = now;
-    }
-}
-
-/// Records changes of the messages of one queue, if it is stored.
-pub(super) struct Recorder<'a>(Option<&'a mut Vec<u8>>);
-
-impl Recorder<'_> {
-    #[inline(always)]
-    pub fn add(&mut self, change: &Change<'_>) {
-        if let Some(out) = &mut self.0 {
-            change.encode_inline(out);
-        }
     }
 }
 

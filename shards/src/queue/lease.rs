@@ -215,7 +215,7 @@ impl Leases {
         self.count.join(total);
         self.consumers.leases = by_consumer.clone();
         for lease in self.slots.iter().filter(|lease| lease.queue != NIL) {
-            self.consumers.add_lease(lease.consumer);
+            self.consumers.add_leases(lease.consumer, 1);
         }
     }
 
@@ -234,28 +234,48 @@ impl Leases {
     #[inline(always)]
     pub fn grant(
         &mut self,
-        (queue, group): (u32, usize),
+        holder: (u32, usize),
         list: &mut u32,
         pieces: &[Piece],
         messages: u32,
         consumer: Consumer,
+        ends: (u64, &mut Wheel<Timer>),
+    ) -> (LeaseId, u32) {
+        self.count_granted(consumer, 1);
+        let (id, slot) = self.link(holder, list, (pieces[0], messages), consumer, ends);
+        if messages > 1 {
+            self.note_many(slot, pieces);
+        }
+        (id, slot)
+    }
+
+    /// Counts leases that [`Leases::link`] creates.
+    #[inline(always)]
+    pub fn count_granted(&mut self, consumer: Consumer, leases: u32) {
+        self.consumers.add_leases(consumer, leases);
+        self.count.add(leases as usize);
+    }
+
+    /// The part of [`Leases::grant`] that a series needs for each of its leases.
+    #[inline(always)]
+    pub fn link(
+        &mut self,
+        (queue, group): (u32, usize),
+        list: &mut u32,
+        (first, messages): (Piece, u32),
+        consumer: Consumer,
         (ends_ns, wheel): (u64, &mut Wheel<Timer>),
     ) -> (LeaseId, u32) {
-        let slot = self.slots.reuse(|| Lease::new(pieces[0]));
+        let slot = self.slots.reuse(|| Lease::new(first));
         let id = LeaseId(self.ids.make(slot));
-        self.consumers.add_lease(consumer);
-        self.count.add(1);
         prepend(list, &mut self.slots, slot, |lease| &mut lease.of_group);
         let lease = &mut self.slots[slot];
         lease.id = id;
         (lease.queue, lease.group, lease.consumer) = (queue, group as u16, consumer);
         (lease.messages, lease.unsettled) = (messages, messages);
-        lease.first = pieces[0];
+        lease.first = first;
         (lease.settled, lease.subscription, lease.is_pushed) = (0, NIL, false);
         lease.end_at(slot, ends_ns, wheel);
-        if messages > 1 {
-            self.note_many(slot, pieces);
-        }
         (id, slot)
     }
 
@@ -329,19 +349,32 @@ impl Leases {
     /// Ends a lease. From now on its id is stale.
     #[inline(always)]
     pub fn end(&mut self, slot: u32, list: &mut u32) {
+        let Lease { consumer, messages, .. } = self.slots[slot];
+        self.unlink(slot, list);
+        if messages > 1 {
+            self.forget_many(slot);
+        }
+        self.count_ended(consumer, 1);
+    }
+
+    /// Counts leases that [`Leases::unlink`] has ended.
+    #[inline(always)]
+    pub fn count_ended(&mut self, consumer: Consumer, leases: u32) {
+        self.consumers.end_leases(consumer, leases);
+        self.count.subtract(leases as usize);
+    }
+
+    /// The part of [`Leases::end`] that a series needs for each of its leases.
+    #[inline(always)]
+    pub fn unlink(&mut self, slot: u32, list: &mut u32) {
         let lease = &mut self.slots[slot];
         lease.queue = NIL;
-        let (id, consumer, messages) = (lease.id, lease.consumer, lease.messages);
+        let id = lease.id;
         let neighbours = bypass(&mut self.slots, slot, |lease| &mut lease.of_group);
         if neighbours.previous == NIL {
             *list = neighbours.next;
         }
-        if messages > 1 {
-            self.forget_many(slot);
-        }
         self.ids.end(id.0);
-        self.consumers.end_lease(consumer);
-        self.count.subtract(1);
         self.slots.free(slot);
     }
 
@@ -458,15 +491,15 @@ impl Consumers {
         usize::from(consumer.0 ^ self.salt)
     }
 
-    #[inline]
-    pub fn add_lease(&mut self, consumer: Consumer) {
-        self.leases.0.borrow_mut()[self.index(consumer)] += 1;
+    #[inline(always)]
+    fn add_leases(&mut self, consumer: Consumer, count: u32) {
+        self.leases.0.borrow_mut()[self.index(consumer)] += count;
     }
 
-    #[inline]
-    pub fn end_lease(&mut self, consumer: Consumer) {
+    #[inline(always)]
+    fn end_leases(&mut self, consumer: Consumer, count: u32) {
         let leases = &mut self.leases.0.borrow_mut()[self.index(consumer)];
-        *leases -= 1;
+        *leases -= count;
         self.is_any_free |= *leases == 0;
     }
 

@@ -7,8 +7,8 @@ use ringway_protocol::request::Take;
 use ringway_protocol::{LeaseId, QueueId};
 
 use super::Store;
-use super::changes::{Change, List};
-use super::lease::{Consumer, Leases};
+use super::changes::series::Counted;
+use super::lease::{Consumer, Lease, Leases};
 use super::log::piece::Piece;
 use super::slab::NIL;
 use super::take::{check, deadline_ns, settle_at_once};
@@ -41,26 +41,31 @@ impl Store {
         let lease_ms = if take.lease_ms == 0 { queue.options.lease_ms } else { take.lease_ms };
         let (ends_ns, consumer) = (deadline_ns(now.ns, lease_ms), Consumer::of(origin));
         let (holder, segment) = (queue.groups.at_mut(group), &segments.slots[run.segment]);
-        let (mut records, mut changes) =
-            (segment.records(run.offset, run.bytes), segments.changes.of_messages(slot));
+        let (mut records, changes) =
+            (segment.records(run.offset, run.bytes), &mut segments.changes);
+        let (mut counted, mut unrecorded, mut list) = (Counted::NONE, run, holder.leases);
+        let mut log =
+            |it| changes.record_leased((slot, group as u16, ends_ns), it, &mut unrecorded);
         segment.for_each_message(run, |piece| {
             let mut held = (LeaseId::NONE, 0);
             if !take.acknowledged {
-                let (list, ends, pieces) = (&mut holder.leases, (ends_ns, &mut *wheel), [piece]);
-                let (lease, _) = leases.grant((slot, group), list, &pieces, 1, consumer, ends);
-                let (group, messages) = (group as u16, List::Values(&pieces));
-                changes.add(&Change::Leased { queue: slot, group, lease, ends_ns, messages });
+                let (messages, ends) = ((piece, 1), (ends_ns, &mut *wheel));
+                let (lease, _) = leases.link((slot, group), &mut list, messages, consumer, ends);
+                counted.add(lease).into_iter().for_each(&mut log);
                 held = (lease, lease_ms);
             }
             let record = records.split_off(..piece.bytes as usize).expect("it is in the run");
             deliver(requests.next().expect("they were counted"), held, (piece.sequence, record));
         });
+        log(counted);
+        holder.leases = list;
         holder.counters.takes += u64::from(run.count);
         let takes = holder.counters.takes;
         if take.acknowledged {
             settle_at_once(queue, group, &[run], (segments, wheel), now);
         } else {
             holder.leased += u64::from(run.count);
+            leases.count_granted(consumer, run.count);
         }
         queue.check_some(takes, run.count);
         uses.note(queue, now.ns);
@@ -85,7 +90,7 @@ impl Store {
     }
 
     /// Acknowledges leases of a queue, as far as they have one message each and belong to the same
-    /// group. Calls `confirm` for their requests, and returns their number.
+    /// group and consumer. Calls `confirm` for their requests, and returns their number.
     #[inline]
     pub fn ack_each<T>(
         &mut self,
@@ -98,27 +103,31 @@ impl Store {
         let slot = id.slot() as u32;
         let first = requests.clone().next().and_then(|(_, lease)| leases.single(slot, lease));
         let (Ok(queue), Some(first)) = (catalog.get_mut(id), first) else { return 0 };
-        let group = leases[first].group;
+        let Lease { group, consumer, .. } = leases[first];
         let holder = queue.groups.at_mut(group.into());
         if holder.single_active {
             return 0;
         }
-        let (mut count, mut changes) = (0, segments.changes.of_messages(slot));
+        let (mut count, mut counted) = (0, Counted::NONE);
+        let mut log = |leases| segments.changes.record_acknowledged(slot, leases);
         let mut run = Piece { count: 0, bytes: 0, ..leases[first].first };
         let mut later = requests.clone().skip(PREFETCHED_LEASES);
         for (request, lease) in requests {
             let ahead = later.next().and_then(|(_, lease)| leases.ids.slot(lease.0));
             ahead.into_iter().for_each(|slot| prefetch_all(&leases[slot]));
-            let found = leases.single(slot, lease).filter(|it| leases[*it].group == group);
-            let Some(found) = found else { break };
+            let is_alike =
+                |it: &u32| (leases[*it].group, leases[*it].consumer) == (group, consumer);
+            let Some(found) = leases.single(slot, lease).filter(is_alike) else { break };
             if !run.join(&leases[found].first) {
                 self.ending.push(std::mem::replace(&mut run, leases[found].first));
             }
-            leases.end(found, &mut holder.leases);
-            changes.add(&Change::Acknowledged { queue: slot, lease });
+            leases.unlink(found, &mut holder.leases);
+            counted.add(lease).into_iter().for_each(&mut log);
             confirm(request);
             count += 1;
         }
+        log(counted);
+        leases.count_ended(consumer, count);
         holder.leased -= u64::from(count);
         for piece in self.ending.drain(..).chain([run]) {
             queue.settle(segments, group.into(), &piece, true);

@@ -153,7 +153,10 @@ impl<W: World> Shard<W> {
         self.performer.now = read_clocks(&mut self.world);
         self.performer.started_ms = self.performer.now.ms();
         let archive = match begin.destination {
-            Destination::Log(log) => self.log.insert(*log).archive().clone(),
+            Destination::Log(log) => {
+                self.performer.stores.iter_mut().for_each(Store::join_series);
+                self.log.insert(*log).archive().clone()
+            }
             Destination::Cluster { proposer, first_id_number, archive } => {
                 self.proposer = Some(Box::new(proposer));
                 self.config.first_id_number = first_id_number;

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use ringway_protocol::record::record_bytes;
 
 use super::StorageError;
+use super::checksum::{crc32c, crc32c_append};
 use super::format::StoredFile;
 use crate::queue::cache::{Key, StoredRun};
 use crate::queue::varint;
@@ -155,7 +156,7 @@ struct Gaps {
 impl Extent {
     /// Creates an extent for payloads at an offset of a file.
     pub fn new(run: StoredRun, bytes: &[u8], (file, offset): (&Arc<DataFile>, u64)) -> Self {
-        let (StoredRun { first, count, .. }, checksum) = (run, crc32c::crc32c(bytes));
+        let (StoredRun { first, count, .. }, checksum) = (run, crc32c(bytes));
         let (bytes, file) = (bytes.len() as u32, file.clone());
         Self { first, count, bytes, checksum, file, offset, gaps: None }
     }
@@ -188,7 +189,7 @@ impl Extent {
         } else if let Some(gaps) = &mut self.gaps {
             Arc::make_mut(gaps).last.end = end;
         }
-        self.checksum = crc32c::crc32c_append(self.checksum, bytes);
+        self.checksum = crc32c_append(self.checksum, bytes);
         self.count += run.count;
         self.bytes += bytes.len() as u32;
         true
@@ -225,7 +226,7 @@ impl Extent {
     /// # Errors
     /// If they are damaged.
     pub fn verify(&self, bytes: &[u8]) -> Result<(), StorageError> {
-        if bytes.len() == self.bytes as usize && crc32c::crc32c(bytes) == self.checksum {
+        if bytes.len() == self.bytes as usize && crc32c(bytes) == self.checksum {
             return Ok(());
         }
         Err(self

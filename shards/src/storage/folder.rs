@@ -3,7 +3,8 @@
 
 use super::StorageError;
 use super::format::{
-    ALL, BadHeader, CLUSTER_VERSION, FILE_HEADER_BYTES, FileHeader, FileKind, VERSION,
+    ALL, BadHeader, CLUSTER_VERSION, FILE_HEADER_BYTES, FileHeader, FileKind, SERIES_VERSION,
+    VERSION,
 };
 use super::replicated::CLUSTER;
 use crate::machine::clock;
@@ -156,7 +157,11 @@ impl Folder {
 
     /// Returns the header of a file that is created now.
     pub fn header(&self, kind: FileKind, owner: u16, number: u64) -> FileHeader {
-        let version = if owner == CLUSTER { CLUSTER_VERSION } else { VERSION };
+        let version = match kind {
+            _ if owner == CLUSTER => CLUSTER_VERSION,
+            FileKind::Log => SERIES_VERSION,
+            _ => VERSION,
+        };
         let created_ms = clock::wall_ns() / 1_000_000;
         FileHeader { version, kind, owner, number, created_ms, ..self.settings }
     }

@@ -26,17 +26,20 @@
 //! orders the turns of all shards for a backup. In a checkpoint, the index of an entry is the
 //! number of its part, and the last entry has no changes.
 
+use super::checksum::{crc32c, crc32c_append};
 use ringway_protocol::bytes::{Append, Reader};
 use std::path::PathBuf;
 
 /// The first bytes of each file.
 const MAGIC: [u8; 8] = *b"ringway\n";
-/// The version of the settings, and of the log files that a single host writes.
+/// The version of the settings.
 pub const VERSION: u16 = 3;
 /// The version of the log files that [hosts of a cluster](super::replicated) write.
 pub const CLUSTER_VERSION: u16 = 4;
-/// The newest version: that of checkpoints without payloads, and of files of records.
+/// The version of checkpoints without payloads, and of files of records.
 pub const OUTLINED_VERSION: u16 = 5;
+/// The newest version: that of the log files of a single host, which have changes for series.
+pub const SERIES_VERSION: u16 = 6;
 /// Maximum number of partitions.
 pub const PARTITIONS_MAX: usize = 256;
 /// The owner of a single host's checkpoint, and of files of records.
@@ -128,7 +131,7 @@ impl FileHeader {
         out.u16s([self.owner, self.shards]);
         out.u64s([self.number, self.folder, self.created_ms]);
         out.resize(FILE_HEADER_BYTES - 4, 0);
-        out.u32s([crc32c::crc32c(&out)]);
+        out.u32s([crc32c(&out)]);
         out.try_into().expect("the length of a header is fixed")
     }
 
@@ -138,13 +141,13 @@ impl FileHeader {
         if covered[..8] != MAGIC {
             return Err(BadHeader::Foreign);
         }
-        if crc32c::crc32c(covered).to_le_bytes() != checksum {
+        if crc32c(covered).to_le_bytes() != checksum {
             return Err(BadHeader::Damaged);
         }
         let short = "a header has all of its fields";
         let mut reader = Reader::new(&covered[8..]);
         let version = reader.u16().expect(short);
-        if version > OUTLINED_VERSION {
+        if version > SERIES_VERSION {
             return Err(BadHeader::Newer(version));
         }
         let kind =
@@ -176,7 +179,7 @@ impl FileHeader {
         let header = self.encode();
         // Version 1 included the header's checksum, which makes the result equal for all headers.
         let end = if self.version == 1 { FILE_HEADER_BYTES } else { FILE_HEADER_BYTES - 4 };
-        crc32c::crc32c(&header[..end])
+        crc32c(&header[..end])
     }
 }
 
@@ -259,7 +262,7 @@ pub fn seal_entries(entries: &mut [u8], seed: u32, synced: u64) {
         let length = u32::from_le_bytes(entries[at + 4..at + 8].try_into().expect("4 bytes"));
         let end = at + ENTRY_HEADER_BYTES + length as usize;
         entries[at + SYNCED_AT..at + SYNCED_AT + 4].copy_from_slice(&synced);
-        let checksum = crc32c::crc32c_append(seed, &entries[at + 4..end]);
+        let checksum = crc32c_append(seed, &entries[at + 4..end]);
         entries[at..at + 4].copy_from_slice(&checksum.to_le_bytes());
         at = end.next_multiple_of(ALIGNMENT);
     }
@@ -271,7 +274,7 @@ pub fn first_entry(bytes: &[u8], seed: u32) -> Option<(EntryHeader, &[u8])> {
     let (encoded, rest) = bytes.split_first_chunk::<ENTRY_HEADER_BYTES>()?;
     let header = EntryHeader::decode(encoded);
     let changes = rest.get(..header.length as usize).filter(|_| header.index > 0)?;
-    let checksum = crc32c::crc32c_append(seed, &bytes[4..ENTRY_HEADER_BYTES + changes.len()]);
+    let checksum = crc32c_append(seed, &bytes[4..ENTRY_HEADER_BYTES + changes.len()]);
     (checksum.to_le_bytes() == encoded[..4]).then_some((header, changes))
 }
 

@@ -13,6 +13,7 @@ pub mod archive;
 mod blocks;
 pub mod checkpoint;
 pub mod checkpointing;
+pub mod checksum;
 pub mod entries;
 mod error;
 pub mod extent;

@@ -1,13 +1,13 @@
-//! Reads and applies the changes of a series of single takes or acknowledgements as one change.
+//! Records, reads and applies a series of single takes or acknowledgements as one change.
 //!
-//! The log has one change for each lease, which all versions can read. Joining them makes abstracts
-//! short, and saves most of the work of checkpoints, starts and standbys.
+//! The log of a cluster has one change for each lease, which all versions can read. These are
+//! joined when they are read, which saves most of the work of checkpoints, starts and standbys.
 
 use ringway_protocol::bytes::Reader;
 use ringway_protocol::{LeaseId, Rejection};
 
 use super::replay::UNFIT;
-use super::{Change, List};
+use super::{Change, Changes, List};
 use crate::queue::Store;
 use crate::queue::lease::Consumer;
 use crate::queue::log::piece::Piece;
@@ -18,6 +18,68 @@ const LEASED_COUNTERS: [usize; 2] = [7, 27];
 /// The bytes of an `Acknowledged`, and the offset of its lease.
 const ACKNOWLEDGED_BYTES: usize = 13;
 const ACKNOWLEDGED_COUNTERS: [usize; 1] = [5];
+
+/// Leases whose ids count up.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::queue) struct Counted {
+    first: LeaseId,
+    count: u32,
+}
+
+impl Counted {
+    pub const NONE: Self = Self { first: LeaseId::NONE, count: 0 };
+
+    /// Adds a lease. If its id does not follow, returns the earlier leases and begins again.
+    #[inline(always)]
+    pub fn add(&mut self, lease: LeaseId) -> Option<Self> {
+        if lease.0 == self.first.0.wrapping_add(self.count.into()) {
+            self.count += 1;
+            return None;
+        }
+        Some(std::mem::replace(self, Self { first: lease, count: 1 }))
+    }
+
+    fn ids(self) -> impl Iterator<Item = LeaseId> {
+        (0..self.count.into()).map(move |index| LeaseId(self.first.0.wrapping_add(index)))
+    }
+}
+
+impl Changes {
+    /// Records leases of one message each, and removes their messages from the front of `run`.
+    pub fn record_leased(
+        &mut self,
+        (queue, group, ends_ns): (u32, u16, u64),
+        leases: Counted,
+        run: &mut Piece,
+    ) {
+        let Some((out, joins)) = self.begin_series(queue, leases) else { return };
+        // A change does not say where its messages are in memory, so their bytes do not matter.
+        if joins {
+            let (lease, messages) = (leases.first, run.split_front(leases.count, 0));
+            return Change::LeasedEach { queue, group, lease, ends_ns, messages }.encode(out);
+        }
+        for lease in leases.ids() {
+            let messages = List::Values(&[run.split_front(1, 0)]);
+            Change::Leased { queue, group, lease, ends_ns, messages }.encode_inline(out);
+        }
+    }
+
+    /// Records that all messages of these leases are done.
+    pub fn record_acknowledged(&mut self, queue: u32, leases: Counted) {
+        let Some((out, joins)) = self.begin_series(queue, leases) else { return };
+        if joins {
+            let Counted { first: lease, count } = leases;
+            return Change::AcknowledgedEach { queue, lease, count }.encode(out);
+        }
+        leases.ids().for_each(|lease| Change::Acknowledged { queue, lease }.encode_inline(out));
+    }
+
+    /// Returns the buffer for the changes of these leases, and whether they become one change.
+    fn begin_series(&mut self, queue: u32, leases: Counted) -> Option<(&mut Vec<u8>, bool)> {
+        let joins = self.joins_series && leases.count > 1;
+        if leases.count == 0 { None } else { Some((self.begin(Some(queue))?, joins)) }
+    }
+}
 
 impl<'a> Change<'a> {
     /// Decodes the next change, together with those that continue it as a series.
@@ -62,6 +124,11 @@ fn repeats<const BYTES: usize, const N: usize>(bytes: &[u8], counters: [usize; N
 }
 
 impl Store {
+    /// Records each series as one change from now on, which needs format 6.
+    pub fn join_series(&mut self) {
+        self.segments.changes.joins_series = true;
+    }
+
     /// Applies a `LeasedEach`.
     pub(super) fn lease_each_again(
         &mut self,
@@ -87,7 +154,7 @@ impl Store {
     /// Applies an `AcknowledgedEach`.
     pub(super) fn ack_each_again(&mut self, first: LeaseId, count: u32) -> Result<(), Rejection> {
         let mut run: Option<((u32, usize), Piece)> = None;
-        for id in (0..count.into()).map(|index| LeaseId(first.0.wrapping_add(index))) {
+        for id in (Counted { first, count }).ids() {
             let slot = self.leases.slot(id).ok_or(UNFIT)?;
             let lease = &self.leases[slot];
             let (holder, piece) = ((lease.queue, usize::from(lease.group)), lease.first);

@@ -1,5 +1,5 @@
-//! A series of single takes or acknowledgements is logged like its requests one by one, and
-//! restored with all of its leases.
+//! A series of single takes or acknowledgements is logged as one change, or for a cluster like its
+//! requests one by one. It is restored with all of its leases.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -14,9 +14,16 @@ use crate::blobs::stage::{ack, take};
 
 /// Takes each message by itself, and acknowledges the chosen ones. Returns the log, the queue, and
 /// the leases that are left.
-fn work(messages: &[(usize, bool)], together: bool) -> (Vec<u8>, QueueId, Vec<LeaseId>) {
+fn work(
+    messages: &[(usize, bool)],
+    together: bool,
+    joins: bool,
+) -> (Vec<u8>, QueueId, Vec<LeaseId>) {
     let (mut store, now, mut leases) = (Store::new(config()), Now::default(), Vec::new());
     store.record_changes();
+    if joins {
+        store.join_series();
+    }
     let (queue, _) = store.declare(&name_in(0), None).expect("declared");
     for (length, _) in messages {
         let mut bytes = Vec::new();
@@ -51,12 +58,15 @@ fn work(messages: &[(usize, bool)], together: bool) -> (Vec<u8>, QueueId, Vec<Le
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
-    fn a_series_is_logged_like_single_requests_and_restored_whole(
-        messages in vec((prop_oneof![Just(100), 0..900_usize], prop::bool::weighted(0.9)), 1..600),
+    fn a_series_is_logged_and_restored_whole(
+        messages in vec((prop_oneof![Just(100), 0..900_usize], prop::bool::weighted(0.9)), 10..600),
         is_outlined: bool,
+        joins: bool,
     ) {
-        let (log, queue, left) = work(&messages, true);
-        prop_assert!(log == work(&messages, false).0);
+        let (log, queue, left) = work(&messages, true, joins);
+        let alone = work(&messages, false, joins).0;
+        let is_right = if joins { log.len() < alone.len() } else { log == alone };
+        prop_assert!(is_right);
         let mut restored = Store::new(config());
         if is_outlined {
             restored.keep_outlines();
