@@ -6,6 +6,7 @@
 
 mod backlog;
 mod cluster;
+mod floors;
 mod gateways;
 pub(crate) mod peers;
 mod producers;

@@ -29,7 +29,7 @@ pub(super) const BATCHES: LoadRun =
 /// write under way, and the requests that arrive meanwhile form the next one.
 pub(super) const IN_A_WRITE: usize =
     (BATCHES.batch * BATCHES.pipeline * BATCHES.connections / 2) as usize;
-const MESSAGE_BYTES: usize = PAYLOAD.len() + RECORD_HEADER_BYTES;
+pub(super) const MESSAGE_BYTES: usize = PAYLOAD.len() + RECORD_HEADER_BYTES;
 /// After so much load a server has written its first checkpoints and reuses its log files. Before
 /// that it fills new files with zeros, which doubles the bytes that the disk writes.
 const FIRST_FILES: Duration = Duration::from_secs(5);

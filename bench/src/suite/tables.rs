@@ -14,7 +14,7 @@ use super::peers::host::Safety::{Memory, Replicated, Synced, Written};
 use super::peers::{Idle, Loaded, PeerRun, System::*};
 use super::server::{self, BATCHES, IN_A_WRITE, InMemory, OnDisk};
 use super::shards::{SHARDS, balance};
-use super::{Role, Row, Run, Table, backlog, cluster, gateways, producers, workers};
+use super::{Role, Row, Run, Table, backlog, cluster, floors, gateways, producers, workers};
 use crate::overload::scenarios::{ALONE, GROWING_QUEUE};
 
 /// All tables, in the order of the page.
@@ -247,6 +247,7 @@ const PUTS: Table = rates(
         Row::ours("batches over TLS", &Run(server::tls))
             .against("batches")
             .note("ratio to batches"),
+        Row::reference("decrypting alone", &Run(floors::decrypting)),
         Row::ours("Rust client", &Run(server::sender)).note("one thread, whose puts are gathered"),
         Row::ours("gRPC", &Run(gateways::ingest)).note("single puts, 4 connections x 64"),
         Row::ours("HTTP/1.1", &Run(gateways::http)).note("single puts, 64 connections"),
@@ -370,6 +371,7 @@ const SIZING: Table = Table {
             .showing(MessagesPerSecond),
         Row::ours("a job in an embedded thread, one at a time", &Run(workers::thread_pool))
             .showing(NsPerMessage),
+        Row::reference("likewise, over bare rings", &Run(floors::ring_trip)).showing(NsPerMessage),
     ],
 };
 

@@ -1,0 +1,75 @@
+//! The least that encryption and a pair of rings cost on this host, without Ringway.
+
+use std::hint::black_box;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use aws_lc_rs::aead::{AES_128_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
+use ringway_measure::runner::figure::{Failure, Figure, Figures};
+use ringway_measure::runner::subject::Bench;
+use rtrb::{Consumer, RingBuffer};
+
+use super::server::{MESSAGE_BYTES, PAYLOAD};
+use super::{failed, on_cpu};
+
+/// Bytes of the longest record of TLS.
+const RECORD_BYTES: usize = 16 << 10;
+/// Round trips between two readings of the clock.
+const TRIPS: u32 = 100;
+
+/// Decrypts one record again and again, in place and in the processor's cache.
+pub(super) fn decrypting(bench: &Bench) -> Result<Figures, Failure> {
+    on_cpu(bench.cpus.server, || {
+        let key = LessSafeKey::new(UnboundKey::new(&AES_128_GCM, &[0; 16]).map_err(failed)?);
+        let nonce = || Nonce::assume_unique_for_key([0; 12]);
+        let (mut record, mut records, mut took) = (vec![0; RECORD_BYTES], 0, Duration::ZERO);
+        while took < bench.duration / 2 {
+            key.seal_in_place_append_tag(nonce(), Aad::empty(), &mut record).map_err(failed)?;
+            let began = Instant::now();
+            key.open_in_place(nonce(), Aad::empty(), &mut record).map_err(failed)?;
+            (records, took) = (records + 1, took + began.elapsed());
+            record.truncate(RECORD_BYTES);
+        }
+        let ns = took.as_nanos() as f64 / (records * RECORD_BYTES / MESSAGE_BYTES) as f64;
+        Ok([(Figure::MessagesPerSecond, 1e9 / ns), (Figure::ServerCpuNsPerMessage, ns)].into())
+    })
+}
+
+/// Passes one payload at a time to another thread, which confirms it over a second ring.
+pub(super) fn ring_trip(bench: &Bench) -> Result<Figures, Failure> {
+    let ((mut jobs, mut taken), (mut confirm, mut confirmed)) =
+        (RingBuffer::new(64), RingBuffer::new(64));
+    let work = move || {
+        while let Some(payload) = next(&mut taken, bench) {
+            black_box(payload);
+            confirm.push(1_u64).map_err(failed)?;
+        }
+        Ok(())
+    };
+    let hand_out = move || {
+        let (began, mut done) = (Instant::now(), 0);
+        while done == 0 || began.elapsed() < bench.duration / 2 {
+            for _ in 0..TRIPS {
+                jobs.push(PAYLOAD).map_err(failed)?;
+                done +=
+                    next(&mut confirmed, bench).ok_or_else(|| failed("the thread has ended"))?;
+            }
+        }
+        Ok([(Figure::NsPerMessage, began.elapsed().as_nanos() as f64 / done as f64)].into())
+    };
+    thread::scope(|scope| {
+        let worker = scope.spawn(|| on_cpu(bench.cpus.client, work));
+        let figures = on_cpu(bench.cpus.server, hand_out);
+        worker.join().expect("it does not panic").and(figures)
+    })
+}
+
+/// Polls a ring until it has an item, or its other end is gone.
+fn next<T>(ring: &mut Consumer<T>, bench: &Bench) -> Option<T> {
+    while ring.is_empty() && !ring.is_abandoned() {
+        if bench.cpus.client == bench.cpus.server {
+            thread::yield_now();
+        }
+    }
+    ring.pop().ok()
+}
