@@ -87,8 +87,9 @@ pub const CACHE_BYTES_MAX: u64 = 256 << 20;
 pub const CACHE_BYTES_MIN: u64 = 4 << 20;
 /// Segments and blobs that a turn considers for eviction, which takes up to 100 us for each.
 pub const EVICTED_PER_TURN_MAX: usize = 4;
-/// Segments after that of a consumer which are loaded before it needs them.
-pub const READ_AHEAD_SEGMENTS: usize = 4;
+/// Segments after that of a consumer which are loaded before it needs them. The disk reads them
+/// while consumers work, so they have to outnumber those that the consumers take at once.
+pub const READ_AHEAD_SEGMENTS: usize = 16;
 /// Segments, blobs and instances that a shard loads at the same time.
 pub const LOADS_MAX: usize = 8;
 /// Reads in flight for each of them. Only scattered payloads need more than one.

@@ -107,6 +107,8 @@ pub struct Cache {
     /// The wants that are not being loaded yet, and all that are not over.
     waiting: RefCell<VecDeque<Want>>,
     pending: RefCell<BTreeSet<Want>>,
+    /// Like `waiting`, for segments that no request needs yet.
+    ahead: RefCell<VecDeque<Want>>,
     last: RefCell<Option<Want>>,
     /// Segments that were demanded and loaded, but not used yet: until when they are held, their
     /// partitions and slots. They do not count, or other loads could always evict them first.
@@ -154,12 +156,20 @@ impl Cache {
     /// Returns true if a want waits for its load to begin.
     #[inline]
     pub fn has_wants(&self) -> bool {
+        self.has_demands() || !self.ahead.borrow().is_empty()
+    }
+
+    /// Returns true if a request waits for such a want.
+    #[inline]
+    pub fn has_demands(&self) -> bool {
         !self.waiting.borrow().is_empty()
     }
 
-    /// Removes and returns the oldest want. [`Cache::end`] has to be called for it.
-    pub fn next_want(&self) -> Option<Want> {
-        self.waiting.borrow_mut().pop_front()
+    /// Removes and returns the oldest demand, or else a segment ahead if `reads_ahead`.
+    /// [`Cache::end`] has to be called for it.
+    pub fn next_want(&self, reads_ahead: bool) -> Option<Want> {
+        let ahead = || self.ahead.borrow_mut().pop_front_if(|_| reads_ahead);
+        self.waiting.borrow_mut().pop_front().or_else(ahead)
     }
 
     /// Notes that a want is over, so that it can be noted again.
@@ -184,13 +194,24 @@ impl Cache {
     /// Notes what a request needs.
     pub(super) fn demand(&self, want: Want) {
         self.last.replace(Some(want.clone()));
-        self.want(want);
-    }
-
-    fn want(&self, want: Want) {
-        if self.pending.borrow_mut().insert(want.clone()) {
+        let mut ahead = self.ahead.borrow_mut();
+        let was_ahead = ahead.iter().position(|it| *it == want).and_then(|at| ahead.remove(at));
+        if was_ahead.is_some() || self.pending.borrow_mut().insert(want.clone()) {
             self.waiting.borrow_mut().push_back(want);
         }
+    }
+
+    fn want_ahead(&self, want: Want) {
+        if self.pending.borrow_mut().insert(want.clone()) {
+            self.ahead.borrow_mut().push_back(want);
+        }
+    }
+
+    /// Returns false if half of the cache is loaded, or is about to be. Further segments would only
+    /// replace those of other consumers.
+    fn has_room_ahead(&self) -> bool {
+        let planned = (self.pending.borrow().len() * SEGMENT_BYTES[2]) as u64;
+        2 * (self.loaded_bytes.get() + planned) < self.bytes_max.get()
     }
 
     /// Changes the bytes for which a segment or a blob counts.
@@ -259,22 +280,20 @@ impl Segments {
         !self[slot].is_cold()
     }
 
-    /// Wants the segments after one that a cursor has reached. If half of the cache is loaded
-    /// already, they would only replace those of other consumers.
+    /// Wants the segments after one that a cursor has reached.
     pub fn read_ahead(&self, mut slot: u32) {
         let Some(cache) = &self.cache else { return };
-        let has_room = 2 * cache.loaded_bytes.get() < cache.bytes_max.get();
-        if !has_room || self[slot].has_read_ahead.replace(true) {
+        if !cache.has_room_ahead() || self[slot].has_read_ahead.replace(true) {
             return;
         }
-        for _ in 0..READ_AHEAD_SEGMENTS {
+        for _ in (0..READ_AHEAD_SEGMENTS).take_while(|_| cache.has_room_ahead()) {
             slot = self[slot].order.next;
             // Loading the last segment would close it.
             if slot == NIL || self[slot].order.next == NIL {
                 return;
             }
             if self[slot].is_cold() {
-                cache.want(Want::Segment(self.partition, slot));
+                cache.want_ahead(Want::Segment(self.partition, slot));
             }
         }
     }

@@ -31,7 +31,8 @@ const FAILED_NS: u64 = 1_000_000_000;
 const ATTEMPTS: u32 = 3;
 /// The number of files that stay open between loads.
 const OPEN_FILES: usize = 2;
-/// The number of loads that have a huge page for their reads.
+/// The number of loads that have a huge page for their reads. Only these read ahead, so that a sync
+/// waits behind few reads, and a request finds a free load.
 const HUGE_LOADS: usize = 4;
 /// Nanoseconds without a load after which these pages are freed.
 const HUGE_KEPT_NS: u64 = 1_000_000_000;
@@ -141,7 +142,9 @@ impl Loader {
     /// Returns true if a want waits although a load could begin, or if memory has to be evicted.
     #[inline]
     pub fn has_work(&self) -> bool {
-        self.cache.is_over() || self.cache.has_wants() && self.loads.iter().any(Option::is_none)
+        let loads = if self.cache.has_demands() { LOADS_MAX } else { HUGE_LOADS };
+        self.cache.is_over()
+            || self.cache.has_wants() && self.loads[..loads].iter().any(Option::is_none)
     }
 
     /// Returns true if no load is in progress.
@@ -216,7 +219,9 @@ impl Loader {
         for number in 0..LOADS_MAX {
             if self.loads[number].is_none() {
                 let again = self.failed.pop_front_if(|(at_ns, _)| *at_ns <= now.ns);
-                let Some(want) = again.map(|(_, want)| want).or_else(|| self.cache.next_want())
+                let Some(want) = again
+                    .map(|(_, want)| want)
+                    .or_else(|| self.cache.next_want(number < HUGE_LOADS))
                 else {
                     continue;
                 };
