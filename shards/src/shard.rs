@@ -232,7 +232,7 @@ impl<W: World> Shard<W> {
         self.performer.gate.begin_turn(self.performer.now.ns, || self.performer.renames());
         self.watch_memory(); //   decide which requests to refuse for lack of memory
         self.reap(); //           collect completions
-        self.note_stored(); //    note which changes have reached the disk
+        self.note_stored(); //    send the replies whose changes have reached the disk
         self.load(); //           use payloads from the disk, and repeat requests that need them
         self.accept(); //         accept connections, for this shard or another one
         self.receive(); //        decode frames, and perform them or hand them off

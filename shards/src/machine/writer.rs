@@ -56,8 +56,6 @@ impl Writer {
     pub fn begin(&self, order: Order) -> RawFd {
         let orders = self.orders.as_ref().expect("only the drop takes it");
         orders.send(order).expect("the thread runs");
-        // The disk can then work during the rest of the shard's turn.
-        thread::yield_now();
         self.event.as_raw_fd()
     }
 

@@ -28,7 +28,17 @@ const BEHIND: Rejection =
 
 impl<W: World> Shard<W> {
     /// Notes which changes have reached the disk, or the disks of a majority.
+    ///
+    /// Their replies leave at once, so that clients send their next requests during this turn.
     pub(super) fn note_stored(&mut self) {
+        let before = self.performer.stores.journal().committed();
+        self.note_commits();
+        if self.performer.stores.journal().committed() > before && self.start_sends() > 0 {
+            self.world.submit();
+        }
+    }
+
+    fn note_commits(&mut self) {
         if let Some(proposer) = &mut self.proposer {
             let (now_ns, syncs) = (self.performer.now.ns, &self.performer.stats().syncs);
             let on_commit = |proposed_ns| syncs.add(now_ns.saturating_sub(proposed_ns));

@@ -265,8 +265,7 @@ impl<W: World> Shard<W> {
         }
     }
 
-    /// Handles completed sends, and sends committed replies: at most one send per connection, and
-    /// at most [`SENDS_PER_TURN_MAX`] per turn.
+    /// Handles completed sends, and sends committed replies.
     pub(crate) fn reply(&mut self) {
         for index in 0..self.completions.len() {
             let completion = self.completions[index];
@@ -274,6 +273,11 @@ impl<W: World> Shard<W> {
                 self.sent(completion);
             }
         }
+        self.start_sends();
+    }
+
+    /// Starts up to [`SENDS_PER_TURN_MAX`] sends, one for each connection. Returns their number.
+    pub(super) fn start_sends(&mut self) -> usize {
         // Connections whose replies are not committed yet are appended to the list again, for the
         // next turn.
         let mut begun = 0;
@@ -284,6 +288,7 @@ impl<W: World> Shard<W> {
             begun += usize::from(self.start_send(slot));
         }
         self.replies_left = left > 0;
+        begun
     }
 
     /// Lists a connection for sending if it has something to send or is ending. If a send is in

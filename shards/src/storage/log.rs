@@ -254,8 +254,9 @@ impl Log {
         self.write(disk, bytes, syncs);
     }
 
-    /// Notes that the write or sync in progress has completed, and begins the next one. Returns the
-    /// position up to which replies may be sent, if it has changed.
+    /// Notes that the write or sync in progress has completed. Returns the position up to which
+    /// replies may be sent, if it has changed. The next write waits for [`Log::advance`], so that
+    /// it includes the requests that have arrived meanwhile.
     ///
     /// Panics if the disk has failed, which ends the process. After a failure, the content of the
     /// file is unknown until it is read again.
@@ -298,9 +299,7 @@ impl Log {
             (self.synced, self.syncs) = (self.appender.at(), self.syncs + 1);
         }
         self.step = Step::Idle;
-        let batch = self.under_way.take();
-        self.advance(disk, now_ns);
-        batch.map(|batch| batch.position)
+        self.under_way.take().map(|batch| batch.position)
     }
 
     /// Tells the archive where the payloads of the last write are. A shard calls this at the end of

@@ -169,6 +169,7 @@ impl TestShard {
         if let Some(position) = self.log.completed(result, &mut self.disk, self.now.ns) {
             self.stores.journal().commit(position);
         }
+        self.log.advance(&mut self.disk, self.now.ns);
         self.log.note_payloads();
         true
     }
