@@ -23,6 +23,7 @@ Examples:
   ringway queue redrive jobs                           all of jobs.dead, back where they came from
   ringway queue redrive jobs --reason expired          only those that died so
   ringway queue redrive jobs --header kind=mail
+  ringway queue redrive jobs --sequence 7              one, as `browse jobs.dead` numbers it
 
 A message goes back to the group in which it died, and to no other group of its queue. Reasons are \
 deliveries, expired and rejected. Code 1 if any had to stay, because its queue is full, or because \
@@ -73,6 +74,10 @@ pub struct RedriveArguments {
     /// Only messages that died so: deliveries, expired or rejected
     #[arg(long, value_name = "REASON", value_parser = ["deliveries", "expired", "rejected"])]
     reason: Option<String>,
+
+    /// Only the dead letter with this sequence in NAME.dead
+    #[arg(long, value_name = "N", conflicts_with_all = ["header", "reason"], value_parser = count::<u64>)]
+    sequence: Option<u64>,
 }
 
 #[derive(Args)]
@@ -112,8 +117,22 @@ pub fn redrive(session: &mut Session, arguments: &RedriveArguments) -> Outcome {
     let reason = reason
         .as_ref()
         .map(|reason| HeaderFilter { name: "ringway-reason", value: reason.as_bytes() });
-    let filter = reason.or(filter(arguments.header.as_ref()));
+    let sequence = arguments.sequence.map(|sequence| sequence.to_string());
+    let one = sequence
+        .as_ref()
+        .map(|it| HeaderFilter { name: HeaderFilter::OWN_SEQUENCE, value: it.as_bytes() });
+    let filter = one.or(reason).or(filter(arguments.header.as_ref()));
     let moved = session.client.redrive(dead, filter).map_err(failure)?;
+    if let Some(sequence) = sequence
+        && (moved.moved, moved.refused) == (0, 0)
+    {
+        return Err(Failure::failed(
+            format!("{name} has no ready message {sequence}"),
+            format!(
+                "it is gone, leased, or behind one with its key: see `ringway queue browse {name}`"
+            ),
+        ));
+    }
     report(session, moved, &format!("brought back from {name}"))
 }
 

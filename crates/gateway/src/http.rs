@@ -202,6 +202,16 @@ async fn act(
             let (moved, refused) = queues.redrive(name).await?;
             object!(ok, moved: moved, refused: refused)
         }
+        Action::Replay => {
+            let (moved, refused) =
+                Box::pin(queues.replay(name, browse::read_sequence(body)?)).await?;
+            object!(ok, moved: moved, refused: refused)
+        }
+        Action::Remove => {
+            let sequence = browse::read_sequence(body)?;
+            let remove = async |queue| queues.remove(queue, sequence).await;
+            object!(ok, queue: name, removed: queues.on_existing(name, remove).await?)
+        }
         Action::Browse => browse::respond(queues, name, &browse::Wanted::read(body)?).await?,
         Action::Alter => {
             admin::alter(queues, name, body).await?;

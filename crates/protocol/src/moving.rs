@@ -24,6 +24,12 @@ pub struct HeaderFilter<'a> {
     pub value: &'a [u8],
 }
 
+impl HeaderFilter<'_> {
+    /// A filter with this name reads no header. It lets the one message through whose own sequence
+    /// is the value, in decimal digits.
+    pub const OWN_SEQUENCE: &'static str = "ringway-own-sequence";
+}
+
 /// Moves messages of a group that are ready.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Move<'a> {

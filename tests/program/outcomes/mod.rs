@@ -2,6 +2,7 @@
 
 mod commands;
 mod http;
+mod single;
 mod watching;
 
 pub use watching::BROKEN_POOL;
@@ -88,4 +89,14 @@ fn wait_until(what: &str, is_so: impl Fn() -> bool) {
 
 fn figure(server: &Server, queue: &str, name: &str) -> Value {
     json(&server.queue(&["stat", queue, "--json"]).well())[name].clone()
+}
+
+/// Waits until a queue exists and has so many ready messages.
+pub fn wait_for_ready(client: &Client, name: &str, messages: u64) {
+    let deadline = Instant::now() + PATIENCE;
+    let ready = || Some(client.stat_queue(client.open(name).ok()?).ok()?.get(0, "ready"));
+    while ready() != Some(messages) {
+        assert!(Instant::now() < deadline, "{name} has {:?} messages", ready());
+        std::thread::sleep(Duration::from_millis(10));
+    }
 }

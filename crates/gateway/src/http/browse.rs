@@ -53,6 +53,15 @@ impl Wanted {
     }
 }
 
+/// Reads a body that names one message of a page.
+pub fn read_sequence(body: &[u8]) -> Result<u64, Problem> {
+    let (text, mut sequence) = (text::decode(body)?, None);
+    let object = Object::of(&text, r#"{"sequence": "7"}"#)?;
+    let read = object.each(&["sequence"], |_, field| field.number().map(|it| sequence = Some(it)));
+    read.and_then(|()| sequence.ok_or_else(|| object.lacks("the sequence of a message")))
+        .map_err(|wrong| wrong.within(&text))
+}
+
 /// A page of messages in one state.
 pub async fn respond(
     queues: &Queues,

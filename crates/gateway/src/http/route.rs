@@ -22,6 +22,8 @@ pub enum Action {
     Follow,
     Purge,
     Redrive,
+    Replay,
+    Remove,
     Browse,
     Inspect,
     Alter,
@@ -70,9 +72,11 @@ const ALL: &str = "GET, HEAD, POST, PUT, DELETE, OPTIONS";
 /// What a path may end with after the name of a queue.
 const ENDINGS: [&str; 6] = ["messages", "take", "ack", "nack", "extend", "groups"];
 /// These were added later, and queues may have such names: all methods but POST mean the queue.
-const ENDINGS_OF_POST: [(&str, Action); 4] = [
+const ENDINGS_OF_POST: [(&str, Action); 6] = [
     ("alter", Action::Alter),
     ("redrive", Action::Redrive),
+    ("replay", Action::Replay),
+    ("remove", Action::Remove),
     ("browse", Action::Browse),
     ("finish", Action::Finish),
 ];
@@ -202,7 +206,7 @@ mod tests {
         }
         // The page, two for health, metrics, the list, one to declare, and the actions; not the
         // description itself. Then those of workflows and clusters.
-        assert_eq!(described, 1 + 2 + 1 + 1 + 1 + 14 + 12 + 7);
+        assert_eq!(described, 1 + 2 + 1 + 1 + 1 + 16 + 12 + 7);
     }
 
     #[test]

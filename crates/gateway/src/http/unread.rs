@@ -40,13 +40,13 @@ pub fn refuse(route: &Route, head: &Parts, body: &[u8]) -> Result<(), Problem> {
         | Route::Workflow(_, Flow::List | Flow::Definition | Flow::Instances | Flow::Show(_))
         | Route::Cluster(None) => return Ok(()),
         Route::Act(_, Action::Purge) => {
-            Some("this request drops all ready messages, and `ringway queue remove` single ones")
+            Some("this request drops all ready messages, and POST .../remove a single one")
         }
         Route::Act(_, Action::Delete) => {
             Some("this request deletes the queue and all its messages")
         }
         Route::Act(_, Action::Redrive) => {
-            Some("this request moves all dead letters, and `ringway queue redrive --header` some")
+            Some("this request moves all dead letters, and POST .../replay a single one")
         }
         Route::Workflow(_, Flow::Cancel(_)) => Some("this request cancels the whole instance"),
         Route::Workflow(_, Flow::Retry(..)) => Some("for one step write .../retry/STEP"),

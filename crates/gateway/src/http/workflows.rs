@@ -7,8 +7,8 @@ use crate::queues::{Queues, random_id};
 use crate::response::Body;
 use ::http::{Method, Response, StatusCode};
 use ringway_protocol::limits::LIST_ENTRIES_MAX;
-use ringway_workflows::SUFFIX;
 use ringway_workflows::words::{Ask, Cancel, Defined, List, Page, Retry, Start, Started, Step};
+use ringway_workflows::{Definition, SUFFIX};
 use serde::Serialize;
 
 /// What is done to a workflow or to one of its instances.
@@ -114,7 +114,7 @@ pub async fn respond(
             let started: Started = queues.read_workflow(name, &ask).await?;
             return Ok(json::response(created_or_found(started.started), &started));
         }
-        Action::Definition => Ask::Definition {},
+        Action::Definition => return definition(queues, name).await,
         Action::Instances => Ask::List(wanted(query)?),
         Action::Show(id) => Ask::Show(id),
         Action::Cancel(id) => Ask::Cancel(Cancel { id }),
@@ -124,6 +124,27 @@ pub async fn respond(
     };
     let reply = queues.ask_workflow(name, &ask).await? + "\n";
     Ok(json::of_type("application/json", StatusCode::OK, Body::new(reply)))
+}
+
+/// A step of a definition, for clients that draw it.
+#[derive(Serialize)]
+struct Node<'a> {
+    name: &'a str,
+    after: Vec<&'a str>,
+    signal: bool,
+}
+
+/// Returns the current definition as text and as a graph.
+async fn definition(queues: &Queues, name: &str) -> Result<Response<Body>, Problem> {
+    let Defined { version, definition } = queues.read_workflow(name, &Ask::Definition {}).await?;
+    // An earlier version may have stored a definition that this one refuses. It has no graph.
+    let steps = Definition::parse(&definition).map(|it| it.steps).unwrap_or_default();
+    let nodes = Vec::from_iter(steps.iter().map(|step| Node {
+        name: &step.name,
+        after: step.after.iter().map(|at| &*steps[*at].name).collect(),
+        signal: step.is_signal(),
+    }));
+    Ok(json::object!(StatusCode::OK, version: version, definition: &definition, steps: nodes))
 }
 
 fn wanted(query: &str) -> Result<List, Problem> {

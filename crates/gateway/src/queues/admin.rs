@@ -6,8 +6,11 @@ use ringway_protocol::limits::{LIST_ENTRIES_MAX, MOVE_MESSAGES_MAX};
 use ringway_protocol::name::DEAD_LETTER_SUFFIX;
 use ringway_protocol::name::REPORTS;
 use ringway_protocol::reply::{BrowsePage, GROUP_COLUMNS, Moved, QUEUE_COLUMNS, SHARD_COLUMNS};
-use ringway_protocol::request::{Browse, GroupFlags, Move};
+use ringway_protocol::request::{Browse, GroupFlags, HeaderFilter, Move, encode_remove};
 use ringway_protocol::{Code, GroupId, QueueId, QueueName, QueueOptions, Reply, Request};
+
+/// Requests with which a replay searches a queue, besides one for each ready message.
+const REPLAY_REQUESTS_MIN: u64 = 1_024;
 
 /// Figures by their names.
 pub type Figures = Vec<(&'static str, u64)>;
@@ -166,11 +169,36 @@ impl Queues {
     /// Moves the dead letters of a queue back to where they came from; returns how many were moved,
     /// and how many their queues have refused.
     pub async fn redrive(&self, name: &str) -> Result<(u64, u32), Refused> {
-        let dead = match name.ends_with(DEAD_LETTER_SUFFIX) {
-            true => name.to_owned(),
-            false => format!("{name}{DEAD_LETTER_SUFFIX}"),
+        self.on_existing(&dead_letters_of(name), async |from| self.move_back(from).await).await
+    }
+
+    /// Like [`Queues::redrive`] for the dead letter with this sequence.
+    pub async fn replay(&self, name: &str, sequence: u64) -> Result<(u32, u32), Refused> {
+        let value = sequence.to_string();
+        let filter =
+            Some(HeaderFilter { name: HeaderFilter::OWN_SEQUENCE, value: value.as_bytes() });
+        let replay = async |from| {
+            let (group, limit) = (GroupId::default(), MOVE_MESSAGES_MAX);
+            let wanted = Move { from, to: None, group, limit, redrive: true, filter };
+            // A request examines a part of the queue. One with another filter makes it begin again.
+            let ready =
+                self.stat(from).await?.iter().find(|it| it.0 == "ready").map_or(0, |it| it.1);
+            for _ in 0..REPLAY_REQUESTS_MIN + ready {
+                let moved = self.ask(Request::Move(wanted), read!(Reply::Moved(moved) => moved));
+                let Moved { moved, refused, more } = moved.await?;
+                if !more || moved + refused > 0 {
+                    return Ok((moved, refused));
+                }
+            }
+            Err(Refused::new(Code::Overloaded, "other requests are moving these dead letters"))
         };
-        self.on_existing(&dead, async |from| self.move_back(from).await).await
+        self.on_existing(&dead_letters_of(name), replay).await
+    }
+
+    /// Removes a message unless it is leased; returns how many were removed.
+    pub async fn remove(&self, queue: QueueId, sequence: u64) -> Result<u32, Refused> {
+        let write = |out: &mut Vec<u8>, number| encode_remove(queue, &[sequence], (0, number), out);
+        self.ask_with(write, read!(Reply::Removal(removal) => removal.removed)).await
     }
 
     async fn move_back(&self, from: QueueId) -> Result<(u64, u32), Refused> {
@@ -194,4 +222,8 @@ impl Queues {
         }
         Ok(sum)
     }
+}
+
+fn dead_letters_of(name: &str) -> String {
+    format!("{}{DEAD_LETTER_SUFFIX}", name.strip_suffix(DEAD_LETTER_SUFFIX).unwrap_or(name))
 }

@@ -123,6 +123,11 @@ impl Store {
         });
         let from = known.map(|progress| progress.at);
         let mut sifted = queue.sift_out(&mut self.segments, search, from);
+        if sifted.count > 0 && search.filter.is_some_and(|it| it.name == HeaderFilter::OWN_SEQUENCE)
+        {
+            // No later message can pass. If this one is refused, the next request finds it again.
+            sifted.stopped_at = None;
+        }
         for piece in sifted.expired.drain(..) {
             self.end_expired((slot, search.group), piece, false, search.now);
         }
@@ -169,7 +174,9 @@ impl Store {
             }
             let bytes = self.segments[piece.segment].records(piece.offset, piece.bytes);
             let (record, _) = record::first(bytes).expect("a stored record is whole");
-            if passes(wanted.filter, &record) && !queue.has_expired(&self.segments, &piece, now) {
+            if passes(wanted.filter, sequence, &record)
+                && !queue.has_expired(&self.segments, &piece, now)
+            {
                 round.push(piece);
             } else {
                 queue.logs.of_mut(sequence).cursors.at_mut(group).give_back(piece);

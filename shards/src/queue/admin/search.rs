@@ -15,9 +15,12 @@ use crate::queue::log::segments::Segments;
 use crate::world::Now;
 
 /// Returns true if a message passes a filter. Without a filter, every message passes.
-pub(super) fn passes(filter: Option<HeaderFilter<'_>>, record: &Record<'_>) -> bool {
-    filter.is_none_or(|HeaderFilter { name, value }| {
-        record.headers().any(|header| header == (name, value))
+pub(super) fn passes(filter: Option<HeaderFilter<'_>>, sequence: u64, record: &Record<'_>) -> bool {
+    filter.is_none_or(|HeaderFilter { name, value }| match name {
+        HeaderFilter::OWN_SEQUENCE => {
+            str::from_utf8(value).is_ok_and(|it| it.parse() == Ok(sequence))
+        }
+        _ => record.headers().any(|header| header == (name, value)),
     })
 }
 
@@ -277,5 +280,5 @@ fn matches(segments: &Segments, search: &Search<'_>, piece: &Piece) -> bool {
     }
     let bytes = segments[piece.segment].records(piece.offset, piece.bytes);
     let (record, _) = record::first(bytes).expect("a stored record is whole");
-    passes(search.filter, &record)
+    passes(search.filter, piece.sequence, &record)
 }
