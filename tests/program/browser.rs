@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use ringway_client::{Code, Retry, TakeOptions};
+use ringway_client::{Attribute, Batch, Code, Retry, TakeOptions};
 use serde_json::{Value, json};
 
 use crate::command::{Finished, Server, run};
@@ -80,13 +80,34 @@ impl Browser {
         }
     }
 
-    /// Clicks the button with this text.
+    /// Clicks the first button or link with this text.
     fn click(&self, text: &str) {
         let button = format!(
-            "[...document.querySelectorAll('button')].find((it) => it.textContent === '{text}')"
+            "[...($('dialog[open]') ?? document).querySelectorAll('button, a')]\
+             .find((it) => it.textContent === '{text}')"
         );
-        self.wait(&format!("Boolean({button})"));
-        self.value(&format!("{button}.click()"));
+        self.wait(&format!("((it) => (it?.click(), Boolean(it)))({button})"));
+    }
+
+    /// Waits until an element has this text.
+    fn sees(&self, selector: &str, text: &str) {
+        self.wait(&format!("$('{selector}')?.textContent.includes({})", json!(text)));
+    }
+
+    /// Waits until no cell and no card is cut off, on a phone and on a laptop.
+    fn fits(&self) {
+        for width in [390, 1366] {
+            // A window cannot be as narrow as a phone.
+            let params =
+                json!({ "width": width, "height": 900, "deviceScaleFactor": 1, "mobile": false });
+            let command = json!({ "cmd": "Emulation.setDeviceMetricsOverride", "params": params });
+            self.ask("/goog/cdp/execute", &command);
+            self.wait(&format!("innerWidth === {width}"));
+            self.wait(
+                "[...document.querySelectorAll('html, .wide, dialog')]\
+                 .every((it) => it.scrollWidth <= it.clientWidth + 1)",
+            );
+        }
     }
 
     /// Writes into the field that has the focus, and presses Enter.
@@ -121,16 +142,13 @@ fn an_operator_looks_into_queues_and_empties_them() {
     client.nack_with(&failed, &[failed.all()], Retry::Never).expect("it becomes a dead letter");
     let browser = Browser::open(&format!("http://{}/", server.address));
 
-    browser.wait("document.querySelector('#state').textContent === 'Healthy'");
+    browser.wait("document.querySelector('#state').textContent.endsWith('1 dead letter')");
     browser.wait("document.querySelector('#dead').textContent.includes('rejected')");
-    for width in [390, 820, 1280] {
-        browser.ask("/window/rect", &json!({ "width": width, "height": 900 }));
-        browser.wait("document.documentElement.scrollWidth <= window.innerWidth");
-    }
+    browser.fits();
     browser.click("orders/eu");
-    browser.wait("document.querySelector('#messages').textContent.includes('second')");
+    browser.wait("document.querySelector('#messages')?.textContent.includes('second')");
     browser.click("Return dead letters");
-    browser.wait("document.querySelector('#messages').textContent.includes('<b>first</b>')");
+    browser.wait("document.querySelector('#messages')?.textContent.includes('<b>first</b>')");
     browser.click("Pause puts");
     browser.wait("document.querySelector('#actions').textContent.includes('Resume puts')");
     let paused = client.put(orders, &["third"]).expect_err("puts are paused");
@@ -165,11 +183,8 @@ fn the_page_shows_workflows_and_which_are_stuck() {
     let server = Server::start(&["--shards", "2"]);
     start_stuck(&server.client(), "<b>4711</b>");
     let browser = Browser::open(&format!("http://{}/", server.address));
-    browser.wait("document.querySelector('#workflows').innerText.includes('<b>4711</b>')");
-    for width in [390, 1280] {
-        browser.ask("/window/rect", &json!({ "width": width, "height": 900 }));
-        browser.wait("document.documentElement.scrollWidth <= window.innerWidth");
-    }
+    browser.wait("document.querySelector('#stuck').innerText.includes('<b>4711</b>')");
+    browser.fits();
 }
 
 #[ignore = "needs Chromium"]
@@ -197,14 +212,15 @@ fn the_page_shows_errors_and_tracebacks_as_text_and_marks_failing_pools() {
     }
     assert_eq!(browser.value("document.body.innerText.includes('ringway-workers')"), false);
     browser.click("jobs.dead");
-    browser.wait(&format!("document.querySelector('#messages').textContent.includes('{payload}')"));
+    browser
+        .wait(&format!("document.querySelector('#messages')?.textContent.includes('{payload}')"));
     assert_eq!(browser.value("document.querySelector('.traceback').textContent"), traceback);
 
     let text = "grün\u{202e}\u{2066}\u{61c}\u{2028}\u{1b}\u{9b}\r.\n\t.";
     flow.start("third", text.as_bytes()).expect("started");
     reject(&client, "jobs", text, text);
     browser.wait("document.querySelector('#stuck').textContent.includes('third')");
-    browser.click("jobs.dead");
+    browser.click("Refresh");
     browser.wait("document.querySelectorAll('.traceback').length === 3");
     let shown = browser.value("document.querySelectorAll('.traceback')[2].textContent");
     assert_eq!(shown, ringway_command::terminal::lines(text));
@@ -228,13 +244,82 @@ fn a_user_enters_a_token_and_sees_its_own_queues() {
     let options = ringway_client::Options { token: owner, ..Default::default() };
     let client = server.client_with(&options);
     client.declare("orders", None).expect("made");
-    let browser = Browser::open(&format!("http://{}/", server.address));
+    let browser = Browser::open(&format!("http://{}/#queue=orders", server.address));
     browser.wait("document.activeElement.name === 'token'");
     browser.write("a wrong token");
     browser.wait("document.querySelector('#state').textContent.includes('token')");
     browser.value("document.querySelector('#login').token.focus()");
     browser.write(&reader);
-    browser.click("orders");
     browser.click("Pause takes");
     browser.wait("document.querySelector('#outcome').textContent.includes(\"'administer'\")");
+}
+
+#[ignore = "needs Chromium"]
+#[test]
+fn an_operator_retries_deletes_and_cancels_single_messages() {
+    let (server, name) = (Server::start(&["--shards", "2"]), "long".repeat(50));
+    let client = server.client();
+    let jobs = client.declare(&name, None).expect("made");
+    for payload in ["first", "second"] {
+        client.put(jobs, &[payload]).expect("put");
+        reject(&client, &name, "no card", "");
+    }
+    let mut later = Batch::default();
+    later.push(&[Attribute::DelayMs(3_600_000)], b"later").expect("it fits");
+    client.put_batch(jobs, &later).expect("put");
+    crate::outcomes::wait_for_ready(&client, &format!("{name}.dead"), 2);
+    let browser = Browser::open(&format!("http://{}/#queue={name}.dead", server.address));
+    browser.sees("#state", "2 dead letters");
+    browser.sees("#messages li", "no cardfirst");
+    browser.sees("#figures", "peak 2");
+    browser.fits();
+
+    browser.click("Retry");
+    browser.sees("#messages li", "no cardsecond");
+    let taken = client.take(jobs, &TakeOptions::default()).expect("taken");
+    assert!(taken.messages().map(|it| it.record.payload).eq([b"first"]));
+    client.ack(&taken, &[taken.all()]).expect("settled");
+    ["Delete", "No", "Delete", "Yes"].iter().for_each(|text| browser.click(text));
+    browser.sees("#messages", "No message is ready.");
+    browser.click("Close");
+    browser.wait("location.hash === ''");
+    [&name, "scheduled", "Cancel", "Yes"].iter().for_each(|text| browser.click(text));
+    browser.sees("#messages", "No message is scheduled.");
+    assert_eq!(client.stat_queue(jobs).expect("its figures").get(0, "messages"), 0);
+    browser.sees("#state", "Healthy");
+    browser.click("Pause takes");
+    browser.sees("#state", "1 queue needs attention");
+    browser.fits();
+}
+
+#[ignore = "needs Chromium"]
+#[test]
+fn an_operator_retries_signals_and_cancels_an_instance_in_its_graph() {
+    let (server, id) = (Server::start(&["--shards", "2"]), "eu/47&11 #ü%");
+    let client = server.client();
+    let (flow, _) = (client.workflow("order"), client.declare("payments", None).expect("made"));
+    let steps = "[charge]\nqueue = 'payments'\n[approve]\nsignal = true\n\
+        [ship]\nqueue = 'parcels'\nafter = ['charge', 'approve']\n";
+    flow.define(steps).expect("defined");
+    flow.start(id, b"books").expect("started");
+    reject(&client, "payments", "no card", "");
+    let browser = Browser::open(&format!("http://{}/", server.address));
+    browser.sees("#state", "1 stuck instance");
+    browser.click("order");
+    browser.sees("#content", id);
+    browser.click(id);
+    browser.sees("#graph .failed", "charge");
+    assert_eq!(browser.value("document.querySelectorAll('#graph path').length"), 2);
+    browser.fits();
+
+    browser.click("Retry");
+    browser.sees("#graph", "chargerunning");
+    browser.value("$('#steps input').focus()");
+    browser.write("yes");
+    browser.sees("#graph .done", "approve");
+    ["Cancel", "Yes"].iter().for_each(|text| browser.click(text));
+    browser.sees("#figures", "cancelled");
+    let state = flow.state(id).expect("it is kept");
+    let step = |name| state.steps.iter().find(|it| it.name == name).expect("a step");
+    assert_eq!((step("charge").attempts, step("approve").result.as_deref()), (2, Some("yes")));
 }

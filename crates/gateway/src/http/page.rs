@@ -12,9 +12,14 @@ use std::sync::LazyLock;
 const PAGE: &str = include_str!("page/page.html");
 const STYLE: &str = include_str!("page/page.css");
 const SCRIPT: &str = concat!(
-    include_str!("page/page.js"),
+    include_str!("page/elements.js"),
+    include_str!("page/figures.js"),
+    include_str!("page/charts.js"),
+    include_str!("page/overview.js"),
     include_str!("page/work.js"),
-    include_str!("page/queue.js")
+    include_str!("page/queue.js"),
+    include_str!("page/workflow.js"),
+    include_str!("page/page.js"),
 );
 
 /// The document, and the policy by which browsers run its own script and no other.

@@ -1,37 +1,58 @@
-// ---- One queue ----
+// ---- One queue and its messages ----
 
-const dialog = $("#queue");
+/** Messages of a page. */
+const MESSAGES = 20;
+/** Requests for one page. A request returns no message if it has only passed others. */
+const BROWSES = 50;
 
-function openQueue(name) {
-  $("#name").textContent = name;
-  $("#outcome").textContent = "";
-  $("#confirm").hidden = true;
-  // The buttons still belong to the queue that was shown before.
-  $("#actions").replaceChildren();
-  if (!dialog.open) dialog.showModal();
-  void showQueue();
+/** Shows what can be done with a queue, and a page of its messages. */
+async function showQueue(view) {
+  const name = view.queue;
+  showQueueFigures(name);
+  const queue = await attempt(() => askFor(["queues", name]));
+  if (!queue) return;
+  const { puts_paused: puts, takes_paused: takes } = queue;
+  const alter = (change) => acting(() => ofQueue(name, "alter", change));
+  const redrive = acting(
+    () => ofQueue(name, "redrive"),
+    ({ moved, refused }) => `${moved} returned, ${refused} refused.`,
+  );
+  $("#actions").replaceChildren(
+    button(puts ? "Resume puts" : "Pause puts", alter({ puts_paused: !puts })),
+    button(takes ? "Resume takes" : "Pause takes", alter({ takes_paused: !takes })),
+    button("Return dead letters", redrive),
+    button("Empty …", () => confirmPurge(name)),
+    button("Refresh", showView),
+  );
+  const groups = queue.groups.map(({ group }) => group);
+  const wanted = { queue: name, state: view.state ?? "ready", group: view.group ?? groups[0] };
+  const states = ["ready", "leased", "delayed", "scheduled", "blocked"];
+  const choices = [tabs(wanted, "state", states)];
+  if (groups.length > 1) choices.push(tabs(wanted, "group", groups));
+  const messages = await attempt(() => messagesOf(wanted, view.cursor));
+  if (messages) $("#content").replaceChildren(...choices, messages);
 }
 
-/** Shows what can be done with the queue, and its first messages. */
-async function showQueue() {
-  const name = $("#name").textContent;
-  const { puts_paused: puts, takes_paused: takes } =
-    (await attempt(() => ask(`/v1/queues/${encodeURIComponent(name)}`).then(JSON.parse))) ?? {};
-  if (name !== $("#name").textContent) return;
-  const act = (text, action) => make("button", { type: "button", onclick: action }, text);
-  const alter = (change) => () =>
-    attempt(() => ofQueue(name, "alter", change), "Done.").then(showQueue);
-  $("#actions").replaceChildren(
-    act(puts ? "Resume puts" : "Pause puts", alter({ puts_paused: !puts })),
-    act(takes ? "Resume takes" : "Pause takes", alter({ takes_paused: !takes })),
-    act("Return dead letters", async () => {
-      const done = await attempt(() => ofQueue(name, "redrive"));
-      if (done) $("#outcome").textContent = `${done.moved} returned, ${done.refused} refused.`;
-      await showMessages();
-    }),
-    act("Empty …", () => confirmPurge(name)),
+/** Links to the views that differ from this one in one field. */
+function tabs(view, field, values) {
+  const tab = (value) => {
+    const href = addressOf({ ...view, [field]: value });
+    return make("a", { href, "aria-current": value === view[field] }, value);
+  };
+  return make("nav", { "aria-label": field }, ...values.map(tab));
+}
+
+function showQueueFigures(name) {
+  const queue = shownQueues.find((queue) => queue.name === name);
+  $("#finding").textContent = queue?.finding ?? "";
+  if (!queue) return update($("#figures"));
+  const { figures, rate } = queue;
+  return update(
+    $("#figures"),
+    tile("Waiting", number(figures.ready), ...chart(name, "waiting")),
+    tile("Put", `${number(rate("put_total"))}/s`, ...chart(name, "put")),
+    tile("Done", `${number(rate("acknowledged_total"))}/s`, ...chart(name, "done")),
   );
-  await showMessages();
 }
 
 /** Asks for the name of the queue before its messages are dropped. */
@@ -45,58 +66,83 @@ function confirmPurge(name) {
   form.onsubmit = async (event) => {
     event.preventDefault();
     if (input.value.trim() !== name) {
-      $("#outcome").textContent = "This is not the name of the queue: nothing was done.";
+      say("This is not the name of the queue: nothing was done.");
       return;
     }
     form.hidden = true;
-    const done = await attempt(() => ofQueue(name, "messages", {}, "DELETE"));
-    if (done) $("#outcome").textContent = `${done.removed} messages dropped.`;
-    await showMessages();
+    const purge = () => askFor(["queues", name, "messages"], { method: "DELETE" });
+    await acting(purge, ({ removed }) => `${counted(removed, "message")} dropped.`)();
   };
 }
 
-async function showMessages() {
-  const state = $("#standing").value;
-  const page = await attempt(() => ofQueue($("#name").textContent, "browse", { state, max: 20 }));
-  const moment = (ms) => new Date(ms).toLocaleString();
-  const items = (page?.messages ?? []).map((message) => {
-    const facts = [
-      `No. ${message.sequence}`,
-      `put ${moment(message.put_ms)}`,
-      `${message.deliveries} deliveries`,
-    ];
-    if (message.due_ms) facts.push(`due ${moment(message.due_ms)}`);
-    if (message.key_base64) facts.push(`key in base64: ${message.key_base64}`);
-    else if (message.key) facts.push(`key ${message.key}`);
-    const isTraceback = (name) => /^ringway-traceback(-\d+)?$/.test(name);
-    const headers = Object.entries(message.headers ?? {})
-      .filter(([name]) => !isTraceback(name))
-      .map(([name, value]) =>
-        Object.hasOwn(message.headers_base64 ?? {}, name)
-          ? `${name} in base64: ${message.headers_base64[name]}`
-          : `${name}: ${value}`,
-      )
-      .map((header) => `${asLine(header)}\n`)
-      .join("");
-    const traceback = tracebackOf(message);
-    const payload =
-      message.payload ??
-      (message.payload_bytes
-        ? `${bytes(message.payload_bytes)} long`
-        : `base64: ${message.payload_base64}`);
-    return make(
-      "li",
-      {},
-      make("small", {}, facts.join(" · ")),
-      make("pre", { tabindex: "0" }, headers && `${headers}\n`, payload),
-      ...(traceback ? [make("pre", { tabindex: "0", class: "traceback" }, traceback)] : []),
+/** Reads a page of messages, and returns it as a list. */
+async function messagesOf(view, cursor = "0") {
+  const [{ queue, state, group }, items] = [view, []];
+  for (let asked = 0; asked < BROWSES && cursor && items.length === 0; asked++) {
+    const page = await ofQueue(queue, "browse", { state, group, cursor, max: MESSAGES });
+    items.push(...page.messages.map((message) => itemOf(queue, message)));
+    cursor = page.next_cursor;
+  }
+  if (cursor) items.push(make("li", {}, link({ ...view, cursor }, "Next messages")));
+  if (items.length === 0) items.push(make("li", {}, `No message is ${state}.`));
+  return make("ol", { id: "messages", class: "cards" }, ...items);
+}
+
+/** A message: first its error and its payload, and the rest on demand. */
+function itemOf(queue, message) {
+  const { headers = {}, headers_base64: encoded = {} } = message;
+  const facts = [`No. ${message.sequence}`, `put ${moment(message.put_ms)}`];
+  const deliveries = Number(headers["ringway-deliveries"] ?? message.deliveries);
+  if (deliveries > 0) facts.push(counted(deliveries, "delivery", "deliveries"));
+  if (message.due_ms) facts.push(`due ${moment(message.due_ms)}`);
+  if (message.key_base64) facts.push(`key in base64: ${message.key_base64}`);
+  else if (message.key) facts.push(`key ${message.key}`);
+  const lines = Object.entries(headers)
+    .filter(([name]) => !/^ringway-traceback(-\d+)?$/.test(name))
+    .map(([name, value]) =>
+      Object.hasOwn(encoded, name) ? `${name} in base64: ${encoded[name]}` : `${name}: ${value}`,
     );
-  });
-  const more = page?.next_cursor ? [make("li", {}, "There are more.")] : [];
-  $("#messages").replaceChildren(
-    ...(items.length ? items : [make("li", {}, `No message is ${state}.`)]),
-    ...more,
+  const error = headers["ringway-error"] ?? headers["ringway-reason"];
+  const payload = textOf(message, "payload") ?? `${bytes(message.payload_bytes)} long`;
+  return make(
+    "li",
+    {},
+    error && make("p", { class: "bad" }, error),
+    make("pre", { tabindex: "0" }, payload),
+    make("footer", {}, make("small", {}, facts.join(" · ")), ...actionsOn(queue, message)),
+    folded("Traceback", tracebackOf(message), { class: "traceback" }),
+    folded(counted(lines.length, "header"), lines.map(asLine).join("\n")),
   );
+}
+
+/** The field of a document that is either text or base64. */
+const textOf = (it, field) =>
+  it[`${field}_base64`] ? `base64: ${it[`${field}_base64`]}` : it[field];
+
+const folded = (title, text, more) =>
+  text &&
+  make("details", {}, make("summary", {}, title), make("pre", { tabindex: "0", ...more }, text));
+
+/** The buttons of a message. A leased one belongs to its consumer. */
+function actionsOn(queue, { sequence, state }) {
+  if (state === "leased") return [];
+  const missing = `No. ${sequence} is gone or leased: nothing was done.`;
+  const remove = acting(
+    () => ofQueue(queue, "remove", { sequence }),
+    ({ removed }) => (removed ? `No. ${sequence} was removed.` : missing),
+  );
+  const replay = acting(
+    () => ofQueue(queue, "replay", { sequence }),
+    ({ moved, refused }) => {
+      if (moved) return `No. ${sequence} is back in its queue.`;
+      if (refused) return `No. ${sequence} stays: its queue is full, paused or gone.`;
+      return `No. ${sequence} is gone, leased, or behind one with its key: nothing was done.`;
+    },
+  );
+  return [
+    queue.endsWith(".dead") && state === "ready" && button("Retry", replay),
+    askingButton(state === "scheduled" ? "Cancel" : "Delete", "Remove it for all groups?", remove),
+  ];
 }
 
 /** Joins the pieces of a dead letter's traceback. A character may be split between two. */
@@ -109,79 +155,3 @@ function tracebackOf({ headers = {}, headers_base64: encoded = {} }) {
   }
   return new TextDecoder().decode(Uint8Array.from(all));
 }
-
-/** Does something, and shows why it has failed if it has. */
-async function attempt(action, success) {
-  try {
-    const done = await action();
-    if (success) $("#outcome").textContent = success;
-    return done;
-  } catch (error) {
-    $("#outcome").textContent = asLine(error.message);
-    return undefined;
-  }
-}
-
-// ---- The page ----
-
-function tell(text, kind) {
-  const state = $("#state");
-  if (state.textContent !== asLine(text)) state.textContent = asLine(text);
-  state.className = kind;
-}
-
-/** What is wrong with a server that is ready, if there is anything. */
-function troubleOf(samples) {
-  const has = (name, value) => samples.find((it) => it.name === name && it.value === value);
-  if (has("disk_full", 1)) return "The disk is full: puts are refused.";
-  if (has("scrape_complete", 0)) return "The queues do not answer: check the disk.";
-  const failed = has("member_reachable", 0) ?? has("member_disk_ok", 0);
-  return failed ? `${failed.labels.member} is down, or its disk is full or stalled.` : "";
-}
-
-let timer = 0;
-
-/** Reads all figures, and again after a pause. */
-async function run() {
-  clearTimeout(timer);
-  try {
-    await refresh();
-    $("#login").hidden = true;
-    const ready = await ask("/readyz").then(
-      () => "",
-      (error) => error.message,
-    );
-    const trouble = ready || troubleOf(before?.samples ?? []);
-    tell(trouble || "Healthy", trouble ? "bad" : "good");
-  } catch (error) {
-    const isUnknown = error.status === 401;
-    if (isUnknown && $("#login").hidden) {
-      $("#login").hidden = false;
-      $("#login").token.focus();
-    }
-    tell(error.status ? error.message : "The server does not answer.", "bad");
-  }
-  clearTimeout(timer);
-  if (!isHeld && !document.hidden) timer = setTimeout(run, EVERY_MS);
-}
-
-$("#login").addEventListener("submit", (event) => {
-  event.preventDefault();
-  storage.setItem("token", event.target.token.value.trim());
-  event.target.token.value = "";
-  void run();
-});
-$("#search").addEventListener("submit", (event) => event.preventDefault());
-$("#search").addEventListener("input", () => void run());
-$("#standing").addEventListener("change", () => void showMessages());
-$("#close").addEventListener("click", () => dialog.close());
-$("#hold").addEventListener("click", (event) => {
-  isHeld = !isHeld;
-  event.target.setAttribute("aria-pressed", isHeld);
-  event.target.textContent = isHeld ? "Resume" : "Pause";
-  if (!isHeld) void run();
-});
-document.addEventListener("visibilitychange", () => {
-  if (!document.hidden && !isHeld) void run();
-});
-void run();

@@ -5,12 +5,13 @@ const STUCK_WORKFLOWS = 10;
 const STUCK_INSTANCES = 20;
 /** Pages of reports of pools that are read. */
 const REPORT_PAGES = 16;
-/** For how long a pool is marked after one of its jobs has failed. */
-const FAILING_MS = 60_000;
+/** Queues of dead letters whose first reason is shown. */
+const REASONS = 10;
 
 /** For each pool: how many of its jobs had failed at the last reading, and when that last grew. */
 let failures = new Map();
 
+/** Returns the number of dead letters. */
 async function showDeadLetters(queues) {
   const dead = queues.filter(({ name, figures }) => name.endsWith(".dead") && figures.messages > 0);
   const known = new Map();
@@ -26,41 +27,45 @@ async function showDeadLetters(queues) {
     $("#dead"),
     ["Queue", "Messages", "Reason of the first"],
     dead.map(({ name, figures }) => [
-      opener(name),
+      link({ queue: name }, name),
       number(figures.messages),
-      known.get(name) || " ",
+      known.get(name),
     ]),
   );
+  return dead.reduce((all, { figures }) => all + figures.messages, 0);
 }
 
+/** Returns the number of stuck instances. */
 async function showWorkflows(queues) {
   // A list that is cut off may lack the queues of workflows.
-  const isThere = queues.length === QUEUES || queues.some(({ name }) => name.endsWith(".flow"));
+  const isThere = queues.length >= QUEUES || queues.some(({ name }) => name.endsWith(".flow"));
   const all = isThere ? JSON.parse(await ask("/v1/workflows").catch(() => "[]")) : [];
   showTable(
     $("#workflows"),
-    ["Workflow", "Running", "Done", "Failed", "Stuck", "First stuck instance"],
-    all.map(({ workflow, counts, instances: [first] }) => [
-      workflow,
+    ["Workflow", "Running", "Done", "Failed", "Stuck"],
+    all.map(({ workflow, counts }) => [
+      link({ workflow }, workflow),
       number(counts.running),
       number(counts.done),
       number(counts.failed),
       number(counts.stuck),
-      first ? `${first.id}: ${first.stuck}` : " ",
     ]),
   );
   const rows = [];
   const stuck = all.filter(({ counts }) => counts.stuck > 0);
   for (const [at, { workflow, counts, instances: first }] of stuck.entries()) {
-    const path = `/v1/workflows/${encodeURIComponent(workflow)}/instances`;
-    const read = () => ask(`${path}?stuck=true&limit=${STUCK_INSTANCES}`).then(JSON.parse);
+    const wanted = { stuck: true, limit: STUCK_INSTANCES };
+    const read = () => askFor(["workflows", workflow, "instances"], {}, wanted);
     const page = at < STUCK_WORKFLOWS ? await read().catch(() => null) : null;
     const instances = page?.instances ?? first;
-    rows.push(...instances.map((it) => [workflow, it.id, it.state, it.stuck ?? " "]));
+    for (const { id, state, stuck } of instances) {
+      rows.push([link({ workflow, id }, id), workflow, state, stuck]);
+    }
     const more = counts.stuck - instances.length;
-    if (more > 0) rows.push([workflow, `and ${more} more`, " ", "see: ringway flow ls --stuck"]);
+    if (more > 0) rows.push([link({ workflow, stuck: true }, `and ${more} more`), workflow]);
   }
-  showTable($("#stuck"), ["Workflow", "Instance", "State", "Reason"], rows);
+  showTable($("#stuck"), ["Instance", "Workflow", "State", "Reason"], rows);
+  return stuck.reduce((all, { counts }) => all + counts.stuck, 0);
 }
 
 /** The last report of each pool that the user may see. */
@@ -95,24 +100,27 @@ function findingOfPool({ workers }, sinceFailureMs) {
   return sinceFailureMs < FAILING_MS ? "jobs fail" : "";
 }
 
+/** Returns the number of pools that fail. */
 async function showPools(now) {
   const pools = await readPools();
   const earlier = failures;
   failures = new Map();
+  let failing = 0;
   const rows = [...pools].map(([key, pool]) => {
     const sum = (figure) => pool.workers.reduce((all, it) => all + Number(it[figure] ?? 0), 0);
     const [errors, then] = [sum("errors"), earlier.get(key)];
     const hasFailed = then ? errors > then.errors : errors > sum("jobs");
     const at = hasFailed ? now.at : (then?.at ?? -Infinity);
     failures.set(key, { errors, at });
+    const finding = findingOfPool(pool, now.at - at);
+    if (finding) failing++;
     return [
-      String(pool.queue),
+      marked(link({ queue: pool.queue }, pool.queue), finding),
       `${pool.host}, ${pool.pid}`,
       ...[pool.workers.length, sum("jobs"), errors, sum("restarts")].map(number),
-      make("span", { class: "bad" }, findingOfPool(pool, now.at - at)),
     ];
   });
-  showTable($("#pools"), ["Queue", "Process", "Workers", "Done", "Failed", "Restarts", ""], rows);
+  showTable($("#pools"), ["Queue", "Process", "Workers", "Done", "Failed", "Restarts"], rows);
   showTable(
     $("#workers"),
     ["Queue", "Process", "State", "Job", "Done", "Failed", "Restarts", "Memory"],
@@ -129,5 +137,5 @@ async function showPools(now) {
       ]),
     ),
   );
+  return failing;
 }
-
