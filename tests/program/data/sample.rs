@@ -8,8 +8,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use ringway_client::{Client, GroupFlags, NewMessage, Paused, Retry, Start, TakeOptions};
-use ringway_shards::storage::format::{CLUSTER_VERSION, OUTLINED_VERSION, VERSION};
+use ringway_client::{
+    Client, GroupFlags, NewMessage, Options, Paused, Pipeline, Retry, Start, TakeOptions,
+};
+use ringway_protocol::request::{Range, Take};
+use ringway_protocol::{GroupId, Reply, Request};
+use ringway_shards::storage::format::{CLUSTER_VERSION, OUTLINED_VERSION, SERIES_VERSION, VERSION};
 
 use super::{Data, batch_of, drain, wait_for_message, write_checkpoints};
 use crate::cluster::{Cluster, ask};
@@ -78,6 +82,36 @@ fn fill_workflows(client: &Client) {
     order.complete("4711", "charge", b"paid").expect("completed");
 }
 
+/// What the sample of version 6 has besides: a series of four takes, and one of two
+/// acknowledgements.
+fn fill_series(client: &Client, address: &str) {
+    let queue = client.declare("series", None).expect("declared");
+    client.put(queue, &["done", "done", "leased", "leased", "ready"]).expect("put");
+    let mut pipeline = Pipeline::connect(address, &Options::default()).expect("connected");
+    let (group, bytes_max, wait_ms, acknowledged) = (GroupId::DEFAULT, 0, 0, false);
+    let take =
+        Take { queue, messages_max: 1, bytes_max, wait_ms, lease_ms: 3_000, group, acknowledged };
+    (0..4).for_each(|number| pipeline.outbox().request(&Request::Take(take), number));
+    let mut replies = 0;
+    while replies < 6 {
+        pipeline.flush().expect("sent");
+        pipeline.receive_blocking().expect("received");
+        let read = pipeline.replies(|frame, outbox| {
+            if let (Ok(Reply::Delivery(it)), 0..2) = (Reply::decode(frame), frame.header.request) {
+                outbox.ack(queue, it.lease, &[Range { first: 0, count: 1 }], 9);
+            }
+        });
+        replies += read.expect("they are valid");
+    }
+}
+
+fn check_series(client: &Client) {
+    let queue = client.open("series").expect("it was stored");
+    let mut left = drain(client, queue, Duration::from_millis(500));
+    left.sort();
+    assert_eq!(left, ["leased", "leased", "ready"]);
+}
+
 fn check_workflows(client: &Client) {
     let order = client.workflow("order");
     let state = order.state("4711").expect("it was stored");
@@ -119,13 +153,16 @@ fn check(client: &Client) {
 
 #[test]
 fn the_directories_of_all_versions_are_opened() {
-    for version in (1..=VERSION).chain([OUTLINED_VERSION]) {
+    for version in (1..=VERSION).chain([OUTLINED_VERSION, SERIES_VERSION]) {
         let data = Data::new();
         copy(&sample(version), data.path());
         let server = data.serve(&["--shards", "1"]);
         check(&server.client());
         if version >= 3 {
             check_workflows(&server.client());
+        }
+        if version >= SERIES_VERSION {
+            check_series(&server.client());
         }
     }
 }
@@ -163,6 +200,16 @@ fn the_queues_of_a_single_host_continue_in_a_cluster() {
     check_workflows(&cluster.client());
 }
 
+#[test]
+fn the_series_of_a_single_host_continue_in_a_cluster() {
+    let mut cluster = Cluster::new(&[]);
+    fs::create_dir(cluster.data(0)).expect("the test's own folder");
+    copy(&sample(SERIES_VERSION), cluster.data(0).as_ref());
+    cluster.grow_to(3);
+    cluster.kill(0);
+    check_series(&cluster.client());
+}
+
 /// All of it reaches the next leader through the log.
 #[test]
 fn everything_continues_on_the_next_leader() {
@@ -191,7 +238,7 @@ fn the_sample_of_a_cluster_is_written() {
 #[test]
 #[ignore = "writes the directory of a new version, which must never change"]
 fn the_sample_is_written() {
-    let sample = sample(OUTLINED_VERSION);
+    let sample = sample(SERIES_VERSION);
     assert!(!sample.exists(), "{} is there and must not change", sample.display());
     let data = Data::new();
     let server = data.serve(&["--shards", "2"]);
@@ -201,6 +248,7 @@ fn the_sample_is_written() {
     write_checkpoints(data.path());
     let server = data.serve(&["--shards", "2"]);
     fill_logs(&server.client());
+    fill_series(&server.client(), &server.address);
     data.kill(server);
     fs::create_dir_all(&sample).expect("the repository is writable");
     copy(data.path(), &sample);
