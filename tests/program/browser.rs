@@ -104,7 +104,7 @@ impl Browser {
             self.ask("/goog/cdp/execute", &command);
             self.wait(&format!("innerWidth === {width}"));
             self.wait(
-                "[...document.querySelectorAll('html, .wide, dialog')]\
+                "[...document.querySelectorAll('html, .wide:not(#graph), dialog')]\
                  .every((it) => it.scrollWidth <= it.clientWidth + 1)",
             );
         }

@@ -33,6 +33,7 @@ function chart(name, figure, format = number) {
     return `${verb}${x.toFixed(2)},${(29 - (point[figure] / (highest || 1)) * 28).toFixed(1)}`;
   });
   const frame = { viewBox: "0 0 100 30", preserveAspectRatio: "none", "aria-hidden": "true" };
-  const caption = `peak ${format(highest)} in ${time(Math.max(1, (last - first) / 1000))}`;
+  const during = time(Math.max(1, (last - first) / 1000)).replace(" ", "\u00a0");
+  const caption = `peak ${format(highest)} in ${during}`;
   return [make("svg", frame, make("path", { d: steps.join("") })), make("small", {}, caption)];
 }

@@ -67,7 +67,7 @@ async function showInstance({ workflow, id }) {
   const card = (title, text) =>
     text && make("li", {}, make("h3", {}, title), make("pre", { tabindex: "0" }, text));
   const cards = steps.map((step) => stepOf(step, isOpen && post));
-  const ends = [card("Input", textOf(instance, "input")), card("Result", textOf(instance, "result"))];
+  const ends = ["Input", "Result"].map((it) => card(it, textOf(instance, it.toLowerCase())));
   $("#content").replaceChildren(
     graph.length ? graphOf(steps, cards) : make("p", {}, "An earlier version has no graph."),
     make("ol", { id: "steps", class: "cards" }, ...ends, ...cards),
