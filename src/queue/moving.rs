@@ -76,7 +76,8 @@ pub struct RedriveArguments {
     reason: Option<String>,
 
     /// Only the dead letter with this sequence in NAME.dead
-    #[arg(long, value_name = "N", conflicts_with_all = ["header", "reason"], value_parser = count::<u64>)]
+    #[arg(long, value_name = "N", conflicts_with_all = ["header", "reason"],
+        value_parser = count::<u64>)]
     sequence: Option<u64>,
 }
 

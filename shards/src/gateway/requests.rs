@@ -88,7 +88,7 @@ impl Requests {
             }
             Slot::Abandoned(queue) => {
                 self.free.push(header.request);
-                shared.give_back(lease_of(queue, frame));
+                discard(queue, frame, shared);
                 0
             }
             // The connection has ended, and the request was answered then.
@@ -151,7 +151,7 @@ impl Requests {
             Slot::Replied(queue, frame) => {
                 self.free.push(number);
                 self.released += frame.len();
-                shared.give_back(lease_of(queue, &frame));
+                discard(queue, &frame, shared);
             }
             Slot::Free | Slot::Abandoned(_) => unreachable!("only its future ends a request"),
         }
@@ -187,6 +187,19 @@ impl Frames {
     }
 }
 
+/// Undoes what only this reply names, because no future will read it: a lease, or an upload.
+fn discard(queue: QueueId, frame: &[u8], shared: &Shared) {
+    shared.give_back(lease_of(queue, frame));
+    if let Some((header, body)) = frame.split_first_chunk()
+        && let header = Header::decode(header)
+        && header.kind == Kind::Upload as u8 | REPLY
+        && let Ok(Reply::Uploaded { blob, .. }) = Reply::decode(Frame { header, body })
+    {
+        shared.given_up_blobs.borrow_mut().push(blob);
+        shared.executor.run_again();
+    }
+}
+
 /// Returns the lease in the reply to a take, if there is one.
 fn lease_of(queue: QueueId, frame: &[u8]) -> Option<(QueueId, LeaseId)> {
     let (header, body) = frame.split_first_chunk::<HEADER_BYTES>()?;
@@ -197,7 +210,7 @@ fn lease_of(queue: QueueId, frame: &[u8]) -> Option<(QueueId, LeaseId)> {
 }
 
 /// A request that waits for its reply. If this is dropped first, messages in the reply return to
-/// their queue.
+/// their queue, and an upload is given up.
 #[derive(Debug)]
 pub struct PendingReply {
     session: Rc<State>,
