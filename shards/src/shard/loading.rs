@@ -63,9 +63,10 @@ impl<W: World> Shard<W> {
             && let Some(Loaded { want, is_read }) =
                 loader.advance(&mut performer.stores, world, performer.now)
         {
-            for parked in self.performer.parked.remove(&want).unwrap_or_default() {
-                self.repeat(&parked, is_read);
-            }
+            let parked = self.performer.parked.remove(&want).unwrap_or_default();
+            parked.iter().for_each(|parked| self.repeat(parked, is_read));
+            // Only now, or the next takes of a connection would pass its parked ones.
+            parked.iter().for_each(|parked| self.continue_after(parked));
             if let Want::Instance(queue, id) = &want {
                 self.performer.stores.of(*queue).shed_instance(*queue, id);
             }
@@ -114,9 +115,17 @@ impl<W: World> Shard<W> {
         };
         connection.waiting += weight;
         connection.promised += promised;
-        let waits = connection.is_behind();
         self.list_for_sending(slot);
-        if waits {
+    }
+
+    /// Serves the next requests of a connection that its parked ones have stalled.
+    fn continue_after(&mut self, parked: &Parked) {
+        let (shard, peer) = parked.asker.origin.asker();
+        if usize::from(shard) == self.config.shard
+            && !is_operation(peer)
+            && let Some((slot, connection)) = self.connections.of_peer(peer)
+            && connection.is_behind()
+        {
             self.serve_kept(slot);
         }
     }

@@ -5,6 +5,7 @@ mod full;
 mod killed;
 mod large;
 mod levels;
+mod order;
 mod partitions;
 mod restored;
 mod sample;
