@@ -110,3 +110,12 @@ fn prometheus_understands_the_alerts_and_the_queries_of_the_dashboard() {
     promtool.args(["check", "rules", concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/alerts.yml")]);
     Finished::new(promtool.arg(rules).output().expect("promtool is installed")).well();
 }
+
+#[test]
+fn a_spread_queue_has_each_of_its_series_once() {
+    let server = Server::start(&["--shards", "3"]);
+    server.queue(&["declare", "wide", "--spread", "3"]).well();
+    server.queue(&["put", "wide", "a"]).well();
+    let text = crate::http::get(&server.address, "/metrics");
+    assert_eq!(text.matches("ringway_queue_ready{queue=\"wide\"} 1\n").count(), 1, "{text}");
+}

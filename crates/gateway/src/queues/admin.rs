@@ -8,6 +8,7 @@ use ringway_protocol::name::REPORTS;
 use ringway_protocol::reply::{BrowsePage, GROUP_COLUMNS, Moved, QUEUE_COLUMNS, SHARD_COLUMNS};
 use ringway_protocol::request::{Browse, GroupFlags, HeaderFilter, Move, encode_remove};
 use ringway_protocol::{Code, GroupId, QueueId, QueueName, QueueOptions, Reply, Request};
+use std::collections::BTreeSet;
 
 /// Requests with which a replay searches a queue, besides one for each ready message.
 const REPLAY_REQUESTS_MIN: u64 = 1_024;
@@ -113,7 +114,7 @@ impl Queues {
         prefix: &str,
         most: usize,
     ) -> Result<Vec<(String, QueueId)>, Refused> {
-        let (mut found, mut cursor) = (Vec::new(), 0);
+        let (mut found, mut seen, mut cursor) = (Vec::new(), BTreeSet::new(), 0);
         while found.len() < most {
             let page = read!(Reply::Page { next_cursor, entries } => {
                 let named = entries.iter().map(|entry| (entry.name.to_owned(), entry.queue));
@@ -121,7 +122,8 @@ impl Queues {
             });
             let limit = LIST_ENTRIES_MAX.min((most - found.len()) as u32);
             let (next, named) = self.ask(Request::List { cursor, limit, prefix }, page).await?;
-            found.extend(named);
+            // A spread queue is listed once for each of its parts.
+            found.extend(named.into_iter().filter(|(_, queue)| seen.insert(queue.0)));
             cursor = next;
             if cursor == 0 {
                 break;

@@ -2,7 +2,7 @@
 
 /** Messages of a page. */
 const MESSAGES = 20;
-/** Requests for one page. A request returns no message if it has only passed others. */
+/** Requests for one page. Each one examines a limited number, in one part of a spread queue. */
 const BROWSES = 50;
 
 /** Shows what can be done with a queue, and a page of its messages. */
@@ -78,7 +78,7 @@ function confirmPurge(name) {
 /** Reads a page of messages, and returns it as a list. */
 async function messagesOf(view, cursor = "0") {
   const [{ queue, state, group }, items] = [view, []];
-  for (let asked = 0; asked < BROWSES && cursor && items.length === 0; asked++) {
+  for (let asked = 0; asked < BROWSES && cursor && items.length < MESSAGES; asked++) {
     const page = await ofQueue(queue, "browse", { state, group, cursor, max: MESSAGES });
     items.push(...page.messages.map((message) => itemOf(queue, message)));
     cursor = page.next_cursor;
@@ -135,7 +135,7 @@ function actionsOn(queue, { sequence, state }) {
     () => ofQueue(queue, "replay", { sequence }),
     ({ moved, refused }) => {
       if (moved) return `No. ${sequence} is back in its queue.`;
-      if (refused) return `No. ${sequence} stays: its queue is full, paused or gone.`;
+      if (refused) return `No. ${sequence} stays: its queue is full, paused, gone or forbidden.`;
       return `No. ${sequence} is gone, leased, or behind one with its key: nothing was done.`;
     },
   );
