@@ -130,7 +130,8 @@ pub fn redrive(session: &mut Session, arguments: &RedriveArguments) -> Outcome {
         return Err(Failure::failed(
             format!("{name} has no ready message {sequence}"),
             format!(
-                "it is gone, leased, or behind one with its key: see `ringway queue browse {name}`"
+                "it is gone, leased, or behind one with its key: see \
+                 `ringway queue browse {name} --state blocked`"
             ),
         ));
     }
@@ -145,7 +146,8 @@ fn report(session: &Session, moved: MovedAll, how: &str) -> Outcome {
         return Err(Failure::failed(
             format!("{} had to stay", counted(moved.refused)),
             "their queue is full or paused, or it or their group is gone: see `ringway queue stat` \
-             and `ringway queue group ls`; long messages move only within their partition",
+             and `ringway queue group ls`; long messages move only within their partition, and a \
+             user needs permission for both queues",
         ));
     }
     Ok(())
