@@ -14,6 +14,7 @@ use std::cell::Cell;
 pub struct Journal {
     appended: Cell<u64>,
     committed: Cell<u64>,
+    has_old_readers: Cell<bool>,
 }
 
 impl Journal {
@@ -42,5 +43,18 @@ impl Journal {
     pub fn commit(&self, position: u64) {
         debug_assert!(position <= self.appended.get(), "only what was recorded is stored");
         self.committed.set(position.max(self.committed.get()));
+    }
+
+    /// Returns true while a member of the cluster may run a program that cannot read the changes
+    /// and record attributes of job control. They must not be recorded then. Once this is false,
+    /// it stays false, and on a single host it is never true.
+    #[inline]
+    pub fn has_old_readers(&self) -> bool {
+        self.has_old_readers.get()
+    }
+
+    /// Sets the result of [`Journal::has_old_readers`].
+    pub fn set_old_readers(&self, has_old_readers: bool) {
+        self.has_old_readers.set(has_old_readers);
     }
 }
