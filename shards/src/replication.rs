@@ -34,6 +34,7 @@ pub struct Proposal {
 struct Shared {
     committed: AtomicU64,
     is_full: AtomicBool,
+    has_old_readers: AtomicBool,
     must_stop: AtomicBool,
     is_deposed: AtomicBool,
     doorbell: OnceLock<Arc<Doorbell>>,
@@ -81,8 +82,8 @@ impl Proposer {
         self.shared.doorbell.get_or_init(|| doorbell);
     }
 
-    /// Tells the journal what the cluster has committed. Calls `on_commit` with the time at which
-    /// each of these proposals was made.
+    /// Tells the journal what the cluster has committed, and whether it has old readers. Calls
+    /// `on_commit` with the time at which each of the committed proposals was made.
     pub fn note_committed(&mut self, stores: &Stores, mut on_commit: impl FnMut(u64)) {
         let committed = self.shared.committed.load(Relaxed);
         while let Some(proposal) = self.in_flight.pop_front_if(|it| it.position <= committed) {
@@ -90,6 +91,7 @@ impl Proposer {
             on_commit(proposal.proposed_ns);
         }
         stores.journal().commit(committed);
+        stores.journal().set_old_readers(self.shared.has_old_readers.load(Relaxed));
     }
 
     /// Takes the changes that the stores of a shard have recorded, and proposes them. While earlier
@@ -173,6 +175,14 @@ impl Proposals {
     pub fn set_full(&self, is_full: bool) {
         if self.shared.is_full.swap(is_full, Relaxed) != is_full {
             self.wake();
+        }
+    }
+
+    /// Sets [`has_old_readers`](crate::queue::journal::Journal::has_old_readers) for the next turn
+    /// of the shard.
+    pub fn set_old_readers(&self, has_old_readers: bool) {
+        if self.shared.has_old_readers.load(Relaxed) != has_old_readers {
+            self.shared.has_old_readers.store(has_old_readers, Relaxed);
         }
     }
 

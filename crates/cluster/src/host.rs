@@ -40,6 +40,7 @@ use ringway_shards::plane::data::{PARTITIONS, open_archive};
 use ringway_shards::plane::{Plane, PlaneConfig, Ports, StartError};
 use ringway_shards::storage::files::FileSizes;
 use ringway_shards::storage::folder::{Folder, random};
+use ringway_shards::storage::format::JOBS_VERSION;
 use ringway_shards::users::User;
 use std::io;
 use std::net::SocketAddr;
@@ -128,6 +129,7 @@ impl Host {
             clients: advertised.unwrap_or_else(|| address.to_string()),
             hosts: config.hosts,
             shards: ports.advertised(&plane),
+            format: JOBS_VERSION.into(),
             piece_bytes: PIECE_BYTES,
             run: random()[0],
         })?;

@@ -10,6 +10,7 @@
 //! | `peers` | what the node knows of other hosts |
 //! | `callers`, `forming` | hosts outside of the cluster; how new hosts find or found one |
 //! | `members` | how the leader adds and removes hosts |
+//! | `upgrades` | when the log may have changes of a newer format |
 //! | `checkpoints`, `transfer` | when checkpoints are written; how a follower gets the leader's |
 //! | `requests`, `forwarding`, `status` | what operators ask for |
 
@@ -28,6 +29,7 @@ mod sharers;
 mod standby;
 mod status;
 mod transfer;
+mod upgrades;
 
 pub use status::Route;
 
@@ -65,6 +67,8 @@ pub struct NodeConfig {
     pub shards: Vec<String>,
     /// Bytes of a checkpoint that are sent at once.
     pub piece_bytes: usize,
+    /// The version of the storage format that this program writes.
+    pub format: u32,
     /// A random number, another one for each start.
     pub run: u64,
 }
@@ -243,6 +247,7 @@ impl Node {
         if self.takes_part() {
             self.check_layout();
             self.change_members();
+            self.raise_format();
             self.append_if_wanted();
             self.watch_disks();
             self.watch_layout();

@@ -4,6 +4,7 @@
 //! at most one member, so a majority of the old voters and one of the new always overlap.
 
 use raft::eraftpb::{ConfChange, ConfChangeType, ConfState};
+use ringway_shards::storage::format::JOBS_VERSION;
 
 /// A cluster. The default is that of a host which is no member.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -29,6 +30,9 @@ pub struct Roster {
     /// Whether the leader distributes the partitions over the members.
     #[prost(bool, tag = 7)]
     pub is_balanced: bool,
+    /// The version of the storage format that all members read; 0 before version 7. It only grows.
+    #[prost(uint32, tag = 8)]
+    pub format: u32,
 }
 
 /// A host of a cluster.
@@ -71,6 +75,11 @@ impl Roster {
     /// Returns true if more than half of the voters have a property.
     pub fn has_majority(&self, has: impl Fn(u64) -> bool) -> bool {
         2 * self.voters().filter(|voter| has(voter.id)).count() > self.voters().count()
+    }
+
+    /// Returns true if a member may be unable to read the changes of job control.
+    pub fn has_old_readers(&self) -> bool {
+        self.format < JOBS_VERSION.into()
     }
 
     /// Returns the roster without a member.

@@ -41,6 +41,9 @@ pub struct Envelope {
     /// How many it has now.
     #[prost(uint64, tag = 7)]
     pub writes: u64,
+    /// The version of the storage format that the sender writes; 0 before version 7.
+    #[prost(uint32, tag = 23)]
+    pub format: u32,
     /// The content.
     #[prost(oneof = "Body", tags = "8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22")]
     pub body: Option<Body>,
@@ -143,6 +146,9 @@ pub struct Standing {
     /// Whether it knows a leader.
     #[prost(bool, tag = 4)]
     pub has_leader: bool,
+    /// See [`Envelope::format`].
+    #[prost(uint32, tag = 5)]
+    pub format: u32,
 }
 
 /// The state of a host.
@@ -184,7 +190,7 @@ pub struct Report {
     /// The room on its disk, and the validity of its certificate.
     #[prost(message, optional, tag = 15)]
     pub resources: Option<Resources>,
-    /// Whether it could free files if the log had another entry.
+    /// Whether it could free files, or complete its upgrade, if the log had another entry.
     #[prost(bool, tag = 16)]
     pub wants_entry: bool,
 }
@@ -261,6 +267,9 @@ pub struct Join {
     /// The address of the member that it replaces; empty for none.
     #[prost(string, tag = 3)]
     pub replaces: String,
+    /// Its [format](Envelope::format). The envelope may be that of a member which passes this on.
+    #[prost(uint32, tag = 4)]
+    pub format: u32,
 }
 
 /// The kinds of the core's messages that hosts exchange. The position is the number on the wire.

@@ -167,7 +167,9 @@ impl<W: World> Shard<W> {
                 self.performer.stores.iter_mut().for_each(Store::join_series);
                 self.log.insert(*log).archive().clone()
             }
-            Destination::Cluster { proposer, first_id_number, archive } => {
+            Destination::Cluster { mut proposer, first_id_number, archive } => {
+                // The journal has to know of old readers before the first change.
+                proposer.note_committed(&self.performer.stores, |_| {});
                 self.proposer = Some(Box::new(proposer));
                 self.config.first_id_number = first_id_number;
                 archive

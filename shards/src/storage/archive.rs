@@ -22,7 +22,7 @@ use super::files::{
     FIRST_BYTES_MIN, FileSizes, Fill, Need, Prepared, as_large_as_fits, delete_in_steps, reserve_in,
 };
 use super::folder::{Folder, RESERVE, file_name, sync_folder, unfinished};
-use super::format::{ALL, FileHeader, FileKind, OUTLINED_VERSION, PARTITIONS_MAX};
+use super::format::{ALL, FileHeader, FileKind, PARTITIONS_MAX};
 use super::places::Places;
 use super::replicated::CLUSTER;
 use super::room::check_memory;
@@ -597,9 +597,7 @@ impl Archive {
 
     /// Returns the header of the next file of records.
     pub(super) fn next_records(&self) -> FileHeader {
-        let header =
-            self.folder.header(FileKind::Records, ALL, self.records.fetch_add(1, Relaxed) + 1);
-        FileHeader { version: OUTLINED_VERSION, ..header }
+        self.folder.header(FileKind::Records, ALL, self.records.fetch_add(1, Relaxed) + 1)
     }
 
     /// Adds a file that has got its name.

@@ -3,8 +3,7 @@
 
 use super::StorageError;
 use super::format::{
-    ALL, BadHeader, CLUSTER_VERSION, FILE_HEADER_BYTES, FileHeader, FileKind, SERIES_VERSION,
-    VERSION,
+    ALL, BadHeader, FILE_HEADER_BYTES, FileHeader, FileKind, JOBS_VERSION, VERSION,
 };
 use super::replicated::CLUSTER;
 use crate::machine::clock;
@@ -157,11 +156,7 @@ impl Folder {
 
     /// Returns the header of a file that is created now.
     pub fn header(&self, kind: FileKind, owner: u16, number: u64) -> FileHeader {
-        let version = match kind {
-            _ if owner == CLUSTER => CLUSTER_VERSION,
-            FileKind::Log => SERIES_VERSION,
-            _ => VERSION,
-        };
+        let version = if kind == FileKind::Settings { VERSION } else { JOBS_VERSION };
         let created_ms = clock::wall_ns() / 1_000_000;
         FileHeader { version, kind, owner, number, created_ms, ..self.settings }
     }

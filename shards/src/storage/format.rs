@@ -34,12 +34,15 @@ use std::path::PathBuf;
 const MAGIC: [u8; 8] = *b"ringway\n";
 /// The version of the settings.
 pub const VERSION: u16 = 3;
-/// The version of the log files that [hosts of a cluster](super::replicated) write.
+/// The first version with files of [hosts of a cluster](super::replicated).
 pub const CLUSTER_VERSION: u16 = 4;
-/// The version of checkpoints without payloads, and of files of records.
+/// The first version with checkpoints without payloads, and with files of records.
 pub const OUTLINED_VERSION: u16 = 5;
-/// The newest version: that of the log files of a single host, which have changes for series.
+/// The first version in which the log files of a single host have changes for series.
 pub const SERIES_VERSION: u16 = 6;
+/// The newest version, which has the changes and record attributes of job control. All files but
+/// the settings are written in it.
+pub const JOBS_VERSION: u16 = 7;
 /// Maximum number of partitions.
 pub const PARTITIONS_MAX: usize = 256;
 /// The owner of a single host's checkpoint, and of files of records.
@@ -147,7 +150,7 @@ impl FileHeader {
         let short = "a header has all of its fields";
         let mut reader = Reader::new(&covered[8..]);
         let version = reader.u16().expect(short);
-        if version > SERIES_VERSION {
+        if version > JOBS_VERSION {
             return Err(BadHeader::Newer(version));
         }
         let kind =

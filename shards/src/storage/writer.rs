@@ -16,8 +16,8 @@ use super::checkpoint::{Checkpoint, Contents};
 use super::extent::{DataFile, Extent};
 use super::folder::{file_name, publish, unfinished};
 use super::format::{
-    CONTENTS, EntryHeader, FILE_HEADER_BYTES, FileHeader, FileKind, OUTLINED_VERSION, PLACES,
-    StoredFile, begin_entry, end_entry, seal_entries,
+    CONTENTS, EntryHeader, FILE_HEADER_BYTES, FileHeader, FileKind, PLACES, StoredFile,
+    begin_entry, end_entry, seal_entries,
 };
 use super::places::{self, Places};
 use crate::limits::SYNC_STEP_BYTES;
@@ -107,7 +107,7 @@ impl CheckpointWriter {
         (number, term): (u64, u32),
     ) -> Result<Self, StorageError> {
         let header = archive.folder().header(FileKind::Checkpoint, owner, number);
-        let header = FileHeader { version: OUTLINED_VERSION, shards: partitions as u16, ..header };
+        let header = FileHeader { shards: partitions as u16, ..header };
         Ok(Self {
             file: NewFile::create(archive, header)?,
             archive: archive.clone(),

@@ -13,7 +13,10 @@ use ringway_client::{
 };
 use ringway_protocol::request::{Range, Take};
 use ringway_protocol::{GroupId, Reply, Request};
-use ringway_shards::storage::format::{CLUSTER_VERSION, OUTLINED_VERSION, SERIES_VERSION, VERSION};
+use ringway_shards::storage::folder::{Folder, files};
+use ringway_shards::storage::format::{
+    CLUSTER_VERSION, JOBS_VERSION, OUTLINED_VERSION, SERIES_VERSION, VERSION,
+};
 
 use super::{Data, batch_of, drain, wait_for_message, write_checkpoints};
 use crate::cluster::{Cluster, ask};
@@ -178,6 +181,25 @@ fn the_directories_of_all_versions_are_converted() {
     }
 }
 
+/// Earlier programs refuse these files by their headers, instead of failing at an unknown change.
+#[test]
+fn new_logs_and_checkpoints_have_the_newest_version() {
+    let data = Data::new();
+    copy(&sample(VERSION), data.path());
+    write_checkpoints(data.path());
+    data.kill(data.serve(&["--shards", "1"]));
+    let cluster = Cluster::of(1, &[]);
+    cluster.client().declare("jobs", None).expect("declared");
+    for path in [data.path(), cluster.data(0).as_ref()] {
+        let id = Folder::read_settings(path).expect("a data directory").folder;
+        let mut new = files(path, id).expect("it is readable");
+        new.retain(|file| file.header.version > VERSION);
+        assert!(new.iter().all(|file| file.header.version == JOBS_VERSION), "{new:?}");
+        new.dedup_by_key(|file| file.header.kind);
+        assert!(new.len() >= 2, "{new:?}");
+    }
+}
+
 #[test]
 fn the_directory_of_a_cluster_is_opened() {
     let data = Data::new();
@@ -238,7 +260,7 @@ fn the_sample_of_a_cluster_is_written() {
 #[test]
 #[ignore = "writes the directory of a new version, which must never change"]
 fn the_sample_is_written() {
-    let sample = sample(SERIES_VERSION);
+    let sample = sample(JOBS_VERSION);
     assert!(!sample.exists(), "{} is there and must not change", sample.display());
     let data = Data::new();
     let server = data.serve(&["--shards", "2"]);

@@ -130,6 +130,7 @@ impl Node {
             members: voters,
             removed: Vec::new(),
             is_balanced: false,
+            format: self.config.format,
             ..log.checkpoint.as_ref().map_or(of_folder, |before| before.roster.clone())
         };
         self.begin_checkpoint((log.last() + 1, log.state.term as u32 + 1), roster, false);

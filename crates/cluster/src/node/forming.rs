@@ -34,6 +34,7 @@ impl Node {
             has_own_queues: self.has_own_queues,
             is_invited: self.invitation().is_some() || self.checkpoints.is_founding,
             has_leader: self.leader().is_some(),
+            format: self.config.format,
         }
     }
 
@@ -56,7 +57,8 @@ impl Node {
             }
             Step::Join(member) if self.leader().is_none() => {
                 let (id, address) = (self.id(), self.config.address.clone());
-                self.send_to(member, 0, Body::Join(Join { id, address, replaces: String::new() }));
+                let join = Join { id, address, format: self.config.format, ..Join::default() };
+                self.send_to(member, 0, Body::Join(join));
             }
             Step::Wait(..) if self.now > REPEAT_TICKS => self.warn_once(self.forming_problem()),
             _ => {}
@@ -127,6 +129,7 @@ impl Node {
         let differing = those(&|_, it| it.hosts != own.hosts);
         let copies = those(&|id, _| all.iter().filter(|other| other.1 == id).count() > 1);
         let with_queues = those(&|_, it| it.has_own_queues);
+        let older = those(&|_, it| it.format < own.format);
         let founder = with_queues.first().unwrap_or(&self.config.hosts[0]);
         let founds = founder.eq_ignore_ascii_case(&self.config.address);
         if !differing.is_empty() {
@@ -139,6 +142,8 @@ impl Node {
             Step::Wait(status::UNANSWERED, silent)
         } else if !founds || all.iter().any(|it| it.2.is_invited) {
             Step::Wait(status::FORMING, Vec::new())
+        } else if !older.is_empty() {
+            Step::Wait(status::OLDER, older)
         } else {
             let voter = |(address, id, _): (&String, u64, _)| Member {
                 id,

@@ -35,6 +35,13 @@ impl Node {
         if roster.member(id).is_some() || roster.removed.contains(&id) {
             return Err("the cluster knows this data directory: start with an empty one".to_owned());
         }
+        if join.format < roster.format {
+            return Err(format!(
+                "the cluster uses format {}, which this version cannot read: upgrade Ringway on \
+                 this host",
+                roster.format
+            ));
+        }
         if roster.members.len() >= MEMBERS_MAX {
             return Err(format!(
                 "a cluster has at most {MEMBERS_MAX} members: let one leave first"

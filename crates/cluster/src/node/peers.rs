@@ -17,6 +17,8 @@ pub struct Peer {
     heard_at: Option<u64>,
     run: u64,
     writes: u64,
+    /// The newest format in which it has written to its log.
+    pub stored_format: u32,
     pub report: Report,
 }
 
@@ -45,13 +47,18 @@ impl Node {
             }
             return false;
         }
+        // An older program only starts with a directory from before the upgrade.
+        let is_older = envelope.format < self.roster.format && self.roster.member(from).is_some();
         let peer = self.peers.entry(from).or_default();
-        if peer.run != run && envelope.writes_at_start < peer.writes {
+        if is_older || (peer.run != run && envelope.writes_at_start < peer.writes) {
             self.send_to(address.clone(), from, Body::Outdated(run));
             return false;
         }
         (peer.run, peer.heard_at) = (run, Some(self.now));
         peer.writes = peer.writes.max(envelope.writes);
+        if envelope.writes > envelope.writes_at_start {
+            peer.stored_format = peer.stored_format.max(envelope.format);
+        }
         peer.address.clone_from(address);
         true
     }
@@ -95,7 +102,7 @@ impl Node {
             shards: self.config.shards.clone(),
             handoffs: remote::VERSION,
             resources: Some(self.resources),
-            wants_entry: self.wants_entry(),
+            wants_entry: self.wants_entry() || self.awaits_first_write(),
             is_ready: self.standby.is_ready() && self.stopped_at.is_none(),
             hears: self
                 .roster
@@ -155,6 +162,7 @@ impl Node {
             run: self.config.run,
             writes_at_start: self.writes_at_start,
             writes: self.log().files.writes,
+            format: self.config.format,
             body: Some(body),
         };
         self.output.envelopes.push((address, envelope));

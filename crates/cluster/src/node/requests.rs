@@ -182,7 +182,7 @@ impl Node {
                 self.output.renewals.push(request.member.clone());
             }
             let (address, replaces) = (self.config.address.clone(), request.replaces.clone());
-            let join = Join { id: self.id(), address, replaces };
+            let join = Join { id: self.id(), address, replaces, format: self.config.format };
             self.send_to(request.member.clone(), 0, Body::Join(join));
             *tried_at = Some(self.now);
         }

@@ -57,6 +57,9 @@ pub const DIVIDED: Rejection = unavailable(
 );
 pub const OTHER_LIST: Rejection =
     unavailable("the hosts have different --cluster-hosts: give all of them the same list");
+pub const OLDER: Rejection = unavailable(
+    "some hosts run an older version, which could not read the new cluster: upgrade them",
+);
 pub const COPIED: Rejection = unavailable(
     "several hosts have copies of one data directory: start all but one of them with an empty one",
 );

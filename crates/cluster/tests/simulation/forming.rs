@@ -8,7 +8,7 @@ use ringway_gateway::cluster::Request;
 use crate::host::Host;
 use crate::world::World;
 
-fn listed(seed: u64) -> World {
+pub fn listed(seed: u64) -> World {
     let mut world = World::without_cluster(seed, None);
     let list: Vec<_> = world.hosts.iter().map(|host| host.address.clone()).collect();
     world.hosts.iter_mut().for_each(|host| host.list.clone_from(&list));
@@ -20,7 +20,7 @@ fn clusters(world: &World) -> BTreeSet<String> {
     ids.filter(|id| !id.is_empty()).collect()
 }
 
-fn problem(world: &World, host: usize) -> String {
+pub fn problem(world: &World, host: usize) -> String {
     world.hosts[host].status().map(|status| status.problem).unwrap_or_default()
 }
 

@@ -4,19 +4,20 @@ use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
-use std::sync::mpsc::channel;
+use std::sync::mpsc::{Receiver, channel};
 use std::task::Waker;
 
 use raft::eraftpb::MessageType;
 use ringway_cluster::jobs::{Done, Job, Worker, Write};
 use ringway_cluster::node::{Node, NodeConfig, Order};
 use ringway_cluster::wire::{Body, Envelope, LayoutId};
-use ringway_gateway::cluster::Request;
+use ringway_gateway::cluster::{Answer, Request};
 use ringway_proto::ClusterStatus;
 use ringway_shards::storage::StorageError;
 use ringway_shards::storage::archive::Archive;
 use ringway_shards::storage::files::FileSizes;
 use ringway_shards::storage::folder::Folder;
+use ringway_shards::storage::format::JOBS_VERSION;
 use ringway_shards::storage::inspect::Snapshot;
 use ringway_shards::storage::replicated::{DISCARD, VOTE};
 use tempfile::TempDir;
@@ -36,6 +37,8 @@ pub struct Host {
     pub stalled_until_ms: u64,
     pub full_until_ms: u64,
     pub is_outdated: bool,
+    /// Whether its next process names no format, like a program before format 7.
+    pub is_old: bool,
     /// Its `--cluster-hosts`.
     pub list: Vec<String>,
     number: usize,
@@ -75,6 +78,7 @@ impl Host {
             stalled_until_ms: 0,
             full_until_ms: 0,
             is_outdated: false,
+            is_old: false,
             list: Vec::new(),
             number,
             folder: new_folder(),
@@ -113,7 +117,13 @@ impl Host {
     }
 
     pub fn ask(&mut self, request: Request) {
-        self.process.iter_mut().for_each(|it| it.node.ask(request.clone(), channel().0));
+        self.answer_to(request);
+    }
+
+    pub fn answer_to(&mut self, request: Request) -> Receiver<Answer> {
+        let (reply, answer) = channel();
+        self.process.iter_mut().for_each(|it| it.node.ask(request.clone(), reply.clone()));
+        answer
     }
 
     pub fn receive(&mut self, envelope: Envelope) {
@@ -228,6 +238,7 @@ impl Host {
             hosts: self.list.clone(),
             shards: vec![String::new(); shards],
             piece_bytes: chance.pick(&[1 << 10, 1 << 20]),
+            format: if self.is_old { 0 } else { JOBS_VERSION.into() },
             run: chance.between(1, u64::MAX),
         });
         let node = node.expect("what was stored is intact");

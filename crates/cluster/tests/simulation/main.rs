@@ -10,6 +10,7 @@ mod host;
 mod payloads;
 mod scripted;
 mod shards;
+mod upgrades;
 mod world;
 
 use std::collections::BTreeMap;

@@ -143,6 +143,7 @@ fn a_checkpoint_ends_later_entries_of_an_earlier_leader() {
         hosts: Vec::new(),
         shards: vec![String::new()],
         piece_bytes: 1,
+        format: 0,
         run: 1,
     };
     let mut node = Node::open(config).expect("it is empty");

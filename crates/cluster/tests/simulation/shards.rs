@@ -145,6 +145,7 @@ impl Shards {
         for Leading { number: shard, stores, proposer, loader, reads, replies } in &mut self.leading
         {
             proposer.note_committed(stores, |_| {});
+            shared.old_readers.insert(stores.journal().has_old_readers());
             stores.tell_time(now);
             stores.expire(now);
             if reads.complete(loader) {
@@ -153,8 +154,8 @@ impl Shards {
             if let Some(loaded) = loader.advance(stores, reads, now) {
                 assert!(loaded.is_read, "{:?} cannot be read", loaded.want);
             }
-            for partition in stores.partitions().of_shard(*shard).filter(|_| !proposer.must_stop())
-            {
+            let has_requests = !proposer.must_stop() && !shared.is_idle;
+            for partition in stores.partitions().of_shard(*shard).filter(|_| has_requests) {
                 let Shared { clients, chance, .. } = shared;
                 match clients.request((partition, stores.at(partition)), (self.layout, now), chance)
                 {

@@ -41,6 +41,10 @@ pub struct Shared {
     pub leaders: BTreeMap<u64, u64>,
     /// The partitions that have got a leader in each layout.
     pub led: BTreeSet<(LayoutId, u32)>,
+    /// The values of `has_old_readers` that the turns of shards have seen.
+    pub old_readers: BTreeSet<bool>,
+    /// Whether the clients send no requests.
+    pub is_idle: bool,
     counts: Counts,
 }
 
@@ -84,10 +88,22 @@ impl World {
 
     /// Creates three or five hosts that have not started yet.
     pub fn without_cluster(seed: u64, bug: Option<Bug>) -> Self {
-        let (clients, applied, states, leaders, led, counts) = Default::default();
+        let (clients, applied, states, leaders, led, old_readers, is_idle, counts) =
+            Default::default();
         let chance = Chance::new(seed);
-        let mut shared =
-            Shared { now_ms: 0, chance, bug, clients, applied, states, leaders, led, counts };
+        let mut shared = Shared {
+            now_ms: 0,
+            chance,
+            bug,
+            clients,
+            applied,
+            states,
+            leaders,
+            led,
+            old_readers,
+            is_idle,
+            counts,
+        };
         let count = shared.chance.pick(&[3, 3, 5]);
         let hosts = (0..count).map(|number| Host::new(number, &mut shared)).collect();
         let (cut, loss, left_ms, in_flight, first_proposals) = Default::default();
