@@ -130,6 +130,9 @@ pub const REQUESTS_IN_FLIGHT_MAX: u32 = 1024;
 /// A request that waits for a payload from the disk counts as so many of them. Its reply can be a
 /// whole frame, and is made even if the peer reads nothing.
 pub const PARKED_WEIGHT: u32 = 64;
+/// Bytes of other shards' requests that a shard keeps behind parked ones. At this limit further
+/// batches stay in their rings, which also delays the other connections of those shards.
+pub const WAITLISTS_BYTES_MAX: usize = 4 << 20;
 /// Bytes of unsent replies at which the shard stops reading from a connection.
 pub const OUTBOUND_BYTES_MAX: usize = 8 << 20;
 /// Bytes of unsent replies at which reading continues. Half of the limit keeps a slow reader from

@@ -73,7 +73,7 @@ pub enum Stall {
     Handoff(usize),
     /// Publishes have stored as many bytes as they may in this turn.
     Scattered,
-    /// An operation for an earlier request has yet to change the queue that the frame names.
+    /// An operation or a parked request has yet to change the queue that the frame names.
     Operation,
     /// Another shard was asked for the name of this queue, on which permissions depend.
     Name(QueueId),
@@ -136,8 +136,10 @@ pub struct Connection<S> {
     pub asks_elsewhere: bool,
     /// Whether its subscriptions are suspended until the peer has read more replies.
     pub pushes_held: bool,
-    /// The queues that operations for its earlier requests have yet to change.
+    /// The queues that its operations and parked requests have yet to change.
     pub holds: Holds,
+    /// Whether the end of the peer has to be handled when no request is parked any more.
+    pub ends_after_parked: bool,
     /// Limits its messages per second, if the plane has such a limit.
     pub pace: Option<Box<TokenBucket>>,
     /// Whether the first frame in the inbox was already examined and counted against rate limits.
@@ -182,6 +184,7 @@ impl<S> Connection<S> {
             promised: 0,
             expected: 0,
             holds: Holds::default(),
+            ends_after_parked: false,
             pace: None,
             counted: false,
             asks_elsewhere: false,

@@ -127,6 +127,9 @@ impl<S> Dispatcher<'_, S> {
         }
         let asker = self.asker(connection, peer, frame.header);
         let performed = self.performer.perform(asker, frame, &mut connection.outbox);
+        if matches!(performed, Performed::Parked(_)) && connection.session.is_none() {
+            connection.holds.park(frame);
+        }
         Self::performed(connection, performed)
     }
 

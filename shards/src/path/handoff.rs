@@ -323,7 +323,18 @@ impl<S> Handoffs<S> {
     /// Returns true if anything has arrived from another shard.
     #[inline]
     pub fn has_arrivals(&self) -> bool {
-        self.links.iter().flatten().any(|link| !link.from.is_empty())
+        self.links.iter().flatten().any(|link| !link.from.is_empty() && link.postponed.is_none())
+    }
+
+    /// Keeps requests of a shard that cannot be served yet. Nothing else arrives from that shard
+    /// until [`Handoffs::take_postponed`] has returned them.
+    pub(crate) fn postpone(&mut self, shard: usize, batch: Vec<u8>) {
+        self.link(shard).postponed = Some(batch);
+    }
+
+    /// Removes and returns the postponed requests of a shard.
+    pub(crate) fn take_postponed(&mut self, shard: usize) -> Option<Vec<u8>> {
+        self.link(shard).postponed.take()
     }
 
     /// Returns the next item that has arrived from a shard. Requests stay in the ring while there
@@ -338,6 +349,7 @@ impl<S> Handoffs<S> {
         let link = self.links[shard].as_mut()?;
         match link.from.peek() {
             Ok(Handoff::Requests(_)) if !room && !link.to.is_full() => None,
+            Ok(_) if link.postponed.is_some() => None,
             Ok(_) => link.from.pop().ok(),
             Err(_) => None,
         }
@@ -375,6 +387,8 @@ struct Link<S> {
     committing: (Vec<u8>, u64),
     /// Signals, which are all items other than batches. They are sent after the batches.
     signals: VecDeque<Handoff<S>>,
+    /// Requests that have arrived, and wait for a parked request.
+    postponed: Option<Vec<u8>>,
     /// The number of buffers received, minus the number sent.
     surplus: isize,
     /// Whether anything was pushed since the last decision whether to wake the other shard.
@@ -395,6 +409,7 @@ impl<S> Link<S> {
             replies_position: 0,
             committing: Default::default(),
             signals,
+            postponed: None,
             surplus: 0,
             pushed: false,
             remote: None,
@@ -492,7 +507,7 @@ pub struct Entry<'a> {
     /// The user and the interface of a request.
     pub identity: Identity,
     /// In a reply that delivers a lease, the queue to which the messages return if the peer is
-    /// gone. Otherwise 0.
+    /// gone. In a request of an operation, the peer on its shard for which it runs. Otherwise 0.
     pub queue: u64,
     /// In a request, the bytes that were promised to the peer for the reply. In a reply, the
     /// promised bytes that become free: all of them, unless a subscription keeps some for its
@@ -509,6 +524,14 @@ pub struct Entry<'a> {
 }
 
 impl Entry<'_> {
+    /// Appends this request of a connection to a batch.
+    pub(crate) fn append_request(&self, batch: &mut Vec<u8>) {
+        let promise = Promise { bytes: self.released as usize, waits: self.waits };
+        request_prefix(batch, (self.peer, self.identity), promise);
+        batch.extend_from_slice(&self.frame.header.encode());
+        batch.extend_from_slice(self.frame.body);
+    }
+
     /// Returns the queue and the lease that this reply delivers, if it delivers any.
     pub fn delivered(&self) -> Option<(QueueId, LeaseId)> {
         let lease = self.frame.body.first_chunk().map_or(0, |lease| u64::from_le_bytes(*lease));
@@ -552,6 +575,13 @@ fn request_prefix(out: &mut Vec<u8>, (peer, identity): (u64, Identity), promise:
 #[inline]
 pub fn set_identity(entry: &mut [u8], identity: Identity) {
     entry[21..ENTRY_BYTES].copy_from_slice(&identity.to_bits().to_le_bytes()[..3]);
+}
+
+/// Names the peer for which an operation runs, in the entry whose first 24 bytes end the batch.
+#[inline]
+pub(crate) fn set_client(batch: &mut [u8], peer: u64) {
+    let start = batch.len() - ENTRY_BYTES;
+    batch[start + 8..start + 16].copy_from_slice(&peer.to_le_bytes());
 }
 
 /// Marks the entry that begins at `start` as one that answers no request.

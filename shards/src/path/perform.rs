@@ -6,6 +6,7 @@ mod finish;
 mod parking;
 mod prepare;
 mod series;
+mod waitlists;
 mod workflows;
 
 use std::collections::BTreeMap;
@@ -23,6 +24,7 @@ use ringway_protocol::{
     SubscriptionId, Tags, frame,
 };
 
+use self::waitlists::Waitlists;
 use super::bindings::Bindings;
 use super::operations::is_operation;
 use super::operations::spread::Spreads;
@@ -110,6 +112,8 @@ pub struct Performer {
     pub cache: Option<Rc<Cache>>,
     /// See `cache`.
     pub parked: BTreeMap<Want, Vec<Parked>>,
+    /// The requests of other shards that wait behind parked ones.
+    pub(crate) waitlists: Waitlists,
     /// The queue of the last put, and the bytes of all puts since the shard has reset them.
     pub(crate) last_put: (QueueId, usize),
     taken: Taken,
@@ -195,6 +199,7 @@ impl Performer {
             gathered: Gathered::default(),
             cache: None,
             parked: BTreeMap::new(),
+            waitlists: Waitlists::default(),
             last_put: (QueueId(0), 0),
             taken: Taken::default(),
             stored: Stored::new(),

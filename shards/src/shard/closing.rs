@@ -93,11 +93,13 @@ impl<W: World> Shard<W> {
     }
 
     /// Handles the end of a peer, which sends no more. It still gets replies, but its waiting takes
-    /// must not take any messages.
+    /// must not take any messages. Parked requests, and the frames behind them, are served first.
     pub(super) fn end_of_peer(&mut self, slot: u32) {
         let Some(connection) = self.connections.at(slot) else { return };
         connection.session.iter().for_each(|session| session.end());
-        if connection.session.is_none() && connection.stall.is_none() {
+        if connection.holds.has_parked() {
+            connection.ends_after_parked = true;
+        } else if connection.session.is_none() && connection.stall.is_none() {
             self.end_service(slot, None);
         } else if connection.is_served() {
             // Frames that had to wait are still served, if that is possible within `LINGER_NS`.

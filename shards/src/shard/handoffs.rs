@@ -43,14 +43,7 @@ impl<W: World> Shard<W> {
 
     fn take_arrival(&mut self, shard: usize, arrival: Handoff<W::Socket>) {
         match arrival {
-            Handoff::Requests(batch) => {
-                let mut rest = &batch[..];
-                while let Some((entry, after)) = first_entry(self.serve_usual(shard, rest)) {
-                    self.serve_other_shard(shard, entry);
-                    rest = after;
-                }
-                self.handoffs.keep(shard, batch);
-            }
+            Handoff::Requests(batch) => self.serve_batch(shard, batch),
             Handoff::Replies(batch) => {
                 let mut rest = &batch[..];
                 while let Some((entry, after)) = first_entry(self.bring_usual_home(rest)) {
@@ -75,9 +68,56 @@ impl<W: World> Shard<W> {
         }
     }
 
+    /// Serves a batch of requests, and postpones the part that has to wait for the disk.
+    fn serve_batch(&mut self, shard: usize, mut batch: Vec<u8>) {
+        let is_full = self.performer.waitlists.is_full_for(shard as u8);
+        let left = if is_full { batch.len() } else { self.serve_requests(shard, &batch) };
+        if left == 0 {
+            return self.handoffs.keep(shard, batch);
+        }
+        batch.drain(..batch.len() - left);
+        self.handoffs.postpone(shard, batch);
+    }
+
+    /// Serves requests, or adds them to the waitlists of their connections. Returns the bytes that
+    /// are left, if it stops at an operation whose connection has a waitlist. Operations rely on
+    /// the order of the ring, so no request may pass theirs.
+    fn serve_requests(&mut self, shard: usize, mut rest: &[u8]) -> usize {
+        loop {
+            rest = self.serve_usual(shard, rest);
+            let Some((entry, after)) = first_entry(rest) else { return 0 };
+            if is_operation(entry.peer) && self.performer.waitlists.has((shard as u8, entry.queue))
+            {
+                return rest.len();
+            }
+            if !self.performer.waitlists.keep(shard as u8, &entry) {
+                self.serve_other_shard(shard, entry);
+            }
+            rest = after;
+        }
+    }
+
+    /// Serves the requests that have waited behind a parked request of another shard's connection.
+    pub(super) fn continue_waitlist(&mut self, shard: usize, peer: u64) {
+        let Some((entries, is_gone)) = self.performer.waitlists.take((shard as u8, peer)) else {
+            return;
+        };
+        let left = self.serve_requests(shard, &entries);
+        assert_eq!(left, 0, "a waitlist has no requests of operations");
+        if is_gone {
+            self.forget_asker(shard, peer);
+        }
+        if let Some(batch) = self.handoffs.take_postponed(shard) {
+            self.serve_batch(shard, batch);
+        }
+    }
+
     /// Removes the waiting requests of a peer on another shard. Tells that shard how many of them
     /// get no reply, unless the peer is an operation, which counts its requests itself.
     pub(super) fn forget_asker(&mut self, shard: usize, peer: u64) {
+        if self.performer.waitlists.keep_end((shard as u8, peer)) {
+            return;
+        }
         let requests = self.performer.stores.forget(shard as u8, peer, self.performer.now)
             + self.performer.forget_parked(shard as u8, peer);
         if requests > 0 && !is_operation(peer) {
@@ -343,6 +383,9 @@ fn origin_of(shard: usize, entry: &Entry<'_>) -> Origin {
 /// Carries out a [usual](is_usual) request, and appends the entry of its reply unless it waits.
 #[inline(always)]
 fn serve_one(performer: &mut Performer, shard: usize, entry: &Entry<'_>, out: &mut Outgoing) {
+    if performer.waitlists.keep(shard as u8, entry) {
+        return;
+    }
     let (origin, start) = (origin_of(shard, entry), out.bytes.len());
     let asker = Asker { origin, wait_bytes: entry.released as usize, may_pin: false };
     entry_prefix(&mut out.bytes, entry.peer, 0, entry.released, entry.waits);
@@ -361,7 +404,10 @@ fn serve_series(performer: &mut Performer, shard: usize, series: &Entry<'_>, out
         entry_prefix(&mut out.bytes, entry.peer, leased_from, 0, entry.waits);
         out.bytes.extend_from_slice(&[0; HEADER_BYTES]);
         let origin = origin_of(shard, &entry);
-        let (count, consumed) = performer.perform_series(origin, (kind, queue), frames, out);
+        let (count, consumed) = match performer.waitlists.has(origin.asker()) {
+            true => (0, 0),
+            false => performer.perform_series(origin, (kind, queue), frames, out),
+        };
         if count == 0 {
             out.bytes.truncate(start);
             serve_one(performer, shard, &entry, out);

@@ -6,6 +6,7 @@ use super::Shard;
 use crate::limits::{
     CACHE_BYTES_MAX, CACHE_BYTES_MIN, CACHE_DIVISOR, EVICTED_PER_TURN_MAX, PARKED_WEIGHT,
 };
+use crate::path::connection::Stall;
 use crate::path::handoff::Promise;
 use crate::path::operations::{among, is_operation};
 use crate::path::perform::{Parked, Performed, Performer};
@@ -90,6 +91,7 @@ impl<W: World> Shard<W> {
         };
         let peer = asker.origin.peer;
         if usize::from(asker.origin.shard) != self.config.shard {
+            self.performer.waitlists.unpark(asker.origin.asker(), frame);
             let waits =
                 matches!(Request::decode(frame), Ok(Request::Take(take)) if take.wait_ms > 0);
             let promise = match is_operation(peer) {
@@ -108,7 +110,11 @@ impl<W: World> Shard<W> {
         // again.
         connection.promised -= parked.promised;
         connection.waiting -= PARKED_WEIGHT;
-        let (weight, promised) = match perform(performer, &mut connection.outbox) {
+        let performed = perform(performer, &mut connection.outbox);
+        if !matches!(performed, Performed::Parked(_)) {
+            connection.holds.unpark(frame);
+        }
+        let (weight, promised) = match performed {
             Performed::Waiting(promised) => (1, promised),
             Performed::Parked(promised) => (PARKED_WEIGHT, promised),
             _ => (0, 0),
@@ -118,15 +124,21 @@ impl<W: World> Shard<W> {
         self.list_for_sending(slot);
     }
 
-    /// Serves the next requests of a connection that its parked ones have stalled.
+    /// Serves the requests that a parked one has stalled, and then the end of their connection.
     fn continue_after(&mut self, parked: &Parked) {
         let (shard, peer) = parked.asker.origin.asker();
-        if usize::from(shard) == self.config.shard
-            && !is_operation(peer)
-            && let Some((slot, connection)) = self.connections.of_peer(peer)
-            && connection.is_behind()
-        {
+        if is_operation(peer) {
+            return;
+        }
+        if usize::from(shard) != self.config.shard {
+            return self.continue_waitlist(shard.into(), peer);
+        }
+        let Some((slot, connection)) = self.connections.of_peer(peer) else { return };
+        if connection.is_behind() || connection.stall == Some(Stall::Operation) {
             self.serve_kept(slot);
+        }
+        if self.connections.at(slot).is_some_and(|it| std::mem::take(&mut it.ends_after_parked)) {
+            self.end_of_peer(slot);
         }
     }
 }

@@ -244,7 +244,7 @@ impl<W: World> Shard<W> {
         let is_native = connection.session.is_none();
         match connection.stall {
             None if connection.receiving == Receiving::PeerEnded && is_native => {
-                return self.end_service(slot, None);
+                return self.end_of_peer(slot);
             }
             Some(Stall::Handoff(_) | Stall::Scattered | Stall::Name(_) | Stall::Pages) => {
                 self.stalled.push_back(slot);
@@ -430,12 +430,13 @@ impl<W: World> Shard<W> {
         let has_waits = connection.waiting + connection.elsewhere > 0
             || connection.asks_elsewhere
             || connection.holds.has_idle();
+        let has_parked = connection.holds.has_parked();
         let end = self.world.peer_end(&connection.socket);
         if end == PeerEnd::Whole {
             return self.close(slot);
         }
         self.watch(slot, Watch::Paused, PAUSED_LOOK_NS);
-        if end == PeerEnd::Half && has_waits {
+        if end == PeerEnd::Half && has_waits && !has_parked {
             // The next frame may have been waiting for the requests that are removed here.
             self.forget_waits(slot);
             self.serve_kept(slot);

@@ -4,10 +4,13 @@
 //! A cross-shard operation sends most of its requests when it starts, so they are in order with the
 //! connection's other requests. If it will change a queue later, it holds this queue: the
 //! connection's next request about the queue waits until then. Connections without such operations
-//! pay for one comparison.
+//! pay for one comparison. A request that is parked for the disk holds its queue in the same way.
 
 use crate::limits::HOLDS_MAX;
 use ringway_protocol::{Frame, Kind, QueueId, Target};
+
+/// Stands for a parked request among the ids of operations.
+const PARKED: u64 = 0;
 
 /// The queues that an operation holds, because it has yet to change them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -58,6 +61,25 @@ impl Holds {
         }
     }
 
+    /// Adds a request that is parked.
+    #[cold]
+    pub fn park(&mut self, frame: Frame<'_>) {
+        self.add(PARKED, Held::by_parked(frame));
+    }
+
+    /// Removes a request that was parked.
+    pub fn unpark(&mut self, frame: Frame<'_>) {
+        if let Some(at) = self.held.iter().position(|it| *it == (PARKED, Held::by_parked(frame))) {
+            self.held.swap_remove(at);
+            self.holding -= 1;
+        }
+    }
+
+    /// Returns true if a request is parked.
+    pub fn has_parked(&self) -> bool {
+        self.held.iter().any(|(holder, _)| *holder == PARKED)
+    }
+
     /// Returns the number of operations that end with their connection.
     pub fn idle_count(&self) -> usize {
         self.held.len() - self.holding
@@ -87,6 +109,13 @@ impl Holds {
 }
 
 impl Held {
+    fn by_parked(frame: Frame<'_>) -> Self {
+        match (Kind::from_number(frame.header.kind).map(Kind::target), id_at(frame.body, 0)) {
+            (Some(Target::Queue), Some(queue)) => Held::Queue { queue, after: queue },
+            _ => Held::Everything,
+        }
+    }
+
     fn holds(&self, frame: Frame<'_>) -> bool {
         let (queue, after) = match *self {
             Held::Everything => return true,

@@ -22,7 +22,8 @@ use super::{
 };
 use crate::origin::{Identity, Origin};
 use crate::path::handoff::{
-    Entry, Handoff, Handoffs, NO_SUCH_SHARD, complete_entry, entry_prefix, first_entry, mark_pushed,
+    Entry, Handoff, Handoffs, NO_SUCH_SHARD, complete_entry, entry_prefix, first_entry,
+    mark_pushed, set_client,
 };
 use crate::path::perform::{Asker, Performed, Performer, UNLIMITED};
 use crate::queue::partitions::Partitions;
@@ -267,9 +268,12 @@ impl<'a> Runner<'a> {
         let call = self.call();
         call.open += 1;
         let (peer, identity) = (call.peer, call.origin.identity);
+        let (home, client) = call.origin.asker();
         if shard != self.here() {
-            let stats = self.performer.stats();
-            return write(self.handoffs.ask_for(shard, (peer, identity), stats));
+            let client = if usize::from(home) == self.here() { client } else { peer };
+            let batch = self.handoffs.ask_for(shard, (peer, identity), self.performer.stats());
+            set_client(batch, client);
+            return write(batch);
         }
         let mut asked = std::mem::take(&mut self.operations.request);
         write(&mut asked);

@@ -1,10 +1,12 @@
 //! Keeps requests that need a payload from the disk, until the shard has loaded it and repeats
-//! them.
+//! them. Later requests of a native connection about the same queue wait meanwhile. The requests of
+//! a gateway have no order among each other.
 
 use ringway_protocol::{Frame, Header, Kind, Rejection, Request};
 
 use super::{Asker, Performed, Performer, TOO_MUCH, promised_bytes};
-use crate::origin::Origin;
+use crate::origin::{Interface, Origin};
+use crate::path::operations::is_operation;
 use crate::queue::cache::COLD;
 use crate::world::Outgoing;
 
@@ -41,6 +43,11 @@ impl Performer {
         };
         if promised > asker.wait_bytes {
             return self.refuse(asker, kind, TOO_MUCH, out);
+        }
+        let Origin { identity, shard, peer, .. } = asker.origin;
+        let is_native = identity.interface == Interface::Native && !is_operation(peer);
+        if is_native && usize::from(shard) != self.shard {
+            self.waitlists.park((shard, peer), frame);
         }
         let parked = Parked { asker, header: frame.header, body: frame.body.to_vec(), promised };
         self.parked.entry(want).or_default().push(parked);
