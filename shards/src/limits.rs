@@ -386,6 +386,18 @@ pub const DRAIN_MS: u64 = 30_000;
 /// Sessions whose subscription a partition remembers at least. It forgets the oldest ones when it
 /// has twice as many.
 pub const SESSIONS_MAX: usize = 65_536;
+
+/// Finished jobs that a queue tracks. Beyond that, it forgets the oldest ones early.
+pub const OUTCOMES_MAX: usize = 16 << 20;
+
+/// Bytes of the results, errors and progress of a queue's jobs, beyond which it does the same.
+pub const JOB_NOTES_BYTES_MAX: usize = 256 << 20;
+
+/// Errors that are kept for a job: the last ones.
+pub const JOB_ERRORS_MAX: usize = 10;
+
+/// Schedules of one queue.
+pub const SCHEDULES_PER_QUEUE_MAX: usize = 1_000_000;
 /// Nanoseconds that a message waits for the subscription of its session while that has no credit.
 pub const SESSION_WAIT_NS: u64 = 1_000_000_000;
 /// Reports of worker pools that are kept.

@@ -42,6 +42,8 @@ impl<'a> Attribute<'a> {
     pub(crate) const KEY: u8 = 1;
     /// The tag of a deduplication id.
     pub(crate) const DEDUPLICATION_ID: u8 = 5;
+    /// The tag of a header.
+    pub(crate) const HEADER: u8 = 6;
 
     pub(crate) fn decode(reader: &mut Reader<'a>) -> Result<Self, Rejection> {
         let tag = reader.u8()?;
@@ -155,6 +157,12 @@ impl Tags {
     pub const BLOB: Tags = Tags(1 << 8);
     /// The header of a session, which orders messages like a key.
     pub const SESSION: Tags = Tags(1 << 9);
+    /// The header with the id of a job.
+    pub const ID: Tags = Tags(1 << 10);
+    /// The header with a tenant.
+    pub const TENANT: Tags = Tags(1 << 11);
+    /// An id or tenant that is not valid. Only puts refuse it, since stored messages may have one.
+    pub(crate) const INVALID_LABEL: Tags = Tags(1 << 12);
     /// Those that change how a message is queued: all but headers.
     pub const QUEUEING: Tags = Tags(!Tags::HEADER.0 & !1);
     /// Those by which the messages of one batch come to stand in different places.

@@ -96,6 +96,10 @@ codes! {
     Forbidden = 35, false, "ask the operator for the permission, or connect as another user";
     /// The workflow has no instance of this id.
     NoSuchInstance = 36, false, "list the instances: those that ended are deleted after a while";
+    /// The queue knows no job with this id.
+    NoSuchJob = 37, false, "check the id, and let the queue keep finished jobs with --track";
+    /// The queue has no schedule with this name.
+    NoSuchSchedule = 38, false, "list the schedules";
 }
 
 impl Code {

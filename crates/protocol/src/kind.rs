@@ -198,11 +198,17 @@ kinds! {
          QuotaExceeded, Overloaded];
     /// Tell what a worker pool of a queue does.
     Report = 38, Queue, [Take], true, [NoSuchQueue, InvalidOption, TooLarge];
+    /// Show and change single jobs, the limits of a queue, and its schedules. The text of the
+    /// request says which, and so what permission it needs.
+    Control = 39, Queue, [], true,
+        [NoSuchQueue, Conflict, InvalidOption, QueueFull, TooLarge, Unsupported, Draining,
+         ResourceExhausted, NoSuchGroup, Paused, QuotaExceeded, Overloaded, NoSuchJob,
+         NoSuchSchedule];
 }
 
 /// The kinds by their number; 0 and 25 are none.
-const BY_NUMBER: [Option<Kind>; 39] = {
-    let mut kinds = [None; 39];
+const BY_NUMBER: [Option<Kind>; 40] = {
+    let mut kinds = [None; 40];
     let mut index = 0;
     while index < Kind::ALL.len() {
         kinds[Kind::ALL[index] as usize] = Some(Kind::ALL[index]);

@@ -19,6 +19,9 @@ pub const ATTRIBUTES_BYTES_MAX: usize = 4 << 10;
 pub const DEAD_LETTER_BYTES_MAX: usize = 1 << 10;
 /// Longest value of one attribute, in bytes; a header's name counts as part of it.
 pub const ATTRIBUTE_VALUE_BYTES_MAX: usize = 1 << 10;
+/// Longest id of a job, and longest tenant, in bytes.
+pub const LABEL_BYTES_MAX: usize = 255;
+
 /// Longest report of a worker pool, in bytes: with the name of its queue it fits a message.
 pub const REPORT_BYTES_MAX: usize = 60_000;
 /// Most messages that one take returns.

@@ -12,6 +12,7 @@
 use crate::bytes::Reader;
 use crate::code::{Code, Rejection};
 use crate::copy;
+use crate::headers::{INVALID_LABEL, label_tags};
 use crate::id::BlobId;
 use crate::limits::{
     ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_BYTES_MAX, DEAD_LETTER_BYTES_MAX, PAYLOAD_BYTES_MAX,
@@ -19,7 +20,9 @@ use crate::limits::{
 };
 
 pub use crate::attribute::{Attribute, Tags, Traits};
-pub use crate::headers::{CORRELATION, PART, PARTS, REPLY_TO, RESTRICTED, RUN, SESSION};
+pub use crate::headers::{
+    CORRELATION, ID, PART, PARTS, REPLY_TO, RESTRICTED, RUN, SESSION, TENANT, check_label,
+};
 
 /// Every record starts with this many bytes.
 pub const RECORD_HEADER_BYTES: usize = 8;
@@ -27,7 +30,7 @@ pub const RECORD_HEADER_BYTES: usize = 8;
 /// One message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Record<'a> {
-    attributes: &'a [u8],
+    pub(crate) attributes: &'a [u8],
     /// What the producer sent.
     pub payload: &'a [u8],
 }
@@ -270,10 +273,13 @@ impl<'a> Records<'a> {
         if self.tags.meets(Tags::HEADER) && self.iter().any(too_large) {
             return Err(ATTRIBUTES_TOO_LARGE);
         }
-        if self.tags.meets(Tags::SCATTERING) && self.count > PUT_STRETCHES_MAX {
+        if self.tags.meets(Tags::INVALID_LABEL) {
+            return Err(INVALID_LABEL);
+        }
+        if self.tags.meets(Tags::SCATTERING | Tags::ID) && self.count > PUT_STRETCHES_MAX {
             return Err(Rejection::new(
                 Code::TooLarge,
-                "a batch with delays, times, priorities or repeats has up to 4,096 messages",
+                "a batch with delays, times, priorities, ids or repeats has up to 4,096 messages",
             ));
         }
         Ok(())
@@ -362,6 +368,12 @@ fn check_rare(word: u64, record: &[u8]) -> Result<Tags, Rejection> {
     if record.len() - attributes > PAYLOAD_BYTES_MAX {
         return Err(Rejection::new(Code::TooLarge, "a message is longer than 64 KiB"));
     }
+    if let [Attribute::HEADER, low, high, header @ ..] = &record[..attributes]
+        && header.len() == usize::from(u16::from_le_bytes([*low, *high]))
+        && let Some(tags) = label_tags(header)
+    {
+        return Ok(tags);
+    }
     let mut reader = Reader::new(&record[..attributes]);
     let mut seen = Tags::NONE;
     while !reader.is_empty() {
@@ -370,10 +382,16 @@ fn check_rare(word: u64, record: &[u8]) -> Result<Tags, Rejection> {
         if seen.meets(tag) && tag != Tags::HEADER {
             return Err(Rejection::malformed("an attribute is there twice"));
         }
-        seen = seen | tag;
-        if let Attribute::Header { name: SESSION, value: [_, ..] } = attribute {
-            seen = seen | Tags::SESSION;
-        }
+        let meaning = match attribute {
+            Attribute::Header { name: SESSION, value: [_, ..] } => Tags::SESSION,
+            Attribute::Header { name: ID | TENANT, value } if check_label(value).is_err() => {
+                Tags::INVALID_LABEL
+            }
+            Attribute::Header { name: ID, .. } => Tags::ID,
+            Attribute::Header { name: TENANT, .. } => Tags::TENANT,
+            _ => Tags::NONE,
+        };
+        seen = seen | tag | meaning;
     }
     if seen.contains(Tags::DELAY | Tags::AT) {
         return Err(Rejection::malformed("a message has a delay or a time, not both"));

@@ -127,6 +127,8 @@ pub enum Reply<'a> {
     },
     /// To a workflow, in JSON.
     Workflow(&'a str),
+    /// To a control, in JSON.
+    Control(&'a str),
     /// To any request that was refused, and as the server's last words.
     Refused {
         /// The stable code.
@@ -214,6 +216,7 @@ impl<'a> Reply<'a> {
             Kind::Describe => Reply::Described(Description::decode(reader)?),
             Kind::Upload => Reply::Uploaded { blob: blob_id(reader)?, length: reader.u64()? },
             Kind::Download => Reply::Downloaded { total: reader.u64()?, bytes: reader.rest() },
+            Kind::Control => Reply::Control(text(reader.rest())?),
             Kind::Workflow => Reply::Workflow(text(reader.rest())?),
             _ => unreachable!("the other kinds are decoded by the caller"),
         })
@@ -268,7 +271,9 @@ impl<'a> Reply<'a> {
             Reply::Published(outcome) => published(out, ids, *outcome),
             Reply::Renamed { queue } => number(out, kind, ids, queue.0),
             Reply::Described(what) => described(out, ids, what),
-            Reply::Workflow(reply) => body(out, &|out| out.extend_from_slice(reply.as_bytes())),
+            Reply::Workflow(reply) | Reply::Control(reply) => {
+                body(out, &|out| out.extend_from_slice(reply.as_bytes()))
+            }
             Reply::Uploaded { blob, length } => uploaded(out, ids, *blob, *length),
             Reply::Downloaded { total, bytes } => {
                 downloaded_prefix(out, ids, *total, bytes.len());

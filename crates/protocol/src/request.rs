@@ -177,6 +177,13 @@ pub enum Request<'a> {
         /// A JSON object.
         json: &'a str,
     },
+    /// Show or change a job, the limits of a queue, or its schedules.
+    Control {
+        /// The queue.
+        queue: QueueId,
+        /// What to do, in JSON.
+        ask: &'a str,
+    },
 }
 
 impl Request<'_> {
@@ -192,7 +199,7 @@ impl Request<'_> {
             Greet Declare Open Put Take Ack Nack Stat List Purge Delete Ping Echo
             Credit Alter Extend Subscribe Unsubscribe Group Groups Browse Remove Move
             Transfer Bind Unbind Bindings Publish Rename Pause Describe Upload Download Workflow
-            Finish Report
+            Finish Report Control
         }
     }
 }

@@ -85,6 +85,12 @@ pub struct Refused {
     pub sentence: String,
 }
 
+impl From<ringway_protocol::Rejection> for Refused {
+    fn from(why: ringway_protocol::Rejection) -> Self {
+        refused(why.code, why.sentence.to_owned())
+    }
+}
+
 impl crate::words::Ask {
     /// Reads a request.
     pub fn parse(text: &str) -> Result<Self, Refused> {

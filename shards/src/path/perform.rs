@@ -2,6 +2,7 @@
 
 mod administer;
 mod chunks;
+mod control;
 mod finish;
 mod parking;
 mod prepare;

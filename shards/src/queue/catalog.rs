@@ -13,6 +13,7 @@ use ringway_protocol::{Code, Level, QueueId, QueueName, QueueOptions, Rejection,
 
 use super::admin::Progress;
 use super::changes::Change;
+use super::control::Control;
 use super::groups::{Counters as GroupCounters, Group, Groups};
 use super::ids::{FIRST_NUMBER, LOWER_BITS, NS_PER_NUMBER, number};
 use super::keys::Keys;
@@ -430,6 +431,8 @@ pub(super) struct Queue {
     pub keys: Option<Box<Keys>>,
     /// The record of earlier puts by which repeats are detected. It is created on first use.
     pub memory: Option<Box<Memory>>,
+    /// Limits, tenants, jobs and schedules, if the queue uses any of them.
+    pub control: Option<Box<Control>>,
     /// The seed for the hashes of keys and deduplication ids.
     pub seed: u64,
     /// Whether a message with its own time to live may be in the queue.
@@ -536,6 +539,7 @@ impl Queue {
             groups: Groups::new(),
             keys: None,
             memory: None,
+            control: None,
             seed,
             mortal: false,
             special: false,
@@ -569,7 +573,7 @@ impl Queue {
     /// Recomputes `special` after a change of options, pause state or quotas.
     pub fn note_specialities(&mut self) {
         let timed = self.options.ttl_ms > 0 || self.options.keep_ms > 0;
-        self.special = timed || self.pause.puts || self.quotas != 0;
+        self.special = timed || self.pause.puts || self.quotas != 0 || self.control.is_some();
     }
 
     /// Returns the keys of the queue, and creates the table if necessary.
@@ -594,11 +598,12 @@ impl Queue {
             || self.quotas != 0
             || self.options.ttl_ms > 0 && self.lifetimes.is_none()
             || self.keeps_unwatched()
+            || self.control.as_deref().is_some_and(Control::follows_puts)
     }
 
     /// Returns how many messages consumers of a group could take now, including those that are
     /// delivered alone. Messages that wait behind another message of their key do not count.
-    fn ready_for(&self, index: usize, group: &Group) -> u64 {
+    pub fn ready_for(&self, index: usize, group: &Group) -> u64 {
         // During a purge, `blocked_messages` may exceed `waiting`: it still counts messages that
         // wait behind purged ones and have left the cursors themselves.
         let waiting = self.waiting(index) + u64::from(group.keys.count);

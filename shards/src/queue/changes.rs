@@ -23,11 +23,14 @@ use ringway_protocol::{
     BlobId, GroupId, LeaseId, Level, QueueId, QueueOptions, Records, Rejection,
 };
 
+use super::control::Job;
 use super::journal::Journal;
 use super::log::piece::Piece;
 use super::put::dedup::Stretch;
 use super::slab::NIL;
 use crate::world::Now;
+
+pub(super) use self::replay::UNFIT;
 
 const UNKNOWN_CHANGE: Rejection =
     Rejection::malformed("a change has a number that this version does not know");
@@ -163,6 +166,20 @@ changes! {
     42 LeasedEach { queue: u32, group: u16, lease: LeaseId, ends_ns: u64, messages: Piece }
     /// Like one `Acknowledged` for each of `count` leases, whose ids count up.
     43 AcknowledgedEach { queue: u32, lease: LeaseId, count: u32 }
+    /// The controls of a queue, in JSON. This change and the following ones are made only if
+    /// all hosts know them.
+    44 Controlled { queue: u32, controls: &'a str }
+    /// The rate of a group, or of its tenant with this hash, allows the next message at `due_ns`.
+    45 Paced { queue: u32, group: u16, tenant: u64, due_ns: u64 }
+    46 JobsEnded { queue: u32, jobs: List<'a, Job> }
+    /// An error, a result or another note about the job whose id has this hash.
+    47 JobNoted { queue: u32, id: u128, what: u8, attempt: u32, at_ms: u64, bytes: &'a [u8] }
+    /// The oldest outcomes are forgotten.
+    48 JobsForgotten { queue: u32, count: u32 }
+    /// The rule of a schedule, in JSON. An empty text deletes the schedule.
+    49 Scheduled { queue: u32, name: &'a str, rule: &'a str }
+    /// The next time and the last runs of a schedule, in JSON.
+    50 ScheduleRan { queue: u32, name: &'a str, state: &'a str }
 }
 
 impl<'a> Change<'a> {
@@ -282,6 +299,16 @@ impl Changes {
         self.recorded.as_mut().is_some_and(|recorded| !recorded.level(queue).is_memory())
     }
 
+    /// Returns true if some host of the cluster does not know the changes of job control.
+    pub fn has_old_readers(&self) -> bool {
+        self.journal.has_old_readers()
+    }
+
+    #[inline]
+    pub fn now(&self) -> Now {
+        self.now
+    }
+
     #[inline]
     pub fn tell_time(&mut self, now: Now) {
         self.now = now;
@@ -333,6 +360,13 @@ impl Change<'_> {
             | Change::Forgot { queue, .. }
             | Change::Workflow { queue, .. }
             | Change::Instance { queue, .. }
+            | Change::Controlled { queue, .. }
+            | Change::Paced { queue, .. }
+            | Change::JobsEnded { queue, .. }
+            | Change::JobNoted { queue, .. }
+            | Change::JobsForgotten { queue, .. }
+            | Change::Scheduled { queue, .. }
+            | Change::ScheduleRan { queue, .. }
             | Change::InstanceGone { queue, .. } => Some(queue),
         }
     }
@@ -354,6 +388,10 @@ impl Change<'_> {
                 | Change::Unbound { .. }
                 | Change::Spread { .. }
                 | Change::Workflow { .. }
+                | Change::Controlled { .. }
+                | Change::Paced { .. }
+                | Change::Scheduled { .. }
+                | Change::ScheduleRan { .. }
         )
     }
 }
@@ -401,6 +439,17 @@ macro_rules! ids {
 }
 
 ids!(QueueId LeaseId GroupId BlobId);
+
+impl Field<'_> for u128 {
+    #[inline]
+    fn write(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.to_le_bytes());
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Self, Rejection> {
+        Ok(u128::from(reader.u64()?) | u128::from(reader.u64()?) << 64)
+    }
+}
 
 impl Field<'_> for bool {
     #[inline]

@@ -161,7 +161,7 @@ fn kept<'a>(record: &Record<'a>) -> impl Iterator<Item = Attribute<'a>> {
 }
 
 /// Writes a number as decimal digits.
-fn decimal(mut number: u64, digits: &mut [u8; 20]) -> &[u8] {
+pub(super) fn decimal(mut number: u64, digits: &mut [u8; 20]) -> &[u8] {
     let mut at = digits.len();
     loop {
         at -= 1;

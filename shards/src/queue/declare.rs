@@ -499,6 +499,7 @@ impl Store {
     pub(super) fn remove_group(&mut self, id: QueueId, index: usize) {
         let slot = id.slot() as u32;
         self.finish_purges(id);
+        self.hand_on_jobs(slot, index);
         let queue = self.catalog.at_mut(slot);
         // Save the counters before the group's messages end, because these messages must not count
         // as purged.
@@ -512,6 +513,7 @@ impl Store {
         self.end_leases((slot, index), &mut { u32::MAX });
         self.end_delayed((slot, index));
         self.refuse_waits((slot, index), GROUP_GONE, &mut { u32::MAX });
+        self.forget_limiter(slot, index);
         let queue = self.catalog.at_mut(slot);
         queue.logs.leave(&mut self.segments, index);
         queue.groups.remove(index);

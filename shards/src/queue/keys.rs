@@ -16,7 +16,9 @@
 //! keys, and can have several messages with the same key in flight.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
+use ringway_jobs::words::State as Outcome;
 use ringway_protocol::Record;
 
 use super::catalog::Queue;
@@ -33,11 +35,10 @@ pub(super) const NO_KEY: u32 = 0;
 const IDLE_MAX: usize = 16_384;
 /// Maximum number of slots that a queue keeps when it is empty.
 const SLOTS_KEPT_MAX: usize = 2 * IDLE_MAX;
-/// Maximum number of messages that a group sets aside. At this limit, it gets no new messages until
-/// keys are free.
+/// A group that has set aside this many messages moves its cursor only to reach a free key.
 const BLOCKED_MAX: u32 = 65_536;
-/// Maximum number of messages of one key that [`KeyStates::remove`] searches.
-const LOOKED_AT_MAX: usize = 1_024;
+/// So many adjacent messages of a busy key are set aside together, without their records.
+const BUSY_RUN_MIN: u32 = 256;
 
 const FREE_STATE: State = State { needed: 0, busy: false, first: NIL, last: NIL };
 
@@ -83,7 +84,17 @@ impl Keys {
     /// Counts one more message with this key. Returns the slot of the key.
     #[inline]
     pub fn hold(&mut self, key: &[u8]) -> u32 {
-        let hash = xxhash_rust::xxh3::xxh3_64_with_seed(key, self.seed);
+        self.hold_hash(xxhash_rust::xxh3::xxh3_64_with_seed(key, self.seed))
+    }
+
+    /// Returns the hash of the key in a slot.
+    pub fn hash(&self, slot: u32) -> u64 {
+        self.slots.get(slot as usize).hash
+    }
+
+    /// Like [`Keys::hold`], for the key with this hash.
+    #[inline]
+    pub fn hold_hash(&mut self, hash: u64) -> u32 {
         let mut slot = *self.places.get(self.places.place_of(hash));
         while slot != NIL {
             let key = self.slots.get_mut(slot as usize);
@@ -201,6 +212,7 @@ impl Queue {
     /// they were leased or returned.
     #[inline(always)]
     pub fn settle(&mut self, segments: &mut Segments, group: usize, piece: &Piece, claimed: bool) {
+        self.end_jobs(segments, Some(group), piece, Outcome::Done);
         self.finish(segments, group, piece, claimed);
         self.trim_kept(segments);
     }
@@ -213,6 +225,7 @@ impl Queue {
         piece: &Piece,
         claimed: bool,
     ) {
+        self.end_jobs(segments, Some(group), piece, Outcome::Removed);
         self.finish(segments, group, piece, claimed);
         self.logs.of_mut(piece.sequence).erase(segments, piece);
         self.trim_kept(segments);
@@ -242,7 +255,7 @@ impl Queue {
             }
             let states = &mut self.groups.at_mut(group).keys;
             states.finish(*slot);
-            if claimed && let Some(next) = states.release(*slot) {
+            if claimed && let Some(next) = states.release(*slot, segments) {
                 // The next message with this key may have another priority.
                 self.logs.of_mut(next.sequence).cursors.at_mut(group).give_back(next);
             }
@@ -306,6 +319,36 @@ impl Queue {
         if rest.count > 0 {
             deliver(rest);
         }
+    }
+
+    /// Returns how many more messages a group may set aside.
+    #[inline]
+    pub fn room_aside(&self, index: usize) -> u32 {
+        let group = self.groups.at(index);
+        match BLOCKED_MAX.saturating_sub(group.keys.count) {
+            0 if self.ready_for(index, group) > 0 => BLOCKED_MAX,
+            room => room,
+        }
+    }
+
+    /// Sets a group's next new messages aside if many of them have the same busy key. Returns their
+    /// number.
+    pub fn pass_busy_run(
+        &mut self,
+        segments: &mut Segments,
+        group: usize,
+        priority: usize,
+    ) -> Option<u32> {
+        let (log, states) = (self.logs.at_mut(priority), &mut self.groups.at_mut(group).keys);
+        (states.count >= BUSY_RUN_MIN).then(|| log.step_over_holes(segments, group))??;
+        let (slot, index, count) = log.ahead(segments, group, 0).next()?;
+        let keys = segments[slot].keys(index, count);
+        let key = *keys.first().filter(|key| states.is_busy(**key))?;
+        let run = keys.iter().take_while(|other| **other == key).count() as u32;
+        let piece = (run >= BUSY_RUN_MIN)
+            .then(|| log.next_ahead(segments, group, (run, u32::MAX), true))??;
+        states.set_aside(key, piece);
+        Some(piece.count)
     }
 
     /// If the queue is empty, frees key tables that have become very large, and forgets that the
@@ -378,13 +421,26 @@ impl States {
     }
 }
 
-/// A message that is set aside, or a free place, whose piece is empty. `next` is the next message
-/// of the same key.
+/// Adjacent messages of a key that are set aside, or a free place, whose piece is empty. `next` has
+/// the next messages of the key.
 #[derive(Clone, Copy, Debug)]
 struct Blocked {
     piece: Piece,
     key: u32,
     next: u32,
+}
+
+/// Knows the lengths of records.
+pub(super) trait Split {
+    /// Cuts off and returns the messages of a piece before a sequence.
+    fn split(&self, piece: &mut Piece, sequence: u64) -> Piece;
+}
+
+impl Split for Segments {
+    #[inline]
+    fn split(&self, piece: &mut Piece, sequence: u64) -> Piece {
+        Segments::split(self, piece, sequence)
+    }
 }
 
 /// The keys of a queue from the view of one group.
@@ -412,12 +468,6 @@ impl Nothing for KeyStates {
 }
 
 impl KeyStates {
-    /// Returns how many more messages may be set aside.
-    #[inline]
-    pub fn room(&self) -> u32 {
-        BLOCKED_MAX.saturating_sub(self.count)
-    }
-
     /// Notes that the group needs one more message with this key.
     #[inline]
     pub fn need(&mut self, slot: u32) {
@@ -452,99 +502,114 @@ impl KeyStates {
         self.are_ignored || !std::mem::replace(&mut self.states.get_mut(slot).busy, true)
     }
 
-    /// Sets one message aside. Its key must be busy.
+    /// Sets messages of one key aside. The key must be busy.
     pub fn set_aside(&mut self, slot: u32, piece: Piece) {
         let state = self.states.known(slot);
-        debug_assert!(piece.count == 1 && state.busy);
+        debug_assert!(state.busy);
+        self.count += piece.count;
+        if state.last != NIL && self.blocked[state.last].piece.join(&piece) {
+            return;
+        }
         let place = self.blocked.insert(Blocked { piece, key: slot, next: NIL });
         match std::mem::replace(&mut state.last, place) {
             NIL => state.first = place,
             last => self.blocked[last].next = place,
         }
-        self.count += 1;
     }
 
-    /// Frees the place of a message that is in no list any more.
-    fn set_free(&mut self, place: u32) {
-        self.blocked[place].piece.count = 0;
-        self.blocked.free(place);
-        self.count -= 1;
+    /// Takes the messages in a range out of the place `at`, which follows the place `before`.
+    #[inline]
+    fn cut(&mut self, (before, at): (u32, u32), range: Range<u64>, records: &impl Split) -> Piece {
+        let Blocked { piece: mut rest, key, mut next } = self.blocked[at];
+        let (front, found) =
+            (records.split(&mut rest, range.start), records.split(&mut rest, range.end));
+        let (state, mut last) = (self.states.known(key), at);
+        if front.count > 0 && rest.count > 0 {
+            next = self.blocked.insert(Blocked { piece: rest, key, next });
+            last = next;
+        } else if front.count + rest.count == 0 {
+            match before {
+                NIL => state.first = next,
+                before => self.blocked[before].next = next,
+            }
+            self.blocked.free(at);
+            last = before;
+        }
+        self.blocked[at] = Blocked { piece: if front.count > 0 { front } else { rest }, key, next };
+        if state.last == at {
+            state.last = last;
+        }
+        self.count -= found.count;
+        found
     }
 
     /// Releases a key whose message in flight is settled. If messages of this key are set aside,
     /// returns the first one, which must be delivered next. The key stays busy for it.
     #[inline]
-    pub fn release(&mut self, slot: u32) -> Option<Piece> {
+    pub fn release(&mut self, slot: u32, records: &impl Split) -> Option<Piece> {
         if self.are_ignored {
             return None;
         }
         let state = self.states.known(slot);
         debug_assert!(state.busy, "a message in flight keeps its key busy");
-        if state.first == NIL {
+        let first = state.first;
+        if first == NIL {
             state.busy = false;
             return None;
         }
-        let place = state.first;
-        let Blocked { piece, next, .. } = self.blocked[place];
-        state.first = next;
-        if next == NIL {
-            state.last = NIL;
-        }
-        self.set_free(place);
-        Some(piece)
+        let sequence = self.blocked[first].piece.sequence;
+        Some(self.cut((NIL, first), sequence..sequence + 1, records))
     }
 
-    /// Drops messages that are set aside and that the group does not need any more. `drops` selects
-    /// them by sequence. Returns their number. Visits each message that is set aside.
-    pub fn drop_where(&mut self, drops: impl Fn(u64) -> bool) -> u32 {
-        let before = self.count;
-        let mut place = 0;
+    /// Drops messages that are set aside and that the group does not need any more. `drops` returns
+    /// the first range of them that overlaps a piece. Returns their number. Visits each place.
+    pub fn drop_where(
+        &mut self,
+        drops: impl Fn(&Piece) -> Option<Range<u64>>,
+        records: &impl Split,
+    ) -> u32 {
+        let (before, mut place) = (self.count, 0);
         while let Some(Blocked { piece, key, .. }) = self.blocked.get(place).copied() {
-            if piece.count > 0 && drops(piece.sequence) {
-                self.drop_of_key(key, &drops);
+            if piece.count > 0 && drops(&piece).is_some() {
+                self.drop_of_key(key, &drops, records);
             }
             place += 1;
         }
         before - self.count
     }
 
-    fn drop_of_key(&mut self, key: u32, drops: impl Fn(u64) -> bool) {
-        let mut state = State { first: NIL, last: NIL, ..self.states.get(key) };
-        let mut at = self.states.get(key).first;
-        while at != NIL {
-            let blocked = &mut self.blocked[at];
-            let next = std::mem::replace(&mut blocked.next, NIL);
-            if drops(blocked.piece.sequence) {
-                state.needed -= 1;
-                self.blocked_messages -= 1;
-                self.set_free(at);
+    fn drop_of_key(
+        &mut self,
+        key: u32,
+        drops: impl Fn(&Piece) -> Option<Range<u64>>,
+        records: &impl Split,
+    ) {
+        let (mut before, mut at) = (NIL, self.states.get(key).first);
+        while let Some(Blocked { piece, next, .. }) = self.blocked.get(at).copied() {
+            if piece.count == 0 {
+                at = next;
+            } else if let Some(range) = drops(&piece) {
+                let dropped = self.cut((before, at), range, records).count;
+                self.states.known(key).needed -= dropped;
+                self.blocked_messages -= u64::from(dropped);
             } else {
-                match std::mem::replace(&mut state.last, at) {
-                    NIL => state.first = at,
-                    last => self.blocked[last].next = at,
-                }
+                (before, at) = (at, next);
             }
-            at = next;
         }
-        *self.states.get_mut(key) = state;
     }
 
-    /// Takes out a message that is set aside for a key, unless it is too far back in the list.
-    pub fn remove(&mut self, slot: u32, sequence: u64) -> Option<Piece> {
+    /// Takes out a message that is set aside for a key, if it is in its first `looks` places.
+    pub fn remove(
+        &mut self,
+        (slot, sequence): (u32, u64),
+        looks: usize,
+        records: &impl Split,
+    ) -> Option<Piece> {
         let (mut before, mut at) = (NIL, self.states.get(slot).first);
-        for _ in 0..LOOKED_AT_MAX {
+        for _ in 0..looks {
             let Blocked { piece, next, .. } = *self.blocked.get(at)?;
-            if piece.sequence == sequence {
-                let state = self.states.get_mut(slot);
-                match before {
-                    NIL => state.first = next,
-                    before => self.blocked[before].next = next,
-                }
-                if next == NIL {
-                    state.last = before;
-                }
-                self.set_free(at);
-                return Some(piece);
+            if (piece.sequence..piece.end()).contains(&sequence) {
+                return Some(self.cut((before, at), sequence..sequence + 1, records));
             }
             (before, at) = (at, next);
         }

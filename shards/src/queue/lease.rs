@@ -17,7 +17,7 @@ use super::ids::Ids;
 use super::log::piece::Piece;
 use super::log::segments::Segments;
 use super::pages::{ENTRIES, Table};
-use super::settle::Reason;
+use super::settle::{Reason, find};
 use super::shared::{Tally, Total};
 use super::slab::{Links, NIL, Slab, bypass, index_by_slot, prepend};
 use super::waits::AskerName;
@@ -101,6 +101,30 @@ impl Lease {
     #[inline]
     pub fn pieces(&self) -> impl Iterator<Item = &Piece> {
         std::iter::once(&self.first).chain(&self.more)
+    }
+
+    /// Returns the messages in their order, with placeholders for settled ones.
+    pub fn pieces_with_gaps(&self, segments: &Segments) -> Vec<Piece> {
+        let (mut pieces, mut found, mut at) = (Vec::new(), Vec::new(), 0);
+        while at < self.messages {
+            let unsettled = self.first_unsettled(at);
+            if unsettled > at {
+                pieces.push(Piece::settled(unsettled - at));
+            }
+            let end = (unsettled..self.messages).find(|index| self.is_settled(*index));
+            let end = end.unwrap_or(self.messages);
+            if unsettled < end {
+                find(self, segments, &[(unsettled, end - unsettled)], &mut found);
+                pieces.append(&mut found);
+            }
+            at = end;
+        }
+        pieces
+    }
+
+    /// Returns the messages that are not settled.
+    pub fn unsettled_pieces(&self, segments: &Segments) -> impl Iterator<Item = Piece> + use<> {
+        self.pieces_with_gaps(segments).into_iter().filter(|piece| !piece.is_settled())
     }
 
     /// Sets when the lease in this slot ends.
@@ -310,6 +334,11 @@ impl Leases {
         if !lease.settled_many.is_empty() {
             keep(&mut self.spare_bits, std::mem::take(&mut lease.settled_many));
         }
+    }
+
+    /// Returns the leases of the group whose list begins at this slot.
+    pub fn of_group(&self, first: u32) -> impl Iterator<Item = &Lease> {
+        std::iter::successors(self.slots.get(first), |lease| self.slots.get(lease.of_group.next))
     }
 
     /// Returns the slots from `slot` on, free ones included.

@@ -17,6 +17,7 @@ pub mod cache;
 mod caller;
 mod catalog;
 mod changes;
+mod control;
 mod dead_letter;
 mod declare;
 mod groups;
@@ -51,6 +52,7 @@ use ringway_protocol::{QueueId, QueueOptions};
 
 use self::admin::Purge;
 use self::catalog::Catalog;
+use self::control::Controlled;
 use self::lease::Leases;
 use self::log::piece::Piece;
 use self::log::segments::Segments;
@@ -68,7 +70,7 @@ use crate::limits::{
     COMING_BACK_PER_CALL_MAX, DEAD_LETTERS_PER_CALL_MAX, ENDINGS_PER_CALL_MAX,
     EXPIRED_PER_CALL_MAX, TIMERS_PER_CALL_MAX,
 };
-use crate::world::{Now, Wheel};
+use crate::world::{Now, TimerId, Wheel};
 
 pub use self::admin::{Return, named_queue};
 pub use self::blobs::NO_SUCH_BLOB;
@@ -76,6 +78,7 @@ pub use self::caller::{Caller, Posting};
 pub use self::catalog::KnownToPlane;
 pub use self::changes::payloads::{Payload, Payloads, fill_in};
 pub use self::changes::repartition::Repartition;
+pub use self::control::{NOT_SPREAD, Report};
 pub use self::declare::GroupsOfPart;
 pub use self::lease::{Consumer, Late};
 pub use self::push::TOO_MANY_SUBSCRIPTIONS;
@@ -121,6 +124,7 @@ pub struct Store {
     dead_letters_alone: Vec<QueueId>,
     workflows: Workflows,
     steps: Steps,
+    controlled: Controlled,
     callers: Callers,
     sessions: Sessions,
     uses: Uses,
@@ -169,6 +173,7 @@ impl Store {
             dead_letters_alone: Vec::new(),
             workflows: Workflows::default(),
             steps: Steps::default(),
+            controlled: Controlled::default(),
             callers: Callers::default(),
             sessions: Sessions::default(),
             uses: Uses::default(),
@@ -224,6 +229,7 @@ impl Store {
                 Timer::Memory(slot) => self.look_at_memory(slot, now),
                 Timer::Blob(slot) => self.look_at_blob(slot, now),
                 Timer::Workflow(slot) => self.wake_workflow(slot),
+                Timer::Control(slot) => self.wake_control(slot, now),
                 Timer::Suspects => self.look_at_suspects(now),
                 Timer::Lease(slot) => left = left.saturating_sub(self.run_out(slot, now)),
                 Timer::Delayed(slot, group) => {
@@ -251,6 +257,7 @@ impl Store {
             && self.uses.ledger.as_ref().is_none_or(|ledger| ledger.changed.is_empty())
             && self.dead_letters_alone.is_empty()
             && self.workflows.woken.is_empty()
+            && self.controlled.due.is_empty()
             && self.callers.notices.is_empty()
             && self.leases.late.is_none()
     }
@@ -329,4 +336,22 @@ enum Timer {
     Blob(u32),
     /// Runs the due steps of the workflow of the queue in this slot.
     Workflow(u32),
+    /// Looks at the limits, outcomes and schedules of the queue in this slot.
+    Control(u32),
+}
+
+/// Arms a timer, unless it is armed for an earlier time. It then finds nothing to do, and is armed
+/// again. `armed` has the timer and its time.
+fn arm_earlier(
+    wheel: &mut Wheel<Timer>,
+    armed: &mut Option<(u64, TimerId)>,
+    at_ns: u64,
+    what: Timer,
+) {
+    match *armed {
+        Some((armed_ns, _)) if armed_ns <= at_ns => return,
+        Some((_, timer)) => drop(wheel.disarm(timer)),
+        None => {}
+    }
+    *armed = Some((at_ns, wheel.arm(at_ns, what)));
 }

@@ -437,7 +437,7 @@ impl Store {
         };
         debug_assert!(outcome.is_ok(), "the queue is there, and so is a lease");
         if taken.count == 0 {
-            self.look_further(turn);
+            self.look_further(turn, now);
             return false;
         }
         self.end_push(turn, index, now, taken);
@@ -804,11 +804,14 @@ impl Store {
                 let one = rest.split_front(1, self.segments[rest.segment].span(rest.offset, 1));
                 match self.other_home(turn, index, &one, now) {
                     None => own.push(one),
-                    Some(home) => next = next.or(self.leave_for(home, turn, one)),
+                    Some(home) => {
+                        next = next.or(self.leave_for(home, turn, one).map(|slot| (slot, one)))
+                    }
                 }
             }
         }
-        if let Some(slot) = next {
+        if let Some((slot, one)) = next {
+            self.catalog.get_mut(turn.id)?.restore_turn(&mut self.segments, turn.group, &one);
             self.serve_next(turn, slot);
         }
         self.selection.fill_with(own, now);

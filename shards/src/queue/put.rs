@@ -18,6 +18,7 @@ use self::free::{find_room, make_room};
 use self::placements::{Part, Placement, Scratch};
 use super::catalog::Queue;
 use super::changes::{self, Change};
+use super::control::Putting;
 use super::keys::NO_KEY;
 use super::lease::Found;
 use super::log::logs::{LOGS, SCHEDULED};
@@ -295,13 +296,17 @@ impl Queue {
                     let scheduled = priority == SCHEDULED;
                     (sequence, if scheduled { PutOutcome::Scheduled } else { PutOutcome::Stored })
                 }
-                Placement::Known(sequence) => (sequence, PutOutcome::Duplicate),
+                Placement::Known(sequence) | Placement::Job(sequence) => {
+                    (sequence, PutOutcome::Duplicate)
+                }
                 Placement::SameAs(first) => (scratch.sequences[first], PutOutcome::Duplicate),
             };
             scratch.sequences.push(sequence);
             stored.add(sequence, outcome);
             self.counters.duplicates += u64::from(outcome == PutOutcome::Duplicate);
-            if matches!(placement, Placement::Priority(_)) && !scratch.ids.is_empty() {
+            if matches!(placement, Placement::Priority(_) | Placement::Job(_))
+                && !scratch.ids.is_empty()
+            {
                 scratch.ids.answer_one(index, &mut self.memory().window, sequence, now.ms());
             }
         }
@@ -419,13 +424,28 @@ impl Store {
         }
         queue.rest(&mut self.discarded);
         queue.decide(put.records, now, scratch);
+        queue.note_tags(put.records.tags());
+        match queue.control {
+            None => self.store_placed(put, now, scratch)?,
+            Some(_) => self.store_jobs(put, now, scratch)?,
+        }
+        self.answer_parts(put, now, scratch, stored)
+    }
+
+    /// Stores the new records of a batch with their blobs: all of them or none.
+    #[inline]
+    pub(super) fn store_placed(
+        &mut self,
+        put: &Put<'_>,
+        now: Now,
+        scratch: &mut Scratch,
+    ) -> Result<(), Rejection> {
         let blob_bytes = self.hold_blobs(put, scratch)?;
         let outcome = self.store_parts(put, blob_bytes, now, scratch);
         if outcome.is_err() {
             self.let_blobs_go(scratch);
         }
-        outcome?;
-        self.answer_parts(put, now, scratch, stored)
+        outcome
     }
 
     /// Stores the new records of a batch: all of them or none.
@@ -965,7 +985,9 @@ impl Store {
     ) -> Result<Settlement, Rejection> {
         self.catalog.get(put.queue)?;
         self.check_unsettled(settle)?;
-        self.put_at_once(put, now, stored)?;
+        // A result must not count as a duplicate of the job that is acknowledged here.
+        let putting = if put.queue == settle.queue { Putting::Moved } else { Putting::New };
+        self.put_as(putting, put, now, stored)?;
         let settlement = self.ack(settle, now, verdicts)?;
         assert!(verdicts.is_empty(), "what was unsettled before the put still is");
         Ok(settlement)

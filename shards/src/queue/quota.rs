@@ -303,7 +303,10 @@ impl Uses {
 impl Queue {
     /// Returns true if a group needs one of its messages, or if a request or subscription waits.
     pub fn is_in_use(&self) -> bool {
-        self.logs.live() > 0 || self.groups.are_attended() || self.held_puts.puts > 0
+        self.logs.live() > 0
+            || self.groups.are_attended()
+            || self.held_puts.puts > 0
+            || self.control.as_ref().is_some_and(|control| control.has_schedules())
     }
 
     /// Returns when the queue is to be deleted if it is not used until then, or `None` if never.

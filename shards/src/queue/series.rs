@@ -105,7 +105,7 @@ impl Store {
         let (Ok(queue), Some(first)) = (catalog.get_mut(id), first) else { return 0 };
         let Lease { group, consumer, .. } = leases[first];
         let holder = queue.groups.at_mut(group.into());
-        if holder.single_active {
+        if holder.single_active || queue.control.is_some() {
             return 0;
         }
         let (mut count, mut counted) = (0, Counted::NONE);

@@ -9,7 +9,7 @@ use ringway_protocol::options::LEASE_MS_MAX;
 use ringway_protocol::reply::{RangeVerdict, Settlement, Verdict};
 use ringway_protocol::request::{BACK_OFF, DEAD_LETTER, Failed, Finish, Put, Range, Settle};
 use ringway_protocol::{
-    Code, FullPolicy, LeaseId, QueueId, QueueOptions, Record, Records, Rejection, record,
+    Code, FullPolicy, LeaseId, QueueId, QueueOptions, Record, Records, Rejection,
 };
 
 use super::caller::{Caller, Posting};
@@ -22,7 +22,7 @@ use super::log::segments::Segments;
 use super::put::FULL;
 use super::slab::NIL;
 use super::take::deadline_ns;
-use super::{Store, Stored, Timer};
+use super::{Store, Stored, Timer, arm_earlier};
 use crate::world::Now;
 
 pub use super::dead_letter::QUEUE_HEADER;
@@ -73,6 +73,7 @@ impl Store {
             && let group = usize::from(leases[slot].group)
             && let holder = queue.groups.at_mut(group)
             && !holder.single_active
+            && queue.control.is_none()
         {
             leases.end(slot, &mut holder.leases);
             holder.leased -= u64::from(piece.count);
@@ -117,7 +118,7 @@ impl Store {
             if settlement.settled > 0 {
                 self.uses.note(queue, now.ns);
             }
-            if queue.keys.is_some() {
+            if queue.keys.is_some() || queue.control.is_some() {
                 self.offer(settle.queue, group);
             }
         }
@@ -308,7 +309,7 @@ impl Store {
 
     /// Ends messages of a group that have just left their lease. Does nothing if the queue is
     /// deleted, since its messages are gone already.
-    fn end_piece(&mut self, (slot, group): (u32, usize), mut piece: Piece, end: End) {
+    fn end_piece(&mut self, (slot, group): (u32, usize), piece: Piece, end: End) {
         let holder = (slot, group);
         let Some(queue) = self.catalog.find_mut(slot) else { return };
         let owner = queue.groups.at_mut(group);
@@ -321,6 +322,15 @@ impl Store {
                 _ => {}
             }
         }
+        match queue.control {
+            None => self.end_unleased(holder, piece, end),
+            Some(_) => self.end_controlled(holder, piece, end),
+        }
+    }
+
+    /// Ends messages of a group that no longer count as leased.
+    #[inline]
+    pub(super) fn end_unleased(&mut self, holder: (u32, usize), mut piece: Piece, end: End) {
         match end {
             End::Acknowledged | End::Deleted => self.finish(holder, &piece, true),
             End::GivenBack(now) => self.come_back(holder, piece, None, now),
@@ -489,13 +499,11 @@ impl Store {
     /// has the attributes that name its caller, but perhaps no others and no payload.
     pub fn leased(&self, finish: &Finish<'_>) -> Result<Option<Record<'_>>, Rejection> {
         self.catalog.get(finish.queue)?;
-        let Some((_, piece)) = self.leased_piece(finish) else { return Ok(None) };
-        let segment = &self.segments[piece.segment];
-        Ok(Some(segment.traits_of(segment.index(piece.sequence), piece.offset)))
+        Ok(self.leased_piece(finish).map(|(_, piece)| self.segments.traits_of(&piece)))
     }
 
     /// Returns the index of the lease's group, and the first message that a finish names.
-    fn leased_piece(&self, finish: &Finish<'_>) -> Option<(usize, Piece)> {
+    pub(super) fn leased_piece(&self, finish: &Finish<'_>) -> Option<(usize, Piece)> {
         let Found::Live(slot) = self.leases.find(finish.queue.slot() as u32, finish.lease) else {
             return None;
         };
@@ -811,17 +819,16 @@ impl Store {
 
     /// Arms the group's timer for the earliest check of its delayed messages.
     fn arm_delayed(&mut self, (slot, group): (u32, usize)) {
-        let delayed = self.delayed_of((slot, group));
-        let (armed, Some(wake_ns)) = (delayed.timer, delayed.next_wake_ns()) else { return };
-        match armed {
-            // A timer that fires too early finds nothing to do, and is then armed for the right
-            // time.
-            Some((at_ns, _)) if at_ns <= wake_ns => return,
-            Some((_, timer)) => drop(self.wheel.disarm(timer)),
-            None => {}
+        if let Some(delayed) = &mut self.catalog.at_mut(slot).groups.at_mut(group).delayed
+            && let Some(wake_ns) = delayed.next_wake_ns()
+        {
+            arm_earlier(
+                &mut self.wheel,
+                &mut delayed.timer,
+                wake_ns,
+                Timer::Delayed(slot, group as u16),
+            );
         }
-        let timer = self.wheel.arm(wake_ns, Timer::Delayed(slot, group as u16));
-        self.delayed_of((slot, group)).timer = Some((wake_ns, timer));
     }
 
     /// Makes messages of a group ready whose delay is over, and ends those that have expired.
@@ -1018,6 +1025,14 @@ impl Store {
         }
         let outcome = self.put_dead_letters(slot, (&dead_letters, groups.len() as u32), now);
         self.dead_letter = dead_letters;
+        let outcome = outcome.map(|first| {
+            self.catalog.at_mut(slot).bury_job(
+                &mut self.segments,
+                (groups, first),
+                message,
+                reason,
+            );
+        });
         if let Some(group) = groups.iter().min().filter(|_| reason == Reason::Expired)
             && outcome.is_ok()
         {
@@ -1063,13 +1078,13 @@ impl Store {
     }
 
     /// Puts dead letters into the dead-letter queue of the queue in `slot`, and creates that queue
-    /// if necessary. The dead-letter queue counts a refusal.
+    /// if necessary. The dead-letter queue counts a refusal. Returns the first sequence.
     fn put_dead_letters(
         &mut self,
         slot: u32,
         (dead_letters, count): (&[u8], u32),
         now: Now,
-    ) -> Result<(), Rejection> {
+    ) -> Result<u64, Rejection> {
         let queue = self.catalog.at(slot);
         let id = match queue.dead_letters.filter(|id| self.catalog.get(*id).is_ok()) {
             Some(id) => id,
@@ -1078,7 +1093,8 @@ impl Store {
         let records = Records::parse(dead_letters, count).inspect_err(|_| {
             debug_assert!(false, "a dead letter is a valid record");
         })?;
-        self.put_at_once(&Put::new(id, records), now, &mut Stored::new())
+        let mut stored = Stored::new();
+        self.put_at_once(&Put::new(id, records), now, &mut stored).map(|()| stored.first_sequence())
     }
 
     /// Returns the options for the dead-letter queue of a queue, or `None` if it exists. It gets
@@ -1111,30 +1127,32 @@ impl Store {
 impl Store {
     /// Schedules the notice to the caller of a message that becomes a dead letter. Returns false if
     /// there is no caller to notify.
-    ///
-    /// Groups other than the default group get copies of the message. The end of such a copy does
-    /// not concern the caller, unless the queue has no default group.
-    fn tell_caller(
-        &mut self,
-        (slot, group): (u32, usize),
-        message: &Piece,
-        reason: Reason,
-    ) -> bool {
-        let queue = self.catalog.at(slot);
-        if group > 0 && queue.groups.get(0).is_some() {
-            return false;
-        }
-        let record = self.segments[message.segment].records(message.offset, message.bytes);
-        let caller = record::first(record).and_then(|(record, _)| Caller::of(&record));
-        let Some(caller) = caller.filter(|caller| !caller.is_restricted) else { return false };
-        let error = match reason {
+    fn tell_caller(&mut self, holder: (u32, usize), message: &Piece, reason: Reason) -> bool {
+        self.send_error(holder, message, || match reason {
             Reason::Rejected => "a worker rejected it".to_owned(),
             Reason::Expired => "no worker had time for it before it expired".to_owned(),
             Reason::Deliveries => {
                 format!("{} workers got it, and none acknowledged it", message.deliveries)
             }
-        };
-        let Some(posting) = caller.failure(&error) else { return false };
+        })
+    }
+
+    /// Schedules an error for the caller of a message. Returns false if there is none.
+    ///
+    /// Groups other than the default group get copies of the message. The end of such a copy does
+    /// not concern the caller, unless the queue has no default group.
+    pub(super) fn send_error(
+        &mut self,
+        (slot, group): (u32, usize),
+        message: &Piece,
+        error: impl FnOnce() -> String,
+    ) -> bool {
+        let queue = self.catalog.at(slot);
+        if group > 0 && queue.groups.get(0).is_some() {
+            return false;
+        }
+        let caller = Caller::of(&self.segments.traits_of(message)).filter(|it| !it.is_restricted);
+        let Some(posting) = caller.and_then(|it| it.failure(&error())) else { return false };
         self.callers.notices.push((posting, (queue.id, group, message.sequence)));
         true
     }

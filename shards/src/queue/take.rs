@@ -32,6 +32,9 @@ const SIFTED_PER_TAKE_MAX: u32 = 4_096;
 /// length.
 const EXPIRED_TOGETHER: u32 = 8;
 
+/// So many adjacent messages of a busy key count as one examined message.
+const PASSED_TOGETHER: u32 = 1_024;
+
 /// Returns the time that is `ms` milliseconds after `now_ns`.
 #[inline]
 pub(super) fn deadline_ns(now_ns: u64, ms: u32) -> u64 {
@@ -152,7 +155,8 @@ impl Store {
             return Ok(());
         }
         let consumer = origin.map_or(Consumer::NONE, Consumer::of);
-        if wanted == 0 {
+        // Messages that are set aside would use up the turns of their tenants.
+        if wanted == 0 || self.catalog.at(place.0).control.is_some() {
             return self.deliver(take, group, messages_max, consumer, now, taken);
         }
         self.check_leases(take)?;
@@ -338,7 +342,7 @@ impl Queue {
     /// Returns true if no message needs to be examined before its delivery.
     #[inline]
     pub fn is_taken_in_order(&self) -> bool {
-        self.logs.is_single() && self.keys.is_none() && !self.is_mortal()
+        self.logs.is_single() && self.keys.is_none() && !self.is_mortal() && self.control.is_none()
     }
 
     /// Replaces the selection by the next messages for a group.
@@ -355,7 +359,18 @@ impl Queue {
         if self.is_taken_in_order() {
             selection.fill(&mut self.logs.first, group, segments, limits);
         } else {
-            self.collect_by_priority(group, segments, limits, now, selection);
+            let allowed = if self.control.is_some() {
+                self.begin_turns(segments, group, now)
+            } else {
+                u32::MAX
+            };
+            self.collect_by_priority(
+                group,
+                segments,
+                (limits.0.min(allowed), limits.1),
+                now,
+                selection,
+            );
         }
     }
 
@@ -407,6 +422,9 @@ impl Queue {
         now: Now,
         selection: &mut Selection,
     ) {
+        if self.has_tenants() {
+            return self.sift_in_turn((group, priority), segments, limits, now, selection);
+        }
         let (keyed, mortal) = (self.keys.is_some(), self.is_mortal());
         if !keyed && !mortal {
             return selection.fill(self.logs.at_mut(priority), group, segments, limits);
@@ -426,7 +444,13 @@ impl Queue {
             if keyed && !claimed {
                 // This limit does not apply to returned messages, since the messages that are set
                 // aside wait for them.
-                messages = messages.min(self.groups.at(group).keys.room());
+                messages = messages.min(self.room_aside(group));
+                if messages > 0
+                    && let Some(passed) = self.pass_busy_run(segments, group, priority)
+                {
+                    selection.sifted += passed.div_ceil(PASSED_TOGETHER);
+                    continue;
+                }
             }
             if messages == 0 {
                 break;
@@ -452,6 +476,37 @@ impl Queue {
                 selection.stretches = stretches;
             } else {
                 self.pass(group, segments, piece, claimed, selection);
+            }
+        }
+    }
+
+    /// Like [`Queue::sift`], while tenants take turns. These messages keep their keys busy already.
+    fn sift_in_turn(
+        &mut self,
+        place: (usize, usize),
+        segments: &Segments,
+        limits: (u32, u32),
+        now: Now,
+        selection: &mut Selection,
+    ) {
+        while selection.wants_more(limits) && selection.sifted < SIFTED_PER_TAKE_MAX {
+            let (mut messages, bytes) = selection.left(limits);
+            if self.is_mortal() {
+                messages = messages.min(2 * (RUNS_PER_TAKE_MAX - selection.pieces.len()) as u32);
+            }
+            let left = ((messages, bytes), selection.count == 0);
+            let Some(piece) = self.next_in_turn(segments, place, left, &mut selection.is_cold)
+            else {
+                return;
+            };
+            selection.sifted += piece.count;
+            if self.is_mortal() {
+                self.cull(segments, piece, now, |piece, has_expired| match has_expired {
+                    true => selection.expired.push((piece, true)),
+                    false => selection.add(piece),
+                });
+            } else {
+                selection.add(piece);
             }
         }
     }
@@ -525,6 +580,9 @@ impl Store {
         let again = pieces.iter().filter(|piece| piece.deliveries > 1);
         queue.groups.at_mut(group).counters.redeliveries +=
             again.map(|piece| u64::from(piece.count)).sum::<u64>();
+        if queue.control.is_some() {
+            queue.charge(segments, group, (pieces, !take.acknowledged), now);
+        }
         let delivery = Delivery { take, group, consumer, now };
         delivery.hand_over(queue, pieces, (segments, leases, wheel, uses), taken);
         Ok(())

@@ -4,6 +4,7 @@
 #[allow(dead_code, reason = "tests ask how much it holds")]
 mod timer_queue;
 
+use ringway_jobs::words::State;
 use ringway_protocol::{Record, Rejection, record};
 
 use self::timer_queue::{Sweep, TimerQueue};
@@ -41,6 +42,9 @@ const TOGETHER: usize = 64;
 const CACHE_LINES: usize = 3;
 /// Milliseconds between two checks of a queue whose expired messages are all leased.
 const LOOK_AGAIN_MS: u64 = 1_000;
+/// Maximum number of places in which an expired message is searched behind its busy key.
+const ASIDE_LOOKS_MAX: usize = 1_024;
+
 /// Maximum number of logs that one call checks for dead segments whose sends have ended.
 const LINGERING_PER_CALL_MAX: usize = 8;
 
@@ -142,6 +146,7 @@ impl Store {
             return None;
         }
         let slot = self.join_priority(spot, now);
+        self.catalog.at_mut(slot).line_up(&mut self.segments, 1);
         self.segments.entry_ended(place);
         Some(slot)
     }
@@ -170,6 +175,9 @@ impl Store {
         let (record, _) = record::first(&copy).expect("a stored record is whole");
         let traits = record.traits();
         let priority = usize::from(traits.priority);
+        if queue.control.is_some() {
+            queue.move_job(&record, sequence, queue.logs.next_sequence(priority));
+        }
         if is_cold {
             let row = ((1, bytes), &copy[..], Some(sequence));
             queue.append_outlined(&mut self.segments, priority, row, now);
@@ -421,7 +429,11 @@ impl Store {
             }
             if let Some(piece) = cursors.at_mut(group).remove_returned(&self.segments, sequence) {
                 self.end_expired((slot, group), piece, true, now);
-            } else if let Some(piece) = queue.groups.at_mut(group).keys.remove(key, sequence) {
+            } else if let Some(piece) = queue.groups.at_mut(group).keys.remove(
+                (key, sequence),
+                ASIDE_LOOKS_MAX,
+                &self.segments,
+            ) {
                 self.end_expired((slot, group), piece, false, now);
             }
         }
@@ -472,6 +484,7 @@ impl Store {
             self.send_dead_letters(slot, groups, &piece, (Reason::Expired, None), now)?;
         }
         let queue = self.catalog.at_mut(slot);
+        queue.end_jobs(&mut self.segments, None, &piece, State::Expired);
         let key = self.segments[piece.segment].key_of(piece.sequence);
         for group in groups {
             let group = queue.groups.at_mut(*group);
@@ -516,6 +529,7 @@ impl Store {
             self.dead_letter((slot, group), piece, (Reason::Expired, claimed), now);
         } else {
             queue.groups.at_mut(group).counters.expired += u64::from(piece.count);
+            queue.end_jobs(&mut self.segments, Some(group), &piece, State::Expired);
             self.let_die((slot, group), &piece, claimed);
         }
         self.stir(id, now.ns);

@@ -25,7 +25,7 @@ use super::settle::End;
 use super::shared::{Tally, Total};
 use super::slab::{Links, List, NIL, Slab, bypass, index_by_slot, prepend};
 use super::take::{check, deadline_ns, limits};
-use super::{Store, Stored, Taken, Timer};
+use super::{Store, Stored, Taken, Timer, arm_earlier};
 use crate::limits::SUSPECT_WAIT_MS;
 use crate::origin::Origin;
 use crate::world::{Now, TimerId};
@@ -349,11 +349,12 @@ impl Store {
                 if let Some(answer) = self.serve_suspect(turn, now, taken) {
                     return Some(answer);
                 }
+                self.watch_limits(turn.id.slot() as u32, turn.group, now);
                 if turn.offered == 0 || self.waits[turn.slot].place != Place::Turn {
                     continue;
                 }
             }
-            turn.share = self.share(turn);
+            turn.share = self.share(turn, now);
             let Wait { asks, origin, .. } = self.waits[turn.slot];
             match asks {
                 Asks::Subscription(index) => {
@@ -366,7 +367,7 @@ impl Store {
                     let consumer = Consumer::of(origin);
                     let outcome = self.deliver(&take, turn.group, turn.share, consumer, now, taken);
                     if outcome.is_ok() && taken.count == 0 {
-                        self.look_further(turn);
+                        self.look_further(turn, now);
                         continue;
                     }
                     self.end_turn(turn);
@@ -535,14 +536,16 @@ impl Store {
     /// Returns how many of the available messages the request gets. Starts a new round if
     /// necessary, so this must be called only when the request is served.
     #[inline]
-    fn share(&mut self, turn: Turn) -> u32 {
-        let turns = &mut self.catalog.at_mut(turn.id.slot() as u32).groups.at_mut(turn.group).waits;
-        turns.share(turn.offered, &self.waits[turn.slot])
+    fn share(&mut self, turn: Turn, now: Now) -> u32 {
+        let queue = self.catalog.at_mut(turn.id.slot() as u32);
+        let offered = turn.offered.min(queue.allowance(turn.group, now).max(1).into());
+        queue.groups.at_mut(turn.group).waits.share(offered, &self.waits[turn.slot])
     }
 
     /// Lets a group try again after a delivery without messages, because all that were examined
-    /// have expired or have busy keys. The first request stays first.
-    pub(super) fn look_further(&mut self, turn: Turn) {
+    /// have expired, have busy keys or are limited. The first request stays first.
+    pub(super) fn look_further(&mut self, turn: Turn, now: Now) {
+        self.watch_limits(turn.id.slot() as u32, turn.group, now);
         let queue = self.catalog.at_mut(turn.id.slot() as u32);
         match queue.offered(turn.group) {
             0 => queue.groups.at_mut(turn.group).waits.round = 0,
@@ -837,12 +840,7 @@ impl Store {
     /// Arms the timer for the next check of waiting suspects, unless it is armed for an earlier
     /// time.
     fn look_again(&mut self, at_ns: u64) {
-        match self.suspected.watch {
-            Some((watched_ns, _)) if watched_ns <= at_ns => return,
-            Some((_, timer)) => drop(self.wheel.disarm(timer)),
-            None => {}
-        }
-        self.suspected.watch = Some((at_ns, self.wheel.arm(at_ns, Timer::Suspects)));
+        arm_earlier(&mut self.wheel, &mut self.suspected.watch, at_ns, Timer::Suspects);
     }
 
     /// Handles the timer for waiting suspects.
@@ -1006,7 +1004,9 @@ impl Store {
                 continue;
             }
             taken.is_cold = !self.segments.is_ready(piece.segment);
-            if taken.is_cold || !pieces.is_empty() && piece.bytes > bytes_left {
+            let is_full =
+                !pieces.is_empty() && (piece.bytes > bytes_left || queue.control.is_some());
+            if taken.is_cold || is_full || !queue.allows(&self.segments, group, &piece, now) {
                 queue.logs.of_mut(piece.sequence).cursors.at_mut(group).give_back(piece);
                 break;
             }

@@ -24,7 +24,7 @@ use super::log::segments::Segments;
 use super::pages::{ENTRIES, Table};
 use super::put::PAUSED;
 use super::waits::Asks;
-use super::{Store, Stored as Receipt, Timer};
+use super::{Store, Stored as Receipt, Timer, arm_earlier};
 use crate::origin::Origin;
 use crate::world::{Now, TimerId};
 
@@ -48,7 +48,7 @@ const RESENT_AMONG_MAX: usize = 16_384;
 #[derive(Debug, Default)]
 struct Entry {
     workflow: Workflow,
-    /// The armed timer, and its time in milliseconds.
+    /// The armed timer, and its time.
     timer: Option<(u64, TimerId)>,
     /// Whether its timer has fired.
     is_due: bool,
@@ -119,6 +119,11 @@ impl Store {
     /// Returns true if the queue belongs to a workflow.
     pub fn has_workflow(&self, queue: QueueId) -> bool {
         self.workflows.all.contains_key(&(queue.slot() as u32)) && self.catalog.get(queue).is_ok()
+    }
+
+    /// Returns true if the workflow of a queue has an instance with this id that has not ended.
+    pub(super) fn has_running_instance(&self, queue: QueueId, id: &str) -> bool {
+        self.workflows.all.get(&(queue.slot() as u32)).is_some_and(|it| it.workflow.is_running(id))
     }
 
     /// Refuses consumers that would take the results of steps away from a workflow.
@@ -379,14 +384,8 @@ impl Store {
         let times = [workflow.next_wake_ms(clocks(now)), refused, (!entry.is_resumed).then_some(0)];
         let Some(next_ms) = times.into_iter().flatten().min() else { return };
         let next_ms = next_ms.max(entry.rests_until_ms);
-        match entry.timer {
-            // A timer that fires too early finds nothing to do.
-            Some((at_ms, _)) if at_ms <= next_ms => return,
-            Some((_, timer)) => drop(self.wheel.disarm(timer)),
-            None => {}
-        }
-        let timer = self.wheel.arm(next_ms.saturating_mul(1_000_000), Timer::Workflow(slot));
-        entry.timer = Some((next_ms, timer));
+        let at_ns = next_ms.saturating_mul(1_000_000);
+        arm_earlier(&mut self.wheel, &mut entry.timer, at_ns, Timer::Workflow(slot));
     }
 
     /// Deletes the workflow of a queue that is deleted.

@@ -457,8 +457,8 @@ impl<W: World> Shard<W> {
         }
     }
 
-    /// Runs the due work of workflows, notifies callers of dead letters, and forwards the resulting
-    /// requests for other shards.
+    /// Runs the due work of workflows and schedules, notifies callers of dead letters, and forwards
+    /// the resulting requests for other shards.
     pub(super) fn run_workflows(&mut self) {
         let next = |stores: &mut Stores| stores.active_mut().find_map(Store::next_woken_workflow);
         for _ in 0..WORKFLOWS_PER_TURN_MAX {
@@ -466,6 +466,12 @@ impl<W: World> Shard<W> {
             self.worked(1);
             self.performer.tend_workflow(queue);
             self.performer.send_steps(queue);
+            if !self.has_time() {
+                break;
+            }
+        }
+        while self.performer.run_schedules() {
+            self.worked(1);
             if !self.has_time() {
                 break;
             }

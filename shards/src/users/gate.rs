@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use ringway_jobs::words as control;
 use ringway_protocol::name::REPORTS;
 use ringway_protocol::{Code, Frame, Kind, Permission, QueueId, Rejection, Request};
 use ringway_workflows::words::Ask;
@@ -338,7 +339,7 @@ impl Gate {
 #[inline]
 fn may_be_audited(kind: u8) -> bool {
     Kind::from_number(kind).is_some_and(|kind| {
-        matches!(kind, Kind::Browse | Kind::Workflow)
+        matches!(kind, Kind::Browse | Kind::Workflow | Kind::Control)
             || kind.permissions().contains(&Permission::Administer)
     })
 }
@@ -346,6 +347,11 @@ fn may_be_audited(kind: u8) -> bool {
 /// Returns true if a request appears in the audit log although it is allowed. Of those about
 /// workflows, these are the ones that change a definition, or by hand an instance.
 pub(crate) fn is_audited(kind: Kind, frame: Frame<'_>) -> bool {
+    if kind == Kind::Control
+        && let Ok(Request::Control { ask, .. }) = Request::decode(frame)
+    {
+        return control::from_json(ask).is_ok_and(|ask: control::Ask| ask.changes_state());
+    }
     if kind != Kind::Workflow {
         return may_be_audited(kind as u8);
     }

@@ -122,6 +122,7 @@ fn route<'a>(request: &Request<'a>) -> (To<'a>, Again) {
         | Request::Delete { queue }
         | Request::Rename { queue, .. }
         | Request::Workflow { queue, .. }
+        | Request::Control { queue, .. }
         | Request::Report { queue, .. }
         | Request::Stat { queue: Some(queue) } => queue,
         Request::Take(take) => take.queue,

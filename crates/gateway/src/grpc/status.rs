@@ -51,7 +51,9 @@ fn code(code: Ours) -> Code {
         | Ours::NoSuchGroup
         | Ours::NoSuchLease
         | Ours::NoSuchBlob
-        | Ours::NoSuchInstance => Code::NotFound,
+        | Ours::NoSuchInstance
+        | Ours::NoSuchJob
+        | Ours::NoSuchSchedule => Code::NotFound,
         Ours::Conflict => Code::AlreadyExists,
         Ours::Stale | Ours::OutOfWindow | Ours::Paused => Code::FailedPrecondition,
         Ours::TooSlow => Code::DeadlineExceeded,

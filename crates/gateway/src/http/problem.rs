@@ -135,7 +135,9 @@ fn status(code: Code) -> StatusCode {
         | Code::NoSuchGroup
         | Code::NoSuchLease
         | Code::NoSuchBlob
-        | Code::NoSuchInstance => StatusCode::NOT_FOUND,
+        | Code::NoSuchInstance
+        | Code::NoSuchJob
+        | Code::NoSuchSchedule => StatusCode::NOT_FOUND,
         Code::TooSlow => StatusCode::REQUEST_TIMEOUT,
         Code::Conflict | Code::Stale | Code::OutOfWindow => StatusCode::CONFLICT,
         Code::FrameTooLarge | Code::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,

@@ -117,6 +117,10 @@ impl<'a> Request<'a> {
                 Request::Workflow { queue, ask: text(reader.rest())? }
             }
             Kind::Finish => Request::Finish(Finish::decode(reader)?),
+            Kind::Control => {
+                let queue = queue_id(reader)?;
+                Request::Control { queue, ask: text(reader.rest())? }
+            }
             Kind::Report => {
                 let queue = queue_id(reader)?;
                 Request::Report { queue, json: text(reader.rest())? }

@@ -40,7 +40,9 @@ impl Request<'_> {
                 out.u64s([queue.0]);
                 out.extend_from_slice(name.as_bytes());
             }
-            Request::Workflow { queue, ask: json } | Request::Report { queue, json } => {
+            Request::Workflow { queue, ask: json }
+            | Request::Control { queue, ask: json }
+            | Request::Report { queue, json } => {
                 out.u64s([queue.0]);
                 out.extend_from_slice(json.as_bytes());
             }

@@ -134,6 +134,11 @@ impl Workflow {
         });
     }
 
+    /// Returns true if an instance exists and has not ended.
+    pub fn is_running(&self, id: &str) -> bool {
+        self.instances.get(id).is_some_and(|instance| instance.status == Status::Running)
+    }
+
     /// Answers a question about an instance that a step of another workflow has started, and
     /// cancels the instance if the step is withdrawn.
     pub fn answer_parent(

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::ops::Deref;
 use std::rc::Rc;
 
+use ringway_jobs::words as control;
 use ringway_protocol::name::REPORTS;
 use ringway_protocol::pattern::Pattern;
 use ringway_protocol::{
@@ -206,7 +207,7 @@ impl<S> Dispatcher<'_, S> {
 fn subjects(kind: Kind, frame: Frame<'_>) -> [Option<(Subject<'_>, Option<Permission>)>; 2] {
     let needed = kind.permissions().first().copied();
     let is_plain = kind.target() == Target::Queue
-        && !matches!(kind, Kind::Stat | Kind::Rename | Kind::Workflow);
+        && !matches!(kind, Kind::Stat | Kind::Rename | Kind::Workflow | Kind::Control);
     if is_plain {
         let id = frame.body.first_chunk().map(|id| QueueId(u64::from_le_bytes(*id)));
         return [id.map(|id| (Subject::Queue(id), needed)), None];
@@ -245,11 +246,27 @@ fn subjects_of(
             [queue(binding.queue), Some((Subject::Name(names), needed))]
         }
         Request::Unbind(binding) => [queue(binding.queue), None],
+        Request::Control { queue, ask } => [control_subject(queue, ask), None],
         Request::Workflow { queue, ask } => {
             [Some((Subject::Queue(queue), workflow_permission(ask))), None]
         }
         _ => [None, None],
     }
+}
+
+/// Returns the subject of a request of job control. A listing of all schedules has none: it leaves
+/// out the queues that the user may not see.
+fn control_subject(queue: QueueId, ask: &str) -> Option<(Subject<'_>, Option<Permission>)> {
+    use control::Ask::*;
+    let permission = match control::from_json(ask).ok()? {
+        AllSchedules(_) => return None,
+        Controls {} | Show(_) | Schedules(_) => None,
+        Watch {} => Some(Permission::Take),
+        Cancel(_) | Retry(_) | RunSchedule(_) => Some(Permission::Put),
+        Configure(_) | Delete(_) | SetSchedule(_) | RemoveSchedule(_) | PauseSchedule(_)
+        | ResumeSchedule(_) => Some(Permission::Administer),
+    };
+    Some((Subject::Queue(queue), permission))
 }
 
 /// Returns the permission that a request about a workflow needs for its queue. Defining a workflow

@@ -107,7 +107,7 @@ impl<S> Dispatcher<'_, S> {
             Kind::Upload => self.refuse(connection, peer, frame, NO_BLOBS),
             // The options are in the first part, which has the id of the queue. A download is
             // routed by the id of its blob.
-            Kind::Describe | Kind::Report | Kind::Download => return None,
+            Kind::Describe | Kind::Report | Kind::Control | Kind::Download => return None,
             _ => self.begin(connection, peer, frame),
         })
     }

@@ -127,6 +127,7 @@ impl Performer {
                 return self.unsubscribe(asker, queue, subscription, out);
             }
             Request::Workflow { queue, ask } => return self.workflow(asker, queue, ask, out),
+            Request::Control { queue, ask } => return self.control(asker, queue, ask, out),
             Request::Finish(finish) => return self.finish(asker, &finish, out),
             Request::Report { queue, json } => {
                 self.report(queue, json)?;

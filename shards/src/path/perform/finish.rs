@@ -14,7 +14,7 @@ use ringway_workflows::{Inquiry, Stored, Ticket};
 use super::administer::report_options;
 use super::{Asker, Performed, Performer};
 use crate::origin::UserId;
-use crate::queue::{AfterFailure, Caller, Condemned, Posting, Store};
+use crate::queue::{AfterFailure, Caller, Condemned, Posting, Report, Store};
 
 /// Milliseconds until the job of a lane runs again if the posting to its caller was refused.
 const REFUSED_MS: u32 = 1_000;
@@ -35,6 +35,7 @@ pub struct Ending {
     lease: LeaseId,
     range: Range,
     end: End,
+    report: Option<Report>,
     /// Whether the job can end without the posting if the queue of the caller does not exist.
     may_miss: bool,
 }
@@ -126,7 +127,8 @@ impl Performer {
             }
             Outcome::Done(_) | Outcome::Progress(_) => End::Acknowledge,
         };
-        let mut ending = Ending { queue, lease, range, end, may_miss: true };
+        let report = self.stores.get(queue).report_of(&finish, self.now);
+        let mut ending = Ending { queue, lease, range, end, report, may_miss: true };
         let record = self.stores.get(queue).leased(&finish)?;
         let Some(caller) = record.as_ref().and_then(Caller::of) else { return Ok((None, ending)) };
         let may_answer =
@@ -153,14 +155,15 @@ impl Performer {
         ids: (u32, u32),
         out: &mut Vec<u8>,
     ) -> Result<(), Rejection> {
-        let (Ending { queue, lease, range, end, .. }, mut room) = (ending, [0; 8]);
+        let (Ending { queue, lease, range, end, report, .. }, mut room) = (ending, [0; 8]);
         let settle = Settle { queue, lease, ranges: Ranges::one(range, &mut room), delay_ms: 0 };
         let Self { stores, verdicts, now, .. } = self;
         verdicts.clear();
+        let finish = Finish { queue, lease, range, outcome: Outcome::NotBegun };
+        report.iter().for_each(|report| stores.of(queue).note_report(&finish, report));
         let (kind, settlement) = match end {
             End::Acknowledge => (Some(Kind::Ack), stores.of(queue).ack(&settle, *now, verdicts)?),
             End::Fail(after_failure) => {
-                let finish = Finish { queue, lease, range, outcome: Outcome::NotBegun };
                 let failed =
                     stores.of(queue).fail((&finish, &settle), after_failure, *now, verdicts)?;
                 (Some(Kind::Nack), failed)

@@ -63,12 +63,21 @@ impl Performer {
                 self.await_results(queue);
                 self.send_steps(queue);
             }
-            Err(Refused { code, sentence }) => {
-                self.stats().refused.add(*code, 1);
-                Reply::Refused { code: *code, sentence }.encode(Kind::Workflow, asker.ids(), out);
-            }
+            Err(why) => self.refuse_in_words(asker, Kind::Workflow, why, out),
         }
         Ok(Performed::Answered)
+    }
+
+    /// Writes a refusal whose sentence is not known in advance.
+    pub(super) fn refuse_in_words(
+        &self,
+        asker: Asker,
+        kind: Kind,
+        why: &Refused,
+        out: &mut Vec<u8>,
+    ) {
+        self.stats().refused.add(why.code, 1);
+        Reply::Refused { code: why.code, sentence: &why.sentence }.encode(kind, asker.ids(), out);
     }
 
     /// Checks the conditions of a request other than the permission for the workflow's queue. A

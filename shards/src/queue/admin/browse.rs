@@ -185,7 +185,7 @@ fn show_sorted<'a>(
     from: u64,
     page: &mut Page<'_>,
 ) -> Result<(), u64> {
-    let mut pieces: Vec<_> = pieces.filter(|piece| piece.sequence >= from).collect();
+    let mut pieces: Vec<_> = pieces.filter(|piece| piece.end() > from).collect();
     let shown = page.messages_left as usize + 1;
     if pieces.len() > shown {
         pieces.select_nth_unstable_by_key(shown - 1, |piece| piece.sequence);

@@ -11,6 +11,7 @@
 //! queue, only this group gets it. For the other groups it counts as acknowledged from the start.
 //! For groups that are created later, it is an ordinary message.
 
+use ringway_jobs::words::State;
 use ringway_protocol::name::DEAD_LETTER_SUFFIX;
 use ringway_protocol::reply::Moved;
 use ringway_protocol::request::{HeaderFilter, Move, Put, Take};
@@ -21,6 +22,7 @@ use crate::limits::{MOVES_GO_ON_MS, RUNS_PER_TAKE_MAX};
 use crate::queue::cache::COLD;
 use crate::queue::catalog::NO_SUCH_QUEUE;
 use crate::queue::changes::Change;
+use crate::queue::control::Putting;
 use crate::queue::keys::NO_KEY;
 use crate::queue::lease::Consumer;
 use crate::queue::log::logs::priority_of;
@@ -97,6 +99,9 @@ impl Store {
         let (sifted, _) = self.sift(take.queue, &search)?;
         self.note_progress(take.queue, &search, sifted.stopped_at);
         let blocks = self.catalog.get(take.queue)?.groups.at(group).keys.count > 0;
+        for piece in &sifted.pieces {
+            self.catalog.get_mut(take.queue)?.mark_moving(&self.segments, group, piece, true);
+        }
         self.selection.fill_with(sifted.pieces, now);
         if sifted.count > 0 {
             self.hand_out(take, group, None, Consumer::NONE, now, taken)?;
@@ -212,6 +217,7 @@ impl Store {
         }
         moved.moved += 1;
         queue.counters.moved_out += 1;
+        queue.end_jobs(&mut self.segments, Some(group), &piece, State::Removed);
         let key = self.segments[piece.segment].key_of(piece.sequence);
         let holder = queue.groups.at_mut(group);
         holder.counters.removed += 1;
@@ -285,7 +291,8 @@ impl Store {
         now: Now,
     ) -> Result<(), Rejection> {
         let mut stored = Stored::new();
-        self.put_at_once(&Put::new(target, Records::parse(record, 1)?), now, &mut stored)?;
+        let putting = group.map_or(Putting::Moved, Putting::Replayed);
+        self.put_as(putting, &Put::new(target, Records::parse(record, 1)?), now, &mut stored)?;
         if let Some(group) = group {
             let queue = self.catalog.at_mut(target.slot() as u32);
             queue.leave_to(&mut self.segments, group, stored.first_sequence());

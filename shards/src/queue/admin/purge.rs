@@ -133,6 +133,7 @@ impl Store {
             }
         }
         self.discard_workflow(slot);
+        self.discard_control(slot);
         self.take_apart(slot);
         Ok(messages)
     }

@@ -4,6 +4,7 @@
 //! All removable messages are found before the first one is removed. Otherwise, removing a message
 //! could make the next message with its key ready, although that message is to be removed as well.
 
+use ringway_jobs::words::State;
 use ringway_protocol::reply::Removal;
 use ringway_protocol::{QueueId, Rejection};
 
@@ -46,8 +47,11 @@ impl Store {
 impl Queue {
     /// Returns the locations of the `wanted` messages that can be removed. `wanted` must be in
     /// ascending order.
-    fn removable(&self, segments: &Segments, wanted: &[u64]) -> Vec<FreeRun> {
-        let aside = self.aside(|sequence| wanted.binary_search(&sequence).is_ok());
+    pub(in crate::queue) fn removable(&self, segments: &Segments, wanted: &[u64]) -> Vec<FreeRun> {
+        let aside = self.aside(|piece| {
+            let first = wanted.get(wanted.partition_point(|sequence| *sequence < piece.sequence));
+            first.is_some_and(|sequence| *sequence < piece.end())
+        });
         let (mut places, mut hint) = (Vec::new(), None);
         for sequence in wanted.iter().copied() {
             let priority = priority_of(sequence);
@@ -77,15 +81,20 @@ impl Queue {
         places: &[FreeRun],
         count: impl Fn(&mut Group, u32),
     ) {
-        let named = |sequence: u64| {
-            let after = places.partition_point(|place| place.sequence <= sequence);
-            after > 0 && sequence < places[after - 1].end()
+        let named = |piece: &Piece| {
+            let first =
+                places.get(places.partition_point(|place| place.end() <= piece.sequence))?;
+            (first.sequence < piece.end()).then(|| first.sequence..first.end())
         };
         for group in self.groups.iter_mut().filter(|group| group.keys.count > 0) {
-            let aside = group.keys.drop_where(named);
+            let aside = group.keys.drop_where(named, &*segments);
             count(group, aside);
         }
         for place in places {
+            if self.control.is_some() {
+                let piece = segments.piece(place.slot, place.sequence, place.count);
+                self.end_jobs(segments, None, &piece, State::Removed);
+            }
             if priority_of(place.sequence) == SCHEDULED {
                 self.counters.removed += u64::from(place.count);
             } else {
@@ -153,7 +162,7 @@ impl Queue {
         let key = segments[slot].key_of(sequence);
         if key != NO_KEY {
             group.keys.finish(key);
-            if let Some(next) = group.keys.release(key) {
+            if let Some(next) = group.keys.release(key, segments) {
                 self.logs.of_mut(next.sequence).cursors.at_mut(index).give_back(next);
             }
         }

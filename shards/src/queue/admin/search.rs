@@ -192,7 +192,7 @@ impl Queue {
                 .min(MOVES_LOOKED_AT_MAX - sifted.looked_at)
                 .min((search.pieces_max - sifted.pieces.len()) as u32);
             if self.keys.is_some() {
-                left = left.min(self.groups.at(search.group).keys.room());
+                left = left.min(self.room_aside(search.group));
             }
             let log = self.logs.at_mut(priority);
             if left == 0 {

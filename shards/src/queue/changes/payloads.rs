@@ -368,6 +368,7 @@ impl Store {
             (0..copies).for_each(|_| stubs.extend_from_slice(stub));
             let records = Records::parse(&stubs, copies)?;
             self.catalog.get_mut(id)?.gather(records, now, &mut scratch, false);
+            self.catalog.get_mut(id)?.note_tags(records.tags());
             scratch.parts[priority].count = count;
             if records.tags().meets(Tags::KEY | Tags::SESSION) {
                 self.segments.changes.keyed.insert(id.slot() as u32);

@@ -323,6 +323,13 @@ impl Repartition {
             | Change::GroupDeleted { .. }
             | Change::Bound { .. }
             | Change::Workflow { .. }
+            | Change::Controlled { .. }
+            | Change::Paced { .. }
+            | Change::JobsEnded { .. }
+            | Change::JobNoted { .. }
+            | Change::JobsForgotten { .. }
+            | Change::Scheduled { .. }
+            | Change::ScheduleRan { .. }
             | Change::Numbered { .. }
             | Change::Forgot { .. }
             | Change::Remembered { .. }

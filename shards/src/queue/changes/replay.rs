@@ -19,7 +19,7 @@ use crate::queue::admin::Going;
 use crate::queue::catalog::{Pause, Queue};
 use crate::queue::journal::Journal;
 use crate::queue::keys::{KeyStates, NO_KEY};
-use crate::queue::lease::{Consumer, Lease, Leases};
+use crate::queue::lease::{Consumer, Leases};
 use crate::queue::log::Log;
 use crate::queue::log::logs::{LOGS, SCHEDULED, priority_of};
 use crate::queue::log::piece::{FreeRun, Piece, walk};
@@ -36,7 +36,7 @@ const PART_BYTES: usize = 256 << 10;
 /// The maximum number of messages, and below it of their bytes, in one change of a checkpoint.
 const MESSAGES_MAX: u32 = 4_096;
 const RECORD_BYTES_MAX: usize = 1 << 20;
-pub(super) const UNFIT: Rejection =
+pub(in crate::queue) const UNFIT: Rejection =
     Rejection::new(Code::Conflict, "a change does not fit the state of the queues");
 
 /// The longest gap between sequences that is filled with empty, removed messages when a checkpoint
@@ -146,6 +146,9 @@ impl Store {
             for (group, _) in queue.groups.iter() {
                 self.write_group(queue, group, &mut writer)?;
             }
+            if let Some(control) = &queue.control {
+                control.write(queue.id.slot() as u32, |change| writer.add(change))?;
+            }
         }
         let Now { ns, wall_ms } = self.segments.changes.now;
         writer.add(&Change::Time { ns, wall_ms })?;
@@ -232,16 +235,11 @@ impl Store {
     fn write_group(&self, queue: &Queue, group: usize, writer: &mut Writer<'_>) -> io::Result<()> {
         let (slot, holder) = (queue.id.slot() as u32, queue.groups.at(group));
         let group_number = group as u16;
-        let mut leases = Vec::new();
-        let mut at = holder.leases;
-        while at != NIL {
-            leases.push(at);
-            at = self.leases[at].of_group.next;
-        }
+        let mut leases = Vec::from_iter(self.leases.of_group(holder.leases));
         // Leases with the same deadline end in the order in which their deadlines were set.
-        leases.sort_by_key(|lease| (self.leases[*lease].ends_ns, self.leases[*lease].id));
+        leases.sort_by_key(|lease| (lease.ends_ns, lease.id));
         let leased: Vec<Vec<Piece>> =
-            leases.iter().map(|lease| self.pieces(&self.leases[*lease])).collect();
+            leases.iter().map(|lease| lease.pieces_with_gaps(&self.segments)).collect();
         let delayed = holder.delayed.iter().flat_map(|delayed| delayed.entries());
         let delayed: Vec<_> = delayed.collect();
         for priority in queue.logs.urgent_first() {
@@ -259,7 +257,6 @@ impl Store {
             }
         }
         for (lease, pieces) in leases.iter().zip(&leased) {
-            let lease = &self.leases[*lease];
             writer.add(&Change::Leased {
                 queue: slot,
                 group: group_number,
@@ -282,25 +279,6 @@ impl Store {
             })?;
         }
         Ok(())
-    }
-
-    /// Returns the messages of a lease in their order, with placeholders for settled ones.
-    fn pieces(&self, lease: &Lease) -> Vec<Piece> {
-        let (mut pieces, mut found, mut at) = (Vec::new(), Vec::new(), 0);
-        while at < lease.messages {
-            let unsettled = lease.first_unsettled(at);
-            if unsettled > at {
-                pieces.push(Piece::settled(unsettled - at));
-            }
-            let end = (unsettled..lease.messages).find(|index| lease.is_settled(*index));
-            let end = end.unwrap_or(lease.messages);
-            if unsettled < end {
-                find(lease, &self.segments, &[(unsettled, end - unsettled)], &mut found);
-                pieces.append(&mut found);
-            }
-            at = end;
-        }
-        pieces
     }
 
     /// Writes the messages of a log that are done for a group although the queue still has them.
@@ -614,6 +592,13 @@ impl Store {
             Change::Instance { queue, id, part, bytes } => {
                 self.change_workflow(queue, Part::Part { id, part, bytes })?;
             }
+            Change::Controlled { queue, .. }
+            | Change::Paced { queue, .. }
+            | Change::JobsEnded { queue, .. }
+            | Change::JobNoted { queue, .. }
+            | Change::JobsForgotten { queue, .. }
+            | Change::Scheduled { queue, .. }
+            | Change::ScheduleRan { queue, .. } => self.apply_control(queue, change, now)?,
             Change::InstanceGone { queue, id } => {
                 self.change_workflow(queue, Part::Removed { id })?;
             }
@@ -664,6 +649,7 @@ impl Store {
         scratch.placements.clear();
         scratch.ids.clear();
         scratch.together = Some(priority);
+        queue.note_tags(records.tags());
         queue.gather(records, now, &mut scratch, false);
         if records.tags().meets(Tags::KEY | Tags::SESSION) {
             self.segments.changes.keyed.insert(slot);
@@ -949,21 +935,8 @@ impl Queue {
     fn find_busy_keys(&mut self, segments: &Segments, leases: &Leases, group: usize) {
         let Self { logs, groups, .. } = self;
         let holder = groups.at_mut(group);
-        let mut at = holder.leases;
-        while at != NIL {
-            let lease = &leases[at];
-            let each = lease.pieces().flat_map(|piece| {
-                (piece.sequence..)
-                    .take(piece.count as usize)
-                    .map(|sequence| (piece.segment, sequence))
-            });
-            for (index, (segment, sequence)) in (0..).zip(each) {
-                if !lease.is_settled(index) {
-                    need(&mut holder.keys, segments[segment].key_of(sequence), true);
-                }
-            }
-            at = lease.of_group.next;
-        }
+        let leased = leases.of_group(holder.leases).flat_map(|it| it.unsettled_pieces(segments));
+        leased.for_each(|piece| need_all(&mut holder.keys, segments, &piece, true));
         let delayed = holder.delayed.iter().flat_map(|delayed| delayed.from(0));
         delayed.for_each(|(piece, _)| need_all(&mut holder.keys, segments, piece, true));
         let mut returned = Vec::new();
@@ -1022,6 +995,7 @@ impl Store {
                 queue.check();
             }
         }
+        self.lead_control(now);
     }
 
     /// Shortens the leases of subscriptions, and of operations that moved messages, because these

@@ -3,7 +3,16 @@
 use super::*;
 
 fn piece(sequence: u64) -> Piece {
-    Piece::unseen((sequence, 0, 0), 1)
+    Piece { bytes: 0, ..Piece::unseen((sequence, 0, 0), 1) }
+}
+
+/// Records without bytes.
+struct Empty;
+
+impl Split for Empty {
+    fn split(&self, piece: &mut Piece, sequence: u64) -> Piece {
+        piece.split_front((sequence.clamp(piece.sequence, piece.end()) - piece.sequence) as u32, 0)
+    }
 }
 
 #[test]
@@ -14,13 +23,13 @@ fn a_key_is_in_flight_once_and_in_order() {
         states.set_aside(3, piece(sequence));
     }
     assert_eq!(states.count, 3);
-    assert_eq!(states.release(1).map(|piece| piece.sequence), None);
-    assert_eq!(states.release(3).map(|piece| piece.sequence), Some(5));
+    assert_eq!(states.release(1, &Empty).map(|piece| piece.sequence), None);
+    assert_eq!(states.release(3, &Empty).map(|piece| piece.sequence), Some(5));
     assert!(!states.claim(3), "it is busy for the one that comes next");
     states.set_aside(3, piece(8));
-    let next: Vec<_> = (0..3).map(|_| states.release(3).unwrap().sequence).collect();
+    let next: Vec<_> = (0..3).map(|_| states.release(3, &Empty).unwrap().sequence).collect();
     assert_eq!(next, [6, 7, 8]);
-    assert_eq!(states.release(3).map(|piece| piece.sequence), None);
+    assert_eq!(states.release(3, &Empty).map(|piece| piece.sequence), None);
     assert!(states.claim(3));
     assert_eq!(states.count, 0);
 }
@@ -37,13 +46,15 @@ fn what_is_set_aside_can_be_dropped_from_the_middle() {
         states.set_aside(slot, piece(sequence));
     }
     assert_eq!(states.blocked_messages, 5);
-    assert_eq!(states.drop_where(|sequence| [5, 8, 6, 9].contains(&sequence)), 4);
+    let drops =
+        |piece: &Piece| (piece.sequence..piece.end()).find(|it| *it != 7).map(|it| it..it + 1);
+    assert_eq!(states.drop_where(drops, &Empty), 4);
     assert_eq!((states.blocked_messages, states.needed(3), states.needed(1)), (1, 2, 1));
     assert_eq!((states.first_blocked(3), states.first_blocked(1)), (Some(7), None));
     states.set_aside(3, piece(10));
-    let next: Vec<_> = (0..2).map(|_| states.release(3).unwrap().sequence).collect();
+    let next: Vec<_> = (0..2).map(|_| states.release(3, &Empty).unwrap().sequence).collect();
     assert_eq!(next, [7, 10]);
-    assert_eq!((states.release(3), states.release(1)), (None, None));
+    assert_eq!((states.release(3, &Empty), states.release(1, &Empty)), (None, None));
     assert!(states.claim(1) && states.claim(3) && states.count == 0);
 }
 
@@ -53,13 +64,16 @@ fn one_message_set_aside_leaves_wherever_it_is() {
         let mut states = KeyStates::default();
         assert!(states.claim(3));
         [5, 6, 7].into_iter().for_each(|sequence| states.set_aside(3, piece(sequence)));
-        assert!(states.remove(3, 4).is_none() && states.remove(9, gone).is_none());
-        assert_eq!(states.remove(3, gone).map(|piece| piece.sequence), Some(gone));
-        assert!(states.remove(3, gone).is_none());
+        assert!(
+            states.remove((3, 4), 9, &Empty).is_none()
+                && states.remove((9, gone), 9, &Empty).is_none()
+        );
+        assert_eq!(states.remove((3, gone), 9, &Empty).map(|piece| piece.sequence), Some(gone));
+        assert!(states.remove((3, gone), 9, &Empty).is_none());
         states.set_aside(3, piece(8));
-        let next: Vec<_> = (0..3).map(|_| states.release(3).unwrap().sequence).collect();
+        let next: Vec<_> = (0..3).map(|_| states.release(3, &Empty).unwrap().sequence).collect();
         assert_eq!(next, [rest[0], rest[1], 8]);
-        assert_eq!((states.release(3), states.count), (None, 0));
+        assert_eq!((states.release(3, &Empty), states.count), (None, 0));
     }
 }
 
@@ -114,7 +128,7 @@ fn ignored_keys_are_never_busy() {
     assert_eq!((states.blocked_messages, states.is_busy(3)), (0, false));
     for _ in 0..3 {
         states.finish(3);
-        assert_eq!(states.release(3), None);
+        assert_eq!(states.release(3, &Empty), None);
     }
     assert_eq!((states.blocked_messages, states.needed(3)), (0, 0));
 }

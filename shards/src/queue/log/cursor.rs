@@ -6,6 +6,7 @@
 //! it is a hole, over which the cursor steps.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 
 use super::Log;
 use super::piece::Piece;
@@ -35,6 +36,12 @@ pub(in crate::queue) struct Cursor {
     returned: Pieces,
     /// Returned messages that are to be delivered alone.
     suspects: Rarely<Pieces>,
+    /// The ranges of sequences that have returned, once [`Cursor::next_return`] collects them.
+    #[expect(
+        clippy::box_collection,
+        reason = "few cursors have any, and every queue has a cursor"
+    )]
+    returns: Option<Box<VecDeque<(u64, u64)>>>,
 }
 
 impl Cursor {
@@ -51,6 +58,7 @@ impl Cursor {
             skipped: Skipped::default(),
             returned: Pieces::default(),
             suspects: Rarely::new(),
+            returns: None,
         }
     }
 
@@ -454,7 +462,36 @@ impl Cursor {
             self.suspects.insert(piece);
         } else {
             self.returned.insert(piece);
+            self.returns.iter_mut().for_each(|it| it.push_back((piece.sequence, piece.end())));
         }
+    }
+
+    /// Keeps messages ready that the cursor has just passed.
+    pub fn keep_passed(&mut self, piece: Piece) {
+        if self.returned.pieces.last_entry().is_some_and(|mut last| last.get_mut().join(&piece)) {
+            self.returned.messages += u64::from(piece.count);
+        } else {
+            self.returned.insert(piece);
+        }
+    }
+
+    /// Removes and returns a range of sequences that has returned since the first call.
+    pub fn next_return(&mut self) -> Option<(u64, u64)> {
+        self.returns.get_or_insert_default().pop_front()
+    }
+
+    /// Returns the piece of a returned message, unless it is a suspect.
+    pub fn ready_at(&self, sequence: u64) -> Option<&Piece> {
+        let (_, piece) = self.returned.pieces.range(..=sequence).next_back()?;
+        (sequence < piece.end()).then_some(piece)
+    }
+
+    /// Returns the first returned messages in a range, without suspects, and at most `most`.
+    pub fn ready_within(&self, segments: &Segments, range: Range<u64>, most: u32) -> Option<Piece> {
+        let mut piece = *self.returned.from(range.start).next()?;
+        segments.split(&mut piece, range.start);
+        let end = range.end.min(piece.sequence + u64::from(most));
+        Some(segments.split(&mut piece, end)).filter(|piece| piece.count > 0)
     }
 
     /// Removes and returns all returned messages: first the ordinary ones by sequence, then the
@@ -597,19 +634,15 @@ impl Pieces {
             return None;
         }
         let mut rest = self.pieces.remove(&{ *at }).expect("it was found a moment ago");
-        let segment = &segments[rest.segment];
-        let before = (sequence - rest.sequence) as u32;
-        if before > 0 {
-            let front = rest.split_front(before, segment.span(rest.offset, before));
+        let front = segments.split(&mut rest, sequence);
+        if front.count > 0 {
             self.pieces.insert(front.sequence, front);
         }
-        let count = rest.count.min(messages_max);
-        let bytes = if count == rest.count { rest.bytes } else { segment.span(rest.offset, count) };
-        let found = rest.split_front(count, bytes);
+        let found = segments.split(&mut rest, sequence + u64::from(messages_max));
         if rest.count > 0 {
             self.pieces.insert(rest.sequence, rest);
         }
-        self.messages -= u64::from(count);
+        self.messages -= u64::from(found.count);
         Some(found)
     }
 

@@ -120,6 +120,11 @@ impl Logs {
         }
     }
 
+    /// Returns the sequence of the next message of a log, whether the log exists or not.
+    pub fn next_sequence(&self, priority: usize) -> u64 {
+        self.get(priority).map_or(first_of(priority) | self.base, Log::next_sequence)
+    }
+
     /// Returns a log, and creates it if necessary.
     #[inline]
     pub fn make(&mut self, priority: usize) -> &mut Log {

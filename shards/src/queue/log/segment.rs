@@ -522,6 +522,21 @@ impl Segment {
         }
     }
 
+    /// Like [`Segment::for_each_message`], with the attributes that the server reads.
+    #[inline(always)]
+    pub fn for_each_traits(&self, mut piece: Piece, mut visit: impl FnMut(Piece, Record<'_>)) {
+        if self.outline.is_some() {
+            return self.for_each_message(piece, |one| {
+                visit(one, self.traits_of(self.index(one.sequence), one.offset))
+            });
+        }
+        let mut records = self.records(piece.offset, piece.bytes);
+        while let Some((record, rest)) = ringway_protocol::record::first(records) {
+            visit(piece.split_front(1, (records.len() - rest.len()) as u32), record);
+            records = rest;
+        }
+    }
+
     /// Returns the bytes of `count` adjacent live messages, starting at `offset`.
     pub fn span(&self, offset: u32, count: u32) -> u32 {
         if count == 0 {

@@ -13,8 +13,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
+use ringway_protocol::Record;
 use ringway_protocol::record::RECORD_HEADER_BYTES;
 
+use super::piece::Piece;
 use super::segment::Segment;
 use super::{Lingering, Log};
 use crate::limits::{SEGMENT_BYTES, SEGMENT_POOL_BYTES_MAX};
@@ -138,6 +140,32 @@ impl Segments {
     /// Returns true if new segments are cold.
     pub fn keeps_outlines(&self) -> bool {
         self.directory.is_some()
+    }
+
+    /// Returns adjacent live messages of a segment, without their history of deliveries.
+    pub fn piece(&self, slot: u32, sequence: u64, count: u32) -> Piece {
+        let offset = self[slot].offset_of(sequence);
+        let bytes = self[slot].span_from((sequence, offset), count);
+        Piece { bytes, ..Piece::unseen((sequence, slot, offset), count) }
+    }
+
+    /// Cuts off and returns the messages of a piece before a sequence.
+    #[inline]
+    pub fn split(&self, piece: &mut Piece, sequence: u64) -> Piece {
+        let count = (sequence.clamp(piece.sequence, piece.end()) - piece.sequence) as u32;
+        let bytes = match count {
+            0 => 0,
+            _ if count == piece.count => piece.bytes,
+            1 => self[piece.segment].span(piece.offset, 1),
+            _ => self[piece.segment].seek((piece.sequence, piece.offset), sequence) - piece.offset,
+        };
+        piece.split_front(count, bytes)
+    }
+
+    /// Returns the first message of a piece with at least the attributes that the server reads.
+    pub fn traits_of(&self, piece: &Piece) -> Record<'_> {
+        let segment = &self[piece.segment];
+        segment.traits_of(segment.index(piece.sequence), piece.offset)
     }
 
     /// Returns the segment of a queue that has this sequence, if that is known without a search.

@@ -26,18 +26,18 @@ use crate::queue::slab::NIL;
 /// Maximum number of leased messages and stretches that one put examines.
 const LOOKS_MAX: u32 = 65_536;
 
-/// The messages that each group has set aside because their keys are busy: their sequences in
-/// ascending order, and their segments.
-pub(in crate::queue) struct Aside(Vec<(usize, Vec<(u64, u32)>)>);
+/// The messages that each group has set aside because their keys are busy: pieces in ascending
+/// order.
+pub(in crate::queue) struct Aside(Vec<(usize, Vec<Piece>)>);
 
 /// The number of bytes that a full queue tries to drop at once when it exceeds its limit on bytes.
 const DROPPED_BYTES: u64 = 64 << 10;
 
 impl Aside {
-    /// Returns the first message at or after `sequence` that the group has set aside.
-    fn from(&self, group: usize, sequence: u64) -> Option<(u64, u32)> {
+    /// Returns the first piece that ends after `sequence` and that the group has set aside.
+    fn from(&self, group: usize, sequence: u64) -> Option<&Piece> {
         let (_, places) = self.0.iter().find(|(index, _)| *index == group)?;
-        places.get(places.partition_point(|(at, _)| *at < sequence)).copied()
+        places.get(places.partition_point(|piece| piece.end() <= sequence))
     }
 }
 
@@ -53,12 +53,12 @@ struct Search<'a> {
 impl Queue {
     /// Returns the messages that groups have set aside and for which `named` returns true. Visits
     /// all messages that are set aside.
-    pub fn aside(&self, named: impl Fn(u64) -> bool) -> Aside {
+    pub fn aside(&self, named: impl Fn(&Piece) -> bool) -> Aside {
         let groups = self.groups.iter().filter(|(_, group)| group.keys.count > 0);
         let places = groups.map(|(index, group)| {
-            let pieces = group.keys.pieces().filter(|piece| named(piece.sequence));
-            let mut places: Vec<_> = pieces.map(|piece| (piece.sequence, piece.segment)).collect();
-            places.sort_unstable();
+            let pieces = group.keys.pieces().filter(|piece| named(piece));
+            let mut places: Vec<_> = pieces.copied().collect();
+            places.sort_unstable_by_key(|piece| piece.sequence);
             (index, places)
         });
         Aside(places.collect())
@@ -262,7 +262,7 @@ impl Group {
         let returned = cursor.returned_from(sequence).next().map(place);
         let delayed = self.delayed.as_ref().and_then(|delayed| delayed.from(sequence).next());
         let delayed = delayed.map(|(piece, _)| place(piece));
-        let aside = aside.from(index, sequence).map(|(sequence, segment)| (sequence, 1, segment));
+        let aside = aside.from(index, sequence).map(place);
         // Delayed and set-aside messages can belong to any priority.
         let kinds = [returned, delayed, aside].into_iter().flatten();
         kinds.filter(move |(first, ..)| priority_of(*first) == priority_of(sequence))

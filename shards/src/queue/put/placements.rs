@@ -8,6 +8,7 @@ use ringway_protocol::{Level, Record, Records, Tags};
 use super::dedup::{Batch, Stretch};
 use crate::queue::blobs::Naming;
 use crate::queue::catalog::Queue;
+use crate::queue::control::Claims;
 use crate::queue::keys::NO_KEY;
 use crate::queue::log::logs::{LOGS, SCHEDULED};
 use crate::queue::time::lifetime_ms;
@@ -21,6 +22,8 @@ pub(in crate::queue) enum Placement {
     Priority(usize),
     /// The record was stored before, with this sequence.
     Known(u64),
+    /// The record has the id of an unfinished job, whose message has this sequence.
+    Job(u64),
     /// The record has the same deduplication id as an earlier record of the batch, which has this
     /// index.
     SameAs(usize),
@@ -61,6 +64,7 @@ pub(in crate::queue) struct Scratch {
     /// The sequence of the first message of each part, after the parts have been stored.
     pub firsts: [u64; LOGS],
     pub ids: Batch,
+    pub claims: Claims,
     /// The new records that refer to blobs.
     pub blobs: Vec<Naming>,
     pub sequences: Vec<u64>,

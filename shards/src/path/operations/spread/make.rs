@@ -21,6 +21,7 @@ use crate::path::operations::holds::Held;
 use crate::path::operations::runner::{Begun, NO_SUCH_QUEUE, Runner};
 use crate::path::operations::{Operation, Refusal};
 use crate::path::perform::Performer;
+use crate::queue::NOT_SPREAD;
 use crate::queue::partitions::Partitions;
 
 /// Maximum number of times that new parts get the state of the first part, if its groups keep
@@ -109,6 +110,9 @@ impl Runner<'_> {
         if make.adds_parts() {
             if options.dedup_ms > 0 && store.options(queue)?.dedup_ms > 0 {
                 return Err(HAS_DEDUPLICATION);
+            }
+            if store.controls(queue)? != Default::default() {
+                return Err(NOT_SPREAD);
             }
             if store.has_single_active(queue)? {
                 return Err(SINGLE_ACTIVE);

@@ -41,6 +41,7 @@ use ringway_protocol::request::Put;
 use ringway_protocol::{Code, LeaseId, QueueId, Record, Rejection, SpreadOrder, Tags};
 
 use crate::limits::MOVES_GO_ON_MS;
+use crate::queue::NOT_SPREAD;
 use crate::queue::partitions::Partitions;
 
 pub use self::make::{spread_of, spread_over};
@@ -204,6 +205,9 @@ impl Spreads {
 impl Spread {
     fn place(&self, put: &Put<'_>, default: usize) -> Result<Placing, Rejection> {
         let tags = put.records.tags();
+        if tags.meets(Tags::ID) {
+            return Err(NOT_SPREAD);
+        }
         let per_key = self.order == SpreadOrder::PerKey;
         if let Some(producer) = put.producer {
             if per_key && tags.meets(Tags::KEY) {

@@ -5,14 +5,15 @@
 //! delivering, showing and copying a message needs its record.
 
 use ringway_protocol::record::{
-    self, CORRELATION, PARTS, RECORD_HEADER_BYTES, REPLY_TO, RESTRICTED, RUN, SESSION,
+    self, CORRELATION, ID, PARTS, RECORD_HEADER_BYTES, REPLY_TO, RESTRICTED, RUN, SESSION, TENANT,
 };
 use ringway_protocol::{Attribute, Record};
 
 use crate::queue::varint::{read_lengths, write_lengths};
 
 /// The headers that the server itself reads.
-const KEPT_HEADERS: [&str; 6] = [REPLY_TO, CORRELATION, RUN, RESTRICTED, PARTS, SESSION];
+const KEPT_HEADERS: [&str; 8] =
+    [REPLY_TO, CORRELATION, RUN, RESTRICTED, PARTS, SESSION, ID, TENANT];
 /// The stub of a message without such attributes.
 pub const PLAIN: &[u8] = &[0; RECORD_HEADER_BYTES];
 /// Bytes of encoded lengths between two marks.

@@ -1,0 +1,301 @@
+//! The requests of job control and their replies: JSON, in every protocol.
+//!
+//! Times are milliseconds since 1970. Payloads are texts. If one is not valid UTF-8, its field has
+//! the ending `_base64`.
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+/// The id in the first request for the schedules of all queues. It stands for the first partition.
+pub const FIRST_PARTITION: u64 = 1;
+
+/// A request about a queue's jobs, limits or schedules.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub enum Ask {
+    /// Changes the controls that are given, and keeps the remaining ones. Reply: [`Controls`].
+    Configure(Controls),
+    /// Returns the controls that are set. Reply: [`Controls`].
+    Controls {},
+    /// Describes the job with this id. Reply: [`Job`].
+    Show(String),
+    /// Removes a waiting job, or marks a running one. A finished job stays as it is.
+    /// Reply: [`Job`].
+    Cancel(String),
+    /// Replays the dead letter of a job, or ends the delay of a job. Reply: [`Job`].
+    Retry(String),
+    /// Forgets a finished job, and deletes its dead letter. Reply: the [`Job`] as it was.
+    Delete(String),
+    /// Tells a consumer which jobs it should stop. Reply: [`Watched`].
+    Watch {},
+    /// Creates or replaces a schedule of the queue. Reply: [`Schedule`].
+    SetSchedule(Rule),
+    /// Deletes the schedule with this name. Reply: the [`Schedule`] as it was.
+    RemoveSchedule(String),
+    /// Lets a schedule leave out its times. Reply: [`Schedule`].
+    PauseSchedule(String),
+    /// Lets a schedule continue with its next time. Reply: [`Schedule`].
+    ResumeSchedule(String),
+    /// Runs a schedule now, in addition to its times. Reply: [`Schedule`].
+    RunSchedule(String),
+    /// Lists the schedules of the queue. Reply: [`Page`].
+    Schedules(List),
+    /// Lists the schedules of all queues that the user may see. The first request goes to
+    /// [`FIRST_PARTITION`]. Reply: [`Page`].
+    AllSchedules(List),
+}
+
+impl Ask {
+    /// Returns false for the requests that only read.
+    pub fn changes_state(&self) -> bool {
+        !matches!(
+            self,
+            Self::Controls {}
+                | Self::Show(_)
+                | Self::Watch {}
+                | Self::Schedules(_)
+                | Self::AllSchedules(_)
+        )
+    }
+}
+
+/// The limits of a queue, which hold for each of its groups, and how long it tracks jobs.
+/// In a request, 0 removes a control. A reply has only those that are set.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Controls {
+    /// Deliveries in a time, such as `10/s`, `100/m` or `3/10s`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rate: Option<String>,
+    /// Messages that may be leased at once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub concurrency: Option<u32>,
+    /// The rate of each tenant.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant_rate: Option<String>,
+    /// The concurrency of each tenant.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant_concurrency: Option<u32>,
+    /// Milliseconds for which the outcome of a job is kept.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub track_ms: Option<u64>,
+}
+
+/// The state of a job.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum State {
+    /// Its delay is not over.
+    Scheduled,
+    /// It waits for a consumer, for a limit, or for an earlier message of its key.
+    #[default]
+    Waiting,
+    /// A consumer has it.
+    Running,
+    /// It has failed, and runs again after a pause.
+    Retrying,
+    /// It was cancelled while a consumer had it. It is not delivered again.
+    Cancelling,
+    /// It was acknowledged.
+    Done,
+    /// It has become a dead letter.
+    Dead,
+    /// It was cancelled.
+    Cancelled,
+    /// Its time to live has ended.
+    Expired,
+    /// It was purged, removed, dropped, or moved to another queue.
+    Removed,
+}
+
+impl State {
+    /// Returns true if the job has left its queue.
+    pub fn is_finished(self) -> bool {
+        matches!(self, Self::Done | Self::Dead | Self::Cancelled | Self::Expired | Self::Removed)
+    }
+
+    /// Returns the word for the state in JSON.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Scheduled => "scheduled",
+            Self::Waiting => "waiting",
+            Self::Running => "running",
+            Self::Retrying => "retrying",
+            Self::Cancelling => "cancelling",
+            Self::Done => "done",
+            Self::Dead => "dead",
+            Self::Cancelled => "cancelled",
+            Self::Expired => "expired",
+            Self::Removed => "removed",
+        }
+    }
+}
+
+/// A message with an id.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Job {
+    /// The id.
+    pub id: String,
+    /// The state.
+    pub state: State,
+    /// The deliveries since the job was put or replayed.
+    pub attempts: u32,
+    /// The sequence of an unfinished job in its queue, or of a dead one in the dead-letter queue.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sequence: Option<u64>,
+    /// The tenant of an unfinished job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
+    /// When the job was put or replayed, or its delay ended.
+    pub put_ms: u64,
+    /// When a scheduled or retrying job is ready.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub due_ms: Option<u64>,
+    /// When the job finished.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended_ms: Option<u64>,
+    /// The last failures, oldest first.
+    #[serde(default)]
+    pub errors: Vec<Failure>,
+    /// The last report of progress.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub progress: Option<String>,
+    /// The result that the worker has reported.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub result: Option<String>,
+    /// The result, if it is no text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub result_base64: Option<String>,
+    /// The length of a result that was too long to be kept.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dropped_result_bytes: Option<u64>,
+}
+
+/// A failed attempt of a job.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Failure {
+    /// The number of the delivery, from 1.
+    pub attempt: u32,
+    /// When the attempt failed.
+    pub at_ms: u64,
+    /// The error.
+    pub error: String,
+}
+
+/// What a consumer needs to know while it runs jobs.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Watched {
+    /// The sequences of leased messages that were cancelled.
+    pub cancelling: Vec<u64>,
+    /// Whether the queue has limits. These count deliveries, so the consumer should take no message
+    /// before it can begin it.
+    pub limited: bool,
+}
+
+/// When a schedule runs, and which message it puts. In the queue of a workflow, the message starts
+/// an instance.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Rule {
+    /// The name, which is unique within the queue.
+    pub name: String,
+    /// Five fields, six with seconds in front, or a word such as `@daily`.
+    pub cron: String,
+    /// A time zone such as `Europe/Berlin`; UTC without one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
+    /// The payload. Replies have it only for users who may take from the queue or administer it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub payload: Option<String>,
+    /// The payload, if it is no text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub payload_base64: Option<String>,
+    /// The tenant of the message.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
+    /// Whether the schedule runs although its previous job or instance is not finished.
+    #[serde(default)]
+    pub overlap: bool,
+    /// Whether times that are over a minute ago are left out. Otherwise they have one run together.
+    #[serde(default)]
+    pub skip_missed: bool,
+}
+
+/// A schedule and its state.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Schedule {
+    /// The name of its queue.
+    pub queue: String,
+    /// Its definition.
+    pub rule: Rule,
+    /// Whether it is paused.
+    pub paused: bool,
+    /// Its next time, unless it is paused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_ms: Option<u64>,
+    /// The last run that has put a message.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last: Option<Run>,
+    /// The last run that has put none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refused: Option<Refusal>,
+}
+
+/// A run of a schedule.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Run {
+    /// When the message was put.
+    pub at_ms: u64,
+    /// The id of the job or instance.
+    pub id: String,
+}
+
+/// A run of a schedule that was refused or left out.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Refusal {
+    /// When the run was tried.
+    pub at_ms: u64,
+    /// Why no message was put.
+    pub reason: String,
+}
+
+/// Selects schedules.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct List {
+    /// Only those with this name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// Where to continue: see [`Next`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub after: Option<String>,
+}
+
+/// Some schedules. A page can be empty although more follow.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Page {
+    /// The schedules; those of one queue in the order of their names.
+    pub schedules: Vec<Schedule>,
+    /// The request for the next page.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<Next>,
+}
+
+/// Where a listing continues.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Next {
+    /// The id to which the request goes. In a listing of all schedules it only names a partition.
+    pub queue: u64,
+    /// The value for [`List::after`].
+    pub after: String,
+}
+
+/// Returns a value of this module as JSON.
+pub fn to_json(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("all keys are texts")
+}
+
+/// Reads a value of this module, or says what is wrong with the JSON.
+pub fn from_json<T: DeserializeOwned>(json: &str) -> Result<T, String> {
+    serde_json::from_str(json).map_err(|why| why.to_string())
+}

@@ -1,0 +1,250 @@
+//! Shows, cancels, retries and deletes one job.
+//!
+//! The table of jobs has only the sequence of an unfinished job. Its state is looked up among the
+//! messages of its group, so deliveries need not report it.
+
+use ringway_jobs::words::{self, State};
+use ringway_protocol::{Code, QueueId, Rejection, record};
+use ringway_workflows::words::fields;
+
+use super::jobs::{Job, noted};
+use super::tracking::wall_ms;
+use crate::queue::cache::COLD;
+use crate::queue::catalog::Queue;
+use crate::queue::log::logs::{SCHEDULED, priority_of};
+use crate::queue::log::piece::Piece;
+use crate::queue::log::segments::{Segments, Spot};
+use crate::queue::{Return, Store};
+use crate::world::Now;
+
+const NO_SUCH_JOB: Rejection =
+    Rejection::new(Code::NoSuchJob, "the queue has no job with this id, or has forgotten it");
+const NOT_TRACKED: Rejection = Rejection::new(
+    Code::NoSuchJob,
+    "the queue has no unfinished job with this id, and does not track finished ones",
+);
+const NO_MESSAGE: Rejection =
+    Rejection::new(Code::Conflict, "the job has ended and has no dead letter: put it again");
+const UNFINISHED: Rejection = Rejection::new(Code::Conflict, "the job is not finished: cancel it");
+const LETTER_LEASED: Rejection =
+    Rejection::new(Code::Conflict, "a consumer has the dead letter of the job: try again later");
+
+/// The message of an unfinished job.
+struct Standing {
+    one: Piece,
+    state: State,
+    due_ms: Option<u64>,
+}
+
+impl Store {
+    /// Describes a job. Visits the segments of its log, and the leases of its group.
+    pub fn job(&self, queue: QueueId, id: &str, now: Now) -> Result<words::Job, Rejection> {
+        let (found, job, group) = self.find_job(queue, id)?;
+        let Job { state, attempts, put_ms, sequence, .. } = job;
+        let sequence = (state == State::Dead || !state.is_finished()).then_some(sequence);
+        let mut shown =
+            words::Job { id: id.into(), state, attempts, put_ms, sequence, ..Default::default() };
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        if state.is_finished() {
+            shown.ended_ms = Some(job.ended_ms);
+        } else {
+            let Standing { one, state, due_ms } = self.standing(found, group, job.sequence, now);
+            (shown.state, shown.attempts, shown.due_ms) = (state, one.deliveries, due_ms);
+            shown.put_ms = wall_ms(self.segments[one.segment].put_at_ms(one.sequence), now);
+            shown.tenant = self.segments.traits_of(&one).tenant().map(text);
+        }
+        if let Some(notes) = found.known_jobs().and_then(|jobs| jobs.notes(job.id)) {
+            (shown.errors, shown.progress) =
+                (notes.errors.clone(), notes.progress.as_deref().map(text));
+            (shown.result, shown.result_base64) =
+                notes.result.as_deref().map(fields).unwrap_or_default();
+            shown.dropped_result_bytes = Some(notes.dropped_result_bytes).filter(|it| *it > 0);
+            if notes.is_cancelled && shown.state == State::Running {
+                shown.state = State::Cancelling;
+            }
+        }
+        Ok(shown)
+    }
+
+    /// Removes a job that no consumer has, or marks a running one so that it does not return.
+    pub fn cancel_job(
+        &mut self,
+        queue: QueueId,
+        id: &str,
+        now: Now,
+    ) -> Result<words::Job, Rejection> {
+        let (shown, slot) = (self.job(queue, id, now)?, queue.slot() as u32);
+        let (found, job, group) = self.find_job(queue, id)?;
+        if shown.state.is_finished() || shown.state == State::Cancelling {
+            return Ok(shown);
+        }
+        if shown.state == State::Running {
+            let jobs = self.catalog.at_mut(slot).jobs();
+            jobs.mark(job.id, noted::CANCELLED, &mut self.segments.changes);
+            jobs.cancelling.insert(job.sequence);
+            return self.job(queue, id, now);
+        }
+        let one = self.standing(found, group, job.sequence, now).one;
+        self.end_cancelled((slot, group), &one);
+        if self.remove(queue, [one.sequence].into_iter())?.removed == 0 {
+            self.remove_for((slot, group), one.sequence, now);
+        }
+        let (state, ended_ms) = (State::Cancelled, Some(now.wall_ms));
+        Ok(words::Job { state, ended_ms, sequence: None, due_ms: None, ..shown })
+    }
+
+    /// Removes a message for one group, because another group has it under a lease. Does nothing
+    /// if a purge has the message.
+    fn remove_for(&mut self, (slot, group): (u32, usize), sequence: u64, now: Now) {
+        let queue = self.catalog.at_mut(slot);
+        let Some(one) = queue.message(&self.segments, sequence) else { return };
+        let unseen =
+            (sequence + 1).saturating_sub(queue.logs.of_mut(sequence).cursors.at(group).sequence);
+        queue.pass_unseen(&mut self.segments, (group, priority_of(sequence)), unseen);
+        let (id, holder, segments) = (queue.id, queue.groups.at_mut(group), &self.segments);
+        let returned =
+            queue.logs.of_mut(sequence).cursors.at_mut(group).remove_returned(segments, sequence);
+        let claimed = returned.or_else(|| holder.delayed.as_mut()?.remove(segments, sequence));
+        let key = segments[one.segment].key_of(sequence);
+        if let Some(one) =
+            claimed.or_else(|| holder.keys.remove((key, sequence), usize::MAX, segments))
+        {
+            holder.counters.removed += 1;
+            self.let_die((slot, group), &one, claimed.is_some());
+            self.stir(id, now.ns);
+            self.offer(id, group);
+        }
+    }
+
+    /// Replays the dead letter of a job, or ends its delay.
+    pub fn retry_job(
+        &mut self,
+        queue: QueueId,
+        id: &str,
+        now: Now,
+    ) -> Result<words::Job, Rejection> {
+        let ((found, job, group), slot) = (self.find_job(queue, id)?, queue.slot() as u32);
+        if job.state.is_finished() {
+            let (letters, one) = self.dead_letter_of(found, &job, id)?.ok_or(NO_MESSAGE)?;
+            if !self.segments.is_ready(one.segment) {
+                return Err(COLD);
+            }
+            let copy = self.segments[one.segment].record(one.offset).to_vec();
+            let (letter, _) = record::first(&copy).expect("a stored record is whole");
+            self.put_moved(queue, &letter, Return { redrive: true, to_origin: true }, now)?;
+            self.remove(letters, [one.sequence].into_iter())?;
+            return self.job(queue, id, now);
+        }
+        let Standing { one, state, .. } = self.standing(found, group, job.sequence, now);
+        if state == State::Scheduled {
+            let index = self.segments[one.segment].index(one.sequence);
+            self.join_priority(Spot { segment: one.segment, index, offset: one.offset }, now);
+        } else if state == State::Retrying
+            && let Some(delayed) = &mut self.catalog.at_mut(slot).groups.at_mut(group).delayed
+            && delayed.dead_letter_reason(one.sequence).is_none()
+            && let Some(one) = delayed.remove(&self.segments, one.sequence)
+        {
+            self.make_ready((slot, group), one, now);
+        }
+        self.follow_due(slot, now);
+        self.job(queue, id, now)
+    }
+
+    /// Forgets a finished job, and deletes its dead letter.
+    pub fn delete_job(
+        &mut self,
+        queue: QueueId,
+        id: &str,
+        now: Now,
+    ) -> Result<words::Job, Rejection> {
+        let (shown, (found, job, _)) = (self.job(queue, id, now)?, self.find_job(queue, id)?);
+        if !job.state.is_finished() {
+            return Err(UNFINISHED);
+        }
+        if let Some((letters, one)) = self.dead_letter_of(found, &job, id)? {
+            self.remove(letters, [one.sequence].into_iter())?;
+        }
+        self.catalog.get_mut(queue)?.jobs().mark(
+            job.id,
+            noted::FORGOTTEN,
+            &mut self.segments.changes,
+        );
+        Ok(shown)
+    }
+
+    /// Returns a job with its queue, and the index of the group in which it is followed.
+    pub(super) fn find_job(
+        &self,
+        queue: QueueId,
+        id: &str,
+    ) -> Result<(&Queue, Job, usize), Rejection> {
+        record::check_label(id.as_bytes())?;
+        let queue = self.catalog.get(queue)?;
+        let jobs = queue.known_jobs().ok_or(NOT_TRACKED)?;
+        let missing = if jobs.track_ms > 0 { NO_SUCH_JOB } else { NOT_TRACKED };
+        Ok((queue, jobs[jobs.find(jobs.hash(id.as_bytes())).ok_or(missing)?], jobs.group))
+    }
+
+    /// Returns the dead letter of a job and its queue. Refuses one that cannot be removed now.
+    fn dead_letter_of(
+        &self,
+        queue: &Queue,
+        job: &Job,
+        id: &str,
+    ) -> Result<Option<(QueueId, Piece)>, Rejection> {
+        let name = queue.name.dead_letter().filter(|_| job.state == State::Dead);
+        let Some(slot) = name.and_then(|name| self.catalog.named(&name)) else { return Ok(None) };
+        let letters = self.catalog.at(slot);
+        // The dead-letter queue may have been replaced, and its sequences with it.
+        let is_it = |one: &Piece| self.segments.traits_of(one).id() == Some(id.as_bytes());
+        let one = letters.message(&self.segments, job.sequence).filter(is_it);
+        if one.is_some() && letters.removable(&self.segments, &[job.sequence]).is_empty() {
+            return Err(LETTER_LEASED);
+        }
+        Ok(one.map(|one| (letters.id, one)))
+    }
+
+    fn standing(&self, queue: &Queue, group: usize, sequence: u64, now: Now) -> Standing {
+        let one = queue.message(&self.segments, sequence).expect("a job ends with its message");
+        let standing = |piece: &Piece, state, due_ms| Standing {
+            one: Piece { deliveries: piece.deliveries, ..one },
+            state,
+            due_ms,
+        };
+        if priority_of(sequence) == SCHEDULED {
+            let traits = self.segments.traits_of(&one).traits();
+            let put_ms = wall_ms(self.segments[one.segment].put_at_ms(sequence), now);
+            return standing(
+                &one,
+                State::Scheduled,
+                Some(traits.at_ms.max(put_ms + traits.delay_ms)),
+            );
+        }
+        let has = |piece: &Piece| (piece.sequence..piece.end()).contains(&sequence);
+        let (cursor, holder) =
+            (queue.logs.at(priority_of(sequence)).cursors.at(group), queue.groups.at(group));
+        let returned = cursor.returned_from(sequence).next().filter(|piece| has(piece));
+        if let Some(piece) = returned.or(cursor.awaits(sequence).then_some(&one)) {
+            return standing(piece, State::Waiting, None);
+        }
+        let delayed = holder.delayed.as_ref().and_then(|delayed| delayed.from(sequence).next());
+        if let Some((piece, due_ns)) = delayed.filter(|it| has(it.0) && it.0.deliveries > 0) {
+            return standing(piece, State::Retrying, Some(wall_ms(due_ns / 1_000_000, now)));
+        }
+        let leases = self.leases.of_group(holder.leases).filter(|lease| lease.pieces().any(has));
+        match leases.flat_map(|lease| lease.unsettled_pieces(&self.segments)).find(has) {
+            Some(piece) => standing(&piece, State::Running, None),
+            None => standing(&one, State::Waiting, None),
+        }
+    }
+}
+
+impl Queue {
+    /// Returns a message that is not gone.
+    fn message(&self, segments: &Segments, sequence: u64) -> Option<Piece> {
+        let slot = self.logs.get(priority_of(sequence))?.find(segments, sequence)?;
+        let is_there =
+            segments[slot].first_sequence <= sequence && !segments[slot].is_gone(sequence);
+        is_there.then(|| segments.piece(slot, sequence, 1))
+    }
+}
