@@ -3,13 +3,15 @@
 //! real sockets.
 //!
 //! [`peer`] is one connection with its requests; [`worker`] puts, takes and settles messages;
-//! [`workflows`] runs workflows; [`vandal`] violates the protocol; [`glutton`] requests much and
-//! does not read; [`sweeper`] empties every queue at the end. The checker records all their
-//! requests and replies.
+//! [`workflows`] and [`jobs`] are each a [`script`]; [`vandal`] violates the protocol; [`glutton`]
+//! requests much and does not read; [`sweeper`] empties every queue at the end. The checker records
+//! all their requests and replies.
 
 pub mod glutton;
+pub mod jobs;
 pub mod peer;
 pub mod queues;
+pub mod script;
 mod side;
 pub mod sweeper;
 pub mod vandal;

@@ -392,7 +392,7 @@ impl Store {
         let queue = self.catalog.at_mut(slot);
         if queue.known_jobs().is_some_and(|it| it.group == group) && !self.segments.changes.follows
         {
-            queue.find_jobs(&mut self.segments, &self.leases, Some(group));
+            queue.find_jobs(&self.segments, &self.leases, Some(group));
         }
     }
 
@@ -440,7 +440,7 @@ impl Store {
             queue.control().limiters.iter_mut().flatten().for_each(|it| it.resume(now.ns));
             queue.line_up(&mut self.segments, u32::MAX);
             if queue.known_jobs().is_some() {
-                queue.find_jobs(&mut self.segments, &self.leases, None);
+                queue.find_jobs(&self.segments, &self.leases, None);
             }
             // The wall clock has moved on since the last change.
             self.wake_control_at(slot, now.ns);

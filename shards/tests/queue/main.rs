@@ -6,7 +6,7 @@
 //! | `cases` | the text cases in `tests/cases/queue`, with the store and with the model |
 //! | `model` | random commands, compared with the model |
 //! | `compaction` | compacting segments does not change their messages |
-//! | `semantics`, `push`, `leases`, `blobs`, `keys`, `quotas` | one feature each |
+//! | `semantics`, `push`, `leases`, `blobs`, `keys`, `quotas`, `control` | one feature each |
 //! | `binding_memory` | the memory that a binding uses on each shard |
 //! | `suspects` | many messages that may crash their consumers are delivered quickly |
 //! | `restarts` | ids from before a restart are not valid |
@@ -22,6 +22,7 @@ mod blobs;
 mod bounded;
 mod cases;
 mod compaction;
+mod control;
 mod emptied;
 mod groups_of_parts;
 mod held;

@@ -29,7 +29,7 @@ struct Arguments {
     /// Prints every event on stderr.
     #[arg(long)]
     trace: bool,
-    /// Lets a client run workflows.
+    /// Lets clients use workflows and job control.
     #[arg(long)]
     workflows: bool,
     /// Gives every seed a data directory.

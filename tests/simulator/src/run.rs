@@ -13,7 +13,9 @@ use crate::trace::Trace;
 use ringway_checker::Verdict;
 use ringway_checker::chance::Chance;
 use ringway_checker::clients::ClientSide;
+use ringway_checker::clients::jobs::Jobs;
 use ringway_checker::clients::queues::{self, Scene};
+use ringway_checker::clients::workflows::Workflows;
 use ringway_protocol::Level;
 
 thread_local! {
@@ -58,7 +60,7 @@ pub struct Options {
     pub planted: bool,
     /// Whether every event is printed on stderr.
     pub trace: bool,
-    /// Whether a client runs workflows. It changes what else happens under a seed.
+    /// Whether clients use workflows and job control. It changes what else happens under a seed.
     pub workflows: bool,
     /// Whether the plane has a data directory in any case. Otherwise half of the seeds have one.
     pub data: bool,
@@ -174,7 +176,8 @@ pub fn run_in(
     let plans: Rc<[_]> = plans.into();
     let mut scheduler = Scheduler::new(network.clone(), shards, plans, chance.fork());
     if options.workflows {
-        scheduler.run_workflows(chance.fork());
+        scheduler.run_script(Box::<Workflows>::default(), chance.fork());
+        scheduler.run_script(Box::<Jobs>::default(), chance.fork());
     }
     if options.trace {
         scheduler.checker.print();
@@ -212,7 +215,7 @@ fn play(mut scheduler: Scheduler, steps: u64) -> Result<(u64, u64), Vec<String>>
     scheduler.run(steps);
     scheduler.calm();
     let mut sentences = Vec::new();
-    let settled = scheduler.settle_requests().and_then(|()| scheduler.end_workflows());
+    let settled = scheduler.settle_requests().and_then(|()| scheduler.end_scripts());
     let swept = settled.and_then(|()| scheduler.sweep());
     // Messages that no client has received are only lost if the queues are empty.
     let whole = swept.is_ok();

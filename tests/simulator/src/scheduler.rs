@@ -13,10 +13,10 @@ use crate::shards_under_test::ShardsUnderTest;
 use ringway_checker::chance::Chance;
 use ringway_checker::clients::glutton::Glutton;
 use ringway_checker::clients::queues::{HOUR_MS, QueuePlan};
+use ringway_checker::clients::script::{Script, Scripted};
 use ringway_checker::clients::sweeper::Sweeper;
 use ringway_checker::clients::vandal::Vandal;
 use ringway_checker::clients::worker::Worker;
-use ringway_checker::clients::workflows::WorkflowClient;
 use ringway_checker::clients::{ClientSide, Found, Outside};
 use ringway_checker::{Checker, Event};
 use ringway_shards::queue::partitions::Partitions;
@@ -40,9 +40,9 @@ const REREAD_NS: u64 = 1_000_000_000;
 const COMES_NS: u64 = 1_500_000_000;
 /// The same after a restart, which gives leases of subscriptions five seconds.
 const RESTARTED_NS: u64 = 6_000_000_000;
-/// Nanoseconds within which all workflows end: refused steps are tried again after a second, and
+/// Nanoseconds within which all scripts end: refused steps are tried again after a second, and
 /// leases that a restart has found end after five.
-const WORKFLOWS_NS: u64 = 30_000_000_000;
+const SCRIPTS_NS: u64 = 30_000_000_000;
 /// Nanoseconds within which everything ends: connections linger for a second at most.
 const ENDED_NS: u64 = 3_000_000_000;
 
@@ -79,7 +79,7 @@ pub struct Scheduler {
     vandals: Vec<Vandal>,
     glutton: Option<Glutton>,
     sweeper: Sweeper,
-    workflows: Option<WorkflowClient>,
+    scripts: Vec<Scripted>,
     chance: Chance,
     connections: u64,
     messages: u64,
@@ -117,7 +117,7 @@ impl Scheduler {
             vandals,
             glutton,
             sweeper: Sweeper::new(chance.fork(), plans, shards),
-            workflows: None,
+            scripts: Vec::new(),
             chance,
             connections: 0,
             messages: 1,
@@ -125,9 +125,9 @@ impl Scheduler {
         }
     }
 
-    /// Adds a client that runs workflows.
-    pub fn run_workflows(&mut self, chance: Chance) {
-        self.workflows = Some(WorkflowClient::new(chance, self.sleep.len()));
+    /// Adds a client that follows a script.
+    pub fn run_script(&mut self, script: Box<dyn Script>, chance: Chance) {
+        self.scripts.push(Scripted::new(script, chance, self.sleep.len()));
     }
 
     /// Adds what the shards themselves have counted to the network's tally.
@@ -155,9 +155,9 @@ impl Scheduler {
                 3..=5 => self.network.borrow_mut().progress(shard),
                 _ => self.visit_client(),
             }
-            if self.workflows.is_some() && self.chance.once_in(20) {
+            if !self.scripts.is_empty() && self.chance.once_in(20) {
                 self.with_outside(|outside, this| {
-                    this.workflows.iter_mut().for_each(|workflows| workflows.step(outside));
+                    this.scripts.iter_mut().for_each(|script| script.step(outside));
                 });
             }
         }
@@ -260,11 +260,11 @@ impl Scheduler {
     /// Lends clients what they reach outside themselves.
     fn with_outside(&mut self, act: impl FnOnce(&mut Outside<'_>, &mut Clients<'_>)) {
         let Self { network, checker, connections, messages, found, .. } = self;
-        let Self { workers, vandals, glutton, sweeper, workflows, .. } = self;
+        let Self { workers, vandals, glutton, sweeper, scripts, .. } = self;
         let mut network = network.borrow_mut();
         let network = &mut *network;
         let mut outside = Outside { network, checker, connections, messages, found };
-        act(&mut outside, &mut Clients { workers, vandals, glutton, sweeper, workflows });
+        act(&mut outside, &mut Clients { workers, vandals, glutton, sweeper, scripts });
     }
 }
 
@@ -274,5 +274,5 @@ struct Clients<'a> {
     vandals: &'a mut Vec<Vandal>,
     glutton: &'a mut Option<Glutton>,
     sweeper: &'a mut Sweeper,
-    workflows: &'a mut Option<WorkflowClient>,
+    scripts: &'a mut Vec<Scripted>,
 }

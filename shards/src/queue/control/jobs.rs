@@ -98,6 +98,9 @@ pub(super) struct Jobs {
     unrecorded: Vec<Job>,
     notes: BTreeMap<u128, Notes>,
     notes_bytes: usize,
+    /// The ids of notes without a job, which a purge leaves if a restart interrupts it. A store
+    /// records nothing while it takes over, so they are forgotten before the next put.
+    orphans: Vec<u128>,
     /// The sequences of unfinished jobs that were cancelled.
     pub cancelling: BTreeSet<u64>,
 }
@@ -130,6 +133,7 @@ impl Jobs {
             unrecorded,
             notes,
             notes_bytes: 0,
+            orphans: Vec::new(),
             cancelling,
         }
     }
@@ -188,15 +192,13 @@ impl Jobs {
         self.cancelling.clear();
     }
 
-    /// Marks the cancelled jobs again, and forgets notes without a job. A purge that did not end
-    /// before a restart leaves such notes.
-    pub fn review_notes(&mut self, changes: &mut Changes) {
-        for (id, is_cancelled) in
-            Vec::from_iter(self.notes.iter().map(|(id, it)| (*id, it.is_cancelled)))
-        {
-            match self.find(id).map(|slot| self[slot]) {
-                None => self.mark(id, noted::FORGOTTEN, changes),
-                Some(job) if is_cancelled && !job.state.is_finished() => {
+    /// Marks the cancelled jobs again, and finds the notes without a job.
+    pub fn review_notes(&mut self) {
+        self.orphans.clear();
+        for (id, notes) in &self.notes {
+            match self.find(*id).map(|slot| self[slot]) {
+                None => self.orphans.push(*id),
+                Some(job) if notes.is_cancelled && !job.state.is_finished() => {
                     self.cancelling.insert(job.sequence);
                 }
                 Some(_) => {}
@@ -276,8 +278,11 @@ impl Jobs {
         self.forget(old.take(TOGETHER_MAX).count(), changes);
     }
 
-    /// Forgets some of the oldest outcomes if there are too many.
+    /// Forgets notes without a job, and some of the oldest outcomes if there are too many.
     pub fn forget_excess(&mut self, is_short_of_memory: bool, changes: &mut Changes) {
+        while let Some(id) = self.orphans.pop() {
+            self.mark(id, noted::FORGOTTEN, changes);
+        }
         let divisor = if is_short_of_memory { SHORT_DIVISOR } else { 1 };
         let (mut count, mut bytes) = (self.finished_count, self.notes_bytes);
         let excess = self.oldest_first().take_while(|job| {

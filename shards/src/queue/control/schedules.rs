@@ -168,10 +168,10 @@ impl Table for Schedules {
     }
 }
 
-/// Returns the first time of a rule after now.
-fn next_ms(rule: &Rule, now: Now) -> Result<u64, Refused> {
+/// Returns the first time of a rule after a time of the wall clock.
+fn next_ms(rule: &Rule, after_ms: u64) -> Result<u64, Refused> {
     let calendar = Calendar::new(&rule.cron, rule.zone.as_deref()).map_err(invalid)?;
-    calendar.next_ms(now.wall_ms).ok_or_else(|| invalid(format!("no day matches {:?}", rule.cron)))
+    calendar.next_ms(after_ms).ok_or_else(|| invalid(format!("no day matches {:?}", rule.cron)))
 }
 
 /// Returns the record of a run. A workflow takes the id of its instance from the key.
@@ -210,7 +210,7 @@ impl Store {
                  and begins with a letter or digit",
             ));
         }
-        let next = next_ms(rule, now)?;
+        let next = next_ms(rule, now.wall_ms)?;
         Records::parse(&record_of(rule, name, queue)?, 1)?;
         let schedules = &mut queue.control().schedules;
         let next = match schedules.all.get(name) {
@@ -254,8 +254,11 @@ impl Store {
         now: Now,
     ) -> Result<Schedule, Refused> {
         self.with_schedule(id, name, now, |_, entry| {
-            entry.next_ms =
-                if pauses { None } else { entry.next_ms.or(Some(next_ms(&entry.rule, now)?)) };
+            entry.next_ms = if pauses {
+                None
+            } else {
+                entry.next_ms.or(Some(next_ms(&entry.rule, now.wall_ms)?))
+            };
             Ok(())
         })
     }
@@ -314,7 +317,8 @@ impl Store {
         now: Now,
     ) -> bool {
         let due_ms = entry.next_ms.expect("a paused schedule is not due");
-        let outcome = match entry.rule.skip_missed && now.wall_ms > due_ms + MISSED_MS {
+        let is_missed = entry.rule.skip_missed && now.wall_ms > due_ms + MISSED_MS;
+        let outcome = match is_missed {
             true => Err(MISSED.into()),
             false => may_put.map_err(Refused::from).and_then(|()| self.run(id, entry, due_ms, now)),
         };
@@ -322,9 +326,10 @@ impl Store {
         if outcome.as_ref().is_err_and(|why| why.code != Code::Conflict) {
             entry.retry_ms = now.wall_ms + REFUSED_MS;
         } else {
+            let after_ms = now.wall_ms - if is_missed { MISSED_MS } else { 0 };
             // A later version may lack the zone. The schedule is then paused, and says why.
             entry.next_ms =
-                next_ms(&entry.rule, now).map_err(|why| refusal = Some(why.sentence)).ok();
+                next_ms(&entry.rule, after_ms).map_err(|why| refusal = Some(why.sentence)).ok();
         }
         let is_known = |reason: &String| {
             entry.refused.as_ref().is_some_and(|it| it.at_ms >= due_ms && it.reason == *reason)

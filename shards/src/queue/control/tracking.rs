@@ -153,7 +153,7 @@ impl Queue {
     /// each of these messages.
     pub(super) fn find_jobs(
         &mut self,
-        segments: &mut Segments,
+        segments: &Segments,
         leases: &Leases,
         except: Option<usize>,
     ) {
@@ -187,7 +187,7 @@ impl Queue {
             let live = sequences.filter(|sequence| !segments[slot].is_gone(*sequence));
             live.for_each(|sequence| add(segments.piece(slot, sequence, 1)));
         }
-        jobs.review_notes(&mut segments.changes);
+        jobs.review_notes();
     }
 }
 

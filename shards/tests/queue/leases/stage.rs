@@ -2,7 +2,9 @@
 
 use ringway_protocol::reply::{RangeVerdict, Settlement};
 use ringway_protocol::request::{BACK_OFF, Put, Take};
-use ringway_protocol::{Attribute, Code, GroupId, LeaseId, QueueId, QueueOptions, Records, record};
+use ringway_protocol::{
+    Attribute, Code, GroupId, LeaseId, Level, QueueId, QueueOptions, Records, record,
+};
 use ringway_shards::queue::{Store, StoreConfig, Stored, Taken};
 use ringway_shards::world::Now;
 
@@ -33,9 +35,18 @@ impl Stage {
     }
 
     pub fn seeded(seed: u64) -> Self {
+        Self::at_level(seed, Level::Memory)
+    }
+
+    /// A store that can record the changes of its messages.
+    pub fn durable() -> Self {
+        Self::at_level(1, Level::Durable)
+    }
+
+    fn at_level(seed: u64, level: Level) -> Self {
         let config = StoreConfig {
             partition: 0,
-            defaults: QueueOptions::default(),
+            defaults: QueueOptions { level, ..QueueOptions::default() },
             queues_max: 100,
             leases_max: 100_000,
             waits_max: 1_000,

@@ -26,10 +26,10 @@ impl Scheduler {
         self.settle("every request is answered in time", ANSWERED_NS, Self::is_answered)
     }
 
-    /// Runs the calm world until all workflows have ended, and their client has deleted its queues.
-    pub fn end_workflows(&mut self) -> Result<(), String> {
-        self.settle("every workflow ends", WORKFLOWS_NS, |this| {
-            this.workflows.as_ref().is_none_or(WorkflowClient::is_done)
+    /// Runs the calm world until all scripts have ended and deleted their queues.
+    pub fn end_scripts(&mut self) -> Result<(), String> {
+        self.settle("every script ends", SCRIPTS_NS, |this| {
+            this.scripts.iter().all(Scripted::is_done)
         })
     }
 
@@ -53,7 +53,7 @@ impl Scheduler {
                 this.workers.iter_mut().for_each(|worker| worker.leave(outside));
                 this.glutton.iter_mut().for_each(|glutton| glutton.leave(outside));
                 this.sweeper.leave(outside);
-                this.workflows.iter_mut().for_each(|workflows| workflows.leave(outside));
+                this.scripts.iter_mut().for_each(|script| script.leave(outside));
             });
             self.settle("every socket is closed in time", ENDED_NS, |this| {
                 this.network.borrow().open_sockets().is_empty()
@@ -106,7 +106,7 @@ impl Scheduler {
         }
         let mut open: Vec<String> = self.workers.iter().flat_map(Worker::waiting).collect();
         open.push(self.sweeper.waiting());
-        open.extend(self.workflows.as_ref().map(WorkflowClient::waiting));
+        open.extend(self.scripts.iter().map(Scripted::waiting));
         open.extend(self.network.borrow().open_sockets());
         open.truncate(OPEN_SHOWN_MAX);
         let (open, sleep) = (open.join("; "), &self.sleep);
@@ -123,7 +123,7 @@ impl Scheduler {
         self.with_outside(|outside, this| {
             this.workers.iter_mut().for_each(|worker| worker.step(outside));
             this.glutton.iter_mut().for_each(|glutton| glutton.step(outside));
-            this.workflows.iter_mut().for_each(|workflows| workflows.step(outside));
+            this.scripts.iter_mut().for_each(|script| script.step(outside));
         });
         let abandoned = self.network.borrow().any_abandoned();
         if !abandoned && self.is_answered() {

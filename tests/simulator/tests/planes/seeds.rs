@@ -79,7 +79,7 @@ const TRIED: [&str; 65] = [
     "whole reads",
 ];
 
-/// Seeds with a client that runs workflows.
+/// Seeds with clients that use workflows and job control.
 const WORKFLOW_SEEDS: u64 = 40;
 
 /// Scripted faults of completions in the seeds together, as FAULTS.md asks of its first tier.
@@ -115,7 +115,9 @@ fn workflows_end_whatever_happens() {
         report.tally.into_iter().for_each(|(name, count)| *tally.entry(name).or_default() += count);
     }
     assert!(tally["workflows done"] >= 4 * WORKFLOW_SEEDS, "{tally:?}");
-    for name in ["steps that failed", "process crashes", "power failures"] {
+    for name in
+        ["steps that failed", "jobs done", "jobs cancelled", "process crashes", "power failures"]
+    {
         assert!(tally.get(name).is_some_and(|times| *times > 0), "no seed had {name}: {tally:?}");
     }
 }

@@ -143,6 +143,7 @@ pub fn requests() -> Blocks {
             ),
         ),
         ("finish-request", request(Request::Finish(finish()), 0, 45)),
+        ("control-request", request(Request::Control { queue, ask: r#"{"controls":{}}"# }, 0, 47)),
         ("report-request", request(Request::Report { queue, json: r#"{"pid":7}"# }, 0, 46)),
         (
             "download-request",
@@ -253,6 +254,10 @@ pub fn replies() -> Blocks {
                 let one = Settlement { settled: 1, ..Settlement::default() };
                 reply::settled(out, Kind::Finish, (0, 45), one, &[]);
             }),
+        ),
+        (
+            "control-reply",
+            written(|out| Reply::Control(r#"{"rate":"10/s"}"#).encode(Kind::Control, (0, 47), out)),
         ),
         ("report-reply", written(|out| reply::done(out, Kind::Report, (0, 46)))),
         (

@@ -230,6 +230,7 @@ pub fn requests() -> impl Strategy<Value = Request<'static>> {
         queues().prop_map(|queue| Request::Describe { queue }),
         (queues(), ".{0,60}").prop_map(|(queue, ask)| Request::Workflow { queue, ask: ask.leak() }),
         (queues(), ".{0,60}").prop_map(|(queue, it)| Request::Report { queue, json: it.leak() }),
+        (queues(), ".{0,60}").prop_map(|(queue, ask)| Request::Control { queue, ask: ask.leak() }),
         finishes(),
         chunks(),
     ]
@@ -345,6 +346,7 @@ pub fn plain_replies() -> impl Strategy<Value = (Kind, Reply<'static>)> {
         queues().prop_map(|queue| (Kind::Rename, Reply::Renamed { queue })),
         descriptions().prop_map(|what| (Kind::Describe, Reply::Described(what))),
         ".{0,60}".prop_map(|reply| (Kind::Workflow, Reply::Workflow(reply.leak()))),
+        ".{0,60}".prop_map(|reply| (Kind::Control, Reply::Control(reply.leak()))),
         blobs().prop_map(|(blob, length)| (Kind::Upload, Reply::Uploaded { blob, length })),
         (any::<u64>(), bytes(0..2000))
             .prop_map(|(total, bytes)| (Kind::Download, Reply::Downloaded { total, bytes })),

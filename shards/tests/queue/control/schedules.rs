@@ -1,0 +1,110 @@
+//! When schedules run, and when they do not.
+
+use ringway_jobs::words::{List, Rule, Schedule};
+use ringway_protocol::{Code, QueueOptions};
+
+use super::Shop;
+
+const HOUR_MS: u64 = 3_600_000;
+
+fn hourly() -> Rule {
+    Rule {
+        name: "h".into(),
+        cron: "0 * * * *".into(),
+        payload: Some("x".into()),
+        ..Rule::default()
+    }
+}
+
+impl Shop {
+    fn set(&mut self, rule: &Rule) -> Result<Schedule, Code> {
+        self.stage.store.set_schedule(self.queue, rule, self.stage.now).map_err(|why| why.code)
+    }
+
+    /// Lets time pass, and returns the number of runs.
+    fn pass(&mut self, ms: u64) -> u64 {
+        self.stage.advance(ms);
+        let (store, now) = (&mut self.stage.store, self.stage.now);
+        let run = || store.next_due_schedules().map(|it| store.run_due_schedules(it, Ok(()), now));
+        std::iter::from_fn(run).sum()
+    }
+
+    fn schedules(&self) -> Vec<Schedule> {
+        let (mut all, mut list) = (Vec::new(), List::default());
+        loop {
+            let page = self.stage.store.schedules((self.queue, true), &list, |_| true).unwrap();
+            all.extend(page.schedules);
+            let Some(next) = page.next else { return all };
+            list.after = Some(next.after);
+        }
+    }
+
+    fn refusal(&self) -> String {
+        self.schedules().remove(0).refused.unwrap().reason
+    }
+}
+
+#[test]
+fn a_time_has_one_run_across_restarts_and_steps_of_the_clock() {
+    let (mut shop, rule) = (Shop::new(""), Rule { overlap: true, ..hourly() });
+    let first_ms = shop.set(&rule).unwrap().next_ms.unwrap() - shop.stage.now.wall_ms;
+    assert_eq!([first_ms - 5, 10].map(|ms| shop.pass(ms)), [0, 1]);
+    assert_eq!(shop.schedules()[0].last.as_ref().unwrap().id, "h-20231114T230000Z");
+    shop.restart(false);
+    shop.stage.now.wall_ms -= 60_000;
+    assert_eq!([10, 120_000].map(|ms| shop.pass(ms)), [0, 0]);
+    shop.restart(true);
+    shop.stage.now.wall_ms += 5 * HOUR_MS;
+    shop.set(&rule).unwrap();
+    assert_eq!([10, 10, HOUR_MS].map(|ms| shop.pass(ms)), [1, 0, 1], "missed times have one run");
+}
+
+#[test]
+fn runs_are_left_out_if_they_overlap_are_missed_or_paused() {
+    let mut shop = Shop::new("");
+    shop.set(&hourly()).unwrap();
+    assert_eq!([HOUR_MS; 2].map(|ms| shop.pass(ms)), [1, 0]);
+    assert_eq!(shop.refusal(), "the previous run is not finished");
+    let (lease, _) = shop.take(1);
+    shop.ack(lease, 0);
+    for pauses in [true, false] {
+        shop.stage.store.pause_schedule(shop.queue, "h", pauses, shop.stage.now).unwrap();
+        shop.set(&hourly()).unwrap();
+        assert_eq!([10, HOUR_MS].map(|ms| shop.pass(ms)), [0, u64::from(!pauses)]);
+    }
+    let next_ms = shop.set(&Rule { skip_missed: true, overlap: true, ..hourly() }).unwrap().next_ms;
+    assert_eq!(shop.pass(HOUR_MS), 0);
+    assert!(shop.refusal().contains("missed"));
+    let late_ms = next_ms.unwrap() + 3 * HOUR_MS + 5_000 - shop.stage.now.wall_ms;
+    assert_eq!(shop.pass(late_ms), 1, "the last of the times was a moment ago");
+}
+
+#[test]
+fn a_run_waits_for_room_in_a_full_queue() {
+    let mut shop = Shop::with("", QueueOptions { messages_max: 1, ..Default::default() });
+    shop.put("a", &[], 1).unwrap();
+    shop.set(&hourly()).unwrap();
+    assert_eq!(shop.pass(HOUR_MS), 0);
+    assert!(shop.refusal().contains("full"));
+    let (lease, _) = shop.take(1);
+    shop.ack(lease, 0);
+    assert_eq!(shop.pass(1_010), 1);
+}
+
+#[test]
+fn many_schedules_are_listed_and_run_once_each_and_invalid_ones_are_refused() {
+    let mut shop = Shop::new("");
+    (0..1_000).for_each(|it| drop(shop.set(&Rule { name: format!("s{it}"), ..hourly() }).unwrap()));
+    let invalid = [
+        Rule { name: "a/b".into(), ..hourly() },
+        Rule { name: "n".repeat(101), ..hourly() },
+        Rule { cron: "0 0 31 4 *".into(), ..hourly() },
+        Rule { tenant: Some("\n".into()), ..hourly() },
+    ];
+    invalid.iter().for_each(|rule| assert_eq!(shop.set(rule), Err(Code::InvalidOption)));
+    assert_eq!(
+        shop.set(&Rule { payload: Some("p".repeat(65_537)), ..hourly() }),
+        Err(Code::TooLarge)
+    );
+    assert_eq!((shop.schedules().len(), shop.pass(HOUR_MS)), (1_000, 1_000));
+}
