@@ -8,8 +8,8 @@ use clap_complete::Shell;
 
 use crate::failure::{Failure, Outcome};
 use crate::{
-    bench, cert, cluster, compare, data, demo, doctor, flow, load, output, queue, secrets, serve,
-    token, top, work,
+    bench, cert, cluster, compare, data, demo, doctor, flow, job, load, output, queue, schedule,
+    secrets, serve, token, top, work,
 };
 
 /// What follows the list of commands in `--help`.
@@ -52,7 +52,11 @@ enum Command {
     /// Drive a plane with load, and report throughput and latency
     Load(load::LoadArguments),
     /// Declare queues, put, take and acknowledge messages, by hand and from scripts
-    Queue(queue::QueueArguments),
+    Queue(Box<queue::QueueArguments>),
+    /// Show, await, cancel, retry or delete one job by its id
+    Job(job::JobArguments),
+    /// Put messages or start workflows at the times of a cron expression
+    Schedule(schedule::ScheduleArguments),
     /// Define workflows, whose steps are messages of queues, and start, show and repair them
     Flow(flow::FlowArguments),
     /// Run a function or a program for each message of a queue
@@ -95,7 +99,9 @@ pub fn run() -> ExitCode {
     let outcome = match cli.command {
         Command::Serve(arguments) => serve::run(&arguments),
         Command::Load(arguments) => return load::run(arguments),
-        Command::Queue(arguments) => queue::run(arguments),
+        Command::Queue(arguments) => queue::run(*arguments),
+        Command::Job(arguments) => job::run(arguments),
+        Command::Schedule(arguments) => schedule::run(arguments),
         Command::Flow(arguments) => flow::run(arguments),
         Command::Work(arguments) => work::run(*arguments),
         Command::Top(arguments) => top::run(*arguments),

@@ -9,6 +9,7 @@ use clap::{Args, Subcommand};
 use ringway_client::{Code, WORKFLOW_SUFFIX, Workflow, WorkflowList, WorkflowState};
 use serde_json::json;
 
+pub use self::start::print_result;
 use crate::failure::{Failure, Outcome};
 use crate::output::print;
 use crate::output::{one_line, print_rows};
@@ -145,7 +146,7 @@ fn define(session: &mut Session, file: &std::path::Path, name: Option<&str>) -> 
 }
 
 /// Explains that a workflow does not exist.
-fn no_workflow(name: &str) -> impl Fn(ringway_client::Error) -> Failure {
+pub fn no_workflow(name: &str) -> impl Fn(ringway_client::Error) -> Failure {
     move |error| match error.code() {
         Some(Code::NoSuchQueue) => Failure::failed(
             format!("there is no workflow {name}"),
@@ -202,7 +203,7 @@ fn settle(session: &mut Session, given: &StepResult, is_signal: bool) -> Outcome
 }
 
 /// A result for a table.
-fn result(text: &Option<String>, base64: &Option<String>) -> String {
+pub fn result(text: &Option<String>, base64: &Option<String>) -> String {
     match base64 {
         Some(encoded) => format!("base64:{encoded}"),
         None => one_line(text.as_deref().unwrap_or_default().as_bytes()),

@@ -65,7 +65,7 @@ pub fn run(session: &mut Session, arguments: &StartArguments) -> Outcome {
     }
     match state.state.as_str() {
         "done" if session.json => Ok(()),
-        "done" => print_result(&state, arguments.raw),
+        "done" => print_result(&state.result, &state.result_base64, arguments.raw),
         "cancelled" => Err(without_result(&state, "was cancelled")),
         _ => Err(without_result(&state, "is failed")),
     }
@@ -106,15 +106,13 @@ fn without_result(state: &WorkflowState, how: &str) -> Failure {
 }
 
 /// Prints the bytes of the result. For a terminal, they become one line unless `raw` is set.
-fn print_result(state: &WorkflowState, raw: bool) -> Outcome {
-    let mut bytes = match &state.result_base64 {
-        _ if !raw && std::io::stdout().is_terminal() => {
-            result(&state.result, &state.result_base64).into_bytes()
-        }
+pub fn print_result(text: &Option<String>, base64: &Option<String>, raw: bool) -> Outcome {
+    let mut bytes = match base64 {
+        _ if !raw && std::io::stdout().is_terminal() => result(text, base64).into_bytes(),
         Some(encoded) => STANDARD
             .decode(encoded)
             .map_err(|_| failure(Error::Protocol("a result is not base64")))?,
-        None => state.result.clone().unwrap_or_default().into_bytes(),
+        None => text.clone().unwrap_or_default().into_bytes(),
     };
     if !raw {
         bytes.push(b'\n');

@@ -9,6 +9,7 @@ use ringway_protocol::options::{
 use ringway_protocol::{Level, QueueName};
 use serde_json::json;
 
+use super::controls::ControlArguments;
 use super::{Session, failure};
 use crate::failure::{Failure, Outcome};
 use crate::units::{Size, Span, count, count_within, one_of};
@@ -24,12 +25,14 @@ Examples:
   ringway queue declare ring --messages-max 1000 --when-full drop-oldest
   ringway queue declare big --spread 4 --spread-order per-key
   ringway queue declare metrics --level written   faster; a power failure may lose a second
+  ringway queue declare api --rate 10/s --concurrency 20 --tenant-concurrency 2 --track 1d
 
 Without --level a queue is durable if the server has a --data directory, and in memory otherwise. \
 The levels written and durable need such a directory.
 
 Declaring it again with the same options is fine, with others is an error: see \
-`ringway queue alter`. One option given fixes the others at the protocol's defaults.";
+`ringway queue alter`. One option given fixes the others at the protocol's defaults. The flags \
+of job control are an exception: they also change an existing queue, and fix no other option.";
 
 const ALTER_EXAMPLES: &str = "\
 Examples:
@@ -37,6 +40,7 @@ Examples:
   ringway queue alter jobs --spread 4
   ringway queue alter mails --dead-letter-expired=false
   ringway queue alter jobs --level durable        from written, or back
+  ringway queue alter api --rate 100/m --concurrency 0      0 removes a limit
   ringway queue show jobs                the options that it has
 
 An option that is not given stays as it is.
@@ -54,6 +58,9 @@ pub struct DeclareArguments {
 
     #[command(flatten)]
     options: OptionArguments,
+
+    #[command(flatten)]
+    controls: ControlArguments,
 }
 
 #[derive(Args)]
@@ -68,6 +75,9 @@ pub struct AlterArguments {
 
     #[command(flatten)]
     options: OptionArguments,
+
+    #[command(flatten)]
+    controls: ControlArguments,
 }
 
 /// The options of a queue as flags.
@@ -239,6 +249,7 @@ impl OptionArguments {
 
 pub fn run(session: &mut Session, arguments: &DeclareArguments) -> Outcome {
     let name = &arguments.name;
+    let controls = arguments.controls.given(name, arguments.options.spread)?;
     let mut options = arguments.options.declared();
     // Dead letters have no dead letters of their own.
     if let Some(options) = &mut options
@@ -249,9 +260,16 @@ pub fn run(session: &mut Session, arguments: &DeclareArguments) -> Outcome {
     }
     let declared = session.client.declare_new(name, options);
     let (queue, created) = declared.map_err(failure)?;
-    let document = json!({ "queue": name, "id": queue.0.to_string(), "created": created });
+    let mut document = json!({ "queue": name, "id": queue.0.to_string(), "created": created });
+    if let Some(controls) = &controls {
+        let all = session.client.configure(queue, controls).map_err(|error| {
+            failure(error).after(format_args!("{name} exists, but its job control was not set"))
+        })?;
+        document["controls"] = json!(all);
+    }
     let found = match (created, options) {
         (true, _) => "declared",
+        _ if controls.is_some() => "was there already, and has these options now",
         (false, Some(_)) => "was there already, with these options",
         (false, None) => "was there already",
     };
@@ -260,16 +278,28 @@ pub fn run(session: &mut Session, arguments: &DeclareArguments) -> Outcome {
 
 pub fn alter(session: &mut Session, arguments: &AlterArguments) -> Outcome {
     let name = &arguments.name;
-    if arguments.options == OptionArguments::default() {
+    let controls = arguments.controls.given(name, arguments.options.spread)?;
+    let has_options = arguments.options != OptionArguments::default();
+    if !has_options && controls.is_none() {
         return Err(Failure::usage(
             "an alter needs at least one option",
             "name those that are to be others: ringway queue show says what there is",
         ));
     }
     let queue = session.open(name)?;
-    let options = session.client.describe(queue).map_err(failure)?.options;
-    session.client.alter(queue, arguments.options.over(options)).map_err(failure)?;
-    let document = json!({ "queue": name, "id": queue.0.to_string(), "altered": true });
+    let mut document = json!({ "queue": name, "id": queue.0.to_string(), "altered": true });
+    // A queue can be spread only after its controls were removed.
+    if let Some(controls) = &controls {
+        document["controls"] = json!(session.client.configure(queue, controls).map_err(failure)?);
+    }
+    if has_options {
+        let alter = |options| session.client.alter(queue, arguments.options.over(options));
+        let altered = session.client.describe(queue).and_then(|it| alter(it.options));
+        altered.map_err(|error| match controls {
+            Some(_) => failure(error).after("only the job control was changed"),
+            None => failure(error),
+        })?;
+    }
     session.answer(&document, &format!("{name} has these options now"))
 }
 

@@ -4,7 +4,7 @@ use ringway_client::{Described, Level};
 use ringway_protocol::QueueOptions;
 use serde_json::json;
 
-use super::{NameArguments, Session, failure, pause};
+use super::{NameArguments, Session, controls, failure, pause};
 use crate::failure::Outcome;
 use crate::output::print_document;
 use crate::output::print_rows;
@@ -22,6 +22,7 @@ pub fn run(session: &mut Session, arguments: &NameArguments) -> Outcome {
     let what = session.client.describe(queue).map_err(failure)?;
     // The options of a description always have the level 0; the figures have the real one.
     let level = level_word(session.client.stat_queue(queue).map_err(failure)?.get(0, "level"));
+    let controls = controls::read(session, queue)?;
     let Described { name, options, parts, .. } = &what;
     let paused = what.paused.map_or("no", pause::word);
     if session.json {
@@ -31,10 +32,11 @@ pub fn run(session: &mut Session, arguments: &NameArguments) -> Outcome {
             "paused": paused,
             "parts": parts,
             "options": document(options, &level),
+            "controls": controls,
         }));
     }
     let own = [("queue", name.clone()), ("paused", paused.into()), ("parts", parts.to_string())];
-    let rows = own.into_iter().chain(flags(options, level));
+    let rows = own.into_iter().chain(flags(options, level)).chain(controls::flags(&controls));
     print_rows(&[], 2, rows.map(|(name, value)| vec![name.to_owned(), value]))
 }
 

@@ -18,6 +18,10 @@ pub struct MessageArguments {
     #[arg(long, value_name = "KEY")]
     key: Option<OsString>,
 
+    /// The tenants of a queue take turns, and each can be limited
+    #[arg(long, value_name = "TENANT")]
+    tenant: Option<String>,
+
     /// How long until they become ready
     #[arg(long, value_name = "DURATION", allow_hyphen_values = true, conflicts_with = "at",
         value_parser = Span::within(0, DURATION_MS_MAX))]
@@ -86,6 +90,9 @@ impl MessageArguments {
         }
         for HeaderText { name, value } in &self.header {
             message = message.header(name.as_str(), value);
+        }
+        if let Some(tenant) = &self.tenant {
+            message = message.tenant(tenant);
         }
         message
     }

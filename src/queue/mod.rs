@@ -7,6 +7,7 @@
 
 mod bindings;
 mod browse;
+mod controls;
 mod declare;
 mod describe;
 mod document;

@@ -4,13 +4,15 @@ use std::io::Read;
 use std::str::FromStr;
 
 use clap::Args;
-use ringway_client::{Batch, Level, Placed, Producer, PutOutcome, PutRun, QueueId};
+use ringway_client::{
+    Batch, Level, NewMessage, Placed, PlacedJob, Producer, PutOutcome, PutRun, QueueId,
+};
 use ringway_protocol::limits::PAYLOAD_BYTES_MAX;
 use serde_json::{Value, json};
 
 use super::input::{InputArguments, Sink, unreadable};
 use super::message::MessageArguments;
-use super::{Session, counted, failure};
+use super::{Session, controls, counted, failure};
 use crate::failure::{Failure, Outcome};
 use crate::units::count;
 
@@ -24,13 +26,17 @@ Examples:
   ringway queue put images --raw < photo.jpg             all of stdin is one message; over
                                                          64 KiB, a pause of a minute ends it
   ringway queue put jobs 'pay 7' --key customer-3        in order with others of that key
+  ringway queue put jobs 'pay 7' --id order-7 --tenant shop-3      see `ringway job`
   ringway queue put jobs remind --delay 1h               its sequence can cancel it
   ringway queue put jobs remind --at 2026-12-24T18:00:00Z --ttl 1d
   ringway queue put jobs urgent --priority 7 --header trace=a81f
   ringway queue put jobs 'pay 7' --dedup-id payment-7    twice within the window: stored once
   ringway queue put jobs - --producer 17@0 < lines       run again after a failure: stored once
 
-Only a queue that was declared with --dedup knows repeats; others store them, and nothing says so.";
+Any queue knows the --id of an unfinished job. Only a queue that was declared with --dedup knows \
+other repeats; others store them, and nothing says so.
+
+The id of a single job is printed. Without --id, a queue that has --track chooses @SEQUENCE.";
 
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
@@ -44,10 +50,20 @@ pub struct PutArguments {
     #[command(flatten)]
     message: MessageArguments,
 
+    /// Id of the one job; nothing is stored while the queue has an unfinished job with this id
+    #[arg(long, value_name = "ID", allow_negative_numbers = true)]
+    id: Option<String>,
+
     /// Number the messages, from 0 or from N on, as this producer's: what the queue has is not
     /// stored again, if it was declared with --dedup
     #[arg(long, value_name = "ID[@N]")]
     producer: Option<ProducerText>,
+}
+
+impl PutArguments {
+    fn message<'a>(&'a self, payload: &'a [u8]) -> NewMessage<'a> {
+        self.id.iter().fold(self.message.message(payload), NewMessage::id)
+    }
 }
 
 /// A producer and the number of its next message: `17`, `17@1000`.
@@ -70,7 +86,11 @@ impl FromStr for ProducerText {
 struct Putting<'a> {
     session: &'a mut Session,
     queue: QueueId,
-    message: &'a MessageArguments,
+    arguments: &'a PutArguments,
+    /// Whether the messages have or get ids.
+    has_ids: bool,
+    /// The job, if exactly one message with an id was put.
+    job: Option<PlacedJob>,
     producer: Option<Producer>,
     batch: Batch,
     put: u64,
@@ -85,11 +105,18 @@ pub fn run(session: &mut Session, arguments: &PutArguments) -> Outcome {
             "put one message, or number many with --producer",
         ));
     }
+    if arguments.id.is_some() && !arguments.input.is_one() {
+        let remedy = "give one message as an argument, or all of stdin with --raw";
+        return Err(Failure::usage("--id names one job", remedy));
+    }
     let queue = session.open(&arguments.name)?;
+    let has_ids = arguments.id.is_some() || controls::read(session, queue)?.track_ms.is_some();
     let mut putting = Putting {
         session,
         queue,
-        message: &arguments.message,
+        arguments,
+        has_ids,
+        job: None,
         producer: arguments.producer.map(|producer| producer.0),
         batch: Batch::default(),
         put: 0,
@@ -121,7 +148,7 @@ impl Sink for Putting<'_> {
         if self.batch.count() == BATCH_MESSAGES_MAX {
             self.flush()?;
         }
-        let message = self.message.message(payload);
+        let message = self.arguments.message(payload);
         if self.batch.add(&message).is_err() {
             // It may be too large for this batch only; alone it shows.
             self.flush()?;
@@ -156,7 +183,7 @@ impl Putting<'_> {
             return Err(Failure::usage(sentence, "name this one with --dedup-id"));
         }
         self.flush()?;
-        let message = self.message.message(b"");
+        let message = self.arguments.message(b"");
         let placed = self.session.client.put_from(self.queue, &message, length, payload);
         self.note(&placed.map_err(failure)?);
         Ok(())
@@ -165,6 +192,8 @@ impl Putting<'_> {
     fn note(&mut self, placed: &Placed) {
         self.put += u64::from(placed.count);
         self.level = placed.level;
+        self.job =
+            (self.has_ids && self.put == 1).then(|| placed.job(&self.arguments.message(b"")));
         add_runs(&mut self.runs, placed);
     }
 
@@ -187,7 +216,7 @@ impl Putting<'_> {
     }
 
     fn document(&self, name: &str) -> Value {
-        json!({
+        let mut document = json!({
             "queue": name,
             "messages": self.put,
             "first_sequence": self.runs.first().map(|run| run.first_sequence.to_string()),
@@ -195,13 +224,25 @@ impl Putting<'_> {
             "duplicates": self.count(PutOutcome::Duplicate),
             "scheduled": self.count(PutOutcome::Scheduled),
             "runs": runs_document(&self.runs),
-        })
+        });
+        if let Some(job) = &self.job {
+            (document["id"], document["existed"]) = (json!(job.id), json!(job.existed));
+        }
+        document
     }
 
     fn report(&self, name: &str) -> Outcome {
         let [duplicates, scheduled] =
             [PutOutcome::Duplicate, PutOutcome::Scheduled].map(|outcome| self.count(outcome));
         let (put, how) = (counted(self.put), acknowledged(self.level));
+        if let Some(PlacedJob { id, existed, .. }) = &self.job {
+            self.session.print_id(id)?;
+            let sentence = match existed {
+                true => format!("job {id} is in {name} already, so nothing was stored"),
+                false => format!("put job {id} to {name}, acknowledged {how}"),
+            };
+            return self.session.answer(&self.document(name), &sentence);
+        }
         let mut sentence = format!("put {put} to {name}, acknowledged {how}");
         if duplicates > 0 {
             sentence += &format!("; {duplicates} had been there already");

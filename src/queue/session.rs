@@ -1,6 +1,7 @@
 //! A connection for one command, and how the command answers.
 
 use std::cell::Cell;
+use std::io::IsTerminal;
 use std::time::Duration;
 
 use clap::Args;
@@ -11,7 +12,7 @@ use serde_json::Value;
 use super::failure;
 use crate::connect::{EVERYWHERE, ServerArguments};
 use crate::failure::{Failure, Outcome};
-use crate::output::print_document;
+use crate::output::{print, print_document};
 use crate::patience::Patience;
 
 /// How to reach the plane, and how to answer.
@@ -93,6 +94,14 @@ impl Session {
             eprintln!("{}", crate::terminal::line(sentence));
             Ok(())
         }
+    }
+
+    /// Prints the id of a new job for a script. A person reads it in the sentence of the answer.
+    pub fn print_id(&self, id: &str) -> Outcome {
+        if self.json || std::io::stdout().is_terminal() {
+            return Ok(());
+        }
+        print(format!("{id}\n").as_bytes())
     }
 
     /// Prints the one document of the command.

@@ -58,6 +58,7 @@ struct Fields<'a> {
     #[serde(borrow)]
     traceback: Option<&'a RawValue>,
     retry: Option<serde_json::Value>,
+    deliveries_max: Option<u32>,
     #[serde(borrow, default, deserialize_with = "also_null")]
     progress: Option<&'a RawValue>,
     progress_base64: Option<String>,
@@ -123,6 +124,7 @@ impl Fields<'_> {
             let error = JobError {
                 traceback: self.traceback.map(readable).unwrap_or_default(),
                 retry: self.retry.as_ref().map_or(Retry::BackOff, retry),
+                deliveries_max: self.deliveries_max.unwrap_or(0),
                 is_interrupted: self.interrupted == Some(true),
                 ..JobError::new(readable(error))
             };
@@ -132,6 +134,7 @@ impl Fields<'_> {
             || self.ready.is_some()
             || self.traceback.is_some()
             || self.retry.is_some()
+            || self.deliveries_max.is_some()
             || self.interrupted.is_some()
             || self.error.is_some() && self.job.is_none();
         if is_unclear && !has_result {
@@ -192,6 +195,7 @@ mod tests {
             r#"{"deliveries":1,"job":17,"payload":"cat","sequence":"5"}"#,
             r#"{"progress":null}"#,
             r#"{"retry":3}"#,
+            r#"{"deliveries_max":3}"#,
             r#"{"ready":false}"#,
             "[]",
             "[17,null]",

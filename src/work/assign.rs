@@ -4,10 +4,13 @@ use std::time::{Duration, Instant};
 
 use super::job::Job;
 use super::pool::Pool;
+use super::worker::Worker;
 
 /// How long a job may wait in the pool. This is also how long jobs can still begin after a pause of
 /// the queue.
 pub const WAIT_MAX: Duration = Duration::from_millis(500);
+/// How long a job of a queue with limits may wait: as long as the burst of a rate.
+const LIMITED_WAIT_MAX: Duration = Duration::from_millis(50);
 /// How long a job waits for the worker of its session.
 const SESSION_WAIT_MAX: Duration = Duration::from_secs(1);
 
@@ -46,11 +49,16 @@ impl Pool {
             let sessions = if job.session.is_some() { worker.sessions as u64 } else { 0 };
             let flaws = u64::from(worker.is_deaf) * 2 + u64::from(worker.is_outdated);
             let load = ((worker.jobs.len() as u64 * 4 + flaws) << 32) + sessions;
-            if load < least && worker.has_room() {
+            if load < least && self.may_give(worker) {
                 (least, found) = (load, Some(number));
             }
         }
         found
+    }
+
+    /// Whether a worker may get a job now. With limits, no job waits behind another one.
+    fn may_give(&self, worker: &Worker) -> bool {
+        worker.has_room() && (!self.credit.is_limited || worker.jobs.is_empty())
     }
 
     /// The worker that gets a job now; `None` if the job has to wait. `free` has room for it.
@@ -65,8 +73,9 @@ impl Pool {
         let Some(own) = own else { return Some(free) };
         let worker = &self.workers[own];
         let waited = worker.busy().unwrap_or_default().max(now - job.arrived);
-        let can_begin = worker.has_room() && !worker.is_deaf;
-        if !can_begin && waited >= SESSION_WAIT_MAX && self.workers[free].jobs.is_empty() {
+        let can_begin = self.may_give(worker) && !worker.is_deaf;
+        let may_move = self.credit.is_limited || waited >= SESSION_WAIT_MAX;
+        if !can_begin && may_move && self.workers[free].jobs.is_empty() {
             return Some(free);
         }
         worker.has_room().then_some(own)
@@ -76,7 +85,8 @@ impl Pool {
     /// stays.
     fn return_overdue(&mut self, now: Instant) {
         let late = self.waiting.iter().take_while(|job| now - job.arrived >= WAIT_MAX);
-        let mut is_overdue = false;
+        let mut is_overdue = self.credit.is_limited
+            && self.waiting.front().is_some_and(|job| now - job.arrived >= LIMITED_WAIT_MAX);
         for job in late {
             // A session gets a moment beyond its limit in which it can move to an idle worker.
             is_overdue |=
@@ -97,7 +107,7 @@ impl Pool {
 
     /// Adds a job that a worker has not begun to the waiting ones, in its old place.
     pub fn wait_again(&mut self, job: Job) {
-        if job.lease.is_detached {
+        if job.lease.is_detached || job.is_cancelled {
             return self.returning.push(job);
         }
         let place = self.waiting.partition_point(|other| other.number < job.number);

@@ -28,6 +28,12 @@ pub struct Credit {
     pub attached: Option<Instant>,
     /// The queue's limit, once it is known; 0 for none.
     pub deliveries_max: Option<u32>,
+    /// Whether the first question about limits is over. An old server ends the connection because
+    /// of it, so the pool takes no job before.
+    pub is_watched: bool,
+    /// Whether the queue has a rate or a concurrency. These count deliveries, so each delivered job
+    /// has to begin at once.
+    pub is_limited: bool,
     /// Jobs that were done since the last look: the fast ones, and the others.
     pub fast: u32,
     pub slow: u32,
@@ -40,9 +46,21 @@ pub struct Credit {
 
 impl Credit {
     pub fn new(wanted: watch::Sender<u32>) -> Self {
-        let (granted, attached, deliveries_max) = Default::default();
+        let (granted, attached, deliveries_max, is_watched, is_limited) = Default::default();
         let (fast, slow, prefetch, held, blocked) = Default::default();
-        Self { wanted, granted, attached, deliveries_max, fast, slow, prefetch, held, blocked }
+        Self {
+            wanted,
+            granted,
+            attached,
+            deliveries_max,
+            is_watched,
+            is_limited,
+            fast,
+            slow,
+            prefetch,
+            held,
+            blocked,
+        }
     }
 
     /// Whether the server sends no more jobs than the pool wants.
@@ -62,8 +80,9 @@ impl Pool {
     pub fn look_at_credit(&mut self, now: Instant) {
         let credit = &mut self.credit;
         let is_low = |limit: u32| (1..=FEW_DELIVERIES).contains(&limit);
-        let may_wait =
-            !credit.deliveries_max.is_none_or(is_low) && !is_low(self.options.deliveries_max);
+        let may_wait = !credit.is_limited
+            && !credit.deliveries_max.is_none_or(is_low)
+            && !is_low(self.options.deliveries_max);
         let (fast, slow) = (std::mem::take(&mut credit.fast), std::mem::take(&mut credit.slow));
         // As many as the workers do until the next look. Slightly fewer are not worth a request.
         let prefetch = fast.next_power_of_two().min(PREFETCH_MAX);
@@ -90,10 +109,11 @@ impl Pool {
             places += u32::from(match worker.jobs.front().map(|job| &job.lease) {
                 Some(lease) if lease.is_detached => expects_redelivery,
                 Some(lease) => lease.source == MAIN,
+                None if worker.verdict.is_some() => false,
                 None => worker.state == State::Running && worker.rests_until.is_none(),
             });
         }
-        let wanted = match can_begin && self.ending.is_none() {
+        let wanted = match can_begin && credit.is_watched && self.ending.is_none() {
             true => places + credit.prefetch + credit.held + credit.blocked,
             false => 0,
         };

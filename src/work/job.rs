@@ -29,6 +29,9 @@ pub struct Job {
     pub is_step: bool,
     /// Whether the caller accepts messages before the result.
     pub accepts_progress: bool,
+    /// Whether the server follows the job, so that it wants its result and can cancel it.
+    pub has_id: bool,
+    pub is_cancelled: bool,
     /// When the pool got it.
     pub arrived: Instant,
     /// The job as a worker gets it.
@@ -110,6 +113,8 @@ impl Job {
             has_caller: message.header(REPLY_TO).is_some(),
             is_step: message.header(REPLY_TO).is_some_and(is_workflow),
             accepts_progress: message.header(PARTS).is_some(),
+            has_id: message.id().is_some(),
+            is_cancelled: false,
             arrived: Instant::now(),
             line: line(number, message, payload).into(),
         }
@@ -133,6 +138,8 @@ struct Fields<'a> {
     headers: BTreeMap<&'a str, Cow<'a, str>>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     headers_base64: BTreeMap<&'a str, String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<&'a str>,
     job: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<Cow<'a, str>>,
@@ -143,6 +150,8 @@ struct Fields<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     payload_base64: Option<String>,
     sequence: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tenant: Option<&'a str>,
 }
 
 /// A job as one line of JSON.
@@ -153,12 +162,14 @@ fn line(number: u64, message: &Message<'_>, payload: &[u8]) -> Vec<u8> {
     let text = std::str::from_utf8(payload).ok().filter(|text| is_plain(text));
     let mut fields = Fields {
         deliveries: message.deliveries,
+        id: message.id(),
         job: number,
         key: key.map(String::from_utf8_lossy),
         key_base64: key.and_then(unless_text),
         payload: text,
         payload_base64: text.is_none().then(|| BASE64_STANDARD.encode(payload)),
         sequence: message.sequence.to_string(),
+        tenant: message.tenant(),
         ..Fields::default()
     };
     for (name, value) in message.record.headers() {

@@ -30,7 +30,8 @@ const TRIAL_ENDS_WITHIN: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug)]
 pub enum Work {
     /// `module:function` of Python, in an interpreter of its own for each worker if `fresh`.
-    Python { target: String, fresh: bool },
+    /// The variables let the function connect to the server of the pool.
+    Python { target: String, fresh: bool, variables: Vec<(&'static str, OsString)> },
     /// A program with its arguments.
     Program(Vec<OsString>),
 }
@@ -52,8 +53,8 @@ impl Launcher {
     /// Prepares the start of workers. Returns the error if Python cannot import the module.
     pub async fn new(mut work: Work) -> io::Result<Result<Self, String>> {
         let mut template = None;
-        if let Work::Python { target, fresh: fresh @ false } = &mut work {
-            match Template::start(python(target, "--fork")?).await? {
+        if let Work::Python { target, fresh: fresh @ false, variables } = &mut work {
+            match Template::start(python(target, "--fork", variables)?).await? {
                 Import::Ready(ready) => template = Some(ready),
                 Import::Unforkable(why) => {
                     log::warn!(
@@ -164,7 +165,9 @@ impl Launcher {
             return Ok(Process::follow(pid, channels, ended, tell));
         }
         let (mut command, (channels, ends)) = match &self.work {
-            Work::Python { target, .. } => (python(target, "--fresh")?, Channels::packets()?),
+            Work::Python { target, variables, .. } => {
+                (python(target, "--fresh", variables)?, Channels::packets()?)
+            }
             Work::Program(words) => {
                 let mut command = Command::new(&words[0]);
                 command.args(&words[1..]);
@@ -187,9 +190,10 @@ impl Launcher {
 }
 
 /// The Python process that runs `target`.
-fn python(target: &str, mode: &str) -> io::Result<Command> {
+fn python(target: &str, mode: &str, variables: &[(&str, OsString)]) -> io::Result<Command> {
     let mut command = Command::new("python3");
     command.args(["-m", "ringway.worker", mode, target]).stdout(Stdio::inherit());
+    command.envs(variables.iter().cloned());
     // The variable also tells the package that this pool reads all of its messages.
     command.env("RINGWAY_PROGRAM_FILES", file_list()?);
     Ok(command)

@@ -4,6 +4,7 @@
 //! | file | purpose |
 //! |---|---|
 //! | `source`, `credit` | gets jobs from the queue, and how many |
+//! | `watch` | cancelled jobs, and whether the queue has limits |
 //! | `pool` | the state of a pool, the order of its stages, and its end |
 //! | `assign`, `sessions`, `worker` | which worker gets which job |
 //! | `supervise` | starts and ends workers |
@@ -38,6 +39,7 @@ mod source;
 mod supervise;
 mod template;
 mod unread;
+mod watch;
 mod worker;
 
 use std::ffi::OsString;
@@ -47,13 +49,12 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use ringway_client::tokio::Client;
-use ringway_client::{Code, Error};
+use ringway_client::{Code, Error, Options};
 use ringway_protocol::name::DEAD_LETTER_SUFFIX;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
-use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -62,6 +63,7 @@ use self::launch::Work;
 use self::pool::{Event, Events, Pool, PoolOptions};
 use self::settle::Settler;
 use self::source::{LEASE, MAIN, Source, is_wrong_setting};
+use self::watch::Watcher;
 use crate::connect::ServerArguments;
 use crate::failure::{Failure, Outcome};
 use crate::output::print_document;
@@ -74,6 +76,7 @@ use crate::units::{Size, Span, count, count_within};
 const EXAMPLES: &str = "\
 Examples:
   ringway work jobs --python tasks:handle              calls handle(job) of tasks.py
+  ringway work shop --python tasks:app                 runs the tasks of a ringway.Tasks
   ringway work jobs -n 16 --deadline 5m --python tasks:handle
   ringway work jobs -- node worker.js                  any program: see docs/workers.md
   ringway work ls                                      shows the workers of all pools
@@ -108,7 +111,7 @@ pub struct WorkArguments {
         value_parser = count_within::<u16>(1..=1024))]
     workers: Option<u16>,
 
-    /// Function that is called with each job
+    /// Function that is called with each job, or a ringway.Tasks
     #[arg(long, value_name = "MODULE:FUNCTION", required_unless_present_any = ["command", "guard"])]
     python: Option<String>,
 
@@ -246,8 +249,10 @@ impl Signals {
 async fn work(arguments: WorkArguments) -> Outcome {
     crate::logging::begin_unlimited();
     let mut signals = Signals::catch().map_err(unable)?;
+    let server = &arguments.server;
+    let connection = server.connect.options(&server.address, &server.token)?;
     let client = tokio::select! {
-        client = wait_for_server(&arguments.server) => client?,
+        client = wait_for_server(&server.address, &connection) => client?,
         _ = signals.terminate.recv() => return Ok(()),
         _ = signals.interrupt.recv() => return Ok(()),
     };
@@ -256,7 +261,9 @@ async fn work(arguments: WorkArguments) -> Outcome {
     let options = PoolOptions {
         workers: arguments.workers.map_or(cpus, usize::from),
         work: match arguments.python {
-            Some(target) => Work::Python { target, fresh: arguments.fresh },
+            Some(target) => {
+                Work::Python { target, fresh: arguments.fresh, variables: server.variables() }
+            }
             None => Work::Program(arguments.command),
         },
         deadline: arguments.deadline.map(|deadline| deadline.0),
@@ -268,7 +275,7 @@ async fn work(arguments: WorkArguments) -> Outcome {
     };
     allow_files(options.workers as u64 * FILES_PER_WORKER + FILES_BESIDE);
     let (events, mut happened) = unbounded_channel();
-    let (events, (credit, wanted)) = (Events(events), watch::channel(0));
+    let (events, (credit, wanted)) = (Events(events), tokio::sync::watch::channel(0));
     let source = Source {
         client: client.clone(),
         queue: name.clone(),
@@ -282,6 +289,8 @@ async fn work(arguments: WorkArguments) -> Outcome {
     let mut pool = Pool::new(options, settler, Credit::new(credit), events).map_err(unable)?;
     let mut sources = JoinSet::new();
     sources.spawn(source.clone().run());
+    let (address, wanted) = (server.address.clone(), Arc::clone(&pool.watch));
+    sources.spawn(Watcher { source: source.clone(), address, options: connection, wanted }.run());
     sources.spawn(source.empty_old_queues());
     supervise(&mut pool, &mut happened, &mut signals, (&client, &name)).await;
     pool.leave();
@@ -296,11 +305,10 @@ async fn work(arguments: WorkArguments) -> Outcome {
 }
 
 /// Connects, and tries again for as long as the server is away.
-async fn wait_for_server(server: &ServerArguments) -> Result<Client, Failure> {
-    let options = server.connect.options(&server.address, &server.token)?;
+async fn wait_for_server(address: &str, options: &Options) -> Result<Client, Failure> {
     let mut complaint = String::new();
     loop {
-        match Client::connect(&server.address, &options).await {
+        match Client::connect(address, options).await {
             Ok(client) => return Ok(client),
             Err(error) if is_wrong_setting(&error) => return Err(failure(error)),
             Err(error) if error.to_string() != complaint => {

@@ -1,10 +1,12 @@
 //! A pool of workers: its state, the events that change it, and its end.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::io;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringway_client::{Error, QueueId};
+use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::answer::JobError;
@@ -51,6 +53,10 @@ pub enum Event {
     Refused(Error),
     /// The queue has this limit of deliveries.
     Described(u32),
+    /// Whether the queue has limits; `None` if the question has failed.
+    Watched(Option<bool>),
+    /// The jobs with these sequences were cancelled.
+    Cancelled(QueueId, HashSet<u64>),
     /// A source has subscribed to its queue.
     Attached(usize),
     /// The subscription of a source has ended.
@@ -105,6 +111,10 @@ pub struct Pool {
     pub sessions: Sessions,
     /// The pool's queue, once it was found.
     pub queue: Option<QueueId>,
+    /// Lets the watcher ask the server.
+    pub watch: Arc<Notify>,
+    /// Whether jobs have arrived since the last look.
+    pub has_new_jobs: bool,
     /// Jobs that no worker has, oldest first.
     pub waiting: VecDeque<Job>,
     /// Jobs that return to the queue as soon as the credit is low enough.
@@ -141,6 +151,8 @@ impl Pool {
             events,
             sessions: Sessions::default(),
             queue: None,
+            watch: Arc::default(),
+            has_new_jobs: false,
             waiting: VecDeque::new(),
             returning: Vec::new(),
             interrupted: Vec::new(),
@@ -156,7 +168,12 @@ impl Pool {
 
     pub fn handle(&mut self, event: Event) {
         match event {
-            Event::Found(queue) => self.queue = Some(queue),
+            Event::Found(queue) => {
+                self.queue = Some(queue);
+                self.watch.notify_one();
+            }
+            Event::Watched(is_limited) => self.note_watched(is_limited),
+            Event::Cancelled(queue, sequences) => self.cancel(queue, &sequences),
             Event::Refused(error) => {
                 self.refusal = Some(error);
                 self.end();
@@ -191,7 +208,7 @@ impl Pool {
         self.assign();
         self.adjust_credit();
         self.give_back();
-        self.settler.flush();
+        self.settler.flush(&self.credit);
         self.finish_retired();
         self.start_due();
     }
@@ -203,21 +220,25 @@ impl Pool {
         self.settle_interrupted(now);
         self.look_at_code(now);
         self.look_at_credit(now);
+        self.look_at_queue();
         self.end_families();
     }
 
     /// Reports that a job has failed.
     pub fn fail(&mut self, job: Job, error: JobError) {
-        let deliveries_max = self.options.deliveries_max;
+        let limits = [self.options.deliveries_max, error.deliveries_max];
+        let deliveries_max = limits.into_iter().filter(|limit| *limit > 0).min().unwrap_or(0);
         self.settler.finish(job, Err(JobError { deliveries_max, ..error }));
     }
 
     /// Adds new jobs. A job that is running or done only gets the new lease.
     fn add(&mut self, jobs: Vec<Job>) {
         let now = Instant::now();
+        self.has_new_jobs = true;
         for mut job in jobs {
             // A function that only reports a failed step must not make it succeed.
             job.has_caller &= !(self.options.has_dead_letters && job.is_step);
+            job.has_id &= !self.options.has_dead_letters;
             if self.has_detached || job.deliveries > 1 {
                 let mut running = self.workers.iter_mut().flat_map(|worker| &mut worker.jobs);
                 if let Some(first) = running.find(|running| running.identity == job.identity) {

@@ -1,4 +1,4 @@
-//! Sends the progress of one job to its caller, in order.
+//! Sends the progress of one job to the server, in order.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -30,14 +30,16 @@ pub struct Progress {
 }
 
 impl Progress {
-    pub fn start(client: Client, sequence: u64) -> Self {
+    /// Without a caller that reads them all, only the newest of the waiting messages is sent.
+    pub fn start(client: Client, sequence: u64, has_reader: bool) -> Self {
         let (messages, mut waiting) = unbounded_channel::<(Lease, Vec<u8>)>();
         let waiting_bytes = Arc::<AtomicUsize>::default();
         let bytes = Arc::clone(&waiting_bytes);
         let task = tokio::spawn(async move {
             let (mut pauses, mut has_failed) = (0, false);
             while let Some((lease, message)) = waiting.recv().await {
-                if let Err(error) = deliver(&client, &lease, &message, &mut pauses).await
+                if (has_reader || waiting.is_empty())
+                    && let Err(error) = deliver(&client, &lease, &message, &mut pauses).await
                     && !std::mem::replace(&mut has_failed, true)
                 {
                     log::warn!("progress of job {sequence} was left out: {error}");

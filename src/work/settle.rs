@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::answer::JobError;
+use super::credit::Credit;
 use super::job::{Identity, Job, Lease, SequenceHasher};
 use super::pool::{Event, Events};
 use super::progress::Progress;
@@ -32,6 +33,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The lease of a job whose subscription has ended, and how often it is renewed.
 const RENEWED_LEASE: Duration = Duration::from_secs(10);
 const RENEW_EVERY: Duration = Duration::from_secs(2);
+/// Bytes that are sent of a result without a caller. The server keeps only the length of such a
+/// long one, and would refuse one that exceeds a frame.
+const TRACKED_BYTES_MAX: usize = 1_000_000;
 /// Most ranges of one acknowledgement.
 const RANGES_MAX: usize = ringway_protocol::limits::RANGES_MAX as usize;
 
@@ -76,6 +80,11 @@ pub struct Settler {
     held: HashMap<Identity, Held, BuildHasherDefault<SequenceHasher>>,
     /// Messages that are acknowledged together, by delivery.
     acks: Vec<(Arc<Taken>, Vec<Range>, Vec<Identity>)>,
+    /// Whether the queue has limits.
+    pub is_limited: bool,
+    /// With limits, outcomes wait here until the server has the current credit. Otherwise it could
+    /// deliver a job for a worker that has just ended.
+    unsent: Vec<(Identity, Option<Progress>)>,
     /// The progress of running jobs, by their numbers. A result follows it.
     progress: HashMap<u64, Progress>,
     /// Whether results no longer wait for it.
@@ -95,7 +104,19 @@ fn has_ended(error: &Error) -> bool {
 impl Settler {
     pub fn new(client: Client, events: Events) -> Self {
         let (held, acks, progress, skips_progress, returning) = Default::default();
-        Self { client, events, held, acks, progress, skips_progress, returning, complained: None }
+        let (is_limited, unsent) = Default::default();
+        Self {
+            client,
+            events,
+            held,
+            acks,
+            is_limited,
+            unsent,
+            progress,
+            skips_progress,
+            returning,
+            complained: None,
+        }
     }
 
     /// Sends results without the progress that still waits before them.
@@ -115,19 +136,30 @@ impl Settler {
     }
 
     /// Reports the result or the error of a job.
-    pub fn finish(&mut self, job: Job, outcome: Result<Vec<u8>, JobError>) {
-        let outcome = (job.has_caller || outcome.is_err()).then(|| Arc::new(outcome));
+    pub fn finish(&mut self, job: Job, mut outcome: Result<Vec<u8>, JobError>) {
+        let progress = self.progress.remove(&job.number);
+        let has_news = match &mut outcome {
+            Ok(result) if !job.has_caller => {
+                result.truncate(TRACKED_BYTES_MAX);
+                job.has_id && (!result.is_empty() || progress.is_some())
+            }
+            _ => true,
+        };
+        let outcome = has_news.then(|| Arc::new(outcome));
         let (lease, since) = (job.lease, Instant::now());
         let held = Held { lease, outcome, stage: Stage::Sent, since, attempts: 0 };
         self.held.insert(job.identity, held);
-        let progress = self.progress.remove(&job.number);
-        self.send(job.identity, progress);
+        match self.is_limited {
+            true => self.unsent.push((job.identity, progress)),
+            false => self.send(job.identity, progress),
+        }
     }
 
-    /// Sends a message to the caller of a job before its result.
+    /// Reports the progress of a job, if its caller or the server wants that.
     pub fn progress(&mut self, job: &Job, message: Vec<u8>) {
-        if job.has_caller && job.accepts_progress {
-            let start = || Progress::start(self.client.clone(), job.identity.sequence);
+        let has_reader = job.has_caller && job.accepts_progress;
+        if has_reader || job.has_id {
+            let start = || Progress::start(self.client.clone(), job.identity.sequence, has_reader);
             self.progress.entry(job.number).or_insert_with(start).send(&job.lease, message);
         }
     }
@@ -188,8 +220,13 @@ impl Settler {
         }
     }
 
-    /// Sends the acknowledgements that were collected.
-    pub fn flush(&mut self) {
+    /// Sends the outcomes and acknowledgements that were collected.
+    pub fn flush(&mut self, credit: &Credit) {
+        if !self.unsent.is_empty() && credit.is_in_force() {
+            for (identity, progress) in std::mem::take(&mut self.unsent) {
+                self.send(identity, progress);
+            }
+        }
         for (taken, ranges, messages) in self.acks.drain(..) {
             let (client, events) = (self.client.clone(), self.events.clone());
             tokio::spawn(async move {
@@ -251,7 +288,9 @@ impl Settler {
             }
             bytes += held.bytes();
             let uses_credit = !held.lease.is_detached && now - held.since >= PAUSE;
-            slow += u32::from(uses_credit && bytes <= HELD_BYTES_MAX);
+            // An outcome whose reply is only late may have freed its credit already.
+            let may_replace = !self.is_limited || held.attempts > 0;
+            slow += u32::from(uses_credit && may_replace && bytes <= HELD_BYTES_MAX);
         }
         due.sort_unstable_by_key(|identity| identity.sequence);
         due.into_iter().for_each(|identity| self.send(identity, None));

@@ -15,6 +15,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use super::answer::JobError;
 use super::assign::WAIT_MAX;
 use super::family::{kill_group, set_mark};
+use super::job::Job;
 use super::lines::Manner;
 use super::pool::{Event, Pool};
 use super::process::{Happening, Process};
@@ -186,7 +187,9 @@ impl Pool {
             worker.manner.set(Manner::Lingering);
         }
         let is_new = worker.is_deaf || now - worker.started < STARTS_WITHIN;
-        let has_failed = verdict.is_some() || status.code().is_some_and(|code| code != 0);
+        let is_cancelled = matches!(verdict, Some(Verdict::Cancelled));
+        let has_failed =
+            !is_cancelled && (verdict.is_some() || status.code().is_some_and(|code| code != 0));
         let has_not_begun = was == State::Running && worker.answers == 0 && job.is_none();
         let is_failed_start = was == State::Starting
             || self.options.work.is_program() && is_new && has_failed && has_not_begun;
@@ -205,6 +208,7 @@ impl Pool {
         let why = match &verdict {
             Some(Verdict::Fault(why)) => why.clone(),
             Some(Verdict::PoolEnded) => "the pool has ended before the job".to_owned(),
+            Some(Verdict::Cancelled) => return self.note_stopped(number, job),
             None => format!("the worker has ended: {status}"),
         };
         if is_failed_start {
@@ -229,6 +233,14 @@ impl Pool {
                 self.settle_interrupted(now);
             }
             _ => self.fail(job, error),
+        }
+    }
+
+    /// Reports the end of a cancelled job, unless its worker has still answered it.
+    fn note_stopped(&mut self, number: usize, job: Option<Job>) {
+        log::info!("worker {number} is replaced, since its job was cancelled");
+        if let Some(job) = job {
+            self.settler.finish(job, Err(JobError::new("it was cancelled")));
         }
     }
 

@@ -35,6 +35,8 @@ pub enum Verdict {
     Fault(String),
     /// The time for the end of the pool is over.
     PoolEnded,
+    /// Its job was cancelled.
+    Cancelled,
 }
 
 /// What a worker has done.

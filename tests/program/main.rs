@@ -22,6 +22,7 @@ mod hosts;
 mod http;
 mod http2;
 mod idle;
+mod jobs;
 mod levels;
 mod memory;
 mod metrics;

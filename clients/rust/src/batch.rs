@@ -61,6 +61,7 @@ impl Batch {
     /// # Ok::<(), ringway_client::Error>(())
     /// ```
     pub fn add(&mut self, message: &NewMessage<'_>) -> Result<(), Error> {
+        message.check_id()?;
         self.push(&message.attributes(), message.payload())
     }
 
@@ -103,6 +104,9 @@ fn check(attribute: &Attribute<'_>) -> Result<(), Error> {
             (1..=ATTRIBUTE_VALUE_BYTES_MAX).contains(&bytes.len()),
             "a key or deduplication id has 1 to 1,024 bytes",
         ),
+        Attribute::Header { name: record::ID | record::TENANT, value } => {
+            return record::check_label(value).map_err(Error::Invalid);
+        }
         Attribute::Header { name, value } => (
             (1..=255).contains(&name.len()) && name.len() + value.len() < ATTRIBUTE_VALUE_BYTES_MAX,
             "the name of a header has 1 to 255 bytes, name and value have 1,023 together",

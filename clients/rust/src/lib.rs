@@ -91,12 +91,17 @@ pub use new_message::{IntoBytes, NewMessage};
 pub use observer::{Observer, Step};
 pub use options::{Options, Tls};
 pub use pipeline::Pipeline;
-pub use placed::Placed;
+pub use placed::{Placed, PlacedJob};
 pub use queue::Queue;
 pub use requests::{
     Answer, Bound, BrowseOptions, Browsed, DeadLetter, Described, Extended, Failed, Listed,
     ListedGroup, MoveOptions, MovedAll, Outcome, Paused, Renamed, Retry, SubscribeOptions,
     TakeOptions, Transferred,
+};
+/// The values of job control.
+pub use ringway_jobs::words::{
+    Controls, Failure as JobFailure, Job, Refusal as ScheduleRefusal, Rule as ScheduleRule,
+    Run as ScheduleRun, Schedule, State as JobState, Watched,
 };
 pub use ringway_protocol::greeting::Welcome;
 pub use ringway_protocol::record::{CORRELATION, PART, PARTS, REPLY_TO, SESSION};

@@ -3,7 +3,13 @@
 use std::borrow::Cow;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use ringway_protocol::{Attribute, BlobId};
+use ringway_protocol::record::{ID, TENANT};
+use ringway_protocol::{Attribute, BlobId, Code};
+
+use crate::error::{Error, invalid};
+
+/// The first character of the ids that the server chooses.
+pub(crate) const CHOSEN: char = '@';
 
 /// A message to put, with optional attributes. [`crate::Batch::add`] adds it to a batch.
 ///
@@ -31,6 +37,8 @@ pub struct NewMessage<'a> {
     deduplication: Option<Cow<'a, [u8]>>,
     headers: Vec<(Cow<'a, str>, Cow<'a, [u8]>)>,
     blob: Option<(BlobId, u64)>,
+    /// Whether [`NewMessage::id`] got an id like those of the server. A copied header may have one.
+    has_reserved_id: bool,
 }
 
 /// When a message becomes ready.
@@ -84,6 +92,7 @@ impl<'a> NewMessage<'a> {
             deduplication: None,
             headers: Vec::new(),
             blob: None,
+            has_reserved_id: false,
         }
     }
 
@@ -136,6 +145,41 @@ impl<'a> NewMessage<'a> {
     pub fn header(mut self, name: impl Into<Cow<'a, str>>, value: impl IntoBytes<'a>) -> Self {
         self.headers.push((name.into(), value.into_bytes()));
         self
+    }
+
+    /// Sets the id of the job: 1 to 255 bytes without control characters that do not begin with
+    /// `@`. While the queue has an unfinished job with this id, a put stores nothing, and a request
+    /// gets no answer.
+    pub fn id(mut self, id: impl Into<String>) -> Self {
+        let id = id.into();
+        self.has_reserved_id = id.starts_with(CHOSEN);
+        self.only_header(ID, id)
+    }
+
+    /// Sets the tenant: 1 to 255 bytes without control characters. The tenants of a queue take
+    /// turns, and each can be limited.
+    pub fn tenant(self, tenant: impl Into<String>) -> Self {
+        self.only_header(TENANT, tenant.into())
+    }
+
+    fn only_header(mut self, name: &'static str, value: String) -> Self {
+        self.headers.retain(|(other, _)| other != name);
+        self.header(name, value)
+    }
+
+    /// Returns the id, unless the server would replace it.
+    pub(crate) fn own_id(&self) -> Option<&str> {
+        let (_, id) = self.headers.iter().find(|(name, _)| name == ID)?;
+        str::from_utf8(id).ok().filter(|id| !id.starts_with(CHOSEN))
+    }
+
+    /// Refuses an id that the server would silently replace.
+    pub(crate) fn check_id(&self) -> Result<(), Error> {
+        if self.has_reserved_id {
+            let sentence = "only the ids that the server chooses begin with '@'";
+            return Err(invalid(Code::InvalidOption, sentence));
+        }
+        Ok(())
     }
 
     /// Refers to a payload that was uploaded as a blob.

@@ -3,6 +3,8 @@
 use ringway_protocol::Level;
 use ringway_protocol::reply::{PutOutcome, PutRun, Receipt};
 
+use crate::new_message::{CHOSEN, NewMessage};
+
 /// The sequences of a batch's messages, and what the acknowledgement guarantees.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Placed {
@@ -15,6 +17,16 @@ pub struct Placed {
     /// Whether all messages had been stored before: the put was a repeat.
     pub duplicate: bool,
     runs: Runs,
+}
+
+/// The job of a message that was put.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct PlacedJob {
+    /// The id of the message, or else the one that a queue which tracks jobs has chosen.
+    pub id: String,
+    /// Whether the queue had the job already, so that nothing was stored.
+    pub existed: bool,
 }
 
 /// A single run, which is the usual case, needs no allocation.
@@ -51,6 +63,13 @@ impl Placed {
         self.runs().iter().flat_map(|run| {
             (0..u64::from(run.count)).map(|index| (run.first_sequence + index, run.outcome))
         })
+    }
+
+    /// Returns the job of the batch's first message, which is `message`.
+    pub fn job(&self, message: &NewMessage<'_>) -> PlacedJob {
+        let chosen = || format!("{CHOSEN}{}", self.first_sequence);
+        let existed = self.runs()[0].outcome == PutOutcome::Duplicate;
+        PlacedJob { id: message.own_id().map_or_else(chosen, Into::into), existed }
     }
 
     /// How many messages had this outcome.

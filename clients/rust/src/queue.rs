@@ -22,6 +22,7 @@ use crate::requests::{
     SubscribeOptions, TakeOptions, Transferred, is_unknown, methods_of_both,
 };
 use crate::taken::{Message, Taken};
+use crate::{Controls, Job, PlacedJob, Schedule, ScheduleRule, Watched};
 
 /// A queue's name and id.
 #[derive(Debug)]
@@ -250,6 +251,51 @@ of_queue! {
     /// Returns dead letters to the queues from which they came. This queue is the dead-letter
     /// queue, `NAME.dead`.
     fn redrive = redrive(filter: Option<HeaderFilter<'_>>) -> Result<MovedAll, Error>;
+
+    /// Changes the controls that are given, and returns all that are set. 0 removes a control.
+    fn configure = configure(controls: &Controls) -> Result<Controls, Error>;
+
+    /// Returns the limits of the queue, and how long it tracks jobs.
+    fn controls = controls() -> Result<Controls, Error>;
+
+    /// Puts one message and returns its id; see [`Client::put_job`](crate::Client::put_job).
+    fn put_job = put_job(message: &NewMessage<'_>) -> Result<PlacedJob, Error>;
+
+    /// Describes a job.
+    fn job = job(id: &str) -> Result<Job, Error>;
+
+    /// Removes a waiting job, or marks a running one as cancelling.
+    fn cancel_job = cancel_job(id: &str) -> Result<Job, Error>;
+
+    /// Replays the dead letter of a job, or ends the delay of a job.
+    fn retry_job = retry_job(id: &str) -> Result<Job, Error>;
+
+    /// Forgets a finished job and deletes its dead letter.
+    fn delete_job = delete_job(id: &str) -> Result<Job, Error>;
+
+    /// Waits until a job has finished; see [`Client::wait_for_job`](crate::Client::wait_for_job).
+    fn wait_for_job = wait_for_job(id: &str, timeout: Duration) -> Result<Job, Error>;
+
+    /// Tells a consumer which leased messages were cancelled, and whether the queue has limits.
+    fn watch_jobs = watch_jobs() -> Result<Watched, Error>;
+
+    /// Creates or replaces a schedule.
+    fn set_schedule = set_schedule(rule: &ScheduleRule) -> Result<Schedule, Error>;
+
+    /// Deletes a schedule, and returns it as it was.
+    fn remove_schedule = remove_schedule(name: &str) -> Result<Schedule, Error>;
+
+    /// Lets a schedule leave out its times.
+    fn pause_schedule = pause_schedule(name: &str) -> Result<Schedule, Error>;
+
+    /// Lets a schedule continue with its next time.
+    fn resume_schedule = resume_schedule(name: &str) -> Result<Schedule, Error>;
+
+    /// Runs a schedule now, in addition to its times.
+    fn run_schedule = run_schedule(name: &str) -> Result<Schedule, Error>;
+
+    /// Lists the schedules of the queue in the order of their names.
+    fn schedules = schedules() -> Result<Vec<Schedule>, Error>;
 }
 
 of_delivery! {

@@ -112,6 +112,16 @@ impl<'a> Message<'a> {
         Range { first: self.index, count: 1 }
     }
 
+    /// The id of the job, if it has one.
+    pub fn id(&self) -> Option<&'a str> {
+        str::from_utf8(self.record.id()?).ok()
+    }
+
+    /// The tenant, if the message has one.
+    pub fn tenant(&self) -> Option<&'a str> {
+        str::from_utf8(self.record.tenant()?).ok()
+    }
+
     /// The value of the first header of that name.
     pub fn header(&self, name: &str) -> Option<&'a [u8]> {
         self.record.headers().find(|(header, _)| *header == name).map(|(_, value)| value)

@@ -1,6 +1,7 @@
 //! The flags with which every command says how to connect to a server, beside its address and the
 //! token.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use ringway_client::{Options, Tls, complete_address};
@@ -45,6 +46,32 @@ pub struct ServerArguments {
     /// The flags of the connection
     #[command(flatten)]
     pub connect: ConnectArguments,
+}
+
+impl ServerArguments {
+    /// Returns the variables with which a child process makes the same connection. Settings that
+    /// the environment has already stay, and those of one server are not added to another's.
+    pub fn variables(&self) -> Vec<(&'static str, OsString)> {
+        let set = |name| std::env::var_os(name).filter(|value| !value.is_empty());
+        let address = set("RINGWAY_ADDRESS").map(|it| complete_address(&it.to_string_lossy()));
+        if address.is_some_and(|address| address.ok().as_ref() != Some(&self.address)) {
+            return Vec::new();
+        }
+        let ConnectArguments { token_file, tls, ca, cert, key } = &self.connect;
+        let path = |path: &Option<PathBuf>| Some(std::path::absolute(path.as_ref()?).ok()?.into());
+        let has_token = !self.token.is_empty() && set("RINGWAY_TOKEN_FILE").is_none();
+        let all: [(_, Option<OsString>); 7] = [
+            ("RINGWAY_ADDRESS", Some(self.address.as_str().into())),
+            ("RINGWAY_TOKEN", has_token.then(|| self.token.as_str().into())),
+            ("RINGWAY_TOKEN_FILE", path(token_file)),
+            ("RINGWAY_TLS", tls.map(|tls| tls.to_string().into())),
+            ("RINGWAY_CA", path(ca)),
+            ("RINGWAY_CERT", path(cert)),
+            ("RINGWAY_KEY", path(key)),
+        ];
+        let unset = all.into_iter().filter(|(name, _)| set(name).is_none());
+        unset.filter_map(|(name, value)| Some((name, value?))).collect()
+    }
 }
 
 /// How to make the connection.

@@ -65,6 +65,11 @@ impl Failure {
         Self { name: name.into(), ..self }
     }
 
+    /// Begins the sentence with the part of the work that was done before the failure.
+    pub fn after(self, done: impl Display) -> Self {
+        Self { text: format!("{done}: {}", self.text), ..self }
+    }
+
     /// Returns true if the command line, the environment or a file is wrong.
     pub fn is_usage(&self) -> bool {
         self.code == 2

@@ -23,13 +23,13 @@ use tempfile::TempDir;
 use crate::command::{Server, ringway, run};
 
 /// Longer than anything here takes on a slow and busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+pub const PATIENCE: Duration = Duration::from_secs(60);
 /// Where the Python package is.
 const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/clients/python/src");
 
 /// A function that notes each job in the file `begun`. A job `wait ...` lasts until the file `go`
 /// exists. The result is the number of the worker's process.
-const GATED: &str = r#"
+pub const GATED: &str = r#"
 import os, time
 def handle(job):
     with open("begun", "ab", buffering=0) as begun:
@@ -40,7 +40,7 @@ def handle(job):
 "#;
 
 /// A supervisor in a folder with the user's code.
-struct Pool {
+pub struct Pool {
     child: Child,
     folder: TempDir,
     address: String,
@@ -48,7 +48,7 @@ struct Pool {
 
 impl Pool {
     /// Starts a pool whose `tasks.py` has this content.
-    fn start(server: &Server, code: &str, arguments: &[&str]) -> Self {
+    pub fn start(server: &Server, code: &str, arguments: &[&str]) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder");
         fs::write(folder.path().join("tasks.py"), code).expect("the test's own folder");
         Self::start_in(folder, &server.address, arguments)
@@ -89,21 +89,21 @@ impl Pool {
     }
 
     /// The lines of a file that jobs write; none if it does not exist yet.
-    fn lines(&self, name: &str) -> Vec<String> {
+    pub fn lines(&self, name: &str) -> Vec<String> {
         let text = fs::read_to_string(self.path().join(name)).unwrap_or_default();
         text.lines().map(str::to_owned).collect()
     }
 
     /// Creates a file that jobs wait for.
-    fn touch(&self, name: &str) {
+    pub fn touch(&self, name: &str) {
         fs::write(self.path().join(name), "").expect("the test's own folder");
     }
 
-    fn log(&self) -> String {
+    pub fn log(&self) -> String {
         fs::read_to_string(self.path().join("log")).expect("the test's own file")
     }
 
-    fn wait_for_log(&self, text: &str) {
+    pub fn wait_for_log(&self, text: &str) {
         wait(text, || self.log().contains(text));
     }
 
@@ -126,7 +126,7 @@ impl Pool {
     }
 
     /// Waits until the workers are as they should be.
-    fn wait_for_workers(&self, what: &str, are_right: impl Fn(&[Value]) -> bool) {
+    pub fn wait_for_workers(&self, what: &str, are_right: impl Fn(&[Value]) -> bool) {
         wait(what, || are_right(&self.workers()));
     }
 }
@@ -141,7 +141,7 @@ impl Drop for Pool {
     }
 }
 
-fn wait(what: &str, mut is_so: impl FnMut() -> bool) {
+pub fn wait(what: &str, mut is_so: impl FnMut() -> bool) {
     let until = Instant::now() + PATIENCE;
     while !is_so() {
         assert!(Instant::now() < until, "not in time: {what}");
@@ -155,7 +155,7 @@ fn signal(pid: u32, name: &str) {
 }
 
 /// Whether a process with this number exists, other than as a zombie.
-fn is_alive(pid: &str) -> bool {
+pub fn is_alive(pid: &str) -> bool {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     stat.rsplit_once(") ").is_some_and(|(_, rest)| !rest.starts_with('Z'))
 }

@@ -10,10 +10,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 use std::time::{Duration, Instant};
 
 use event_listener::Event;
-use ringway_protocol::QueueId;
-use ringway_protocol::Reply;
 use ringway_protocol::frame::{Frame, Kind};
 use ringway_protocol::greeting::Welcome;
+use ringway_protocol::{Code, QueueId, Reply};
 
 use super::endpoint::{Endpoint, SHARD_CONNECT_TIMEOUT};
 use super::state::{ClientState, State};
@@ -258,6 +257,10 @@ impl<L: Link> Hub<L> {
             };
             if error.ends_connection() {
                 endpoint.lost(&error);
+            }
+            // An old server would end each further connection as well.
+            if call.kind == Kind::Control && error.code() == Some(Code::UnknownKind) {
+                return Err(error);
             }
             if before.is_none() {
                 until = to_connect();

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
+use ringway_jobs::words::Controls;
 use ringway_protocol::request::GroupFlags;
 use ringway_protocol::{GroupId, Level, QueueId, QueueOptions};
 
@@ -41,6 +42,8 @@ pub(super) struct Remembered {
     pub declared: Option<Option<QueueOptions>>,
     pub groups: Vec<RememberedGroup>,
     pub patterns: Vec<String>,
+    /// The controls, if this client has changed them.
+    pub controls: Option<Box<Controls>>,
 }
 
 /// A consumer group. After a restart the server may assign the groups' numbers in another order.
@@ -132,7 +135,7 @@ impl Directory {
         }
         let learned = Moment::now();
         let (name, ids, (groups, patterns)) = (name.to_owned(), vec![id], Default::default());
-        known.add(Remembered { name, ids, learned, declared, groups, patterns });
+        known.add(Remembered { name, ids, learned, declared, groups, patterns, controls: None });
     }
 
     /// Changes the entry of a queue, if there is one.
@@ -173,6 +176,11 @@ impl Directory {
             }
             *declared = Some(options);
         });
+    }
+
+    /// Stores the controls of a queue.
+    pub fn configured(&self, queue: QueueId, controls: &Controls) {
+        self.change(queue, |known| known.controls = Some(Box::new(controls.clone())));
     }
 
     /// Stores a new name of a queue, and its id, which may have changed.

@@ -61,6 +61,7 @@ mod asking;
 mod bindings;
 mod bodies;
 mod browsing;
+mod control;
 mod directory;
 mod finishing;
 mod groups;

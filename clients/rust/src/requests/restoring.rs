@@ -10,6 +10,7 @@
 
 use std::time::Duration;
 
+use ringway_jobs::words::{Ask, Controls};
 use ringway_protocol::reply::SHARD_COLUMNS;
 use ringway_protocol::request::{Binding, ChangeGroup, GroupOperation, Start};
 use ringway_protocol::{Code, Pattern, QueueId, QueueOptions, Reply, Request};
@@ -115,6 +116,9 @@ impl<L: Link> Hub<L> {
         deadline: Deadline,
     ) -> Result<(), Error> {
         let before = known.id();
+        if let Some(controls) = known.controls {
+            self.restore_controls(id, *controls, deadline).await?;
+        }
         let groups = self.restore_groups(id, known.groups, deadline).await?;
         for pattern in &known.patterns {
             let pattern = Pattern::new(pattern).map_err(Error::Invalid)?;
@@ -122,6 +126,20 @@ impl<L: Link> Hub<L> {
             self.call_within(deadline, &bind, read!(Reply::Bound { .. } => ())).await?;
         }
         self.directory.replace(before, id, groups);
+        Ok(())
+    }
+
+    /// Sets the controls of a queue, unless another program has set some since the restart.
+    async fn restore_controls(
+        &self,
+        queue: QueueId,
+        controls: Controls,
+        deadline: Deadline,
+    ) -> Result<(), Error> {
+        let current: Controls = self.send_control(deadline, queue, &Ask::Controls {}).await?;
+        if current == Controls::default() && current != controls {
+            self.send_control::<Controls>(deadline, queue, &Ask::Configure(controls)).await?;
+        }
         Ok(())
     }
 

@@ -4,11 +4,12 @@
 use std::path::Path;
 use std::process::Command;
 
-const PACKAGES: [&str; 6] = [
+const PACKAGES: [&str; 7] = [
     "ringway-protocol",
     "ringway-tls",
     "ringway-values",
     "ringway-workflows",
+    "ringway-jobs",
     "ringway-proto",
     "ringway-client",
 ];

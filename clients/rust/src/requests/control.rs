@@ -1,0 +1,235 @@
+//! Job control: single jobs by their ids, the limits of a queue, and its schedules.
+
+use std::time::Duration;
+
+use ringway_jobs::words::{Ask, FIRST_PARTITION, List, Page, from_json, to_json};
+use ringway_protocol::frame::Kind;
+use ringway_protocol::limits::FRAME_BYTES_MAX;
+use ringway_protocol::{Code, QueueId, Reply, Request};
+use serde::de::DeserializeOwned;
+
+use super::restoring::is_unknown;
+#[cfg(doc)]
+use crate::Client;
+use crate::error::{Error, invalid};
+use crate::link::hub::{Again, Hub, To};
+use crate::link::{Deadline, Link};
+use crate::wire::mux::Call;
+use crate::wire::outbox::Outbox;
+use crate::{Controls, Job, NewMessage, PlacedJob, Schedule, ScheduleRule, State, Watched};
+
+/// The first and the longest pause between two looks at a job.
+const LOOK_MIN: Duration = Duration::from_millis(2);
+const LOOK_MAX: Duration = Duration::from_millis(200);
+/// The least time for the reply to a look, so that a wait of zero finds a finished job.
+const REPLY_MIN: Duration = Duration::from_secs(1);
+
+client_methods! {
+    /// Changes the controls that are given, and returns all that are set. 0 removes a control.
+    /// `docs/jobs.md` describes them.
+    fn configure(&self, queue: QueueId, controls: &Controls) -> Result<Controls, Error> {
+        let all: Controls = self.control(queue, Ask::Configure(controls.clone())).await?;
+        self.directory.configured(queue, &all);
+        Ok(all)
+    }
+
+    /// Returns the limits of a queue, and how long it tracks jobs.
+    fn controls(&self, queue: QueueId) -> Result<Controls, Error> {
+        self.control(queue, Ask::Controls {}).await
+    }
+
+    /// Puts one message of up to 64 KiB, and returns the id of its job. A message without
+    /// [`NewMessage::id`] needs a queue that tracks jobs, or the server will not know that id.
+    fn put_job(&self, queue: QueueId, message: &NewMessage<'_>) -> Result<PlacedJob, Error> {
+        let mut batch = self.spare_batch();
+        batch.add(message)?;
+        let placed = self.put_batch(queue, &batch).await;
+        self.keep_batch(batch);
+        Ok(placed?.job(message))
+    }
+
+    /// Describes a job. [`Code::NoSuchJob`] also for a finished one that is not tracked.
+    fn job(&self, queue: QueueId, id: &str) -> Result<Job, Error> {
+        self.control(queue, Ask::Show(id.into())).await
+    }
+
+    /// Removes a waiting job, or marks a running one as cancelling. A finished job stays as it is.
+    fn cancel_job(&self, queue: QueueId, id: &str) -> Result<Job, Error> {
+        self.control(queue, Ask::Cancel(id.into())).await
+    }
+
+    /// Replays the dead letter of a job, or ends the delay of a job.
+    fn retry_job(&self, queue: QueueId, id: &str) -> Result<Job, Error> {
+        self.control(queue, Ask::Retry(id.into())).await
+    }
+
+    /// Forgets a finished job and deletes its dead letter. Returns the job as it was.
+    fn delete_job(&self, queue: QueueId, id: &str) -> Result<Job, Error> {
+        self.control(queue, Ask::Delete(id.into())).await
+    }
+
+    /// Waits until a job has finished in any way, also through restarts and failovers. The queue
+    /// has to track jobs. [`Error::NoAnswer`] if the job is unfinished after the timeout.
+    fn wait_for_job(&self, queue: QueueId, id: &str, timeout: Duration) -> Result<Job, Error> {
+        let (show, mut waiting) = (Ask::Show(id.into()), Waiting::new(timeout));
+        loop {
+            let deadline = Deadline::after(waiting.reply_time().min(self.options.reply_timeout));
+            match self.control_within::<Job>(deadline, queue, &show).await {
+                Ok(job) if job.state.is_finished() => return Ok(job),
+                Err(error) if self.state.get() == State::Closed => return Err(error),
+                shown => L::sleep(waiting.next_pause(shown.err())?).await,
+            }
+        }
+    }
+
+    /// Tells a consumer which leased messages were cancelled, and whether the queue has limits.
+    /// The reply comes at once, so call this periodically while jobs run.
+    fn watch_jobs(&self, queue: QueueId) -> Result<Watched, Error> {
+        self.control(queue, Ask::Watch {}).await
+    }
+
+    /// Creates or replaces a schedule. In the queue `NAME.flow` it starts the workflow `NAME`.
+    fn set_schedule(&self, queue: QueueId, rule: &ScheduleRule) -> Result<Schedule, Error> {
+        self.control(queue, Ask::SetSchedule(rule.clone())).await
+    }
+
+    /// Deletes a schedule, and returns it as it was.
+    fn remove_schedule(&self, queue: QueueId, name: &str) -> Result<Schedule, Error> {
+        self.control(queue, Ask::RemoveSchedule(name.into())).await
+    }
+
+    /// Lets a schedule leave out its times, until [`Client::resume_schedule`].
+    fn pause_schedule(&self, queue: QueueId, name: &str) -> Result<Schedule, Error> {
+        self.control(queue, Ask::PauseSchedule(name.into())).await
+    }
+
+    /// Lets a schedule continue with its next time.
+    fn resume_schedule(&self, queue: QueueId, name: &str) -> Result<Schedule, Error> {
+        self.control(queue, Ask::ResumeSchedule(name.into())).await
+    }
+
+    /// Runs a schedule now, in addition to its times. [`Schedule::last`] has the id of the job.
+    fn run_schedule(&self, queue: QueueId, name: &str) -> Result<Schedule, Error> {
+        self.control(queue, Ask::RunSchedule(name.into())).await
+    }
+
+    /// Lists the schedules of a queue in the order of their names.
+    fn schedules(&self, queue: QueueId) -> Result<Vec<Schedule>, Error> {
+        self.list_schedules(Some(queue), None).await
+    }
+
+    /// Lists the schedules of all queues that the user may see, or only those with one name, in the
+    /// order of their names and queues.
+    fn all_schedules(&self, name: Option<&str>) -> Result<Vec<Schedule>, Error> {
+        self.list_schedules(None, name).await
+    }
+}
+
+impl<L: Link> Hub<L> {
+    async fn list_schedules(
+        &self,
+        queue: Option<QueueId>,
+        name: Option<&str>,
+    ) -> Result<Vec<Schedule>, Error> {
+        let (mut found, mut partition, mut after) = (Vec::new(), FIRST_PARTITION, None);
+        loop {
+            let list = List { name: name.map(Into::into), after: after.clone() };
+            let page: Page = match queue {
+                Some(queue) => self.control(queue, Ask::Schedules(list)).await?,
+                // This id names no queue, so the directory must not replace it.
+                None => {
+                    let ask = Ask::AllSchedules(list);
+                    self.send_control(self.deadline(), QueueId(partition), &ask).await?
+                }
+            };
+            found.extend(page.schedules);
+            let Some(next) = page.next else { break };
+            if next.queue == partition && Some(&next.after) == after.as_ref() {
+                return Err(Error::Protocol("the pages of a listing do not end"));
+            }
+            (partition, after) = (next.queue, Some(next.after));
+        }
+        found.sort_by(|a, b| (&a.rule.name, &a.queue).cmp(&(&b.rule.name, &b.queue)));
+        Ok(found)
+    }
+
+    async fn control<T: DeserializeOwned>(&self, queue: QueueId, ask: Ask) -> Result<T, Error> {
+        self.control_within(self.deadline(), queue, &ask).await
+    }
+
+    /// Sends a request about a queue, whose id may have changed.
+    async fn control_within<T: DeserializeOwned>(
+        &self,
+        deadline: Deadline,
+        queue: QueueId,
+        ask: &Ask,
+    ) -> Result<T, Error> {
+        let mut queue = self.directory.current(queue);
+        loop {
+            let reply = self.send_control(deadline, queue, ask).await;
+            if !self.follow(&mut queue, is_unknown(&reply), deadline).await? {
+                return reply;
+            }
+        }
+    }
+
+    /// Sends a request to exactly this id.
+    pub(super) async fn send_control<T: DeserializeOwned>(
+        &self,
+        deadline: Deadline,
+        queue: QueueId,
+        ask: &Ask,
+    ) -> Result<T, Error> {
+        let again = match ask {
+            Ask::Retry(_) | Ask::Delete(_) => Again::Never,
+            Ask::RunSchedule(_) | Ask::RemoveSchedule(_) => Again::Never,
+            _ => Again::Harmless,
+        };
+        let json = to_json(ask);
+        if size_of::<QueueId>() + json.len() > FRAME_BYTES_MAX {
+            return Err(invalid(Code::TooLarge, "the request does not fit a frame of 1 MiB"));
+        }
+        let request = Request::Control { queue, ask: &json };
+        let write = |outbox: &mut Outbox, number| outbox.request(&request, number);
+        let call = Call { kind: Kind::Control, queue: QueueId(0), write: &write };
+        let read = read!(Reply::Control(json) => from_json(json));
+        match self.ask((To::queue(queue), again), &call, deadline, read).await {
+            Err(error) if error.code() == Some(Code::UnknownKind) => {
+                let sentence = "the server is too old for job control: upgrade it".to_owned();
+                Err(Error::Refused { code: Code::Unsupported, sentence })
+            }
+            reply => reply?.map_err(|_| Error::Protocol("a reply is not understood")),
+        }
+    }
+}
+
+/// The times of a wait for a job.
+pub(crate) struct Waiting {
+    deadline: Deadline,
+    pause: Duration,
+}
+
+impl Waiting {
+    pub fn new(timeout: Duration) -> Self {
+        Self { deadline: Deadline::after(timeout), pause: LOOK_MIN }
+    }
+
+    /// Returns how long the next look may take.
+    pub fn reply_time(&self) -> Duration {
+        self.deadline.left().max(REPLY_MIN)
+    }
+
+    /// Returns the pause after a look that has failed or found an unfinished job, or the error with
+    /// which the wait ends.
+    pub fn next_pause(&mut self, error: Option<Error>) -> Result<Duration, Error> {
+        let pause = self.pause.min(self.deadline.left());
+        self.pause = (self.pause * 2).min(LOOK_MAX);
+        match error {
+            None | Some(Error::Timeout { .. }) if pause.is_zero() => {
+                Err(Error::NoAnswer { after: self.deadline.timeout })
+            }
+            Some(error) if pause.is_zero() || !error.may_pass() => Err(error),
+            _ => Ok(pause),
+        }
+    }
+}
