@@ -106,7 +106,7 @@ impl Performer {
         page.schedules.iter_mut().for_each(|schedule| self.hide_payload(user, schedule));
         let next = queue.partition() + 1;
         if all && page.next.is_none() && self.stores.partitions().has(next) {
-            page.next = Some(Next { queue: QueueId::new(0, next as u8, 1).0, after: "0/".into() });
+            page.next = Some(Next { queue: QueueId::new(1, next as u8, 1).0, after: "0/".into() });
         }
         Ok(page)
     }
