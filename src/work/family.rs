@@ -134,6 +134,15 @@ pub fn kill_group(leader: Pid) {
     note_kill(leader, rustix::process::kill_process_group(leader, Signal::KILL));
 }
 
+/// Tells a worker that its job is cancelled. Python workers continue their job after SIGTERM.
+pub fn signal_cancellation(worker: Pid, is_program: bool) {
+    let sent = match is_program {
+        true => rustix::process::kill_process_group(worker, Signal::TERM),
+        false => rustix::process::kill_process(worker, Signal::USR1),
+    };
+    note_kill(worker, sent);
+}
+
 fn note_kill(pid: Pid, killed: Result<(), Errno>) {
     if let Some(error) = killed.err().filter(|error| *error != Errno::SRCH) {
         log::debug!("process {pid} cannot be ended: {error}");

@@ -131,12 +131,13 @@ impl Pool {
         };
         self.code.works |= !worker.is_outdated;
         self.crashes = 0;
-        worker.figures.errors += u64::from(outcome.is_err());
+        worker.figures.errors += u64::from(outcome.is_err() && !job.is_cancelled);
         if worker.manner.get() == Manner::Repeating {
             self.retire(number);
         }
         match outcome {
             Ok(result) => self.settler.finish(job, Ok(result)),
+            Err(error) if job.is_cancelled => self.fail(job, error),
             Err(error) => self.note_error(job, error),
         }
         Ok(())

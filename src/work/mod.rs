@@ -140,6 +140,10 @@ pub struct WorkArguments {
     #[arg(long, value_name = "DURATION", default_value = "30s")]
     drain: Span,
 
+    /// How long a cancelled job may clean up after its signal, before its worker is killed
+    #[arg(long, value_name = "DURATION", default_value = "5s")]
+    cancel_grace: Span,
+
     /// Load the code again when one of its files changes
     #[arg(long)]
     reload: bool,
@@ -271,6 +275,7 @@ async fn work(arguments: WorkArguments) -> Outcome {
         deliveries_max: arguments.deliveries_max.unwrap_or_default(),
         has_dead_letters: name.ends_with(DEAD_LETTER_SUFFIX),
         drain: arguments.drain.0,
+        cancel_grace: arguments.cancel_grace.0,
         reload: arguments.reload,
     };
     allow_files(options.workers as u64 * FILES_PER_WORKER + FILES_BESIDE);

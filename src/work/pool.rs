@@ -41,6 +41,7 @@ pub struct PoolOptions {
     /// Whether its queue is one of dead letters.
     pub has_dead_letters: bool,
     pub drain: Duration,
+    pub cancel_grace: Duration,
     pub reload: bool,
 }
 

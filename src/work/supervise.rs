@@ -15,7 +15,6 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use super::answer::JobError;
 use super::assign::WAIT_MAX;
 use super::family::{kill_group, set_mark};
-use super::job::Job;
 use super::lines::Manner;
 use super::pool::{Event, Pool};
 use super::process::{Happening, Process};
@@ -41,6 +40,8 @@ const CRASH_PAUSE_MAX: Duration = Duration::from_secs(1);
 pub const START_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// Bytes of the log in the error of a crash, so that a dead letter has room for the reason.
 const LOG_BYTES_MAX: usize = 700;
+
+const CANCELLED: &str = "it was cancelled";
 
 /// The pause after the `count`th failure in a row.
 pub fn pause(count: u32, longest: Duration) -> Duration {
@@ -187,7 +188,7 @@ impl Pool {
             worker.manner.set(Manner::Lingering);
         }
         let is_new = worker.is_deaf || now - worker.started < STARTS_WITHIN;
-        let is_cancelled = matches!(verdict, Some(Verdict::Cancelled));
+        let is_cancelled = worker.cancelled.is_some();
         let has_failed =
             !is_cancelled && (verdict.is_some() || status.code().is_some_and(|code| code != 0));
         let has_not_begun = was == State::Running && worker.answers == 0 && job.is_none();
@@ -200,15 +201,17 @@ impl Pool {
             worker.failed_starts = 0;
         }
         let is_orderly = was == State::Retiring && job.is_none() && verdict.is_none();
-        if !is_orderly {
+        if !is_orderly || is_cancelled {
             self.families.condemn(worker.mark);
             self.end_families();
         }
         unread.into_iter().for_each(|job| self.wait_again(job));
+        if is_cancelled {
+            return job.into_iter().for_each(|job| self.fail(job, JobError::new(CANCELLED)));
+        }
         let why = match &verdict {
             Some(Verdict::Fault(why)) => why.clone(),
             Some(Verdict::PoolEnded) => "the pool has ended before the job".to_owned(),
-            Some(Verdict::Cancelled) => return self.note_stopped(number, job),
             None => format!("the worker has ended: {status}"),
         };
         if is_failed_start {
@@ -233,14 +236,6 @@ impl Pool {
                 self.settle_interrupted(now);
             }
             _ => self.fail(job, error),
-        }
-    }
-
-    /// Reports the end of a cancelled job, unless its worker has still answered it.
-    fn note_stopped(&mut self, number: usize, job: Option<Job>) {
-        log::info!("worker {number} is replaced, since its job was cancelled");
-        if let Some(job) = job {
-            self.settler.finish(job, Err(JobError::new("it was cancelled")));
         }
     }
 
@@ -286,6 +281,10 @@ impl Pool {
         let worker = &mut self.workers[number];
         if worker.process.is_none() || worker.verdict.is_some() {
             return;
+        }
+        if worker.cancelled.is_some_and(|at| now - at >= self.options.cancel_grace) {
+            log::info!("worker {number} is killed, since it has not ended within --cancel-grace");
+            return worker.condemn(Verdict::Fault(CANCELLED.to_owned()));
         }
         let announces = self.code.launcher.as_ref().is_some_and(|it| it.announces());
         if worker.state == State::Starting && !announces && now - worker.started >= LIVES {

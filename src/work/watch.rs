@@ -2,17 +2,18 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ringway_client::tokio::Client;
 use ringway_client::{Code, Error, Options, QueueId};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
+use super::family::signal_cancellation;
 use super::job::Job;
 use super::pool::{Event, Pool};
 use super::source::{PAUSE, Source};
-use super::worker::Verdict;
+use super::worker::State;
 
 /// How often a server without job control is asked whether it has been upgraded.
 const UPGRADE_EVERY: Duration = Duration::from_secs(10);
@@ -104,7 +105,7 @@ impl Pool {
         }
     }
 
-    /// Returns the cancelled jobs that have not begun, and ends the workers of those that have.
+    /// Returns the cancelled jobs that have not begun, and signals the workers of those that have.
     pub fn cancel(&mut self, queue: QueueId, sequences: &HashSet<u64>) {
         let jobs = self.workers.iter_mut().flat_map(|worker| &mut worker.jobs);
         for job in jobs.chain(&mut self.waiting) {
@@ -120,8 +121,15 @@ impl Pool {
                 self.take_back(number);
                 // If it has read two jobs, an answer is on its way, and the next look decides.
                 let worker = &mut self.workers[number];
-                if worker.jobs.len() == 1 && worker.jobs[0].is_cancelled {
-                    worker.condemn(Verdict::Cancelled);
+                if worker.jobs.len() == 1
+                    && worker.jobs[0].is_cancelled
+                    && worker.cancelled.is_none()
+                    && let Some(process) = &worker.process
+                {
+                    log::info!("worker {number} is replaced, since its job was cancelled");
+                    signal_cancellation(process.pid, self.options.work.is_program());
+                    // The signal may come late, so the process must get no further job.
+                    (worker.state, worker.cancelled) = (State::Retiring, Some(Instant::now()));
                 }
             }
         }

@@ -35,8 +35,6 @@ pub enum Verdict {
     Fault(String),
     /// The time for the end of the pool is over.
     PoolEnded,
-    /// Its job was cancelled.
-    Cancelled,
 }
 
 /// What a worker has done.
@@ -86,6 +84,8 @@ pub struct Worker {
     pub ended_without_number: Option<u64>,
     /// Whether the process was retired to see if it answers its last job again.
     pub is_suspect: bool,
+    /// When the process was told that its job is cancelled.
+    pub cancelled: Option<Instant>,
     pub verdict: Option<Verdict>,
     pub figures: Figures,
     /// Starts that have failed one after the other.
@@ -118,6 +118,7 @@ impl Worker {
             manner: Rc::default(),
             ended_without_number: None,
             is_suspect: false,
+            cancelled: None,
             verdict: None,
             figures: Figures::default(),
             failed_starts: 0,

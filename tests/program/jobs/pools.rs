@@ -50,16 +50,44 @@ fn a_cancelled_job_is_stopped_and_is_no_crash() {
     says(&server, "job cancel jobs never", 0, "is cancelled");
     says(&server, "job cancel jobs wait", 0, "is cancelling");
     let job = ended(&jobs, "wait");
-    assert_eq!((job.state, job.attempts, is_alive(&pid)), (JobState::Cancelled, 1, false));
+    assert_eq!((job.state, job.attempts), (JobState::Cancelled, 1));
+    wait("its process ends", || !is_alive(&pid));
     assert_eq!(ended(&jobs, "next").state, JobState::Done);
     pool.touch("go");
     assert_eq!(ended(&jobs, "wait on").state, JobState::Done);
     assert_eq!(pool.lines("begun"), ["wait on", "pid", "wait", "next"]);
     pool.wait_for_workers("three jobs and no failure", |workers| {
         let sum = |name| workers.iter().filter_map(|it| it[name].as_u64()).sum::<u64>();
-        ["jobs", "errors", "restarts"].map(sum) == [3, 0, 0]
+        sum("jobs") >= 3 && sum("errors") + sum("restarts") == 0
     });
     assert_eq!(figure(&jobs, "dead_lettered"), 0);
+}
+
+#[test]
+fn a_cancelled_program_may_clean_up_until_its_grace_ends() {
+    let program = r#"
+import json, signal, sys
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+for job in map(json.loads, sys.stdin):
+    print('{"progress": "begun"}', flush=True)
+    signal.sigwait([signal.SIGTERM])
+    print(job["payload"], flush=True)
+"#;
+    for (answer, grace, state, error) in [
+        (r#"{"payload": "just in time"}"#, "1h", JobState::Done, None),
+        (r#"{"error": "cleaned up"}"#, "1h", JobState::Cancelled, Some("cleaned up")),
+        ("no answer", "100ms", JobState::Cancelled, Some("it was cancelled")),
+    ] {
+        let server = serve();
+        let jobs = tracked(&server, "");
+        let arguments = ["-n1", "--cancel-grace", grace, "--", "python3", "tasks.py"];
+        let _pool = Pool::start(&server, program, &arguments);
+        put(&jobs, answer);
+        wait("it runs", || jobs.job(answer).expect("it is known").progress.is_some());
+        jobs.cancel_job(answer).expect("cancelled");
+        let job = ended(&jobs, answer);
+        assert_eq!((job.state, job.errors.last().map(|it| &*it.error)), (state, error));
+    }
 }
 
 #[test]
