@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-pytest.register_assert_rewrite("cases_messages", "cases_queues", "steps")
+pytest.register_assert_rewrite("cases_control", "cases_messages", "cases_queues", "steps")
 
 from server import Proxy, serving  # noqa: E402
 

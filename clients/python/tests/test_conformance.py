@@ -14,6 +14,7 @@ from functools import partial
 from types import ModuleType
 from typing import Any
 
+import cases_control
 import cases_messages
 import cases_queues
 import pytest
@@ -34,7 +35,7 @@ def cases(translate: Callable[[ModuleType], Any]) -> list[Any]:
     """All cases, from modules that ``translate`` adapts to one of the clients."""
     follow = translate(steps).follow
     found = {case["name"]: partial(follow, steps=case["steps"]) for case in OF_EVERY_CLIENT}
-    for module in map(translate, (cases_messages, cases_queues)):
+    for module in map(translate, (cases_control, cases_messages, cases_queues)):
         found |= {name: case for name, case in vars(module).items() if name[:5] == "case_"}
     return [pytest.param(case, id=name) for name, case in found.items()]
 

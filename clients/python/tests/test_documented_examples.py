@@ -88,6 +88,7 @@ REQUESTS: dict[str, requests.Request[Any]] = {
     "put-blob": requests.put(QUEUE, [NewMessage(blob=BLOB).record()]),
     "download": requests.download(QUEUE, BLOB.id, 6, 65_536),
     "finish": requests.done(QUEUE, LEASE, 2, b"paid"),
+    "control": requests.control(QUEUE, "controls", {}),
     "report": requests.report(QUEUE, '{"pid":7}'),
     "workflow": requests.workflow(QUEUE, '{"start":{"id":"4711","input":"7"}}'),
 }
@@ -144,6 +145,7 @@ REPLIES: dict[str, Any] = {
     "upload": (BLOB.id, 6),
     "download": b"second",
     "finish": Settled(1, 0, 0),
+    "control": {"rate": "10/s"},
     "report": None,
     "workflow": '{"id":"4711","started":true}',
 }

@@ -191,3 +191,21 @@ def test_a_server_that_does_not_know_finish_gets_older_requests(link: Link) -> N
     connect(link)
     assert [one.body for one in sent(link)] == [requests.nack(1, 2, range(3)).body]
     assert not returned.done() and isinstance(result.error, ringway.Unsupported)
+
+
+def test_a_server_without_job_control_still_gets_finish(link: Link) -> None:
+    result, shown = ask(link, requests.done(1, 2, 3, b"")), ask(link, requests.control(1, "a", 1))
+    sent(link)
+    link.received(refusal(GOODBYE, Code.UNKNOWN_KIND), 0)
+    link.lost(BROKEN, 0)
+    connect(link)
+    assert [one.kind for one in sent(link)] == [Kind.FINISH]
+    assert not result.done() and isinstance(shown.error, ringway.Unsupported)
+
+
+@pytest.mark.parametrize("name", ["retry", "delete", "run_schedule", "remove_schedule"])
+def test_a_control_that_could_act_twice_is_not_repeated(link: Link, name: str) -> None:
+    once, cancel = (ask(link, requests.control(1, it, "id")) for it in (name, "cancel"))
+    sent(link)
+    link.lost(BROKEN, 0)
+    assert isinstance(once.error, ringway.ConnectionLost) and not cancel.done()

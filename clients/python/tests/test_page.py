@@ -19,6 +19,7 @@ PRINTED = {
         "[b'mail sent']",
         "b'price of tea'",
         "failed: not for sale",
+        "order-7 shop-3\ndone b'sent'",
         "payload is a dict",
         "Fate.REFUSED",
         "now closed",

@@ -16,21 +16,23 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from ringway import aio
+    from ringway import aio, testing
     from ringway.blocking import (
         Call,
         Client,
         Consumer,
         Flow,
         Group,
+        JobHandle,
         Message,
         Pushed,
         Queue,
         Run,
         connect,
     )
+    from ringway.core.control import Controls, Failure, JobDetails, JobState, Schedule
     from ringway.core.flows import RunState, StepState
-    from ringway.core.job import Job, Reject, Retry
+    from ringway.core.job import Cancelled, Job, Reject, Retry
     from ringway.core.options import Options
     from ringway.core.parts import Part
     from ringway.core.records import NewMessage
@@ -60,14 +62,17 @@ if TYPE_CHECKING:
         InvalidArgument,
         InvalidName,
         InvalidOption,
+        JobCancelled,
         JobFailed,
         LeaseLost,
         NoSuchBlob,
         NoSuchGroup,
         NoSuchHost,
         NoSuchInstance,
+        NoSuchJob,
         NoSuchLease,
         NoSuchQueue,
+        NoSuchSchedule,
         NotRingway,
         OtherShard,
         OutOfWindow,
@@ -89,11 +94,14 @@ if TYPE_CHECKING:
         UnsupportedVersion,
     )
     from ringway.settings import Settings
+    from ringway.tasks import Task, Tasks, current_job
 
 _HOMES = {
-    "ringway.blocking": "Call Client Consumer Flow Group Message Pushed Queue Run connect",
+    "ringway.blocking": "Call Client Consumer Flow Group JobHandle Message Pushed Queue Run "
+    "connect",
+    "ringway.core.control": "Controls Failure JobDetails JobState Schedule",
     "ringway.core.flows": "RunState StepState",
-    "ringway.core.job": "Job Reject Retry",
+    "ringway.core.job": "Cancelled Job Reject Retry",
     "ringway.core.options": "Options",
     "ringway.core.parts": "Part",
     "ringway.core.records": "NewMessage",
@@ -101,14 +109,15 @@ _HOMES = {
     "Published Removed Settled Transferred",
     "ringway.engine": "State",
     "ringway.settings": "Settings",
+    "ringway.tasks": "Task Tasks current_job",
 }
 """Which module has which names; the others are errors. They are imported when they are used: a
 worker process needs neither asyncio nor the client."""
 
 
 def __getattr__(name: str) -> Any:
-    if name == "aio":
-        return import_module("ringway.aio")
+    if name in ("aio", "testing"):
+        return import_module(f"ringway.{name}")
     if name == "__version__":
         with suppress(ImportError):  # the sources are used without being installed
             return import_module("importlib.metadata").version("ringway")
@@ -126,6 +135,7 @@ def __dir__() -> list[str]:
 
 __all__ = [
     "aio",
+    "testing",
     "connect",
     "Client",
     "Queue",
@@ -142,6 +152,16 @@ __all__ = [
     "Job",
     "Reject",
     "Retry",
+    "Cancelled",
+    "Tasks",
+    "Task",
+    "current_job",
+    "JobHandle",
+    "JobDetails",
+    "JobState",
+    "Failure",
+    "Controls",
+    "Schedule",
     "Options",
     "NewMessage",
     "Settings",
@@ -168,14 +188,17 @@ __all__ = [
     "InvalidArgument",
     "InvalidName",
     "InvalidOption",
+    "JobCancelled",
     "JobFailed",
     "LeaseLost",
     "NoSuchBlob",
     "NoSuchGroup",
     "NoSuchHost",
     "NoSuchInstance",
+    "NoSuchJob",
     "NoSuchLease",
     "NoSuchQueue",
+    "NoSuchSchedule",
     "NotRingway",
     "OtherShard",
     "OutOfWindow",

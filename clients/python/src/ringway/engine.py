@@ -10,6 +10,7 @@ import enum
 import logging
 import weakref
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 from functools import partial
 from math import inf
 from time import monotonic
@@ -18,6 +19,7 @@ from typing import Any
 from ringway.core import requests, settling
 from ringway.core.answers import Answers
 from ringway.core.codes import Kind
+from ringway.core.control import Limited
 from ringway.core.deadline import ANSWER_SECONDS, Deadline, Timeout
 from ringway.core.lease import Lease
 from ringway.core.link import Abilities
@@ -39,6 +41,8 @@ RETIRE_SECONDS = 1
 """The interval at which a dropped subscription is checked for unsettled messages."""
 RELEASE_SECONDS = 0.05
 """The interval at which takes that are to be ended are looked for."""
+LIMITS_SECONDS = 1
+"""The shortest interval at which a consumer asks whether its queue has limits."""
 _SETTLING = (Kind.ACK, Kind.NACK, Kind.EXTEND, Kind.FINISH)
 """Requests that a draining client still accepts, because they settle messages."""
 
@@ -135,7 +139,7 @@ class Engine:
             self._loop.call_later(RELEASE_SECONDS, self.release, asked)
 
     def probe(self, queue: int, deadline: Deadline, waiter: Waiter) -> None:
-        """Finds out once whether the server knows the request Finish, and then answers ``waiter``.
+        """Finds out once whether the server knows Finish and Control, and then answers ``waiter``.
 
         This uses a connection of its own. An older server ends it, which would also end the leases
         of a subscription.
@@ -146,16 +150,45 @@ class Engine:
         endpoint = Endpoint(self._settings, self._first.addresses[:], lambda: None, self._abilities)
 
         def ended(_: object) -> None:
+            if not all(ticket.waiter.done() for ticket in tickets):
+                return
             self._abilities.finish = self._abilities.finish is not False
             self._loop.call_soon(endpoint.abort)
             if not waiter.done():
                 waiter.set_result(None)
 
         # No delivery has this position, so the request changes nothing.
-        ticket = Ticket(requests.progress(queue, queue, 1 << 20, b""), Callback(ended, ended))
+        finish = requests.progress(queue, queue, 1 << 20, b"")
+        control = requests.control(queue, "watch", {})
+        tickets = [Ticket(request, Callback(ended, ended)) for request in (finish, control)]
         seconds = min(deadline.left() / 2, ANSWER_SECONDS)
-        ticket.timer = self._loop.call_later(seconds, endpoint.link.expire, ticket)
-        endpoint.submit(ticket)
+        for ticket in tickets:
+            ticket.timer = self._loop.call_later(seconds, endpoint.link.expire, ticket)
+            endpoint.submit(ticket)
+
+    def ask_limits(self, queue: int, known: Limited, timeout: Timeout, waiter: Waiter) -> None:
+        """Probes the server, updates ``known``, and then answers ``waiter``, also after errors."""
+        known.asked, deadline = monotonic(), self.deadline(timeout)
+
+        def ended(reply: object) -> None:
+            if isinstance(reply, dict):
+                known.is_limited = reply["limited"]
+            if not waiter.done():
+                waiter.set_result(None)
+
+        def ask(_: object) -> None:
+            if self._abilities.lacks_control:
+                return ended(None)
+            # A later question replaces this one, so it does not wait for another connection.
+            watch = replace(requests.control(queue, "watch", {}), repeat_for=0)
+            self.start(watch, min(deadline.left() / 2, ANSWER_SECONDS), Callback(ended, ended))
+
+        self.probe(queue, deadline, Callback(ask))
+
+    def follow_limits(self, queue: int, known: Limited) -> None:
+        """Updates ``known`` in the background if it is old."""
+        if monotonic() - known.asked >= LIMITS_SECONDS and self.state is State.READY:
+            self.ask_limits(queue, known, None, Callback())
 
     def subscribe(self, subscription: Subscription, deadline: Deadline) -> None:
         """Begins a subscription, which begins again on each new connection."""
@@ -196,10 +229,9 @@ class Engine:
         subscription.set_exception(ClientClosed("the subscription was closed"))
 
     def restate(self, queue: int, subscription: Subscription) -> None:
-        """Sends a credit that the program has set to a subscription that has begun again."""
-        if subscription.credit:
-            credit = requests.credit(queue, subscription.id, *subscription.credit)
-            self.start(credit, None, Callback())
+        """Sends the credit of a subscription, if that has changed since its request was made."""
+        if subscription.id and (credit := subscription.allowance or subscription.credit):
+            self.start(requests.credit(queue, subscription.id, *credit), None, Callback())
 
     def retire(self, queue: int, subscription: Subscription, ahead: Iterable[Lease] = ()) -> None:
         """Ends a subscription that the program has dropped, once its messages are settled."""

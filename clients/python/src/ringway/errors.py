@@ -6,7 +6,7 @@ RingwayError
 ├── ConnectionLost     the connection broke before the reply arrived
 ├── DeadlineExceeded   the timeout of the call has passed (also a TimeoutError)
 ├── ClientClosed       the client was closed
-├── JobFailed          the job of a call has failed too often
+├── JobFailed          a job has failed too often, or was cancelled: JobCancelled
 ├── LeaseLost          a message was settled after its lease had ended
 └── Refused            the server refused the request: NoSuchQueue, QueueFull, Conflict, ...
 """
@@ -93,6 +93,10 @@ class JobFailed(RingwayError):
     """A job has failed so often that it became a dead letter. The text is its last error."""
 
     fate = Fate.UNKNOWN
+
+
+class JobCancelled(JobFailed):
+    """A job was cancelled, so it has no result."""
 
 
 class LeaseLost(RingwayError):
@@ -258,6 +262,18 @@ class NoSuchInstance(Refused):
     """The workflow has no run with this id."""
 
     code = Code.NO_SUCH_INSTANCE
+
+
+class NoSuchJob(Refused):
+    """The queue has no job with this id, or has forgotten it."""
+
+    code = Code.NO_SUCH_JOB
+
+
+class NoSuchSchedule(Refused):
+    """The queue has no schedule with this name."""
+
+    code = Code.NO_SUCH_SCHEDULE
 
 
 class OutOfWindow(Refused):

@@ -5,6 +5,7 @@ from ringway.aio.client import Client, connect
 from ringway.aio.consumer import Consumer
 from ringway.aio.flow import Flow, Run
 from ringway.aio.group import Group
+from ringway.aio.handle import JobHandle
 from ringway.aio.message import Message
 from ringway.aio.pushed import Pushed
 from ringway.aio.queue import Queue
@@ -20,4 +21,5 @@ __all__ = [
     "Consumer",
     "Pushed",
     "Call",
+    "JobHandle",
 ]

@@ -7,7 +7,7 @@ import secrets
 import time
 from collections.abc import Callable, Iterable
 from itertools import count
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from ringway.aio.carrier import Carrier
 from ringway.aio.flow import Flow
@@ -16,6 +16,7 @@ from ringway.aio.queue import Queue
 from ringway.aio.replying import Requester
 from ringway.core import arguments, requests
 from ringway.core.arguments import Seconds, Text, forever, text
+from ringway.core.control import FIRST_PARTITION, Schedule, read_schedule, split_controls
 from ringway.core.options import OptionValues, options_of
 from ringway.core.records import NewMessage
 from ringway.core.replies import Binding, Listed, Published
@@ -133,9 +134,12 @@ class Client:
         """Creates a queue, or finds it with equal options; without options, with any.
 
         See :class:`ringway.Options`. :class:`ringway.Conflict` if the queue has different options.
+        The :class:`ringway.Controls` among the arguments are set, and the remaining ones stay.
         """
-        queue = Queue(self, arguments.name(name), True, options_of(options) if options else None)
+        values, controls = split_controls(options)
+        queue = Queue(self, arguments.name(name), True, options_of(values) if values else None)
         await queue.find()
+        await queue.configure(controls)
         return queue
 
     async def open(self, name: str) -> Queue:
@@ -170,6 +174,17 @@ class Client:
             page = await self.carrier.call(requests.bindings(cursor))
             found += page.entries
             cursor, is_more = page.cursor, page.cursor != 0
+        return found
+
+    async def schedules(self) -> list[Schedule]:
+        """The schedules of all queues and workflows that the user may see."""
+        found: list[Schedule] = []
+        place: dict[str, Any] = {"queue": FIRST_PARTITION, "after": None}
+        while place:
+            request = requests.control(place["queue"], "all_schedules", {"after": place["after"]})
+            page = await self.carrier.call(request)
+            found += map(read_schedule, page["schedules"])
+            place = page.get("next")
         return found
 
     async def publish(

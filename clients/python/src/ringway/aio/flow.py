@@ -8,6 +8,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any
 
 from ringway.aio.queue import Queue
+from ringway.aio.schedules import Scheduled
 from ringway.core import arguments, requests
 from ringway.core.arguments import Seconds, Text, forever
 from ringway.core.deadline import ANSWER_SECONDS, Timeout
@@ -21,7 +22,7 @@ LOOK_SECONDS = 0.002, 0.25
 """The shortest and the longest pause between two looks at a run."""
 
 
-class Flow:
+class Flow(Scheduled):
     """A workflow by its name. Made by :meth:`Client.flow`."""
 
     def __init__(self, client: Client, name: str) -> None:
@@ -65,6 +66,10 @@ class Flow:
         text = ask(name, value)
         reply = await self._queue.ask(lambda queue: requests.workflow(queue, text), timeout)
         return json.loads(reply)
+
+    async def control(self, name: str, value: object, timeout: Timeout = None) -> Any:
+        """Sends a request about the workflow's schedules."""
+        return await self._queue.control(name, value, timeout)
 
 
 class Run:

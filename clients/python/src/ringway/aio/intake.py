@@ -13,12 +13,13 @@ from typing import TYPE_CHECKING
 from ringway.aio.carrier import Carrier
 from ringway.aio.message import How, Message, settle
 from ringway.core import requests, settling
+from ringway.core.control import Limited
 from ringway.core.deadline import ANSWER_SECONDS
 from ringway.core.lease import Way
 from ringway.core.replies import Settled
 from ringway.core.requests import Request
 from ringway.core.ticket import Callback
-from ringway.engine import Engine
+from ringway.engine import LIMITS_SECONDS, Engine
 from ringway.errors import DeadlineExceeded, RingwayError, Unreachable
 
 if TYPE_CHECKING:
@@ -41,6 +42,7 @@ class Intake:
         self._source = source
         self._carrier = carrier
         self._prefetch = prefetch
+        self._limits = Limited()
         self._lease = lease
         self._idle = idle
         self._ahead: deque[Message] = deque()
@@ -127,10 +129,14 @@ class Intake:
         return False
 
     async def _wait_max(self, end: float) -> float:
-        """The longest wait of a take. Asks with a short timeout, so that :meth:`stop` is
-        noticed."""
+        """The longest wait of a take. The first call also finds out whether there are limits.
+        Asks with a short timeout, so that :meth:`stop` is noticed."""
         while not self._stopped:
             try:
+                if self._prefetch > 1 and self._limits.asked == -inf:
+                    queue = await self._source.confirm(ANSWER_SECONDS)
+                    ask = partial(self._carrier.engine.ask_limits, queue, self._limits, None)
+                    await self._carrier.wait(ask, lambda _: None)
                 return await self._source.wait_max(ANSWER_SECONDS)
             except (DeadlineExceeded, Unreachable):
                 if monotonic() >= end:
@@ -141,7 +147,11 @@ class Intake:
         self, asked: list[Request[list[Message]]], wait: float, queue: int
     ) -> Request[list[Message]]:
         """A take whose lease is extended from its arrival on."""
-        request = self._source.taking(queue, self._prefetch, wait, self._lease)
+        if self._prefetch > 1 and monotonic() - self._limits.asked >= LIMITS_SECONDS:
+            self._carrier.tell(self._carrier.engine.follow_limits, queue, self._limits)
+        # Limits count deliveries, so a message must begin when it arrives.
+        count = 1 if self._limits.is_limited else self._prefetch
+        request = self._source.taking(queue, count, wait, self._lease)
         # This must not refer to the intake, which has to be deleted as soon as its loop ends.
         asked.append(request.then(partial(_keep, self._carrier.engine), request.unclaimed))
         return asked[-1]

@@ -6,6 +6,7 @@ from ringway.blocking.client import Client, connect
 from ringway.blocking.consumer import Consumer
 from ringway.blocking.flow import Flow, Run
 from ringway.blocking.group import Group
+from ringway.blocking.handle import JobHandle
 from ringway.blocking.message import Message
 from ringway.blocking.pushed import Pushed
 from ringway.blocking.queue import Queue
@@ -21,4 +22,5 @@ __all__ = [
     "Consumer",
     "Pushed",
     "Call",
+    "JobHandle",
 ]

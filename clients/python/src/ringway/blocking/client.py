@@ -8,7 +8,7 @@ import secrets
 import time
 from collections.abc import Callable, Iterable
 from itertools import count
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from ringway.blocking.carrier import Carrier
 from ringway.blocking.flow import Flow
@@ -17,6 +17,7 @@ from ringway.blocking.queue import Queue
 from ringway.blocking.replying import Requester
 from ringway.core import arguments, requests
 from ringway.core.arguments import Seconds, Text, forever, text
+from ringway.core.control import FIRST_PARTITION, Schedule, read_schedule, split_controls
 from ringway.core.options import OptionValues, options_of
 from ringway.core.records import NewMessage
 from ringway.core.replies import Binding, Listed, Published
@@ -134,9 +135,12 @@ class Client:
         """Creates a queue, or finds it with equal options; without options, with any.
 
         See :class:`ringway.Options`. :class:`ringway.Conflict` if the queue has different options.
+        The :class:`ringway.Controls` among the arguments are set, and the remaining ones stay.
         """
-        queue = Queue(self, arguments.name(name), True, options_of(options) if options else None)
+        values, controls = split_controls(options)
+        queue = Queue(self, arguments.name(name), True, options_of(values) if values else None)
         queue.find()
+        queue.configure(controls)
         return queue
 
     def open(self, name: str) -> Queue:
@@ -171,6 +175,17 @@ class Client:
             page = self.carrier.call(requests.bindings(cursor))
             found += page.entries
             cursor, is_more = page.cursor, page.cursor != 0
+        return found
+
+    def schedules(self) -> list[Schedule]:
+        """The schedules of all queues and workflows that the user may see."""
+        found: list[Schedule] = []
+        place: dict[str, Any] = {"queue": FIRST_PARTITION, "after": None}
+        while place:
+            request = requests.control(place["queue"], "all_schedules", {"after": place["after"]})
+            page = self.carrier.call(request)
+            found += map(read_schedule, page["schedules"])
+            place = page.get("next")
         return found
 
     def publish(

@@ -9,6 +9,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any
 
 from ringway.blocking.queue import Queue
+from ringway.blocking.schedules import Scheduled
 from ringway.core import arguments, requests
 from ringway.core.arguments import Seconds, Text, forever
 from ringway.core.deadline import ANSWER_SECONDS, Timeout
@@ -22,7 +23,7 @@ LOOK_SECONDS = 0.002, 0.25
 """The shortest and the longest pause between two looks at a run."""
 
 
-class Flow:
+class Flow(Scheduled):
     """A workflow by its name. Made by :meth:`Client.flow`."""
 
     def __init__(self, client: Client, name: str) -> None:
@@ -66,6 +67,10 @@ class Flow:
         text = ask(name, value)
         reply = self._queue.ask(lambda queue: requests.workflow(queue, text), timeout)
         return json.loads(reply)
+
+    def control(self, name: str, value: object, timeout: Timeout = None) -> Any:
+        """Sends a request about the workflow's schedules."""
+        return self._queue.control(name, value, timeout)
 
 
 class Run:

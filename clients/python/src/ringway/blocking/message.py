@@ -94,6 +94,16 @@ class Message:
         return self._record.key
 
     @property
+    def id(self) -> str | None:
+        """The id that its producer or a queue that tracks jobs has given it."""
+        return self._record.id
+
+    @property
+    def tenant(self) -> str | None:
+        """The tenant to which it belongs."""
+        return self._record.tenant
+
+    @property
     def priority(self) -> int:
         """The priority from 0 to 7; 7 is delivered first."""
         return self._record.priority
@@ -232,13 +242,14 @@ class Message:
     def reply(self, payload: Text) -> None:
         """Answers a request, a call or a step of a workflow. The server stores the answer, and then
         acknowledges the message. If the requester does not exist any more, the answer is dropped.
+        For a message with an id, the answer is the result of its job.
 
         :class:`ringway.Stale`, which is a :class:`LeaseLost` too, if the lease has ended. The
         message comes again then, even if the answer was stored at the last moment. After another
         refusal the message is still leased, and this can be repeated.
         """
-        if REPLY_TO not in self.headers:
-            raise ValueError("this message asks for no answer: it names no queue for it")
+        if REPLY_TO not in self.headers and self.id is None:
+            raise ValueError("this message asks for no answer: it names no queue, and has no id")
         self.lease.intend({self._position}, "result")
         result = arguments.payload(payload)
         if self.settled:
@@ -249,6 +260,8 @@ class Message:
                 settling.noted(self.lease, {self._position}, "result", request)
             )
         except Unsupported:
+            if REPLY_TO not in self.headers:
+                raise
             settled = self._reply_by_transfer(result)
         if settled.late:
             raise self._late(ResultLate)

@@ -14,6 +14,7 @@ from ringway.blocking.carrier import Carrier
 from ringway.blocking.message import Message
 from ringway.core import arguments, requests
 from ringway.core.arguments import Seconds
+from ringway.core.control import Limited
 from ringway.core.deadline import ANSWER_SECONDS, Timeout
 from ringway.core.lease import Lease
 from ringway.core.subscription import Subscription
@@ -37,6 +38,7 @@ class Pushed:
         self._source = source
         self._carrier = carrier
         self._terms = terms
+        self._limits = Limited()
         self._queue = 0
         self._losses = 0
         self._subscription: Subscription | None = None
@@ -53,8 +55,14 @@ class Pushed:
         queue = self._source.confirm(deadline)
         request = requests.subscribe(queue, self._source.number, *self._terms)
         self._carrier.wait(
-            partial(self._carrier.engine.probe, queue, deadline), lambda _: None
+            partial(self._carrier.engine.ask_limits, queue, self._limits, deadline), lambda _: None
         )
+        allowance = None
+        if self._limits.is_limited:
+            messages, bytes_max = self._wanted(before)
+            allowance = min(messages, 1), bytes_max
+            terms = allowance + self._terms[2:]
+            request = requests.subscribe(queue, self._source.number, *terms)
         hold = partial(self._carrier.engine.hold, queue)
 
         def begin(waiter: Waiter) -> None:
@@ -64,6 +72,7 @@ class Pushed:
                 return
             subscription = Subscription(request, waiter, hold)
             subscription.credit = before.credit if before else None
+            subscription.allowance = allowance
             subscription.began = partial(self._carrier.engine.restate, queue)
             self._subscription, self._queue, self._losses = subscription, queue, losses
             self._carrier.engine.subscribe(subscription, deadline)
@@ -132,6 +141,8 @@ class Pushed:
                 waiter.set_result(None)
             else:
                 engine.next(subscription, wait, waiter)
+                engine.follow_limits(self._queue, self._limits)
+                self._follow_demand(subscription)
 
         try:
             pushed = self._carrier.wait(begin, subscription.put_back)
@@ -145,6 +156,22 @@ class Pushed:
             return []
         lease, delivery = pushed
         return self._source.messages(self._queue, delivery, lease)
+
+    def _wanted(self, subscription: Subscription | None) -> tuple[int, int]:
+        """The credit that the program has set."""
+        messages, bytes_max = (subscription and subscription.credit) or self._terms[:2]
+        return arguments.whole(messages, "credit"), bytes_max
+
+    def _follow_demand(self, subscription: Subscription) -> None:
+        """Limits count deliveries, so messages must not collect here and then begin together."""
+        if subscription.closed or not (self._limits.is_limited or subscription.allowance):
+            return
+        messages, bytes_max = self._wanted(subscription)
+        if self._limits.is_limited:
+            messages = min(messages, max(subscription.demand(), 1))
+        if subscription.allowance != (messages, bytes_max):
+            subscription.allowance = messages, bytes_max
+            self._carrier.engine.restate(self._queue, subscription)
 
     def _wake(self) -> None:
         """Ends the wait of one caller for each message in ``_ahead``."""
@@ -168,7 +195,9 @@ class Pushed:
             return
         request = requests.credit(self._queue, subscription.id, messages, bytes_max)
         subscription.credit = messages, bytes_max
-        if subscription.id:  # otherwise it is sent when the subscription begins again
+        if subscription.allowance:
+            self._carrier.tell(self._follow_demand, subscription)
+        elif subscription.id:  # otherwise it is sent when the subscription begins again
             try:
                 self._carrier.call(request)
             except (NoSuchQueue, NoSuchLease):

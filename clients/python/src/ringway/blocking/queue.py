@@ -14,10 +14,13 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from ringway.blocking.bodies import Body, store
 from ringway.blocking.calling import Call
 from ringway.blocking.group import Group, Start
+from ringway.blocking.handle import JobHandle
 from ringway.blocking.message import as_messages
+from ringway.blocking.schedules import Scheduled
 from ringway.blocking.source import Source
 from ringway.core import arguments, requests
-from ringway.core.arguments import Seconds, Text
+from ringway.core.arguments import Label, Seconds, Text
+from ringway.core.control import Controls, read_controls, split_controls
 from ringway.core.deadline import Deadline, Timeout
 from ringway.core.job import SESSION
 from ringway.core.options import Options, OptionValues, options_of
@@ -31,7 +34,7 @@ from ringway.core.replies import (
     Removed,
 )
 from ringway.core.requests import Request
-from ringway.errors import Conflict, Fate, InvalidArgument, NoSuchQueue, TooLarge
+from ringway.errors import Conflict, Fate, Forbidden, InvalidArgument, NoSuchQueue, TooLarge
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -60,7 +63,7 @@ class _Place:
         return max(now - then for now, then in zip(_clocks(), self.found, strict=True))
 
 
-class Queue(Source):
+class Queue(Source, Scheduled):
     """Made by :meth:`Client.declare` and :meth:`Client.open`.
 
     It keeps the queue's id. If the server has lost its queues in a restart, the client declares or
@@ -73,6 +76,7 @@ class Queue(Source):
         self._declare = declare
         self._was_found = False
         self._options = options
+        self._controls: dict[str, Any] = {}
         self._place: _Place | None = None
         self._restored: dict[str, Callable[[int], Request[Any]]] = {}
 
@@ -90,6 +94,8 @@ class Queue(Source):
         priority: int = 0,
         dedup_id: Text | None = None,
         headers: Mapping[str, Text] | Iterable[tuple[str, Text]] = (),
+        id: Label | None = None,
+        tenant: Label | None = None,
         timeout: Seconds | None = None,
     ) -> Placed:
         """Puts one message; see :class:`ringway.NewMessage` for its attributes.
@@ -102,13 +108,16 @@ class Queue(Source):
         if type(payload) is not bytes or len(payload) > PAYLOAD_BYTES_MAX:
             # Reports invalid attributes before a large payload is sent.
             headers = arguments.pairs(headers, "headers") if headers else ()
-            NewMessage(b"", key, delay, at, ttl, priority, dedup_id, headers).record()
+            traits = key, delay, at, ttl, priority, dedup_id, headers
+            NewMessage(b"", *traits, None, id, tenant).record()
             payload, blob = store(self._carrier, self.ask, payload, timeout)
-        has_attributes = blob or delay or ttl or priority or headers
-        if has_attributes or key is not None or at is not None or dedup_id is not None:
-            message = NewMessage(payload, key, delay, at, ttl, priority, dedup_id, headers, blob)
-            return self._put([message.record()], dedup_id is not None, timeout)
-        return self._put([plain_record(payload)], False, timeout)
+        is_plain = not (blob or delay or ttl or priority or headers) and at is None
+        if is_plain and key is None and dedup_id is None and id is None and tenant is None:
+            return self._put([plain_record(payload)], False, timeout)
+        message = NewMessage(
+            payload, key, delay, at, ttl, priority, dedup_id, headers, blob, id, tenant
+        )
+        return self._put([message.record()], dedup_id is not None, timeout)
 
     def put_many(
         self,
@@ -132,13 +141,26 @@ class Queue(Source):
         have_ids = all(message.dedup_id is not None for message in batch)
         return self._put(records, have_ids, timeout)
 
+    def job(self, id: Label) -> JobHandle[bytes]:
+        """The job with this id. The server is not asked."""
+        return JobHandle(self, id, bytes)
+
+    def controls(self) -> Controls:
+        """The queue's limits, and how long it tracks jobs."""
+        return read_controls(self.control("controls", {}))
+
     def describe(self) -> Description:
         """The queue's current options and pause state."""
         return self._describe(None)
 
     def alter(self, **changes: Unpack[OptionValues]) -> None:
-        """Changes the given options of the queue."""
-        options = options_of(asdict((self.describe()).options) | dict(changes))
+        """Changes the given options and controls of the queue."""
+        values, controls = split_controls(changes)
+        options_of(values)  # reports a wrong option before a control is changed
+        self.configure(controls)
+        if controls and not values:
+            return
+        options = options_of(asdict((self.describe()).options) | values)
         self.ask(lambda queue: requests.alter(queue, options))
         if options.level is None and self._options:
             # The queue has kept its level.
@@ -267,6 +289,29 @@ class Queue(Source):
             extra[SESSION] = session
         body = store(self._carrier, self.ask, payload, timeout)
         return self._client.requester.call(self, body, extra, timeout)
+
+    def configure(self, controls: dict[str, Any]) -> None:
+        """Sets controls, which are the fields of a request, now and after the queue was lost."""
+        if not controls:
+            return
+        try:
+            self.control("configure", controls)
+        except Forbidden:
+            # As with options, each user of a queue may declare the values that it has.
+            present = self.control("controls", {})
+            if any(str(present.get(name, 0)) != str(value) for name, value in controls.items()):
+                raise
+            return
+        self._controls |= controls
+        self.restore("controls", partial(requests.control, name="configure", value=self._controls))
+
+    def control(self, name: str, value: object, timeout: Timeout = None) -> Any:
+        """Sends a request of job control."""
+        return self.ask(lambda queue: requests.control(queue, name, value), timeout)
+
+    def sleep(self, seconds: float) -> None:
+        """Waits between two requests."""
+        self._carrier.sleep(seconds)
 
     def ask(
         self,

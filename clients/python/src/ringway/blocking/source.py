@@ -110,7 +110,7 @@ class Source:
 
         ``prefetch`` is the number of messages to fetch in advance. The loop ends after ``idle``
         seconds without a message, and raises if there is no server then. Without ``idle`` it waits
-        without limit, also for a server.
+        without limit, also for a server. Nothing is fetched in advance from a queue with limits.
         """
         ahead = arguments.whole(prefetch, "prefetch", TAKE_MESSAGES_MAX, 1)
         leased = arguments.seconds(lease, "lease")
@@ -129,7 +129,8 @@ class Source:
         """Subscribes to messages, which the server then pushes. At most ``credit`` are unsettled at
         a time.
 
-        Each message has to be settled. ``rate`` is the largest number of messages a second.
+        Each message has to be settled. ``rate`` is the largest number of messages a second. A
+        queue with limits pushes only as many messages as the program works on or waits for.
         """
         pushed = Pushed(self, self._carrier, (credit, bytes_max, batch_max, lease, rate))
         pushed.begin()

@@ -6,6 +6,7 @@ Each error names the argument and what to pass instead, before anything is sent.
 from __future__ import annotations
 
 import operator
+import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime, timedelta
 from decimal import Decimal
@@ -19,11 +20,14 @@ from ringway.errors import InvalidArgument
 T = TypeVar("T")
 Text = bytes | str
 Seconds = float | timedelta
+Label = str | int | UUID
+"""The id or the tenant of a job."""
 
 U32 = 0xFFFF_FFFF
 U64 = 0xFFFF_FFFF_FFFF_FFFF
 _TEXTS = str, bytes, bytearray, memoryview
 """Python iterates over these, but each is one value."""
+_CONTROL = re.compile("[\x00-\x1f\x7f-\x9f]")
 _MILLISECONDS_FROM = 1e11
 """A larger time of day must be in milliseconds: in seconds it would be after the year 5000."""
 
@@ -146,6 +150,28 @@ def name(value: object, what: str = "name") -> str:
         raise InvalidArgument(f"{what} is {_shown(value)}: pass text")
     _encoded(value, what)
     return value
+
+
+def label(value: object, what: str) -> str:
+    """An id or a tenant: a text, a whole number or a UUID."""
+    try:
+        encoded = text(value, what)
+        found = encoded.decode()
+    except (InvalidArgument, UnicodeDecodeError):
+        encoded, found = b"", ""
+    if not 0 < len(encoded) < 256 or _CONTROL.search(found):
+        raise InvalidArgument(
+            f"{what} is {_shown(value)}: pass a text of 1 to 255 bytes without control characters"
+        )
+    return found
+
+
+def new_id(value: object) -> str:
+    """The id of a job that is to be put."""
+    found = label(value, "id")
+    if found.startswith("@"):
+        raise InvalidArgument(f"id is {found!r}: only the server's own ids begin with '@'")
+    return found
 
 
 def choice(value: object, what: str, choices: Sequence[T]) -> int:

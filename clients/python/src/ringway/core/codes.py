@@ -45,6 +45,7 @@ class Kind(enum.IntEnum):
     WORKFLOW = 36
     FINISH = 37
     REPORT = 38
+    CONTROL = 39
 
 
 REPLY = 0x80
@@ -84,6 +85,8 @@ class Code(enum.IntEnum):
     OVERLOADED = 34
     FORBIDDEN = 35
     NO_SUCH_INSTANCE = 36
+    NO_SUCH_JOB = 37
+    NO_SUCH_SCHEDULE = 38
 
 
 RETRY_AFTER: dict[int, float] = {

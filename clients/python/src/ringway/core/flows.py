@@ -62,7 +62,8 @@ def encoded(name: str, payload: Text) -> dict[str, str]:
         return {f"{name}_base64": b64encode(data).decode()}
 
 
-def _decoded(fields: dict[str, Any], name: str) -> bytes | None:
+def decoded(fields: dict[str, Any], name: str) -> bytes | None:
+    """The payload in a field, if there is one."""
     if f"{name}_base64" in fields:
         return b64decode(fields[f"{name}_base64"])
     text: str | None = fields.get(name)
@@ -78,7 +79,7 @@ def read_state(fields: dict[str, Any]) -> RunState:
             step["state"],
             step["attempts"],
             step.get("reason"),
-            _decoded(step, "result"),
+            decoded(step, "result"),
         )
         for step in fields.get("steps", ())
     )
@@ -91,8 +92,8 @@ def read_state(fields: dict[str, Any]) -> RunState:
         fields.get("stuck"),
         fields["started_ms"] / 1000,
         None if ended is None else ended / 1000,
-        _decoded(fields, "input"),
-        _decoded(fields, "result"),
+        decoded(fields, "input"),
+        decoded(fields, "result"),
         steps,
     )
 

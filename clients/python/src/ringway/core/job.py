@@ -10,6 +10,8 @@ if TYPE_CHECKING:
     from datetime import timedelta
 
 SESSION = "ringway-session"
+ID = "ringway-id"
+TENANT = "ringway-tenant"
 
 
 class Reject(Exception):
@@ -33,14 +35,29 @@ class Retry(Exception):
         self.delay = None if delay is None else float(seconds(delay, "delay"))
 
 
+class Cancelled(BaseException):
+    """Raised within a pool's function when its job is cancelled, as KeyboardInterrupt is.
+
+    An async function gets ``asyncio.CancelledError`` instead.
+    """
+
+
 class Job:
     """A message that ``ringway work`` passes to a function."""
 
-    __slots__ = ("_fields", "_tell", "payload")
+    __slots__ = ("_fields", "_is_cancelled", "_tell", "deliveries_max", "payload")
 
-    def __init__(self, fields: dict[str, Any], tell: Callable[[int, bytes | str], None]) -> None:
+    def __init__(
+        self,
+        fields: dict[str, Any],
+        tell: Callable[[int, bytes | str], None],
+        is_cancelled: Callable[[int], bool] | None = None,
+    ) -> None:
         self._fields = fields
         self._tell = tell
+        self._is_cancelled = is_cancelled
+        self.deliveries_max = 0
+        """If the function sets this, an exception from that delivery on makes a dead letter."""
         text = fields.get("payload")
         self.payload: bytes = b64decode(fields["payload_base64"]) if text is None else text.encode()
 
@@ -51,7 +68,7 @@ class Job:
         return Job, (self._fields, _tell_from_copy), (None, {"payload": self.payload})
 
     def __copy__(self) -> Job:
-        copy = Job(self._fields, self._tell)
+        copy = Job(self._fields, self._tell, self._is_cancelled)
         copy.payload = self.payload
         return copy
 
@@ -85,12 +102,31 @@ class Job:
     @property
     def session(self) -> str | None:
         """The session to which the job belongs."""
-        session = self.headers.get(SESSION)
-        return None if session is None else session.decode(errors="surrogateescape")
+        return text_of(self.headers.get(SESSION))
+
+    @property
+    def id(self) -> str | None:
+        """The id that its producer or a queue that tracks jobs has given it."""
+        return text_of(self.headers.get(ID))
+
+    @property
+    def tenant(self) -> str | None:
+        """The tenant to which the job belongs."""
+        return text_of(self.headers.get(TENANT))
+
+    @property
+    def cancelled(self) -> bool:
+        """Whether the job was cancelled. Its threads need this: they get no :class:`Cancelled`."""
+        return self._is_cancelled is not None and self._is_cancelled(self._fields["job"])
 
     def progress(self, message: bytes | str) -> None:
         """Sends a message to the caller of the job, before the result. Any thread may call it."""
         self._tell(self._fields["job"], message)
+
+
+def text_of(header: bytes | None) -> str | None:
+    """The value of a header as a text."""
+    return None if header is None else header.decode(errors="surrogateescape")
 
 
 def _tell_from_copy(number: int, message: bytes | str) -> None:

@@ -64,6 +64,7 @@ class Abilities:
 
     finish: bool | None = None
     cluster: Cluster | None = None
+    lacks_control: bool = False
 
 
 class Link:
@@ -186,6 +187,8 @@ class Link:
         again = [Ticket(push.request, push) for push in self.pushes.values()]
         for push in self.pushes.values():
             push.interrupted()
+        if self._goodbye and self._goodbye[0] == Code.UNKNOWN_KIND:
+            self._refuse_controls()
         blamed = self._blamed()
         finishes = [one for one in self.flight.values() if one.request.kind == Kind.FINISH]
         if finishes and self._goodbye and self._goodbye[0] == Code.UNKNOWN_KIND:
@@ -352,6 +355,16 @@ class Link:
             self.submit(Ticket(push.request, push), now)
         else:
             push.set_exception(refusal(one.code, one.body.decode("utf-8", "replace")))
+
+    def _refuse_controls(self) -> None:
+        """Job control is the newest kind, so a server that lacks any kind lacks this one. Older
+        kinds get another attempt."""
+        self._abilities.lacks_control = True
+        for number, ticket in list(self.flight.items()):
+            if ticket.request.kind == Kind.CONTROL:
+                del self.flight[number]
+                self._goodbye = None
+                ticket.fail(Unsupported("the server is too old for job control: upgrade it"))
 
     def _blamed(self) -> list[Ticket]:
         """The requests in flight that may have violated the protocol, if the server reported

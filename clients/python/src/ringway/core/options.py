@@ -43,7 +43,8 @@ _LAYOUT = "QQIIIBBBBQIIIIQQQQHB5x"
 
 
 class OptionValues(TypedDict, total=False):
-    """The options by name, for calls that take some of them. :class:`Options` explains them."""
+    """The options by name, for calls that take some of them. :class:`Options` explains them,
+    and :class:`ringway.Controls` the last five, which 0 or None removes."""
 
     messages_max: int
     bytes_max: int
@@ -65,6 +66,11 @@ class OptionValues(TypedDict, total=False):
     spread: int
     spread_order: SpreadOrder
     level: Level
+    rate: str | float | None
+    concurrency: int | None
+    tenant_rate: str | float | None
+    tenant_concurrency: int | None
+    track: Seconds | str | None
 
 
 @dataclass(frozen=True, slots=True)

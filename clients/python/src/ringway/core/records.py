@@ -13,8 +13,9 @@ from datetime import datetime
 from typing import NamedTuple
 
 from ringway.core import arguments
-from ringway.core.arguments import Seconds, Text
+from ringway.core.arguments import Label, Seconds, Text
 from ringway.core.fields import Fields
+from ringway.core.job import ID, TENANT, text_of
 from ringway.errors import InvalidArgument
 
 PAYLOAD_BYTES_MAX = 65_536
@@ -40,7 +41,8 @@ class NewMessage:
     ``delay`` (seconds from the put) or ``at`` (a time of day) postpones its delivery, and it
     expires after ``ttl`` seconds. ``priority`` is 0 to 7; 7 is delivered first. Messages with one
     ``key`` keep their order. If the queue has a deduplication window (``dedup``), a message with a
-    known ``dedup_id`` is not stored again.
+    known ``dedup_id`` is not stored again. Neither is one with the ``id`` of an unfinished job.
+    The messages of different ``tenant`` values take turns.
     """
 
     payload: Text = b""
@@ -52,6 +54,8 @@ class NewMessage:
     dedup_id: Text | None = None
     headers: Mapping[str, Text] | Iterable[tuple[str, Text]] = ()
     blob: Blob | None = None
+    id: Label | None = None
+    tenant: Label | None = None
 
     def record(self) -> bytes:
         """The encoded message. :class:`InvalidArgument` if it does not fit into a record."""
@@ -74,7 +78,12 @@ class NewMessage:
             yield _attribute(_PRIORITY, struct.pack("<B", priority))
         if self.dedup_id is not None:
             yield _attribute(_DEDUP_ID, arguments.text(self.dedup_id, "dedup_id"))
-        for name, value in arguments.pairs(self.headers, "headers") if self.headers else ():
+        headers = arguments.pairs(self.headers, "headers") if self.headers else []
+        if self.id is not None:
+            headers = _with(headers, ID, arguments.new_id(self.id))
+        if self.tenant is not None:
+            headers = _with(headers, TENANT, arguments.label(self.tenant, "tenant"))
+        for name, value in headers:
             encoded = name.encode()
             if not 0 < len(encoded) < 256:
                 raise InvalidArgument(f"the name of a header has 1 to 255 bytes: {name!r}")
@@ -88,6 +97,11 @@ class NewMessage:
 def plain_record(payload: bytes) -> bytes:
     """An encoded message without attributes."""
     return _RECORD.pack(len(payload), 0, 0) + payload
+
+
+def _with(headers: list[tuple[str, bytes]], name: str, value: str) -> list[tuple[str, bytes]]:
+    """Replaces a header, which may have been copied from a delivered message."""
+    return [*(pair for pair in headers if pair[0] != name), (name, value.encode())]
 
 
 def _attribute(tag: int, value: bytes) -> bytes:
@@ -108,6 +122,16 @@ class Record:
     ttl: float = 0
     headers: list[tuple[str, bytes]] = field(default_factory=list)
     blob: Blob | None = None
+
+    @property
+    def id(self) -> str | None:
+        """The id of its job."""
+        return text_of(dict(self.headers).get(ID))
+
+    @property
+    def tenant(self) -> str | None:
+        """The tenant."""
+        return text_of(dict(self.headers).get(TENANT))
 
 
 def read_record(fields: Fields) -> Record:

@@ -5,6 +5,7 @@ Times are seconds, as in the whole package. The protocol has milliseconds.
 
 from __future__ import annotations
 
+import json
 import struct
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
@@ -29,6 +30,8 @@ VERSIONS = 1, 3
 REJECT = 0xFFFF_FFFF
 """The delay of a nack that means: make dead letters."""
 _DONE, _FAILED, _NOT_BEGUN, _PROGRESS = range(1, 5)
+_UNREPEATABLE = ("retry", "delete", "run_schedule", "remove_schedule")
+"""Requests of job control whose repeat could run a job again, or report a false error."""
 _PUT = struct.Struct("<QII")
 _FINISH = struct.Struct("<QQIIB3xIII")
 
@@ -391,6 +394,15 @@ def download(queue: int, blob: int, offset: int, length: int) -> Request[bytes]:
 def workflow(queue: int, ask: str) -> Request[str]:
     """Asks something of the workflow of a queue, in JSON; returns the reply, in JSON."""
     return _about(Kind.WORKFLOW, queue, lambda fields: fields.rest().decode(), ask.encode(), inf)
+
+
+def control(queue: int, name: str, value: object) -> Request[Any]:
+    """Asks about the jobs, limits or schedules of a queue; returns the reply's JSON value."""
+    body = json.dumps({name: value}, separators=(",", ":")).encode()
+    if 8 + len(body) > FRAME_BYTES_MAX:
+        raise TooLarge(f"a request has up to 1 MB, and this has {len(body)} bytes", Fate.NOT_SENT)
+    repeat_for = 0 if name in _UNREPEATABLE else inf
+    return _about(Kind.CONTROL, queue, lambda fields: json.loads(fields.rest()), body, repeat_for)
 
 
 def report(queue: int, text: str) -> Request[None]:

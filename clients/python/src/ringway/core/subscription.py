@@ -33,6 +33,8 @@ class Subscription:
         self.closed = False
         self.credit: tuple[int, int] | None = None
         """Messages and bytes that may be unsettled, if the program has changed that."""
+        self.allowance: tuple[int, int] | None = None
+        """The credit that holds instead, in a queue that has or had limits."""
         self.began: Callable[[Subscription], None] | None = None
         """Called when the subscription has begun on a new connection."""
         self._hold = hold
@@ -122,6 +124,11 @@ class Subscription:
     def is_in_use(self) -> bool:
         """Whether the program has unsettled messages of this subscription."""
         return any(lease.is_in_use for lease in self._out)
+
+    def demand(self) -> int:
+        """The messages on which the program works, and one for each caller that waits."""
+        held = (len(lease.open - lease.missed.keys()) for lease in self._out if not lease.lost)
+        return sum(held) + sum(not ticket.waiter.done() for ticket in self._waiters)
 
     def _serve(self) -> None:
         while self._ready and self._waiters:

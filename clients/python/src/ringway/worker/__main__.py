@@ -80,6 +80,7 @@ def main() -> None:
     _, mode, target = sys.argv
     pool = take_input()
     streams.prepare()
+    signals.expect_cancellation()
     worker = None
     try:
         with suppress(ConnectionError):  # the pool was killed

@@ -15,7 +15,8 @@ from ringway.worker import streams
 
 TEXT_CHARACTERS_MAX = 8_000
 """The length of an error or a traceback. As JSON, it fits into one packet."""
-OWN_FRAMES = (os.path.dirname(__file__) + "/", "<frozen importlib")
+PACKAGE = os.path.dirname(os.path.dirname(__file__))
+OWN_FRAMES = (f"{PACKAGE}/worker/", f"{PACKAGE}/tasks.py", "<frozen importlib")
 CALLING_FRAMES = tuple(f"{os.path.dirname(os.__file__)}/{it}/" for it in ("asyncio", "importlib"))
 """The frames between those of the worker and the first one of the program."""
 
@@ -46,8 +47,8 @@ def result(value: Any) -> str:
     raise TypeError(f"the function returned a {type(value).__name__}: return bytes, a text or None")
 
 
-def failure(error: BaseException) -> str:
-    """The fields for an exception of the function, which is also logged."""
+def failure(error: BaseException, **more: object) -> str:
+    """The fields for an exception of the function, which is also logged, and further ones."""
     told = explain(error)
     whole = "".join(told.format())
     # A task group wraps the exception of its task.
@@ -67,7 +68,7 @@ def failure(error: BaseException) -> str:
     fields["error"] = printable(text)[:TEXT_CHARACTERS_MAX]
     if told.stack:
         fields["traceback"] = printable(whole)[-TEXT_CHARACTERS_MAX:]
-    return json.dumps(fields)[1:-1]
+    return json.dumps(fields | more)[1:-1]
 
 
 def complaint(error: BaseException) -> str:

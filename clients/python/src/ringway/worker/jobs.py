@@ -15,7 +15,7 @@ import struct
 from _thread import RLock
 from typing import TYPE_CHECKING, Any
 
-from ringway.core.job import Job
+from ringway.core.job import Cancelled, Job
 from ringway.worker import answers, signals, streams
 from ringway.worker.program import Function
 
@@ -44,6 +44,7 @@ class Worker:
         self._loop: Loop | None = None
         self._sending = RLock()  # a signal handler may report progress
         self._current: int | None = None
+        self._cancelled: int | None = None
         self._is_child = False
         self._relay: int | None = None
         """A file in which the forked children of the current job leave their progress."""
@@ -92,21 +93,32 @@ class Worker:
     def _work(self, fields: dict[str, Any]) -> None:
         number = self._current = fields["job"]
         signals.received.clear()
+        job = Job(fields, self._progress, self._is_cancelled)
         try:
-            result = self._handle(Job(fields, self._progress))
-            if type(result) not in PLAIN:
-                result = self._await(result)
+            try:
+                signals.cancel = self._cancel
+                result = self._handle(job)
+                if type(result) not in PLAIN:
+                    result = self._await(result)
+            finally:
+                signals.cancel = None
             answer = answers.result(result)
         except BaseException as error:
             if self._is_child:
                 raise
+            if job.cancelled and not isinstance(error, Exception | SystemExit):
+                return self._answer(number, '"error":"it was cancelled"')
+            limit: dict[str, object] = {}
+            if 0 < job.deliveries_max <= job.deliveries:
+                # Only a pool that sends ids is known to read the first of these fields.
+                limit = {"deliveries_max": job.deliveries} if "id" in fields else {"retry": False}
             if isinstance(error, SystemExit):
                 # For a number, the pool reports the status with the last lines of the log.
                 if not isinstance(error.code, int | None):
-                    self._answer(number, answers.failure(error))
+                    self._answer(number, answers.failure(error, **limit))
                     raise SystemExit(1) from None
                 raise
-            answer = answers.failure(error)
+            answer = answers.failure(error, **limit)
             if self._pool_is_current and signals.has_interrupted(error):
                 answer += ',"interrupted":true'
         if self._is_child:  # of os.fork(), which has returned from the function as well
@@ -135,6 +147,14 @@ class Worker:
                 os.close(self._relay)
                 self._relay, self._relayed = None, 0
             self._send(f'{{"job":{number},{answer}}}\n'.encode())
+
+    def _cancel(self) -> None:
+        signals.cancel, self._cancelled = None, self._current
+        if not (self._loop and self._loop.cancel_job()):
+            raise Cancelled("the job was cancelled")
+
+    def _is_cancelled(self, number: int) -> bool:
+        return number == self._cancelled
 
     def _progress(self, number: int, message: bytes | str) -> None:
         if not isinstance(message, bytes | str | bytearray | memoryview):

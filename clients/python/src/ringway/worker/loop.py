@@ -40,6 +40,12 @@ class Loop:
             raise error
         return result
 
+    def cancel_job(self) -> bool:
+        """Cancels the task of the job, from a signal handler. Returns False if there is none."""
+        if self._job is not None:
+            self._loop.call_soon_threadsafe(self._job.cancel)
+        return self._job is not None
+
     def idle(self) -> None:
         """Runs until a job may have arrived."""
         if not self._is_watching:

@@ -3,12 +3,15 @@
 The pool decides when a worker ends. The signals are caught, because ignored or blocked signals
 would be inherited by the programs that a job starts. Forked children get the program's own
 handlers back, so that ``terminate()`` ends them.
+
+The pool sends SIGUSR1 when the running job is cancelled, and gives that worker no further job.
 """
 
 from __future__ import annotations
 
 import os
 from _thread import get_ident
+from collections.abc import Callable
 from types import FrameType
 from typing import TYPE_CHECKING, Any
 
@@ -24,6 +27,8 @@ postponed: list[BaseException] = []
 """The exits that handlers of the program have asked for. The worker ends between two jobs."""
 received: set[int] = set()
 """The signals that have arrived during the current job."""
+cancel: Callable[[], None] | None = None
+"""Stops the function of the current job, while that runs."""
 _masks: dict[int, Any] = {}
 """The signal masks of the threads that are forking."""
 
@@ -55,6 +60,11 @@ def protect() -> None:
             signal.signal(number, shield)
             # Native code of a job may not expect interrupted system calls.
             signal.siginterrupt(number, shield.calls)
+
+
+def expect_cancellation() -> None:
+    """Handles SIGUSR1. This precedes the import, so that the program can use the signal itself."""
+    signal.signal(signal.SIGUSR1, lambda *_: cancel and cancel())
 
 
 def renew() -> None:

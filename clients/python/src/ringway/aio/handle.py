@@ -1,0 +1,122 @@
+"""One job as its producer sees it: its state and result, and the requests that change it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from math import inf
+from typing import Any, Generic, Protocol, TypeVar
+
+from ringway.core import arguments
+from ringway.core.arguments import Label, Seconds
+from ringway.core.control import JobDetails, JobState, read_job
+from ringway.core.deadline import ANSWER_SECONDS, Deadline, Timeout
+from ringway.errors import (
+    DeadlineExceeded,
+    Fate,
+    JobCancelled,
+    JobFailed,
+    RingwayError,
+    TooLarge,
+    is_outage,
+)
+
+T_co = TypeVar("T_co", covariant=True)
+LOOK_SECONDS = 0.002, 0.2
+"""The shortest and the longest pause between two looks at a job."""
+
+
+class Home(Protocol):
+    """The queue of a job, or its substitute in :mod:`ringway.testing`."""
+
+    name: str
+
+    async def control(self, name: str, value: object, timeout: Timeout = None) -> Any:
+        """Sends a request of job control."""
+
+    async def sleep(self, seconds: float) -> None:
+        """Waits between two requests."""
+
+
+class JobHandle(Generic[T_co]):
+    """Made by :meth:`Queue.job` and :meth:`ringway.Task.put`.
+
+    Each method raises :class:`ringway.NoSuchJob` if the queue does not know the id. It knows
+    finished jobs only for the time of its control ``track``.
+    """
+
+    def __init__(self, queue: Home, id: Label, decode: Callable[[bytes], T_co]) -> None:
+        self.id = arguments.label(id, "id")
+        self.duplicate = False
+        """Whether the put of a task stored nothing, because this job was there."""
+        self._queue = queue
+        self._decode = decode
+
+    def __repr__(self) -> str:
+        return f"<Job {self.id!r} of {self._queue.name}>"
+
+    async def state(self) -> JobState:
+        """The state, such as ``waiting``, ``running``, ``done`` or ``dead``."""
+        return (await self.details()).state
+
+    async def details(self) -> JobDetails:
+        """The state with attempts, errors, progress and result."""
+        return await self._ask("show")
+
+    async def wait(self, timeout: Seconds | None = None) -> JobDetails:
+        """Waits until the job has finished in any way, also during a restart or a failover.
+
+        :class:`ringway.DeadlineExceeded` after ``timeout`` seconds; the job then continues.
+        """
+        deadline = Deadline(timeout, inf)
+        pause, longest = LOOK_SECONDS
+        while True:
+            try:
+                job = await self._ask("show", deadline.left() + ANSWER_SECONDS)
+            except RingwayError as error:
+                if not is_outage(error) or not deadline.left():
+                    raise
+            else:
+                if job.finished:
+                    return job
+                if not deadline.left():
+                    why = f", after {job.errors[-1].error}" if job.errors else ""
+                    raise DeadlineExceeded(f"{self!r} is still {job.state}{why}", Fate.UNKNOWN)
+            await self._queue.sleep(min(pause, deadline.left()))
+            pause = min(2 * pause, longest)
+
+    async def result(self, timeout: Seconds | None = None) -> T_co:
+        """Waits like :meth:`wait`, and returns the result.
+
+        :class:`ringway.JobFailed` unless the job is done: with the last error if it is dead, and as
+        :class:`ringway.JobCancelled` if it was cancelled.
+        """
+        job = await self.wait(timeout)
+        if job.state == "cancelled":
+            raise JobCancelled(f"{self!r} was cancelled")
+        if job.state == "dead" and job.errors:
+            raise JobFailed(job.errors[-1].error)
+        if job.state != "done":
+            raise JobFailed(f"{self!r} is {job.state}")
+        if job.dropped_result_bytes:
+            raise TooLarge(
+                f"{self!r} is done, but its result has {job.dropped_result_bytes} bytes and a queue"
+                " keeps 64 KiB: store it elsewhere, and return its address",
+                Fate.UNKNOWN,
+            )
+        return self._decode(job.result or b"")
+
+    async def cancel(self) -> JobState:
+        """Removes a waiting job, or tells a running one to stop. Returns ``cancelled``,
+        ``cancelling``, or the state in which it had finished."""
+        return (await self._ask("cancel")).state
+
+    async def retry(self) -> JobState:
+        """Replays a dead job, or ends the delay of a job. Returns its new state."""
+        return (await self._ask("retry")).state
+
+    async def delete(self) -> None:
+        """Forgets a finished job, and deletes its dead letter."""
+        await self._ask("delete")
+
+    async def _ask(self, name: str, timeout: Timeout = None) -> JobDetails:
+        return read_job(await self._queue.control(name, self.id, timeout))

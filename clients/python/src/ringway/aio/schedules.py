@@ -1,0 +1,73 @@
+"""The schedules of a queue or a workflow."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from ringway.core import arguments
+from ringway.core.arguments import Label, Text
+from ringway.core.control import Schedule, read_schedule
+from ringway.core.deadline import Timeout
+from ringway.core.flows import encoded
+
+
+class Scheduled:
+    """The base class of queues and workflows. An unknown name is a
+    :class:`ringway.NoSuchSchedule`."""
+
+    async def control(self, name: str, value: object, timeout: Timeout = None) -> Any:
+        """Sends a request of job control."""
+        raise NotImplementedError
+
+    async def set_schedule(
+        self,
+        name: str,
+        payload: Text = b"",
+        *,
+        cron: str,
+        zone: str | None = None,
+        tenant: Label | None = None,
+        overlap: bool = False,
+        skip_missed: bool = False,
+    ) -> Schedule:
+        """Creates or replaces a schedule, which puts the payload or starts the workflow with it.
+
+        ``cron`` holds in ``zone``, or in UTC. Without ``overlap``, a run is left out while its
+        predecessor is unfinished. Missed times have one run, or none with ``skip_missed``.
+        """
+        rule = {
+            "name": arguments.name(name),
+            "cron": arguments.name(cron, "cron"),
+            "zone": None if zone is None else arguments.name(zone, "zone"),
+            "tenant": None if tenant is None else arguments.label(tenant, "tenant"),
+            "overlap": arguments.switch(overlap, "overlap"),
+            "skip_missed": arguments.switch(skip_missed, "skip_missed"),
+            **encoded("payload", payload),
+        }
+        return read_schedule(await self.control("set_schedule", rule))
+
+    async def schedules(self) -> list[Schedule]:
+        """The schedules, in the order of their names."""
+        found: list[Schedule] = []
+        place = {"after": None}
+        while place:
+            page = await self.control("schedules", {"after": place["after"]})
+            found += map(read_schedule, page["schedules"])
+            place = page.get("next")
+        return found
+
+    async def remove_schedule(self, name: str) -> Schedule:
+        """Deletes a schedule, and returns it as it was."""
+        return read_schedule(await self.control("remove_schedule", arguments.name(name)))
+
+    async def pause_schedule(self, name: str) -> Schedule:
+        """Lets a schedule leave out its times."""
+        return read_schedule(await self.control("pause_schedule", arguments.name(name)))
+
+    async def resume_schedule(self, name: str) -> Schedule:
+        """Lets a schedule continue with its next time."""
+        return read_schedule(await self.control("resume_schedule", arguments.name(name)))
+
+    async def run_schedule(self, name: str) -> Schedule:
+        """Runs a schedule now, in addition to its times. ``last_id`` names the new job."""
+        return read_schedule(await self.control("run_schedule", arguments.name(name)))
