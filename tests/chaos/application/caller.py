@@ -1,9 +1,10 @@
 """A user of the application: makes calls and starts instances until its standard input ends.
 
-Each call or instance is a case. This program notes what it asks and gets, and judges nothing.
+Each call, instance or task is a case. This program notes requests and replies for the judge.
 """
 
 import argparse
+import json
 import os
 import random
 import re
@@ -13,6 +14,7 @@ import threading
 import time
 import traceback
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from functools import partial
 from itertools import count
 from typing import TypeVar
@@ -26,6 +28,9 @@ T = TypeVar("T")
 
 CALLS = ["plain", "plain", "long", "stumbling", "broken", "rejected", "session"]
 KINDS = [*CALLS, *DEFINITIONS, "fan", "fan", "parent"]
+TASKS = ["unique", "revoked", "revoked", "replayed"]
+TASKS_AT_ONCE = 4
+"""Tasks come in groups, so that they reach the limits of their queue."""
 PAUSE_SECONDS = 0.4
 """The mean time between two cases."""
 THREADS_MAX = 24
@@ -52,6 +57,7 @@ class User:
         self.flows = {name: self.client.flow(self.prefix + name) for name in DEFINITIONS}
         for name, definition in DEFINITIONS.items():
             self.insist(partial(self.flows[name].define, definition.replace("@", self.prefix)))
+        self.producer = Producer(self, arguments) if arguments.job_control else None
 
     def polls(self) -> Iterator[None]:
         """Yields again and again, with pauses, until the patience has ended."""
@@ -60,12 +66,12 @@ class User:
             yield
             time.sleep(POLL_SECONDS)
 
-    def insist(self, request: Callable[[], T]) -> T:
-        """Repeats a request whose repeat is harmless until it succeeds."""
+    def insist(self, request: Callable[[], T], *final: type[Exception]) -> T:
+        """Repeats a request whose repeat is harmless until it succeeds, or has a final error."""
         for _ in self.polls():
             try:
                 return request()
-            except (ringway.Forbidden, ringway.NoSuchInstance):
+            except (ringway.Forbidden, ringway.NoSuchInstance, *final):
                 raise
             except ringway.RingwayError:
                 continue
@@ -131,6 +137,8 @@ class User:
                 task = partial(self.instance, kind, self.new_case(), chance.uniform(0, 0.3))
             threads.append(threading.Thread(target=task))
             threads[-1].start()
+            if self.producer and chance.random() < 0.2:
+                threads += self.producer.begin(chance)
         for thread in threads:
             thread.join()
 
@@ -141,6 +149,8 @@ class User:
 
     def finish(self) -> None:
         """Lets steps run that should have been withdrawn, and notes the dead letters."""
+        if self.producer:
+            self.producer.finish()
         if all(self.count_messages() for _ in self.polls()):
             ledger.note("left", user=self.name, messages=self.count_messages())
         self.insist(self.queues["held"].resume)
@@ -153,6 +163,8 @@ class User:
     def note_dead_letters(self, queue: str) -> None:
         """Notes the messages of a queue of dead letters."""
         for letter in self.insist(lambda: list(self.client.open(queue).browse())):
+            if b'"tick"' in letter.payload:  # it was killed with its worker, and is no case
+                continue
             headers = {name: value.decode() for name, value in letter.record.headers}
             ledger.note(
                 "dead",
@@ -160,6 +172,89 @@ class User:
                 error=headers.get("ringway-error", ""),
                 has_traceback="ringway-traceback" in headers,
             )
+
+
+class Producer:
+    """The tasks and the schedule of a user, in a queue with limits."""
+
+    def __init__(self, user: User, arguments: argparse.Namespace) -> None:
+        import controlled  # the clients of older versions cannot import it
+
+        self.user = user
+        self.cases: list[str] = []
+        name = user.prefix + "limited"
+        options = {"deliveries_max": 0, "dedup": user.patience, **controlled.CONTROLS}
+        self.queue = user.insist(partial(user.client.declare, name, **options))
+        user.queues["limited"] = self.queue
+        self.app = controlled.make(name, address=arguments.address, token_file=arguments.token_file)
+        rule = {"payload": self.app.tasks["tick"].payload(), "cron": "* * * * * *", "overlap": True}
+        user.insist(lambda: self.app.queue.set_schedule(user.name, **rule))
+
+    def begin(self, chance: random.Random) -> list[threading.Thread]:
+        """Begins a group of cases. Short ones reach the rates, and long ones the concurrency."""
+        threads, seconds = [], chance.choice([0, 0.4])
+        for _ in range(TASKS_AT_ONCE):
+            self.cases.append(self.user.new_case())
+            traits = chance.choice(TASKS), chance.choice("abc"), seconds, chance.uniform(0, 0.5)
+            threads.append(threading.Thread(target=self.task, args=(self.cases[-1], *traits)))
+            threads[-1].start()
+        return threads
+
+    def task(self, case: str, kind: str, tenant: str, seconds: float, pause: float) -> None:
+        """Puts a job twice, cancels or replays it if its kind says so, and waits for its end."""
+        ledger.note("asked", case=case, kind=kind, session=None)
+        # The delay keeps the job unfinished until the second put, which would be ready at once.
+        first, second = (
+            partial(self.app.tasks["work"].options(id=case, tenant=tenant, delay=delay).put, case)
+            for delay in ("1d", 0)
+        )
+        job = self.user.insist(partial(first, kind, seconds))
+        assert self.user.insist(partial(second, kind, seconds)).duplicate, f"{case} is stored twice"
+        with suppress(ringway.RingwayError):  # the outcome shows the consequence
+            self.retry(case, "scheduled")
+            if kind == "replayed":
+                job.wait(self.user.patience)
+                ledger.mark(case, "open").touch()
+                self.retry(case, "dead")
+            if kind == "revoked":
+                time.sleep(pause)
+                if self.user.insist(job.cancel, ringway.NoSuchJob) == "cancelled":
+                    assert self.user.insist(job.state) == "cancelled", f"{case} has returned"
+            job.wait(self.user.patience)
+        self.note_job("outcome", case)
+        self.note_schedule()
+
+    def retry(self, case: str, state: str) -> None:
+        """Retries a job until it has left a state. A blind repeat could replay it twice."""
+        job = self.app.job(case)
+        self.user.insist(lambda: job.state() == state and job.retry(), ringway.NoSuchJob)
+
+    def note_job(self, entry: str, case: str) -> None:
+        """Notes the outcome that the queue has for a job."""
+        state, text, attempts = "missing", "the queue does not know it", 0
+        with suppress(ringway.NoSuchJob):
+            job = self.user.insist(self.app.job(case).details, ringway.NoSuchJob)
+            text, attempts = repr(job), job.attempts
+            if job.state == "done":
+                state, text = "done", json.loads(job.result)["text"] if job.result else ""
+            elif job.state in ("cancelled", "dead"):
+                state, text = job.state.replace("dead", "failed"), repr(job.errors)
+        ledger.note(entry, case=case, state=state, text=text, bytes=len(text), attempts=attempts)
+
+    def note_schedule(self) -> str | None:
+        """Notes and returns the id of the schedule's last job."""
+        [schedule] = self.user.insist(self.queue.schedules)
+        if schedule.last_id:
+            ledger.note("fired", id=schedule.last_id)
+        return schedule.last_id
+
+    def finish(self) -> None:
+        """Waits for one more run of the schedule, pauses it, and asks for all outcomes again."""
+        last = self.note_schedule()
+        assert any(self.note_schedule() != last for _ in self.user.polls()), "the schedule is stuck"
+        self.user.insist(partial(self.queue.pause_schedule, self.user.name))
+        for case in self.cases:
+            self.note_job("recalled", case)
 
 
 def has_outcome(case: str, call: ringway.Call) -> bool:
@@ -194,6 +289,7 @@ def main() -> None:
     for name in ["--address", "--token-file", "--user", "--prefix", "--seed"]:
         parser.add_argument(name, required=True)
     parser.add_argument("--patience", type=float, required=True)
+    parser.add_argument("--job-control", action="store_true")
     arguments = parser.parse_args()
     threading.excepthook = abort
     user = User(arguments)

@@ -3,7 +3,11 @@
 import json
 import os
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
+
+import ringway
 
 PATH = Path(os.environ["CHAOS_LEDGER"])
 
@@ -13,6 +17,26 @@ def note(entry: str, **fields: object) -> None:
     line = json.dumps({"at_us": time.monotonic_ns() // 1000, "entry": entry, **fields})
     with PATH.open("ab", buffering=0) as file:
         file.write(f"\n{line}\n".encode())
+
+
+@contextmanager
+def run(job: ringway.Job, work: dict[str, object]) -> Iterator[None]:
+    """Notes when a run of a job begins and ends."""
+    note(
+        "began",
+        job=work,
+        sequence=job.sequence,
+        deliveries=job.deliveries,
+        tenant=job.headers.get("ringway-tenant", b"").decode(),
+        pool=os.environ["CHAOS_POOL"],
+        worker=os.getpid(),
+    )
+    failed = True
+    try:
+        yield
+        failed = False
+    finally:
+        note("ended", worker=os.getpid(), failed=failed)
 
 
 def mark(case: str, what: str) -> Path:

@@ -1,7 +1,6 @@
 """The function of the Python pools. worker.js does the same work in JavaScript."""
 
 import json
-import os
 import re
 import time
 
@@ -20,22 +19,9 @@ def handle(job: ringway.Job) -> str:
         step, attempt, task = job.headers["step"].decode(), "1", "0"
     else:
         step, attempt, task = job.headers["ringway-correlation"].decode().split("/")[-3:]
-    ledger.note(
-        "began",
-        job={"case": case, "step": step, "attempt": int(attempt), "task": int(task)},
-        sequence=job.sequence,
-        deliveries=job.deliveries,
-        pool=os.environ["CHAOS_POOL"],
-        worker=os.getpid(),
-    )
-    failed = True
-    try:
+    with ledger.run(job, {"case": case, "step": step, "attempt": int(attempt), "task": int(task)}):
         time.sleep(job.sequence * 37 % 200 / 1000)
-        result = work(job, case, step, int(attempt))
-        failed = False
-        return result
-    finally:
-        ledger.note("ended", worker=os.getpid(), failed=failed)
+        return work(job, case, step, int(attempt))
 
 
 def work(job: ringway.Job, case: str, step: str, attempt: int) -> str:

@@ -55,6 +55,7 @@ fn what_is_lost_or_doubled_is_found() {
 fn an_application_loses_no_work_while_everything_fails() {
     let (good, said) = run(&["--application", "--duration", "25s", "--every", "500ms"]);
     assert!(good && said.contains(" calls and instances, good"), "{said}");
+    assert!(!said.contains("job control is left out"), "{said}");
 }
 
 /// Runs three hosts, each in a network namespace.

@@ -25,7 +25,10 @@ impl Round<'_> {
     /// Causes a fault and removes it again. Returns its details, or `None` if it was left out.
     pub fn suffer(&mut self, fault: Fault, chance: &mut Chance) -> Result<Option<String>, String> {
         self.look()?;
-        let (user, queue) = (chance.pick(&USERS), chance.pick(&["jobs", "scripts"]));
+        let mut queues = self.programs.pools();
+        queues.dedup();
+        queues.retain(|queue| *queue != "held");
+        let (user, queue) = (chance.pick(&USERS), chance.pick(&queues));
         // Each fault comes when a job has just begun, since idle processes have nothing to lose.
         let pools = &self.pools;
         let begun = await_entry(&mut self.ledger, AIMING, |entry| match entry {

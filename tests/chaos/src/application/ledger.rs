@@ -19,7 +19,7 @@ pub struct Line {
     pub entry: Entry,
 }
 
-/// Something that has happened. A case is a call or an instance, and is named like `shop-17`.
+/// Something that has happened. A case is a call, an instance or a task, named like `shop-17`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "entry", rename_all = "kebab-case")]
 pub enum Entry {
@@ -29,6 +29,12 @@ pub enum Entry {
     Asked { case: String, kind: String, session: Option<String> },
     /// A caller has learned how a case ended, or has given up.
     Outcome(Ending),
+    /// A caller has asked for the outcome of a task again, at the end of the round.
+    Recalled(Ending),
+    /// A caller has seen that its schedule has put the job with this id.
+    Fired { id: String },
+    /// A worker has run the job of a schedule.
+    Ticked { id: String, sequence: u64 },
     /// A worker has begun a job.
     Began(Begin),
     /// A worker is about to answer.
@@ -42,13 +48,16 @@ pub enum Entry {
 }
 
 /// How a case has ended.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Ending {
     pub case: String,
     pub state: State,
     /// The result without the dots that fill a long one, or the error.
     pub text: String,
     pub bytes: usize,
+    /// The deliveries that the server has counted for a task.
+    #[serde(default)]
+    pub attempts: u32,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -78,6 +87,8 @@ pub struct Begin {
     pub job: Job,
     pub sequence: u64,
     pub deliveries: u32,
+    #[serde(default)]
+    pub tenant: String,
     /// The process of the pool, named like `shop.jobs.7`. Its successor has another number.
     pub pool: String,
     /// The id of the worker's process.

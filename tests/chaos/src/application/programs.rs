@@ -15,12 +15,14 @@ use crate::server::forget_variables;
 
 pub const USERS: [&str; 2] = ["shop", "lab"];
 /// The queue of each pool of a user. `application/workflows.py` says what they are for.
-pub const POOLS: [&str; 4] = ["jobs", "jobs", "scripts", "held"];
+/// The last two run the tasks of `application/controlled.py`.
+const POOLS: [&str; 6] = ["jobs", "jobs", "scripts", "held", "limited", "limited"];
 pub const LEDGER: &str = "ledger.jsonl";
 
 /// They are part of this program, so that a copy of it runs anywhere.
-const FILES: [(&str, &str); 5] = [
+const FILES: [(&str, &str); 6] = [
     ("caller.py", include_str!("../../application/caller.py")),
+    ("controlled.py", include_str!("../../application/controlled.py")),
     ("ledger.py", include_str!("../../application/ledger.py")),
     ("tasks.py", include_str!("../../application/tasks.py")),
     ("worker.js", include_str!("../../application/worker.js")),
@@ -34,6 +36,8 @@ pub struct Programs {
     /// Has the files of the application, the tokens, and a folder for each round.
     pub folder: PathBuf,
     pub patience: Duration,
+    /// False if the program or the Python client is too old for it.
+    pub has_job_control: bool,
 }
 
 /// Where the processes of a round work.
@@ -69,6 +73,8 @@ impl Programs {
             python_client: found(&settings.python_client)?,
             folder: found(folder)?,
             patience: *settings.patience,
+            has_job_control: settings.python_client.join("ringway/tasks.py").exists()
+                && finish(Command::new(found(ringway)?).args(["job", "--help"])).is_ok(),
         };
         FILES.iter().try_for_each(|(name, text)| write(&folder.join(name), text))?;
         let all = |queues: &str| format!("--put {queues} --take {queues} --administer {queues}");
@@ -79,6 +85,11 @@ impl Programs {
             programs.create_user(&format!("{user}-pool"), &pool)?;
         }
         Ok(programs)
+    }
+
+    /// The queue of each pool of a user.
+    pub fn pools(&self) -> Vec<&'static str> {
+        POOLS.into_iter().filter(|queue| self.has_job_control || *queue != "limited").collect()
     }
 
     /// The file of users for the server.
@@ -102,6 +113,7 @@ impl Programs {
         command.args(["--token-file", &format!("{user}.token"), "--prefix", &place.prefix(user)]);
         command.args(["--seed", &seed.to_string()]);
         command.args(["--patience", &self.patience.as_secs_f64().to_string()]);
+        command.args(self.has_job_control.then_some("--job-control"));
         Process::start(command, place, format!("{user}.caller"))
     }
 
@@ -121,6 +133,7 @@ impl Programs {
         command.env("CHAOS_POOL", &name).args(match queue {
             "jobs" if number.is_multiple_of(2) => &["-n", "2", "--python", "tasks:handle"][..],
             "jobs" => &["-n", "2", "--python", "tasks:handle", "--fresh"],
+            "limited" => &["-n", "2", "--python", "controlled:app"],
             "scripts" => &["-n", "3", "--", "node", "worker.js"],
             _ => &["-n", "1", "--", "node", "worker.js"],
         });

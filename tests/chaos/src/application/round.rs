@@ -13,7 +13,7 @@ use rustix::process::Signal;
 
 use super::judge::judge;
 use super::ledger::{self, Blow, Entry, Ledger, Line, now_us};
-use super::programs::{LEDGER, POOLS, Place, Process, Programs, USERS, write};
+use super::programs::{LEDGER, Place, Process, Programs, USERS, write};
 use super::servers::Servers;
 use crate::fault::Fault;
 use crate::round::Outcome;
@@ -90,8 +90,12 @@ impl<'r> Round<'r> {
         self.await_lines("the callers do not get their queues and workflows", |lines| {
             lines.iter().filter(|it| matches!(it.entry, Entry::Ready)).count() == USERS.len()
         })?;
-        let mut pools = USERS.into_iter().flat_map(|user| POOLS.map(|queue| (user, queue)));
-        pools.try_for_each(|queue| self.start_pool(queue))?;
+        for user in USERS {
+            self.programs
+                .pools()
+                .into_iter()
+                .try_for_each(|queue| self.start_pool((user, queue)))?;
+        }
         // Python pools start last. On a busy host, that would take most of a short round.
         self.await_lines("the Python pools begin no job", |lines| {
             let mut entries = lines.iter().map(|line| &line.entry);

@@ -26,10 +26,11 @@ fn a_lost_result_and_an_unreported_failure_are_found() {
     );
 }
 
-/// Judges a ledger about one case. Commas separate its events, which are 100 ms apart.
+/// Judges a ledger about one case. Commas separate its events, which are 100 ms apart. After
+/// `stored`, runs belong to another message.
 fn check(kind: &str, events: &str, expected: &[&str]) {
     let (case, mut at_us, mut deliveries) = ("shop-1", 0, 0);
-    let mut ledger = String::new();
+    let (mut ledger, mut sequence) = (String::new(), 0);
     for event in ["asked"].into_iter().chain(events.split(", ")) {
         let (word, rest) = event.split_once(' ').unwrap_or((event, ""));
         let number = || rest.parse::<u64>().expect("a number");
@@ -39,18 +40,26 @@ fn check(kind: &str, events: &str, expected: &[&str]) {
                 at_us += number() * 1_000_000;
                 continue;
             }
+            "stored" => {
+                sequence += 1;
+                continue;
+            }
+            "fired" | "ticked" => json!({"entry": word, "id": rest, "sequence": sequence}),
+            "recalled" => json!({"entry": word, "case": case, "state": "done", "text": rest,
+                "bytes": rest.len(), "attempts": deliveries}),
             "asked" => json!({"entry": "asked", "case": case, "kind": kind}),
             "began" => {
                 deliveries += 1;
                 let job = json!({"case": case, "step": kind, "attempt": 1, "task": 0});
-                json!({"entry": "began", "job": job, "sequence": 0, "deliveries": deliveries,
+                json!({"entry": "began", "job": job, "sequence": sequence, "deliveries": deliveries,
                     "pool": "shop.jobs.1", "worker": number()})
             }
             "ended" | "raised" => {
                 json!({"entry": "ended", "worker": number(), "failed": word == "raised"})
             }
             "done" | "failed" | "cancelled" | "disconnected" => json!({"entry": "outcome",
-                "case": case, "state": word, "text": rest, "bytes": rest.len()}),
+                "case": case, "state": word, "text": rest, "bytes": rest.len(),
+                "attempts": deliveries}),
             "dead" => json!({"entry": "dead", "case": case, "error": rest, "has_traceback": true}),
             fault => {
                 let victim = rest.parse().ok().map(|it: u32| (format!("shop.jobs.{it}"), it));
@@ -60,12 +69,59 @@ fn check(kind: &str, events: &str, expected: &[&str]) {
         line["at_us"] = at_us.into();
         ledger += &format!("{line}\n");
     }
+    assert_eq!(verdict_of(&ledger), expected, "{kind}: {events}");
+}
+
+/// Judges tasks that are asked for together. Each has a tenant, and begins and ends at a time in
+/// milliseconds.
+fn check_limits(runs: &[(&str, u64, u64)], expected: &[&str]) {
+    let mut ledger = String::new();
+    for (worker, (tenant, began_ms, ended_ms)) in runs.iter().enumerate() {
+        let (case, text) = (format!("shop-{worker}"), format!("unique(shop-{worker})"));
+        let job = json!({"case": case, "step": "unique", "attempt": 1, "task": 0});
+        for line in [
+            json!({"at_us": 0, "entry": "asked", "case": case, "kind": "unique"}),
+            json!({"at_us": began_ms * 1_000, "entry": "began", "job": job, "sequence": worker,
+                "deliveries": 1, "tenant": tenant, "pool": "shop.limited.1", "worker": worker}),
+            json!({"at_us": ended_ms * 1_000, "entry": "ended", "worker": worker, "failed": false}),
+            json!({"at_us": ended_ms * 1_000, "entry": "outcome", "case": case, "state": "done",
+                "text": text, "bytes": text.len(), "attempts": 1}),
+        ] {
+            ledger += &format!("{line}\n");
+        }
+    }
+    assert_eq!(verdict_of(&ledger), expected, "{runs:?}");
+}
+
+fn verdict_of(ledger: &str) -> Vec<String> {
     let name = format!("ledger-{}-{:?}", std::process::id(), std::thread::current().id());
     let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
     std::fs::write(&path, ledger).expect("the folder is writable");
     let found = verdict(&path);
     std::fs::remove_file(&path).expect("it was just written");
-    assert_eq!(found, expected, "{kind}: {events}");
+    found
+}
+
+#[test]
+fn no_fault_excuses_a_broken_promise_of_job_control() {
+    let done = "began 1, ended 1, done unique(shop-1)";
+    check("unique", &format!("began 2, kill-server, {done}, recalled unique(shop-1)"), &[]);
+    check("unique", &format!("began 2, kill-server, stored, {done}"), &["Duplicate"]);
+    check("unique", &format!("{done}, kill-server, recalled"), &["Lost"]);
+    check("revoked", "began 1, cancelled", &[]);
+    check("revoked", "cancelled, kill-server, began 1", &["Unwanted"]);
+    check("unique", &format!("{done}, fired a, ticked a, ticked a, stored, ticked b"), &[]);
+    check("unique", &format!("{done}, ticked a, kill-server, stored, ticked a"), &["Duplicate"]);
+    check("unique", &format!("{done}, fired a, kill-server"), &["Lost"]);
+}
+
+#[test]
+fn exceeded_limits_are_found() {
+    check_limits(&[("a", 0, 200), ("b", 50, 900), ("a", 200, 900)], &[]);
+    check_limits(&[("a", 0, 1), ("b", 50, 51), ("c", 100, 101)], &["Excess"]);
+    check_limits(&[("a", 0, 1), ("a", 150, 151)], &["Excess"]);
+    check_limits(&[("a", 0, 900), ("b", 100, 900), ("c", 200, 900)], &["Excess"]);
+    check_limits(&[("a", 0, 900), ("a", 300, 900)], &["Excess"]);
 }
 
 #[test]

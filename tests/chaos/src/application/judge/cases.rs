@@ -45,6 +45,10 @@ fn expected(case: &Case<'_>) -> Option<Expected> {
         "late" => (Failed, TIMEOUT, &[("gated", 1)], None),
         "cancelled" => (Cancelled, "", &[("gated", 1)], None),
         "withdrawn" | "withdrawn-child" => (Cancelled, "", &[], None),
+        "unique" => (Done, "unique(@)", &[("unique", 1)], None),
+        "replayed" => (Done, "replayed(@)", &[("replayed", 1), ("replayed", 2)], None),
+        "revoked" if case.has_state(Cancelled) => (Cancelled, "", &[("revoked", 1)], None),
+        "revoked" => (Done, "revoked(@)", &[("revoked", 1)], None),
         _ => return None,
     };
     Some(Expected { state, text: text.replace('@', case.name), jobs, dead })

@@ -62,6 +62,14 @@ impl<'l> Causes<'l> {
         self.between(case.asked_us, case.ended_us()).any(|(blow, _)| ends_connections(blow.fault))
     }
 
+    /// Returns true if the pool of a run may have lost its lease before the run began.
+    pub fn lost_lease(&self, case: &Case<'_>, run: &Run<'_>) -> bool {
+        self.between(case.asked_us, run.began_us).any(|(blow, _)| match &blow.victim {
+            Some((pool, _)) => blow.fault == Fault::KillPool && *pool == run.begin.pool,
+            None => true,
+        })
+    }
+
     /// Returns true if a killed worker may have had the last delivery of a job of this case.
     pub fn died_with_worker(&self, case: &Case<'_>) -> bool {
         let blows = || self.between(case.asked_us, case.ended_us()).map(|(blow, _)| blow);

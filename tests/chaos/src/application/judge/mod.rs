@@ -1,11 +1,12 @@
 //! Judges the ledger of a round. No rule depends on how fast the host is.
 //!
-//! `cases` has the rules for outcomes, `runs` those for runs of jobs, and `causes` says which
-//! faults explain an exception. Each violation begins with one of these words:
+//! `cases` has the rules for outcomes, `runs` those for runs of jobs, `control` those of job
+//! control, and `causes` says which faults explain an exception. Each violation begins with one of
+//! these words:
 //!
 //! | word | meaning |
 //! |---|---|
-//! | `Lost` | a call or an instance has no outcome |
+//! | `Lost` | a case has no outcome or has lost it, or the job of a schedule never ran |
 //! | `Unreported` | the error of a job did not reach its caller, its workflow or its dead letter |
 //! | `Wrong` | an outcome or a dead letter is not the expected one |
 //! | `Unwanted` | a step ran that was cancelled, had timed out, or follows a failed one |
@@ -13,10 +14,12 @@
 //! | `Hasty` | a failed job ran again without a pause |
 //! | `Overlap` | a job ran twice at the same time in one pool |
 //! | `Order` | a job of a session began before the previous one had ended |
+//! | `Excess` | a queue or a tenant exceeded its rate or its concurrency |
 //! | `Left` | messages stayed in the queues after all cases had ended |
 
 mod cases;
 mod causes;
+mod control;
 mod runs;
 
 use std::collections::{BTreeMap, HashMap};
@@ -31,7 +34,7 @@ use causes::Causes;
 /// Deliveries after which a pool makes a dead letter of a job that fails.
 pub const DELIVERIES_MAX: u32 = 3;
 
-/// All that the ledger says about a call or an instance.
+/// All that the ledger says about a call, an instance or a task.
 #[derive(Default)]
 struct Case<'l> {
     name: &'l str,
@@ -40,6 +43,7 @@ struct Case<'l> {
     /// When it was last sent.
     asked_us: u64,
     ending: Option<(u64, &'l Ending)>,
+    recalled: Option<&'l Ending>,
     /// In the order in which they began.
     runs: Vec<Run<'l>>,
     /// The error of each dead letter, and whether it has a traceback.
@@ -84,6 +88,7 @@ pub fn judge(lines: &[Line]) -> Outcome {
         violations.extend(found);
     }
     violations.extend(runs::judge_sessions(&cases, &causes));
+    violations.extend(control::judge(lines, &cases, &causes));
     for line in lines {
         if let Entry::Left { user, messages } = &line.entry {
             violations.push(format!("Left: {messages} messages stay in the queues of {user}"));
@@ -121,6 +126,9 @@ fn gather(lines: &[Line]) -> Vec<Case<'_>> {
             Entry::Outcome(ending) => {
                 cases.entry(&ending.case).or_default().ending = Some((at_us, ending));
             }
+            Entry::Recalled(ending) => {
+                cases.entry(&ending.case).or_default().recalled = Some(ending);
+            }
             Entry::Began(begin) => {
                 let runs = &mut cases.entry(&begin.job.case).or_default().runs;
                 let before = latest.insert(begin.worker, (&begin.job.case, runs.len()));
@@ -139,7 +147,11 @@ fn gather(lines: &[Line]) -> Vec<Case<'_>> {
             Entry::Dead { case, error, has_traceback } => {
                 cases.entry(case).or_default().dead.push((error, *has_traceback));
             }
-            Entry::Ready | Entry::Left { .. } | Entry::Fault(_) => {}
+            Entry::Ready
+            | Entry::Fired { .. }
+            | Entry::Ticked { .. }
+            | Entry::Left { .. }
+            | Entry::Fault(_) => {}
         }
     }
     let mut cases: Vec<_> = cases.into_iter().map(|(name, case)| Case { name, ..case }).collect();
