@@ -22,9 +22,11 @@ pub const SESSION: &str = "ringway-session";
 /// answer. Only a consumer that may put there can answer it.
 pub const RESTRICTED: &str = "ringway-reply-restricted";
 
-/// The header with the id of a job. The ids that the server chooses are `@` and the sequence in the
-/// receipt.
+/// The header with the id of a job.
 pub const ID: &str = "ringway-id";
+
+/// The ids that the server chooses are this character and the sequence in the receipt.
+pub const CHOSEN: u8 = b'@';
 
 /// The header with the tenant of a message.
 pub const TENANT: &str = "ringway-tenant";
@@ -78,6 +80,12 @@ impl<'a> Record<'a> {
     #[inline]
     pub fn id(&self) -> Option<&'a [u8]> {
         self.header(ID)
+    }
+
+    /// The id of the job, unless a server has chosen it. Such an id holds only in its own queue.
+    #[inline]
+    pub fn own_id(&self) -> Option<&'a [u8]> {
+        self.id().filter(|id| id.first() != Some(&CHOSEN))
     }
 
     /// The tenant of the message.

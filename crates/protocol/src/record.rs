@@ -21,7 +21,7 @@ use crate::limits::{
 
 pub use crate::attribute::{Attribute, Tags, Traits};
 pub use crate::headers::{
-    CORRELATION, ID, PART, PARTS, REPLY_TO, RESTRICTED, RUN, SESSION, TENANT, check_label,
+    CHOSEN, CORRELATION, ID, PART, PARTS, REPLY_TO, RESTRICTED, RUN, SESSION, TENANT, check_label,
 };
 
 /// Every record starts with this many bytes.

@@ -85,16 +85,19 @@ impl Store {
             return self.job(queue, id, now);
         }
         let one = self.standing(found, group, job.sequence, now).one;
+        // A removal for all groups visits all messages that wait for their keys.
+        let is_blocked = found.groups.len() == 1
+            && found.groups.at(group).keys.count > 0
+            && shown.state != State::Scheduled;
         self.end_cancelled((slot, group), &one);
-        if self.remove(queue, [one.sequence].into_iter())?.removed == 0 {
+        if is_blocked || self.remove(queue, [one.sequence].into_iter())?.removed == 0 {
             self.remove_for((slot, group), one.sequence, now);
         }
         let (state, ended_ms) = (State::Cancelled, Some(now.wall_ms));
         Ok(words::Job { state, ended_ms, sequence: None, due_ms: None, ..shown })
     }
 
-    /// Removes a message for one group, because another group has it under a lease. Does nothing
-    /// if a purge has the message.
+    /// Removes a message for one group. Does nothing if a purge has the message.
     fn remove_for(&mut self, (slot, group): (u32, usize), sequence: u64, now: Now) {
         let queue = self.catalog.at_mut(slot);
         let Some(one) = queue.message(&self.segments, sequence) else { return };

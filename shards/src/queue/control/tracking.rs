@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use ringway_jobs::words::State;
 use ringway_protocol::limits::PAYLOAD_BYTES_MAX;
-use ringway_protocol::record::{self, ID};
+use ringway_protocol::record::{self, CHOSEN, ID};
 use ringway_protocol::request::{Finish, Outcome, Put};
 use ringway_protocol::{Attribute, Code, Record, Records, Rejection, Tags};
 
@@ -23,9 +23,6 @@ use crate::queue::put::placements::{Placement, Scratch};
 use crate::queue::settle::{End, Reason, shortened};
 use crate::queue::{Store, Stored};
 use crate::world::Now;
-
-/// The first character of the ids that the server chooses. They hold only in their own queue.
-const CHOSEN: u8 = b'@';
 
 /// Errors and progress are shortened to this many bytes.
 const NOTE_BYTES: usize = 1_000;
@@ -310,10 +307,10 @@ impl Claims {
         self.added.clear();
         self.reused.clear();
         self.records.clear();
-        let is_own =
-            |id: &&[u8]| id.first() != Some(&CHOSEN) || matches!(putting, Putting::Replayed(_));
+        let id_of =
+            if matches!(putting, Putting::Replayed(_)) { Record::id } else { Record::own_id };
         // With the hashes known, the lookups follow each other closely, and their waits overlap.
-        self.hashes.extend(records.iter().map(|it| it.id().filter(is_own).map(|id| jobs.hash(id))));
+        self.hashes.extend(records.iter().map(|it| id_of(&it).map(|id| jobs.hash(id))));
         let chooses = jobs.track_ms > 0 && self.hashes.contains(&None);
         if let Some(log) = scratch.together {
             scratch.placements.resize(self.hashes.len(), Placement::Priority(log));

@@ -205,7 +205,7 @@ impl Spreads {
 impl Spread {
     fn place(&self, put: &Put<'_>, default: usize) -> Result<Placing, Rejection> {
         let tags = put.records.tags();
-        if tags.meets(Tags::ID) {
+        if tags.meets(Tags::ID) && put.records.iter().any(|record| record.own_id().is_some()) {
             return Err(NOT_SPREAD);
         }
         let per_key = self.order == SpreadOrder::PerKey;
