@@ -12,7 +12,7 @@ use ringway_bench::overload::{scenarios::OVERLOAD, soak};
 use ringway_bench::page::{Run, Setup};
 use ringway_bench::scale::Scale;
 use ringway_bench::suite::tables::{HEADLINES, TABLES};
-use ringway_bench::suite::{Entry, Results, Row, Table, shards};
+use ringway_bench::suite::{Entry, Results, Row, Table, jobs, shards};
 use ringway_measure::floors::CpuPair;
 use ringway_measure::floors::cpus::pin_to;
 use ringway_measure::live::Live;
@@ -183,6 +183,8 @@ fn chosen(arguments: &Arguments) -> (Vec<&'static Table>, Vec<Entry>) {
         tables = HEADLINES.map(|(table, _)| table).to_vec();
     } else if arguments.peers {
         tables.retain(|table| table.rows.iter().any(Row::is_other_system));
+    } else if !arguments.page {
+        tables.push(&jobs::JOBS);
     }
     let mut entries: Vec<_> = tables.iter().flat_map(|table| table.entries()).collect();
     if !(arguments.page || arguments.peers || arguments.readme) {

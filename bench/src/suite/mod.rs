@@ -8,6 +8,7 @@ mod backlog;
 mod cluster;
 mod floors;
 mod gateways;
+pub mod jobs;
 pub(crate) mod peers;
 mod producers;
 mod server;

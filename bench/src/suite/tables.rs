@@ -84,7 +84,7 @@ const fn rates(name: &'static str, head: &'static str, rows: &'static [Row]) -> 
     Table { name, head, columns: RATE_AND_CPU, rows }
 }
 
-const fn leased(load_flags: &'static [&'static str]) -> InMemory {
+pub(super) const fn leased(load_flags: &'static [&'static str]) -> InMemory {
     InMemory(LoadRun { load_flags, ..LEASED })
 }
 

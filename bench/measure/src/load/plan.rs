@@ -112,6 +112,9 @@ impl Plan {
             self.queues.push(RunQueue { id: queue, shard, groups: vec![GroupId::DEFAULT] });
             if created {
                 self.created.push(queue);
+                if let Some(controls) = settings.work.controls() {
+                    self.client.configure(queue, &controls).map_err(failed)?;
+                }
                 continue;
             }
             let figures = self.client.stat_queue(queue).map_err(failed)?;

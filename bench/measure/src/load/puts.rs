@@ -25,6 +25,7 @@ enum Kind {
     /// Batches whose records get their ids when they are sent: in the last bytes before the
     /// payload.
     Named {
+        by: Deduplication,
         batches: Vec<Vec<u8>>,
         record_bytes: usize,
         payload_bytes: usize,
@@ -49,7 +50,7 @@ impl Puts {
                     (settings.record_bytes() as usize, settings.size);
                 match by {
                     Deduplication::Producer => Kind::Numbered(batches),
-                    Deduplication::Id => Kind::Named { batches, record_bytes, payload_bytes },
+                    by => Kind::Named { by, batches, record_bytes, payload_bytes },
                 }
             }
         };
@@ -70,11 +71,11 @@ impl Puts {
         let (records, named) = match &mut self.kind {
             Kind::Encoded(templates) => return outbox.template(&templates[turn], number),
             Kind::Numbered(batches) => (&batches[turn], Some(*producer)),
-            Kind::Named { batches, record_bytes, payload_bytes } => {
+            Kind::Named { by, batches, record_bytes, payload_bytes } => {
                 let id_at = *record_bytes - *payload_bytes - MESSAGE_ID_BYTES;
                 let records = batches[turn].chunks_exact_mut(*record_bytes);
                 for (record, sequence) in records.zip(producer.sequence..) {
-                    let id = message_id(producer.id, sequence);
+                    let id = message_id(*by, producer.id, sequence);
                     record[id_at..id_at + MESSAGE_ID_BYTES].copy_from_slice(&id);
                 }
                 (&batches[turn], None)

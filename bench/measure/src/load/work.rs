@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use clap::ValueEnum;
+use ringway_client::Controls;
 use ringway_command::values::{count_as, percent};
+use ringway_protocol::record::{ID, TENANT};
 use ringway_protocol::{Attribute, Level, QueueOptions};
 use serde::Serialize;
 
@@ -30,6 +32,8 @@ pub enum Deduplication {
     Producer,
     /// Each message carries an id of its own.
     Id,
+    /// Each message is a job with an id, whose outcome its queue keeps for a second.
+    Job,
 }
 
 /// When puts are acknowledged.
@@ -66,6 +70,9 @@ pub struct WorkOptions {
     /// Give messages so many keys in turn; 0 for none
     #[arg(long, default_value_t = 0, value_name = "N", value_parser = count_as::<u32>)]
     pub keys: u32,
+    /// Give messages so many tenants in turn; 0 for none
+    #[arg(long, default_value_t = 0, value_name = "N", value_parser = count_as::<u32>)]
+    pub tenants: u32,
     /// Declare queues that recognise repeated puts, and name each put or each message
     #[arg(long, value_enum, value_name = "BY", num_args = 0..=1,
           default_missing_value = "producer")]
@@ -134,8 +141,7 @@ impl WorkOptions {
             (is_plain || operation != Operation::Echo, "--op echo knows no queues"),
             (
                 self.encoded_bytes(settings) <= ENCODED_BYTES_MAX,
-                "--keys of that number do not fit: \
-                                                                lower --keys, --size or --queues",
+                "so many --keys or --tenants do not fit: lower them, --size or --queues",
             ),
         ];
         match rules.iter().find(|(holds, _)| !holds) {
@@ -146,10 +152,17 @@ impl WorkOptions {
 
     /// `options` and what of it a queue has to be declared with.
     pub fn declared(&self, options: QueueOptions) -> QueueOptions {
-        let (dedup_ms, dedup_max) = self.dedup.map_or((0, 0), |_| (DEDUP_MS, DEDUP_MESSAGES));
+        let remembered = self.dedup.filter(|by| *by != Deduplication::Job);
+        let (dedup_ms, dedup_max) = remembered.map_or((0, 0), |_| (DEDUP_MS, DEDUP_MESSAGES));
         let wait_max_ms = options.wait_max_ms.max(self.take_wait_ms());
         let level = self.level.map_or(options.level, Level::from);
         QueueOptions { dedup_ms, dedup_max, wait_max_ms, level, spread: self.spread, ..options }
+    }
+
+    /// The controls that a queue needs, if any.
+    pub fn controls(&self) -> Option<Controls> {
+        (self.dedup == Some(Deduplication::Job))
+            .then(|| Controls { track_ms: Some(1_000), ..Controls::default() })
     }
 
     /// How long a take waits: not at all, since what it takes was put before, unless that is
@@ -178,7 +191,8 @@ impl WorkOptions {
         use_them: impl FnOnce(&[Attribute<'_>]) -> T,
     ) -> T {
         let key = ((number % u64::from(self.keys.max(1))) as u32).to_le_bytes();
-        let id = message_id(0, number);
+        let tenant = letters((number % u64::from(self.tenants.max(1))) as u32);
+        let id = self.dedup.map(|by| (by, message_id(by, 0, number)));
         let mut attributes = Vec::new();
         if self.keys > 0 {
             attributes.push(Attribute::Key(&key));
@@ -186,15 +200,22 @@ impl WorkOptions {
         if !self.delay.is_zero() {
             attributes.push(Attribute::DelayMs(self.delay_ms()));
         }
-        if self.dedup == Some(Deduplication::Id) {
-            attributes.push(Attribute::DeduplicationId(&id));
+        if self.tenants > 0 {
+            attributes.push(Attribute::Header { name: TENANT, value: &tenant });
+        }
+        match &id {
+            Some((Deduplication::Id, id)) => attributes.push(Attribute::DeduplicationId(id)),
+            Some((Deduplication::Job, value)) => {
+                attributes.push(Attribute::Header { name: ID, value })
+            }
+            _ => {}
         }
         use_them(&attributes)
     }
 
-    /// How many puts of a batch it takes until every key was there.
+    /// How many puts of a batch it takes until every key and tenant was there.
     pub fn puts_for_all_keys(&self, batch: u32) -> usize {
-        self.keys.div_ceil(batch.max(1)).max(1) as usize
+        self.keys.max(self.tenants).div_ceil(batch.max(1)).max(1) as usize
     }
 
     fn encoded_bytes(&self, settings: &Settings) -> u64 {
@@ -207,9 +228,20 @@ impl WorkOptions {
 /// Bytes of a deduplication id.
 pub const MESSAGE_ID_BYTES: usize = size_of::<u128>();
 
-/// The deduplication id of one message of one producer.
-pub fn message_id(producer: u64, number: u64) -> [u8; MESSAGE_ID_BYTES] {
+/// The id of one message of one producer. That of a job has to be text.
+#[inline]
+pub fn message_id(by: Deduplication, producer: u64, number: u64) -> [u8; MESSAGE_ID_BYTES] {
+    let text = |number: u64| u64::from_le_bytes(letters((number ^ number >> 32) as u32));
+    let (producer, number) =
+        if by == Deduplication::Job { (text(producer), text(number)) } else { (producer, number) };
     (u128::from(producer) << 64 | u128::from(number)).to_le_bytes()
+}
+
+/// Returns a letter from a to p for each four bits of a number.
+#[inline]
+fn letters(number: u32) -> [u8; 8] {
+    let halves = (u64::from(number) | u64::from(number >> 4) << 32) & 0x0f0f_0f0f_0f0f_0f0f;
+    (halves + u64::from_le_bytes([b'a'; 8])).to_le_bytes()
 }
 
 #[cfg(test)]
