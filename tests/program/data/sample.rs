@@ -9,8 +9,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use ringway_client::{
-    Client, GroupFlags, NewMessage, Options, Paused, Pipeline, Retry, Start, TakeOptions,
+    Client, Controls, GroupFlags, JobState, NewMessage, Options, Paused, Pipeline, Retry,
+    ScheduleRule, Start, TakeOptions,
 };
+use ringway_protocol::limits::DURATION_MS_MAX;
 use ringway_protocol::request::{Range, Take};
 use ringway_protocol::{GroupId, Reply, Request};
 use ringway_shards::storage::folder::{Folder, files};
@@ -108,6 +110,39 @@ fn fill_series(client: &Client, address: &str) {
     }
 }
 
+/// What the sample of version 7 has besides: a queue whose slow rate is used up, with a cancelled,
+/// a dead and a waiting job, and a paused schedule.
+fn fill_control(client: &Client, name: &str) {
+    let queue = client.declare(name, None).expect("declared");
+    let (tenant_rate, track_ms) = (Some("1/300d".into()), Some(DURATION_MS_MAX));
+    client
+        .configure(queue, &Controls { tenant_rate, track_ms, ..Controls::default() })
+        .expect("configured");
+    for id in ["cancelled", "dead", "waiting"] {
+        client.put_job(queue, &NewMessage::new(id).id(id).tenant(id)).expect("put");
+    }
+    let taken = client
+        .take(queue, &TakeOptions { messages_max: 2, ..TakeOptions::default() })
+        .expect("taken");
+    client.cancel_job(queue, "cancelled").expect("it is running");
+    client.nack_with(&taken, &[taken.all()], Retry::Never).expect("rejected");
+    let rule =
+        ScheduleRule { name: "leap".into(), cron: "0 3 29 2 *".into(), ..Default::default() };
+    client.set_schedule(queue, &rule).expect("set");
+    client.pause_schedule(queue, "leap").expect("paused");
+}
+
+fn check_control(client: &Client) {
+    for queue in ["api", "mail"].map(|name| client.open(name).expect("it was stored")) {
+        for id in ["cancelled", "dead", "waiting"] {
+            assert_eq!(client.job(queue, id).expect("it was stored").state.as_str(), id);
+        }
+        assert_eq!(client.retry_job(queue, "dead").expect("replayed").state, JobState::Waiting);
+        assert_eq!(client.controls(queue).expect("shown").tenant_rate.as_deref(), Some("1/300d"));
+        assert!(client.schedules(queue).expect("listed")[0].paused);
+    }
+}
+
 fn check_series(client: &Client) {
     let queue = client.open("series").expect("it was stored");
     let mut left = drain(client, queue, Duration::from_millis(500));
@@ -156,7 +191,7 @@ fn check(client: &Client) {
 
 #[test]
 fn the_directories_of_all_versions_are_opened() {
-    for version in (1..=VERSION).chain([OUTLINED_VERSION, SERIES_VERSION]) {
+    for version in (1..=VERSION).chain([OUTLINED_VERSION, SERIES_VERSION, JOBS_VERSION]) {
         let data = Data::new();
         copy(&sample(version), data.path());
         let server = data.serve(&["--shards", "1"]);
@@ -166,6 +201,9 @@ fn the_directories_of_all_versions_are_opened() {
         }
         if version >= SERIES_VERSION {
             check_series(&server.client());
+        }
+        if version >= JOBS_VERSION {
+            check_control(&server.client());
         }
     }
 }
@@ -266,10 +304,12 @@ fn the_sample_is_written() {
     let server = data.serve(&["--shards", "2"]);
     fill_checkpoints(&server.client());
     fill_workflows(&server.client());
+    fill_control(&server.client(), "api");
     data.kill(server);
     write_checkpoints(data.path());
     let server = data.serve(&["--shards", "2"]);
     fill_logs(&server.client());
+    fill_control(&server.client(), "mail");
     fill_series(&server.client(), &server.address);
     data.kill(server);
     fs::create_dir_all(&sample).expect("the repository is writable");
@@ -296,4 +336,15 @@ fn a_directory_gets_another_number_of_partitions() {
     assert_eq!(server.client().welcome().expect("a greeting").partitions.len(), 96);
     check(&server.client());
     check_workflows(&server.client());
+}
+
+#[test]
+fn job_control_continues_with_other_partitions_and_in_a_cluster() {
+    let mut cluster = Cluster::new(&[]);
+    fs::create_dir(cluster.data(0)).expect("the test's own folder");
+    copy(&sample(JOBS_VERSION), cluster.data(0).as_ref());
+    crate::command::run(&["data", "repartition", &cluster.data(0), "--partitions", "5"]).well();
+    cluster.grow_to(3);
+    cluster.kill(0);
+    check_control(&cluster.client());
 }
