@@ -161,7 +161,9 @@ impl Plan {
         let last = recover(archive, 0, (&mut stores, &Progress::default()))?;
         archive.freeze();
         archive.logs().iter().try_for_each(|log| log.sync())?;
-        let mut used = last.into_iter().zip(stores.iter()).filter(|((_, last), _)| *last > 0);
+        // After `ringway data repartition`, a partition has queues before its first entry.
+        let all = last.into_iter().zip(stores.iter());
+        let mut used = all.filter(|((_, last), store)| *last > 0 || store.queues() > 0);
         used.try_for_each(|((partition, _), store)| writer.add_store(partition, store))
     }
 
