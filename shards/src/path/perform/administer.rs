@@ -51,12 +51,13 @@ impl Performer {
             Request::Open { name } => {
                 let queue = match self.stores.open(name) {
                     // The queue of the reports is not created here, because the first report
-                    // creates it with its own options.
-                    Err(why)
-                        if why.code == Code::NoSuchQueue
-                            && self.auto_declare
-                            && name != REPORTS =>
-                    {
+                    // creates it with its own options. Monitors look for it all the time, which
+                    // does not count as a refused request.
+                    Err(why) if name == REPORTS => {
+                        reply::refused(out, kind, ids, why);
+                        return Ok(Performed::Answered);
+                    }
+                    Err(why) if why.code == Code::NoSuchQueue && self.auto_declare => {
                         self.may_declare(asker.origin, name)?;
                         self.declare(name, None)?.0
                     }
