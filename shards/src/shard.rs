@@ -231,6 +231,7 @@ impl<W: World> Shard<W> {
         self.performer.stores.tell_time(self.performer.now);
         self.performer.gate.begin_turn(self.performer.now.ns, || self.performer.renames());
         self.watch_memory(); //   decide which requests to refuse for lack of memory
+        self.note_history(); //   read the counters of the queues, if a minute has ended
         self.reap(); //           collect completions
         self.note_stored(); //    send the replies whose changes have reached the disk
         self.load(); //           use payloads from the disk, and repeat requests that need them
@@ -275,6 +276,12 @@ impl<W: World> Shard<W> {
     #[inline]
     fn worked(&mut self, count: usize) {
         self.work += count;
+    }
+
+    #[inline]
+    fn note_history(&mut self) {
+        let Performer { history, stores, now, .. } = &mut self.performer;
+        self.work += usize::from(history.advance(stores, *now));
     }
 
     fn reap(&mut self) {

@@ -43,6 +43,8 @@ pub enum Ask {
     /// Lists the schedules of all queues that the user may see. The first request goes to
     /// [`FIRST_PARTITION`]. Reply: [`Page`].
     AllSchedules(List),
+    /// Returns the figures of the queue in the last hour. Reply: [`History`].
+    History {},
 }
 
 impl Ask {
@@ -55,6 +57,7 @@ impl Ask {
                 | Self::Watch {}
                 | Self::Schedules(_)
                 | Self::AllSchedules(_)
+                | Self::History {}
         )
     }
 }
@@ -288,6 +291,32 @@ pub struct Next {
     pub queue: u64,
     /// The value for [`List::after`].
     pub after: String,
+}
+
+/// The length of a [`Minute`].
+pub const MINUTE_MS: u64 = 60_000;
+
+/// The last hour of a queue, as far as the server knows it.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct History {
+    /// Up to 60 minutes, oldest first. The last one is not over.
+    pub minutes: Vec<Minute>,
+    /// The ids of the further parts of a spread queue. Each has a history of its own.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub parts: Vec<u64>,
+}
+
+/// The figures of a queue in one minute.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Minute {
+    /// When the minute began.
+    pub start_ms: u64,
+    /// The messages that were ready at its end, in all groups together.
+    pub waiting: u64,
+    /// The messages that were put.
+    pub put: u64,
+    /// The messages that were acknowledged, in all groups together.
+    pub done: u64,
 }
 
 /// Returns a value of this module as JSON.

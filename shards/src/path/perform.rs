@@ -33,6 +33,7 @@ use super::reply as write;
 use crate::limits::{LARGE_QUEUE_DIVISOR, TAKE_BYTES_DEFAULT};
 use crate::origin::Origin;
 use crate::queue::cache::{COLD, Cache, Want};
+use crate::queue::history::History;
 use crate::queue::stores::Stores;
 use crate::queue::{Admission, Answer, Asked, Stored, Taken};
 use crate::shedding::Shed;
@@ -79,6 +80,8 @@ pub struct Performer {
     pub bindings: Bindings,
     /// The spread queues of the whole plane, and where their parts are.
     pub spreads: Spreads,
+    /// The figures of the queues in the last hour.
+    pub history: History,
     /// Checks the permissions of users.
     pub gate: Rc<Gate>,
     /// Records how long traced messages take, if the program collects spans.
@@ -184,6 +187,7 @@ impl Performer {
             stores,
             bindings: Bindings::default(),
             spreads: Spreads::new(partitions),
+            history: History::new(),
             gate: Rc::default(),
             traces: None,
             stats,

@@ -149,6 +149,11 @@ impl Catalog {
         self.slots.iter().filter_map(|slot| slot.queue.as_deref())
     }
 
+    /// Iterates over the slots from a position on, with the queue of each.
+    pub fn slots_from(&self, position: usize) -> impl Iterator<Item = Option<&Queue>> {
+        self.slots.iter().skip(position).map(|slot| slot.queue.as_deref())
+    }
+
     /// Returns the number of the shard.
     pub fn shard(&self) -> u8 {
         self.shard
@@ -632,7 +637,7 @@ impl Queue {
     }
 
     /// Adds up a counter of all groups, including deleted ones.
-    fn counted(&self, counter: impl Fn(&GroupCounters) -> u64) -> u64 {
+    pub fn counted(&self, counter: impl Fn(&GroupCounters) -> u64) -> u64 {
         let gone = self.known_rare().map_or(0, |rare| counter(&rare.gone_groups));
         gone + self.sum(|group| counter(&group.counters))
     }

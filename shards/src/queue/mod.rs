@@ -21,6 +21,7 @@ mod control;
 mod dead_letter;
 mod declare;
 mod groups;
+pub mod history;
 pub mod ids;
 pub mod journal;
 mod keys;

@@ -26,6 +26,7 @@ mod control;
 mod emptied;
 mod groups_of_parts;
 mod held;
+mod history;
 mod idle;
 mod keys;
 mod leases;

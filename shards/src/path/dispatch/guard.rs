@@ -260,7 +260,7 @@ fn control_subject(queue: QueueId, ask: &str) -> Option<(Subject<'_>, Option<Per
     use control::Ask::*;
     let permission = match control::from_json(ask).ok()? {
         AllSchedules(_) => return None,
-        Controls {} | Show(_) | Schedules(_) => None,
+        Controls {} | Show(_) | Schedules(_) | History {} => None,
         Watch {} => Some(Permission::Take),
         Cancel(_) | Retry(_) | RunSchedule(_) => Some(Permission::Put),
         Configure(_) | Delete(_) | SetSchedule(_) | RemoveSchedule(_) | PauseSchedule(_)

@@ -1,6 +1,7 @@
 //! Dispatches frames about spread queues: to one of the parts if that is enough, otherwise to a
 //! cross-shard operation.
 
+use ringway_jobs::words::{Ask, from_json};
 use ringway_protocol::request::Take;
 use ringway_protocol::{
     Code, Frame, Kind, LeaseId, QueueId, Rejection, Request, SubscriptionId, Tags, Target,
@@ -25,6 +26,12 @@ const IS_A_PART: Rejection = Rejection::new(
     Code::NoSuchQueue,
     "that is a part of a spread queue: use the id that an open of its name returns",
 );
+
+/// Returns true for the one request of job control that each part answers for itself.
+fn asks_for_history(frame: Frame<'_>) -> bool {
+    let Ok(Request::Control { ask, .. }) = Request::decode(frame) else { return false };
+    matches!(from_json(ask), Ok(Ask::History {}))
+}
 
 impl<S> Dispatcher<'_, S> {
     /// Serves a frame about a spread queue. Returns `None` if it is about another queue or invalid.
@@ -55,7 +62,7 @@ impl<S> Dispatcher<'_, S> {
             let any = from.is_some_and(is_spread) || to.is_some_and(is_spread);
             return any.then(|| self.begin(connection, peer, frame));
         }
-        if self.administers_part(kind, || number(0)) {
+        if self.administers_part(kind, || number(0)) && !asks_for_history(frame) {
             return Some(self.refuse(connection, peer, frame, IS_A_PART));
         }
         if kind.target() != Target::Queue {

@@ -59,6 +59,11 @@ impl Performer {
             Ask::AllSchedules(list) => {
                 return Ok(to_json(&self.schedules(user, (queue, true), &list)?));
             }
+            Ask::History {} => {
+                let mut history = self.history.of(&self.stores, queue, now)?;
+                history.parts.extend(self.spreads.parts(queue).iter().skip(1).map(|part| part.0));
+                return Ok(to_json(&history));
+            }
             Ask::SetSchedule(rule) => store.set_schedule(queue, &rule, now)?,
             Ask::RemoveSchedule(name) => store.remove_schedule(queue, &name, now)?,
             Ask::PauseSchedule(name) => store.pause_schedule(queue, &name, true, now)?,
