@@ -4,12 +4,12 @@ use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use ringway_client::{Attribute, Batch, Code, Retry, TakeOptions};
+use ringway_client::{Attribute, Batch, Code, Outcome, Retry, TakeOptions};
 use serde_json::{Value, json};
 
 use crate::command::{Finished, Server, run};
 use crate::flow::start_stuck;
-use crate::outcomes::{BROKEN_POOL, reject};
+use crate::outcomes::{BROKEN_POOL, ask, reject};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -319,7 +319,96 @@ fn an_operator_retries_signals_and_cancels_an_instance_in_its_graph() {
     browser.sees("#graph .done", "approve");
     ["Cancel", "Yes"].iter().for_each(|text| browser.click(text));
     browser.sees("#figures", "cancelled");
+    browser.sees("#graph", "shipnot started");
     let state = flow.state(id).expect("it is kept");
     let step = |name| state.steps.iter().find(|it| it.name == name).expect("a step");
     assert_eq!((step("charge").attempts, step("approve").result.as_deref()), (2, Some("yes")));
+}
+
+#[ignore = "needs Chromium"]
+#[test]
+fn an_operator_finds_a_job_by_its_id_and_acts_on_it() {
+    let (server, id) = (Server::start(&["--shards", "2"]), "../<b>47+11</b> &#ü%");
+    let client = server.client();
+    let jobs = client.declare("shop/jobs", None).expect("made");
+    client.declare("other", None).expect("made");
+    ask(&server, "POST controls/shop/jobs", &json!({ "track_ms": 3_600_000, "rate": "900/s" }));
+    let put = |job| ask(&server, "POST queues/shop/jobs/messages", &job);
+    for id in ["earlier", id] {
+        put(json!({ "id": id, "payload": format!("books for {id}") }));
+        reject(&client, "shop/jobs", "<i>no card</i>", "");
+    }
+    let browser = Browser::open(&format!("http://{}/#id=missing", server.address));
+    browser.sees("#outcome", "Found in 0 of 2 queues.");
+    browser.click("Close");
+    browser.wait("location.hash === ''");
+    browser.value("$('#find input').focus()");
+    browser.write(id);
+    browser.sees("#job li", "<i>no card</i>");
+    browser.sees("#job", &format!("books for {id}"));
+    browser.fits();
+
+    browser.click("Retry");
+    browser.sees("#figures", "waiting");
+    let taken = client.take(jobs, &TakeOptions::default()).expect("taken");
+    for (outcome, text) in [(Outcome::Progress(b"half"), "half"), (Outcome::Done(b"paid"), "paid")]
+    {
+        client.finish(&taken, taken.all(), &outcome).expect("reported");
+        browser.click("Refresh");
+        browser.sees("#job", text);
+    }
+    ["Delete", "Yes"].iter().for_each(|text| browser.click(text));
+    browser.sees("#outcome", "The job was deleted.");
+    put(json!({ "id": "later", "payload": "", "delay_ms": 3_600_000 }));
+    browser.click("Its queue");
+    browser.sees("#limits", "Rate 900/s");
+    browser.value("($('#limits').open = true, $('#limits [name=concurrency]').focus())");
+    browser.fits();
+    browser.write("3");
+    browser.sees("#limits", "Rate 900/s · Concurrency 3");
+    ["scheduled", "later"].iter().for_each(|text| browser.click(text));
+    browser.sees("#actions", "Run now");
+    ["Cancel", "Yes"].iter().for_each(|text| browser.click(text));
+    browser.sees("#figures", "cancelled");
+}
+
+#[ignore = "needs Chromium"]
+#[test]
+fn a_refused_schedule_is_in_the_verdict_until_it_is_paused() {
+    let server = Server::start(&["--shards", "2"]);
+    let client = server.client();
+    let jobs = client.declare("jobs", None).expect("made");
+    let rule = json!({ "cron": "* * * * * *", "payload": "<b>report</b>" });
+    ask(&server, "PUT schedules/jobs?name=often", &rule);
+    let browser = Browser::open(&format!("http://{}/", server.address));
+    browser.sees("#state", "1 schedule is refused");
+    browser.sees("#schedules", "the previous run is not finished");
+    browser.click("often");
+    browser.sees("#content", "<b>report</b>");
+    browser.fits();
+    browser.click("Pause");
+    browser.sees("#figures", "paused");
+    client.purge(jobs).expect("emptied");
+    browser.sees("#state", "Healthy");
+    browser.click("Run now");
+    browser.sees("#outcome", "It has put its message.");
+    assert_eq!(client.stat_queue(jobs).expect("its figures").get(0, "ready"), 1);
+    browser.click("Resume");
+    browser.sees("#actions", "Pause");
+    ["Delete", "Yes"].iter().for_each(|text| browser.click(text));
+    browser.wait("$('#schedules').hidden");
+}
+
+#[ignore = "needs Chromium"]
+#[test]
+fn charts_show_the_time_before_the_page_was_opened() {
+    let server = Server::start(&["--shards", "2"]);
+    let client = server.client();
+    let jobs = client.declare("jobs", None).expect("made");
+    client.put(jobs, &["x"; 37]).expect("put");
+    ask(&server, "POST queues/jobs/take?max=30&ack=true", &Value::Null);
+    let browser = Browser::open(&format!("http://{}/", server.address));
+    browser.wait("$('#queues [title*=\"peak 30/min\"] path') !== null");
+    browser.click("jobs");
+    browser.sees("#figures", "peak 37/min");
 }

@@ -10,6 +10,7 @@ mod deliveries;
 mod discovery;
 mod finishing;
 mod ingest;
+mod jobs;
 mod known;
 mod long;
 mod messages;
@@ -118,6 +119,7 @@ async fn route(
         ("ringway.v1.WorkflowService", _) => {
             Box::pin(workflows::serve(queues, method, messages)).await
         }
+        ("ringway.v1.JobService", _) => Box::pin(jobs::serve(queues, method, messages)).await,
         ("ringway.v1.ClusterService", _) => {
             Box::pin(cluster::serve(queues, method, messages)).await
         }

@@ -8,6 +8,7 @@ mod delivery;
 mod fields;
 mod finishing;
 mod follow;
+mod jobs;
 mod json;
 mod message;
 pub mod metrics;
@@ -39,6 +40,8 @@ use route::{Action, Route};
 const SMALL_BODY_BYTES_MAX: u64 = 64 << 10;
 /// Bytes of the body of a finish: a result of 1 MB, with six for each byte that JSON escapes.
 const FINISH_BODY_BYTES_MAX: u64 = 7 << 20;
+/// Bytes of the body of a schedule, whose payload of 64 KiB may be escaped in the same way.
+const SCHEDULE_BODY_BYTES_MAX: u64 = 7 << 16;
 
 /// Every request, as OpenAPI describes it.
 const DESCRIPTION: &str = include_str!("http/openapi.json");
@@ -122,6 +125,7 @@ async fn answer(
     let bytes_max = match route {
         _ if is_put => queues.shard.config.message_bytes_max.max(2 << 20),
         Route::Act(_, Action::Finish) => FINISH_BODY_BYTES_MAX,
+        Route::Control(_, jobs::Action::Set) => SCHEDULE_BODY_BYTES_MAX,
         _ => SMALL_BODY_BYTES_MAX,
     };
     let (body, _share) = body::read(queues, body, bytes_max).await?;
@@ -145,6 +149,10 @@ async fn answer(
             let query = head.uri.query().unwrap_or_default();
             Box::pin(workflows::respond(queues, (&name, action), query, &body)).await
         }
+        Route::Control(name, action) => {
+            let query = head.uri.query().unwrap_or_default();
+            Box::pin(jobs::respond(queues, (&name, action), query, &body)).await
+        }
         Route::Cluster(change) => Box::pin(cluster::respond(queues, change, &body)).await,
         Route::Act(name, action) => act(queues, (&name, action), head, &body).await,
         _ => unreachable!("the others were answered"),
@@ -161,7 +169,7 @@ async fn act(
     let query = head.uri.query().unwrap_or_default();
     let ok = StatusCode::OK;
     Ok(match action {
-        Action::Put => put(queues, name, &head.headers, body).await?,
+        Action::Put => put(queues, name, (&head.headers, query), body).await?,
         Action::Take => delivery::respond(queues, name, query, body).await?,
         Action::Ack | Action::Nack => {
             let settling = settling::read(body, action == Action::Nack)?;
@@ -209,8 +217,7 @@ async fn act(
         }
         Action::Remove => {
             let sequence = browse::read_sequence(body)?;
-            let remove = async |queue| queues.remove(queue, sequence).await;
-            object!(ok, queue: name, removed: queues.on_existing(name, remove).await?)
+            object!(ok, queue: name, removed: queues.remove(name, sequence).await?)
         }
         Action::Browse => browse::respond(queues, name, &browse::Wanted::read(body)?).await?,
         Action::Alter => {
@@ -224,7 +231,7 @@ async fn act(
 async fn put(
     queues: &Queues,
     name: &str,
-    headers: &HeaderMap,
+    (headers, query): (&HeaderMap, &str),
     body: &[u8],
 ) -> Result<Response<Body>, Problem> {
     let text;
@@ -236,7 +243,15 @@ async fn put(
         }
     };
     let batch = inputs.messages();
-    let placed = queues.on(name, async |queue| queues.put(queue, &batch).await).await?;
+    let wants_ids = batch.iter().any(|message| message.id().is_some())
+        || text::pairs(query)
+            .any(|(name, it)| name == "ids" && fields::yes_or_no(&it) == Some(true));
+    let (placed, jobs) = match wants_ids {
+        true => Box::pin(queues.put_jobs(name, &batch)).await?,
+        false => {
+            (queues.on(name, async |queue| queues.put(queue, &batch).await).await?, Vec::new())
+        }
+    };
     Ok(object!(
         StatusCode::OK,
         first_sequence: placed.first_sequence,
@@ -244,8 +259,11 @@ async fn put(
         level: placed.level.as_str(),
         duplicate: placed.duplicate,
         // For programs whose numbers are exact up to 2^53 only. It was added after the others, and
-        // stands last because scripts compare texts.
+        // stands behind them because scripts compare texts.
         first_sequence_text: format_args!("{}", placed.first_sequence),
+        ids if (wants_ids):
+            Vec::from_iter(jobs.iter().map(|job| Some(&job.id).filter(|id| !id.is_empty()))),
+        duplicates if (wants_ids): Vec::from_iter(jobs.iter().map(|job| job.duplicate)),
     ))
 }
 

@@ -15,6 +15,7 @@ macro_rules! read {
 
 mod admin;
 mod finishing;
+mod jobs;
 mod long;
 mod names;
 mod settling;
@@ -23,6 +24,7 @@ mod workflows;
 
 pub use admin::{Figures, Paused};
 pub use finishing::failed;
+pub use jobs::check_given;
 pub use names::{Known, random_id};
 pub use taking::{Taken, TakenMessage};
 
@@ -105,6 +107,11 @@ fn check(bytes: &[u8]) -> Result<(), Refused> {
         // The shard refuses other mistakes.
         _ => Ok(()),
     }
+}
+
+/// Returns the part of a receipt that does not borrow from its reply.
+fn without_runs(of: Receipt<'_>) -> Receipt<'static> {
+    Receipt::plain(of.first_sequence, of.count, of.level, of.duplicate)
 }
 
 /// How a token is given.
@@ -295,11 +302,21 @@ impl Queues {
     }
 
     /// Adds a batch: all of it or nothing.
-    pub async fn put(
+    pub fn put(
         &self,
         queue: QueueId,
         batch: &[Message<'_>],
-    ) -> Result<Receipt<'static>, Refused> {
+    ) -> impl Future<Output = Result<Receipt<'static>, Refused>> {
+        self.put_and(queue, batch, without_runs)
+    }
+
+    /// Adds a batch, and reads its receipt.
+    async fn put_and<T>(
+        &self,
+        queue: QueueId,
+        batch: &[Message<'_>],
+        read: impl FnOnce(Receipt<'_>) -> T,
+    ) -> Result<T, Refused> {
         // Rare and large: it would make every put's future larger.
         let uploaded = match batch.iter().any(Message::is_long) {
             true => Box::pin(self.upload_long(queue, batch)).await?,
@@ -324,10 +341,7 @@ impl Queues {
                 }
             });
         };
-        let receipt = read!(Reply::Put(it) => {
-            Receipt::plain(it.first_sequence, it.count, it.level, it.duplicate)
-        });
-        self.ask_with(put, receipt).await
+        self.ask_with(put, read!(Reply::Put(receipt) => read(receipt))).await
     }
 
     /// Makes a group of consumers, or finds it; returns whether it was made.

@@ -2,11 +2,12 @@
 
 use std::{error::Error, fs, path::Path};
 
-const FILES: [&str; 4] = [
+const FILES: [&str; 5] = [
     "ringway/v1/ingest.proto",
     "ringway/v1/queue.proto",
     "ringway/v1/workflow.proto",
     "ringway/v1/cluster.proto",
+    "ringway/v1/job.proto",
 ];
 
 /// Messages that HTTP has as JSON. Requests must not have unknown fields.

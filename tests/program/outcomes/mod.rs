@@ -1,6 +1,7 @@
 //! What became of a job, on each interface: results, failures and late answers.
 
 mod commands;
+mod control;
 mod http;
 mod single;
 mod watching;
@@ -73,6 +74,19 @@ fn curl(server: &Server, token: &str, path: &str, arguments: &[&str]) -> (u16, S
     let mut body = Finished::new(command.output().expect("curl is there")).well();
     let status = body.split_off(body.len() - 3);
     (status.parse().expect("a status"), body)
+}
+
+/// The reply to a request such as `GET jobs/api?id=7`, whose path is below `/v1/`.
+pub fn ask(server: &Server, request: &str, body: &Value) -> Value {
+    ask_as(server, "", request, body)
+}
+
+fn ask_as(server: &Server, token: &str, request: &str, body: &Value) -> Value {
+    let (request, body) = (request.replacen(' ', " /v1/", 1), body.to_string());
+    let head = format!("authorization: Bearer {token}\r\ncontent-type: application/json");
+    let request = format!("{request} HTTP/1.0\r\n{head}\r\ncontent-length: {}\r\n\r\n", body.len());
+    let response = crate::http::exchange(server, &(request + &body));
+    json(response.split_once("\r\n\r\n").expect("a body").1)
 }
 
 fn json(text: &str) -> Value {

@@ -3,18 +3,14 @@
 use ringway_client::{Retry, TakeOptions};
 use serde_json::{Value, json};
 
-use super::wait_for_ready;
+use super::{ask, wait_for_ready};
 use crate::command::Server;
-use crate::http::exchange;
 
 /// Three times as many as one request of a search examines.
 const LETTERS: u64 = 50_000;
 
 fn post(server: &Server, path: &str, body: &Value) -> Value {
-    let (head, body) = ("host: a\r\nconnection: close\r\ncontent-length:", body.to_string());
-    let request = format!("POST /v1/queues/{path} HTTP/1.1\r\n{head} {}\r\n\r\n{body}", body.len());
-    let response = exchange(server, &request);
-    serde_json::from_str(response.split_once("\r\n\r\n").expect("a body").1).expect("JSON")
+    ask(server, &format!("POST queues/{path}"), body)
 }
 
 #[test]

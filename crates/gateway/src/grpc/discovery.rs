@@ -28,10 +28,11 @@ use tonic_reflection::pb::v1::{
 /// Nanoseconds between two looks at the status for a client that watches it.
 const WATCH_NS: u64 = 500_000_000;
 /// Services with a status; no name at all means the whole server.
-const SERVICES: [&str; 5] = [
+const SERVICES: [&str; 6] = [
     "",
     "ringway.v1.IngestService",
     "ringway.v1.QueueService",
+    "ringway.v1.JobService",
     "ringway.v1.WorkflowService",
     "ringway.v1.ClusterService",
 ];

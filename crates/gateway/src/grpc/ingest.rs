@@ -141,8 +141,9 @@ impl Stream<'_> {
 /// receipt of their own, or has a long message, which would be uploaded twice after a refusal.
 fn is_plain(batch: &[Message<'_>]) -> bool {
     let has_id = |attribute: &Attribute<'_>| matches!(attribute, Attribute::DeduplicationId(_));
-    let stands_alone =
-        |message: &Message<'_>| message.is_long() || message.attributes.iter().any(has_id);
+    let stands_alone = |message: &Message<'_>| {
+        message.is_long() || message.id().is_some() || message.attributes.iter().any(has_id)
+    };
     !batch.is_empty() && !batch.iter().any(stands_alone)
 }
 

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::sync::LazyLock;
 
 /// The methods that only read or put. They skip unknown fields, as is usual in gRPC.
-const SKIPPING: [&str; 12] = [
+const SKIPPING: [&str; 17] = [
     "Put",
     "Ingest",
     "IngestStream",
@@ -21,6 +21,11 @@ const SKIPPING: [&str; 12] = [
     "GetWorkflowState",
     "Watch",
     "GetClusterStatus",
+    "PutJobs",
+    "GetJob",
+    "WatchJobs",
+    "GetControls",
+    "ListSchedules",
 ];
 
 /// The numbers of the fields of a message, with the fields of those that are messages.

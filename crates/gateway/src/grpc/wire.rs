@@ -1,8 +1,9 @@
 //! Reads batches in place: decoding each message with prost costs more than putting it.
 
-use crate::queues::{MESSAGES_MAX, Message, Refused, due_at};
+use crate::queues::{MESSAGES_MAX, Message, Refused, check_given, due_at};
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use ringway_protocol::limits::{ATTRIBUTES_BYTES_MAX, PAYLOAD_BYTES_MAX};
+use ringway_protocol::record::{ID, TENANT};
 use ringway_protocol::{Attribute, Code};
 use std::borrow::Cow;
 use std::ops::Range;
@@ -21,6 +22,41 @@ pub fn read<'a>(mut request: &'a [u8], into: &mut Vec<Message<'a>>) -> Result<&'
         }
     }
     Ok(queue)
+}
+
+/// Reads a `PutJobsRequest`: the name of its queue, and its jobs as messages.
+pub fn read_jobs(mut request: &[u8]) -> Result<(&str, Vec<Message<'_>>), Refused> {
+    let (mut queue, mut batch) = ("", Vec::new());
+    while let Some(field) = next(&mut request)? {
+        match field {
+            (1, Value::Bytes(name)) => queue = text(name)?,
+            (2, Value::Bytes(job)) => add_job(job, &mut batch)?,
+            _ => {}
+        }
+    }
+    if batch.is_empty() {
+        return Err(Refused::option("a batch has at least one job"));
+    }
+    Ok((queue, batch))
+}
+
+/// Appends a `NewJob`. Its id and tenant replace such headers of its message.
+fn add_job<'a>(mut job: &'a [u8], into: &mut Vec<Message<'a>>) -> Result<(), Refused> {
+    let mut fields = [&[][..]; 3];
+    while let Some(field) = next(&mut job)? {
+        if let (number @ 1..=3, Value::Bytes(bytes)) = field {
+            fields[number as usize - 1] = bytes;
+        }
+    }
+    let [id, tenant, message] = fields;
+    add(message, 0, into)?;
+    let attributes = &mut into.last_mut().expect("it was added").attributes;
+    for (name, value) in [(ID, id), (TENANT, tenant)].into_iter().filter(|it| !it.1.is_empty()) {
+        check_given(name, value)?;
+        attributes.retain(|it| !matches!(it, Attribute::Header { name: old, .. } if *old == name));
+        attributes.push(Attribute::Header { name, value });
+    }
+    Ok(())
 }
 
 /// A request of one message, with a payload that is too long for a frame.
@@ -246,6 +282,7 @@ mod tests {
         ];
         proptest!(|(bytes in prop::collection::vec(byte, 0..60), length in any::<usize>())| {
             let _ = read(&bytes, &mut Vec::new());
+            let _ = read_jobs(&bytes);
             let _ = read_numbered(&bytes, &mut Vec::new(), &mut 0);
             if let Some(found) = long(&bytes, length) {
                 prop_assert!(found.payload.start <= bytes.len() && found.payload.end <= length);

@@ -179,7 +179,7 @@ pub fn append_payload(text: &mut Vec<u8>, payload: &[u8]) {
     }
 }
 
-/// Appends the fields with the key and the headers of a message, if it has any. Those that are no
+/// Appends the fields with the key, id, tenant and headers of a message. Those that are no
 /// text are there twice: with replacement characters, and exactly in base64.
 pub fn append_attributes(text: &mut Vec<u8>, record: &Record<'_>) {
     let (mut headers, mut encoded) = (BTreeMap::new(), BTreeMap::new());
@@ -203,6 +203,11 @@ pub fn append_attributes(text: &mut Vec<u8>, record: &Record<'_>) {
         }
     }
     if !headers.is_empty() {
+        for (name, label) in [("id", record.id()), ("tenant", record.tenant())] {
+            if let Some(label) = label {
+                json::add_field(text, name, &String::from_utf8_lossy(label));
+            }
+        }
         add!(text, r#","headers":"#);
         append(text, &headers);
     }

@@ -4,12 +4,14 @@ use crate::response::Body;
 use ::http::{HeaderValue, Response, StatusCode, header};
 use serde::Serialize;
 
-/// A response with a JSON object of these fields, in this order.
+/// A response with a JSON object of these fields, in this order. A field can have a condition.
 macro_rules! object {
-    ($status:expr, $($name:ident: $value:expr),+ $(,)?) => {{
+    ($status:expr, $($name:ident $(if ($is_there:expr))?: $value:expr),+ $(,)?) => {{
         // Room for the answer to a put.
         let mut text = Vec::with_capacity(128);
-        $($crate::http::json::add_field(&mut text, stringify!($name), &$value);)+
+        $($(if $is_there)? {
+            $crate::http::json::add_field(&mut text, stringify!($name), &$value);
+        })+
         text.extend_from_slice(b"}\n");
         $crate::http::json::of_type("application/json", $status, Body::new(text))
     }};

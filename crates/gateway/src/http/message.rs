@@ -2,11 +2,12 @@
 
 use super::fields::{Field, Object, Wrong, syntax, whole};
 use super::problem::Problem;
-use crate::queues::{MESSAGES_MAX, Message, due_at};
+use crate::queues::{MESSAGES_MAX, Message, check_given, due_at};
 use ::http::{HeaderMap, header};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use ringway_protocol::Attribute;
+use ringway_protocol::record::{ID, TENANT};
 use serde::de::{Deserialize, Deserializer, Error, SeqAccess, Visitor};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -17,7 +18,7 @@ pub const PREFIX: &str = "ringway-";
 /// Begins the names of those that go to the consumer.
 const HEADER_PREFIX: &str = "ringway-header-";
 
-pub const FIELDS: [&str; 11] = [
+pub const FIELDS: [&str; 13] = [
     "payload",
     "payload_base64",
     "key",
@@ -29,6 +30,8 @@ pub const FIELDS: [&str; 11] = [
     "deduplication_id",
     "key_base64",
     "headers_base64",
+    "id",
+    "tenant",
 ];
 
 const EXAMPLE: &str = r#"{"payload": "..."}"#;
@@ -153,11 +156,16 @@ pub fn raw<'a>(headers: &'a HeaderMap, body: &'a [u8]) -> Result<Inputs<'a>, Pro
     for (name, value) in headers {
         let Some(field) = name.as_str().strip_prefix(PREFIX) else { continue };
         let unfit = |needed| Problem::wrong(format!("the header '{name}' needs {needed}"));
-        let text = value.to_str().map_err(|_| unfit("a text of ASCII"))?;
         let is_single = !name.as_str().starts_with(HEADER_PREFIX);
         if is_single && headers.get_all(name).iter().any(|other| other != value) {
             return Err(unfit("one value, and has several"));
         }
+        if [ID, TENANT].contains(&name.as_str()) {
+            check_given(name.as_str(), value.as_bytes())?;
+            input.headers.insert(name.as_str().into(), value.as_bytes().into());
+            continue;
+        }
+        let text = value.to_str().map_err(|_| unfit("a text of ASCII"))?;
         let number = || whole(text).ok_or_else(|| unfit("a whole number"));
         let numbers = &mut input.numbers;
         match field {
@@ -191,14 +199,15 @@ impl Inputs<'_> {
 impl<'a> Input<'a> {
     fn of(object: &Object<'a>) -> Result<Self, Wrong> {
         let mut input = Self::default();
-        let one_payload = "given beside another payload: a message has one";
         object.each(&FIELDS, |name, field| {
             match name {
-                "payload" | "payload_base64" if input.payload.is_some() => {
-                    return Err(field.wrong(one_payload));
+                "payload" | "payload_base64" => set_payload(&mut input.payload, name, field)?,
+                "id" | "tenant" => {
+                    let (header, label) =
+                        (if name == "id" { ID } else { TENANT }, bytes(field.text()?));
+                    check_given(header, &label).map_err(|why| field.refused(why.sentence))?;
+                    input.headers.insert(header.into(), label);
                 }
-                "payload" => input.payload = Some(payload(field)?),
-                "payload_base64" => input.payload = Some(from_base64(field)?.into()),
                 // A delivery has two forms of a key or header that is no text; base64 is exact.
                 "key" => _ = input.key.get_or_insert(bytes(field.text()?)),
                 "key_base64" => input.key = Some(from_base64(field)?.into()),
@@ -238,6 +247,19 @@ impl<'a> Input<'a> {
         let payload = Cow::Borrowed(self.payload.as_deref().unwrap_or_default());
         Message { attributes, payload }
     }
+}
+
+/// Reads the field `payload` or `payload_base64`. An object has only one of them.
+pub fn set_payload<'a>(
+    into: &mut Option<Cow<'a, [u8]>>,
+    name: &str,
+    field: &Field<'a>,
+) -> Result<(), Wrong> {
+    if into.is_some() {
+        return Err(field.wrong("given beside another payload: a message has one"));
+    }
+    *into = Some(if name == "payload" { payload(field)? } else { from_base64(field)?.into() });
+    Ok(())
 }
 
 /// A payload in JSON: a string stands for its text, anything else for itself.

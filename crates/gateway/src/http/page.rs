@@ -18,6 +18,8 @@ const SCRIPT: &str = concat!(
     include_str!("page/overview.js"),
     include_str!("page/work.js"),
     include_str!("page/queue.js"),
+    include_str!("page/job.js"),
+    include_str!("page/schedules.js"),
     include_str!("page/workflow.js"),
     include_str!("page/page.js"),
 );

@@ -5,7 +5,7 @@
 
 use super::problem::Problem;
 use super::text::unescape;
-use super::{cluster, workflows};
+use super::{cluster, jobs, workflows};
 use ::http::{Method, StatusCode};
 use percent_encoding::percent_decode_str;
 
@@ -55,6 +55,8 @@ pub enum Route {
     Act(String, Action),
     /// Do something with a workflow.
     Workflow(String, workflows::Action),
+    /// Do something with the jobs, controls or schedules of a queue.
+    Control(String, jobs::Action),
     /// Show the cluster, after the change with this name.
     Cluster(Option<&'static str>),
 }
@@ -94,6 +96,9 @@ impl Route {
                 (method == Method::POST).then(|| Route::Cluster(cluster::change(path))),
                 "POST, OPTIONS",
             ),
+            "/v1/schedules" => {
+                (read(method, Route::Control(String::new(), jobs::Action::Schedules)), READ)
+            }
             "*" => (None, ALL),
             _ if is_of_workflows(path) && percent_decode_str(path).decode_utf8().is_err() => {
                 return Err(Problem::wrong("the path has escapes that are not UTF-8"));
@@ -104,7 +109,10 @@ impl Route {
                 Some(rest) if rest.starts_with('/') => of_queue(method, &rest[1..]),
                 _ => {
                     let sentence = "there is nothing at this path: see docs/http.md";
-                    return Err(Problem::new(StatusCode::NOT_FOUND, sentence));
+                    let missing = || Problem::new(StatusCode::NOT_FOUND, sentence);
+                    let route =
+                        jobs::route(method, path).map(|(name, it)| Route::Control(name, it));
+                    (route, jobs::methods(path).ok_or_else(missing)?)
                 }
             },
         };
@@ -205,8 +213,8 @@ mod tests {
             }
         }
         // The page, two for health, metrics, the list, one to declare, and the actions; not the
-        // description itself. Then those of workflows and clusters.
-        assert_eq!(described, 1 + 2 + 1 + 1 + 1 + 16 + 12 + 7);
+        // description itself. Then those of workflows, clusters and job control.
+        assert_eq!(described, 1 + 2 + 1 + 1 + 1 + 16 + 12 + 7 + 15);
     }
 
     #[test]
@@ -251,6 +259,12 @@ mod tests {
             ("/v1/queues/a/messages", "GET, POST, DELETE, OPTIONS"),
             ("/v1/queues/a/take", "POST, OPTIONS"),
             ("/v1/queues/a/redrive", ALL),
+            ("/v1/jobs/a", "GET, HEAD, DELETE, OPTIONS"),
+            ("/v1/jobs/a/retry", "GET, HEAD, POST, DELETE, OPTIONS"),
+            ("/v1/controls/a", "GET, HEAD, POST, OPTIONS"),
+            ("/v1/watch/a", READ),
+            ("/v1/schedules/a", QUEUE),
+            ("/v1/schedules/a/run", ALL),
             ("*", ALL),
         ] {
             assert_eq!(Route::of(&Method::OPTIONS, path).ok(), Some(Route::Methods(methods)));

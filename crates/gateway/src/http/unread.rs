@@ -2,6 +2,7 @@
 //! a request delete or move more messages than its client has named.
 
 use super::fields::{Object, is_same};
+use super::jobs::Action as Control;
 use super::message::{self, ContentType};
 use super::problem::Problem;
 use super::route::{Action, Route};
@@ -15,11 +16,11 @@ pub fn refuse(route: &Route, head: &Parts, body: &[u8]) -> Result<(), Problem> {
     // Returns early for the requests that read their query or change nothing.
     let whole = match route {
         Route::Act(_, Action::Put) => {
-            // Senders of webhooks add parameters of their own, which mean nothing here.
+            // Senders of webhooks add parameters such as `id`, which mean nothing here.
             let is_field = |name: &str| {
                 let is_it =
                     |it: &&str| is_same(name, it) || is_same(name, it.trim_end_matches("_ms"));
-                message::FIELDS.iter().any(is_it)
+                message::FIELDS.iter().filter(|it| !["id", "tenant"].contains(it)).any(is_it)
             };
             if let Some(name) = names.find(|name| is_field(name)) {
                 return Err(unknown(&name, "write it in the JSON, or as a header ringway-NAME"));
@@ -36,6 +37,9 @@ pub fn refuse(route: &Route, head: &Parts, body: &[u8]) -> Result<(), Problem> {
             };
         }
         Route::Act(_, Action::Take | Action::Follow) => return attributes(head),
+        Route::Control(_, Control::Configure | Control::Set) => return attributes(head),
+        Route::Control(..) if head.method.is_safe() => return Ok(()),
+        Route::Control(..) => Some("this request reads only its query"),
         Route::Act(_, Action::Inspect)
         | Route::Workflow(_, Flow::List | Flow::Definition | Flow::Instances | Flow::Show(_))
         | Route::Cluster(None) => return Ok(()),
@@ -58,7 +62,7 @@ pub fn refuse(route: &Route, head: &Parts, body: &[u8]) -> Result<(), Problem> {
         | Route::Find(_) => None,
         _ => return Ok(()),
     };
-    if let Some(name) = names.next() {
+    if let Some(name) = names.next().filter(|_| !matches!(route, Route::Control(..))) {
         return Err(unknown(&name, whole.unwrap_or("this request reads only its body")));
     }
     attributes(head)?;

@@ -10,8 +10,8 @@ use ringway_protocol::request::{Browse, GroupFlags, HeaderFilter, Move, encode_r
 use ringway_protocol::{Code, GroupId, QueueId, QueueName, QueueOptions, Reply, Request};
 use std::collections::BTreeSet;
 
-/// Requests with which a replay searches a queue, besides one for each ready message.
-const REPLAY_REQUESTS_MIN: u64 = 1_024;
+/// Requests with which dead letters are moved or searched, besides one for each message.
+const MOVE_REQUESTS_MIN: u64 = 1_024;
 
 /// Figures by their names.
 pub type Figures = Vec<(&'static str, u64)>;
@@ -171,58 +171,55 @@ impl Queues {
     /// Moves the dead letters of a queue back to where they came from; returns how many were moved,
     /// and how many their queues have refused.
     pub async fn redrive(&self, name: &str) -> Result<(u64, u32), Refused> {
-        self.on_existing(&dead_letters_of(name), async |from| self.move_back(from).await).await
+        self.on_existing(&dead_letters_of(name), async |from| self.move_back(from, None).await)
+            .await
     }
 
     /// Like [`Queues::redrive`] for the dead letter with this sequence.
-    pub async fn replay(&self, name: &str, sequence: u64) -> Result<(u32, u32), Refused> {
+    pub async fn replay(&self, name: &str, sequence: u64) -> Result<(u64, u32), Refused> {
         let value = sequence.to_string();
-        let filter =
-            Some(HeaderFilter { name: HeaderFilter::OWN_SEQUENCE, value: value.as_bytes() });
-        let replay = async |from| {
-            let (group, limit) = (GroupId::default(), MOVE_MESSAGES_MAX);
-            let wanted = Move { from, to: None, group, limit, redrive: true, filter };
-            // A request examines a part of the queue. One with another filter makes it begin again.
-            let ready =
-                self.stat(from).await?.iter().find(|it| it.0 == "ready").map_or(0, |it| it.1);
-            for _ in 0..REPLAY_REQUESTS_MIN + ready {
-                let moved = self.ask(Request::Move(wanted), read!(Reply::Moved(moved) => moved));
-                let Moved { moved, refused, more } = moved.await?;
-                if !more || moved + refused > 0 {
-                    return Ok((moved, refused));
-                }
-            }
-            Err(Refused::new(Code::Overloaded, "other requests are moving these dead letters"))
-        };
-        self.on_existing(&dead_letters_of(name), replay).await
+        let one = Some(HeaderFilter { name: HeaderFilter::OWN_SEQUENCE, value: value.as_bytes() });
+        self.on_existing(&dead_letters_of(name), async |from| self.move_back(from, one).await).await
     }
 
     /// Removes a message unless it is leased; returns how many were removed.
-    pub async fn remove(&self, queue: QueueId, sequence: u64) -> Result<u32, Refused> {
-        let write = |out: &mut Vec<u8>, number| encode_remove(queue, &[sequence], (0, number), out);
-        self.ask_with(write, read!(Reply::Removal(removal) => removal.removed)).await
+    pub async fn remove(&self, name: &str, sequence: u64) -> Result<u32, Refused> {
+        let remove = async |queue| {
+            let write =
+                |out: &mut Vec<u8>, number| encode_remove(queue, &[sequence], (0, number), out);
+            self.ask_with(write, read!(Reply::Removal(removal) => removal.removed)).await
+        };
+        self.on_existing(name, remove).await
     }
 
-    async fn move_back(&self, from: QueueId) -> Result<(u64, u32), Refused> {
+    /// Moves all dead letters back, or the only one that passes a filter.
+    async fn move_back(
+        &self,
+        from: QueueId,
+        filter: Option<HeaderFilter<'_>>,
+    ) -> Result<(u64, u32), Refused> {
         let figures = self.stat(from).await?;
         // Messages that arrive meanwhile stay: a job that fails again would be moved for ever.
         let messages = figures.iter().filter(|(name, _)| ["ready", "messages"].contains(name));
-        let mut left = messages.map(|(_, count)| *count).max().unwrap_or_default();
-        let mut sum = (0, 0);
-        while left > 0 {
-            let limit = left.min(MOVE_MESSAGES_MAX.into()) as u32;
-            let (group, filter) = (GroupId::default(), None);
+        let (all, mut sum) = (messages.map(|(_, count)| *count).max().unwrap_or_default(), 0);
+        if all == 0 {
+            return Ok((0, 0));
+        }
+        // A request examines a part of the queue. One with another filter makes it begin again.
+        for _ in 0..MOVE_REQUESTS_MIN + all {
+            let (group, limit) =
+                (GroupId::default(), (all - sum).min(MOVE_MESSAGES_MAX.into()) as u32);
             let wanted = Move { from, to: None, group, limit, redrive: true, filter };
             let moved = self.ask(Request::Move(wanted), read!(Reply::Moved(moved) => moved));
             let Moved { moved, refused, more } = moved.await?;
-            // Refused messages stay in front and are tried again: the last count is the true one.
-            sum = (sum.0 + u64::from(moved), refused);
-            left = left.saturating_sub(moved.into());
-            if !more || moved == 0 {
-                break;
+            sum += u64::from(moved);
+            let has_ended = if filter.is_some() { moved + refused > 0 } else { moved == 0 };
+            if has_ended || !more || sum >= all {
+                // Refused messages stay in front and are tried again, so the last count is right.
+                return Ok((sum, refused));
             }
         }
-        Ok(sum)
+        Err(Refused::new(Code::Overloaded, "other requests are moving these dead letters"))
     }
 }
 

@@ -64,7 +64,7 @@ function update(element, ...children) {
 }
 
 /** The headings of the columns that have words instead of numbers. */
-const WORDS = ["Queue", "Workflow", "Instance", "Process", "State", "Job", "Reason", "Shard"];
+const WORDS = "Queue Workflow Instance Process State Job Reason Shard Schedule Times".split(" ");
 
 /** Fills a table. On a narrow screen each row is a card, whose cells repeat their headings. */
 function fill(table, headings, rows, head = (text, kind) => make("th", kind, text)) {
@@ -87,13 +87,22 @@ const marked = (name, finding) =>
 
 const tile = (name, ...value) => make("div", {}, make("dt", {}, name), make("dd", {}, ...value));
 
+const timeTile = (name, ms) => tile(name, fromNow(ms), make("small", {}, moment(ms)));
+
+const card = (title, text) =>
+  text && make("li", {}, make("h3", {}, title), make("pre", { tabindex: "0" }, text));
+
+const showActions = (...actions) => $("#actions").replaceChildren(...actions.filter(Boolean));
+
 const say = (text) => ($("#outcome").textContent = asLine(text));
 
 /** Makes a request for the dialog. Returns nothing if it fails, or another view is open by then. */
-async function attempt(request) {
+async function attempt(request, onFailure) {
   const address = location.hash;
   const answer = await request().catch((error) => {
-    if (location.hash === address) say(error.message);
+    if (location.hash !== address) return;
+    say(error.message);
+    onFailure?.();
   });
   return location.hash === address ? answer : undefined;
 }

@@ -75,6 +75,10 @@ const time = (seconds) => {
 };
 
 const moment = (ms) => new Date(ms).toLocaleString();
+const fromNow = (ms) => {
+  const length = time(Math.max(1, Math.abs(ms - Date.now()) / 1000));
+  return ms > Date.now() ? `in ${length}` : `${length} ago`;
+};
 const counted = (count, one, many = `${one}s`) => `${number(count)} ${count === 1 ? one : many}`;
 
 /** A request fails after this time, so that a server that hangs is not shown as healthy. */
@@ -105,6 +109,18 @@ async function askFor(parts, options, query) {
   }
   const path = `/v1/${parts.map(encodeURIComponent).join("/")}`;
   return JSON.parse(await ask(query ? `${path}?${new URLSearchParams(query)}` : path, options));
+}
+
+/** Requests that run at once. A browser has six connections, and actions need one too. */
+const AT_ONCE = 4;
+
+/** Calls an async function for each item. */
+function eachOf(items, use) {
+  const left = items.values();
+  const work = async () => {
+    for (const item of left) await use(item);
+  };
+  return Promise.all(Array.from({ length: AT_ONCE }, work));
 }
 
 const ofQueue = (name, action, body = {}) =>

@@ -18,12 +18,12 @@ function showSummary(before, now) {
   const rate = (name) => shards.reduce((all, shard) => all + shard.rate(name), 0);
   const [put, delivered] = [rate("messages_put_total"), rate("messages_delivered_total")];
   const slow = before ? quantile(0.99, before.samples, now.samples) : null;
-  if (before) remember("", { put, delivered, slow: slow ?? 0 });
+  if (before) remember({ put, delivered, slow: slow ?? 0 });
   return update(
     $("#summary"),
-    tile("Put", `${number(put)}/s`, ...chart("", "put")),
-    tile("Delivered", `${number(delivered)}/s`, ...chart("", "delivered")),
-    tile("p99 of requests", milliseconds(slow), ...chart("", "slow", milliseconds)),
+    tile("Put", `${number(put)}/s`, ...chart("put")),
+    tile("Delivered", `${number(delivered)}/s`, ...chart("delivered")),
+    tile("p99 of requests", milliseconds(slow), ...chart("slow", milliseconds)),
     tile("Refused", `${number(rate("requests_refused_total"))}/s`),
     tile("Connections", number(sum("connections"))),
     tile("Memory", bytes(of("memory_bytes"))),
@@ -31,19 +31,27 @@ function showSummary(before, now) {
   );
 }
 
-/** Notes the figures of the queues for their charts, and gives each queue its finding. */
+/** Gives each queue its finding. */
 function judge(queues, now) {
   const earlier = growths;
   growths = new Map();
   for (const queue of queues) {
-    const { name, figures, rate, hasRates } = queue;
-    const rates = hasRates && { put: rate("put_total"), done: rate("acknowledged_total") };
-    remember(name, { waiting: figures.ready, ...rates });
+    const { name, figures, rate } = queue;
     const grewAt = earlier.get(name) ?? {};
     for (const figure of Object.keys(figures)) if (rate(figure) > 0) grewAt[figure] = now.at;
     growths.set(name, grewAt);
     queue.finding = findingOf(queue, (figure) => now.at - grewAt[figure] < FAILING_MS);
   }
+}
+
+/** Consumers also get nothing while a limit holds messages back, which is no fault. */
+function excuseLimited(queues) {
+  const stuck = queues.filter(({ finding }) => finding === "stuck");
+  return eachOf(stuck, async (queue) => {
+    const limits = await askFor(["controls", queue.name]).catch(() => ({}));
+    const isBusy = queue.figures.leased > 0 && (limits.concurrency || limits.tenant_concurrency);
+    if (isBusy || limits.rate || limits.tenant_rate) queue.finding = "";
+  });
 }
 
 /** What an operator should know about a queue, if there is anything. */
@@ -87,14 +95,17 @@ function showQueues(queues) {
   const rows = queues.map((queue) => [
     marked(link({ queue: queue.name }, queue.name), queue.finding),
     ...COLUMNS.slice(1).map(([, read, format]) => format(read(queue))),
+    smallBars(queue.name, "waiting"),
+    smallBars(queue.name, "done"),
   ]);
-  const headings = COLUMNS.map(([heading]) => heading);
+  const headings = [...COLUMNS.map(([heading]) => heading), "Waiting, 1 h", "Done, 1 h"];
   fill($("#queues"), headings, rows, sortingHead);
   const more = queues.length >= QUEUES ? `the first ${QUEUES}: search for others` : "";
   $("#shown").value = queues.length === 0 ? "There is no such queue." : more;
 }
 
 function sortingHead(column, attributes) {
+  if (!COLUMNS.some(([heading]) => heading === column)) return make("th", attributes, column);
   const isChosen = order.column === column;
   const sorts = isChosen && { "aria-sort": order.ascending ? "ascending" : "descending" };
   const sort = () => {

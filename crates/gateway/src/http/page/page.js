@@ -12,14 +12,14 @@ let timer = 0;
 let isHeld = false;
 let isActing = false;
 
-/** The view that the address names: a queue, a workflow, or an instance. */
+/** The view that the address names: a queue, job, schedule, workflow, instance or search. */
 const currentView = () => Object.fromEntries(new URLSearchParams(location.hash.slice(1)));
 
 /** Opens the view that the address names, or closes the dialog. */
 function openView() {
-  const { queue, workflow, id } = currentView();
-  if (!queue && !workflow) return dialog.close();
-  $("#name").textContent = asLine(queue || (id ? `${workflow}: ${id}` : workflow));
+  const { queue, workflow, id, schedule } = currentView();
+  if (!queue && !workflow && !id) return dialog.close();
+  $("#name").textContent = asLine([queue || workflow, id || schedule].filter(Boolean).join(": "));
   // The buttons still belong to the view that was shown before.
   for (const part of ["#finding", "#figures", "#actions", "#outcome", "#content"]) {
     $(part).replaceChildren();
@@ -31,8 +31,9 @@ function openView() {
 
 async function showView() {
   const view = currentView();
-  if (view.queue) await showQueue(view);
+  if (view.queue) await (view.id ? showJob : view.schedule ? showSchedule : showQueue)(view);
   else if (view.workflow) await (view.id ? showInstance : showInstances)(view);
+  else if (view.id) await showSearch(view);
 }
 
 /** Returns a handler that makes a request, shows the view again, and tells the outcome. */
@@ -45,8 +46,10 @@ function acting(request, inWords = () => "Done.") {
     const outcome = await attempt(request);
     isActing = false;
     if (!outcome) return;
-    say(inWords(outcome));
+    const address = location.hash;
     await showView();
+    // This replaces the complaint of a view whose job or schedule the action has removed.
+    if (location.hash === address) say(inWords(outcome));
   };
 }
 
@@ -67,12 +70,13 @@ async function refresh() {
   if (reading !== readings) return;
   const queues = withRates("queue", before, now);
   judge(queues, now);
-  forgetOldPoints();
+  await excuseLimited(queues);
+  if (reading !== readings) return;
   showSummary(before, now);
-  showQueues(queues);
+  showQueuesAndOpenOne(queues);
   showShards(withRates("shard", before, now));
   before = now;
-  if (currentView().queue) showQueueFigures(currentView().queue);
+  void readHistories(queues, currentView().queue).then(() => showQueuesAndOpenOne(shownQueues));
   const unready = await ask("/readyz").then(
     () => "",
     (error) => error.message,
@@ -83,13 +87,21 @@ async function refresh() {
   const counts = [
     [queues.filter((it) => it.finding).length, "queue needs attention", "queues need attention"],
     [await showDeadLetters(queues), "dead letter"],
+    [await showSchedules(prefix), "schedule is refused", "schedules are refused"],
     [await showWorkflows(queues), "stuck instance"],
     [await showPools(now), "pool fails", "pools fail"],
   ];
   if (trouble || reading !== readings) return;
   const findings = counts.filter(([count]) => count > 0).map((words) => counted(...words));
-  const scope = prefix || queues.length >= QUEUES ? " (of the queues shown)" : "";
+  const isPart = prefix || queues.length >= QUEUES || schedules?.cursor;
+  const scope = isPart ? " (of the queues and schedules shown)" : "";
   tell((findings.join(", ") || "Healthy") + scope, findings.length ? "bad" : "good");
+}
+
+function showQueuesAndOpenOne(queues) {
+  showQueues(queues);
+  const { queue, id, schedule } = currentView();
+  if (queue && !id && !schedule) showQueueFigures(queue);
 }
 
 function tell(text, kind) {
@@ -134,6 +146,10 @@ $("#login").addEventListener("submit", (event) => {
 });
 $("#search").addEventListener("submit", (event) => event.preventDefault());
 $("#search").addEventListener("input", () => void run());
+$("#find").addEventListener("submit", (event) => {
+  event.preventDefault();
+  location.hash = addressOf({ id: event.target.job.value });
+});
 window.addEventListener("hashchange", openView);
 dialog.addEventListener("close", () => {
   // A link keeps its view until the token is entered.

@@ -29,6 +29,12 @@ async function showQueue(view) {
   const states = ["ready", "leased", "delayed", "scheduled", "blocked"];
   const choices = [tabs(wanted, "state", states)];
   if (groups.length > 1) choices.push(tabs(wanted, "group", groups));
+  if (!/\.(dead|flow)$/.test(name) && queue.parts < 2) {
+    const controls = await attempt(() => askFor(["controls", name]));
+    if (!controls) return;
+    const find = (id) => id && (location.hash = addressOf({ queue: name, id }));
+    choices.unshift(limitsOf(name, controls), formOf("Id of a job", "Find", find));
+  }
   const messages = await attempt(() => messagesOf(wanted, view.cursor));
   if (messages) $("#content").replaceChildren(...choices, messages);
 }
@@ -49,9 +55,9 @@ function showQueueFigures(name) {
   const { figures, rate } = queue;
   return update(
     $("#figures"),
-    tile("Waiting", number(figures.ready), ...chart(name, "waiting")),
-    tile("Put", `${number(rate("put_total"))}/s`, ...chart(name, "put")),
-    tile("Done", `${number(rate("acknowledged_total"))}/s`, ...chart(name, "done")),
+    tile("Waiting", number(figures.ready), ...bars(name, "waiting")),
+    tile("Put", `${number(rate("put_total"))}/s`, ...bars(name, "put")),
+    tile("Done", `${number(rate("acknowledged_total"))}/s`, ...bars(name, "done")),
   );
 }
 
@@ -95,6 +101,7 @@ function itemOf(queue, message) {
   const deliveries = Number(headers["ringway-deliveries"] ?? message.deliveries);
   if (deliveries > 0) facts.push(counted(deliveries, "delivery", "deliveries"));
   if (message.due_ms) facts.push(`due ${moment(message.due_ms)}`);
+  if (message.tenant) facts.push(`tenant ${message.tenant}`);
   if (message.key_base64) facts.push(`key in base64: ${message.key_base64}`);
   else if (message.key) facts.push(`key ${message.key}`);
   const lines = Object.entries(headers)
@@ -103,17 +110,19 @@ function itemOf(queue, message) {
       Object.hasOwn(encoded, name) ? `${name} in base64: ${encoded[name]}` : `${name}: ${value}`,
     );
   const error = headers["ringway-error"] ?? headers["ringway-reason"];
-  const payload = textOf(message, "payload") ?? `${bytes(message.payload_bytes)} long`;
+  const job = message.id && link(viewOfId(queue.replace(/\.dead$/, ""), message.id), message.id);
   return make(
     "li",
     {},
     error && make("p", { class: "bad" }, error),
-    make("pre", { tabindex: "0" }, payload),
-    make("footer", {}, make("small", {}, facts.join(" · ")), ...actionsOn(queue, message)),
+    make("pre", { tabindex: "0" }, payloadOf(message)),
+    make("footer", {}, job, make("small", {}, facts.join(" · ")), ...actionsOn(queue, message)),
     folded("Traceback", tracebackOf(message), { class: "traceback" }),
     folded(counted(lines.length, "header"), lines.map(asLine).join("\n")),
   );
 }
+
+const payloadOf = (message) => textOf(message, "payload") ?? `${bytes(message.payload_bytes)} long`;
 
 /** The field of a document that is either text or base64. */
 const textOf = (it, field) =>

@@ -48,6 +48,13 @@ async function showInstance({ workflow, id }) {
   const graph = instance.version === definition.version ? definition.steps : [];
   const nodes = new Map(graph.map((node) => [node.name, node]));
   const steps = instance.steps.map((step) => ({ ...nodes.get(step.name), ...step }));
+  if (instance.state === "cancelled") {
+    // The steps keep the states that they had when the instance ended.
+    const ended = { waiting: "not started", running: "cancelled" };
+    for (const step of steps.filter(({ state }) => ended[state])) {
+      Object.assign(step, { state: ended[step.state], since_ms: 0 });
+    }
+  }
   const isOpen = ["running", "failed"].includes(instance.state);
   const post = (more, body) => acting(() => askFor([...path, ...more], { method: "POST", body }));
   const cancel = acting(() => askFor(path, { method: "DELETE" }));
@@ -59,13 +66,11 @@ async function showInstance({ workflow, id }) {
     tile("Duration", time(Math.max(0, seconds))),
     tile("Version", instance.version),
   );
-  $("#actions").replaceChildren(
-    ...(isOpen ? [askingButton("Cancel", "End this instance?", cancel)] : []),
+  showActions(
+    isOpen && askingButton("Cancel", "End this instance?", cancel),
     button("Refresh", showView),
     link({ workflow }, "All instances"),
   );
-  const card = (title, text) =>
-    text && make("li", {}, make("h3", {}, title), make("pre", { tabindex: "0" }, text));
   const cards = steps.map((step) => stepOf(step, isOpen && post));
   const ends = ["Input", "Result"].map((it) => card(it, textOf(instance, it.toLowerCase())));
   $("#content").replaceChildren(

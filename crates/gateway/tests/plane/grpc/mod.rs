@@ -1,6 +1,7 @@
 //! gRPC as a client of another house speaks it: tonic over Tokio against a plane with the gateway.
 
 mod call;
+mod jobs;
 mod long;
 
 use crate::{channel, start, within};

@@ -1,0 +1,168 @@
+//! The service of job control: single jobs, limits and schedules.
+
+use super::messages::Messages;
+use super::{ingest, response, unknown, wire};
+use crate::queues::{Queues, Refused};
+use crate::response::Body;
+use bytes::Bytes;
+use http::Response;
+use ringway_jobs::words::{
+    Ask, Controls, Failure, Job, Refusal, Rule, Run, Schedule, State, Watched,
+};
+use ringway_proto::{self as proto, JobState};
+use ringway_workflows::words::{fields, payload};
+use tonic::Status;
+
+/// Answers a call.
+pub async fn serve(
+    queues: &Queues,
+    method: &str,
+    mut messages: Messages,
+) -> Result<Response<Body>, Status> {
+    Ok(match method {
+        "PutJobs" => {
+            let request = messages.next().await?.unwrap_or_default();
+            let (queue, batch) = wire::read_jobs(&request)?;
+            let (receipt, jobs) = queues.put_jobs(queue, &batch).await?;
+            response(&proto::PutJobsResponse { receipt: Some(ingest::receipt(receipt)), jobs })
+        }
+        "GetJob" => {
+            let proto::GetJobRequest { queue, id, wait_ms } = messages.only().await?;
+            response(&job_of(queues.job(&queue, id, wait_ms.into()).await?))
+        }
+        "WatchJobs" => {
+            let proto::WatchJobsRequest { queue } = messages.only().await?;
+            let Watched { cancelling, limited } = queues.control(&queue, &Ask::Watch {}).await?;
+            response(&proto::WatchJobsResponse { cancelling, limited })
+        }
+        "ReplayMessage" => {
+            let (queue, sequence) = named(messages.only().await?)?;
+            let (moved, refused) = queues.replay(&queue, sequence).await?;
+            response(&proto::ReplayMessageResponse { moved: moved > 0, refused: refused > 0 })
+        }
+        "RemoveMessage" => {
+            let (queue, sequence) = named(messages.only().await?)?;
+            let removed = queues.remove(&queue, sequence).await? > 0;
+            response(&proto::RemoveMessageResponse { removed })
+        }
+        "GetControls" => {
+            let proto::GetControlsRequest { queue } = messages.only().await?;
+            response(&controls_of(queues.control(&queue, &Ask::Controls {}).await?))
+        }
+        "SetControls" => {
+            let proto::SetControlsRequest { queue, controls } = messages.only().await?;
+            let ask = Ask::Configure(read_controls(controls.unwrap_or_default()));
+            response(&controls_of(queues.control(&queue, &ask).await?))
+        }
+        "SetSchedule" => {
+            let proto::SetScheduleRequest { queue, rule } = messages.only().await?;
+            let ask = Ask::SetSchedule(read_rule(rule.unwrap_or_default()));
+            response(&schedule_of(queues.control(&queue, &ask).await?))
+        }
+        "ListSchedules" => {
+            let proto::ListSchedulesRequest { queue, name, cursor } = messages.only().await?;
+            let (schedules, next_cursor) = queues.schedules((&queue, &name), &cursor).await?;
+            response(&proto::ListSchedulesResponse {
+                schedules: schedules.into_iter().map(schedule_of).collect(),
+                next_cursor: next_cursor.unwrap_or_default(),
+            })
+        }
+        _ => change(queues, method, messages).await?,
+    })
+}
+
+/// Answers the calls that only name a job or a schedule.
+async fn change(
+    queues: &Queues,
+    method: &str,
+    mut messages: Messages,
+) -> Result<Response<Body>, Status> {
+    let ask = match method {
+        "CancelJob" => Ask::Cancel,
+        "RetryJob" => Ask::Retry,
+        "DeleteJob" => Ask::Delete,
+        "RemoveSchedule" => Ask::RemoveSchedule,
+        "PauseSchedule" => Ask::PauseSchedule,
+        "ResumeSchedule" => Ask::ResumeSchedule,
+        "RunSchedule" => Ask::RunSchedule,
+        _ => return Err(unknown()),
+    };
+    if method.ends_with("Job") {
+        let proto::JobRequest { queue, id } = messages.only().await?;
+        return Ok(response(&job_of(queues.control(&queue, &ask(id)).await?)));
+    }
+    let proto::ScheduleRequest { queue, name } = messages.only().await?;
+    Ok(response(&schedule_of(queues.control(&queue, &ask(name)).await?)))
+}
+
+/// Refuses a request without a sequence, which would otherwise name the first message.
+fn named(request: proto::MessageRequest) -> Result<(String, u64), Refused> {
+    let missing = || Refused::option("the request lacks the sequence of a message");
+    Ok((request.queue, request.sequence.ok_or_else(missing)?))
+}
+
+fn read_controls(controls: proto::Controls) -> Controls {
+    let proto::Controls { rate, concurrency, tenant_rate, tenant_concurrency, track_ms } = controls;
+    Controls { rate, concurrency, tenant_rate, tenant_concurrency, track_ms }
+}
+
+fn controls_of(controls: Controls) -> proto::Controls {
+    let Controls { rate, concurrency, tenant_rate, tenant_concurrency, track_ms } = controls;
+    proto::Controls { rate, concurrency, tenant_rate, tenant_concurrency, track_ms }
+}
+
+fn read_rule(rule: proto::ScheduleRule) -> Rule {
+    let proto::ScheduleRule { name, cron, zone, payload, tenant, overlap, skip_missed } = rule;
+    let (payload, payload_base64) = payload.as_deref().map(fields).unwrap_or_default();
+    Rule { name, cron, zone, payload, payload_base64, tenant, overlap, skip_missed }
+}
+
+fn schedule_of(schedule: Schedule) -> proto::Schedule {
+    let Schedule { queue, rule, paused, next_ms, last, refused } = schedule;
+    let Rule { name, cron, zone, payload, payload_base64, tenant, overlap, skip_missed } = rule;
+    let payload = bytes_of(payload, payload_base64);
+    proto::Schedule {
+        queue,
+        rule: Some(proto::ScheduleRule { name, cron, zone, payload, tenant, overlap, skip_missed }),
+        paused,
+        next_ms,
+        last: last.map(|Run { at_ms, id }| proto::ScheduleRun { at_ms, id }),
+        refused: refused.map(|Refusal { at_ms, reason }| proto::ScheduleRefusal { at_ms, reason }),
+    }
+}
+
+fn job_of(job: Job) -> proto::Job {
+    let state = match job.state {
+        State::Scheduled => JobState::Scheduled,
+        State::Waiting => JobState::Waiting,
+        State::Running => JobState::Running,
+        State::Retrying => JobState::Retrying,
+        State::Cancelling => JobState::Cancelling,
+        State::Done => JobState::Done,
+        State::Dead => JobState::Dead,
+        State::Cancelled => JobState::Cancelled,
+        State::Expired => JobState::Expired,
+        State::Removed => JobState::Removed,
+    };
+    let failure =
+        |Failure { attempt, at_ms, error }| proto::FailedAttempt { attempt, at_ms, error };
+    proto::Job {
+        id: job.id,
+        state: state.into(),
+        attempts: job.attempts,
+        sequence: job.sequence,
+        tenant: job.tenant,
+        put_ms: job.put_ms,
+        due_ms: job.due_ms,
+        ended_ms: job.ended_ms,
+        errors: job.errors.into_iter().map(failure).collect(),
+        progress: job.progress,
+        result: bytes_of(job.result, job.result_base64),
+        dropped_result_bytes: job.dropped_result_bytes,
+    }
+}
+
+/// Returns the bytes of a field that is a text, base64, or missing.
+fn bytes_of(text: Option<String>, base64: Option<String>) -> Option<Bytes> {
+    text.map(Bytes::from).or_else(|| payload(None, Some(&base64?)).ok().map(Bytes::from))
+}
