@@ -21,6 +21,7 @@
 
 mod again;
 mod connector;
+mod control;
 mod status;
 mod subscription;
 mod words;
@@ -247,6 +248,17 @@ impl Client {
         longer: Duration,
         call: impl AsyncFn(Channel, Request<Q>) -> Result<Response<A>, Status>,
     ) -> Result<A, Error> {
+        self.ask_as((kind, Again::of(kind)), request, longer, call).await
+    }
+
+    /// Makes a call whose kind does not say whether it may be repeated.
+    async fn ask_as<Q: Clone, A>(
+        &self,
+        (kind, again): (Kind, Again),
+        request: Q,
+        longer: Duration,
+        call: impl AsyncFn(Channel, Request<Q>) -> Result<Response<A>, Status>,
+    ) -> Result<A, Error> {
         let (pool, mut attempts) = (&self.pool, Attempts::default());
         let observer = pool.options.observer.as_ref();
         let deadline = Deadline::after(pool.options.reply_timeout.saturating_add(longer));
@@ -265,7 +277,7 @@ impl Client {
             if deadline.left().is_zero() && error.fate_unknown() {
                 return Err(Error::Timeout { after: deadline.timeout });
             }
-            attempts.go_on(error, Again::of(kind), &pool.options).await?;
+            attempts.go_on(error, again, &pool.options).await?;
         }
     }
 }

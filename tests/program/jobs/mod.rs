@@ -1,6 +1,7 @@
 //! Job control from outside: ids, limits and schedules, with commands, pools, users and failures.
 
 mod commands;
+mod grpc;
 mod limits;
 mod pools;
 mod restarts;

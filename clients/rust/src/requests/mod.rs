@@ -91,6 +91,8 @@ pub(crate) use asking::ReplyQueues;
 pub use bindings::Bound;
 pub(crate) use bodies::{CHUNK_BYTES, Source, Streamed};
 pub use browsing::{BrowseOptions, Browsed};
+#[cfg(feature = "grpc")]
+pub(crate) use control::Waiting;
 pub(crate) use directory::Directory;
 pub use finishing::{DeadLetter, Failed, Outcome};
 pub use groups::ListedGroup;
