@@ -160,7 +160,8 @@ impl Client {
     pub async fn take(&self, queue: &str, options: &TakeOptions) -> Result<Delivery, Error> {
         let request = self.wanted(queue, options)?;
         let until = Deadline::after(options.wait);
-        let call = async |channel, mut request: Request<proto::TakeRequest>| {
+        // With an async closure that borrows, the compiler cannot prove this future `Send`.
+        let call = move |channel, mut request: Request<proto::TakeRequest>| async move {
             // A repeated take waits only for the remaining time.
             request.get_mut().wait_ms = milliseconds(until.left());
             let client = QueueServiceClient::new(channel);
