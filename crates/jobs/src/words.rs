@@ -113,6 +113,7 @@ pub enum State {
 
 impl State {
     /// Returns true if the job has left its queue.
+    #[inline]
     pub fn is_finished(self) -> bool {
         matches!(self, Self::Done | Self::Dead | Self::Cancelled | Self::Expired | Self::Removed)
     }

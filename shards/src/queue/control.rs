@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `limits` | how many messages a group and each of its tenants may get now |
 //! | `lines` | whose message is next |
-//! | `jobs` | the table of ids and outcomes |
+//! | `jobs`, `index` | the table of ids and outcomes |
 //! | `tracking` | follows jobs from their put to their end |
 //! | `single` | shows, cancels, retries and deletes one job |
 //! | `schedules` | puts messages at the times of a calendar |
@@ -14,6 +14,7 @@
 //! slow rates. A store that takes over finds tenants and unfinished jobs in the messages, as it
 //! does with keys.
 
+mod index;
 mod jobs;
 mod limits;
 mod lines;

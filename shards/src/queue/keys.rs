@@ -84,7 +84,19 @@ impl Keys {
     /// Counts one more message with this key. Returns the slot of the key.
     #[inline]
     pub fn hold(&mut self, key: &[u8]) -> u32 {
-        self.hold_hash(xxhash_rust::xxh3::xxh3_64_with_seed(key, self.seed))
+        self.hold_hash(self.hash_of(key))
+    }
+
+    #[inline]
+    pub fn hash_of(&self, key: &[u8]) -> u64 {
+        xxhash_rust::xxh3::xxh3_64_with_seed(key, self.seed)
+    }
+
+    /// Prefetches the first slot that [`Keys::hold_hash`] compares.
+    #[inline]
+    pub fn prefetch(&self, hash: u64) {
+        let slot = *self.places.get(self.places.place_of(hash));
+        crate::world::prefetch(self.slots.get((slot as usize).min(self.slots.len - 1)));
     }
 
     /// Returns the hash of the key in a slot.

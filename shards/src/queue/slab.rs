@@ -34,6 +34,7 @@ impl<T> Slab<T> {
     }
 
     /// Stores an object in a free slot, and returns the slot.
+    #[inline]
     pub fn insert(&mut self, object: T) -> u32 {
         let Some(slot) = self.free.pop() else { return self.grow(object) };
         self[slot] = object;

@@ -6,18 +6,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hashbrown::HashTable;
 use ringway_jobs::words::{Failure, State};
 use ringway_protocol::Rejection;
 use ringway_protocol::bytes::Reader;
 
+use super::index::Index;
 use crate::limits::{JOB_ERRORS_MAX, JOB_NOTES_BYTES_MAX, OUTCOMES_MAX};
 use crate::queue::changes::{self, Change, Changes, Field, UNFIT};
 use crate::queue::pages::Table;
-use crate::queue::slab::{Links, List, Slab};
-
-/// The index has this many tables, so that the growth of one does not stop the shard.
-const TABLES: usize = 256;
+use crate::queue::slab::{Links, List, NIL, Slab};
 
 /// Maximum number of outcomes that one call forgets, or that one change of a checkpoint has.
 const TOGETHER_MAX: usize = 4_096;
@@ -88,9 +85,10 @@ pub(super) struct Jobs {
     pub group: usize,
     /// How long outcomes are kept.
     pub track_ms: u64,
-    /// 32 bits of each id, and its slot.
-    index: Vec<HashTable<(u32, u32)>>,
+    pub index: Index,
+    /// An unfinished job is linked to the one that was added after it, which may be gone by now.
     slots: Slab<(Job, Links)>,
+    last_added: u32,
     /// The finished jobs, oldest first.
     finished: List,
     finished_count: usize,
@@ -105,27 +103,16 @@ pub(super) struct Jobs {
     pub cancelling: BTreeSet<u64>,
 }
 
-/// Returns the table of an id, and its bits in there.
-#[inline]
-fn place(id: u128) -> (usize, u32) {
-    ((id >> 64) as usize % TABLES, id as u32)
-}
-
-/// The table reads the lowest and the highest bits of a hash.
-#[inline]
-fn widen(bits: u32) -> u64 {
-    u64::from(bits) << 32 | u64::from(bits)
-}
-
 impl Jobs {
     pub fn new(queue: u32, seed: u64, group: usize) -> Self {
         let (slots, finished, unrecorded, notes, cancelling) = Default::default();
-        let index = vec![HashTable::new(); TABLES];
+        let index = Index::new();
         Self {
             queue,
             seed,
             group,
             track_ms: 0,
+            last_added: NIL,
             index,
             slots,
             finished,
@@ -146,16 +133,27 @@ impl Jobs {
     /// Returns the slot of a job.
     #[inline]
     pub fn find(&self, id: u128) -> Option<u32> {
-        let (table, bits) = place(id);
-        let is_it = |it: &(u32, u32)| it.0 == bits && self[it.1].id == id;
-        self.index[table].find(widen(bits), is_it).map(|it| it.1)
+        self.index.find(id, |slot| self[slot].id == id)
     }
 
     /// Returns the slot of the unfinished job whose message this is.
     #[inline]
     pub fn of_message(&self, id: Option<&[u8]>, sequence: u64) -> Option<u32> {
-        let slot = self.find(self.hash(id?))?;
-        (self[slot].sequence == sequence && !self[slot].state.is_finished()).then_some(slot)
+        self.find(self.hash(id?)).filter(|slot| self.is_unfinished(*slot, sequence))
+    }
+
+    /// Returns the job of the message after that of an unfinished job, if it was added next.
+    #[inline]
+    pub fn following(&self, slot: u32) -> Option<u32> {
+        let (job, links) = &self.slots[slot];
+        Some(links.next).filter(|next| self.is_unfinished(*next, job.sequence + 1))
+    }
+
+    #[inline]
+    fn is_unfinished(&self, slot: u32, sequence: u64) -> bool {
+        self.slots
+            .get(slot)
+            .is_some_and(|(job, _)| job.sequence == sequence && !job.state.is_finished())
     }
 
     pub fn notes(&self, id: u128) -> Option<&Notes> {
@@ -166,26 +164,28 @@ impl Jobs {
     #[inline]
     pub fn add(&mut self, id: u128, sequence: u64) -> u32 {
         let slot = self.slots.insert((Job { id, sequence, ..Job::default() }, Links::NONE));
-        let (table, bits) = place(id);
-        self.index[table].insert_unique(widen(bits), (bits, slot), |it| widen(it.0));
+        self.index.insert(id, slot);
+        let before = std::mem::replace(&mut self.last_added, slot);
+        if self.is_unfinished(before, sequence.wrapping_sub(1)) {
+            self.slots[before].1.next = slot;
+        }
         slot
     }
 
     /// Removes a job, but not its notes.
     pub fn remove(&mut self, slot: u32) {
-        let (table, bits) = place(self[slot].id);
-        let entry = self.index[table].find_entry(widen(bits), |it| it.1 == slot);
-        entry.expect("each job is in the index").remove();
+        self.index.remove(self[slot].id, slot);
         if self[slot].state.is_finished() {
             self.finished.unlink(&mut self.slots, slot, |it| &mut it.1);
             self.finished_count -= 1;
         }
+        self[slot].state = State::Removed;
         self.slots.free(slot);
     }
 
     /// Removes the unfinished jobs, but not their notes. Visits each job.
     pub fn remove_unfinished(&mut self) {
-        let slots = self.index.iter().flatten().map(|it| it.1);
+        let slots = self.index.slots();
         for slot in Vec::from_iter(slots.filter(|slot| !self[*slot].state.is_finished())) {
             self.remove(slot);
         }
@@ -307,6 +307,7 @@ impl Jobs {
     pub fn apply(&mut self, change: Change<'_>) -> Option<()> {
         match change {
             Change::JobsEnded { jobs, .. } => {
+                jobs.iter().for_each(|job| self.index.prefetch(job.id));
                 for job in jobs.iter() {
                     self.find(job.id).is_none().then_some(())?;
                     let slot = self.add(job.id, job.sequence);
@@ -314,13 +315,18 @@ impl Jobs {
                 }
             }
             Change::JobsForgotten { count, .. } => {
+                self.oldest_first()
+                    .take(count as usize)
+                    .for_each(|job| self.index.prefetch(job.id));
                 for _ in 0..count {
                     let id = self.oldest_first().next()?.id;
-                    self.take_notes(id);
+                    if !self.notes.is_empty() {
+                        self.take_notes(id);
+                    }
                     self.remove(self.finished.first);
                 }
                 if self.slots.is_empty() {
-                    (self.slots, self.index) = (Slab::new(), vec![HashTable::new(); TABLES]);
+                    (self.slots, self.index) = (Slab::new(), Index::new());
                 }
             }
             Change::JobNoted { id, what, attempt, at_ms, bytes, .. } => {

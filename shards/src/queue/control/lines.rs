@@ -36,6 +36,8 @@ pub(super) struct Lines {
     /// Whether the last selection has stopped only because its work was limited.
     pub is_behind: bool,
     skipped: u32,
+    /// A reused buffer for the hashes of the tenants of messages, and their bytes.
+    arrived: Vec<(Option<u64>, u32)>,
 }
 
 /// The lines of one priority.
@@ -74,7 +76,13 @@ struct Entry {
 
 impl Lines {
     pub fn new(seed: u64) -> Self {
-        Self { names: Keys::new(seed), priorities: Vec::new(), is_behind: false, skipped: 0 }
+        Self {
+            names: Keys::new(seed),
+            priorities: Vec::new(),
+            is_behind: false,
+            skipped: 0,
+            arrived: Vec::new(),
+        }
     }
 
     /// Returns the slot of a message's tenant, which stays until [`Lines::let_go`].
@@ -151,19 +159,29 @@ impl Lines {
         priority: usize,
         segments: &Segments,
         piece: Piece,
-        add: impl Fn(&mut Priority, u32, &Piece),
+        add: impl Fn(&mut Priority, u32, (u64, u32)),
     ) {
+        let Self { names, arrived, priorities, .. } = self;
         segments[piece.segment].for_each_traits(piece, |one, traits| {
-            let (slot, of_priority) = (self.hold(&traits), &mut self.priorities[priority]);
+            arrived.push((traits.tenant().map(|tenant| names.hash_of(tenant)), one.bytes));
+        });
+        arrived.iter().filter_map(|it| it.0).for_each(|hash| names.prefetch(hash));
+        let of_priority = &mut priorities[priority];
+        for (sequence, (hash, bytes)) in (piece.sequence..).zip(arrived.drain(..)) {
+            let slot = hash.map_or(NO_TENANT, |hash| names.hold_hash(hash));
             if of_priority.lines.len() <= slot as usize {
                 let empty = Line { first: NIL, last: NIL, returned: 0, takes_turns: false };
                 of_priority.lines.resize(slot as usize + 1, empty);
             }
             let was_empty = of_priority.is_empty(slot);
-            add(of_priority, slot, &one);
+            add(of_priority, slot, (sequence, bytes));
             // A line that has entries holds its slot once, and takes turns unless it is limited.
-            if was_empty { of_priority.rejoin(slot) } else { self.let_go(slot) }
-        });
+            if was_empty {
+                of_priority.rejoin(slot);
+            } else if slot != NO_TENANT {
+                names.let_go(slot);
+            }
+        }
     }
 
     #[cold]
@@ -265,9 +283,8 @@ impl Priority {
 
     /// Adds a message that is newer than all listed ones.
     #[inline]
-    fn append(&mut self, slot: u32, one: &Piece) {
-        let entry =
-            self.entries.insert(Entry { sequence: one.sequence, bytes: one.bytes, next: NIL });
+    fn append(&mut self, slot: u32, (sequence, bytes): (u64, u32)) {
+        let entry = self.entries.insert(Entry { sequence, bytes, next: NIL });
         let line = &mut self.lines[slot as usize];
         match line.first {
             NIL => line.first = entry,
@@ -277,8 +294,8 @@ impl Priority {
     }
 
     /// Adds any message.
-    fn insert(&mut self, slot: u32, one: &Piece) {
-        let is_new = self.returned.insert((slot, one.sequence), one.bytes).is_none();
+    fn insert(&mut self, slot: u32, (sequence, bytes): (u64, u32)) {
+        let is_new = self.returned.insert((slot, sequence), bytes).is_none();
         self.lines[slot as usize].returned += u32::from(is_new);
     }
 

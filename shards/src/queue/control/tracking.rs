@@ -197,16 +197,30 @@ fn end(jobs: &mut Jobs, segments: &mut Segments, piece: &Piece, (state, sequence
     let (segment, now) = (&segments.slots[piece.segment], segments.changes.now());
     let (first_ms, last_ms) =
         (segment.put_at_ms(piece.sequence), segment.put_at_ms(piece.end() - 1));
-    segment.for_each_traits(*piece, |one, traits| {
-        let Some(slot) = jobs.of_message(traits.id(), one.sequence) else { return };
+    let mut next = jobs.of_message(segments.traits_of(piece).id(), piece.sequence);
+    let mut end_one = |jobs: &mut Jobs, slot: u32| {
+        let message = jobs[slot].sequence;
         let state = if jobs[slot].is_moving { State::Removed } else { state };
-        let is_cancelled = !jobs.cancelling.is_empty() && jobs.cancelling.remove(&one.sequence);
+        let is_cancelled = !jobs.cancelling.is_empty() && jobs.cancelling.remove(&message);
         let state = if is_cancelled && state == State::Removed { State::Cancelled } else { state };
-        let put_ms = if first_ms == last_ms { first_ms } else { segment.put_at_ms(one.sequence) };
+        let put_ms = if first_ms == last_ms { first_ms } else { segment.put_at_ms(message) };
         let (put_ms, ended_ms, attempts) = (wall_ms(put_ms, now), now.wall_ms, piece.deliveries);
         let outcome = Job { sequence, put_ms, ended_ms, attempts, state, ..jobs[slot] };
         jobs.end(slot, outcome, &mut segments.changes);
-    });
+    };
+    // Jobs that were put together are found without their records.
+    let mut ended = 0;
+    while let Some(slot) = next.filter(|_| ended < piece.count) {
+        (next, ended) = (jobs.following(slot), ended + 1);
+        end_one(jobs, slot);
+    }
+    if ended < piece.count {
+        segment.for_each_traits(*piece, |one, traits| {
+            if let Some(slot) = jobs.of_message(traits.id(), one.sequence) {
+                end_one(jobs, slot);
+            }
+        });
+    }
     jobs.record_ends(&mut segments.changes);
 }
 
@@ -258,10 +272,22 @@ impl Store {
         now: Now,
         scratch: &mut Scratch,
     ) -> Result<(), Rejection> {
+        self.store_claimed(put, now, scratch)?;
+        // A replay stays ahead of the cursors, where it is reserved for its group.
+        if !matches!(self.controlled.putting, Putting::Replayed(_)) {
+            self.catalog.get_mut(put.queue)?.line_up(&mut self.segments, put.records.count());
+        }
+        Ok(())
+    }
+
+    fn store_claimed(
+        &mut self,
+        put: &Put<'_>,
+        now: Now,
+        scratch: &mut Scratch,
+    ) -> Result<(), Rejection> {
         let (slot, putting) = (put.queue.slot() as u32, self.controlled.putting);
         let queue = self.catalog.at_mut(slot);
-        // The newest messages stay ahead of the cursors, where a replay can still reserve them.
-        queue.line_up(&mut self.segments, put.records.count());
         let next = std::array::from_fn(|log| queue.logs.next_sequence(log));
         let group = if let Putting::Replayed(group) = putting { Some(group) } else { None };
         let has_ids = |jobs: &&mut Jobs| jobs.track_ms > 0 || put.records.tags().meets(Tags::ID);
@@ -307,10 +333,10 @@ impl Claims {
         self.added.clear();
         self.reused.clear();
         self.records.clear();
-        let id_of =
-            if matches!(putting, Putting::Replayed(_)) { Record::id } else { Record::own_id };
-        // With the hashes known, the lookups follow each other closely, and their waits overlap.
-        self.hashes.extend(records.iter().map(|it| id_of(&it).map(|id| jobs.hash(id))));
+        let is_replay = matches!(putting, Putting::Replayed(_));
+        let ids = records.iter().map(|it| if is_replay { it.id() } else { it.own_id() });
+        self.hashes.extend(ids.map(|id| id.map(|id| jobs.hash(id))));
+        self.hashes.iter().flatten().for_each(|id| jobs.index.prefetch(*id));
         let chooses = jobs.track_ms > 0 && self.hashes.contains(&None);
         if let Some(log) = scratch.together {
             scratch.placements.resize(self.hashes.len(), Placement::Priority(log));
