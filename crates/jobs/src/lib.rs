@@ -2,12 +2,12 @@
 //! does no I/O and reads no clock.
 
 #[cfg(feature = "engine")]
-mod calendar;
-#[cfg(feature = "engine")]
 mod rate;
+#[cfg(feature = "engine")]
+mod recurrence;
 pub mod words;
 
 #[cfg(feature = "engine")]
-pub use calendar::{Calendar, time_name};
-#[cfg(feature = "engine")]
 pub use rate::interval_ns;
+#[cfg(feature = "engine")]
+pub use recurrence::{Recurrence, time_name};

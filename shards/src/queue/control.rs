@@ -4,7 +4,7 @@
 //! | module | job |
 //! |---|---|
 //! | `limits` | how many messages a group and each of its tenants may get now |
-//! | `lines` | whose message is next |
+//! | `subqueues` | whose message is next |
 //! | `jobs`, `index` | the table of ids and outcomes |
 //! | `tracking` | follows jobs from their put to their end |
 //! | `single` | shows, cancels, retries and deletes one job |
@@ -17,9 +17,9 @@
 mod index;
 mod jobs;
 mod limits;
-mod lines;
 mod schedules;
 mod single;
+mod subqueues;
 mod tracking;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -46,7 +46,7 @@ pub(super) use self::jobs::Job;
 pub use self::tracking::Report;
 pub(super) use self::tracking::{Claims, Putting};
 
-/// Maximum number of messages that one take sorts into lines. A put sorts its own number more.
+/// Maximum number of messages that one take sorts into subqueues. A put sorts its own number more.
 const LISTED_PER_CALL_MAX: u32 = 16_384;
 
 /// The refusal of controls and ids for a spread queue.
@@ -160,27 +160,28 @@ impl Queue {
                 .is_none_or(|it| it.limiter(group).allows(segments, one, now.ns))
     }
 
-    /// Sorts the ready messages of all groups into the lines of their tenants. `added` is the
+    /// Sorts the ready messages of all groups into the subqueues of their tenants. `added` is the
     /// number of messages that are being put.
     #[inline]
-    pub fn line_up(&mut self, segments: &mut Segments, added: u32) {
+    pub fn list_by_tenant(&mut self, segments: &mut Segments, added: u32) {
         if !self.has_tenants() {
             return;
         }
         for group in 0..self.groups.places() {
             if self.groups.get(group).is_some() {
-                self.line_up_group(segments, group, added.saturating_add(LISTED_PER_CALL_MAX));
+                self.list_group(segments, group, added.saturating_add(LISTED_PER_CALL_MAX));
             }
         }
     }
 
-    fn line_up_group(&mut self, segments: &mut Segments, group: usize, most: u32) {
+    fn list_group(&mut self, segments: &mut Segments, group: usize, most: u32) {
         for priority in self.logs.urgent_first() {
             self.pass_unseen(segments, (group, priority), most.into());
             let Some(control) = &mut self.control else { return };
-            let (log, lines) = (self.logs.at_mut(priority), &mut control.limiter(group).lines);
-            lines.is_behind |= log.ready(group) > log.cursors.at(group).returned();
-            lines.list(priority, log.cursors.at_mut(group), segments, most);
+            let (log, subqueues) =
+                (self.logs.at_mut(priority), &mut control.limiter(group).subqueues);
+            subqueues.is_behind |= log.ready(group) > log.cursors.at(group).returned();
+            subqueues.list(priority, log.cursors.at_mut(group), segments, most);
         }
     }
 
@@ -211,7 +212,7 @@ impl Queue {
     pub fn begin_turns(&mut self, segments: &mut Segments, group: usize, now: Now) -> u32 {
         self.control().limiter(group).begin(now.ns);
         if self.has_tenants() {
-            self.line_up_group(segments, group, LISTED_PER_CALL_MAX);
+            self.list_group(segments, group, LISTED_PER_CALL_MAX);
         }
         self.allowance(group, now)
     }
@@ -225,17 +226,17 @@ impl Queue {
         (limits, one): ((u32, u32), bool),
         is_cold: &mut bool,
     ) -> Option<Piece> {
-        let Limiter { lines, tenants, .. } = self.control.as_mut()?.limiter(group);
+        let Limiter { subqueues, tenants, .. } = self.control.as_mut()?.limiter(group);
         let cursor = self.logs.at_mut(priority).cursors.at_mut(group);
-        lines.next_run((priority, cursor), (segments, tenants), (limits, one), is_cold)
+        subqueues.next_run((priority, cursor), (segments, tenants), (limits, one), is_cold)
     }
 
     /// Gives the turn back to the tenant of a message that was selected and left to another
     /// consumer.
     pub fn restore_turn(&mut self, segments: &mut Segments, group: usize, one: &Piece) {
         if self.has_tenants() {
-            self.line_up_group(segments, group, LISTED_PER_CALL_MAX);
-            self.control().limiter(group).lines.prefer(segments, one);
+            self.list_group(segments, group, LISTED_PER_CALL_MAX);
+            self.control().limiter(group).subqueues.prefer(segments, one);
         }
     }
 
@@ -439,7 +440,7 @@ impl Store {
             let queue = self.catalog.at_mut(slot);
             queue.count_leased(&self.segments, &self.leases);
             queue.control().limiters.iter_mut().flatten().for_each(|it| it.resume(now.ns));
-            queue.line_up(&mut self.segments, u32::MAX);
+            queue.list_by_tenant(&mut self.segments, u32::MAX);
             if queue.known_jobs().is_some() {
                 queue.find_jobs(&self.segments, &self.leases, None);
             }

@@ -1026,7 +1026,7 @@ impl Store {
         let outcome = self.put_dead_letters(slot, (&dead_letters, groups.len() as u32), now);
         self.dead_letter = dead_letters;
         let outcome = outcome.map(|first| {
-            self.catalog.at_mut(slot).bury_job(
+            self.catalog.at_mut(slot).end_dead_job(
                 &mut self.segments,
                 (groups, first),
                 message,

@@ -146,7 +146,7 @@ impl Store {
             return None;
         }
         let slot = self.join_priority(spot, now);
-        self.catalog.at_mut(slot).line_up(&mut self.segments, 1);
+        self.catalog.at_mut(slot).list_by_tenant(&mut self.segments, 1);
         self.segments.entry_ended(place);
         Some(slot)
     }

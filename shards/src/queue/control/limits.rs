@@ -9,7 +9,7 @@ use std::collections::BinaryHeap;
 use ringway_jobs::interval_ns;
 use ringway_jobs::words::Controls;
 
-use super::lines::{Lines, NO_TENANT};
+use super::subqueues::{NO_TENANT, Subqueues};
 use crate::queue::changes::Change;
 use crate::queue::log::piece::Piece;
 use crate::queue::log::segments::Segments;
@@ -128,13 +128,13 @@ pub(super) struct Limiter {
     limit: Limit,
     due_ns: u64,
     pub tenants: Tenants,
-    pub lines: Lines,
+    pub subqueues: Subqueues,
 }
 
 impl Limiter {
     pub fn new(limits: Limits, seed: u64) -> Self {
         let tenants = Tenants { limit: limits.tenant, ..Tenants::default() };
-        Self { limit: limits.group, due_ns: 0, tenants, lines: Lines::new(seed) }
+        Self { limit: limits.group, due_ns: 0, tenants, subqueues: Subqueues::new(seed) }
     }
 
     /// Replaces the limits. No message waits longer than the new rate asks. Visits each tenant.
@@ -146,7 +146,7 @@ impl Limiter {
             self.tenants.of(slot).due_ns = due_ns;
             self.tenants.resting.push(Reverse((due_ns, slot)));
         }
-        (0..self.tenants.usage.len() as u32).for_each(|slot| self.lines.rejoin(slot));
+        (0..self.tenants.usage.len() as u32).for_each(|slot| self.subqueues.rejoin(slot));
     }
 
     /// Returns how many messages the group may get now.
@@ -157,9 +157,9 @@ impl Limiter {
     /// Returns true if the tenant of a message may get it now.
     pub fn allows(&mut self, segments: &Segments, one: &Piece, now_ns: u64) -> bool {
         self.begin(now_ns);
-        let slot = self.lines.hold(&segments.traits_of(one));
+        let slot = self.subqueues.hold(&segments.traits_of(one));
         let allows = !self.tenants.is_limited(slot) || self.tenants.allowance(slot).0 > 0;
-        self.lines.let_go(slot);
+        self.subqueues.let_go(slot);
         allows
     }
 
@@ -167,7 +167,7 @@ impl Limiter {
     pub fn begin(&mut self, now_ns: u64) {
         self.tenants.selection += 1;
         self.tenants.now_ns = now_ns;
-        self.lines.begin();
+        self.subqueues.begin();
         self.wake(now_ns);
     }
 
@@ -182,8 +182,8 @@ impl Limiter {
             match usage.due_ns {
                 due_ns if due_ns > now_ns => self.rest(slot, due_ns),
                 _ => {
-                    self.lines.rejoin(slot);
-                    self.lines.let_go(slot);
+                    self.subqueues.rejoin(slot);
+                    self.subqueues.let_go(slot);
                 }
             }
         }
@@ -194,14 +194,14 @@ impl Limiter {
         let usage = self.tenants.of(slot);
         usage.due_ns = due_ns;
         match std::mem::replace(&mut usage.is_resting, true) {
-            true => self.lines.let_go(slot),
+            true => self.subqueues.let_go(slot),
             false => self.tenants.resting.push(Reverse((due_ns, slot))),
         }
     }
 
     /// Returns when a selection may find more than the last one, without any request in between.
     pub fn next_chance_ns(&self, now_ns: u64) -> Option<u64> {
-        if self.due_ns > now_ns || self.lines.is_behind {
+        if self.due_ns > now_ns || self.subqueues.is_behind {
             return Some(self.due_ns.max(now_ns));
         }
         self.tenants.resting.peek().map(|first| first.0.0)
@@ -229,10 +229,10 @@ impl Limiter {
         let limit = self.tenants.limit;
         for piece in pieces.iter().filter(|_| limit.interval_ns > 0) {
             segments.slots[piece.segment].for_each_traits(*piece, |_, traits| {
-                let slot = self.lines.hold(&traits);
+                let slot = self.subqueues.hold(&traits);
                 if slot != NO_TENANT {
                     let due_ns = limit.after(self.tenants.of(slot).due_ns, 1, now_ns);
-                    record(limit, self.lines.names.hash(slot), due_ns);
+                    record(limit, self.subqueues.names.hash(slot), due_ns);
                     self.rest(slot, due_ns);
                 }
             });
@@ -245,14 +245,14 @@ impl Limiter {
             return;
         }
         segments[piece.segment].for_each_traits(*piece, |_, traits| {
-            let slot = self.lines.hold(&traits);
+            let slot = self.subqueues.hold(&traits);
             if enters {
                 self.tenants.of(slot).leased += 1;
             } else {
                 self.tenants.of(slot).leased -= 1;
-                self.lines.rejoin(slot);
+                self.subqueues.rejoin(slot);
                 // The lookup and the lease have each held the slot.
-                (0..2).for_each(|_| self.lines.let_go(slot));
+                (0..2).for_each(|_| self.subqueues.let_go(slot));
             }
         });
     }
@@ -260,7 +260,7 @@ impl Limiter {
     /// Sets the leased messages of each tenant to 0.
     pub fn forget_leased(&mut self) {
         for (slot, usage) in (0..).zip(&mut self.tenants.usage) {
-            (0..std::mem::take(&mut usage.leased)).for_each(|_| self.lines.let_go(slot));
+            (0..std::mem::take(&mut usage.leased)).for_each(|_| self.subqueues.let_go(slot));
         }
     }
 
@@ -270,7 +270,7 @@ impl Limiter {
             self.due_ns = due_ns;
         } else {
             self.wake(now_ns);
-            let slot = self.lines.names.hold_hash(tenant);
+            let slot = self.subqueues.names.hold_hash(tenant);
             self.rest(slot, due_ns);
         }
     }
@@ -279,7 +279,7 @@ impl Limiter {
     pub fn paces(&self) -> impl Iterator<Item = (u64, u64)> {
         let slots = self.tenants.resting.iter().map(|it| it.0.1);
         let tenants =
-            slots.map(|it| (self.lines.names.hash(it), self.tenants.usage[it as usize].due_ns));
+            slots.map(|it| (self.subqueues.names.hash(it), self.tenants.usage[it as usize].due_ns));
         tenants.chain((self.due_ns > 0).then_some((WHOLE_GROUP, self.due_ns)))
     }
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use ringway_jobs::words::{List, Next, Page, Refusal, Rule, Run, Schedule, from_json, to_json};
-use ringway_jobs::{Calendar, time_name};
+use ringway_jobs::{Recurrence, time_name};
 use ringway_protocol::limits::FRAME_BYTES_MAX;
 use ringway_protocol::record::{self, ID, TENANT};
 use ringway_protocol::request::Put;
@@ -170,8 +170,8 @@ impl Table for Schedules {
 
 /// Returns the first time of a rule after a time of the wall clock.
 fn next_ms(rule: &Rule, after_ms: u64) -> Result<u64, Refused> {
-    let calendar = Calendar::new(&rule.cron, rule.zone.as_deref()).map_err(invalid)?;
-    calendar.next_ms(after_ms).ok_or_else(|| invalid(format!("no day matches {:?}", rule.cron)))
+    let recurrence = Recurrence::new(&rule.cron, rule.zone.as_deref()).map_err(invalid)?;
+    recurrence.next_ms(after_ms).ok_or_else(|| invalid(format!("no day matches {:?}", rule.cron)))
 }
 
 /// Returns the record of a run. A workflow takes the id of its instance from the key.

@@ -128,14 +128,14 @@ impl Store {
     ) -> Result<words::Job, Rejection> {
         let ((found, job, group), slot) = (self.find_job(queue, id)?, queue.slot() as u32);
         if job.state.is_finished() {
-            let (letters, one) = self.dead_letter_of(found, &job, id)?.ok_or(NO_MESSAGE)?;
+            let (dead_letters, one) = self.dead_letter_of(found, &job, id)?.ok_or(NO_MESSAGE)?;
             if !self.segments.is_ready(one.segment) {
                 return Err(COLD);
             }
             let copy = self.segments[one.segment].record(one.offset).to_vec();
-            let (letter, _) = record::first(&copy).expect("a stored record is whole");
-            self.put_moved(queue, &letter, Return { redrive: true, to_origin: true }, now)?;
-            self.remove(letters, [one.sequence].into_iter())?;
+            let (dead_letter, _) = record::first(&copy).expect("a stored record is whole");
+            self.put_moved(queue, &dead_letter, Return { redrive: true, to_origin: true }, now)?;
+            self.remove(dead_letters, [one.sequence].into_iter())?;
             return self.job(queue, id, now);
         }
         let Standing { one, state, .. } = self.standing(found, group, job.sequence, now);
@@ -164,8 +164,8 @@ impl Store {
         if !job.state.is_finished() {
             return Err(UNFINISHED);
         }
-        if let Some((letters, one)) = self.dead_letter_of(found, &job, id)? {
-            self.remove(letters, [one.sequence].into_iter())?;
+        if let Some((dead_letters, one)) = self.dead_letter_of(found, &job, id)? {
+            self.remove(dead_letters, [one.sequence].into_iter())?;
         }
         self.catalog.get_mut(queue)?.jobs().mark(
             job.id,
@@ -197,14 +197,14 @@ impl Store {
     ) -> Result<Option<(QueueId, Piece)>, Rejection> {
         let name = queue.name.dead_letter().filter(|_| job.state == State::Dead);
         let Some(slot) = name.and_then(|name| self.catalog.named(&name)) else { return Ok(None) };
-        let letters = self.catalog.at(slot);
+        let dead_letters = self.catalog.at(slot);
         // The dead-letter queue may have been replaced, and its sequences with it.
         let is_it = |one: &Piece| self.segments.traits_of(one).id() == Some(id.as_bytes());
-        let one = letters.message(&self.segments, job.sequence).filter(is_it);
-        if one.is_some() && letters.removable(&self.segments, &[job.sequence]).is_empty() {
+        let one = dead_letters.message(&self.segments, job.sequence).filter(is_it);
+        if one.is_some() && dead_letters.removable(&self.segments, &[job.sequence]).is_empty() {
             return Err(LETTER_LEASED);
         }
-        Ok(one.map(|one| (letters.id, one)))
+        Ok(one.map(|one| (dead_letters.id, one)))
     }
 
     fn standing(&self, queue: &Queue, group: usize, sequence: u64, now: Now) -> Standing {

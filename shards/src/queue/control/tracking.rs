@@ -115,7 +115,7 @@ impl Queue {
     }
 
     /// Ends the job of a message for which these groups have made dead letters from `first` on.
-    pub fn bury_job(
+    pub fn end_dead_job(
         &mut self,
         segments: &mut Segments,
         (groups, first): (&[usize], u64),
@@ -275,7 +275,9 @@ impl Store {
         self.store_claimed(put, now, scratch)?;
         // A replay stays ahead of the cursors, where it is reserved for its group.
         if !matches!(self.controlled.putting, Putting::Replayed(_)) {
-            self.catalog.get_mut(put.queue)?.line_up(&mut self.segments, put.records.count());
+            self.catalog
+                .get_mut(put.queue)?
+                .list_by_tenant(&mut self.segments, put.records.count());
         }
         Ok(())
     }

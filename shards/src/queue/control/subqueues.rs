@@ -1,10 +1,10 @@
-//! Lets the tenants of a group take turns. Each tenant has a *line* of its ready messages for each
-//! priority, and the lines deliver one message each. A line whose tenant is at its limit leaves
-//! the turns until that changes, so its messages cost nothing meanwhile.
+//! Lets the tenants of a group take turns. Each tenant has a *subqueue* of its ready messages for
+//! each priority, and the subqueues deliver one message each. A subqueue whose tenant is at its
+//! limit leaves the turns until that changes, so its messages cost nothing meanwhile.
 //!
-//! Lines are only an index. The group's cursor has passed all messages and holds them as returned,
-//! where purges, moves and expiry find them as usual. An entry whose message has gone is skipped
-//! when it is next, and the lines are built again when most entries are such.
+//! Subqueues are only an index. The group's cursor has passed all messages and holds them as
+//! returned, where purges, moves and expiry find them as usual. An entry whose message has gone is
+//! skipped when it is next, and the subqueues are built again when most entries are such.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,19 +18,19 @@ use crate::queue::log::piece::Piece;
 use crate::queue::log::segments::Segments;
 use crate::queue::slab::{NIL, Slab};
 
-/// The slot for messages without a tenant. They share a line, and have no limit of their own.
+/// The slot for messages without a tenant. They share a subqueue, and have no limit of their own.
 pub(super) const NO_TENANT: u32 = NO_KEY;
 
-/// Maximum number of entries and lines that one selection skips.
+/// Maximum number of entries and subqueues that one selection skips.
 const SKIPPED_PER_CALL_MAX: u32 = 16_384;
 
-/// So many entries without a message never cause the lines to be built again.
+/// So many entries without a message never cause the subqueues to be built again.
 const STALE_MIN: usize = 1_024;
 
-/// The lines of one group.
+/// The subqueues of one group.
 #[derive(Debug)]
-pub(super) struct Lines {
-    /// The slots of the tenants. A line that has entries holds its slot.
+pub(super) struct Subqueues {
+    /// The slots of the tenants. A subqueue that has entries holds its slot.
     pub names: Keys,
     priorities: Vec<Priority>,
     /// Whether the last selection has stopped only because its work was limited.
@@ -40,26 +40,26 @@ pub(super) struct Lines {
     arrived: Vec<(Option<u64>, u32)>,
 }
 
-/// The lines of one priority.
+/// The subqueues of one priority.
 ///
-/// Invariant: `turns` and `spent` together have each line with `takes_turns` once, and no such line
-/// is empty.
+/// Invariant: `turns` and `spent` together have each subqueue with `takes_turns` once, and no such
+/// subqueue is empty.
 #[derive(Default, Debug)]
 struct Priority {
-    lines: Vec<Line>,
+    subqueues: Vec<Subqueue>,
     turns: VecDeque<u32>,
-    /// The lines from which the current selection has all that their limits allow.
+    /// The subqueues from which the current selection has all that their limits allow.
     spent: Vec<u32>,
     /// The entries that were added in the order of their sequences.
     entries: Slab<Entry>,
-    /// The bytes of messages that have returned, by their line and sequence.
+    /// The bytes of messages that have returned, by their subqueue and sequence.
     returned: BTreeMap<(u32, u64), u32>,
     /// No message from this sequence on has an entry yet.
     listed_until: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Line {
+struct Subqueue {
     first: u32,
     last: u32,
     /// The number of its entries in `returned`.
@@ -74,7 +74,7 @@ struct Entry {
     next: u32,
 }
 
-impl Lines {
+impl Subqueues {
     pub fn new(seed: u64) -> Self {
         Self {
             names: Keys::new(seed),
@@ -85,7 +85,7 @@ impl Lines {
         }
     }
 
-    /// Returns the slot of a message's tenant, which stays until [`Lines::let_go`].
+    /// Returns the slot of a message's tenant, which stays until [`Subqueues::let_go`].
     #[inline]
     pub fn hold(&mut self, record: &Record<'_>) -> u32 {
         record.tenant().map_or(NO_TENANT, |tenant| self.names.hold(tenant))
@@ -104,12 +104,12 @@ impl Lines {
         self.priorities.iter_mut().for_each(|it| it.turns.extend(it.spent.drain(..)));
     }
 
-    /// Lets the lines of a tenant take turns again.
+    /// Lets the subqueues of a tenant take turns again.
     pub fn rejoin(&mut self, slot: u32) {
         self.priorities.iter_mut().for_each(|priority| priority.rejoin(slot));
     }
 
-    /// Makes the line of a listed message the next one.
+    /// Makes the subqueue of a listed message the next one.
     pub fn prefer(&mut self, segments: &Segments, one: &Piece) {
         self.begin();
         let slot = self.hold(&segments.traits_of(one));
@@ -133,8 +133,8 @@ impl Lines {
         if self.priorities.len() <= priority {
             self.priorities.resize_with(priority + 1, Priority::default);
         }
-        let Priority { lines, entries, returned, .. } = &self.priorities[priority];
-        let entries_max = 2 * cursor.returned() as usize + STALE_MIN + lines.len() / 8;
+        let Priority { subqueues, entries, returned, .. } = &self.priorities[priority];
+        let entries_max = 2 * cursor.returned() as usize + STALE_MIN + subqueues.len() / 8;
         if entries.len() + returned.len() > entries_max {
             self.clear(priority);
         }
@@ -169,13 +169,14 @@ impl Lines {
         let of_priority = &mut priorities[priority];
         for (sequence, (hash, bytes)) in (piece.sequence..).zip(arrived.drain(..)) {
             let slot = hash.map_or(NO_TENANT, |hash| names.hold_hash(hash));
-            if of_priority.lines.len() <= slot as usize {
-                let empty = Line { first: NIL, last: NIL, returned: 0, takes_turns: false };
-                of_priority.lines.resize(slot as usize + 1, empty);
+            if of_priority.subqueues.len() <= slot as usize {
+                let empty = Subqueue { first: NIL, last: NIL, returned: 0, takes_turns: false };
+                of_priority.subqueues.resize(slot as usize + 1, empty);
             }
             let was_empty = of_priority.is_empty(slot);
             add(of_priority, slot, (sequence, bytes));
-            // A line that has entries holds its slot once, and takes turns unless it is limited.
+            // A subqueue that has entries holds its slot once, and takes turns unless it is
+            // limited.
             if was_empty {
                 of_priority.rejoin(slot);
             } else if slot != NO_TENANT {
@@ -187,10 +188,13 @@ impl Lines {
     #[cold]
     fn clear(&mut self, priority: usize) {
         let old = std::mem::take(&mut self.priorities[priority]);
-        (0..old.lines.len() as u32).filter(|it| !old.is_empty(*it)).for_each(|it| self.let_go(it));
+        (0..old.subqueues.len() as u32)
+            .filter(|it| !old.is_empty(*it))
+            .for_each(|it| self.let_go(it));
     }
 
-    /// Takes the next message of each line in turn out of the cursor, as long as they are adjacent.
+    /// Takes the next message of each subqueue in turn out of the cursor, as long as they are
+    /// adjacent.
     pub fn next_run(
         &mut self,
         (priority, cursor): (usize, &mut Cursor),
@@ -200,7 +204,7 @@ impl Lines {
     ) -> Option<Piece> {
         let (mut first, mut count, mut end) = (0, 0, 0);
         while count < messages_max
-            && let Some(slot) = self.next_line(priority, tenants)
+            && let Some(slot) = self.next_subqueue(priority, tenants)
         {
             let (sequence, bytes) = self.priorities[priority].first(slot);
             if count == 0 {
@@ -228,14 +232,14 @@ impl Lines {
         (count > 0).then(|| cursor.take_returned(segments, first, count).expect("they are ready"))
     }
 
-    /// Returns the first line whose tenant may get another message.
+    /// Returns the first subqueue whose tenant may get another message.
     #[inline(always)]
-    fn next_line(&mut self, priority: usize, tenants: &mut Tenants) -> Option<u32> {
-        let Priority { lines, turns, spent, .. } = &mut self.priorities[priority];
+    fn next_subqueue(&mut self, priority: usize, tenants: &mut Tenants) -> Option<u32> {
+        let Priority { subqueues, turns, spent, .. } = &mut self.priorities[priority];
         while self.skipped < SKIPPED_PER_CALL_MAX {
             let slot = *turns.front()?;
             match tenants.is_limited(slot).then(|| tenants.allowance(slot)) {
-                Some((0, _)) => lines[slot as usize].takes_turns = false,
+                Some((0, _)) => subqueues[slot as usize].takes_turns = false,
                 Some((allowed, picked)) if *picked >= allowed => spent.push(slot),
                 _ => return Some(slot),
             }
@@ -246,7 +250,8 @@ impl Lines {
         None
     }
 
-    /// Removes the first entry of the first line. If the line has more, `place` gives it a turn.
+    /// Removes the first entry of the first subqueue. If the subqueue has more, `place` gives it a
+    /// turn.
     #[inline(always)]
     fn pop(
         &mut self,
@@ -258,7 +263,7 @@ impl Lines {
         of_priority.turns.pop_front();
         of_priority.remove_first(slot, sequence);
         if of_priority.is_empty(slot) {
-            of_priority.lines[slot as usize].takes_turns = false;
+            of_priority.subqueues[slot as usize].takes_turns = false;
             self.let_go(slot);
         } else {
             place(&mut of_priority.turns, slot);
@@ -269,13 +274,15 @@ impl Lines {
 impl Priority {
     #[inline]
     fn is_empty(&self, slot: u32) -> bool {
-        self.lines.get(slot as usize).is_none_or(|line| line.first == NIL && line.returned == 0)
+        self.subqueues
+            .get(slot as usize)
+            .is_none_or(|subqueue| subqueue.first == NIL && subqueue.returned == 0)
     }
 
     #[inline]
     fn rejoin(&mut self, slot: u32) {
         if !self.is_empty(slot)
-            && !std::mem::replace(&mut self.lines[slot as usize].takes_turns, true)
+            && !std::mem::replace(&mut self.subqueues[slot as usize].takes_turns, true)
         {
             self.turns.push_back(slot);
         }
@@ -285,26 +292,27 @@ impl Priority {
     #[inline]
     fn append(&mut self, slot: u32, (sequence, bytes): (u64, u32)) {
         let entry = self.entries.insert(Entry { sequence, bytes, next: NIL });
-        let line = &mut self.lines[slot as usize];
-        match line.first {
-            NIL => line.first = entry,
-            _ => self.entries[line.last].next = entry,
+        let subqueue = &mut self.subqueues[slot as usize];
+        match subqueue.first {
+            NIL => subqueue.first = entry,
+            _ => self.entries[subqueue.last].next = entry,
         }
-        line.last = entry;
+        subqueue.last = entry;
     }
 
     /// Adds any message.
     fn insert(&mut self, slot: u32, (sequence, bytes): (u64, u32)) {
         let is_new = self.returned.insert((slot, sequence), bytes).is_none();
-        self.lines[slot as usize].returned += u32::from(is_new);
+        self.subqueues[slot as usize].returned += u32::from(is_new);
     }
 
-    /// Returns the sequence and the bytes of the oldest message of a line.
+    /// Returns the sequence and the bytes of the oldest message of a subqueue.
     #[inline(always)]
     fn first(&self, slot: u32) -> (u64, u32) {
-        let line = self.lines[slot as usize];
-        let new = self.entries.get(line.first).map_or((u64::MAX, 0), |it| (it.sequence, it.bytes));
-        if line.returned == 0 {
+        let subqueue = self.subqueues[slot as usize];
+        let new =
+            self.entries.get(subqueue.first).map_or((u64::MAX, 0), |it| (it.sequence, it.bytes));
+        if subqueue.returned == 0 {
             return new;
         }
         let ((_, sequence), bytes) =
@@ -314,12 +322,12 @@ impl Priority {
 
     #[inline(always)]
     fn remove_first(&mut self, slot: u32, sequence: u64) {
-        let line = &mut self.lines[slot as usize];
-        if line.returned > 0 && self.returned.remove(&(slot, sequence)).is_some() {
-            line.returned -= 1;
+        let subqueue = &mut self.subqueues[slot as usize];
+        if subqueue.returned > 0 && self.returned.remove(&(slot, sequence)).is_some() {
+            subqueue.returned -= 1;
         } else {
-            self.entries.free(line.first);
-            line.first = self.entries[line.first].next;
+            self.entries.free(subqueue.first);
+            subqueue.first = self.entries[subqueue.first].next;
         }
     }
 }

@@ -13,12 +13,12 @@ const TEXT_BYTES_MAX: usize = 255;
 
 /// A cron expression in a time zone.
 #[derive(Debug)]
-pub struct Calendar {
+pub struct Recurrence {
     cron: Cron,
     zone: TimeZone,
 }
 
-impl Calendar {
+impl Recurrence {
     /// Reads an expression and the name of a zone, or says what is wrong with them.
     pub fn new(cron: &str, zone: Option<&str>) -> Result<Self, String> {
         let zone = zone.unwrap_or("UTC").trim();
@@ -65,10 +65,10 @@ mod tests {
 
     /// Compares the next times in Berlin with days and times in UTC.
     fn check(cron: &str, from: &str, expected: &[&str]) {
-        let calendar = Calendar::new(cron, Some("Europe/Berlin")).unwrap();
+        let recurrence = Recurrence::new(cron, Some("Europe/Berlin")).unwrap();
         let mut ms = from.parse::<Timestamp>().unwrap().as_millisecond() as u64;
         for time in expected {
-            ms = calendar.next_ms(ms).unwrap();
+            ms = recurrence.next_ms(ms).unwrap();
             assert_eq!(&time_name(ms)[6..13], *time, "{cron}");
         }
     }
@@ -93,9 +93,9 @@ mod tests {
         check(" 0\t3\u{a0}* * mon-FRI\r\n", "2026-01-03T00:00Z", &["05T0200"]);
         check("@daily", "2026-01-03T00:00Z", &["03T2300"]);
         for cron in ["", "* * * *", "61 * * * *", "*/0 * * * *", "0 3 * * 1\u{2013}5", "@reboot"] {
-            assert!(Calendar::new(cron, None).is_err(), "{cron}");
+            assert!(Recurrence::new(cron, None).is_err(), "{cron}");
         }
-        assert!(Calendar::new("@daily", Some("Berlin")).is_err());
-        assert_eq!(Calendar::new("0 0 30 2 *", None).unwrap().next_ms(0), None);
+        assert!(Recurrence::new("@daily", Some("Berlin")).is_err());
+        assert_eq!(Recurrence::new("0 0 30 2 *", None).unwrap().next_ms(0), None);
     }
 }
