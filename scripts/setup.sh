@@ -13,7 +13,7 @@ for it; do [[ $it != +* ]] || dpkg -s "${it#+}" &>/dev/null || missing+=("${it#+
 if [[ $purposes == *" others "* ]]; then
   need curl openssl h2load:nghttp2-client valgrind tmux ip:iproute2 promtool:prometheus \
     systemd-analyze:systemd mkfs.ext4:e2fsprogs mkfs.xfs:xfsprogs mkfs.btrfs:btrfs-progs \
-    go:golang-go node:nodejs redis-server nats-server beanstalkd rabbitmq-server
+    go:golang-go node:nodejs npm redis-server nats-server beanstalkd rabbitmq-server
   elixir -e ':jiffy.encode(1)' &>/dev/null || missing+=(elixir erlang-jiffy)
   ! grep -q '^ID=debian' /etc/os-release || need chromium chromedriver:chromium-driver
 fi
@@ -37,7 +37,7 @@ if ((${#missing[@]})); then
   "${sudo[@]}" env DEBIAN_FRONTEND=noninteractive \
     apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
 fi
-[[ $purposes != *" others "* ]] || scripts/schemas.sh
+[[ $purposes != *" others "* ]] || { scripts/schemas.sh; scripts/sqs.sh; }
 [[ $purposes != " python " ]] || exit 0
 have cargo ||
   { echo "setup: Rust is missing: install stable Rust with rustup, then run again" >&2; exit 1; }

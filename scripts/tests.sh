@@ -17,7 +17,7 @@ if [[ ${1:-} == others ]]; then
   chosen=(--ignored --skip _is_written) # these two only write the samples of a new format
   unshare --map-root-user --net --mount true 2>/dev/null ||
     leave_out "this user may create no namespaces" while_hosts_fail a_peer_that_vanishes \
-      starts_before_its_network form_in_namespaces a_disk_that_fills_up
+      starts_before_its_network form_in_namespaces a_disk_that_fills_up sqs::
   [[ -w /dev/loop-control ]] && unshare --mount true 2>/dev/null ||
     leave_out "this user may not mount loop devices" data::disks::
   grep -qw btrfs /proc/filesystems || leave_out "the kernel has not loaded Btrfs" on_btrfs

@@ -107,7 +107,8 @@ impl Config {
             names: http_names(&settings.http_names)?,
             ..GatewayConfig::default()
         })
-        .with_spans(export.counts());
+        .with_spans(export.counts())
+        .with_access_keys(users.as_ref().map(Users::access_keys).unwrap_or_default());
         plane.gateway = Some(Arc::new(gateway.clone()));
         let http = match plane.gateway_ports {
             GatewayPorts::Own(address) => address,

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, chown};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -91,6 +91,9 @@ struct CreateArguments {
     /// Make no token: a client certificate with this name identifies the user
     #[arg(long)]
     certificate: bool,
+    /// Make an access key for SQS; the file then contains its secret
+    #[arg(long, conflicts_with = "certificate")]
+    access_key: bool,
 
     /// Most messages that it puts a second
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true,
@@ -131,8 +134,13 @@ fn create(path: &Path, wanted: &CreateArguments) -> Outcome {
             Some(format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(secret)))
         }
     };
+    let digits = random().map_err(|error| Failure::failed(error, "try again"))?;
+    let digits = String::from_iter(digits[..9].iter().map(|byte| format!("{byte:02X}")));
+    let hashed = token.as_ref().filter(|_| !wanted.access_key);
     let entry = Entry {
-        token: token.as_ref().map(|token| users::write_hash(&hash(token.as_bytes()))),
+        token: hashed.map(|token| users::write_hash(&hash(token.as_bytes()))),
+        access_key: wanted.access_key.then(|| format!("RW{digits}")),
+        secret: token.clone().filter(|_| wanted.access_key),
         certificate: wanted.certificate,
         put: wanted.put.clone(),
         take: wanted.take.clone(),
@@ -164,9 +172,12 @@ fn create(path: &Path, wanted: &CreateArguments) -> Outcome {
     if [&entry.put, &entry.take, &entry.administer].iter().all(|scopes| scopes.is_empty()) {
         eprintln!("ringway: '{name}' has no permission for any queue: see --put and --take");
     }
-    match token {
-        Some(token) => println!("{token}"),
-        None => eprintln!("ringway: clients with a certificate named '{name}' are this user"),
+    match (token, entry.access_key) {
+        (Some(secret), Some(id)) => {
+            println!("AWS_ACCESS_KEY_ID={id}\nAWS_SECRET_ACCESS_KEY={secret}")
+        }
+        (Some(token), None) => println!("{token}"),
+        (None, _) => eprintln!("ringway: clients with a certificate named '{name}' are this user"),
     }
     Ok(())
 }
@@ -224,12 +235,25 @@ fn change(path: &Path, edit: impl FnOnce(&mut DocumentMut) -> Outcome) -> Outcom
     edit(&mut document)?;
     let mut new = path.as_os_str().to_owned();
     new.push(".new");
+    let has_secrets = document.iter().any(|(_, user)| user.get("secret").is_some());
     let store = || -> io::Result<()> {
-        let mut file = File::create(&new)?;
+        // Another process could have opened a file that an earlier attempt has left.
+        if fs::exists(&new)? {
+            fs::remove_file(&new)?;
+        }
+        let mode = if has_secrets { 0o600 } else { 0o666 };
+        let mut file = File::options().write(true).create_new(true).mode(mode).open(&new)?;
         file.write_all(document.to_string().as_bytes())?;
         if let Ok(known) = fs::metadata(path) {
-            file.set_permissions(known.permissions())?;
             let _ = chown(&new, Some(known.uid()), Some(known.gid()));
+            if has_secrets && known.mode() & 0o007 != 0 {
+                eprintln!(
+                    "ringway: {} has a secret now, so only its owner may read it",
+                    path.display()
+                );
+            } else {
+                file.set_permissions(known.permissions())?;
+            }
         }
         file.sync_all()?;
         fs::rename(&new, path)
@@ -245,7 +269,9 @@ fn list(path: &Path, as_json: bool) -> Outcome {
         let user = |(name, entry): (&String, &Entry)| {
             let mut user = serde_json::to_value(entry).expect("plain values");
             user["name"] = json!(name);
-            user.as_object_mut().and_then(|user| user.remove("token"));
+            for hidden in ["token", "secret"] {
+                user.as_object_mut().and_then(|user| user.remove(hidden));
+            }
             user
         };
         println!(

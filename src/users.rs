@@ -1,14 +1,15 @@
 //! The file of the users of a server: what `ringway token` writes, and `ringway serve` reads again
 //! whenever it changes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use ringway_gateway::{AccessKey, AccessKeys};
 use ringway_shards::queue::Quotas;
-use ringway_shards::users::{Limits, Permissions, Registry, Scope, TokenHash, User};
+use ringway_shards::users::{Limits, Permissions, Registry, Scope, TokenHash, User, hash};
 use serde::{Deserialize, Serialize};
 
 use crate::units::Size;
@@ -18,6 +19,8 @@ const HASH: &str = "sha256:";
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Bytes of the longest name of a user.
 const NAME_BYTES_MAX: usize = 100;
+/// Bytes of the shortest secret of an access key.
+const SECRET_BYTES_MIN: usize = 32;
 
 /// One user in the file.
 #[derive(Clone, Serialize, Deserialize, Debug)]
@@ -26,6 +29,12 @@ pub struct Entry {
     /// The hash of the token.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
+    /// The id of an access key for SQS.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub access_key: Option<String>,
+    /// Its secret, which is the token too. A signature cannot be verified with a hash of it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub secret: Option<String>,
     /// Whether a client certificate with the user's name is used instead of a token.
     #[serde(skip_serializing_if = "is_default")]
     pub certificate: bool,
@@ -62,6 +71,8 @@ impl Default for Entry {
     fn default() -> Self {
         Self {
             token: None,
+            access_key: None,
+            secret: None,
             certificate: false,
             put: Vec::new(),
             take: Vec::new(),
@@ -86,6 +97,19 @@ impl Entry {
     pub fn user(&self, name: &str) -> Result<User, String> {
         check_name(name)?;
         let token = self.token.as_deref().map(read_hash).transpose()?;
+        let is_id = |id: &str| !id.is_empty() && id.bytes().all(|it| it.is_ascii_alphanumeric());
+        let token = match (&self.access_key, &self.secret, token) {
+            (None, None, token) => token,
+            (Some(id), Some(secret), None) if is_id(id) && secret.len() >= SECRET_BYTES_MIN => {
+                Some(hash(secret.as_bytes()))
+            }
+            _ => {
+                return Err(format!(
+                    "an access_key has letters and digits, a secret of at least \
+                     {SECRET_BYTES_MIN} bytes, and no token"
+                ));
+            }
+        };
         if token.is_some() == self.certificate {
             return Err("needs either a token or 'certificate = true'".to_owned());
         }
@@ -163,6 +187,7 @@ pub struct Users {
     seen: Option<State>,
     /// When the next user expires.
     next: Option<SystemTime>,
+    keys: AccessKeys,
 }
 
 /// What differs between two versions of a file.
@@ -175,7 +200,12 @@ fn state(path: &Path) -> Option<State> {
 
 impl Users {
     pub fn new(path: PathBuf) -> Self {
-        Self { path, seen: None, next: None }
+        Self { path, seen: None, next: None, keys: AccessKeys::default() }
+    }
+
+    /// Returns the access keys, which change whenever the file is read.
+    pub fn access_keys(&self) -> AccessKeys {
+        self.keys.clone()
     }
 
     /// Returns true if the file has changed, or a user has expired.
@@ -187,6 +217,7 @@ impl Users {
     pub fn read(&mut self) -> Result<Vec<User>, String> {
         self.seen = state(&self.path);
         let (now, mut users) = (SystemTime::now(), Vec::new());
+        let mut keys = HashMap::new();
         self.next = None;
         for (name, entry) in read(&self.path)? {
             let wrong = |error| format!("{}: user '{name}': {error}", self.path.display());
@@ -195,11 +226,21 @@ impl Users {
             if expires_at.is_none_or(|at| at > now) {
                 self.next = self.next.into_iter().chain(expires_at).min();
                 users.push(user);
+                if let Some((id, secret)) = entry.access_key.zip(entry.secret)
+                    && keys.insert(id, AccessKey { user: name.clone(), secret }).is_some()
+                {
+                    return Err(wrong("another user has this access_key".to_owned()));
+                }
             }
         }
         let quotas = Quotas::new(&[], 1).expect("there is no quota");
-        let refused = Registry::new(Some(&users), quotas).err();
-        refused.map_or(Ok(users), |why| Err(format!("{}: {}", self.path.display(), why.sentence)))
+        let shown = self.path.display();
+        Registry::new(Some(&users), quotas).map_err(|why| format!("{shown}: {}", why.sentence))?;
+        if !keys.is_empty() && fs::metadata(&self.path).is_ok_and(|it| it.mode() & 0o004 != 0) {
+            log::warn!("all users of this host can read the secrets in {shown}: use chmod o-r");
+        }
+        self.keys.replace(keys);
+        Ok(users)
     }
 }
 

@@ -218,7 +218,7 @@ pub struct ShardStats {
     pub memory_bytes: Figure,
     /// Requests and connections that were refused for lack of memory.
     pub shed: Figure,
-    /// Renamed queues. After a rename, cached names of queues may be outdated.
+    /// Changes of the names and settings of queues, after which cached ones may be outdated.
     pub renames: Figure,
     /// Nanoseconds of turns that did something. The rest of the CPU time is spinning.
     pub busy_ns: Figure,

@@ -37,6 +37,7 @@ mod scenarios;
 mod serve;
 mod shards;
 mod slow;
+mod sqs;
 mod tls;
 mod top;
 mod traces;

@@ -79,7 +79,7 @@ fn comes_from_here(head: &Parts, host: Option<&Authority>) -> Option<bool> {
 
 /// Whether a request has headers that every browser sends. Over plain HTTP to another name than
 /// `localhost` these are few, and a page can change the value of each, but not leave it out.
-fn is_browser(headers: &HeaderMap) -> bool {
+pub fn is_browser(headers: &HeaderMap) -> bool {
     let has_word =
         |name: HeaderName, word| headers.get(name).is_some_and(|value| text(value).contains(word));
     if headers.contains_key(SITE) || headers.contains_key(header::ORIGIN) {

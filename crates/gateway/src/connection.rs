@@ -8,7 +8,7 @@ use crate::resources::Monitor;
 use crate::response::Body;
 use crate::transport::{Runtime, Socket};
 use crate::{Gateway, GatewayConfig};
-use crate::{browsers, grpc, http, misdirected};
+use crate::{browsers, grpc, http, misdirected, sqs};
 use ::http::{Request, Response, header};
 use futures_util::future::{Either, select};
 use hyper::body::Incoming;
@@ -50,6 +50,7 @@ pub struct Shared {
     pub monitor: Monitor,
     pub known: Known,
     pub followed: Followed,
+    pub sqs: sqs::State,
 }
 
 /// The gateway on one shard.
@@ -60,7 +61,10 @@ pub struct Server {
 }
 
 impl Server {
-    pub fn new(Gateway { config, cluster, spans, monitor }: Gateway, executor: &Handle) -> Self {
+    pub fn new(
+        Gateway { config, cluster, spans, monitor, keys }: Gateway,
+        executor: &Handle,
+    ) -> Self {
         let runtime = Runtime::new(executor);
         let mut http1 = http1::Builder::new();
         http1
@@ -83,8 +87,9 @@ impl Server {
             .max_pending_accept_reset_streams(RESETS_MAX)
             .max_local_error_reset_streams(RESETS_MAX);
         let (known, followed) = Default::default();
+        let sqs = sqs::State::new(keys);
         Self {
-            shared: Rc::new(Shared { config, cluster, spans, monitor, known, followed }),
+            shared: Rc::new(Shared { config, cluster, spans, monitor, known, followed, sqs }),
             http1,
             http2,
         }

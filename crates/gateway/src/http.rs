@@ -1,7 +1,7 @@
 //! Requests over HTTP: who may ask, what for, and the response. `docs/http.md` shows each of them.
 
 mod admin;
-mod body;
+pub mod body;
 mod browse;
 mod cluster;
 mod delivery;
@@ -26,6 +26,7 @@ use crate::browsers;
 use crate::leases::Named;
 use crate::queues::{Queues, Refused};
 use crate::response::Body;
+use crate::sqs;
 use ::http::request::Parts;
 use ::http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Version, header};
 use http_body::Body as _;
@@ -48,7 +49,13 @@ const DESCRIPTION: &str = include_str!("http/openapi.json");
 
 /// Answers one request, whatever becomes of it.
 pub async fn serve(mut queues: Queues, head: Parts, mut body: Incoming) -> Response<Body> {
-    let answered = answer(&mut queues, &head, &mut body).await;
+    let answered = if sqs::claims(&head)
+        && let Some(response) = Box::pin(sqs::answer(&mut queues, &head, &mut body)).await
+    {
+        Ok(response)
+    } else {
+        answer(&mut queues, &head, &mut body).await
+    };
     let mut response = answered.unwrap_or_else(|problem| problem.response());
     let goes_on = body::drop_rest(&queues, body, &head).await;
     let headers = response.headers_mut();

@@ -4,7 +4,7 @@
 //! which `transport` runs on the shard. `http` and `grpc` give requests their meaning, and `queues`
 //! asks the shard for what they want, in frames of the native protocol. `response` is the body of
 //! every response, `delivery` writes messages into it, and `following` goes on with that for as
-//! long as a client stays.
+//! long as a client stays. `sqs` serves the requests of Amazon SQS.
 //!
 //! Nothing here knows where a queue lives or when a lease ends, and only `resources` has a thread.
 
@@ -21,9 +21,11 @@ mod misdirected;
 mod queues;
 pub mod resources;
 mod response;
+mod sqs;
 mod transport;
 
 pub use self::http::metrics::spans::SpanCounts;
+pub use self::sqs::{AccessKey, AccessKeys};
 pub use ringway_proto as proto;
 
 use cluster::Cluster;
@@ -57,12 +59,19 @@ pub struct Gateway {
     cluster: Option<Arc<dyn Cluster>>,
     spans: Option<Arc<SpanCounts>>,
     monitor: Monitor,
+    keys: AccessKeys,
 }
 
 impl Gateway {
     /// A gateway for a plane.
     pub fn new(config: GatewayConfig) -> Self {
-        Self { config, cluster: None, spans: None, monitor: Monitor::default() }
+        Self {
+            config,
+            cluster: None,
+            spans: None,
+            monitor: Monitor::default(),
+            keys: AccessKeys::default(),
+        }
     }
 
     /// Lets `/metrics` show the counters of an export of spans.
@@ -74,6 +83,11 @@ impl Gateway {
     /// it has [begun](Monitor::begin).
     pub fn monitor(&self) -> Monitor {
         self.monitor.clone()
+    }
+
+    /// Lets clients of SQS log in with these keys.
+    pub fn with_access_keys(self, keys: AccessKeys) -> Self {
+        Self { keys, ..self }
     }
 
     /// Lets the gateway serve requests about a cluster.

@@ -18,6 +18,7 @@ mod finishing;
 mod jobs;
 mod long;
 mod names;
+mod settings;
 mod settling;
 mod taking;
 mod workflows;
@@ -43,6 +44,7 @@ use ringway_shards::gateway::{PendingReply, Refusal, Session, TOO_FAST};
 use ringway_shards::tracing::TRACE_PARENT;
 use ringway_shards::users::is_same;
 use std::borrow::Cow;
+use std::cell::RefCell;
 use std::ops::Deref;
 use std::rc::Rc;
 
@@ -161,6 +163,8 @@ pub struct Connection {
     pub outgoing: Rc<Budget>,
     /// What the client has done with long messages of gRPC.
     pub accepted: Rc<Accepted>,
+    /// The access key of the last request of SQS.
+    pub signer: RefCell<Option<Rc<crate::sqs::Signer>>>,
 }
 
 impl Deref for Queues {
@@ -173,8 +177,8 @@ impl Deref for Queues {
 
 impl Queues {
     pub fn new(session: Session, shard: Rc<Shared>) -> Self {
-        let (incoming, outgoing, accepted) = Default::default();
-        let connection = Connection { shard, incoming, outgoing, accepted };
+        let (incoming, outgoing, accepted, signer) = Default::default();
+        let connection = Connection { shard, incoming, outgoing, accepted, signer };
         Self { session, connection: Rc::new(connection), trace: None }
     }
 
@@ -207,7 +211,7 @@ impl Queues {
         }
     }
 
-    fn log_in(&mut self, headers: &HeaderMap) -> Result<(), Refused> {
+    pub fn log_in(&mut self, headers: &HeaderMap) -> Result<(), Refused> {
         let given = headers.get(header::AUTHORIZATION).map(|value| value.as_bytes());
         let given = given.and_then(|value| value.split_at_checked(SCHEME.len()));
         let given = given.filter(|(scheme, _)| scheme.eq_ignore_ascii_case(SCHEME));
@@ -311,7 +315,7 @@ impl Queues {
     }
 
     /// Adds a batch, and reads its receipt.
-    async fn put_and<T>(
+    pub async fn put_and<T>(
         &self,
         queue: QueueId,
         batch: &[Message<'_>],

@@ -1,6 +1,7 @@
 //! Job control: the requests about single jobs, the limits of a queue and its schedules. This code
 //! does no I/O and reads no clock.
 
+pub mod queues;
 #[cfg(feature = "engine")]
 mod rate;
 #[cfg(feature = "engine")]

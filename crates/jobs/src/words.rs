@@ -28,6 +28,8 @@ pub enum Ask {
     Delete(String),
     /// Tells a consumer which jobs it should stop. Reply: [`Watched`].
     Watch {},
+    /// A request about the settings of the queue, single deliveries, or moves in the background.
+    Queue(crate::queues::Ask),
     /// Creates or replaces a schedule of the queue. Reply: [`Schedule`].
     SetSchedule(Rule),
     /// Deletes the schedule with this name. Reply: the [`Schedule`] as it was.
@@ -48,8 +50,11 @@ pub enum Ask {
 }
 
 impl Ask {
-    /// Returns false for the requests that only read.
+    /// Returns false for the requests that only read, or settle messages.
     pub fn changes_state(&self) -> bool {
+        if let Self::Queue(ask) = self {
+            return ask.administers();
+        }
         !matches!(
             self,
             Self::Controls {}

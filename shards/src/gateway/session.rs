@@ -25,6 +25,7 @@ pub(crate) struct Visitor {
     pub address: Option<IpAddr>,
     /// The names in the client's certificate.
     pub names: Vec<String>,
+    pub is_encrypted: bool,
 }
 
 /// A user whose requests the connection has carried.
@@ -145,6 +146,26 @@ impl Session {
             }
         };
         Ok(())
+    }
+
+    /// Returns true if every client is let in and may do everything.
+    pub fn is_open(&self) -> bool {
+        self.state.shared.gate.is_open()
+    }
+
+    /// Returns true if the connection uses TLS.
+    pub fn is_encrypted(&self) -> bool {
+        self.state.visitor.is_encrypted
+    }
+
+    /// Returns true if the user may know that there is a queue of this name.
+    pub fn shows(&self, name: &str) -> bool {
+        self.state.shared.gate.shows(self.user, name)
+    }
+
+    /// Returns an id that names no queue, but the partition of this name.
+    pub fn partition_of(&self, name: &str) -> QueueId {
+        QueueId::new(1, self.state.shared.partitions.named(name) as u8, 1)
     }
 
     /// Refuses a user who may not see the cluster, or not make the change with this name.

@@ -7,6 +7,7 @@ mod finish;
 mod parking;
 mod prepare;
 mod series;
+mod settings;
 mod waitlists;
 mod workflows;
 

@@ -1,6 +1,7 @@
 //! Administrative requests for queues and messages. An ordinary message never passes this code.
 
 mod browse;
+mod clear;
 mod moving;
 mod purge;
 mod remove;

@@ -23,6 +23,7 @@ use super::put::HeldList;
 use super::put::dedup::Memory;
 use super::rarely::Rarely;
 use super::rate::Meter;
+use super::settings::Extras;
 use super::shared::Tally;
 use crate::world::{Now, TimerId, prefetch};
 
@@ -498,6 +499,8 @@ pub(super) struct Rare {
     /// Messages that purges have taken out of cursors and not ended yet. A message counts once for
     /// each group that had it.
     pub purging: u64,
+    /// Further settings, and moves in the background.
+    pub extras: Option<Box<Extras>>,
 }
 
 /// The facts about a queue that every shard of the plane needs, besides its id. The shard that runs
@@ -612,7 +615,7 @@ impl Queue {
         // During a purge, `blocked_messages` may exceed `waiting`: it still counts messages that
         // wait behind purged ones and have left the cursors themselves.
         let waiting = self.waiting(index) + u64::from(group.keys.count);
-        waiting.saturating_sub(group.keys.blocked_messages)
+        waiting.saturating_sub(group.keys.blocked())
     }
 
     /// Returns how many messages a group's cursors have for it, including those that are delivered
@@ -662,7 +665,7 @@ impl Queue {
             self.counted(|counters| counters.purged),
             self.sum(|group| u64::from(group.waits.takes)),
             self.sum(Group::delayed),
-            self.sum(|group| group.keys.blocked_messages),
+            self.sum(|group| group.keys.blocked()),
             scheduled,
             self.groups.len() as u64,
             self.sum(|group| u64::from(group.waits.subscriptions)),
@@ -691,7 +694,7 @@ impl Queue {
             self.logs.first.cursors.at(index).sequence,
             self.ready_for(index, group),
             group.leased,
-            group.keys.blocked_messages,
+            group.keys.blocked(),
             group.delayed(),
             counters.takes,
             counters.acks,

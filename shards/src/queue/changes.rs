@@ -180,6 +180,12 @@ changes! {
     49 Scheduled { queue: u32, name: &'a str, rule: &'a str }
     /// The next time and the last runs of a schedule, in JSON.
     50 ScheduleRan { queue: u32, name: &'a str, state: &'a str }
+    /// The settings of a queue, in JSON.
+    51 Settings { queue: u32, settings: &'a str }
+    /// The last move tasks of a queue, in JSON.
+    52 Moves { queue: u32, tasks: &'a str }
+    /// The newest move task has moved so many messages in all.
+    53 MoveAdvanced { queue: u32, moved: u64 }
 }
 
 impl<'a> Change<'a> {
@@ -367,6 +373,9 @@ impl Change<'_> {
             | Change::JobsForgotten { queue, .. }
             | Change::Scheduled { queue, .. }
             | Change::ScheduleRan { queue, .. }
+            | Change::Settings { queue, .. }
+            | Change::Moves { queue, .. }
+            | Change::MoveAdvanced { queue, .. }
             | Change::InstanceGone { queue, .. } => Some(queue),
         }
     }
@@ -392,6 +401,9 @@ impl Change<'_> {
                 | Change::Paced { .. }
                 | Change::Scheduled { .. }
                 | Change::ScheduleRan { .. }
+                | Change::Settings { .. }
+                | Change::Moves { .. }
+                | Change::MoveAdvanced { .. }
         )
     }
 }

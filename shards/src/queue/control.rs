@@ -187,7 +187,7 @@ impl Queue {
 
     /// Moves a group's cursor over at most so many messages. They are then returned, or set aside
     /// for their keys, and can be taken in any order.
-    fn pass_unseen(
+    pub fn pass_unseen(
         &mut self,
         segments: &mut Segments,
         (group, priority): (usize, usize),

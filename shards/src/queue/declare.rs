@@ -883,8 +883,9 @@ impl Store {
             return;
         }
         let rare = queue.rare();
-        for timer in [rare.idle.take(), rare.kept.take(), rare.memory.take()].into_iter().flatten()
-        {
+        let moves = rare.extras.take().and_then(|it| it.moves.timer).map(|(_, timer)| timer);
+        let timers = [rare.idle.take(), rare.kept.take(), rare.memory.take(), moves];
+        for timer in timers.into_iter().flatten() {
             self.wheel.disarm(timer);
         }
     }

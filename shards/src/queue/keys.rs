@@ -15,7 +15,9 @@
 //! A queue without keys has none of these tables. A group whose name ends with `.unkeyed` ignores
 //! keys, and can have several messages with the same key in flight.
 
-use std::collections::VecDeque;
+mod followers;
+
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 
 use ringway_jobs::words::State as Outcome;
@@ -39,6 +41,8 @@ const SLOTS_KEPT_MAX: usize = 2 * IDLE_MAX;
 const BLOCKED_MAX: u32 = 65_536;
 /// So many adjacent messages of a busy key are set aside together, without their records.
 const BUSY_RUN_MIN: u32 = 256;
+/// In a queue with key batches, the keys of so many batches let other keys go first.
+pub(super) const RECENT_KEYS: usize = 16;
 
 const FREE_STATE: State = State { needed: 0, busy: false, first: NIL, last: NIL };
 
@@ -267,11 +271,11 @@ impl Queue {
             }
             let states = &mut self.groups.at_mut(group).keys;
             states.finish(*slot);
-            if claimed && let Some(next) = states.release(*slot, segments) {
+            let sequence = segment.first_sequence + u64::from(index);
+            if claimed && let Some(next) = states.release_one(*slot, sequence, segments) {
                 // The next message with this key may have another priority.
                 self.logs.of_mut(next.sequence).cursors.at_mut(group).give_back(next);
             }
-            let sequence = segment.first_sequence + u64::from(index);
             if !several || self.logs.of_mut(sequence).needing(segment, sequence) == 1 {
                 keys.let_go(*slot);
             }
@@ -467,6 +471,10 @@ pub(super) struct KeyStates {
     pub blocked_messages: u64,
     /// Whether the group ignores keys. If so, no key is ever busy.
     pub are_ignored: bool,
+    /// The keys and sequences of messages that are in flight behind another one of their key.
+    followers: BTreeSet<(u32, u64)>,
+    /// The keys of the last batches, oldest first.
+    recent: VecDeque<u32>,
 }
 
 impl Nothing for KeyStates {
@@ -476,6 +484,8 @@ impl Nothing for KeyStates {
         count: 0,
         blocked_messages: 0,
         are_ignored: false,
+        followers: BTreeSet::new(),
+        recent: VecDeque::new(),
     };
 }
 

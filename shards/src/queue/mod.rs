@@ -36,6 +36,7 @@ mod quota;
 mod rarely;
 mod rate;
 mod series;
+mod settings;
 mod settle;
 mod shared;
 mod slab;
@@ -87,6 +88,7 @@ pub use self::put::placements::{Admission, Stored};
 pub use self::put::{NO_BLOBS, Wanted};
 pub use self::quota::{Quota, Quotas, Scope};
 pub use self::rate::TokenBucket;
+pub use self::settings::Round;
 pub use self::settle::{AfterFailure, Condemned, QUEUE_HEADER};
 pub use self::take::{Taken, TakenRun};
 pub use self::waits::{Answer, Asked};
@@ -126,6 +128,8 @@ pub struct Store {
     workflows: Workflows,
     steps: Steps,
     controlled: Controlled,
+    /// The queues whose next round of a background move is due.
+    due_moves: VecDeque<QueueId>,
     callers: Callers,
     sessions: Sessions,
     uses: Uses,
@@ -175,6 +179,7 @@ impl Store {
             workflows: Workflows::default(),
             steps: Steps::default(),
             controlled: Controlled::default(),
+            due_moves: VecDeque::new(),
             callers: Callers::default(),
             sessions: Sessions::default(),
             uses: Uses::default(),
@@ -231,6 +236,7 @@ impl Store {
                 Timer::Blob(slot) => self.look_at_blob(slot, now),
                 Timer::Workflow(slot) => self.wake_workflow(slot),
                 Timer::Control(slot) => self.wake_control(slot, now),
+                Timer::Moves(slot) => self.wake_moves(slot, now),
                 Timer::Suspects => self.look_at_suspects(now),
                 Timer::Lease(slot) => left = left.saturating_sub(self.run_out(slot, now)),
                 Timer::Delayed(slot, group) => {
@@ -259,6 +265,7 @@ impl Store {
             && self.dead_letters_alone.is_empty()
             && self.workflows.woken.is_empty()
             && self.controlled.due.is_empty()
+            && self.due_moves.is_empty()
             && self.callers.notices.is_empty()
             && self.leases.late.is_none()
     }
@@ -339,6 +346,8 @@ enum Timer {
     Workflow(u32),
     /// Looks at the limits, outcomes and schedules of the queue in this slot.
     Control(u32),
+    /// Begins a round of the background moves of the queue in this slot.
+    Moves(u32),
 }
 
 /// Arms a timer, unless it is armed for an earlier time. It then finds nothing to do, and is armed

@@ -335,7 +335,9 @@ impl Store {
             End::Acknowledged | End::Deleted => self.finish(holder, &piece, true),
             End::GivenBack(now) => self.come_back(holder, piece, None, now),
             End::Lost(now) => {
-                piece.losses = piece.losses.saturating_add(1).min(SUSPECT);
+                if !self.catalog.at(holder.0).retries_by_timeout() {
+                    piece.losses = piece.losses.saturating_add(1).min(SUSPECT);
+                }
                 self.come_back(holder, piece, None, now);
             }
             End::Nacked(delay_ms, now) => self.come_back(holder, piece, Some(delay_ms), now),
@@ -664,8 +666,13 @@ impl Store {
     #[inline]
     pub(super) fn make_ready(&mut self, (slot, group): (u32, usize), piece: Piece, now: Now) {
         self.sift_returned((slot, group), piece, now, |store, piece| {
-            let logs = &mut store.catalog.at_mut(slot).logs;
-            logs.of_mut(piece.sequence).cursors.at_mut(group).give_back(piece);
+            let Queue { logs, groups, .. } = store.catalog.at_mut(slot);
+            let cursor = logs.of_mut(piece.sequence).cursors.at_mut(group);
+            let keys = &mut groups.at_mut(group).keys;
+            match keys.has_followers() {
+                true => keys.return_followers(&store.segments, piece, |one| cursor.give_back(one)),
+                false => cursor.give_back(piece),
+            }
             let (queue, of_group) = (slot, group as u16);
             let change = Change::Ready { queue, group: of_group, messages: piece };
             store.segments.changes.record(|| change);
@@ -1094,7 +1101,9 @@ impl Store {
             debug_assert!(false, "a dead letter is a valid record");
         })?;
         let mut stored = Stored::new();
-        self.put_at_once(&Put::new(id, records), now, &mut stored).map(|()| stored.first_sequence())
+        self.put_at_once(&Put::new(id, records), now, &mut stored)?;
+        self.watch_moves(slot, now);
+        Ok(stored.first_sequence())
     }
 
     /// Returns the options for the dead-letter queue of a queue, or `None` if it exists. It gets

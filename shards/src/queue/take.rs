@@ -1,5 +1,7 @@
 //! Takes: ready messages are delivered as runs, under a lease or acknowledged at once.
 
+mod batches;
+
 use ringway_protocol::limits::{FRAME_BYTES_MAX, TAKE_MESSAGES_MAX};
 use ringway_protocol::options::LEASE_MS_MAX;
 use ringway_protocol::reply::{DELIVERY_BYTES, RUN_BYTES, Run};
@@ -111,7 +113,7 @@ impl Store {
             return self.take_behind(take, group, messages_max, (origin, now), taken);
         }
         let consumer = origin.map_or(Consumer::NONE, Consumer::of);
-        self.deliver(take, group, messages_max, consumer, now, taken)
+        self.deliver_to_take(take, (group, messages_max), consumer, now, taken)
     }
 
     /// Handles a take that gets no messages. The asker may still become the single active consumer
@@ -157,7 +159,7 @@ impl Store {
         let consumer = origin.map_or(Consumer::NONE, Consumer::of);
         // Messages that are set aside would use up the turns of their tenants.
         if wanted == 0 || self.catalog.at(place.0).control.is_some() {
-            return self.deliver(take, group, messages_max, consumer, now, taken);
+            return self.deliver_to_take(take, (group, messages_max), consumer, now, taken);
         }
         self.check_leases(take)?;
         let mut first = std::mem::take(&mut self.selection.first);

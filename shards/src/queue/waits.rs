@@ -365,7 +365,8 @@ impl Store {
                 }
                 Asks::Take(take) => {
                     let consumer = Consumer::of(origin);
-                    let outcome = self.deliver(&take, turn.group, turn.share, consumer, now, taken);
+                    let outcome =
+                        self.deliver_to_take(&take, (turn.group, turn.share), consumer, now, taken);
                     if outcome.is_ok() && taken.count == 0 {
                         self.look_further(turn, now);
                         continue;

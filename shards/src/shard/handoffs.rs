@@ -457,8 +457,8 @@ impl<W: World> Shard<W> {
         }
     }
 
-    /// Runs the due work of workflows and schedules, notifies callers of dead letters, and forwards
-    /// the resulting requests for other shards.
+    /// Runs the due work of workflows, schedules and moves, notifies callers of dead letters, and
+    /// forwards the resulting requests for other shards.
     pub(super) fn run_workflows(&mut self) {
         let next = |stores: &mut Stores| stores.active_mut().find_map(Store::next_woken_workflow);
         for _ in 0..WORKFLOWS_PER_TURN_MAX {
@@ -472,6 +472,14 @@ impl<W: World> Shard<W> {
         }
         while self.performer.run_schedules() {
             self.worked(1);
+            if !self.has_time() {
+                break;
+            }
+        }
+        let next = |stores: &mut Stores| stores.active_mut().find_map(Store::next_round);
+        while let Some(round) = next(&mut self.performer.stores) {
+            self.worked(1);
+            self.operation_runner().move_round(round);
             if !self.has_time() {
                 break;
             }

@@ -81,7 +81,7 @@ impl<S> Connection<S> {
 
     fn visitor(&self, sessions: &Sessions) -> Visitor {
         let names = if sessions.gate().is_open() { Vec::new() } else { self.names() };
-        Visitor { address: self.address, names }
+        Visitor { address: self.address, names, is_encrypted: self.encryption.is_some() }
     }
 }
 

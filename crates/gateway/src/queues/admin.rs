@@ -116,12 +116,8 @@ impl Queues {
     ) -> Result<Vec<(String, QueueId)>, Refused> {
         let (mut found, mut seen, mut cursor) = (Vec::new(), BTreeSet::new(), 0);
         while found.len() < most {
-            let page = read!(Reply::Page { next_cursor, entries } => {
-                let named = entries.iter().map(|entry| (entry.name.to_owned(), entry.queue));
-                (next_cursor, named.collect::<Vec<_>>())
-            });
             let limit = LIST_ENTRIES_MAX.min((most - found.len()) as u32);
-            let (next, named) = self.ask(Request::List { cursor, limit, prefix }, page).await?;
+            let (next, named) = self.list_ids((cursor, limit), prefix).await?;
             // A spread queue is listed once for each of its parts.
             found.extend(named.into_iter().filter(|(_, queue)| seen.insert(queue.0)));
             cursor = next;
@@ -130,6 +126,19 @@ impl Queues {
             }
         }
         Ok(found)
+    }
+
+    /// The cursor of the next page, and the names and ids in this one.
+    pub async fn list_ids(
+        &self,
+        (cursor, limit): (u64, u32),
+        prefix: &str,
+    ) -> Result<(u64, Vec<(String, QueueId)>), Refused> {
+        let page = read!(Reply::Page { next_cursor, entries } => {
+            let named = entries.iter().map(|entry| (entry.name.to_owned(), entry.queue));
+            (next_cursor, named.collect::<Vec<_>>())
+        });
+        self.ask(Request::List { cursor, limit, prefix }, page).await
     }
 
     /// A page of the plane's queues.

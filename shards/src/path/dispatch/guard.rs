@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::ops::Deref;
 use std::rc::Rc;
 
-use ringway_jobs::words as control;
+use ringway_jobs::{queues, words as control};
 use ringway_protocol::name::REPORTS;
 use ringway_protocol::pattern::Pattern;
 use ringway_protocol::{
@@ -262,6 +262,13 @@ fn control_subject(queue: QueueId, ask: &str) -> Option<(Subject<'_>, Option<Per
         AllSchedules(_) => return None,
         Controls {} | Show(_) | Schedules(_) | History {} => None,
         Watch {} => Some(Permission::Take),
+        Queue(queues::Ask::Create(name, _)) => {
+            // A name that JSON has escaped needs the permission for all queues.
+            let name = ask.matches(&name).next().unwrap_or_default();
+            return Some((Subject::Name(name), Some(Permission::Administer)));
+        }
+        Queue(queues::Ask::Deliveries(_)) => Some(Permission::Take),
+        Queue(ask) => ask.administers().then_some(Permission::Administer),
         Cancel(_) | Retry(_) | RunSchedule(_) => Some(Permission::Put),
         Configure(_) | Delete(_) | SetSchedule(_) | RemoveSchedule(_) | PauseSchedule(_)
         | ResumeSchedule(_) => Some(Permission::Administer),

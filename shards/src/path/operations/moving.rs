@@ -10,6 +10,8 @@
 //! The parts of a spread queue are moved one after the other. The next request for the same
 //! messages continues with the part where this one has stopped.
 
+mod background;
+
 use ringway_protocol::reply::{self, Moved};
 use ringway_protocol::request::{self, Range, encode_settle};
 use ringway_protocol::{Kind, LeaseId, Permission, QueueId, Record, Rejection, Reply, record};
@@ -37,6 +39,8 @@ struct Move {
     /// A hash of the conditions for messages. The next request with the same hash continues where
     /// this one stops.
     digest: u64,
+    /// For a move in the background, the queues to which messages may return.
+    origins: Option<Vec<String>>,
 }
 
 /// Messages of one part, which are leased.
@@ -78,18 +82,20 @@ impl Runner<'_> {
             return Ok(Begun::Full(shard));
         }
         let digest = xxh3_64_with_seed(&body[FILTER_AT..], group.0.into());
-        let (task, body) = (Move { parts, to, redrive, digest }, body[8..].to_vec());
-        Ok(self.spawn((origin, Kind::Move), Some(Held::Everything), |operation| {
-            task.run(operation, body)
+        let (task, body) = (Move { parts, to, redrive, digest, origins: None }, body[8..].to_vec());
+        Ok(self.spawn((origin, Kind::Move), Some(Held::Everything), |operation| async move {
+            if let Some(moved) = task.run(&operation, &body).await {
+                operation.with(|runner| runner.reply(0, |out, ids| reply::moved(out, ids, moved)));
+            }
         }))
     }
 }
 
 impl Move {
-    /// Moves the messages of one part, and replies. `body` is the body of the request after the id
-    /// of the queue that loses the messages.
-    async fn run(self, operation: Operation, body: Vec<u8>) {
-        let Some(taken) = self.take(&operation, &body).await else { return };
+    /// Moves the messages of one part. `body` is the body of the request after the id
+    /// of the queue that loses the messages. Returns `None` if it has replied with a refusal.
+    async fn run(self, operation: &Operation, body: &[u8]) -> Option<Moved> {
+        let taken = self.take(operation, body).await?;
         let mut left = messages(&taken.records);
         let (mut moved, mut refused) = (0, 0);
         while let Some(first) = left.first().copied() {
@@ -97,6 +103,9 @@ impl Move {
             // Any producer can write such a header, so check that the user may administer the queue
             // that it names.
             let may_use = |name: &&str| {
+                if let Some(origins) = &self.origins {
+                    return origins.iter().any(|origin| origin == name);
+                }
                 operation.with(|runner| {
                     let user = runner.call().origin.identity.user;
                     runner.performer.gate.may(user, Permission::Administer, name)
@@ -104,7 +113,7 @@ impl Move {
             };
             let to = match (self.to, name.filter(may_use)) {
                 (Some(to), _) => Some(to),
-                (None, Some(name)) => open(&operation, name).await.or(taken.base),
+                (None, Some(name)) => open(operation, name).await.or(taken.base),
                 (None, None) => None,
             };
             // Finds all messages that go to the same queue or part as the first one, to put them
@@ -131,13 +140,19 @@ impl Move {
             let together: Vec<_> = together.collect();
             let to_origin = self.to.is_none() || taken.base == to;
             let how = Return { redrive: self.redrive, to_origin };
-            let stored = put(&operation, &together, queue, how).await;
+            let from = self.parts[taken.at];
+            let stored = match queue {
+                Some(to) if self.origins.is_some() && to.partition() != from.partition() => {
+                    background::put_with_blobs(operation, &together, (from, to), how).await
+                }
+                _ => put(operation, &together, queue, how).await,
+            };
             refused += (together.len() - stored.len()) as u32;
             moved += stored.len() as u32;
             if !stored.is_empty() {
                 let runs = stored.chunk_by(|one, next| one + 1 == *next);
                 let ranges = runs.map(|run| Range { first: run[0], count: run.len() as u32 });
-                let (ranges, from) = (ranges.collect::<Vec<_>>(), self.parts[taken.at]);
+                let ranges: Vec<_> = ranges.collect();
                 operation.with(|runner| {
                     runner.ask_frame(runner.shard_of(from), |out| {
                         encode_settle(Kind::Ack, (from, taken.lease), &ranges, (ALONE, 0), out);
@@ -155,8 +170,8 @@ impl Move {
             let Performer { spreads, now, .. } = &mut *runner.performer;
             let stopped = more.then_some((next, self.digest));
             spreads.note_move(self.parts[0], stopped, now.ms());
-            runner.reply(0, |out, ids| reply::moved(out, ids, Moved { moved, refused, more }));
-        });
+            Some(Moved { moved, refused, more })
+        })
     }
 
     /// Leases messages of the first part that has any. If a part refuses, replies with the refusal

@@ -5,6 +5,7 @@ use ringway_protocol::{BlobId, HEADER_BYTES, Permission, Rejection, Tags, reply}
 
 use super::{Asker, Performed, Performer};
 use crate::origin::UserId;
+use crate::path::operations::is_operation;
 use crate::path::reply::append;
 use crate::queue::{NO_SUCH_BLOB, Store};
 use crate::shedding::Shed;
@@ -28,7 +29,10 @@ impl Performer {
             }
         }
         let (blob, length) = store.upload(chunk, self.now)?;
-        store.note_uploader(blob, asker.origin.asker());
+        // The store would not be told when an operation ends.
+        if !is_operation(asker.origin.peer) {
+            store.note_uploader(blob, asker.origin.asker());
+        }
         if chunk.blob == BlobId::NONE {
             store.note_user(blob, user);
         }

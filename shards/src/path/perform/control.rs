@@ -64,6 +64,7 @@ impl Performer {
                 history.parts.extend(self.spreads.parts(queue).iter().skip(1).map(|part| part.0));
                 return Ok(to_json(&history));
             }
+            Ask::Queue(ask) => return Ok(self.answer_about_queue(user, queue, ask)?),
             Ask::SetSchedule(rule) => store.set_schedule(queue, &rule, now)?,
             Ask::RemoveSchedule(name) => store.remove_schedule(queue, &name, now)?,
             Ask::PauseSchedule(name) => store.pause_schedule(queue, &name, true, now)?,

@@ -162,7 +162,7 @@ impl Queue {
         let key = segments[slot].key_of(sequence);
         if key != NO_KEY {
             group.keys.finish(key);
-            if let Some(next) = group.keys.release(key, segments) {
+            if let Some(next) = group.keys.release_one(key, sequence, segments) {
                 self.logs.of_mut(next.sequence).cursors.at_mut(index).give_back(next);
             }
         }

@@ -330,6 +330,8 @@ impl Repartition {
             | Change::JobsForgotten { .. }
             | Change::Scheduled { .. }
             | Change::ScheduleRan { .. }
+            | Change::Settings { .. }
+            | Change::Moves { .. }
             | Change::Numbered { .. }
             | Change::Forgot { .. }
             | Change::Remembered { .. }

@@ -146,6 +146,9 @@ impl Store {
             for (group, _) in queue.groups.iter() {
                 self.write_group(queue, group, &mut writer)?;
             }
+            if let Some(extras) = queue.known_extras() {
+                extras.write(queue.id.slot() as u32, |change| writer.add(change))?;
+            }
             if let Some(control) = &queue.control {
                 control.write(queue.id.slot() as u32, |change| writer.add(change))?;
             }
@@ -599,6 +602,9 @@ impl Store {
             | Change::JobsForgotten { queue, .. }
             | Change::Scheduled { queue, .. }
             | Change::ScheduleRan { queue, .. } => self.apply_control(queue, change, now)?,
+            Change::Settings { queue, .. }
+            | Change::Moves { queue, .. }
+            | Change::MoveAdvanced { queue, .. } => self.apply_extras(queue, change)?,
             Change::InstanceGone { queue, id } => {
                 self.change_workflow(queue, Part::Removed { id })?;
             }
@@ -933,25 +939,36 @@ impl Queue {
 
     /// Finds the keys that messages of a group keep busy.
     fn find_busy_keys(&mut self, segments: &Segments, leases: &Leases, group: usize) {
+        let has_batches = self.has_key_batches();
         let Self { logs, groups, .. } = self;
         let holder = groups.at_mut(group);
         let leased = leases.of_group(holder.leases).flat_map(|it| it.unsettled_pieces(segments));
-        leased.for_each(|piece| need_all(&mut holder.keys, segments, &piece, true));
-        let delayed = holder.delayed.iter().flat_map(|delayed| delayed.from(0));
-        delayed.for_each(|(piece, _)| need_all(&mut holder.keys, segments, piece, true));
-        let mut returned = Vec::new();
+        let delayed = holder.delayed.iter().flat_map(|it| it.from(0)).map(|(piece, _)| *piece);
+        let mut passed = Vec::from_iter(leased.chain(delayed).map(|piece| (piece, true)));
         for priority in logs.urgent_first() {
             let cursor = logs.at_mut(priority).cursors.at_mut(group);
             while let Some(first) = cursor.first_returned() {
-                returned.extend(cursor.take_returned(segments, first, u32::MAX));
+                passed
+                    .extend(cursor.take_returned(segments, first, u32::MAX).map(|it| (it, false)));
             }
         }
-        // A message that was delivered before keeps its key until it is settled.
-        returned.sort_by_key(|piece| piece.deliveries == 0);
-        for piece in returned {
-            need_all(&mut holder.keys, segments, &piece, false);
+        // A message that was delivered before keeps its key until it is settled. Of a batch, the
+        // oldest one does.
+        passed.sort_by_key(|(piece, is_in_flight)| match priority_of(piece.sequence) {
+            0 if has_batches => (1, piece.sequence),
+            _ if *is_in_flight || piece.deliveries > 0 => (0, 0),
+            _ => (2, 0),
+        });
+        for (piece, is_in_flight) in passed {
+            need_all(&mut holder.keys, segments, &piece);
             let cursor = logs.of_mut(piece.sequence).cursors.at_mut(group);
-            Self::claim_keys(&mut holder.keys, segments, piece, |piece| cursor.give_back(piece));
+            if is_in_flight {
+                holder.keys.claim_or_follow(segments, &piece);
+            } else {
+                Self::claim_keys(&mut holder.keys, segments, piece, |piece| {
+                    cursor.give_back(piece)
+                });
+            }
         }
         self.count_keys(segments, group);
     }
@@ -980,7 +997,10 @@ impl Store {
         // The other store computed the due times of scheduled messages from its own wall clock.
         self.schedule.place_again(now);
         let all: Vec<QueueId> = self.catalog.iter().map(|queue| queue.id).collect();
-        all.into_iter().for_each(|queue| self.note_held(queue));
+        for queue in all {
+            self.note_held(queue);
+            self.watch_moves(queue.slot() as u32, now);
+        }
         self.steps.resume(now);
         self.lead_workflows(now);
         for slot in std::mem::take(&mut self.segments.changes.keyed) {
@@ -1012,19 +1032,9 @@ impl Store {
     }
 }
 
-/// Notes that a group needs consecutive messages. If `claims` is true, they keep their keys busy.
-fn need_all(states: &mut KeyStates, segments: &Segments, piece: &Piece, claims: bool) {
+/// Notes that a group needs consecutive messages.
+fn need_all(states: &mut KeyStates, segments: &Segments, piece: &Piece) {
     let segment = &segments[piece.segment];
     let keys = segment.keys(segment.index(piece.sequence), piece.count);
-    keys.iter().for_each(|key| need(states, *key, claims));
-}
-
-/// Notes that a group needs a message with this key. If `claims` is true, it keeps the key busy.
-fn need(states: &mut KeyStates, key: u32, claims: bool) {
-    if key != NO_KEY {
-        states.need(key);
-        if claims {
-            states.claim(key);
-        }
-    }
+    keys.iter().filter(|key| **key != NO_KEY).for_each(|key| states.need(*key));
 }

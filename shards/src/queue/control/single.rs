@@ -244,7 +244,7 @@ impl Store {
 
 impl Queue {
     /// Returns a message that is not gone.
-    fn message(&self, segments: &Segments, sequence: u64) -> Option<Piece> {
+    pub fn message(&self, segments: &Segments, sequence: u64) -> Option<Piece> {
         let slot = self.logs.get(priority_of(sequence))?.find(segments, sequence)?;
         let is_there =
             segments[slot].first_sequence <= sequence && !segments[slot].is_gone(sequence);

@@ -1,0 +1,302 @@
+//! `ReceiveMessage`, and the actions that delete received messages or change their visibility.
+//!
+//! A receive is a take, and a delete in time is an acknowledgement. All other cases name the
+//! message by its sequence, which the receipt handle has too.
+
+use super::Call;
+use super::attributes::{Queue, VISIBILITY_SECONDS_MAX};
+use super::fault::{Fault, Kind};
+use super::input::Value;
+use super::message::{self, SENT, TRACE, Typed, as_text, md5, md5_of_all};
+use super::output::{Output, Uuid};
+use crate::queues::{Taken, TakenMessage};
+use crate::response::Owed;
+use base64::Engine;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use ringway_jobs::queues::{Ask, Delivered, Found, Step};
+use ringway_protocol::request::{Range, Take};
+use ringway_protocol::{GroupId, LeaseId};
+use ringway_shards::queue::QUEUE_HEADER;
+use std::borrow::Cow;
+
+/// Messages of one receive.
+const MESSAGES_MAX: u32 = 10;
+const SENT_TIME: &str = "SentTimestamp";
+const FIRST_TIME: &str = "ApproximateFirstReceiveTimestamp";
+
+/// A receipt handle. It is no secret: using it needs the permission to take from its queue.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Handle {
+    queue: u64,
+    lease: u64,
+    sequence: u64,
+    /// The index of the message in the lease.
+    index: u32,
+    deliveries: u32,
+}
+
+impl Handle {
+    fn all(taken: &Taken) -> Vec<Self> {
+        let (queue, lease) = (taken.queue.0, taken.delivery().lease.0);
+        let handle = |(index, TakenMessage { sequence, deliveries, .. })| Self {
+            queue,
+            lease,
+            sequence,
+            index,
+            deliveries,
+        };
+        (0..).zip(taken.messages()).map(handle).collect()
+    }
+
+    /// The text begins with the index, and so never with a dash like an option of a command.
+    pub fn write(&self) -> String {
+        let counts = u64::from(self.deliveries) << 32 | u64::from(self.index);
+        let words = [counts, self.queue, self.lease, self.sequence].map(u64::to_le_bytes);
+        URL_SAFE_NO_PAD.encode(words.as_flattened())
+    }
+
+    pub fn read(text: &str) -> Option<Self> {
+        let mut words = [[0; 8]; 4];
+        URL_SAFE_NO_PAD.decode_slice(text, words.as_flattened_mut()).ok().filter(|it| *it == 32)?;
+        let [counts, queue, lease, sequence] = words.map(u64::from_le_bytes);
+        let (index, deliveries) = (counts as u32, (counts >> 32) as u32);
+        (index < MESSAGES_MAX).then_some(Self { queue, lease, sequence, index, deliveries })
+    }
+
+    fn with(self, step: Step, is_strict: bool) -> Delivered {
+        let Self { lease, sequence, deliveries, .. } = self;
+        Delivered { lease, sequence, only_delivery: is_strict.then_some(deliveries), step }
+    }
+}
+
+/// The attributes that a receive asks for.
+struct Wanted<'a> {
+    system: Vec<&'a str>,
+    own: Vec<&'a str>,
+}
+
+impl Wanted<'_> {
+    fn has_system(&self, name: &str) -> bool {
+        self.system.iter().any(|wanted| ["All", ".*", name].contains(wanted))
+    }
+
+    fn has_own(&self, name: &str) -> bool {
+        self.own.iter().any(|wanted| match wanted.strip_suffix(".*") {
+            Some(prefix) => name.starts_with(prefix),
+            None => ["All", "*", name].contains(wanted),
+        })
+    }
+}
+
+/// An entry of a request that deletes messages or changes their visibility.
+#[derive(Clone, Copy)]
+struct Settling<'a> {
+    text: &'a str,
+    handle: Handle,
+    step: Step,
+}
+
+impl Call<'_> {
+    pub(super) async fn receive(&self, out: &mut Output) -> Result<Owed, Fault> {
+        let (queue, input) = (self.queue().await?, self.input);
+        let mut system = input.texts("AttributeNames", "AttributeName")?;
+        system.extend(input.texts("MessageSystemAttributeNames", "MessageSystemAttributeName")?);
+        let wanted =
+            Wanted { system, own: input.texts("MessageAttributeNames", "MessageAttributeName")? };
+        let visibility = input.number("VisibilityTimeout", 0..=VISIBILITY_SECONDS_MAX)?;
+        let take = Take {
+            queue: queue.id,
+            messages_max: input.number("MaxNumberOfMessages", 1..=MESSAGES_MAX)?.unwrap_or(1),
+            bytes_max: 0,
+            wait_ms: input.number("WaitTimeSeconds", 0..=20)?.unwrap_or(queue.wait_seconds) * 1_000,
+            lease_ms: visibility.unwrap_or(0) * 1_000,
+            group: GroupId::DEFAULT,
+            acknowledged: false,
+        };
+        let taken = self.queues.take_from(take, false).await?;
+        let handles = Handle::all(&taken);
+        if handles.is_empty() {
+            return Ok(taken.hand_on());
+        }
+        let for_all = async |step| -> Result<Vec<Found>, Fault> {
+            let all = Ask::Deliveries(handles.iter().map(|it| it.with(step, true)).collect());
+            Ok(self.queues.ask_about(queue.id, all).await?)
+        };
+        // The times of a first delivery are known without asking the queue.
+        let lacks_times = (wanted.has_system(SENT_TIME) || wanted.has_system(FIRST_TIME))
+            && taken.messages().any(|it| it.deliveries > 1 || it.record.header(SENT).is_none());
+        let times = if lacks_times { for_all(Step::Show).await? } else { Vec::new() };
+        out.begin_list("Messages");
+        for (at, message) in taken.messages().enumerate() {
+            out.begin_item("Message");
+            out.text("ReceiptHandle", &handles[at].write());
+            self.write_content(&queue, &message, &wanted, out).await?;
+            self.write_history(&queue, (&message, times.get(at)), &wanted, out);
+            out.end_item("Message");
+        }
+        out.end_list();
+        if visibility.map_or(queue.stays_visible, |seconds| seconds == 0) {
+            for_all(Step::Extend(0)).await?;
+        }
+        Ok(taken.hand_on())
+    }
+
+    /// Writes the body and the attributes that the sender has given.
+    async fn write_content(
+        &self,
+        queue: &Queue,
+        message: &TakenMessage<'_>,
+        wanted: &Wanted<'_>,
+        out: &mut Output,
+    ) -> Result<(), Fault> {
+        let (mut payload, executor) =
+            (Cow::Borrowed(message.record.payload), self.queues.session.executor());
+        if let Some(long) = message.long {
+            let mut bytes = Vec::with_capacity(long.bytes as usize);
+            while (bytes.len() as u64) < long.bytes {
+                let piece = self.queues.read_long(queue.id, long, bytes.len() as u64).await?;
+                bytes.extend_from_slice(&piece);
+            }
+            payload = bytes.into();
+        }
+        let (body, attributes) =
+            message::unpack(&message.record, &payload, |it| wanted.has_own(it));
+        out.text("MD5OfBody", &md5(body.as_bytes(), executor).await);
+        out.long_text("Body", &body, executor).await;
+        let Some(sum) = md5_of_all(&attributes, executor).await else { return Ok(()) };
+        out.text("MD5OfMessageAttributes", &sum);
+        let entries = Vec::from_iter(attributes.into_iter().map(|it| (it.name, it)));
+        out.map(("MessageAttribute", "Name"), &entries, |out, attribute: &Typed<'_>| {
+            out.begin_item("Value");
+            out.text("DataType", attribute.kind);
+            match attribute.is_binary() {
+                true => out.text("BinaryValue", &STANDARD.encode(&attribute.value)),
+                false => out.text("StringValue", &String::from_utf8_lossy(&attribute.value)),
+            }
+            out.end_item("Value");
+        });
+        Ok(())
+    }
+
+    /// Writes the id and the system attributes.
+    fn write_history(
+        &self,
+        queue: &Queue,
+        (message, times): (&TakenMessage<'_>, Option<&Found>),
+        wanted: &Wanted<'_>,
+        out: &mut Output,
+    ) {
+        let TakenMessage { sequence, deliveries, record, .. } = message;
+        let header = |name| record.header(name).and_then(as_text);
+        let number = |text: Option<&str>| text.and_then(|text| text.parse::<u64>().ok());
+        let mut sent = header(SENT).into_iter().flat_map(|sent| sent.splitn(3, ' '));
+        let by_place = || Uuid::of(u128::from(queue.id.0) << 64 | u128::from(*sequence));
+        let id = sent.next().map_or_else(|| by_place().to_string().into(), Cow::Borrowed);
+        out.text("MessageId", &id);
+        if wanted.system.is_empty() {
+            return;
+        }
+        let (put_ms, first_ms) = match times {
+            Some(Found::Done { put_ms, first_ms }) => (*put_ms, *first_ms),
+            _ => [self.queues.session.executor().now().wall_ms; 2].into(),
+        };
+        let (sent_ms, sender) = (number(sent.next()).unwrap_or(put_ms), sent.next());
+        let first_ms = number(header("ringway-first-ms")).unwrap_or(first_ms);
+        let count =
+            number(header("ringway-deliveries")).unwrap_or(0).saturating_add((*deliveries).into());
+        let group = if queue.is_fifo { record.traits().key } else { record.tenant() };
+        let deduplication = record.deduplication_id().and_then(as_text).unwrap_or(&id);
+        let deduplication = deduplication.rsplit(' ').next().filter(|_| queue.is_fifo);
+        let all = [
+            (
+                "SenderId",
+                Some(sender.filter(|it| !it.is_empty()).unwrap_or("anonymous").to_owned()),
+            ),
+            (SENT_TIME, Some(sent_ms.to_string())),
+            (FIRST_TIME, Some(first_ms.to_string())),
+            ("ApproximateReceiveCount", Some(count.to_string())),
+            ("MessageGroupId", group.and_then(as_text).map(str::to_owned)),
+            ("MessageDeduplicationId", deduplication.map(str::to_owned)),
+            ("SequenceNumber", queue.is_fifo.then(|| message::sequence_number(*sequence))),
+            ("AWSTraceHeader", header(TRACE).map(str::to_owned)),
+            ("DeadLetterQueueSourceArn", header(QUEUE_HEADER).map(|name| self.arn(name))),
+        ];
+        let shown = all.into_iter().filter(|(name, _)| wanted.has_system(name));
+        let shown = Vec::from_iter(shown.filter_map(|(name, value)| Some((name, value?))));
+        out.text_map(("Attribute", "Name"), &shown);
+    }
+
+    pub(super) async fn settle(&self, action: &str) -> Result<(), Fault> {
+        let queue = self.queue().await?;
+        let mut results = [("", Settling::read(&queue, action, self.input))];
+        self.settle_all(&queue, &mut results).await?;
+        let [(_, result)] = results;
+        result.map(drop)
+    }
+
+    pub(super) async fn settle_batch(&self, action: &str, out: &mut Output) -> Result<(), Fault> {
+        let (queue, entries) = (self.queue().await?, self.input.entries(action)?);
+        let read = entries.into_iter().map(|(id, it)| (id, Settling::read(&queue, action, it)));
+        let mut results = Vec::from_iter(read);
+        self.settle_all(&queue, &mut results).await?;
+        out.batch(action, &results, |_, _| ());
+        Ok(())
+    }
+
+    /// Carries out the valid entries, and replaces those that fail by their errors. It asks the
+    /// queue even if none is valid, since the cause may be that the queue was replaced.
+    async fn settle_all(
+        &self,
+        queue: &Queue,
+        entries: &mut [(&str, Result<Settling<'_>, Fault>)],
+    ) -> Result<(), Fault> {
+        let valid = || entries.iter().flat_map(|(_, entry)| entry);
+        if let Some(lease) = valid().next().map(|first| first.handle.lease)
+            && valid().all(|it| it.step == Step::Ack && it.handle.lease == lease)
+        {
+            let mut ranges = Vec::<Range>::new();
+            for first in valid().map(|it| it.handle.index) {
+                match ranges.last_mut().filter(|last| last.first + last.count == first) {
+                    Some(last) => last.count += 1,
+                    None => ranges.push(Range { first, count: 1 }),
+                }
+            }
+            let done = self.queues.settle((queue.id, LeaseId(lease)), &ranges, None).await?;
+            if done.stale + done.unknown == 0 {
+                return Ok(());
+            }
+        }
+        let all =
+            Ask::Deliveries(valid().map(|it| it.handle.with(it.step, queue.is_fifo)).collect());
+        let found: Vec<Found> = Box::pin(self.queues.ask_about(queue.id, all)).await?;
+        for ((_, entry), found) in entries.iter_mut().filter(|it| it.1.is_ok()).zip(found) {
+            *entry = entry.clone().and_then(|entry| entry.judge(queue, found));
+        }
+        Ok(())
+    }
+}
+
+impl<'a> Settling<'a> {
+    fn read(queue: &Queue, action: &str, entry: &'a Value<'_>) -> Result<Self, Fault> {
+        let text = entry.required("ReceiptHandle")?;
+        let Some(handle) = Handle::read(text).filter(|handle| handle.queue == queue.id.0) else {
+            return Err(Kind::Handle.with(format!(
+                "The input receipt handle \"{text:.1024}\" is not a valid receipt handle."
+            )));
+        };
+        // Some SDKs leave out a timeout of 0.
+        let seconds = entry.number("VisibilityTimeout", 0..=VISIBILITY_SECONDS_MAX)?.unwrap_or(0);
+        let step =
+            if action.starts_with("Delete") { Step::Ack } else { Step::Extend(seconds * 1_000) };
+        Ok(Self { text, handle, step })
+    }
+
+    fn judge(self, queue: &Queue, found: Found) -> Result<Self, Fault> {
+        let reason = match (found, self.step) {
+            (Found::Late, _) if queue.is_fifo => "The receipt handle has expired",
+            (Found::Done { .. }, _) | (_, Step::Ack) => return Ok(self),
+            _ => "Message does not exist or is not available for visibility timeout change",
+        };
+        Err(Fault::value("ReceiptHandle", self.text, reason))
+    }
+}

@@ -1,0 +1,129 @@
+//! Carries out the requests about a queue's settings, single deliveries, and background moves.
+
+use ringway_jobs::queues::{Ask, Definition, Delivered, Found, Step};
+use ringway_jobs::words::to_json;
+use ringway_protocol::name::is_internal;
+use ringway_protocol::options::LEASE_MS_MAX;
+use ringway_protocol::request::{Range, Ranges, Settle};
+use ringway_protocol::{Code, Kind, Permission, QueueId, QueueName, Rejection};
+use ringway_workflows::SUFFIX;
+
+use super::Performer;
+use crate::origin::UserId;
+
+/// Messages that one request may name. Finding one can take a search.
+const DELIVERIES_MAX: usize = 16;
+
+const SPREAD: Rejection =
+    Rejection::new(Code::Unsupported, "this needs a queue on one shard, and the queue is spread");
+const INVALID_STEPS: Rejection = Rejection::new(
+    Code::InvalidOption,
+    "a request names at most 16 deliveries, and a lease lasts at most 12 hours",
+);
+const INVALID_NAME: Rejection =
+    Rejection::new(Code::InvalidOption, "the name is not that of an ordinary queue");
+const OTHER_PARTITION: Rejection =
+    Rejection::new(Code::InvalidOption, "the id does not have the partition of the name");
+
+impl Performer {
+    /// Returns the reply to a request in JSON.
+    pub(super) fn answer_about_queue(
+        &mut self,
+        user: UserId,
+        queue: QueueId,
+        ask: Ask,
+    ) -> Result<String, Rejection> {
+        if self.spreads.has(queue) || self.spreads.whole(queue).is_some() {
+            return Err(SPREAD);
+        }
+        let (now, store) = (self.now, self.stores.of(queue));
+        Ok(match ask {
+            Ask::Definition {} => to_json(&store.definition(queue)?),
+            Ask::Define(definition) => {
+                self.redefine(user, queue, definition).map(|()| to_json(&()))?
+            }
+            Ask::Create(name, definition) => {
+                to_json(&self.create(user, (queue, &name), definition)?)
+            }
+            Ask::Deliveries(deliveries) => to_json(&self.step_delivered(queue, &deliveries)?),
+            Ask::Clear {} => to_json(&store.clear(queue, now)?),
+            Ask::Moves {} => {
+                let mut tasks = store.move_tasks(queue)?.to_vec();
+                tasks.iter_mut().for_each(|task| task.order.origins.clear());
+                to_json(&tasks)
+            }
+            Ask::StartMove(order) => {
+                let mut targets = order.to.iter().chain(&order.origins);
+                targets.try_for_each(|name| self.may_administer(user, name))?;
+                self.stores.of(queue).start_move(queue, order, now).map(|()| to_json(&()))?
+            }
+            Ask::CancelMove(id) => {
+                let before = self.answer_about_queue(user, queue, Ask::Moves {})?;
+                self.stores.of(queue).cancel_move(queue, &id).map(|()| before)?
+            }
+        })
+    }
+
+    fn create(
+        &mut self,
+        user: UserId,
+        (partition, name): (QueueId, &str),
+        definition: Definition,
+    ) -> Result<bool, Rejection> {
+        self.may_administer(user, name)?;
+        if self.stores.partitions().named(name) != partition.partition() {
+            return Err(OTHER_PARTITION);
+        }
+        let (queue, is_new) = self.declare(name, None)?;
+        if is_new && let Err(why) = self.redefine(user, queue, definition) {
+            return self.delete(queue).and(Err(why));
+        }
+        Ok(is_new)
+    }
+
+    fn redefine(&mut self, user: UserId, queue: QueueId, new: Definition) -> Result<(), Rejection> {
+        if let Some(name) = &new.settings.dead_letters
+            && self.stores.get(queue).definition(queue)?.settings.dead_letters.as_ref()
+                != Some(name)
+        {
+            self.may_administer(user, name)?;
+        }
+        self.stores.of(queue).redefine(queue, new, self.now)?;
+        // Gateways remember the settings together with the name.
+        self.stats().renames.add(1);
+        Ok(())
+    }
+
+    /// Checks a name that the server will use on behalf of a user.
+    fn may_administer(&self, user: UserId, name: &str) -> Result<(), Rejection> {
+        if QueueName::new(name).is_err() || is_internal(name) || name.ends_with(SUFFIX) {
+            return Err(INVALID_NAME);
+        }
+        self.gate.check(user, Some(Permission::Administer), name)
+    }
+
+    fn step_delivered(
+        &mut self,
+        queue: QueueId,
+        all: &[Delivered],
+    ) -> Result<Vec<Found>, Rejection> {
+        let is_too_long = |it: &Delivered| matches!(it.step, Step::Extend(ms) if ms > LEASE_MS_MAX);
+        if all.len() > DELIVERIES_MAX || all.iter().any(is_too_long) {
+            return Err(INVALID_STEPS);
+        }
+        let step = |delivered| {
+            let store = self.stores.of(queue);
+            let (found, leased) = store.step_delivered(queue, delivered, self.now)?;
+            if let Some((lease, first)) = leased {
+                let mut room = Default::default();
+                let ranges = Ranges::one(Range { first, count: 1 }, &mut room);
+                let settle = Settle { queue, lease, ranges, delay_ms: 0 };
+                store.ack(&settle, self.now, &mut self.verdicts)?;
+                self.stats().acks.add(1);
+                self.trace_settlement(Kind::Ack, &settle);
+            }
+            Ok(found)
+        };
+        all.iter().map(step).collect()
+    }
+}
