@@ -50,13 +50,13 @@ enum Command {
     /// Serve queues until SIGTERM or Ctrl-C, then drain
     Serve(Box<serve::ServeArguments>),
     /// Drive a plane with load, and report throughput and latency
-    Load(load::LoadArguments),
+    Load(Box<load::LoadArguments>),
     /// Declare queues, put, take and acknowledge messages, by hand and from scripts
     Queue(Box<queue::QueueArguments>),
     /// Show, await, cancel, retry or delete one job by its id
     Job(job::JobArguments),
     /// Put messages or start workflows at the times of a cron expression
-    Schedule(schedule::ScheduleArguments),
+    Schedule(Box<schedule::ScheduleArguments>),
     /// Define workflows, whose steps are messages of queues, and start, show and repair them
     Flow(flow::FlowArguments),
     /// Run a function or a program for each message of a queue
@@ -98,10 +98,10 @@ pub fn run() -> ExitCode {
     secrets::hide();
     let outcome = match cli.command {
         Command::Serve(arguments) => serve::run(&arguments),
-        Command::Load(arguments) => return load::run(arguments),
+        Command::Load(arguments) => return load::run(*arguments),
         Command::Queue(arguments) => queue::run(*arguments),
         Command::Job(arguments) => job::run(arguments),
-        Command::Schedule(arguments) => schedule::run(arguments),
+        Command::Schedule(arguments) => schedule::run(*arguments),
         Command::Flow(arguments) => flow::run(arguments),
         Command::Work(arguments) => work::run(*arguments),
         Command::Top(arguments) => top::run(*arguments),

@@ -146,8 +146,8 @@ fn report(session: &Session, moved: MovedAll, how: &str) -> Outcome {
         return Err(Failure::failed(
             format!("{} had to stay", counted(moved.refused)),
             "their queue is full or paused, or it or their group is gone: see `ringway queue stat` \
-             and `ringway queue group ls`; long messages move only within their partition, and a \
-             user needs permission for both queues",
+             and `ringway queue group ls`; long messages move only within their partition, a user \
+             needs permission for both queues, and no unfinished job there may have the same id",
         ));
     }
     Ok(())

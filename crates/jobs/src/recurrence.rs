@@ -35,6 +35,14 @@ impl Recurrence {
         if let Some(other) = fields.chars().find(|it| !it.is_ascii() || it.is_control()) {
             return Err(unfit(&format!("it contains U+{:04X}", u32::from(other))));
         }
+        // A step counts within its field, so `*/90` would silently run every 60 minutes.
+        for (field, most) in fields.rsplit(' ').zip([7, 12, 31, 24, 60, 60]) {
+            let mut steps =
+                field.split(',').filter_map(|it| it.split_once('/')?.1.parse::<u64>().ok());
+            if steps.any(|step| step > most) {
+                return Err(unfit(&format!("the step in {field} is at most {most}")));
+            }
+        }
         let parser = CronParser::builder().year(Year::Disallowed).sloppy_ranges(true);
         let parser = parser.fixed_time_rule(FixedTimeRule::NoWildcard).build();
         Ok(Self {
@@ -92,7 +100,15 @@ mod tests {
     fn expressions_are_read_as_people_write_them_or_refused() {
         check(" 0\t3\u{a0}* * mon-FRI\r\n", "2026-01-03T00:00Z", &["05T0200"]);
         check("@daily", "2026-01-03T00:00Z", &["03T2300"]);
-        for cron in ["", "* * * *", "61 * * * *", "*/0 * * * *", "0 3 * * 1\u{2013}5", "@reboot"] {
+        for cron in [
+            "",
+            "* * * *",
+            "61 * * * *",
+            "*/0 * * * *",
+            "0 3 * * 1\u{2013}5",
+            "@reboot",
+            "*/90 * * * *",
+        ] {
             assert!(Recurrence::new(cron, None).is_err(), "{cron}");
         }
         assert!(Recurrence::new("@daily", Some("Berlin")).is_err());

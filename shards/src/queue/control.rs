@@ -280,6 +280,25 @@ impl Store {
         Ok(control.map(|control| control.controls.clone()).unwrap_or_default())
     }
 
+    /// Returns true if a queue has controls or jobs, which a spread queue cannot have.
+    pub fn needs_one_shard(&self, id: QueueId) -> Result<bool, Rejection> {
+        let has_jobs = self.catalog.get(id)?.known_jobs().is_some_and(|jobs| !jobs.is_empty());
+        Ok(has_jobs || self.controls(id)? != Controls::default())
+    }
+
+    /// Refuses a name in another partition for a queue with controls or schedules. Clients answer
+    /// `OtherShard` by moving the messages to a new queue, which would lose these.
+    pub fn check_movable(&self, id: QueueId) -> Result<(), Rejection> {
+        let sentence = "the new name belongs to another partition, where limits, tracked jobs and \
+                        schedules cannot follow: remove them, and set them again after the rename";
+        match &self.catalog.get(id)?.control {
+            Some(control) if control.is_configured() || control.has_schedules() => {
+                Err(Rejection::new(Code::Conflict, sentence))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Changes the controls that are given, and returns all. Visits the leases and tenants of the
     /// queue.
     pub fn configure(&mut self, id: QueueId, new: Controls, now: Now) -> Result<Controls, Refused> {

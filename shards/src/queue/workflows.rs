@@ -121,7 +121,7 @@ impl Store {
         self.workflows.all.contains_key(&(queue.slot() as u32)) && self.catalog.get(queue).is_ok()
     }
 
-    /// Returns true if the workflow of a queue has an instance with this id that has not ended.
+    /// Returns true if the workflow of a queue has a running instance with this id.
     pub(super) fn has_running_instance(&self, queue: QueueId, id: &str) -> bool {
         self.workflows.all.get(&(queue.slot() as u32)).is_some_and(|it| it.workflow.is_running(id))
     }

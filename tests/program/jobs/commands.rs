@@ -133,3 +133,33 @@ fn a_full_queue_knows_its_ids_and_keeps_dead_letters() {
     jobs.cancel_job("a").expect("cancelled");
     assert_eq!(jobs.retry_job("dead").expect("there is room").state, JobState::Waiting);
 }
+
+#[test]
+fn a_rename_or_spread_that_would_lose_job_control_is_refused() {
+    let server = serve();
+    let elsewhere = |name: &String| {
+        ringway_protocol::name::partition_of(name, 2)
+            != ringway_protocol::name::partition_of("jobs", 2)
+    };
+    let name = (0..).map(|it| format!("other-{it}")).find(elsewhere).expect("half of all names");
+    let queue = tracked(&server, "");
+    says(&server, &format!("queue rename jobs {name}"), 1, "cannot follow");
+    command(&server, "queue alter jobs --track 0s").well();
+    put(&queue, "a");
+    says(&server, "queue alter jobs --spread 2", 1, "spread queue");
+}
+
+#[test]
+fn a_spread_queue_that_refuses_an_id_does_not_stop_a_publish() {
+    let server = serve();
+    let (client, mut batch) = (server.client(), ringway_client::Batch::default());
+    batch.add(&NewMessage::new("x").id("a")).expect("it is short");
+    for (name, spread, stored) in [("wide", 2, 0), ("plain", 0, 1)] {
+        let options = ringway_client::QueueOptions { spread, ..Default::default() };
+        client
+            .bind(client.declare(name, Some(options)).expect("declared"), "event")
+            .expect("bound");
+        let published = client.publish("event", &batch).expect("published");
+        assert_eq!((published.stored, published.refused), (stored, 1));
+    }
+}

@@ -134,9 +134,13 @@ impl Workflow {
         });
     }
 
-    /// Returns true if an instance exists and has not ended.
+    /// Returns true if an instance has not ended, and no step of it has failed for good.
     pub fn is_running(&self, id: &str) -> bool {
-        self.instances.get(id).is_some_and(|instance| instance.status == Status::Running)
+        self.instances.get(id).is_some_and(|instance| {
+            let mut tasks = instance.steps.iter().flat_map(|step| &step.tasks);
+            instance.status == Status::Running
+                && tasks.all(|task| task.progress != Progress::Failed)
+        })
     }
 
     /// Answers a question about an instance that a step of another workflow has started, and

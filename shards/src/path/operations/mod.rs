@@ -339,7 +339,7 @@ enum Job {
     Transfer(Transfer),
     /// Awaits the results of a publish. The list contains the puts to spread queues whose messages
     /// are distributed over several parts.
-    Publish(Vec<SplitPut>),
+    Publish(Vec<SplitPut>, u32),
     /// Any other operation.
     Rare(Worker),
 }
@@ -372,7 +372,7 @@ async fn work(operation: Operation) {
             Job::Put => spread::put(&operation, &mut memory.split).await,
             Job::Take(take) => spread::take(&operation, &mut memory.bytes, take).await,
             Job::Transfer(transfer) => transfer.run(&operation, &mut memory).await,
-            Job::Publish(splits) => publish::publish(&operation, splits).await,
+            Job::Publish(splits, refused) => publish::publish(&operation, splits, refused).await,
             Job::Rare(future) => future.await,
         }
         operation.with(|runner| runner.operations.ended = Some(memory));

@@ -33,13 +33,14 @@ impl Runner<'_> {
         }
         // In a spread queue, one part gets the whole batch, or several parts get some of its
         // messages.
-        let (mut parts, mut split) = (Vec::new(), Vec::new());
+        let (mut parts, mut split, mut refused) = (Vec::new(), Vec::new(), 0);
         let spreads = &self.performer.spreads;
         let any_spread = queues.iter().any(|queue| spreads.has(*queue));
         for queue in queues.iter().filter(|_| any_spread) {
-            match self.target(&Put::new(*queue, records))? {
-                Target::Whole(part) => parts.push(part),
-                Target::Split(spread, rest) => split.push((*queue, spread, rest)),
+            match self.target(&Put::new(*queue, records)) {
+                Ok(Target::Whole(part)) => parts.push(part),
+                Ok(Target::Split(spread, rest)) => split.push((*queue, spread, rest)),
+                Err(_) => refused += 1,
             }
         }
         let partitions = self.partitions();
@@ -67,17 +68,17 @@ impl Runner<'_> {
                 split.begin(runner, &put, (spread, *rest), (place as u32) << 16);
                 split
             });
-            Job::Publish(splits.collect())
+            Job::Publish(splits.collect(), refused)
         }))
     }
 }
 
 /// Awaits the replies of all queues and replies to the client. `splits` are the puts to spread
-/// queues whose messages are distributed over several parts.
-pub(super) async fn publish(operation: &Operation, mut splits: Vec<SplitPut>) {
+/// queues whose messages are distributed over several parts. `refused` queues were not asked.
+pub(super) async fn publish(operation: &Operation, mut splits: Vec<SplitPut>, refused: u32) {
     // The lowest level of all queues that have stored the messages.
-    let (matched, level) = (splits.len() as u32, Level::Replicated);
-    let mut published = Published { matched, stored: 0, refused: 0, level };
+    let (matched, level) = (splits.len() as u32 + refused, Level::Replicated);
+    let mut published = Published { matched, stored: 0, refused, level };
     let replies = operation.replies(|_, reply| match Reply::decode(reply.frame) {
         Ok(Reply::Published(of_shard)) => {
             published.matched += of_shard.matched;

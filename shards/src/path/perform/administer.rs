@@ -226,14 +226,15 @@ impl Performer {
 
     /// Renames a queue of this shard. The new name must belong to the same partition.
     fn rename(&mut self, queue: QueueId, name: &str) -> Result<(), Rejection> {
-        if self.stores.partitions().named(name) != queue.partition() {
-            let sentence = "queues of that name live in another partition: declare, move, delete";
-            return Err(Rejection::new(Code::OtherShard, sentence));
-        }
         if self.stores.get(queue).has_workflow(queue) {
             let sentence = "the messages of its steps name the queue of a workflow: define the \
                 workflow under the new name";
             return Err(Rejection::new(Code::Conflict, sentence));
+        }
+        if self.stores.partitions().named(name) != queue.partition() {
+            self.stores.get(queue).check_movable(queue)?;
+            let sentence = "queues of that name live in another partition: declare, move, delete";
+            return Err(Rejection::new(Code::OtherShard, sentence));
         }
         let dead_letters = format!("{}{DEAD_LETTER_SUFFIX}", self.stores.get(queue).name(queue)?);
         if self

@@ -156,6 +156,10 @@ impl Jobs {
             .is_some_and(|(job, _)| job.sequence == sequence && !job.state.is_finished())
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.slots.is_empty()
+    }
+
     pub fn notes(&self, id: u128) -> Option<&Notes> {
         self.notes.get(&id)
     }

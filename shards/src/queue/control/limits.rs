@@ -10,7 +10,7 @@ use ringway_jobs::interval_ns;
 use ringway_jobs::words::Controls;
 
 use super::subqueues::{NO_TENANT, Subqueues};
-use crate::queue::changes::Change;
+use crate::queue::changes::{Change, Changes};
 use crate::queue::log::piece::Piece;
 use crate::queue::log::segments::Segments;
 
@@ -66,6 +66,13 @@ impl Limit {
         paced.map_or(room, |more| room.min(1 + more as u32))
     }
 
+    /// Records the time of a slow rate.
+    fn record(self, changes: &mut Changes, (queue, group): (u32, u16), tenant: u64, due_ns: u64) {
+        if self.interval_ns > RECORDED_NS {
+            changes.record(|| Change::Paced { queue, group, tenant, due_ns });
+        }
+    }
+
     /// Returns when the next message is due after a delivery. A move to another shard can exceed
     /// the allowance, and leaves no debt.
     fn after(self, due_ns: u64, count: u32, now_ns: u64) -> u64 {
@@ -79,6 +86,8 @@ impl Limit {
 #[derive(Clone, Copy, Default, Debug)]
 struct Usage {
     due_ns: u64,
+    /// The sequence of the message that has set `due_ns`.
+    last: u64,
     leased: u32,
     /// The messages that the selection with this number has picked. It may not deliver them.
     picked: (u64, u32),
@@ -127,6 +136,8 @@ impl Tenants {
 pub(super) struct Limiter {
     limit: Limit,
     due_ns: u64,
+    /// The sequence of the message that has set `due_ns`.
+    last: u64,
     pub tenants: Tenants,
     pub subqueues: Subqueues,
 }
@@ -134,7 +145,13 @@ pub(super) struct Limiter {
 impl Limiter {
     pub fn new(limits: Limits, seed: u64) -> Self {
         let tenants = Tenants { limit: limits.tenant, ..Tenants::default() };
-        Self { limit: limits.group, due_ns: 0, tenants, subqueues: Subqueues::new(seed) }
+        Self {
+            limit: limits.group,
+            due_ns: 0,
+            last: u64::MAX,
+            tenants,
+            subqueues: Subqueues::new(seed),
+        }
     }
 
     /// Replaces the limits. No message waits longer than the new rate asks. Visits each tenant.
@@ -211,32 +228,64 @@ impl Limiter {
     pub fn charge(
         &mut self,
         segments: &mut Segments,
-        (queue, group): (u32, u16),
+        place: (u32, u16),
         (pieces, is_leased): (&[Piece], bool),
         now_ns: u64,
     ) {
         for piece in pieces.iter().filter(|_| is_leased) {
             self.count_leased(segments, piece, true);
         }
-        let mut record = |limit: Limit, tenant, due_ns| {
-            if limit.interval_ns > RECORDED_NS {
-                segments.changes.record(|| Change::Paced { queue, group, tenant, due_ns });
-            }
-        };
         let count = pieces.iter().map(|piece| piece.count).sum();
         self.due_ns = self.limit.after(self.due_ns, count, now_ns);
-        record(self.limit, WHOLE_GROUP, self.due_ns);
+        self.last = pieces.last().map_or(u64::MAX, |piece| piece.end() - 1);
+        self.limit.record(&mut segments.changes, place, WHOLE_GROUP, self.due_ns);
         let limit = self.tenants.limit;
         for piece in pieces.iter().filter(|_| limit.interval_ns > 0) {
-            segments.slots[piece.segment].for_each_traits(*piece, |_, traits| {
+            segments.slots[piece.segment].for_each_traits(*piece, |one, traits| {
                 let slot = self.subqueues.hold(&traits);
                 if slot != NO_TENANT {
                     let due_ns = limit.after(self.tenants.of(slot).due_ns, 1, now_ns);
-                    record(limit, self.subqueues.names.hash(slot), due_ns);
+                    self.tenants.of(slot).last = one.sequence;
+                    limit.record(
+                        &mut segments.changes,
+                        place,
+                        self.subqueues.names.hash(slot),
+                        due_ns,
+                    );
                     self.rest(slot, due_ns);
                 }
             });
         }
+    }
+
+    /// Ends the pause after the last delivery, if it is among these messages that were not begun.
+    /// Making up for an earlier one would exceed the burst.
+    pub fn refund(
+        &mut self,
+        segments: &mut Segments,
+        place: (u32, u16),
+        piece: &Piece,
+        now_ns: u64,
+    ) {
+        if (piece.sequence..piece.end()).contains(&self.last) && self.due_ns > now_ns {
+            self.due_ns = now_ns;
+            self.limit.record(&mut segments.changes, place, WHOLE_GROUP, now_ns);
+        }
+        segments.slots[piece.segment].for_each_traits(*piece, |one, traits| {
+            let slot = self.subqueues.hold(&traits);
+            let usage = self.tenants.usage.get_mut(slot as usize);
+            if let Some(usage) = usage.filter(|it| it.last == one.sequence && it.due_ns > now_ns) {
+                usage.due_ns = now_ns;
+                self.tenants.limit.record(
+                    &mut segments.changes,
+                    place,
+                    self.subqueues.names.hash(slot),
+                    now_ns,
+                );
+                self.subqueues.rejoin(slot);
+            }
+            self.subqueues.let_go(slot);
+        });
     }
 
     /// Counts messages that enter a lease, or leave it, for their tenants.

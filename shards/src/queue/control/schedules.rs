@@ -180,10 +180,15 @@ fn record_of(rule: &Rule, id: &str, queue: &Queue) -> Result<Vec<u8>, Refused> {
         payload(rule.payload.as_deref(), rule.payload_base64.as_deref()).map_err(invalid)?;
     let tenant = rule.tenant.as_deref().map(str::as_bytes);
     tenant.map(record::check_label).transpose()?;
+    let is_workflow = queue.name.as_str().ends_with(SUFFIX);
+    if is_workflow && tenant.is_some() {
+        return Err(invalid("the steps of a workflow have no tenant"));
+    }
+
     let attributes = [
         Some(Attribute::Header { name: ID, value: id.as_bytes() }),
         tenant.map(|value| Attribute::Header { name: TENANT, value }),
-        queue.name.as_str().ends_with(SUFFIX).then_some(Attribute::Key(id.as_bytes())),
+        is_workflow.then_some(Attribute::Key(id.as_bytes())),
     ];
     let mut bytes = Vec::new();
     record::write(&mut bytes, &Vec::from_iter(attributes.into_iter().flatten()), &payload);

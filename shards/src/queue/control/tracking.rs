@@ -426,6 +426,14 @@ impl Store {
         if matches!(end, End::Acknowledged | End::Deleted) {
             return self.end_unleased((slot, group), piece, end);
         }
+        if let End::Undelivered(now) = end {
+            queue.control().limiter(group).refund(
+                &mut self.segments,
+                (slot, group as u16),
+                &piece,
+                now.ns,
+            );
+        }
         queue.mark_moving(&self.segments, group, &piece, false);
         if let (End::Lost(_), Some(jobs)) = (end, queue.jobs_in(Some(group))) {
             note_error(

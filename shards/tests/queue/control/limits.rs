@@ -53,6 +53,9 @@ fn limits_continue_after_a_restart_and_can_be_changed() {
     for (control, low, high) in limits {
         let mut shop = Shop::new(&format!(r#""{control}": {low}"#));
         shop.put("a", &[tenant("a")], 2).unwrap();
+        // A delivery that is taken back uses nothing.
+        let (lease, _) = shop.take(9);
+        shop.stage.store.release(shop.queue, lease, shop.stage.now);
         assert_eq!(shop.take(9).1, "a");
         for from_checkpoint in [false, true] {
             shop.restart(from_checkpoint);

@@ -133,7 +133,7 @@ impl Run {
                 assert_eq!(before, jobs(shop));
             }
             26 if self.other.take().is_some() => {
-                drop(shop.stage.store.delete_group(queue, "other").unwrap())
+                shop.stage.store.delete_group(queue, "other").unwrap();
             }
             26 => {
                 let made = shop.stage.store.create_group(

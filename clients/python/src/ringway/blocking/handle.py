@@ -100,8 +100,8 @@ class JobHandle(Generic[T_co]):
             raise JobFailed(f"{self!r} is {job.state}")
         if job.dropped_result_bytes:
             raise TooLarge(
-                f"{self!r} is done, but its result has {job.dropped_result_bytes} bytes and a queue"
-                " keeps 64 KiB: store it elsewhere, and return its address",
+                f"{self!r} is done, but its result has {job.dropped_result_bytes} bytes or more,"
+                " and a queue keeps 64 KiB: store it elsewhere, and return its address",
                 Fate.UNKNOWN,
             )
         return self._decode(job.result or b"")

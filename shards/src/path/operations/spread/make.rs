@@ -111,7 +111,7 @@ impl Runner<'_> {
             if options.dedup_ms > 0 && store.options(queue)?.dedup_ms > 0 {
                 return Err(HAS_DEDUPLICATION);
             }
-            if store.controls(queue)? != Default::default() {
+            if store.needs_one_shard(queue)? {
                 return Err(NOT_SPREAD);
             }
             if store.has_single_active(queue)? {
