@@ -11,8 +11,8 @@ use ringway_bench::overload::peers::{Place, play};
 use ringway_bench::overload::{scenarios::OVERLOAD, soak};
 use ringway_bench::page::{Run, Setup};
 use ringway_bench::scale::Scale;
-use ringway_bench::suite::tables::{HEADLINES, TABLES};
-use ringway_bench::suite::{Entry, Results, Row, Table, jobs, shards};
+use ringway_bench::suite::tables::{FURTHER, HEADLINES, TABLES};
+use ringway_bench::suite::{Entry, Results, Row, Table, shards};
 use ringway_measure::floors::CpuPair;
 use ringway_measure::floors::cpus::pin_to;
 use ringway_measure::live::Live;
@@ -177,14 +177,13 @@ fn measure(arguments: &Arguments) -> Result<bool, Box<dyn Error>> {
 /// Returns the tables and the rows that the arguments ask for.
 fn chosen(arguments: &Arguments) -> (Vec<&'static Table>, Vec<Entry>) {
     let mut tables = TABLES.to_vec();
+    tables.extend(FURTHER.into_iter().filter(|_| !arguments.page));
     if arguments.overload {
         tables = vec![&OVERLOAD];
     } else if arguments.readme {
         tables = HEADLINES.map(|(table, _)| table).to_vec();
     } else if arguments.peers {
         tables.retain(|table| table.rows.iter().any(Row::is_other_system));
-    } else if !arguments.page {
-        tables.push(&jobs::JOBS);
     }
     let mut entries: Vec<_> = tables.iter().flat_map(|table| table.entries()).collect();
     if !(arguments.page || arguments.peers || arguments.readme) {

@@ -8,7 +8,7 @@ mod backlog;
 mod cluster;
 mod floors;
 mod gateways;
-pub mod jobs;
+mod jobs;
 pub(crate) mod peers;
 mod producers;
 mod server;

@@ -41,6 +41,9 @@ pub const TABLES: &[&Table] = &[
     &SIZING,
 ];
 
+/// Tables that are not on the page.
+pub const FURTHER: [&Table; 2] = [&super::jobs::JOBS, &SQS];
+
 /// The tables whose first rows the README shows, with their labels there.
 pub const HEADLINES: [(&Table, &str); 5] = [
     (&MEMORY, "put, take and acknowledge in batches, in memory"),
@@ -251,6 +254,20 @@ const PUTS: Table = rates(
         Row::ours("Rust client", &Run(server::sender)).note("one thread, whose puts are gathered"),
         Row::ours("gRPC", &Run(gateways::ingest)).note("single puts, 4 connections x 64"),
         Row::ours("HTTP/1.1", &Run(gateways::http)).note("single puts, 64 connections"),
+    ],
+);
+
+const SQS: Table = rates(
+    "SQS",
+    "SQS",
+    &[
+        Row::ours("Ringway", &Run(gateways::sqs::batches))
+            .note("batches of 10, synced")
+            .against("fauxqs"),
+        peer("fauxqs", &Run(gateways::sqs::fauxqs)).note("batches of 10, in memory"),
+        Row::reference("HTTP/1.1", &Run(gateways::http)).note("single puts, 64 connections"),
+        Row::ours("SQS", &Run(gateways::sqs::send)).against("HTTP/1.1"),
+        Row::ours("SQS, signed", &Run(gateways::sqs::send_signed)).against("HTTP/1.1"),
     ],
 );
 

@@ -14,7 +14,11 @@ impl Http1 {
         let length = body.len();
         let head =
             format!("{method} {path} HTTP/1.1\r\nhost: a\r\ncontent-length: {length}\r\n\r\n");
-        Self { request: [head.as_bytes(), body].concat(), asked: None }
+        Self::of([head.as_bytes(), body].concat())
+    }
+
+    pub(super) fn of(request: Vec<u8>) -> Self {
+        Self { request, asked: None }
     }
 }
 

@@ -5,6 +5,7 @@
 
 mod http1;
 mod http2;
+pub(super) mod sqs;
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::SocketAddr;
@@ -81,12 +82,22 @@ fn measure(
 ) -> Result<Figures, Failure> {
     let server = serve(bench, NO_SPIN)?;
     connect(&server)?.declare(QUEUE, Some(dropping())).map_err(failed)?;
+    drive(bench, (server.address(), server.id()), connections, speech)
+}
+
+/// Loads the server with this address and process id.
+fn drive(
+    bench: &Bench,
+    (address, process): (&str, u32),
+    connections: usize,
+    speech: impl Fn() -> Box<dyn Speech> + Send,
+) -> Result<Figures, Failure> {
     on_cpu(bench.cpus.client, || {
-        let address = server.address().parse().map_err(failed)?;
+        let address = address.parse().map_err(failed)?;
         let mut load = Load::connect(address, connections, speech)?;
         load.run_for(warm_up(bench))?;
         load.latencies = latency::Recorder::default();
-        under_load(&[server.id()], || {
+        under_load(&[process], || {
             load.run_for(bench.duration)?;
             Ok(load.latencies.latency().count)
         })
