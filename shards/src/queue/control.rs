@@ -286,16 +286,19 @@ impl Store {
         Ok(has_jobs || self.controls(id)? != Controls::default())
     }
 
-    /// Refuses a name in another partition for a queue with controls or schedules. Clients answer
-    /// `OtherShard` by moving the messages to a new queue, which would lose these.
+    /// Refuses a name in another partition for a queue with controls, schedules or settings.
+    /// Clients answer `OtherShard` by moving the messages to a new queue, which would lose these.
     pub fn check_movable(&self, id: QueueId) -> Result<(), Rejection> {
-        let sentence = "the new name belongs to another partition, where limits, tracked jobs and \
-                        schedules cannot follow: remove them, and set them again after the rename";
-        match &self.catalog.get(id)?.control {
-            Some(control) if control.is_configured() || control.has_schedules() => {
-                Err(Rejection::new(Code::Conflict, sentence))
-            }
-            _ => Ok(()),
+        let sentence = "the new name belongs to another partition, where limits, tracked jobs, \
+                        schedules and the settings of SQS cannot follow: declare a new queue, and \
+                        move the messages";
+        let queue = self.catalog.get(id)?;
+        let stays =
+            queue.control.as_ref().is_some_and(|it| it.is_configured() || it.has_schedules());
+        if stays || queue.known_extras().is_some() {
+            Err(Rejection::new(Code::Conflict, sentence))
+        } else {
+            Ok(())
         }
     }
 
