@@ -270,6 +270,20 @@ fn users_have_limits() {
 }
 
 #[test]
+fn a_long_message_counts_against_the_rate_as_a_whole() {
+    let users = Users::make();
+    users
+        .create("slow", &["--put", "films", "--administer", "films", "--bytes-per-second", "1KiB"]);
+    let server = users.serve(&[]);
+    let slow = users.client(&server, "slow");
+    let queue = slow.declare("films", None).expect("made");
+    slow.put_long(queue, &ringway_client::NewMessage::new(""), &vec![7; 500_000])
+        .expect("it passes");
+    let next = slow.put(queue, &[&[7; 1_000][..]]).expect_err("it has to wait for minutes");
+    assert_eq!(next.code(), Some(Code::QuotaExceeded));
+}
+
+#[test]
 fn guesses_are_limited_and_old_tokens_are_harmless() {
     let users = Users::make();
     let server = users.serve(&["--shard-ports", "none"]);

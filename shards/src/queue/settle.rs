@@ -752,7 +752,10 @@ impl Store {
         }
         let Some(queue) = self.catalog.find_mut(slot) else { return messages };
         queue.groups.at_mut(group).counters.expired_leases += 1;
-        if consumer != Consumer::NONE && self.leases.late_again_ns <= now.ns {
+        if consumer != Consumer::NONE
+            && self.leases.late_again_ns <= now.ns
+            && !queue.retries_by_timeout()
+        {
             self.leases.late_again_ns = now.ns + LATE_NS;
             self.leases.late =
                 Some(Late { consumer, queue: queue.name.as_str().to_owned(), messages });

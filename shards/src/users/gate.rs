@@ -251,6 +251,11 @@ impl Gate {
         })
     }
 
+    /// Returns true if a user's puts count against a rate.
+    pub fn is_limited(&self, user: UserId) -> bool {
+        self.table.borrow().get(user).is_some_and(|account| account.is_limited())
+    }
+
     /// Counts a put, unless the user has reached a limit.
     pub fn pay(&self, user: UserId, messages: u32, bytes: usize) -> Result<(), Rejection> {
         let (table, Some(number)) = (self.table.borrow(), user.number()) else { return Ok(()) };

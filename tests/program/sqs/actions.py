@@ -173,3 +173,13 @@ class Actions(Case):
         )
         self.sqs.cancel_message_move_task(TaskHandle=task["TaskHandle"])
         self.assertEqual(self.task("failed")["Status"], "CANCELLED")
+
+    def test_counts_are_of_the_default_group_and_dead_letters_may_share_an_id(self):
+        dead = self.create("shared")
+        self.ringway("queue group create shared audit")
+        source = self.create("twice", RedrivePolicy=redrive("shared", 1))
+        for _ in range(2):
+            self.ringway("queue put twice x --id order-7")
+            self.receive(source, VisibilityTimeout=0)
+        until(lambda: self.counts(dead) == [2, 0, 0])
+        self.assertEqual(bodies(self.receive(dead)), ["x", "x"])

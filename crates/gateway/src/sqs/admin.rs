@@ -10,6 +10,7 @@ use crate::queues::Figures;
 use ringway_jobs::queues::Ask;
 use ringway_protocol::limits::LIST_ENTRIES_MAX;
 use ringway_protocol::name::{DEAD_LETTER_SUFFIX, is_internal};
+use ringway_protocol::request::DEFAULT_GROUP_NAME;
 use ringway_protocol::{Code, QueueId};
 use std::collections::BTreeSet;
 
@@ -162,13 +163,15 @@ impl<'a> Call<'a> {
     pub(super) async fn get_attributes(&self, out: &mut Output) -> Result<(), Fault> {
         let queue = self.look_up(self.queue_name()?).await?;
         let figures = self.queues.stat(queue.id).await?;
-        let count = |names| Some(sum(&figures, names).to_string());
+        let groups = self.queues.groups(queue.id).await?;
+        let own = groups.iter().find(|(name, ..)| name == DEFAULT_GROUP_NAME);
+        let count = |names| Some(own.map_or(0, |(.., figures)| sum(figures, names)).to_string());
         let time = |name| (name, Some(queue.label(name).unwrap_or("0").to_owned()));
         let mut all = vec![
             ("QueueArn", Some(self.arn(queue.name))),
             ("ApproximateNumberOfMessages", count(&["ready", "blocked"])),
             ("ApproximateNumberOfMessagesNotVisible", count(&["leased", "delayed"])),
-            ("ApproximateNumberOfMessagesDelayed", count(&["scheduled"])),
+            ("ApproximateNumberOfMessagesDelayed", Some(sum(&figures, &["scheduled"]).to_string())),
             time(CREATED),
             time(MODIFIED),
         ];

@@ -76,7 +76,7 @@ impl Call<'_> {
                 MoveState::Failed => {
                     out.text(
                         "FailureReason",
-                        "The queue for the messages is missing, or refuses them.",
+                        "The messages name no source, or their queue is missing or refuses them.",
                     );
                     "FAILED"
                 }

@@ -11,7 +11,7 @@ use ringway_jobs::{queues, words as control};
 use ringway_protocol::name::REPORTS;
 use ringway_protocol::pattern::Pattern;
 use ringway_protocol::{
-    Code, Frame, Header, Kind, Permission, QueueId, Rejection, Request, Target,
+    Code, Frame, Header, Kind, Permission, QueueId, Rejection, Request, Tags, Target,
 };
 use ringway_workflows::words::Ask;
 
@@ -125,10 +125,10 @@ impl<S> Dispatcher<'_, S> {
             self.check_all((user, connection.address), (kind, is_audited), [first, second])?;
             connection.granted = grant;
         }
-        if !kind.permissions().contains(&Permission::Put) {
+        if !kind.permissions().contains(&Permission::Put) || !self.performer.gate.is_limited(user) {
             return Ok(());
         }
-        let (messages, bytes) = (messages_put(frame), frame.body.len());
+        let (messages, bytes) = (messages_put(frame), bytes_put(frame));
         self.performer.gate.pay(user, messages, bytes).map_err(Halt::Refused)
     }
 
@@ -198,6 +198,21 @@ impl<S> Dispatcher<'_, S> {
             _ => Err(Halt::Stalled(Stall::Name(queue))),
         }
     }
+}
+
+/// Returns the bytes that count against a user's rate. A blob counts with its message. Otherwise
+/// its first chunks would use up the rate, and the remaining ones would be refused at each attempt.
+fn bytes_put(frame: Frame<'_>) -> usize {
+    let records = match Request::decode(frame) {
+        Ok(Request::Upload(_)) => return 0,
+        Ok(Request::Put(put)) => Some(put.records),
+        Ok(Request::Transfer(transfer)) => Some(transfer.put.records),
+        Ok(Request::Publish(publish)) => Some(publish.records),
+        _ => None,
+    };
+    let named = records.iter().filter(|it| it.tags().meets(Tags::BLOB)).flat_map(|it| it.iter());
+    let lengths = named.filter_map(|record| record.blob()).map(|(_, length)| length as usize);
+    lengths.fold(frame.body.len(), usize::saturating_add)
 }
 
 /// Returns the subjects of a request, each with the permission that the request needs for it.

@@ -291,7 +291,9 @@ impl Store {
         now: Now,
     ) -> Result<(), Rejection> {
         let mut stored = Stored::new();
-        let putting = group.map_or(Putting::Moved, Putting::Replayed);
+        let is_dead = record::first(record).is_some_and(|(it, _)| named_queue(&it).is_some());
+        let putting =
+            group.map_or(if is_dead { Putting::Dead } else { Putting::Moved }, Putting::Replayed);
         self.put_as(putting, &Put::new(target, Records::parse(record, 1)?), now, &mut stored)?;
         if let Some(group) = group {
             let queue = self.catalog.at_mut(target.slot() as u32);

@@ -23,8 +23,10 @@ const NOT_TRACKED: Rejection = Rejection::new(
     Code::NoSuchJob,
     "the queue has no unfinished job with this id, and does not track finished ones",
 );
-const NO_MESSAGE: Rejection =
-    Rejection::new(Code::Conflict, "the job has ended and has no dead letter: put it again");
+const NO_MESSAGE: Rejection = Rejection::new(
+    Code::Conflict,
+    "the job has ended without a dead letter, or that was deleted or moved to another queue",
+);
 const UNFINISHED: Rejection = Rejection::new(Code::Conflict, "the job is not finished: cancel it");
 const LETTER_LEASED: Rejection =
     Rejection::new(Code::Conflict, "a consumer has the dead letter of the job: try again later");

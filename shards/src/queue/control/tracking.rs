@@ -40,6 +40,8 @@ pub(in crate::queue) enum Putting {
     Moved,
     /// Like `Moved`, for a dead letter that returns to the group with this index.
     Replayed(usize),
+    /// The message stays a dead letter, of which several can have the same id.
+    Dead,
 }
 
 /// The ids that a put has claimed before it is known whether its messages fit.
@@ -293,7 +295,8 @@ impl Store {
         let next = std::array::from_fn(|log| queue.logs.next_sequence(log));
         let group = if let Putting::Replayed(group) = putting { Some(group) } else { None };
         let has_ids = |jobs: &&mut Jobs| jobs.track_ms > 0 || put.records.tags().meets(Tags::ID);
-        let Some(jobs) = queue.jobs_in(group).filter(has_ids) else {
+        let Some(jobs) = queue.jobs_in(group).filter(has_ids).filter(|_| putting != Putting::Dead)
+        else {
             return self.store_placed(put, now, scratch);
         };
         jobs.forget_excess(self.short_of_memory, &mut self.segments.changes);
