@@ -145,6 +145,14 @@ fn a_repeat_needs_a_fault_that_has_hit_the_job() {
 }
 
 #[test]
+fn only_a_program_that_fails_while_its_pool_drains_keeps_its_delivery() {
+    let ledger = include_str!("../ledgers/failure-at-signal.jsonl");
+    assert_eq!(verdict_of(ledger), [""; 0]);
+    assert_eq!(verdict_of(&ledger.replace("drain-pool", "reload-pool")), ["Duplicate"]);
+    assert_eq!(verdict_of(&ledger.replace(".scripts.", ".jobs.")), ["Duplicate"]);
+}
+
+#[test]
 fn each_case_needs_its_own_outcome() {
     check("plain", "began 1, ended 1, done plain(lab-1)", &["Wrong"]);
     check("plain", "disconnected", &["Lost"]);

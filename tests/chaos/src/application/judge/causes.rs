@@ -1,7 +1,8 @@
 //! Which fault explains that a job ran again, or that a case did not end as usual.
 //!
 //! Only faults that end a process or a connection explain anything. Pauses, reloads, drained pools
-//! and processes that stand still do not, except for the hosts of a cluster, which are replaced.
+//! and processes that stand still do not, except for the hosts of a cluster, which are replaced,
+//! and for a program whose job fails just when its pool gets SIGTERM.
 
 use super::{Case, DELIVERIES_MAX, Entry, Line, Run};
 use crate::application::ledger::Blow;
@@ -14,10 +15,13 @@ const AFTERMATH_US: u64 = 5_000_000;
 const CUTTING_US: u64 = 1_000_000;
 /// How long after the outcome of a case an acknowledgement of its jobs may still be under way.
 const SETTLING_US: u64 = 5_000_000;
+/// How long after a worker has noted a failure its pool may read the answer.
+const ANSWERING_US: u64 = 1_000_000;
 
 pub struct Causes<'l> {
     /// The faults that can explain something, with their ends.
     blows: Vec<(&'l Blow, u64)>,
+    drains: Vec<(&'l Blow, u64)>,
     cases: &'l [Case<'l>],
 }
 
@@ -31,7 +35,8 @@ impl<'l> Causes<'l> {
             ends_connections(blow.fault)
                 || matches!(blow.fault, Fault::KillPool | Fault::KillWorker)
         };
-        Self { blows: blows.filter(is_cause).collect(), cases }
+        let drains = blows.clone().filter(|(blow, _)| blow.fault == Fault::DrainPool).collect();
+        Self { blows: blows.filter(is_cause).collect(), drains, cases }
     }
 
     /// Returns the fault because of which the job of `first` ran again in `second`.
@@ -44,6 +49,9 @@ impl<'l> Causes<'l> {
             let mut blows = self.between(case.asked_us, until_us).map(|(blow, _)| blow.fault);
             return blows
                 .find(|fault| ends_connections(*fault) && (is_call || *fault != Fault::Cut));
+        }
+        if first.begin.deliveries == second.begin.deliveries && self.failed_at_signal(first) {
+            return Some(Fault::DrainPool);
         }
         let has_hit = |(blow, ended_us): &(&Blow, u64)| match &blow.victim {
             Some((pool, _)) if blow.fault == Fault::KillPool => *pool == first.begin.pool,
@@ -85,6 +93,17 @@ impl<'l> Causes<'l> {
                     || was_free && deliveries >= DELIVERIES_MAX as usize
             })
         })
+    }
+
+    /// Returns true if a program failed a job when its pool got SIGTERM. The pool cannot know
+    /// whether the signal has caused that, so it does not count the delivery.
+    fn failed_at_signal(&self, run: &Run<'_>) -> bool {
+        let Some(failed_us) = run.ended_us.filter(|_| run.failed) else { return false };
+        let has_hit = |(blow, _): &(&Blow, u64)| {
+            blow.victim.as_ref().is_some_and(|(pool, _)| *pool == run.begin.pool)
+                && blow.since_us <= failed_us + ANSWERING_US
+        };
+        run.begin.pool.contains(".scripts.") && self.drains.iter().any(has_hit)
     }
 
     /// The faults that had effects at some time between these two, with their ends.
