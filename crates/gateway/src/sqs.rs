@@ -170,7 +170,7 @@ struct Call<'a> {
     head: &'a Parts,
     input: &'a Value<'a>,
     region: &'a str,
-    /// The name of the user who has signed the request, or nothing.
+    /// The user who signed the request. Empty if no signature was checked.
     sender: &'a str,
 }
 
