@@ -163,8 +163,10 @@ impl Tags {
     pub const TENANT: Tags = Tags(1 << 11);
     /// An id or tenant that is not valid. Only puts refuse it, since stored messages may have one.
     pub(crate) const INVALID_LABEL: Tags = Tags(1 << 12);
+    /// Attributes in the room that dead letters need. Only puts refuse them.
+    pub(crate) const LONG: Tags = Tags(1 << 13);
     /// Those that change how a message is queued: all but headers.
-    pub const QUEUEING: Tags = Tags(!Tags::HEADER.0 & !1);
+    pub const QUEUEING: Tags = Tags(!Tags::HEADER.0 & !Tags::LONG.0 & !1);
     /// Those by which the messages of one batch come to stand in different places.
     pub const SCATTERING: Tags =
         Tags(Tags::DELAY.0 | Tags::AT.0 | Tags::PRIORITY.0 | Tags::DEDUPLICATION.0);

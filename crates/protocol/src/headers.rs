@@ -2,7 +2,7 @@
 
 use crate::code::{Code, Rejection};
 use crate::limits::LABEL_BYTES_MAX;
-use crate::record::{Attribute, Record, Tags};
+use crate::record::{Attribute, Record};
 
 /// The header that names the queue of the answer.
 pub const REPLY_TO: &str = "ringway-reply-to";
@@ -40,23 +40,45 @@ pub(crate) const INVALID_LABEL: Rejection = Rejection::new(
 #[inline]
 pub fn check_label(label: &[u8]) -> Result<(), Rejection> {
     let is_text = || str::from_utf8(label).is_ok_and(|it| !it.contains(char::is_control));
-    let is_valid = (1..=LABEL_BYTES_MAX).contains(&label.len())
-        && (label.iter().all(u8::is_ascii_graphic) || is_text());
+    let is_valid =
+        (1..=LABEL_BYTES_MAX).contains(&label.len()) && (is_printable(label) || is_text());
     if is_valid { Ok(()) } else { Err(INVALID_LABEL) }
+}
+
+/// Returns true if all bytes are printable ASCII. Checks eight at a time.
+#[inline(always)]
+fn is_printable(text: &[u8]) -> bool {
+    const ONES: u64 = u64::from_le_bytes([1; 8]);
+    // A byte below 0x20 or above 0x7e sets its highest bit in one of the two sums.
+    let flaws = |bytes: &[u8; 8]| {
+        let word = u64::from_le_bytes(*bytes);
+        (word.wrapping_sub(0x20 * ONES) | word.wrapping_add(ONES)) & (0x80 * ONES)
+    };
+    match text.last_chunk() {
+        Some(last) => {
+            flaws(last) == 0 && text[..text.len() - 1].as_chunks().0.iter().all(|it| flaws(it) == 0)
+        }
+        None => text.iter().all(|byte| (b' '..=b'~').contains(byte)),
+    }
 }
 
 /// Returns the value in the encoding of a header, if the header has this name.
 #[inline(always)]
 fn value_of<'a>(header: &'a [u8], name: &str) -> Option<&'a [u8]> {
-    header.strip_prefix(&[u8::try_from(name.len()).ok()?])?.strip_prefix(name.as_bytes())
+    let (length, rest) = header.split_first()?;
+    let (found, value) = rest.split_at_checked(name.len())?;
+    (usize::from(*length) == name.len() && found == name.as_bytes()).then_some(value)
 }
 
-/// Returns the tags of an encoded header, if it is a valid id or tenant.
-#[inline]
-pub(crate) fn label_tags(header: &[u8]) -> Option<Tags> {
-    let id = value_of(header, ID).map(|id| (id, Tags::ID));
-    let (label, tags) = id.or_else(|| Some((value_of(header, TENANT)?, Tags::TENANT)))?;
-    check_label(label).ok().map(|()| tags | Tags::HEADER)
+/// Returns true if the only attribute is a header with this name, and a valid label in ASCII.
+#[inline(always)]
+pub(crate) fn is_only_label(attributes: &[u8], name: &str) -> bool {
+    let Some((head, label)) = attributes.split_at_checked(4 + name.len()) else { return false };
+    let [low, high] = (attributes.len() as u16).wrapping_sub(3).to_le_bytes();
+    (1..=LABEL_BYTES_MAX).contains(&label.len())
+        && head[..4] == [Attribute::HEADER, low, high, name.len() as u8]
+        && head[4..] == *name.as_bytes()
+        && is_printable(label)
 }
 
 impl<'a> Record<'a> {
@@ -104,5 +126,43 @@ impl<'a> Record<'a> {
     #[inline]
     pub fn ordered_by(&self) -> Option<&'a [u8]> {
         self.traits().key.or_else(|| self.session())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_byte_of_a_label_is_checked() {
+        for (length, at) in (1..26).flat_map(|length| (0..length).map(move |at| (length, at))) {
+            for (other, byte) in
+                [b' ', b'~'].into_iter().flat_map(|it| (0..=255).map(move |byte| (it, byte)))
+            {
+                let mut label = vec![other; length];
+                label[at] = byte;
+                assert_eq!(check_label(&label).is_ok(), (0x20..0x7f).contains(&byte), "{label:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_record_is_judged_alike_alone_and_after_labelled_ones() {
+        use crate::record::{Records, write};
+        let tags = |bytes: &[u8], count| Records::parse(bytes, count).ok().map(|it| it.tags());
+        for (name, before) in [(ID, 1), (ID, 40), (TENANT, 1), (TENANT, 40)] {
+            let mut one = Vec::new();
+            write(&mut one, &[Attribute::Header { name, value: b"customer-7" }], b"payload");
+            for (at, bit) in (0..one.len()).flat_map(|at| (0..8).map(move |bit| (at, bit))) {
+                let mut changed = one.clone();
+                changed[at] ^= 1 << bit;
+                let expected =
+                    tags(&one, 1).zip(tags(&changed, 1)).map(|(first, last)| first | last);
+                assert_eq!(
+                    tags(&[one.repeat(before), changed].concat(), before as u32 + 1),
+                    expected
+                );
+            }
+        }
     }
 }

@@ -12,7 +12,7 @@
 use crate::bytes::Reader;
 use crate::code::{Code, Rejection};
 use crate::copy;
-use crate::headers::{INVALID_LABEL, label_tags};
+use crate::headers::{INVALID_LABEL, is_only_label};
 use crate::id::BlobId;
 use crate::limits::{
     ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_BYTES_MAX, DEAD_LETTER_BYTES_MAX, PAYLOAD_BYTES_MAX,
@@ -123,6 +123,13 @@ impl Milestones {
         }
     }
 
+    /// Adds all milestones of records that are equally long.
+    #[inline]
+    fn add_equal(&mut self, count: u32, each: usize) {
+        let inside = (self.stride..count).step_by(self.stride as usize);
+        inside.for_each(|records| self.add(records as usize * each));
+    }
+
     /// How many records follow `parsed` ones until the next milestone.
     fn until_next(&self, parsed: u32) -> u32 {
         (self.passed + 1) * self.stride - parsed
@@ -172,8 +179,7 @@ impl<'a> Records<'a> {
         if count > milestones.stride
             && let Some(each) = equal_length(bytes, count)
         {
-            let inside = (milestones.stride..count).step_by(milestones.stride as usize);
-            inside.for_each(|records| milestones.add(records as usize * each));
+            milestones.add_equal(count, each);
             return Ok(Self { bytes, count, tags: Tags::NONE, milestones });
         }
         let (mut rest, mut left) = (bytes, count);
@@ -204,11 +210,17 @@ impl<'a> Records<'a> {
         count: u32,
         Stop { mut rest, left, mut milestones }: Stop<'a>,
     ) -> Result<Self, Rejection> {
+        if count > milestones.stride
+            && let Some((each, tags)) = equal_labelled(bytes, count)
+        {
+            milestones.add_equal(count, each);
+            return Ok(Self { bytes, count, tags, milestones });
+        }
         let mut tags = Tags::NONE;
         let mut until = milestones.until_next(count - left);
         for _ in 0..left {
             let (word, record, after) = cut(rest)?;
-            if !is_plain(word, record) {
+            if !is_labelled(word, record, tags) && !is_plain(word, record) {
                 tags = tags | check_attributes(word, record)?;
             }
             rest = after;
@@ -268,9 +280,7 @@ impl<'a> Records<'a> {
 
     #[inline(never)]
     fn check_put_attributes(&self) -> Result<(), Rejection> {
-        // Only headers may repeat; without them no record gets anywhere near the limit.
-        let too_large = |record: Record<'_>| record.attributes.len() > ATTRIBUTES_BYTES_MAX;
-        if self.tags.meets(Tags::HEADER) && self.iter().any(too_large) {
+        if self.tags.meets(Tags::LONG) {
             return Err(ATTRIBUTES_TOO_LARGE);
         }
         if self.tags.meets(Tags::INVALID_LABEL) {
@@ -308,10 +318,35 @@ fn equal_length(bytes: &[u8], count: u32) -> Option<usize> {
     (fits && bytes.chunks_exact(each).all(|it| it.starts_with(&header))).then_some(each)
 }
 
+/// Like [`equal_length`] for records that have only a tenant, or only an id. Adds their tags.
+#[inline(never)]
+fn equal_labelled(bytes: &[u8], count: u32) -> Option<(usize, Tags)> {
+    let (word, record, _) = cut(bytes).ok()?;
+    let (each, header) = (RECORD_HEADER_BYTES + record.len(), word.to_le_bytes());
+    let tags = check_attributes(word, record).ok()?;
+    let is_alike =
+        |it: &[u8]| it.starts_with(&header) && is_labelled(word, &it[RECORD_HEADER_BYTES..], tags);
+    let fits = bytes.len() as u64 == each as u64 * u64::from(count);
+    (fits && bytes.chunks_exact(each).all(is_alike)).then_some((each, tags))
+}
+
 /// Whether a record has no attributes, nothing reserved, and a payload in bounds.
 #[inline]
 fn is_plain(word: u64, record: &[u8]) -> bool {
     word >> 32 == 0 && record.len() <= PAYLOAD_BYTES_MAX
+}
+
+/// Whether a record is valid and has only a tenant or only an id, which `tags` have already.
+#[inline(always)]
+fn is_labelled(word: u64, record: &[u8], tags: Tags) -> bool {
+    tags.meets(Tags::TENANT | Tags::ID)
+        && record.len() <= PAYLOAD_BYTES_MAX
+        && record.get(..(word >> 32) as usize).is_some_and(|attributes| {
+            match tags.meets(Tags::ID) {
+                true => is_only_label(attributes, ID),
+                false => is_only_label(attributes, TENANT),
+            }
+        })
 }
 
 const ATTRIBUTES_TOO_LARGE: Rejection =
@@ -331,6 +366,7 @@ pub(crate) fn record_length(length: u32) -> usize {
 }
 
 /// The first record of bytes known to be whole records, and what follows it.
+#[inline]
 pub fn first(bytes: &[u8]) -> Option<(Record<'_>, &[u8])> {
     let (word, record, rest) = cut(bytes).ok()?;
     let (attributes, payload) = record.split_at_checked(usize::from((word >> 32) as u16))?;
@@ -368,14 +404,8 @@ fn check_rare(word: u64, record: &[u8]) -> Result<Tags, Rejection> {
     if record.len() - attributes > PAYLOAD_BYTES_MAX {
         return Err(Rejection::new(Code::TooLarge, "a message is longer than 64 KiB"));
     }
-    if let [Attribute::HEADER, low, high, header @ ..] = &record[..attributes]
-        && header.len() == usize::from(u16::from_le_bytes([*low, *high]))
-        && let Some(tags) = label_tags(header)
-    {
-        return Ok(tags);
-    }
     let mut reader = Reader::new(&record[..attributes]);
-    let mut seen = Tags::NONE;
+    let mut seen = if attributes > ATTRIBUTES_BYTES_MAX { Tags::LONG } else { Tags::NONE };
     while !reader.is_empty() {
         let attribute = Attribute::decode(&mut reader)?;
         let tag = Tags::of(&attribute);
