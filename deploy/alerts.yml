@@ -126,6 +126,7 @@ groups:
               unless ringway_queue_group_leased > 0
           )
           unless ignoring (group) ringway_queue_paused >= 2
+          unless ignoring (group) ringway_queue_limited > 0
           unless on (job, instance) ringway:repeats
         for: 10m
         labels: { severity: critical }

@@ -88,6 +88,7 @@ fn line(event: &Event, lost: Option<u64>) -> Line<'_> {
         Happened::Login => ("login", None, None),
         Happened::LoginRefused(why) => ("login-refused", None, Some(why)),
         Happened::Request(kind) => ("request", name(kind), None),
+        Happened::Control(change) => ("request", Some(change.to_owned()), None),
         Happened::Refused(kind, why) => ("refused", name(kind), Some(why)),
         Happened::Cluster(change, why) => {
             (why.map_or("request", |_| "refused"), Some(format!("cluster-{change}")), why)

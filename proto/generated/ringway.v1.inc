@@ -4321,6 +4321,32 @@ pub struct RemoveMessageResponse {
     #[prost(bool, tag = "1")]
     pub removed: bool,
 }
+/// Which message gets a lease of its own.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExtendOneRequest {
+    /// The queue's name.
+    #[prost(string, tag = "1")]
+    pub queue: ::prost::alloc::string::String,
+    /// The lease of a take.
+    #[prost(string, tag = "2")]
+    pub lease: ::prost::alloc::string::String,
+    /// The place of the message in that delivery, counted from 0.
+    #[prost(uint32, tag = "3")]
+    pub message: u32,
+    /// How long the new lease lasts, in milliseconds; 0 for the queue's own time.
+    #[prost(uint32, tag = "4")]
+    pub lease_ms: u32,
+}
+/// A lease with one message.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExtendOneResponse {
+    /// The lease with which the message is settled from now on.
+    #[prost(string, tag = "1")]
+    pub lease: ::prost::alloc::string::String,
+    /// How long it lasts from now, in milliseconds.
+    #[prost(uint32, tag = "2")]
+    pub lease_ms: u32,
+}
 /// Whose controls to return.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetControlsRequest {
@@ -4334,11 +4360,11 @@ pub struct SetControlsRequest {
     /// The queue's name.
     #[prost(string, tag = "1")]
     pub queue: ::prost::alloc::string::String,
-    /// A control that is left out stays, and 0 or "0" removes one.
+    /// A control that is left out stays, and 0, the rate "0", false or an empty name removes one.
     #[prost(message, optional, tag = "2")]
     pub controls: ::core::option::Option<Controls>,
 }
-/// The limits of a queue, which hold for each of its groups, and how long it tracks jobs.
+/// The limits of a queue, which hold for each of its groups, and its further settings.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Controls {
     /// Deliveries in a time, such as `10/s`, `100/m` or `3/10s`.
@@ -4356,6 +4382,12 @@ pub struct Controls {
     /// Milliseconds for which the outcome of a job is kept.
     #[prost(uint64, optional, tag = "5")]
     pub track_ms: ::core::option::Option<u64>,
+    /// The queue to which dead letters are moved on from NAME.dead.
+    #[prost(string, optional, tag = "6")]
+    pub dead_letters: ::core::option::Option<::prost::alloc::string::String>,
+    /// Whether a take can get several messages of one key.
+    #[prost(bool, optional, tag = "7")]
+    pub key_batches: ::core::option::Option<bool>,
 }
 /// Which schedule to create or replace.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4802,6 +4834,31 @@ pub mod job_service_client {
                 .insert(GrpcMethod::new("ringway.v1.JobService", "RemoveMessage"));
             self.inner.unary(req, path, codec).await
         }
+        /// Moves one message of a take to a lease of its own, which can last longer.
+        pub async fn extend_one(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ExtendOneRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ExtendOneResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringway.v1.JobService/ExtendOne",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("ringway.v1.JobService", "ExtendOne"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Returns the controls that are set.
         pub async fn get_controls(
             &mut self,
@@ -5044,6 +5101,14 @@ pub mod job_service_server {
             request: tonic::Request<super::MessageRequest>,
         ) -> std::result::Result<
             tonic::Response<super::RemoveMessageResponse>,
+            tonic::Status,
+        >;
+        /// Moves one message of a take to a lease of its own, which can last longer.
+        async fn extend_one(
+            &self,
+            request: tonic::Request<super::ExtendOneRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ExtendOneResponse>,
             tonic::Status,
         >;
         /// Returns the controls that are set.
@@ -5504,6 +5569,51 @@ pub mod job_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RemoveMessageSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/ringway.v1.JobService/ExtendOne" => {
+                    #[allow(non_camel_case_types)]
+                    struct ExtendOneSvc<T: JobService>(pub Arc<T>);
+                    impl<
+                        T: JobService,
+                    > tonic::server::UnaryService<super::ExtendOneRequest>
+                    for ExtendOneSvc<T> {
+                        type Response = super::ExtendOneResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ExtendOneRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as JobService>::extend_one(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ExtendOneSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

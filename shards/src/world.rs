@@ -8,4 +8,5 @@ pub use crate::machine::interface::{
 };
 pub use crate::machine::loan::{Lend, Loan};
 pub use crate::machine::memory::{PinnedSlice, SegmentMemory, prefetch, prefetch_all};
+pub(crate) use crate::machine::pages::prefer_huge_for;
 pub use crate::machine::wheel::{TimerId, Wheel};

@@ -34,6 +34,21 @@ pub struct ControlArguments {
     #[arg(long, value_name = "DURATION", allow_hyphen_values = true,
         value_parser = Span::within(0, DURATION_MS_MAX))]
     track: Option<Span>,
+
+    /// Move dead letters on from NAME.dead to this queue
+    #[arg(long, value_name = "QUEUE")]
+    dead_letters: Option<String>,
+
+    /// Let a take get several messages of one key, which its consumer processes in order
+    #[arg(
+        long,
+        value_name = "YES",
+        value_parser = values::switch,
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true"
+    )]
+    key_batches: Option<bool>,
 }
 
 fn rate(text: &str) -> Result<String, String> {
@@ -50,14 +65,20 @@ impl ControlArguments {
             tenant_rate: self.tenant_rate.clone(),
             tenant_concurrency: self.tenant_concurrency,
             track_ms: self.track.map(|span| values::milliseconds(span.0)),
+            dead_letters: self
+                .dead_letters
+                .clone()
+                .map(|it| if it == "0" { String::new() } else { it }),
+            key_batches: self.key_batches,
         };
-        let sets_one = flags(&controls).any(|(_, value)| value != "0" && value != "0s");
+        let sets_one =
+            flags(&controls).any(|(_, value)| !["0", "0s", "", "false"].contains(&&*value));
         if sets_one && spread > Some(1) {
-            let sentence = "a spread queue has no limits and tracks no jobs";
+            let sentence = "a spread queue has no limits and no other job control";
             return Err(Failure::usage(sentence, "leave out --spread"));
         }
         if sets_one && (name.ends_with(DEAD_LETTER_SUFFIX) || name.ends_with(WORKFLOW_SUFFIX)) {
-            let sentence = "queues of dead letters and workflows have no limits and track no jobs";
+            let sentence = "queues of dead letters and workflows have no limits or job control";
             return Err(Failure::usage(sentence, "name the queue in which the jobs run"));
         }
         Ok((controls != Controls::default()).then_some(controls))
@@ -80,6 +101,8 @@ pub fn flags(controls: &Controls) -> impl Iterator<Item = (&'static str, String)
         ("tenant-rate", controls.tenant_rate.clone()),
         ("tenant-concurrency", controls.tenant_concurrency.map(|it| it.to_string())),
         ("track", controls.track_ms.map(|ms| Span::of_ms(ms).to_string())),
+        ("dead-letters", controls.dead_letters.clone()),
+        ("key-batches", controls.key_batches.map(|it| it.to_string())),
     ];
     all.into_iter().filter_map(|(name, value)| Some((name, value?)))
 }

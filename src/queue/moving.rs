@@ -1,7 +1,8 @@
 //! `ringway queue move`, `redrive` and `rename`: messages in other queues, queues with other names.
 
 use clap::Args;
-use ringway_client::{HeaderFilter, MoveOptions, MovedAll};
+use ringway_client::{Code, HeaderFilter, MoveOptions, MovedAll, QueueId};
+use ringway_shards::queue::QUEUE_HEADER;
 use serde_json::json;
 
 use super::message::HeaderText;
@@ -24,6 +25,7 @@ Examples:
   ringway queue redrive jobs --reason expired          only those that died so
   ringway queue redrive jobs --header kind=mail
   ringway queue redrive jobs --sequence 7              one, as `browse jobs.dead` numbers it
+  ringway queue redrive --from failed --sequence 7     one in the queue of --dead-letters
 
 A message goes back to the group in which it died, and to no other group of its queue. Reasons are \
 deliveries, expired and rejected. Code 1 if any had to stay, because its queue is full, or because \
@@ -65,7 +67,12 @@ pub struct MoveArguments {
 #[command(after_help = REDRIVE_EXAMPLES)]
 pub struct RedriveArguments {
     /// Name of the queue, or of its dead-letter queue NAME.dead
-    name: String,
+    #[arg(required_unless_present = "from")]
+    name: Option<String>,
+
+    /// In place of NAME: any queue with dead letters. Each returns to its own queue
+    #[arg(long, value_name = "QUEUE", conflicts_with = "name")]
+    from: Option<String>,
 
     /// Only messages with this header
     #[arg(long, value_name = "NAME=VALUE", conflicts_with = "reason")]
@@ -109,11 +116,12 @@ pub fn run(session: &mut Session, arguments: &MoveArguments) -> Outcome {
 }
 
 pub fn redrive(session: &mut Session, arguments: &RedriveArguments) -> Outcome {
-    let name = match arguments.name.ends_with(".dead") {
-        true => arguments.name.clone(),
-        false => format!("{}.dead", arguments.name),
+    let given = arguments.name.as_deref().unwrap_or_default();
+    let name = match &arguments.from {
+        Some(from) => from.clone(),
+        None if given.ends_with(".dead") => given.to_owned(),
+        None => format!("{given}.dead"),
     };
-    let dead = session.open(&name)?;
     let reason = arguments.reason.as_deref().map(str::to_lowercase);
     let reason = reason
         .as_ref()
@@ -123,7 +131,17 @@ pub fn redrive(session: &mut Session, arguments: &RedriveArguments) -> Outcome {
         .as_ref()
         .map(|it| HeaderFilter { name: HeaderFilter::OWN_SEQUENCE, value: it.as_bytes() });
     let filter = one.or(reason).or(filter(arguments.header.as_ref()));
-    let moved = session.client.redrive(dead, filter).map_err(failure)?;
+    if let Some(target) = dead_letter_target(session, given)?.filter(|target| *target != name) {
+        if filter.is_some() {
+            return Err(Failure::usage(
+                format!("the dead letters of {given} go to {target}, which other queues can share"),
+                format!("select them there: ringway queue redrive --from {target} ..."),
+            ));
+        }
+        return redrive_moved_on(session, given, [&target, &name]);
+    }
+    let dead = session.open(&name)?;
+    let moved = bring_back(session, (dead, &name), filter)?;
     if let Some(sequence) = sequence
         && (moved.moved, moved.refused) == (0, 0)
     {
@@ -138,6 +156,46 @@ pub fn redrive(session: &mut Session, arguments: &RedriveArguments) -> Outcome {
     report(session, moved, &format!("brought back from {name}"))
 }
 
+/// Returns the queue to which the dead letters of a queue are moved on.
+fn dead_letter_target(session: &Session, name: &str) -> Result<Option<String>, Failure> {
+    let Ok(queue) = session.client.open(name) else { return Ok(None) };
+    Ok(super::controls::read(session, queue)?.dead_letters)
+}
+
+/// Redrives the dead letters of a queue from that target, and those that still wait for it.
+fn redrive_moved_on(session: &Session, name: &str, [target, dead]: [&str; 2]) -> Outcome {
+    let own = HeaderFilter { name: QUEUE_HEADER, value: name.as_bytes() };
+    let mut all = MovedAll::default();
+    for (from, filter) in [(target, Some(own)), (dead, None)] {
+        let some = match session.client.open(from) {
+            Err(why) if why.code() == Some(Code::NoSuchQueue) => continue,
+            queue => bring_back(session, (queue.map_err(failure)?, from), filter)?,
+        };
+        (all.moved, all.refused) = (all.moved + some.moved, all.refused + some.refused);
+    }
+    report(session, all, &format!("brought back from {target}"))
+}
+
+/// Redrives dead letters, and warns if the filter could not reach all.
+fn bring_back(
+    session: &Session,
+    (queue, name): (QueueId, &str),
+    filter: Option<HeaderFilter<'_>>,
+) -> Result<MovedAll, Failure> {
+    let moved = session.client.redrive(queue, filter).map_err(failure)?;
+    if filter.is_some_and(|it| it.name != HeaderFilter::OWN_SEQUENCE)
+        && let blocked @ 1.. = session.client.stat_queue(queue).map_err(failure)?.get(0, "blocked")
+    {
+        let warning = format!(
+            "{} behind others of the same key could not be examined: see `ringway queue browse \
+             {name} --state blocked`, or bring back all with `ringway queue redrive --from {name}`",
+            counted(blocked)
+        );
+        eprintln!("ringway: {}", crate::terminal::line(&warning));
+    }
+    Ok(moved)
+}
+
 /// Says what was moved. What had to stay makes the command fail, after the document.
 fn report(session: &Session, moved: MovedAll, how: &str) -> Outcome {
     let document = json!({ "moved": moved.moved, "refused": moved.refused });
@@ -147,7 +205,8 @@ fn report(session: &Session, moved: MovedAll, how: &str) -> Outcome {
             format!("{} had to stay", counted(moved.refused)),
             "their queue is full or paused, or it or their group is gone: see `ringway queue stat` \
              and `ringway queue group ls`; long messages move only within their partition, a user \
-             needs permission for both queues, and no unfinished job there may have the same id",
+             needs permission for both queues, and no unfinished job there may have the same id; a \
+             redrive leaves messages that are no dead letters",
         ));
     }
     Ok(())

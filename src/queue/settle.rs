@@ -28,7 +28,8 @@ Examples:
 const EXTEND_EXAMPLES: &str = "\
 Examples:
   ringway queue extend jobs 4294967296         for as long as the queue's leases last
-  ringway queue extend jobs 4294967296 5m      for five minutes from now";
+  ringway queue extend jobs 4294967296 5m      for five minutes from now
+  ringway queue extend jobs 4294967296 5m --message 3    only that one; prints its new lease";
 
 /// Reads the id of a lease.
 pub fn lease(text: &str) -> Result<u64, &'static str> {
@@ -81,6 +82,10 @@ pub struct ExtendArguments {
     #[arg(value_name = "DURATION", allow_hyphen_values = true,
         value_parser = Span::within(0, LEASE_MS_MAX.into()))]
     time: Option<Span>,
+
+    /// Extend only this message, counted from 0. It becomes message 0 of a new lease
+    #[arg(long, value_name = "INDEX", value_parser = crate::units::count::<u32>)]
+    message: Option<u32>,
 }
 
 /// Indices of messages in a lease: `0-9`, `0,2,4-7`.
@@ -134,6 +139,15 @@ pub fn retry(delay: Option<Span>, reject: bool) -> Retry {
 pub fn extend(session: &mut Session, arguments: &ExtendArguments) -> Outcome {
     let queue = session.open(&arguments.name)?;
     let time = arguments.time.map_or(std::time::Duration::ZERO, |time| time.0);
+    if let Some(index) = arguments.message {
+        let own = session.client.extend_one_of(queue, (LeaseId(arguments.lease), index), time);
+        let (LeaseId(lease), lease_ms) = own.map_err(failure)?;
+        let time = Span::of_ms(lease_ms.into());
+        return session.answer(
+            &json!({ "lease": lease.to_string(), "lease_ms": lease_ms }),
+            &format!("it is message 0 of the lease {lease}, which lasts {time} from now"),
+        );
+    }
     let extended = session.client.extend_lease(queue, LeaseId(arguments.lease), time);
     let extended = extended.map_err(failure)?;
     let document = json!({ "lease_ms": extended.lease_ms, "unsettled": extended.unsettled });

@@ -35,7 +35,7 @@ const SECTIONS: [(&str, &[&str]); 6] = [
         &["messages", "ready", "leased", "blocked", "delayed", "scheduled", "kept_messages"],
     ),
     ("memory", &["held_bytes", "live_bytes", "held_puts", "held_put_bytes"]),
-    ("now", &["oldest_age_ms", "puts_per_second", "acks_per_second", "paused", "level"]),
+    ("now", &["oldest_age_ms", "puts_per_second", "acks_per_second", "paused", "limited", "level"]),
     ("consumers", &["groups", "subscriptions", "waiting_takes"]),
     (
         "deliveries so far",
@@ -110,6 +110,7 @@ fn labelled(name: &str, figure: u64) -> (String, String) {
     let label = |name: &str| name.replace('_', " ");
     match name {
         "oldest_age_ms" => ("oldest age".to_owned(), Span::of_ms(figure).to_string()),
+        "limited" => (label(name), if figure > 0 { "yes" } else { "no" }.to_owned()),
         "paused" => {
             let words = ["no", "puts", "takes", "puts and takes"];
             let word = usize::try_from(figure).ok().and_then(|figure| words.get(figure));

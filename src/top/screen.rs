@@ -210,7 +210,9 @@ impl Screen {
         let rows = table.rows.iter().map(|row| {
             let cells = row.iter().enumerate();
             let cells = cells.map(|(column, cell)| aligned(cell.to_string(), column, &table));
-            let needs_attention = self.view == View::Queues && row.last() != Some(&NOTHING);
+            let is_fine =
+                row.last().is_some_and(|it| *it == NOTHING || it.to_string() == "limited");
+            let needs_attention = self.view == View::Queues && !is_fine;
             let style = if needs_attention { Style::new().fg(Color::Red) } else { Style::new() };
             Row::new(cells.collect::<Vec<_>>()).style(style)
         });

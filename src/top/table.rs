@@ -238,7 +238,9 @@ fn state(name: &str, queue: &Subject<'_>) -> &'static str {
     match queue.figures.get("paused") {
         0 if queue.rate("refused") > 0.0 => "full",
         0 if queue.rate("expired_leases") > 0.0 => "slow",
-        0 if is_old && queue.rate("takes") == 0.0 && !name.ends_with(".dead") => "stuck",
+        0 if is_old && queue.rate("takes") == 0.0 && !name.ends_with(".dead") => {
+            if queue.get("limited") > 0.0 { "limited" } else { "stuck" }
+        }
         0 if queue.rate("dead_lettered") > 0.0 => "failing",
         0 => "",
         _ => "paused",

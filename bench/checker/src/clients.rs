@@ -7,6 +7,7 @@
 //! requests much and does not read; [`sweeper`] empties every queue at the end. The checker records
 //! all their requests and replies.
 
+pub mod fifo;
 pub mod glutton;
 pub mod jobs;
 pub mod peer;

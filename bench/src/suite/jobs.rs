@@ -6,6 +6,7 @@ use std::time::Duration;
 use ringway_client::{
     Attribute, Batch, Client, Controls, Error, QueueId, ScheduleRule, TakeOptions,
 };
+use ringway_measure::load::Settings;
 use ringway_measure::runner::figure::{Failure, Figure, Figures};
 use ringway_measure::runner::process::resident_bytes;
 use ringway_measure::runner::subject::Bench;
@@ -13,9 +14,12 @@ use ringway_protocol::record::{ID, TENANT};
 
 use super::server::{NO_SPIN, PAYLOAD, connect, dropping, serve};
 use super::tables::leased;
+use super::warm_up;
 use super::{Row, Run, Table, failed, on_cpu, under_load};
 
 const BATCH: u64 = 250;
+/// `ringway load` tracks jobs for a second. After this time, as many are forgotten as are added.
+const STEADY: Duration = Duration::from_secs(3);
 
 /// The ratios are those of the server's CPU time.
 pub const JOBS: Table = Table {
@@ -28,7 +32,7 @@ pub const JOBS: Table = Table {
     rows: &[
         Row::reference("plain", &leased(&[])),
         Row::ours("10,000 tenants", &leased(&["--tenants", "10000"])).against("plain"),
-        Row::ours("tracked ids", &leased(&["--dedup", "job"])).against("plain"),
+        Row::ours("tracked ids", &Run(tracked)).against("plain"),
         Row::reference("100,000 waiting tenants", &Run(|it| tenants(it, 100_000))),
         Row::ours("1 million waiting tenants", &Run(|it| tenants(it, 1_000_000)))
             .against("100,000 waiting tenants"),
@@ -40,6 +44,14 @@ pub const JOBS: Table = Table {
             .against("10,000 schedules"),
     ],
 };
+
+/// Measures the whole life of an id. The rows with outcomes measure a table that grows.
+fn tracked(bench: &Bench) -> Result<Figures, Failure> {
+    let warmup = if bench.is_quick { warm_up(bench) } else { STEADY };
+    leased(&["--dedup", "job"])
+        .0
+        .drive(bench, &[serve(bench, NO_SPIN)?], |it| Settings { warmup, ..it })
+}
 
 /// A queue, and the number of things that it keeps.
 struct Filled {

@@ -105,3 +105,32 @@ async def case_schedules(client: Client, name: str) -> None:
     await flow.set_schedule("leap", "input", cron="0 3 29 2 *")
     await flow.run_schedule("leap")
     assert [step.payload for step in await queue.take(wait=20)] == [b"input"]
+
+
+async def case_one_message_of_a_key_batch_gets_its_own_lease(client: Client, name: str) -> None:
+    failed = await client.declare(f"{name}-failed")
+    queue = await client.declare(name, key_batches=True, dead_letters=failed.name)
+    assert await queue.controls() == ringway.Controls(dead_letters=failed.name, key_batches=True)
+    await queue.put_many([NewMessage(payload, key="k") for payload in "ab"])
+    first, second = await queue.take(9)
+    own = await second.extend_one(3600)
+    with pytest.raises(ringway.LeaseLost, match="a lease of its own"):
+        await second.ack()
+    await first.extend(0.001)
+    assert [it.payload for it in await queue.take(9, wait=50)] == [b"a"]
+    await own.reject()
+    assert [it.payload for it in await failed.take(9, wait=50)] == [b"b"]
+    await queue.alter(key_batches=False, dead_letters=None)
+    assert await queue.controls() == ringway.Controls()
+
+
+async def case_a_loop_keeps_the_order_of_key_batches(client: Client, name: str) -> None:
+    queue, seen = await client.declare(name, key_batches=True), b""
+    await queue.put_many([NewMessage(payload, key="k") for payload in "abc"])
+    async for message in queue.consume(prefetch=9):
+        seen += message.payload
+        if seen == b"ab":
+            await message.nack()
+        if len(seen) == 4:
+            break
+    assert seen == b"abbc"

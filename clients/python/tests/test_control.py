@@ -35,6 +35,9 @@ def test_a_lost_queue_gets_its_controls_again(tmp_path: Path) -> None:
             assert queue.controls() == ringway.Controls("1/s", 2)
             assert tasks.controls().track is None
             assert app.queue.controls().track == 5
+            client.open("tasks").delete()
+            assert app.task(name="nothing")(lambda: None).put().state() == "waiting"
+            assert app.queue.controls().track == 5
             app.close()
 
 

@@ -259,3 +259,9 @@ def test_mypy_accepts_the_shop_and_rejects_wrong_calls(tmp_path: Path) -> None:
     lines = enumerate(TYPED.splitlines(), 1)
     wanted = [(f"typed.py:{at}:", f"[{it.split()[-1]}]") for at, it in lines if "#" in it]
     assert found == wanted, done.stdout + done.stderr
+
+
+def test_a_task_that_exits_fails_its_job_in_a_unit_test() -> None:
+    leave: Any = ringway.Tasks("exits").task(name="leave", retries=0)(lambda: sys.exit(3))
+    with testing.Pool(), pytest.raises(ringway.JobFailed, match="SystemExit"):
+        leave.put().result()

@@ -311,6 +311,8 @@ of_delivery! {
 
     /// Extends the lease of a delivery to `lease` from now; zero for the queue's lease time.
     fn extend(taken: &Taken, lease: Duration) -> Result<Extended, Error>;
+    /// Moves one message of a take to its own lease, and returns it as a delivery.
+    fn extend_one(taken: &Taken, index: u32, lease: Duration) -> Result<Taken, Error>;
 
     /// Acknowledges ranges of a delivery and puts their results into another queue; see
     /// [`Client::transfer`](crate::Client::transfer).

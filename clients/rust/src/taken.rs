@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use ringway_protocol::record;
 use ringway_protocol::reply::{Run, Settlement};
 use ringway_protocol::request::Range;
-use ringway_protocol::{LeaseId, QueueId, Record, Reply};
+use ringway_protocol::{Code, LeaseId, QueueId, Record, Reply};
 
-use crate::error::Error;
+use crate::error::{Error, invalid};
 use crate::link::hub::understand;
 
 /// Messages that were taken, with their lease.
@@ -171,6 +171,33 @@ impl Taken {
                 Some(count.saturating_sub(settlement.settled))
             });
         }
+    }
+
+    /// Returns one message as a delivery with the lease that it has got.
+    pub(crate) fn one(&self, message: &Message<'_>, (lease, lease_ms): (LeaseId, u32)) -> Self {
+        if self.count == 1 {
+            return Self { lease_ms, ..self.clone() };
+        }
+        let (Message { sequence, deliveries, record, .. }, mut frame) = (*message, Vec::new());
+        record::write(&mut frame, &Vec::from_iter(record.attributes()), record.payload);
+        let runs = vec![Run { first_sequence: sequence, count: 1, deliveries }];
+        let mut one =
+            Self { queue: self.queue, lease, lease_ms, runs, frame, count: 1, ..Self::default() };
+        if let Some(tracked) = &self.tracker.0 {
+            tracked.settled.fetch_add(1, Ordering::Relaxed);
+            one.track(
+                tracked.returns_to.lock().unwrap_or_else(PoisonError::into_inner).clone(),
+                None,
+            );
+        }
+        one
+    }
+
+    /// Like [`Taken::message`], with an error for a wrong index.
+    pub(crate) fn named(&self, index: u32) -> Result<Message<'_>, Error> {
+        self.message(index).ok_or_else(|| {
+            invalid(Code::InvalidOption, "the delivery has no message with this index")
+        })
     }
 
     /// Keeps the messages leased when the delivery is dropped. For programs that settle them

@@ -190,11 +190,17 @@ async fn act(
             )
         }
         Action::Finish => Box::pin(finishing::respond(queues, name, body)).await?,
-        Action::Extend => {
-            let (Named { id, .. }, lease_ms) = settling::read_extension(body)?;
-            let extend = async |queue| queues.extend((queue, id), lease_ms).await;
-            object!(ok, lease_ms: queues.on(name, extend).await?)
-        }
+        Action::Extend => match settling::read_extension(body)? {
+            (Named { id, .. }, None, lease_ms) => {
+                let extend = async |queue| queues.extend((queue, id), lease_ms).await;
+                object!(ok, lease_ms: queues.on(name, extend).await?)
+            }
+            (from, Some(index), lease_ms) => {
+                let (own, lease_ms) =
+                    Box::pin(queues.extend_one((name, from), index, lease_ms)).await?;
+                object!(ok, lease: own.to_string(), lease_ms: lease_ms)
+            }
+        },
         Action::Group => {
             let (group, operation) = options::read_group(body)?;
             let declare = async |queue| queues.declare_group(queue, &group, operation).await;

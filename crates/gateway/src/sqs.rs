@@ -28,6 +28,7 @@ use crate::http::body;
 use crate::queues::{Queues, random_id};
 use crate::response::{Body, Owed};
 use attributes::Queue;
+use bumpalo::Bump;
 use fault::{Fault, Kind};
 use http::request::Parts;
 use http::{HeaderName, Method, Response, header};
@@ -55,6 +56,8 @@ const LONG_BODY_BYTES_MAX: u64 = 6 * MESSAGE_BYTES_MAX as u64 + BODY_BYTES_MAX;
 const BODY_BYTES_MAX: u64 = 128 << 10;
 /// Bytes that are hashed or escaped before other connections get their turn.
 const STEP_BYTES: usize = 16 << 10;
+/// Bytes with which the arena of a request begins at most.
+const ARENA_BYTES_MAX: usize = 8 << 10;
 /// Queues that a shard remembers; beyond that it begins anew.
 const KNOWN_MAX: usize = 4_096;
 
@@ -129,14 +132,15 @@ async fn carry_out(
     if let Some((signer, signature)) = signer.as_ref().zip(signature.as_ref()) {
         Box::pin(signer.log_in(queues, signature, head, &body)).await?;
     }
+    let arena = &Bump::with_capacity(ARENA_BYTES_MAX.min(2 * body.len()));
     let input = match target {
-        Some(_) => Value::of_json(&body)?,
-        None => Value::of_query(head.uri.query().unwrap_or_default(), &body)?,
+        Some(_) => Value::of_json(&body, arena)?,
+        None => Value::of_query(head.uri.query().unwrap_or_default(), &body, arena)?,
     };
     let action = target.or(input.text("Action")?).ok_or(Kind::UnknownOperation.with(""))?;
     let region = signature.as_ref().and_then(Signature::region).unwrap_or(REGION);
     let sender = signer.as_ref().map_or("", |signer| signer.user());
-    let call = Call { queues, head, input: &input, region, sender };
+    let call = Call { queues, head, input: &input, arena, region, sender };
     if target.is_none()
         && call.queue_in_path().is_some()
         && matches!(action, "CreateQueue" | "ListQueues")
@@ -169,6 +173,8 @@ struct Call<'a> {
     queues: &'a Queues,
     head: &'a Parts,
     input: &'a Value<'a>,
+    /// Holds the parameters, and texts that are made from them.
+    arena: &'a Bump,
     region: &'a str,
     /// The user who signed the request. Empty if no signature was checked.
     sender: &'a str,
@@ -244,7 +250,8 @@ impl<'a> Call<'a> {
         let Some(url) = self.input.text("QueueUrl")? else {
             return self.queue_in_path().ok_or_else(|| Fault::missing("QueueUrl"));
         };
-        let after_host = url.split_once("://").and_then(|(_, rest)| rest.split_once('/'));
+        let after_host =
+            url.split_once(':').and_then(|it| it.1.strip_prefix("//")?.split_once('/'));
         let path = after_host.map_or(url, |(_, path)| path).trim_matches('/');
         Ok(path.split_once('/').map_or(path, |(_, name)| name))
     }

@@ -18,6 +18,18 @@ pub enum Ask {
     Create(String, Definition),
     /// Acts on single messages that the default group has received. Reply: a [`Found`] for each.
     Deliveries(Vec<Delivered>),
+    /// Moves one message of a lease to a lease of its own. Reply: [`OwnLease`].
+    ExtendOne {
+        /// The lease of a take.
+        lease: u64,
+        /// The index of the message in that lease.
+        index: u32,
+        /// How long the new lease lasts; 0 for the queue's time.
+        lease_ms: u32,
+    },
+    /// Makes some scheduled messages ready, in the order of their puts. Reply: true if there may be
+    /// more.
+    EndDelays {},
     /// Removes some of the messages that a purge leaves: leased, delayed and scheduled ones.
     /// Also forgets earlier puts. Reply: true if there may be more.
     Clear {},
@@ -30,9 +42,19 @@ pub enum Ask {
 }
 
 impl Ask {
-    /// Returns true if the request needs the permission to administer the queue.
-    pub fn administers(&self) -> bool {
-        !matches!(self, Self::Definition {} | Self::Deliveries(_) | Self::Moves {})
+    /// Returns the name of the change, if the request needs the permission to administer the queue.
+    pub fn change(&self) -> Option<&'static str> {
+        Some(match self {
+            Self::Define(_) => "define",
+            Self::Create(..) => "create",
+            Self::EndDelays {} => "end-delays",
+            Self::Clear {} => "clear",
+            Self::StartMove(_) => "move-start",
+            Self::CancelMove(_) => "move-cancel",
+            Self::Definition {} | Self::Deliveries(_) | Self::ExtendOne { .. } | Self::Moves {} => {
+                return None;
+            }
+        })
     }
 }
 
@@ -66,6 +88,15 @@ pub struct Settings {
     pub retries_by_timeout: bool,
     /// Texts that the queue only stores.
     pub labels: BTreeMap<String, String>,
+}
+
+/// A lease with one message, which has the index 0.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct OwnLease {
+    /// The id.
+    pub lease: u64,
+    /// How long it lasts from now.
+    pub lease_ms: u32,
 }
 
 /// A message as it was delivered, and what to do with it.

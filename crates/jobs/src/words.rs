@@ -52,23 +52,35 @@ pub enum Ask {
 impl Ask {
     /// Returns false for the requests that only read, or settle messages.
     pub fn changes_state(&self) -> bool {
-        if let Self::Queue(ask) = self {
-            return ask.administers();
-        }
-        !matches!(
-            self,
+        self.change().is_some()
+    }
+
+    /// Returns the name of the change that the request makes, for the audit log.
+    pub fn change(&self) -> Option<&'static str> {
+        Some(match self {
+            Self::Queue(ask) => return ask.change(),
+            Self::Configure(_) => "configure",
+            Self::Cancel(_) => "job-cancel",
+            Self::Retry(_) => "job-retry",
+            Self::Delete(_) => "job-delete",
+            Self::SetSchedule(_) => "schedule-set",
+            Self::RemoveSchedule(_) => "schedule-remove",
+            Self::PauseSchedule(_) => "schedule-pause",
+            Self::ResumeSchedule(_) => "schedule-resume",
+            Self::RunSchedule(_) => "schedule-run",
             Self::Controls {}
-                | Self::Show(_)
-                | Self::Watch {}
-                | Self::Schedules(_)
-                | Self::AllSchedules(_)
-                | Self::History {}
-        )
+            | Self::Show(_)
+            | Self::Watch {}
+            | Self::Schedules(_)
+            | Self::AllSchedules(_)
+            | Self::History {} => return None,
+        })
     }
 }
 
-/// The limits of a queue, which hold for each of its groups, and how long it tracks jobs.
-/// In a request, 0 removes a control. A reply has only those that are set.
+/// The limits of a queue, which hold for each of its groups, how long it tracks jobs, and further
+/// settings. In a request, 0, false or an empty name removes a control. A reply has only those that
+/// are set.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Controls {
@@ -87,6 +99,12 @@ pub struct Controls {
     /// Milliseconds for which the outcome of a job is kept.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub track_ms: Option<u64>,
+    /// The queue to which dead letters are moved on from `NAME.dead`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dead_letters: Option<String>,
+    /// Whether a take can get several messages of one key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_batches: Option<bool>,
 }
 
 /// The state of a job.

@@ -4,7 +4,7 @@ use crate::bytes::{Append, Reader};
 use crate::code::Rejection;
 
 /// The figures of a queue, in the order of the columns of its statistics.
-pub const QUEUE_COLUMNS: [&str; 34] = [
+pub const QUEUE_COLUMNS: [&str; 35] = [
     "ready",
     "leased",
     "held_bytes",
@@ -39,6 +39,7 @@ pub const QUEUE_COLUMNS: [&str; 34] = [
     "paused",
     "messages",
     "level",
+    "limited",
 ];
 
 /// The figures of a group of consumers, in the order of the columns of a listing of groups.

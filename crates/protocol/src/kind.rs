@@ -202,7 +202,7 @@ kinds! {
     /// request says which, and so what permission it needs.
     Control = 39, Queue, [], true,
         [NoSuchQueue, Conflict, InvalidOption, QueueFull, TooLarge, Unsupported, Draining,
-         ResourceExhausted, NoSuchGroup, Paused, QuotaExceeded, Overloaded, NoSuchJob,
+         ResourceExhausted, NoSuchGroup, NoSuchLease, Paused, QuotaExceeded, Overloaded, NoSuchJob,
          NoSuchSchedule];
 }
 

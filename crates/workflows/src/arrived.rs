@@ -53,7 +53,7 @@ impl<'a> Arrived<'a> {
             let caller = reply_to.filter(|_| find(RESTRICTED).is_none());
             let caller = caller.and_then(|queue| QueueName::check(queue).ok());
             return Self::Start {
-                key: record.traits().key,
+                key: record.traits().key.or(record.own_id()),
                 caller: caller.map(|queue| (queue, correlation.unwrap_or_default())),
                 input: record.blob().is_none().then_some(record.payload),
             };

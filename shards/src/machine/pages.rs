@@ -18,8 +18,20 @@ pub const HUGE_BYTES: usize = 2 << 20;
 
 /// Asks for huge pages for memory that has not been used yet. The kernel may refuse.
 pub fn prefer_huge(memory: &mut [u8]) {
+    advise_huge(memory);
+}
+
+/// Like [`prefer_huge`] for the spare capacity of a vector, if it has room for a huge page.
+pub fn prefer_huge_for<T>(values: &mut Vec<T>) {
+    let spare = values.spare_capacity_mut();
+    if size_of_val(spare) >= HUGE_BYTES {
+        advise_huge(spare);
+    }
+}
+
+fn advise_huge<T>(memory: &mut [T]) {
     let start = memory.as_mut_ptr() as usize;
-    let pages = whole_pages(start, start + memory.len(), page_bytes());
+    let pages = whole_pages(start, start + size_of_val(memory), page_bytes());
     // SAFETY: this changes no byte, and the pages are in the slice.
     unsafe { libc::madvise(pages.start as *mut libc::c_void, pages.len(), libc::MADV_HUGEPAGE) };
 }

@@ -683,6 +683,7 @@ impl Queue {
             u64::from(self.pause.puts) + 2 * u64::from(self.pause.takes),
             self.logs.live(),
             self.options.level.promised() as u64,
+            self.is_limited(now).into(),
         ]
     }
 

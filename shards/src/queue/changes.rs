@@ -300,6 +300,12 @@ impl Changes {
         }
     }
 
+    /// Returns true if the shard has a log.
+    #[inline]
+    pub fn are_recorded(&self) -> bool {
+        self.recorded.is_some()
+    }
+
     /// Returns true if the messages of the queue in a slot are recorded.
     pub fn is_stored(&mut self, queue: u32) -> bool {
         self.recorded.as_mut().is_some_and(|recorded| !recorded.level(queue).is_memory())

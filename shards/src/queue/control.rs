@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `limits` | how many messages a group and each of its tenants may get now |
 //! | `subqueues` | whose message is next |
-//! | `jobs`, `index` | the table of ids and outcomes |
+//! | `names`, `jobs` | the table of tenants, and that of ids and outcomes; both have an `index` |
 //! | `tracking` | follows jobs from their put to their end |
 //! | `single` | shows, cancels, retries and deletes one job |
 //! | `schedules` | puts messages at the times of a calendar |
@@ -17,6 +17,7 @@
 mod index;
 mod jobs;
 mod limits;
+mod names;
 mod schedules;
 mod single;
 mod subqueues;
@@ -24,7 +25,7 @@ mod tracking;
 
 use std::collections::{BTreeSet, VecDeque};
 
-use ringway_jobs::words::{Controls, Watched, from_json, to_json};
+use ringway_jobs::words::{Controls, State, Watched, from_json, to_json};
 use ringway_protocol::limits::{DURATION_MS_MAX, TAKE_MESSAGES_MAX};
 use ringway_protocol::{Code, QueueId, Rejection, Tags};
 use ringway_workflows::{Refused, SUFFIX};
@@ -52,7 +53,8 @@ const LISTED_PER_CALL_MAX: u32 = 16_384;
 /// The refusal of controls and ids for a spread queue.
 pub const NOT_SPREAD: Rejection = Rejection::new(
     Code::Unsupported,
-    "one shard has to count limits and know ids, so a spread queue has neither",
+    "a spread queue has no limits, ids, key batches or other queue for its dead letters, because \
+     these need one shard",
 );
 
 /// The job control of one queue.
@@ -151,6 +153,17 @@ impl Queue {
         control.limiter(group).allowance(self.groups.at(group).leased, now.ns)
     }
 
+    /// Returns true if messages are ready, and limits hold back all of them now.
+    pub fn is_limited(&self, now: Now) -> bool {
+        let Some(control) = &self.control else { return false };
+        let mut waiting = self.groups.iter().filter(|(index, it)| self.ready_for(*index, it) > 0);
+        self.ready() > 0
+            && waiting.all(|(index, group)| {
+                let limiter = control.limiters.get(index).and_then(Option::as_ref);
+                limiter.is_some_and(|limiter| limiter.holds_back(group.leased, now.ns))
+            })
+    }
+
     /// Returns true if the limits of a group and of the message's tenant allow its delivery.
     pub fn allows(&mut self, segments: &Segments, group: usize, one: &Piece, now: Now) -> bool {
         self.allowance(group, now) > 0
@@ -183,6 +196,7 @@ impl Queue {
             subqueues.is_behind |= log.ready(group) > log.cursors.at(group).returned();
             subqueues.list(priority, log.cursors.at_mut(group), segments, most);
         }
+        self.control().limiter(group).sweep();
     }
 
     /// Moves a group's cursor over at most so many messages. They are then returned, or set aside
@@ -274,10 +288,15 @@ impl Queue {
 }
 
 impl Store {
-    /// Returns the controls of a queue.
+    /// Returns the controls of a queue. Two of them are stored among its settings.
     pub fn controls(&self, id: QueueId) -> Result<Controls, Rejection> {
-        let control = self.catalog.get(id)?.control.as_ref();
-        Ok(control.map(|control| control.controls.clone()).unwrap_or_default())
+        let queue = self.catalog.get(id)?;
+        let settings = queue.known_extras().map(|extras| &extras.settings);
+        Ok(Controls {
+            dead_letters: settings.and_then(|it| it.dead_letters.clone()),
+            key_batches: settings.and_then(|it| it.key_batches.then_some(true)),
+            ..queue.control.as_ref().map(|control| control.controls.clone()).unwrap_or_default()
+        })
     }
 
     /// Returns true if a queue has controls or jobs, which a spread queue cannot have.
@@ -295,7 +314,7 @@ impl Store {
         let queue = self.catalog.get(id)?;
         let stays =
             queue.control.as_ref().is_some_and(|it| it.is_configured() || it.has_schedules());
-        if stays || queue.known_extras().is_some() {
+        if stays || queue.known_extras().is_some_and(|it| it.is_configured()) {
             Err(Rejection::new(Code::Conflict, sentence))
         } else {
             Ok(())
@@ -318,6 +337,8 @@ impl Store {
                 .or(old.tenant_concurrency)
                 .filter(|it| *it > 0),
             track_ms: new.track_ms.or(old.track_ms).filter(|it| *it > 0),
+            dead_letters: new.dead_letters.or(old.dead_letters.clone()).filter(|it| !it.is_empty()),
+            key_batches: new.key_batches.or(old.key_batches).filter(|it| *it),
         };
         if controls == old {
             return Ok(old);
@@ -332,8 +353,25 @@ impl Store {
         if controls.track_ms > Some(DURATION_MS_MAX) {
             return Err(invalid("jobs are tracked for at most 100 years"));
         }
-        self.set_controls(slot, controls.clone(), now).map_err(invalid)?;
-        let json = to_json(&controls);
+        // Only SQS allows this, since AWS does.
+        if controls.dead_letters != old.dead_letters
+            && controls.dead_letters.as_deref() == Some(name.as_str())
+        {
+            return Err(invalid("a queue cannot get its own dead letters"));
+        }
+        Limits::of(&controls).map_err(invalid)?;
+        if (&controls.dead_letters, controls.key_batches) != (&old.dead_letters, old.key_batches) {
+            let mut definition = self.definition(id)?;
+            definition.settings.dead_letters.clone_from(&controls.dead_letters);
+            definition.settings.key_batches = controls.key_batches.is_some();
+            self.redefine(id, definition, now)?;
+        }
+        let stored = Controls { dead_letters: None, key_batches: None, ..controls.clone() };
+        if stored == (Controls { dead_letters: None, key_batches: None, ..old }) {
+            return Ok(controls);
+        }
+        let json = to_json(&stored);
+        self.set_controls(slot, stored, now).map_err(invalid)?;
         self.segments.changes.record(|| Change::Controlled { queue: slot, controls: &json });
         self.catalog.at_mut(slot).count_leased(&self.segments, &self.leases);
         self.watch_control(slot, now);
@@ -392,7 +430,7 @@ impl Store {
         let (id, control) = (queue.id, queue.control());
         control.timer = None;
         if let Some(jobs) = &mut control.jobs {
-            jobs.forget_old(now.wall_ms, &mut self.segments.changes);
+            jobs.forget_old(jobs::TOGETHER_MAX, now.wall_ms, &mut self.segments.changes);
         }
         if control.schedules.wake(now) {
             self.controlled.due.push_back(id);
@@ -411,12 +449,24 @@ impl Store {
         self.discarded.add(control);
     }
 
-    /// Follows jobs in the next group, if theirs is about to be deleted.
+    /// Follows jobs in the next group, if theirs is about to be deleted. Ends those that the next
+    /// group does not need.
     pub(super) fn hand_on_jobs(&mut self, slot: u32, group: usize) {
         let queue = self.catalog.at_mut(slot);
         if queue.known_jobs().is_some_and(|it| it.group == group) && !self.segments.changes.follows
         {
+            let jobs = queue.jobs();
+            let before = Vec::from_iter(jobs.unfinished().map(|slot| jobs[slot]));
             queue.find_jobs(&self.segments, &self.leases, Some(group));
+            for Job { id, sequence, .. } in before {
+                if queue.jobs().find(id).is_none()
+                    && let Some(one) = queue.message(&self.segments, sequence)
+                {
+                    queue.jobs().add(id, sequence);
+                    queue.end_jobs(&mut self.segments, None, &one, State::Removed);
+                }
+            }
+            queue.jobs().review_notes();
         }
     }
 

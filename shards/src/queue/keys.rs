@@ -88,29 +88,7 @@ impl Keys {
     /// Counts one more message with this key. Returns the slot of the key.
     #[inline]
     pub fn hold(&mut self, key: &[u8]) -> u32 {
-        self.hold_hash(self.hash_of(key))
-    }
-
-    #[inline]
-    pub fn hash_of(&self, key: &[u8]) -> u64 {
-        xxhash_rust::xxh3::xxh3_64_with_seed(key, self.seed)
-    }
-
-    /// Prefetches the first slot that [`Keys::hold_hash`] compares.
-    #[inline]
-    pub fn prefetch(&self, hash: u64) {
-        let slot = *self.places.get(self.places.place_of(hash));
-        crate::world::prefetch(self.slots.get((slot as usize).min(self.slots.len - 1)));
-    }
-
-    /// Returns the hash of the key in a slot.
-    pub fn hash(&self, slot: u32) -> u64 {
-        self.slots.get(slot as usize).hash
-    }
-
-    /// Like [`Keys::hold`], for the key with this hash.
-    #[inline]
-    pub fn hold_hash(&mut self, hash: u64) -> u32 {
+        let hash = xxhash_rust::xxh3::xxh3_64_with_seed(key, self.seed);
         let mut slot = *self.places.get(self.places.place_of(hash));
         while slot != NIL {
             let key = self.slots.get_mut(slot as usize);

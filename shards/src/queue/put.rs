@@ -341,6 +341,7 @@ impl Queue {
             && live > 0
             && will_fit
             && (live + count > messages_max || self.used_bytes() + bytes > bytes_max)
+            && !self.has_any_job(records)
     }
 }
 
@@ -419,7 +420,7 @@ impl Store {
             queue.counters.duplicates += u64::from(put.records.count());
             return Ok(());
         }
-        if queue.held_puts.puts > 0 && !first {
+        if queue.held_puts.puts > 0 && !first && !queue.has_all_jobs(put.records.as_bytes()) {
             return Err(queue.refusal_behind_held_puts(put));
         }
         queue.rest(&mut self.discarded);

@@ -36,7 +36,7 @@ const REVISED: Rejection =
 /// The settings of one queue, and the state that follows from them.
 #[derive(Debug, Default)]
 pub(super) struct Extras {
-    settings: Settings,
+    pub settings: Settings,
     pub moves: Moves,
     /// The leases that single messages have got, by sequence. Some have ended. This is not
     /// recorded, but found among the leases when it is first needed.
@@ -44,6 +44,13 @@ pub(super) struct Extras {
 }
 
 impl Extras {
+    /// Returns true if a setting differs from its default, or a move was ordered.
+    pub fn is_configured(&self) -> bool {
+        let revision = self.settings.revision;
+        self.settings != Settings { revision, ..Settings::default() }
+            || !self.moves.tasks.is_empty()
+    }
+
     /// Passes the stored state on as changes of the queue in this slot.
     pub fn write<E>(
         &self,

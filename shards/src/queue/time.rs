@@ -151,6 +151,12 @@ impl Store {
         Some(slot)
     }
 
+    /// Makes a scheduled message ready before its time. [`Store::follow_due`] must follow.
+    pub(super) fn end_delay(&mut self, one: &Piece, now: Now) {
+        let index = self.segments[one.segment].index(one.sequence);
+        self.join_priority(Spot { segment: one.segment, index, offset: one.offset }, now);
+    }
+
     /// Moves a scheduled message to the end of its priority's log. Returns the slot of its queue.
     pub(super) fn join_priority(&mut self, spot: Spot, now: Now) -> u32 {
         let segment = &self.segments[spot.segment];

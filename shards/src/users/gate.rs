@@ -281,17 +281,29 @@ impl Gate {
     /// Tells the audit log about a request.
     pub fn record_request(
         &self,
-        (user, address): (UserId, Option<IpAddr>),
+        asker: (UserId, Option<IpAddr>),
         (kind, is_audited): (Kind, bool),
         queue: &str,
         refusal: Option<Rejection>,
     ) {
-        match refusal {
-            Some(why) => self.record(Happened::Refused(kind, why), user, address, queue.to_owned()),
-            None if is_audited => {
-                self.record(Happened::Request(kind), user, address, queue.to_owned());
-            }
-            None => {}
+        self.record_as(
+            asker,
+            (kind, is_audited.then_some(Happened::Request(kind))),
+            queue,
+            refusal,
+        );
+    }
+
+    /// Like [`Gate::record_request`], with the event for a request that is allowed.
+    pub(crate) fn record_as(
+        &self,
+        (user, address): (UserId, Option<IpAddr>),
+        (kind, audited): (Kind, Option<Happened>),
+        queue: &str,
+        refusal: Option<Rejection>,
+    ) {
+        if let Some(what) = refusal.map(|why| Happened::Refused(kind, why)).or(audited) {
+            self.record(what, user, address, queue.to_owned());
         }
     }
 
@@ -349,22 +361,23 @@ fn may_be_audited(kind: u8) -> bool {
     })
 }
 
-/// Returns true if a request appears in the audit log although it is allowed. Of those about
-/// workflows, these are the ones that change a definition, or by hand an instance.
-pub(crate) fn is_audited(kind: Kind, frame: Frame<'_>) -> bool {
-    if kind == Kind::Control
-        && let Ok(Request::Control { ask, .. }) = Request::decode(frame)
-    {
-        return control::from_json(ask).is_ok_and(|ask: control::Ask| ask.changes_state());
+/// Returns the event of a request that appears in the audit log although it is allowed. Of those
+/// about workflows, these are the ones that change a definition, or by hand an instance.
+pub(crate) fn audited(kind: Kind, frame: Frame<'_>) -> Option<Happened> {
+    if !may_be_audited(kind as u8) {
+        return None;
     }
-    if kind != Kind::Workflow {
-        return may_be_audited(kind as u8);
-    }
-    let Ok(Request::Workflow { ask, .. }) = Request::decode(frame) else { return false };
-    matches!(
-        Ask::parse(ask),
-        Ok(Ask::Define(_) | Ask::Complete(_) | Ask::Retry(_) | Ask::Cancel(_))
-    )
+    let is_audited = match Request::decode(frame) {
+        Ok(Request::Control { ask, .. }) => {
+            return control::from_json::<control::Ask>(ask).ok()?.change().map(Happened::Control);
+        }
+        Ok(Request::Workflow { ask, .. }) => matches!(
+            Ask::parse(ask),
+            Ok(Ask::Define(_) | Ask::Complete(_) | Ask::Retry(_) | Ask::Cancel(_))
+        ),
+        _ => kind != Kind::Workflow,
+    };
+    is_audited.then_some(Happened::Request(kind))
 }
 
 /// The wrong tokens of each address in the current minute.

@@ -15,7 +15,7 @@ use ringway_protocol::{Kind, Permission, Rejection};
 
 use crate::reports::Reports;
 
-pub(crate) use self::gate::is_audited;
+pub(crate) use self::gate::audited;
 pub use self::gate::{Credentials, Gate, Grant, Name};
 pub use self::table::{Registry, Seat, Table};
 pub use crate::queue::Scope;
@@ -104,7 +104,7 @@ pub struct User {
 }
 
 /// The kind of an audit event.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Happened {
     /// A client was accepted as this user.
     Login,
@@ -116,6 +116,8 @@ pub enum Happened {
     Refused(Kind, Rejection),
     /// A change of the cluster, which has this name, was allowed or refused.
     Cluster(&'static str, Option<Rejection>),
+    /// A change of job control, which has this name, was allowed.
+    Control(&'static str),
 }
 
 /// An event for the audit log.

@@ -26,6 +26,7 @@ fn messages_that_wait_for_good_reasons_raise_nothing() {
     run(&server, &["put paused a", "pause paused takes", "put later a --delay 1h"]);
     run(&server, &["put ringway-replies/x a", "group create shared audit", "put shared a"]);
     run(&server, &["take shared --ack", "take shared --ack --group audit"]);
+    run(&server, &["declare slow --rate 1/d", "put slow a b", "take slow --ack"]);
     run(&server, &["declare small --bytes-max 1MiB"]);
     let long = client.open("long").expect("it exists");
     client.put(long, &["one", "two"]).expect("put");

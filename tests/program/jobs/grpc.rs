@@ -8,7 +8,12 @@ async fn compare(address: String) -> Result<(), Error> {
     let native = ringway_client::tokio::Client::connect(&address, &Options::default()).await?;
     let grpc = ringway_client::grpc::Client::connect(&address, &Options::default()).await?;
     let jobs = native.queue("jobs");
-    let limit = Controls { tenant_concurrency: Some(2), ..Controls::default() };
+    let limit = Controls {
+        tenant_concurrency: Some(2),
+        dead_letters: Some("jobs.dead".into()),
+        key_batches: Some(true),
+        ..Controls::default()
+    };
     let all = Controls { track_ms: Some(3_600_000), ..limit.clone() };
     assert_eq!(grpc.configure("jobs", &limit).await?, all);
     assert_eq!(grpc.controls("jobs").await?, jobs.controls().await?);
@@ -42,6 +47,12 @@ async fn compare(address: String) -> Result<(), Error> {
     assert_eq!(grpc.all_schedules(None).await?, native.all_schedules(None).await?);
     grpc.remove_schedule("jobs", "s").await?;
     assert_eq!(grpc.schedules("jobs").await?, []);
+
+    grpc.put("jobs", &["b", "c"].map(|id| NewMessage::new("x").id(id))).await?;
+    let both = grpc.take("jobs", &TakeOptions { messages_max: 2, ..Default::default() }).await?;
+    let own = grpc.extend_one(&both, 1, HOUR).await?;
+    grpc.ack(&own, &[own.all()]).await?;
+    assert_eq!((&*id_of(&own), jobs.job("c").await?.state), ("c", JobState::Done));
     Ok(())
 }
 

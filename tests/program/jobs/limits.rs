@@ -73,3 +73,19 @@ while os.path.exists("begun") and not os.path.exists("go"):
     pool.touch("go");
     assert_eq!(ended(&jobs, "next").state, JobState::Done);
 }
+
+#[test]
+fn a_duplicate_does_not_wait_for_room() {
+    let server = serve();
+    let jobs = tracked(&server, "--messages-max 1 --when-full hold");
+    put(&jobs, "first");
+    std::thread::scope(|scope| {
+        let held = [server.client(), server.client()]
+            .map(|it| scope.spawn(move || put(&it.queue("jobs"), "held")));
+        wait("both are held", || figure(&jobs, "held_puts") == 2);
+        assert!(put(&jobs, "first"));
+        jobs.cancel_job("first").expect("cancelled");
+        let [one, other] = held.map(|thread| thread.join().expect("it is answered"));
+        assert_ne!(one, other);
+    });
+}

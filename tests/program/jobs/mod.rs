@@ -6,6 +6,7 @@ mod limits;
 mod pools;
 mod restarts;
 mod schedules;
+mod settings;
 mod users;
 
 use std::time::Duration;

@@ -88,3 +88,11 @@ fn schedules_are_listed_over_all_shards_and_pages() {
     assert_eq!(client.all_schedules(Some("s007")).expect("a list"), all[7..8]);
     assert_eq!(all.into_iter().map(|it| (it.rule.name, it.queue)).collect::<Vec<_>>(), expected);
 }
+
+#[test]
+fn the_id_of_a_message_names_the_instance_that_it_starts() {
+    let server = serve();
+    server.client().workflow("order").define("[work]\nqueue = 'steps'\n").expect("defined");
+    command(&server, "queue put order.flow x --id first").well();
+    wait("it has started", || command(&server, "flow show first").code == Some(0));
+}

@@ -48,6 +48,10 @@ fn requests_and_pools_obey_permissions() {
         codes.iter().filter(|it| passed(it.1)).map(|it| it.0).collect::<Vec<_>>().join(" ")
     };
     assert_eq!(allowed(&admin), "configure show cancel retry delete set pause run rm");
+    let elsewhere = Controls { dead_letters: Some("other".into()), ..Controls::default() };
+    assert_eq!(code(admin.configure(queue, &elsewhere)), Some(Code::Forbidden));
+    let extend = |it: &Client| code(it.extend_one_of(queue, (ringway_client::LeaseId(1), 0), HOUR));
+    assert_eq!([&producer, &worker].map(extend), [Code::Forbidden, Code::NoSuchLease].map(Some));
     let rest = [&producer, &worker, &stranger];
     assert_eq!(rest.map(allowed), ["show cancel retry run", "show watch", ""]);
     let seen = |client: &Client| client.all_schedules(None).expect("a list").pop();

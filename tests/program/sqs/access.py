@@ -33,6 +33,16 @@ class Users(Case):
         until(lambda: fetch(ENDPOINT, b"{}", headers(key))[0] == 200)
         return key
 
+    def test_a_move_task_needs_only_its_two_queues_and_is_audited(self):
+        for name in "move-from", "move-to":
+            self.create(name)
+        self.create("unseen", RedrivePolicy=redrive("move-from", 1))
+        key = self.user("mover --administer move-from --administer move-to")
+        start = client(key).start_message_move_task
+        self.refused("AccessDenied", start, SourceArn=arn("move-from"))
+        start(SourceArn=arn("move-from"), DestinationArn=arn("move-to"))
+        until(lambda: '"request":"move-start"' in Path(self.folder, "audit.log").read_text())
+
     def test_a_signature_covers_the_whole_request(self):
         right = headers(self.key, {**LIST, "X-Note": "two  spaces"})
         self.assertEqual(fetch(ENDPOINT, b"{}", right)[0], 200)

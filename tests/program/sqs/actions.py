@@ -121,6 +121,8 @@ class Actions(Case):
         [again] = until(lambda: self.receive(queue, WaitTimeSeconds=20))
         self.assertEqual(again["MessageId"], second["MessageId"])
         self.assertEqual(again["Attributes"]["ApproximateReceiveCount"], "2")
+        self.hide(queue, second, 0)  # as on AWS, the earlier handle still acts
+        self.assertEqual(self.counts(queue), [1, 2, 0])
         for message in first, first, second:
             self.delete(queue, message)
         self.assertEqual(self.counts(queue), [0, 1, 0])
@@ -183,3 +185,17 @@ class Actions(Case):
             self.receive(source, VisibilityTimeout=0)
         until(lambda: self.counts(dead) == [2, 0, 0])
         self.assertEqual(bodies(self.receive(dead)), ["x", "x"])
+
+    def test_a_shorter_delay_keeps_the_order_of_a_fifo_queue(self):
+        queue = self.create("hurried.fifo", DelaySeconds=900)
+        self.send(queue, "first", MessageGroupId="g")
+        self.sqs.set_queue_attributes(QueueUrl=queue, Attributes={"DelaySeconds": "0"})
+        self.send(queue, "second", MessageGroupId="g")
+        self.assertEqual(bodies(self.receive(queue)), ["first", "second"])
+
+    def test_a_move_task_fails_although_messages_wait_behind_the_refused_one(self):
+        self.create("stray.fifo")
+        self.create("origin.fifo", RedrivePolicy=redrive("stray.fifo", 1))
+        self.ringway("queue put stray.fifo a b --key g")
+        self.sqs.start_message_move_task(SourceArn=arn("stray.fifo"))
+        until(lambda: self.task("stray.fifo")["Status"] == "FAILED")

@@ -87,3 +87,10 @@ class Cluster(State, Case):
     def crash(self):
         self.kill()
         until(lambda: fetch("http://127.0.0.2:7311/v1/queues")[0] == 200)
+
+
+class Balanced(Cluster):
+    @classmethod
+    def start(cls):
+        super().start()
+        cls.ringway("cluster balance")

@@ -13,6 +13,7 @@ use crate::trace::Trace;
 use ringway_checker::Verdict;
 use ringway_checker::chance::Chance;
 use ringway_checker::clients::ClientSide;
+use ringway_checker::clients::fifo::Fifo;
 use ringway_checker::clients::jobs::Jobs;
 use ringway_checker::clients::queues::{self, Scene};
 use ringway_checker::clients::workflows::Workflows;
@@ -178,6 +179,7 @@ pub fn run_in(
     if options.workflows {
         scheduler.run_script(Box::<Workflows>::default(), chance.fork());
         scheduler.run_script(Box::<Jobs>::default(), chance.fork());
+        scheduler.run_script(Box::<Fifo>::default(), chance.fork());
     }
     if options.trace {
         scheduler.checker.print();

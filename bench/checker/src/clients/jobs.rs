@@ -176,6 +176,7 @@ fn set_up() -> [Ask; 2] {
         tenant_rate: Some("50/s".into()),
         tenant_concurrency: Some(1),
         track_ms: Some(DURATION_MS_MAX),
+        ..Controls::default()
     };
     let (name, cron, tenant) = ("tick".into(), "* * * * * *".into(), Some("a".into()));
     [Ask::Configure(controls), Ask::SetSchedule(Rule { name, cron, tenant, ..Rule::default() })]

@@ -14,6 +14,8 @@ use crate::suite::peers::host::{HostServer, Port, find, pinned};
 use crate::suite::server::{NO_SPIN, PAYLOAD, Stored, dropping, serve};
 
 const BATCH: usize = 10;
+/// Both servers are loaded this long first, since Node.js compiles its code meanwhile.
+const COMPILING: Duration = Duration::from_secs(3);
 const SECRET: &str = "a-secret-that-only-this-benchmark-uses";
 const TYPE: &str = "application/x-amz-json-1.0";
 /// Starts fauxqs on loopback; its own command listens on all addresses.
@@ -57,13 +59,17 @@ pub fn fauxqs(bench: &Bench) -> Result<Figures, Failure> {
 }
 
 fn cycle(bench: &Bench, server: (&str, u32)) -> Result<Figures, Failure> {
-    drive(bench, server, 64, || {
+    let speech = || -> Box<dyn Speech> {
         let create = request("CreateQueue", "", &format!(r#"{{"QueueName":"{QUEUE}"}}"#));
         let send = request("SendMessageBatch", "", &entries(vec![message(); BATCH]));
         let receive =
             request("ReceiveMessage", "", &body(&format!(r#""MaxNumberOfMessages":{BATCH}"#)));
         Box::new(Cycle { next: create, send, receive, step: Step::Delete(0) })
-    })
+    };
+    if !bench.is_quick {
+        drive(&Bench { duration: COMPILING, ..bench.clone() }, server, 64, speech)?;
+    }
+    drive(bench, server, 64, speech)
 }
 
 /// One connection's requests in turn. A message counts when it is deleted.

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from ringway.blocking import Queue, connect
 from ringway.blocking.handle import Home
 from ringway.core.deadline import Timeout
-from ringway.errors import Forbidden
+from ringway.errors import Forbidden, NoSuchQueue
 
 if TYPE_CHECKING:
     from ringway.tasks import Tasks
@@ -52,15 +52,27 @@ class ServerOutlet:
 
     def put(self, payload: str, id: str, attributes: dict[str, Any]) -> bool:
         """Puts a job, and returns whether it was a duplicate."""
-        return self.queue().put(payload, id=id, **attributes).duplicate
+        try:
+            return self.queue().put(payload, id=id, **attributes).duplicate
+        except NoSuchQueue:
+            self._forget_queue()
+            return self.queue().put(payload, id=id, **attributes).duplicate
 
     def control(self, name: str, value: object, timeout: Timeout = None) -> Any:
         """Sends a request about a job."""
-        return self._queue.control(name, value, timeout)
+        try:
+            return self._queue.control(name, value, timeout)
+        except NoSuchQueue:
+            self._forget_queue()
+            return self._queue.control(name, value, timeout)
 
     def sleep(self, seconds: float) -> None:
         """Waits between two requests."""
         time.sleep(seconds)
+
+    def _forget_queue(self) -> None:
+        """Lets the next request declare the queue, as in a new process. It was deleted."""
+        self._queue, self._losses = Queue(self.client, self.name, True, None), -1
 
     def _prepare(self) -> None:
         if self._track_ms and not self._queue.controls().track:

@@ -81,7 +81,7 @@ class Put:
     id: str
     tenant: str | None
     delay: float
-    exceptions: list[Exception] = field(default_factory=list)
+    exceptions: list[BaseException] = field(default_factory=list)
     """The exception of each failed attempt."""
 
 
@@ -127,7 +127,7 @@ class Pool:
         try:
             result = entry.app(delivery)
             entry.complete(result if isinstance(result, str) else self._await(result))
-        except Exception as error:
+        except (Exception, SystemExit, asyncio.CancelledError) as error:
             entry.fail(error, delivery.deliveries_max)
         if entry.shown["state"] == "retrying":
             self._waiting.append(entry)
@@ -176,7 +176,7 @@ class _Entry:
             self.shown["result"] = result
         self.end("done")
 
-    def fail(self, error: Exception, deliveries_max: int) -> None:
+    def fail(self, error: BaseException, deliveries_max: int) -> None:
         attempt, text = self.shown["attempts"], "".join(format_exception_only(error)).strip()
         if isinstance(error, Reject | Retry):
             text = str(error) or type(error).__name__

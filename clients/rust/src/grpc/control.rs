@@ -8,10 +8,10 @@ use ringway_protocol::Code;
 use ringway_protocol::frame::Kind;
 use ringway_workflows::words::{fields, payload};
 
-use super::{ANSWER_BYTES_MAX, Client};
+use super::{ANSWER_BYTES_MAX, Client, Delivery};
 use crate::error::{Error, invalid};
 use crate::link::hub::Again;
-use crate::requests::Waiting;
+use crate::requests::{Waiting, milliseconds};
 use crate::{
     Controls, Job, JobFailure, JobState, NewMessage, PlacedJob, Schedule, ScheduleRefusal,
     ScheduleRule, ScheduleRun, Watched,
@@ -31,10 +31,24 @@ macro_rules! call {
 impl Client {
     /// Changes the controls that are given, and returns all that are set. 0 removes a control.
     pub async fn configure(&self, queue: &str, wanted: &Controls) -> Result<Controls, Error> {
-        let Controls { rate, concurrency, tenant_rate, tenant_concurrency, track_ms } =
-            wanted.clone();
-        let wanted =
-            proto::Controls { rate, concurrency, tenant_rate, tenant_concurrency, track_ms };
+        let Controls {
+            rate,
+            concurrency,
+            tenant_rate,
+            tenant_concurrency,
+            track_ms,
+            dead_letters,
+            key_batches,
+        } = wanted.clone();
+        let wanted = proto::Controls {
+            rate,
+            concurrency,
+            tenant_rate,
+            tenant_concurrency,
+            track_ms,
+            dead_letters,
+            key_batches,
+        };
         let request = proto::SetControlsRequest { queue: queue.into(), controls: Some(wanted) };
         call!(self.set_controls(request), Harmless).map(controls)
     }
@@ -43,6 +57,24 @@ impl Client {
     pub async fn controls(&self, queue: &str) -> Result<Controls, Error> {
         let request = proto::GetControlsRequest { queue: queue.into() };
         call!(self.get_controls(request), Harmless).map(controls)
+    }
+
+    /// Moves one message to its own lease; see [`Client::extend_one`](crate::Client::extend_one).
+    pub async fn extend_one(
+        &self,
+        taken: &Delivery,
+        index: u32,
+        lease: Duration,
+    ) -> Result<Delivery, Error> {
+        let (message, queue) = (taken.named(index)?, taken.queue.clone());
+        let request = proto::ExtendOneRequest {
+            queue: queue.clone(),
+            lease: taken.lease.clone(),
+            message: index,
+            lease_ms: milliseconds(lease),
+        };
+        let proto::ExtendOneResponse { lease, lease_ms } = call!(self.extend_one(request), Never)?;
+        Ok(Delivery { queue, lease, taken: taken.one(&message, (taken.taken.lease, lease_ms)) })
     }
 
     /// Puts one message and returns its id; see [`Client::put_job`](crate::Client::put_job).
@@ -163,8 +195,24 @@ fn schedule_request(queue: &str, name: &str) -> proto::ScheduleRequest {
 }
 
 fn controls(controls: proto::Controls) -> Controls {
-    let proto::Controls { rate, concurrency, tenant_rate, tenant_concurrency, track_ms } = controls;
-    Controls { rate, concurrency, tenant_rate, tenant_concurrency, track_ms }
+    let proto::Controls {
+        rate,
+        concurrency,
+        tenant_rate,
+        tenant_concurrency,
+        track_ms,
+        dead_letters,
+        key_batches,
+    } = controls;
+    Controls {
+        rate,
+        concurrency,
+        tenant_rate,
+        tenant_concurrency,
+        track_ms,
+        dead_letters,
+        key_batches,
+    }
 }
 
 fn job(job: proto::Job) -> Result<Job, Error> {

@@ -181,7 +181,7 @@ impl<L: Link> Hub<L> {
         ask: &Ask,
     ) -> Result<T, Error> {
         let again = match ask {
-            Ask::Retry(_) | Ask::Delete(_) => Again::Never,
+            Ask::Retry(_) | Ask::Delete(_) | Ask::Queue(_) => Again::Never,
             Ask::RunSchedule(_) | Ask::RemoveSchedule(_) => Again::Never,
             _ => Again::Harmless,
         };

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use ringway_jobs::queues::{Ask, OwnLease};
+use ringway_jobs::words;
 use ringway_protocol::frame::Kind;
 use ringway_protocol::limits::FRAME_BYTES_MAX;
 use ringway_protocol::reply::Settlement;
@@ -143,6 +145,28 @@ client_methods! {
     /// [`Code::NoSuchLease`] if the lease has ended.
     fn extend(&self, taken: &Taken, lease: Duration) -> Result<Extended, Error> {
         self.extend_lease(taken.queue, taken.lease, lease).await
+    }
+
+    /// Moves one message of a take to its own lease, which lasts `lease` or, for zero, the queue's
+    /// time. Settle it through the returned delivery. The rest of `taken` keeps its time.
+    fn extend_one(&self, taken: &Taken, index: u32, lease: Duration) -> Result<Taken, Error> {
+        let message = taken.named(index)?;
+        let own = self.extend_one_of(taken.queue, (taken.lease, index), lease).await?;
+        Ok(taken.one(&message, own))
+    }
+
+    /// Like [`Client::extend_one`], for a lease and an index that another program took. Returns the
+    /// new lease, and its time in milliseconds.
+    fn extend_one_of(
+        &self,
+        queue: QueueId,
+        message: (LeaseId, u32),
+        time: Duration,
+    ) -> Result<(LeaseId, u32), Error> {
+        let (LeaseId(lease), index) = message;
+        let ask = words::Ask::Queue(Ask::ExtendOne { lease, index, lease_ms: milliseconds(time) });
+        let own: OwnLease = self.send_control(self.deadline(), queue, &ask).await?;
+        Ok((LeaseId(own.lease), own.lease_ms))
     }
 
     /// Like [`Client::extend`], for a lease that another connection or program took.

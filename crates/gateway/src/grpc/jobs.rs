@@ -2,6 +2,7 @@
 
 use super::messages::Messages;
 use super::{ingest, response, unknown, wire};
+use crate::leases::Named;
 use crate::queues::{Queues, Refused};
 use crate::response::Body;
 use bytes::Bytes;
@@ -44,6 +45,13 @@ pub async fn serve(
             let (queue, sequence) = named(messages.only().await?)?;
             let removed = queues.remove(&queue, sequence).await? > 0;
             response(&proto::RemoveMessageResponse { removed })
+        }
+        "ExtendOne" => {
+            let proto::ExtendOneRequest { queue, lease, message, lease_ms } =
+                messages.only().await?;
+            let (own, lease_ms) =
+                queues.extend_one((&queue, Named::read(&lease)?), message, lease_ms).await?;
+            response(&proto::ExtendOneResponse { lease: own.to_string(), lease_ms })
         }
         "GetControls" => {
             let proto::GetControlsRequest { queue } = messages.only().await?;
@@ -102,13 +110,45 @@ fn named(request: proto::MessageRequest) -> Result<(String, u64), Refused> {
 }
 
 fn read_controls(controls: proto::Controls) -> Controls {
-    let proto::Controls { rate, concurrency, tenant_rate, tenant_concurrency, track_ms } = controls;
-    Controls { rate, concurrency, tenant_rate, tenant_concurrency, track_ms }
+    let proto::Controls {
+        rate,
+        concurrency,
+        tenant_rate,
+        tenant_concurrency,
+        track_ms,
+        dead_letters,
+        key_batches,
+    } = controls;
+    Controls {
+        rate,
+        concurrency,
+        tenant_rate,
+        tenant_concurrency,
+        track_ms,
+        dead_letters,
+        key_batches,
+    }
 }
 
 fn controls_of(controls: Controls) -> proto::Controls {
-    let Controls { rate, concurrency, tenant_rate, tenant_concurrency, track_ms } = controls;
-    proto::Controls { rate, concurrency, tenant_rate, tenant_concurrency, track_ms }
+    let Controls {
+        rate,
+        concurrency,
+        tenant_rate,
+        tenant_concurrency,
+        track_ms,
+        dead_letters,
+        key_batches,
+    } = controls;
+    proto::Controls {
+        rate,
+        concurrency,
+        tenant_rate,
+        tenant_concurrency,
+        track_ms,
+        dead_letters,
+        key_batches,
+    }
 }
 
 fn read_rule(rule: proto::ScheduleRule) -> Rule {

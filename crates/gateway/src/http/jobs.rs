@@ -160,7 +160,15 @@ fn required(name: &str, value: Option<String>) -> Result<String, Problem> {
 }
 
 fn read_controls(text: &str) -> Result<Controls, Problem> {
-    let known = ["rate", "concurrency", "tenant_rate", "tenant_concurrency", "track_ms"];
+    let known = [
+        "rate",
+        "concurrency",
+        "tenant_rate",
+        "tenant_concurrency",
+        "track_ms",
+        "dead_letters",
+        "key_batches",
+    ];
     let mut controls = Controls::default();
     let read = Object::of(text, r#"{"rate": "10/s"}"#)?.each(&known, |name, field| {
         match name {
@@ -168,6 +176,8 @@ fn read_controls(text: &str) -> Result<Controls, Problem> {
             "concurrency" => controls.concurrency = Some(field.number()?),
             "tenant_rate" => controls.tenant_rate = Some(field.text()?.into()),
             "tenant_concurrency" => controls.tenant_concurrency = Some(field.number()?),
+            "dead_letters" => controls.dead_letters = Some(field.text()?.into()),
+            "key_batches" => controls.key_batches = Some(field.flag()?),
             _ => controls.track_ms = Some(field.number()?),
         }
         Ok(())

@@ -129,6 +129,7 @@ const OF_QUEUE: &[Row] = &[
     ("subscriptions", "ringway_queue_subscriptions", "Subscriptions."),
     ("held_puts", "ringway_queue_held_puts", "Puts that wait for room."),
     ("paused", "ringway_queue_paused", "What is paused: 1 puts, 2 takes, 3 both, 0 nothing."),
+    ("limited", "ringway_queue_limited", "1 if limits hold back all ready messages."),
     ("puts", "ringway_queue_put_total", "Messages put."),
     ("takes", "ringway_queue_delivered_total", "Messages delivered."),
     ("acks", "ringway_queue_acknowledged_total", "Messages acknowledged."),

@@ -17,21 +17,22 @@ pub struct Settling {
 
 const EXAMPLE: &str = r#"{"lease": "..."} with the lease of a take"#;
 
-/// Reads the body of an extend: the lease, and how long it lasts from now.
-pub fn read_extension(body: &[u8]) -> Result<(Named, u32), Problem> {
+/// Reads the body of an extend: the lease, one of its messages if any, and the time from now.
+pub fn read_extension(body: &[u8]) -> Result<(Named, Option<u32>, u32), Problem> {
     let text = text::decode(body)?;
     let object = Object::of(&text, EXAMPLE)?;
-    let (mut lease, mut lease_ms) = (None, 0);
-    let read = object.each(&["lease", "lease_ms"], |name, field| {
+    let (mut lease, mut message, mut lease_ms) = (None, None, 0);
+    let read = object.each(&["lease", "message", "lease_ms"], |name, field| {
         match name {
             "lease" => lease = Some(field.text()?),
+            "message" => message = Some(field.number()?),
             _ => lease_ms = field.number()?,
         }
         Ok(())
     });
     let lease = read.and_then(|()| lease.ok_or_else(|| object.lacks("the lease of a take")));
     let lease = lease.map_err(|wrong| wrong.within(&text))?;
-    Ok((Named::read(&lease)?, lease_ms))
+    Ok((Named::read(&lease)?, message, lease_ms))
 }
 
 /// Reads the body of an ack or a nack.

@@ -2,12 +2,14 @@
 
 use super::{Queues, Refused};
 use crate::proto::{ListResponse, ListedQueue};
+use ringway_jobs::words::{Ask, Controls};
 use ringway_protocol::limits::{LIST_ENTRIES_MAX, MOVE_MESSAGES_MAX};
 use ringway_protocol::name::DEAD_LETTER_SUFFIX;
 use ringway_protocol::name::REPORTS;
 use ringway_protocol::reply::{BrowsePage, GROUP_COLUMNS, Moved, QUEUE_COLUMNS, SHARD_COLUMNS};
 use ringway_protocol::request::{Browse, GroupFlags, HeaderFilter, Move, encode_remove};
 use ringway_protocol::{Code, GroupId, QueueId, QueueName, QueueOptions, Reply, Request};
+use ringway_shards::queue::QUEUE_HEADER;
 use std::collections::BTreeSet;
 
 /// Requests with which dead letters are moved or searched, besides one for each message.
@@ -180,8 +182,28 @@ impl Queues {
     /// Moves the dead letters of a queue back to where they came from; returns how many were moved,
     /// and how many their queues have refused.
     pub async fn redrive(&self, name: &str) -> Result<(u64, u32), Refused> {
-        self.on_existing(&dead_letters_of(name), async |from| self.move_back(from, None).await)
+        let back = async |name: &str, filter| {
+            self.on_existing(name, async |from| self.move_back(from, filter).await).await
+        };
+        let own = Some(HeaderFilter { name: QUEUE_HEADER, value: name.as_bytes() });
+        let target = self
+            .control(name, &Ask::Controls {})
             .await
+            .ok()
+            .and_then(|it: Controls| it.dead_letters);
+        let dead = dead_letters_of(name);
+        let Some(target) = target.filter(|target| *target != dead) else {
+            return back(&dead, None).await;
+        };
+        let mut sum = (0, 0);
+        for (from, filter) in [(&*target, own), (&*dead, None)] {
+            match back(from, filter).await {
+                Ok((moved, refused)) => sum = (sum.0 + moved, sum.1 + refused),
+                Err(why) if why.code == Code::NoSuchQueue => {}
+                Err(why) => return Err(why),
+            }
+        }
+        Ok(sum)
     }
 
     /// Like [`Queues::redrive`] for the dead letter with this sequence.
@@ -222,7 +244,11 @@ impl Queues {
             let moved = self.ask(Request::Move(wanted), read!(Reply::Moved(moved) => moved));
             let Moved { moved, refused, more } = moved.await?;
             sum += u64::from(moved);
-            let has_ended = if filter.is_some() { moved + refused > 0 } else { moved == 0 };
+            let has_ended = match filter {
+                Some(HeaderFilter { name: HeaderFilter::OWN_SEQUENCE, .. }) => moved + refused > 0,
+                Some(_) => moved == 0 && refused > 0,
+                None => moved == 0,
+            };
             if has_ended || !more || sum >= all {
                 // Refused messages stay in front and are tried again, so the last count is right.
                 return Ok((sum, refused));

@@ -2,6 +2,7 @@
 
 use super::{Queues, Refused, Taken};
 use crate::leases::Named;
+use ringway_jobs::queues::{Ask, OwnLease};
 use ringway_protocol::reply::Settlement;
 use ringway_protocol::request::{Range, encode_nack, encode_settle};
 use ringway_protocol::{Code, Kind, LeaseId, QueueId, Reply, Request};
@@ -63,6 +64,23 @@ impl Queues {
             Some(shard) => self.session.tell_settled(shard, lease.id, messages),
             None => {}
         }
+    }
+
+    /// Gives one message of a lease its own lease. Returns that, and how long it lasts.
+    pub async fn extend_one(
+        &self,
+        (queue, from): (&str, Named),
+        index: u32,
+        lease_ms: u32,
+    ) -> Result<(Named, u32), Refused> {
+        let ask = Ask::ExtendOne { lease: from.id.0, index, lease_ms };
+        let own: OwnLease =
+            self.on(queue, async |id| self.ask_about(id, ask.clone()).await).await?;
+        if own.lease == from.id.0 {
+            return Ok((from, own.lease_ms));
+        }
+        self.note_settled(from, 1);
+        Ok((Named { id: LeaseId(own.lease), count: 1, follower: None }, own.lease_ms))
     }
 
     /// Makes a lease last so long from now, or as long as the queue's; returns how long.

@@ -11,7 +11,7 @@ use crate::response::Owed;
 use ringway_proto::{LongPayload, TakeRequest};
 use ringway_protocol::reply::Delivery;
 use ringway_protocol::request::Take;
-use ringway_protocol::{QueueId, Record, Reply, Request};
+use ringway_protocol::{QueueId, Record, Reply, Request, Tags};
 use ringway_shards::gateway::OwnedReply;
 use ringway_shards::limits::{REQUESTS_IN_FLIGHT_MAX, TAKE_BYTES_DEFAULT, WAIT_BYTES_MAX};
 
@@ -38,6 +38,22 @@ pub struct TakenMessage<'a> {
     pub long: Option<LongPayload>,
 }
 
+impl<'a> TakenMessage<'a> {
+    /// Returns the messages of a delivery in their order.
+    pub fn all(delivery: &Delivery<'a>) -> impl Iterator<Item = Self> + use<'a> {
+        let places = delivery.runs().flat_map(|run| {
+            (0..u64::from(run.count)).map(move |at| (run.first_sequence + at, run.deliveries))
+        });
+        let has_long = delivery.records.is_some_and(|it| it.tags().meets(Tags::BLOB));
+        let records = delivery.records.into_iter().flat_map(|records| records.iter());
+        places.zip(records).map(move |((sequence, deliveries), record)| {
+            let blob = has_long.then(|| record.blob()).flatten();
+            let long = blob.map(|(blob, bytes)| LongPayload { id: blob.0, bytes });
+            TakenMessage { sequence, deliveries, record, long }
+        })
+    }
+}
+
 impl Taken {
     pub fn delivery(&self) -> Delivery<'_> {
         delivery_of(&self.reply).expect("it was looked at when it came")
@@ -56,15 +72,7 @@ impl Taken {
 
     /// Its messages in their order.
     pub fn messages(&self) -> impl Iterator<Item = TakenMessage<'_>> {
-        let delivery = self.delivery();
-        let places = delivery.runs().flat_map(|run| {
-            (0..u64::from(run.count)).map(move |at| (run.first_sequence + at, run.deliveries))
-        });
-        let records = delivery.records.into_iter().flat_map(|records| records.iter());
-        places.zip(records).map(|((sequence, deliveries), record)| {
-            let long = record.blob().map(|(blob, bytes)| LongPayload { id: blob.0, bytes });
-            TakenMessage { sequence, deliveries, record, long }
-        })
+        TakenMessage::all(&self.delivery())
     }
 
     /// Its messages are on their way to the client, and stay under their lease.
@@ -111,19 +119,17 @@ impl Queues {
             let write = |out: &mut Vec<u8>, number| Request::Take(take).encode(0, number, out);
             let reply = self.begin(queue, write)?.await?;
             let delivery = delivery_of(&reply)?;
-            if in_parts {
+            if in_parts || !delivery.records.is_some_and(|it| it.tags().meets(Tags::BLOB)) {
                 return Ok(Taken { queue, reply, share, follower });
             }
             let records = delivery.records.iter().flat_map(|records| records.iter());
             let long = records.enumerate().filter_map(|(at, it)| Some((at as u32, it.blob()?.1)));
             let long: Vec<_> = long.collect();
             let Some(fitting) = fitting(&long, take.bytes_max) else {
-                if !long.is_empty() {
-                    let bytes = long.iter().map(|(_, length)| *length as usize).sum();
-                    let time_ms = self.shard.config.request_ms;
-                    // Rare and large: it would make every take's future larger.
-                    Box::pin(share.wait_for(bytes, (&self.session, time_ms))).await?;
-                }
+                let bytes = long.iter().map(|(_, length)| *length as usize).sum();
+                let time_ms = self.shard.config.request_ms;
+                // Rare and large: it would make every take's future larger.
+                Box::pin(share.wait_for(bytes, (&self.session, time_ms))).await?;
                 return Ok(Taken { queue, reply, share, follower });
             };
             // All of it goes back as if it had not been taken. That is done when its shard has

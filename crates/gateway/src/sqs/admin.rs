@@ -1,7 +1,7 @@
 //! The actions that create, list, change, empty and delete queues.
 
 use super::Call;
-use super::attributes::{self, CREATED, Defined, FIFO, FIFO_SUFFIX, MODIFIED, REDRIVE};
+use super::attributes::{self, CREATED, Defined, FIFO, FIFO_SUFFIX, MODIFIED, Queue, REDRIVE};
 use super::fault::{Fault, Kind};
 use super::input::is_plain_name;
 use super::message::is_text;
@@ -20,8 +20,8 @@ const TAGS_MAX: usize = 50;
 /// The label with the time of the last purge, and the seconds until the next one.
 const PURGED: &str = "PurgedTimestamp";
 const PURGE_SECONDS: u64 = 60;
-/// Requests of one purge, which are enough for 100 million messages that are not ready.
-const CLEARS_MAX: usize = 50_000;
+/// Repeats of a request, which are enough for 100 million messages that are not ready.
+const REPEATS_MAX: usize = 50_000;
 /// How often a change is tried while other clients change the queue too.
 const CHANGES_MAX: usize = 16;
 /// Queues of one page.
@@ -147,17 +147,23 @@ impl<'a> Call<'a> {
         }
         // Messages can be taken until the first purge, and can return until the second one.
         self.queues.purge(id).await?;
-        for _ in 0..CLEARS_MAX {
-            if !self.queues.ask_about::<bool>(id, Ask::Clear {}).await? {
-                break;
-            }
-        }
+        self.repeat(id, Ask::Clear {}).await?;
         self.queues.purge(id).await?;
         self.change(|queue| {
             queue.set_label(PURGED, self.seconds());
             Ok(())
         })
         .await
+    }
+
+    /// Repeats a request while its reply says that there may be more to do.
+    async fn repeat(&self, queue: QueueId, ask: Ask) -> Result<(), Fault> {
+        for _ in 0..REPEATS_MAX {
+            if !self.queues.ask_about::<bool>(queue, ask.clone()).await? {
+                break;
+            }
+        }
+        Ok(())
     }
 
     pub(super) async fn get_attributes(&self, out: &mut Output) -> Result<(), Fault> {
@@ -223,13 +229,19 @@ impl<'a> Call<'a> {
     ) -> Result<(), Fault> {
         for _ in 0..CHANGES_MAX {
             let mut queue = self.look_up(self.queue_name()?).await?;
-            let before = queue.dead_letters();
+            let (before, delay_seconds) = (queue.dead_letters(), Queue::of(&queue).delay_seconds);
             edit(&mut queue)?;
             if queue.dead_letters() != before {
                 self.check_dead_letters(&queue).await?;
             }
+            // Otherwise new messages would pass those that have the longer delay.
+            let hurries = queue.is_fifo() && Queue::of(&queue).delay_seconds < delay_seconds;
+            if hurries {
+                self.repeat(queue.id, Ask::EndDelays {}).await?;
+            }
             match self.queues.ask_about(queue.id, Ask::Define(queue.definition)).await {
                 Err(why) if why.code == Code::Conflict => {}
+                Ok(()) if hurries => return self.repeat(queue.id, Ask::EndDelays {}).await,
                 done => return Ok(done?),
             }
         }

@@ -5,6 +5,8 @@
 //! one take both names.
 
 use super::fault::{Fault, Kind};
+use bumpalo::Bump;
+use bumpalo::collections::Vec as InArena;
 use percent_encoding::percent_decode_str;
 use serde::de::{self, DeserializeSeed, MapAccess, SeqAccess, Visitor};
 use std::borrow::Cow;
@@ -25,9 +27,9 @@ const TOO_MANY: &str = "there are too many parameters";
 #[derive(PartialEq, Eq, Debug)]
 pub enum Value<'a> {
     Null,
-    Text(Cow<'a, str>),
-    List(Vec<Value<'a>>),
-    Fields(Vec<(Cow<'a, str>, Value<'a>)>),
+    Text(&'a str),
+    List(InArena<'a, Value<'a>>),
+    Fields(InArena<'a, (&'a str, Value<'a>)>),
 }
 
 fn unreadable(why: impl ToString) -> Fault {
@@ -62,16 +64,17 @@ pub fn pairs(form: &str) -> impl Iterator<Item = Result<(Cow<'_, str>, Cow<'_, s
 }
 
 impl<'a> Value<'a> {
-    pub fn of_json(body: &'a [u8]) -> Result<Self, Fault> {
+    pub fn of_json(body: &'a [u8], arena: &'a Bump) -> Result<Self, Fault> {
         if body.is_empty() {
             return Ok(Self::Null);
         }
-        let mut reader = serde_json::Deserializer::from_slice(body);
-        let value = Limited(&Cell::new(VALUES_MAX)).deserialize(&mut reader);
+        let mut reader =
+            serde_json::Deserializer::from_str(str::from_utf8(body).map_err(unreadable)?);
+        let value = Limited(&Cell::new(VALUES_MAX), arena).deserialize(&mut reader);
         value.and_then(|value| reader.end().map(|()| value)).map_err(unreadable)
     }
 
-    pub fn of_query(query: &'a str, body: &'a [u8]) -> Result<Self, Fault> {
+    pub fn of_query(query: &'a str, body: &'a [u8], arena: &'a Bump) -> Result<Self, Fault> {
         let mut root = Self::Null;
         for pair in pairs(query).chain(pairs(str::from_utf8(body).map_err(unreadable)?)) {
             let (name, value) = pair?;
@@ -79,8 +82,9 @@ impl<'a> Value<'a> {
                 return Err(unreadable("the name of a parameter is too long"));
             }
             // A signature does not cover the order of parameters, so that must not matter.
-            match name.splitn(DEPTH_MAX, '.').try_fold(&mut root, Self::child) {
-                Some(place @ Self::Null) => *place = Self::Text(value),
+            match name.splitn(DEPTH_MAX, '.').try_fold(&mut root, |it, name| it.child(name, arena))
+            {
+                Some(place @ Self::Null) => *place = Self::Text(arena.alloc_str(&value)),
                 Some(Self::Text(known)) if *known == value => {}
                 _ => return Err(unreadable(format_args!("{name} has several values"))),
             }
@@ -89,21 +93,22 @@ impl<'a> Value<'a> {
     }
 
     /// Returns a field, and creates it if necessary.
-    fn child(&mut self, name: &str) -> Option<&mut Self> {
+    fn child(&mut self, name: &str, arena: &'a Bump) -> Option<&mut Self> {
         if *self == Self::Null {
-            *self = Self::Fields(Vec::new());
+            *self = Self::Fields(InArena::new_in(arena));
         }
         let Self::Fields(fields) = self else { return None };
-        let at = fields.iter().rposition(|(known, _)| known == name).unwrap_or_else(|| {
-            fields.push((name.to_owned().into(), Self::Null));
+        let at = fields.iter().rposition(|(known, _)| *known == name).unwrap_or_else(|| {
+            fields.push((arena.alloc_str(name), Self::Null));
             fields.len() - 1
         });
         Some(&mut fields[at].1)
     }
 
+    #[inline]
     fn get(&self, name: &str) -> Option<&Self> {
         let Self::Fields(fields) = self else { return None };
-        let found = fields.iter().find(|(known, _)| known == name).map(|(_, value)| value);
+        let found = fields.iter().find(|(known, _)| *known == name).map(|(_, value)| value);
         found.filter(|value| !matches!(value, Self::Null))
     }
 
@@ -111,6 +116,7 @@ impl<'a> Value<'a> {
         if let Self::Text(text) = self { Ok(text) } else { Err(wrong_type(name)) }
     }
 
+    #[inline]
     pub fn text(&self, name: &str) -> Result<Option<&str>, Fault> {
         self.get(name).map(|value| value.as_text(name)).transpose()
     }
@@ -140,10 +146,15 @@ impl<'a> Value<'a> {
                 numbered.sort_by_key(|(number, _)| number.parse::<u32>().ok());
                 numbered.into_iter().map(|(_, value)| value).collect()
             }
-            Some(Self::Text(text)) if text.is_empty() => Vec::new(),
+            Some(Self::Text("")) => Vec::new(),
             // A single value needs no number.
             single => Vec::from_iter(single),
         }
+    }
+
+    #[inline]
+    pub fn has(&self, json: &str, query: &str) -> bool {
+        self.get(json).or(self.get(query)).is_some()
     }
 
     pub fn texts(&self, json: &str, query: &str) -> Result<Vec<&str>, Fault> {
@@ -152,7 +163,7 @@ impl<'a> Value<'a> {
 
     pub fn map(&self, json: &str, query: &str) -> Result<Vec<(&str, &Self)>, Fault> {
         if let Some(Self::Fields(fields)) = self.get(json) {
-            return Ok(fields.iter().map(|(name, value)| (&**name, value)).collect());
+            return Ok(fields.iter().map(|(name, value)| (*name, value)).collect());
         }
         let entries = self.list(json, query).into_iter().map(|entry| {
             let name = entry.text("Name")?.or(entry.text("Key")?);
@@ -169,7 +180,8 @@ impl<'a> Value<'a> {
     /// Returns the entries of a batch with their ids.
     pub fn entries(&self, action: &str) -> Result<Vec<(&str, &Self)>, Fault> {
         let name = [action, "RequestEntry"].concat();
-        let (list, mut entries) = (self.list("Entries", &name), Vec::<(&str, _)>::new());
+        let (list, mut entries) =
+            (self.list("Entries", &name), Vec::<(&str, _)>::with_capacity(ENTRIES_MAX));
         if list.is_empty() {
             return Err(Kind::EmptyBatch
                 .with(format!("There should be at least one {name} in the request.")));
@@ -196,9 +208,9 @@ impl<'a> Value<'a> {
 
 /// Reads JSON with at most so many more values, since a value needs far more memory than its text.
 #[derive(Clone, Copy)]
-struct Limited<'c>(&'c Cell<usize>);
+struct Limited<'c, 'a>(&'c Cell<usize>, &'a Bump);
 
-impl<'a> DeserializeSeed<'a> for Limited<'_> {
+impl<'a> DeserializeSeed<'a> for Limited<'_, 'a> {
     type Value = Value<'a>;
 
     fn deserialize<D: de::Deserializer<'a>>(self, reader: D) -> Result<Value<'a>, D::Error> {
@@ -210,12 +222,12 @@ impl<'a> DeserializeSeed<'a> for Limited<'_> {
 macro_rules! as_texts {
     ($($visit:ident $type:ty),*) => {
         $(fn $visit<E>(self, value: $type) -> Result<Value<'a>, E> {
-            Ok(Value::Text(value.to_string().into()))
+            Ok(Value::Text(bumpalo::format!(in self.1, "{}", value).into_bump_str()))
         })*
     };
 }
 
-impl<'a> Visitor<'a> for Limited<'_> {
+impl<'a> Visitor<'a> for Limited<'_, 'a> {
     type Value = Value<'a>;
 
     fn expecting(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -225,7 +237,7 @@ impl<'a> Visitor<'a> for Limited<'_> {
     as_texts!(visit_bool bool, visit_i64 i64, visit_u64 u64, visit_f64 f64, visit_str &str);
 
     fn visit_borrowed_str<E>(self, text: &'a str) -> Result<Value<'a>, E> {
-        Ok(Value::Text(text.into()))
+        Ok(Value::Text(text))
     }
 
     fn visit_unit<E>(self) -> Result<Value<'a>, E> {
@@ -233,13 +245,16 @@ impl<'a> Visitor<'a> for Limited<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'a>>(self, mut list: A) -> Result<Value<'a>, A::Error> {
-        let values = std::iter::from_fn(|| list.next_element_seed(self).transpose());
-        values.collect::<Result<_, _>>().map(Value::List)
+        let mut values = InArena::with_capacity_in(ENTRIES_MAX, self.1);
+        while let Some(value) = list.next_element_seed(self)? {
+            values.push(value);
+        }
+        Ok(Value::List(values))
     }
 
     fn visit_map<A: MapAccess<'a>>(self, mut map: A) -> Result<Value<'a>, A::Error> {
-        let mut fields = Vec::new();
-        while let Some(Value::Text(name)) = map.next_key_seed(Limited(&Cell::new(1)))? {
+        let mut fields = InArena::with_capacity_in(2, self.1);
+        while let Some(Value::Text(name)) = map.next_key_seed(Limited(&Cell::new(1), self.1))? {
             fields.push((name, map.next_value_seed(self)?));
         }
         Ok(Value::Fields(fields))

@@ -73,7 +73,16 @@ pub struct Typed<'a> {
 
 impl<'a> Typed<'a> {
     /// Reads and checks the attributes of a request, and puts them in the order of their names.
-    pub fn read_all(given: Vec<(&'a str, &'a Value<'a>)>) -> Result<Vec<Self>, Fault> {
+    #[inline]
+    pub fn read_all(entry: &'a Value<'a>, json: &str, query: &str) -> Result<Vec<Self>, Fault> {
+        if entry.has(json, query) {
+            Self::read_map(entry.map(json, query)?)
+        } else {
+            Ok(Vec::new())
+        }
+    }
+
+    fn read_map(given: Vec<(&'a str, &'a Value<'a>)>) -> Result<Vec<Self>, Fault> {
         if given.len() > ATTRIBUTES_MAX {
             return Err(Kind::Parameter.with(format!(
                 "Number of message attributes [{}] exceeds the allowed maximum [{ATTRIBUTES_MAX}].",
@@ -171,7 +180,7 @@ impl<'a> Typed<'a> {
 pub fn unpack<'a>(
     record: &Record<'a>,
     payload: &'a [u8],
-    is_wanted: impl Fn(&str) -> bool,
+    is_wanted: Option<impl Fn(&str) -> bool>,
 ) -> (Cow<'a, str>, Vec<Typed<'a>>) {
     let with_trailer = || {
         let bytes = as_text(record.header(TRAILER)?)?.parse().ok()?;
@@ -187,6 +196,7 @@ pub fn unpack<'a>(
         });
         STANDARD.encode(body).into()
     });
+    let Some(is_wanted) = is_wanted else { return (body, Vec::new()) };
     let kinds =
         record.headers().filter_map(|(name, kind)| name.strip_prefix(TYPE).map(|it| (it, kind)));
     let kinds = Vec::from_iter(kinds.take(ATTRIBUTES_MAX));

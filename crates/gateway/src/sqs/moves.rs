@@ -29,12 +29,19 @@ impl Call<'_> {
         let (id, rate) = (self.queues.shard.sqs.new_id(), self.input.number(RATE, 1..=500)?);
         let mut order = Order { id: id.to_string(), rate, ..Order::default() };
         let sources = self.sources(from.name).await?;
-        if sources.is_empty() {
+        let destination = self.input.text(DESTINATION)?.filter(|arn| !arn.is_empty());
+        // A user who names the destination need not see the queues in which the messages died.
+        let sees_all = self.queues.session.shows("");
+        if sources.is_empty() && sees_all {
             return Err(
                 Kind::Parameter.with("Source queue must be configured as a Dead Letter Queue.")
             );
         }
-        if let Some(arn) = self.input.text(DESTINATION)?.filter(|arn| !arn.is_empty()) {
+        if sources.is_empty() && destination.is_none() {
+            return Err(Kind::AccessDenied
+                .with("The user has no queue whose dead letters go there: name a destination."));
+        }
+        if let Some(arn) = destination {
             let to = self.resource(DESTINATION, arn).await?;
             if to.is_fifo() != from.is_fifo() && !from.name.ends_with(DEAD_LETTER_SUFFIX) {
                 return Err(Fault::value(DESTINATION, arn, "The queues must be of the same type"));
@@ -74,10 +81,7 @@ impl Call<'_> {
                     "RUNNING"
                 }
                 MoveState::Failed => {
-                    out.text(
-                        "FailureReason",
-                        "The messages name no source, or their queue is missing or refuses them.",
-                    );
+                    out.text("FailureReason", &failure_reason(order));
                     "FAILED"
                 }
                 MoveState::Completed => "COMPLETED",
@@ -92,7 +96,7 @@ impl Call<'_> {
 
     pub(super) async fn cancel_move(&self, out: &mut Output) -> Result<(), Fault> {
         let handle = STANDARD.decode(self.input.required("TaskHandle")?).unwrap_or_default();
-        let handle = Value::of_json(&handle).unwrap_or(Value::Null);
+        let handle = Value::of_json(&handle, self.arena).unwrap_or(Value::Null);
         let (Ok(id), Ok(arn)) = (handle.required("taskId"), handle.required("sourceArn")) else {
             return Err(Kind::Parameter.with("Value for parameter TaskHandle is invalid."));
         };
@@ -131,5 +135,13 @@ impl Call<'_> {
     fn task_handle(&self, queue: &str, id: &str) -> String {
         let handle = serde_json::json!({ "taskId": id, "sourceArn": self.arn(queue) });
         STANDARD.encode(handle.to_string())
+    }
+}
+
+fn failure_reason(order: &Order) -> String {
+    const CAUSES: &str = "is deleted, full or paused, or has unfinished jobs with their ids";
+    match &order.to {
+        Some(to) => format!("Messages were refused: the queue {to} {CAUSES}."),
+        None => format!("Messages did not die in a source of this queue, or that {CAUSES}."),
     }
 }

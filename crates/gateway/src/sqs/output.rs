@@ -12,11 +12,13 @@ use ringway_shards::executor::Handle;
 
 const NAMESPACE: &str = " xmlns=\"http://queue.amazonaws.com/doc/2012-11-05/\">";
 const DECLARATION: &str = "<?xml version=\"1.0\"?>";
+/// The usual bytes of the result for one message.
+const ITEM_BYTES: usize = 128;
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 
-/// A short text of a fixed length.
+/// A short text of a fixed length, which needs no escapes.
 #[derive(Clone, Copy, Debug)]
-pub struct Digits<const N: usize>([u8; N]);
+pub struct Digits<const N: usize>(pub [u8; N]);
 
 pub type Uuid = Digits<36>;
 
@@ -82,14 +84,29 @@ impl Output {
         } else {
             self.close(&["}\n"], &["</", action, "Result>"]);
         }
-        self.add(&[], &["<ResponseMetadata><RequestId>", &request, "</RequestId>"]);
-        self.add(&[], &["</ResponseMetadata></", action, "Response>\n"]);
+        if self.is_xml {
+            self.add(&[], &["<ResponseMetadata><RequestId>", &request, "</RequestId>"]);
+            self.add(&[], &["</ResponseMetadata></", action, "Response>\n"]);
+        }
     }
 
+    #[inline]
     pub fn text(&mut self, name: &str, value: &str) {
         self.add(&["\"", name, "\":\""], &["<", name, ">"]);
         self.escape(value);
         self.add(&["\","], &["</", name, ">"]);
+    }
+
+    #[inline(always)]
+    pub fn digits<const N: usize>(&mut self, name: &str, value: &Digits<N>) {
+        self.add(&["\"", name, "\":\""], &["<", name, ">"]);
+        self.bytes.extend_from_slice(&value.0);
+        self.add(&["\","], &["</", name, ">"]);
+    }
+
+    /// Makes room for so many items of a list, and for the bytes of their long texts.
+    pub fn reserve(&mut self, items: usize, bytes: usize) {
+        self.bytes.reserve(items * ITEM_BYTES + bytes);
     }
 
     /// Like [`Output::text`], and lets other connections be served meanwhile.
@@ -120,10 +137,12 @@ impl Output {
     }
 
     /// Begins an object in a list.
+    #[inline]
     pub fn begin_item(&mut self, xml: &str) {
         self.add(&["{"], &["<", xml, ">"]);
     }
 
+    #[inline]
     pub fn end_item(&mut self, xml: &str) {
         self.close(&["},"], &["</", xml, ">"]);
     }
@@ -197,7 +216,7 @@ impl Output {
         let kind = if self.is_xml { "text/xml" } else { "application/x-amz-json-1.0" };
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
-        headers.insert(REQUEST_ID, self.request.parse().expect("it is ASCII"));
+        headers.insert(REQUEST_ID, HeaderValue::from_bytes(&self.request.0).expect("it is ASCII"));
         if self.is_xml {
             // The request may have been a GET.
             headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -241,6 +260,7 @@ impl Output {
         if self.is_xml { xml.iter().for_each(add) } else { json.iter().for_each(add) }
     }
 
+    #[inline]
     fn close(&mut self, json: &[&str], xml: &[&str]) {
         self.bytes.pop_if(|last| *last == b',');
         self.add(json, xml);
@@ -248,8 +268,9 @@ impl Output {
 
     /// Writes a text. Characters that XML cannot have are replaced; messages contain none of them.
     fn escape(&mut self, text: &str) {
-        let is_plain =
-            |byte| matches!(byte, b' '..=b'~') & !matches!(byte, b'"' | b'\\' | b'<' | b'>' | b'&');
+        let is_plain = |byte| {
+            b"\"\\<>&".iter().fold((b' '..=b'~').contains(&byte), |all, it| all & (byte != *it))
+        };
         if text.bytes().fold(true, |all, byte| all & is_plain(byte)) {
             return self.bytes.extend_from_slice(text.as_bytes());
         }

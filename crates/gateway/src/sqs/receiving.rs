@@ -8,8 +8,8 @@ use super::attributes::{Queue, VISIBILITY_SECONDS_MAX};
 use super::fault::{Fault, Kind};
 use super::input::Value;
 use super::message::{self, SENT, TRACE, Typed, as_text, md5, md5_of_all};
-use super::output::{Output, Uuid};
-use crate::queues::{Taken, TakenMessage};
+use super::output::{Digits, Output, Uuid};
+use crate::queues::TakenMessage;
 use crate::response::Owed;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
@@ -36,23 +36,13 @@ pub struct Handle {
 }
 
 impl Handle {
-    fn all(taken: &Taken) -> Vec<Self> {
-        let (queue, lease) = (taken.queue.0, taken.delivery().lease.0);
-        let handle = |(index, TakenMessage { sequence, deliveries, .. })| Self {
-            queue,
-            lease,
-            sequence,
-            index,
-            deliveries,
-        };
-        (0..).zip(taken.messages()).map(handle).collect()
-    }
-
     /// The text begins with the index, and so never with a dash like an option of a command.
-    pub fn write(&self) -> String {
+    pub fn write(&self) -> Digits<43> {
         let counts = u64::from(self.deliveries) << 32 | u64::from(self.index);
         let words = [counts, self.queue, self.lease, self.sequence].map(u64::to_le_bytes);
-        URL_SAFE_NO_PAD.encode(words.as_flattened())
+        let mut text = [0; _];
+        URL_SAFE_NO_PAD.encode_slice(words.as_flattened(), &mut text).expect("32 bytes fit");
+        Digits(text)
     }
 
     pub fn read(text: &str) -> Option<Self> {
@@ -114,24 +104,29 @@ impl Call<'_> {
             acknowledged: false,
         };
         let taken = self.queues.take_from(take, false).await?;
-        let handles = Handle::all(&taken);
-        if handles.is_empty() {
-            return Ok(taken.hand_on());
-        }
+        let delivery = taken.delivery();
+        let Some(records) = delivery.records else { return Ok(taken.hand_on()) };
+        let messages = || (0..).zip(TakenMessage::all(&delivery));
+        let handle = |index, &TakenMessage { sequence, deliveries, .. }: &TakenMessage<'_>| {
+            Handle { queue: queue.id.0, lease: delivery.lease.0, sequence, index, deliveries }
+        };
         let for_all = async |step| -> Result<Vec<Found>, Fault> {
-            let all = Ask::Deliveries(handles.iter().map(|it| it.with(step, true)).collect());
+            let all = Ask::Deliveries(
+                messages().map(|(at, it)| handle(at, &it).with(step, true)).collect(),
+            );
             Ok(self.queues.ask_about(queue.id, all).await?)
         };
         // The times of a first delivery are known without asking the queue.
         let lacks_times = (wanted.has_system(SENT_TIME) || wanted.has_system(FIRST_TIME))
-            && taken.messages().any(|it| it.deliveries > 1 || it.record.header(SENT).is_none());
+            && messages().any(|(_, it)| it.deliveries > 1 || it.record.header(SENT).is_none());
         let times = if lacks_times { for_all(Step::Show).await? } else { Vec::new() };
+        out.reserve(records.count() as usize, records.as_bytes().len());
         out.begin_list("Messages");
-        for (at, message) in taken.messages().enumerate() {
+        for (at, message) in messages() {
             out.begin_item("Message");
-            out.text("ReceiptHandle", &handles[at].write());
+            out.digits("ReceiptHandle", &handle(at, &message).write());
             self.write_content(&queue, &message, &wanted, out).await?;
-            self.write_history(&queue, (&message, times.get(at)), &wanted, out);
+            self.write_history(&queue, (&message, times.get(at as usize)), &wanted, out);
             out.end_item("Message");
         }
         out.end_list();
@@ -159,12 +154,12 @@ impl Call<'_> {
             }
             payload = bytes.into();
         }
-        let (body, attributes) =
-            message::unpack(&message.record, &payload, |it| wanted.has_own(it));
-        out.text("MD5OfBody", &md5(body.as_bytes(), executor).await);
+        let is_wanted = (!wanted.own.is_empty()).then_some(|name: &str| wanted.has_own(name));
+        let (body, attributes) = message::unpack(&message.record, &payload, is_wanted);
+        out.digits("MD5OfBody", &md5(body.as_bytes(), executor).await);
         out.long_text("Body", &body, executor).await;
         let Some(sum) = md5_of_all(&attributes, executor).await else { return Ok(()) };
-        out.text("MD5OfMessageAttributes", &sum);
+        out.digits("MD5OfMessageAttributes", &sum);
         let entries = Vec::from_iter(attributes.into_iter().map(|it| (it.name, it)));
         out.map(("MessageAttribute", "Name"), &entries, |out, attribute: &Typed<'_>| {
             out.begin_item("Value");

@@ -12,7 +12,6 @@ use http::HeaderName;
 use ringway_protocol::Attribute;
 use ringway_protocol::limits::{ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_BYTES_MAX};
 use ringway_protocol::record::TENANT;
-use std::borrow::Cow;
 
 const TRACE_ID: HeaderName = HeaderName::from_static("x-amzn-trace-id");
 const TRACE_BYTES_MAX: usize = 512;
@@ -22,14 +21,9 @@ const HEADERS_BYTES_MAX: usize = ATTRIBUTES_BYTES_MAX - TRACE_BYTES_MAX - 768;
 /// Bytes of a header besides its name and value.
 const HEADER_BYTES: usize = 4;
 
-/// A message that was checked.
-struct Outgoing<'a> {
+/// What the reply says about a message that was checked.
+struct Outgoing {
     id: Uuid,
-    payload: Cow<'a, [u8]>,
-    headers: Vec<(Cow<'a, str>, Cow<'a, [u8]>)>,
-    group: Option<&'a str>,
-    deduplication: Option<String>,
-    delay_seconds: u32,
     /// The size by the rules of SQS.
     bytes: usize,
     /// The MD5 of the body, the attributes and the system attributes.
@@ -42,60 +36,69 @@ impl<'a> Call<'a> {
     pub(super) async fn send(&self, out: &mut Output) -> Result<(), Fault> {
         let queue = self.queue().await?;
         check_fifo(&queue, self.input)?;
-        let mut message = self.prepare(&queue, self.input).await?;
-        self.put(&queue, &mut [&mut message]).await?;
-        message.write(out);
+        let (message, mut outgoing) = self.prepare(&queue, self.input).await?;
+        outgoing.sequence = self.put(&queue, &[message]).await?.pop();
+        outgoing.write(out);
         Ok(())
     }
 
     pub(super) async fn send_batch(&self, out: &mut Output) -> Result<(), Fault> {
         let (queue, entries) = (self.queue().await?, self.input.entries("SendMessageBatch")?);
-        let mut results = Vec::with_capacity(entries.len());
+        let (mut results, mut batch) =
+            (Vec::with_capacity(entries.len()), Vec::with_capacity(entries.len()));
         for (id, entry) in entries {
             check_fifo(&queue, entry).map_err(|fault| Kind::Parameter.with(fault.message))?;
-            results.push((id, self.prepare(&queue, entry).await));
+            let result = self.prepare(&queue, entry).await.map(|(message, outgoing)| {
+                batch.push(message);
+                outgoing
+            });
+            results.push((id, result));
         }
-        let mut valid = Vec::from_iter(results.iter_mut().flat_map(|(_, result)| result));
-        let bytes: usize = valid.iter().map(|message| message.bytes).sum();
+        let bytes: usize = results.iter().flat_map(|(_, result)| result).map(|it| it.bytes).sum();
         if bytes > MESSAGE_BYTES_MAX {
             return Err(Kind::BatchTooLong.with(format!(
                 "Batch requests cannot be longer than {MESSAGE_BYTES_MAX} bytes. You have sent \
                  {bytes} bytes."
             )));
         }
-        if !valid.is_empty() {
-            self.put(&queue, &mut valid).await?;
+        if !batch.is_empty() {
+            let sequences = self.put(&queue, &batch).await?;
+            let valid = results.iter_mut().flat_map(|(_, result)| result);
+            valid.zip(sequences).for_each(|(it, sequence)| it.sequence = Some(sequence));
         }
-        out.batch("SendMessageBatch", &results, |out, message| message.write(out));
+        out.reserve(results.len(), 0);
+        out.batch("SendMessageBatch", &results, |out, outgoing| outgoing.write(out));
         Ok(())
     }
 
-    async fn put(&self, queue: &Queue, messages: &mut [&mut Outgoing<'_>]) -> Result<(), Fault> {
-        let batch = Vec::from_iter(messages.iter().map(|message| message.stored(queue)));
-        let sequences = self.queues.put_and(queue.id, &batch, |receipt| {
+    /// Stores messages. Returns their sequences if the queue is a FIFO queue.
+    async fn put(&self, queue: &Queue, batch: &[Message<'_>]) -> Result<Vec<u64>, Fault> {
+        let sequences = self.queues.put_and(queue.id, batch, |receipt| {
             let runs = receipt.runs().filter(|_| queue.is_fifo);
             Vec::from_iter(runs.flat_map(|run| (run.first_sequence..).take(run.count as usize)))
         });
-        let sequences = sequences.await?;
-        messages.iter_mut().zip(sequences).for_each(|(it, sequence)| it.sequence = Some(sequence));
-        Ok(())
+        Ok(sequences.await?)
     }
 
-    async fn prepare(&self, queue: &Queue, entry: &'a Value<'a>) -> Result<Outgoing<'a>, Fault> {
+    async fn prepare(
+        &self,
+        queue: &Queue,
+        entry: &'a Value<'a>,
+    ) -> Result<(Message<'a>, Outgoing), Fault> {
         let (body, executor) = (entry.required("MessageBody")?, self.queues.session.executor());
-        let attributes = Typed::read_all(entry.map("MessageAttributes", "MessageAttribute")?)?;
-        let system =
-            Typed::read_all(entry.map("MessageSystemAttributes", "MessageSystemAttribute")?)?;
-        let bytes = body.len() + attributes.iter().map(Typed::bytes).sum::<usize>();
+        let own = Typed::read_all(entry, "MessageAttributes", "MessageAttribute")?;
+        let system = Typed::read_all(entry, "MessageSystemAttributes", "MessageSystemAttribute")?;
+        let bytes = body.len() + own.iter().map(Typed::bytes).sum::<usize>();
         check_body(body, bytes, queue.bytes_max)?;
-        let group = label(entry, "MessageGroupId")?;
+        let group = label(entry, "MessageGroupId")?.map(str::as_bytes);
         let mut deduplication = match (label(entry, "MessageDeduplicationId")?, queue.is_fifo) {
             (Some(id), false) => return Err(not_for_type("MessageDeduplicationId", id)),
-            (None, true) => Some(Box::pin(sha256(body.as_bytes(), executor)).await.to_string()),
-            (id, _) => id.map(str::to_owned),
+            (None, true) => Some(self.join([&Box::pin(sha256(body.as_bytes(), executor)).await.0])),
+            (id, _) => id.map(str::as_bytes),
         };
         if queue.deduplicates_by_group {
-            deduplication = group.zip(deduplication).map(|(group, id)| format!("{group} {id}"));
+            deduplication =
+                group.zip(deduplication).map(|(group, id)| self.join([group, b" ", id]));
         }
         let delay_seconds = match (entry.number("DelaySeconds", 0..=900)?, queue.is_fifo) {
             (Some(own @ 1..), true) => return Err(not_for_type("DelaySeconds", &own.to_string())),
@@ -104,86 +107,83 @@ impl<'a> Call<'a> {
         };
         let sums = [
             Some(md5(body.as_bytes(), executor).await),
-            md5_of_all(&attributes, executor).await,
+            md5_of_all(&own, executor).await,
             md5_of_all(&system, executor).await,
         ];
         let (id, mut digits) = (self.queues.shard.sqs.new_id(), itoa::Buffer::new());
-        let sent = [&id, digits.format(executor.now().wall_ms), self.sender].join(" ");
-        let mut headers = vec![(SENT.into(), sent.into_bytes().into())];
-        headers.extend(self.trace(&system)?.map(|trace| (TRACE.into(), trace)));
-        let (payload, sequence) = (body.as_bytes().into(), None);
-        let mut message = Outgoing {
-            id,
-            payload,
-            headers,
-            group,
-            deduplication,
-            delay_seconds,
-            bytes,
-            sums,
-            sequence,
-        };
-        message.add(attributes);
-        Ok(message)
+        let time = digits.format(executor.now().wall_ms).as_bytes();
+        let sent = self.join([&id.0, b" ", time, b" ", self.sender.as_bytes()]);
+        let mut attributes = vec![Attribute::Header { name: SENT, value: sent }];
+        attributes
+            .extend(self.trace(&system)?.map(|value| Attribute::Header { name: TRACE, value }));
+        attributes.extend(group.map(|value| match queue.is_fifo {
+            true => Attribute::Key(value),
+            false => Attribute::Header { name: TENANT, value },
+        }));
+        attributes.extend(deduplication.map(Attribute::DeduplicationId));
+        if delay_seconds > 0 {
+            attributes.push(Attribute::DelayMs(u64::from(delay_seconds) * 1_000));
+        }
+        let mut message = Message { attributes, payload: body.as_bytes().into() };
+        self.add(&mut message, &own);
+        Ok((message, Outgoing { id, bytes, sums, sequence: None }))
     }
 
-    fn trace(&self, system: &[Typed<'a>]) -> Result<Option<Cow<'a, [u8]>>, Fault> {
+    /// Copies bytes into the arena.
+    #[inline]
+    fn join<const N: usize>(&self, parts: [&[u8]; N]) -> &'a [u8] {
+        let bytes = parts.iter().map(|part| part.len()).sum();
+        let mut joined = bumpalo::collections::Vec::with_capacity_in(bytes, self.arena);
+        parts.iter().for_each(|part| joined.extend_from_slice_copy(part));
+        joined.into_bump_slice()
+    }
+
+    fn trace(&self, system: &[Typed<'a>]) -> Result<Option<&'a [u8]>, Fault> {
         match system {
             [] => Ok(text(self.head, TRACE_ID)
                 .filter(|it| it.len() <= TRACE_BYTES_MAX)
-                .map(|it| it.as_bytes().into())),
+                .map(str::as_bytes)),
             [Typed { name: "AWSTraceHeader", kind: "String", value }]
                 if value.len() <= TRACE_BYTES_MAX =>
             {
-                Ok(Some(value.clone()))
+                Ok(Some(self.join([value])))
             }
             _ => Err(Kind::Parameter.with(
                 "The only system attribute is AWSTraceHeader, a String of at most 512 bytes.",
             )),
         }
     }
-}
 
-impl<'a> Outgoing<'a> {
     /// Adds each attribute as headers if they have room for it, and otherwise to the trailer.
-    fn add(&mut self, attributes: Vec<Typed<'a>>) {
-        let (mut room, body_bytes) = (HEADERS_BYTES_MAX, self.payload.len());
+    fn add(&self, message: &mut Message<'a>, attributes: &[Typed<'a>]) {
+        let mut push = |name, value| message.attributes.push(Attribute::Header { name, value });
+        let (mut room, body_bytes) = (HEADERS_BYTES_MAX, message.payload.len());
         for attribute in attributes {
-            let Typed { name, kind, .. } = attribute;
+            let Typed { name, kind, .. } = *attribute;
             let bytes = attribute.bytes() + TYPE.len() + name.len() + 2 * HEADER_BYTES;
             let has_name = TYPE.len() + name.len() <= u8::MAX.into() && !name.starts_with(RESERVED);
             if !has_name || bytes > room.min(ATTRIBUTE_VALUE_BYTES_MAX) {
-                attribute.encode(self.payload.to_mut());
+                attribute.encode(message.payload.to_mut());
                 continue;
             }
             room -= bytes;
-            self.headers.push((name.into(), attribute.value));
+            push(name, self.join([&attribute.value]));
             if kind != "String" {
-                self.headers.push(([TYPE, name].concat().into(), kind.as_bytes().into()));
+                push(self.arena.alloc_str(&[TYPE, name].concat()), kind.as_bytes());
             }
         }
-        if let bytes @ 1.. = self.payload.len() - body_bytes {
-            self.headers.push((TRAILER.into(), bytes.to_string().into_bytes().into()));
+        if let bytes @ 1.. = message.payload.len() - body_bytes {
+            push(TRAILER, self.join([bytes.to_string().as_bytes()]));
         }
     }
+}
 
-    fn stored(&self, queue: &Queue) -> Message<'_> {
-        let headers = self.headers.iter().map(|(name, value)| Attribute::Header { name, value });
-        let group = self.group.map(str::as_bytes).map(|value| match queue.is_fifo {
-            true => Attribute::Key(value),
-            false => Attribute::Header { name: TENANT, value },
-        });
-        let id = self.deduplication.as_ref().map(|id| Attribute::DeduplicationId(id.as_bytes()));
-        let delay = Some(u64::from(self.delay_seconds) * 1_000).filter(|ms| *ms > 0);
-        let attributes = headers.chain(group).chain(id).chain(delay.map(Attribute::DelayMs));
-        Message { attributes: attributes.collect(), payload: Cow::Borrowed(&self.payload) }
-    }
-
+impl Outgoing {
     fn write(&self, out: &mut Output) {
-        out.text("MessageId", &self.id);
+        out.digits("MessageId", &self.id);
         let names = ["MD5OfMessageBody", "MD5OfMessageAttributes", "MD5OfMessageSystemAttributes"];
         for (name, sum) in names.into_iter().zip(&self.sums) {
-            sum.iter().for_each(|sum| out.text(name, sum));
+            sum.iter().for_each(|sum| out.digits(name, sum));
         }
         if let Some(sequence) = self.sequence {
             out.text("SequenceNumber", &message::sequence_number(sequence));

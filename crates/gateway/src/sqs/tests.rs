@@ -37,7 +37,7 @@ const NOW_SECONDS: u64 = 1_801_396_800;
 /// Reads a batch as far as it is valid.
 fn read(input: &Value<'_>) -> Option<String> {
     let (id, entry) = input.entries("").ok()?[0];
-    let attributes = Typed::read_all(entry.map("MessageAttributes", "A").ok()?).ok()?;
+    let attributes = Typed::read_all(entry, "MessageAttributes", "A").ok()?;
     let mut trailer = Vec::new();
     attributes.iter().for_each(|attribute| attribute.encode(&mut trailer));
     assert_eq!(Typed::decode_all(&trailer).as_ref(), Some(&attributes));
@@ -48,6 +48,7 @@ fn read(input: &Value<'_>) -> Option<String> {
 
 /// Returns for each parser whether it accepts the bytes.
 fn parse(bytes: &[u8]) -> [bool; 8] {
+    let arena = &bumpalo::Bump::new();
     let text = &*String::from_utf8_lossy(bytes);
     let is_signed = |request: http::request::Builder| {
         let Ok(request) = request.header("x-amz-date", "20270131T120000Z").body(()) else {
@@ -63,11 +64,11 @@ fn parse(bytes: &[u8]) -> [bool; 8] {
     };
     let mut queue = Defined::new(QueueId(1), "q.fifo");
     [
-        Value::of_json(bytes).is_ok_and(|input| read(&input).is_some()),
-        Value::of_query("", bytes).is_ok_and(|input| read(&input).is_some()),
+        Value::of_json(bytes, arena).is_ok_and(|input| read(&input).is_some()),
+        Value::of_query("", bytes, arena).is_ok_and(|input| read(&input).is_some()),
         is_signed(http::Request::post("/").header("authorization", bytes)),
         is_signed(http::Request::get(format!("/?{text}"))),
-        Handle::read(text).inspect(|handle| assert_eq!(handle.write(), text)).is_some(),
+        Handle::read(text).inspect(|handle| assert_eq!(&*handle.write(), text)).is_some(),
         Typed::decode_all(bytes).is_some(),
         settable().filter(|name| queue.set(name, text).is_ok()).count() > 3,
         name_in(text).is_some(),
@@ -76,17 +77,19 @@ fn parse(bytes: &[u8]) -> [bool; 8] {
 
 #[test]
 fn both_protocols_give_the_same_parameters() {
-    let json = read(&Value::of_json(JSON.as_bytes()).unwrap()).unwrap();
-    assert_eq!(read(&Value::of_query(QUERY, b"").unwrap()), Some(json));
+    let arena = &bumpalo::Bump::new();
+    let json = read(&Value::of_json(JSON.as_bytes(), arena).unwrap()).unwrap();
+    assert_eq!(read(&Value::of_query(QUERY, b"", arena).unwrap()), Some(json));
 }
 
 #[test]
 fn the_number_and_the_depth_of_parameters_are_limited() {
-    assert!(Value::of_json(format!("[{}0]", "0,".repeat(2_000)).as_bytes()).is_err());
-    assert!(Value::of_json("[".repeat(100_000).as_bytes()).is_err());
-    assert!(Value::of_query(&"a=1&".repeat(2_000), b"").is_err());
-    assert!(Value::of_query(&"a.".repeat(100_000), b"").is_err());
-    assert!(Value::of_query("Action=A", b"Action=B").is_err());
+    let arena = &bumpalo::Bump::new();
+    assert!(Value::of_json(format!("[{}0]", "0,".repeat(2_000)).as_bytes(), arena).is_err());
+    assert!(Value::of_json("[".repeat(100_000).as_bytes(), arena).is_err());
+    assert!(Value::of_query(&"a=1&".repeat(2_000), b"", arena).is_err());
+    assert!(Value::of_query(&"a.".repeat(100_000), b"", arena).is_err());
+    assert!(Value::of_query("Action=A", b"Action=B", arena).is_err());
 }
 
 #[test]

@@ -21,7 +21,7 @@ use crate::path::connection::{Connection, Stall};
 use crate::path::decode::Flow;
 use crate::path::handoff::NO_SUCH_SHARD;
 use crate::path::operations::{Begun, Runner};
-use crate::users::{Gate, Name, is_audited};
+use crate::users::{Gate, Happened, Name, audited};
 
 const NO_SUCH_QUEUE: Rejection =
     Rejection::new(Code::NoSuchQueue, "no queue has this id, or the user may not see it");
@@ -111,18 +111,18 @@ impl<S> Dispatcher<'_, S> {
         // A frame of an unknown kind is refused later.
         let Some(kind) = Kind::from_number(frame.header.kind) else { return Ok(()) };
         let user = connection.identity_of(frame.header).user;
-        let is_audited = self.performer.gate.has_log() && is_audited(kind, frame);
+        let audited = self.performer.gate.has_log().then(|| audited(kind, frame)).flatten();
         let [first, second] = subjects(kind, frame);
         let grant = match (first, second) {
             (Some((Subject::Queue(queue), permission)), None)
-                if !is_audited && kind != Kind::Browse =>
+                if audited.is_none() && kind != Kind::Browse =>
             {
                 Some(self.performer.gate.grant(queue, user, permission))
             }
             _ => None,
         };
         if grant.is_none() || grant != connection.granted {
-            self.check_all((user, connection.address), (kind, is_audited), [first, second])?;
+            self.check_all((user, connection.address), (kind, audited), [first, second])?;
             connection.granted = grant;
         }
         if !kind.permissions().contains(&Permission::Put) || !self.performer.gate.is_limited(user) {
@@ -137,7 +137,7 @@ impl<S> Dispatcher<'_, S> {
     fn check_all(
         &mut self,
         asker: (UserId, Option<IpAddr>),
-        kind: (Kind, bool),
+        kind: (Kind, Option<Happened>),
         [first, second]: [Option<(Subject<'_>, Option<Permission>)>; 2],
     ) -> Result<(), Halt> {
         let gate = Rc::clone(&self.performer.gate);
@@ -146,7 +146,7 @@ impl<S> Dispatcher<'_, S> {
         }
         match first {
             Some(first) => self.check(&gate, asker, kind, first)?,
-            None => gate.record_request(asker, kind, "", None),
+            None => gate.record_as(asker, kind, "", None),
         }
         Ok(())
     }
@@ -156,7 +156,7 @@ impl<S> Dispatcher<'_, S> {
         &mut self,
         gate: &Gate,
         asker: (UserId, Option<IpAddr>),
-        kind: (Kind, bool),
+        kind: (Kind, Option<Happened>),
         (subject, permission): (Subject<'_>, Option<Permission>),
     ) -> Result<(), Halt> {
         let name = match subject {
@@ -168,7 +168,7 @@ impl<S> Dispatcher<'_, S> {
         // are visible to that user.
         let permission = permission.filter(|_| kind.0 != Kind::Browse || *name != *REPORTS);
         let mut checked = gate.check(asker.0, permission, &name);
-        gate.record_request(asker, kind, &name, checked.err());
+        gate.record_as(asker, kind, &name, checked.err());
         if matches!(subject, Subject::Queue(_)) && checked.is_err() && !gate.shows(asker.0, &name) {
             checked = Err(NO_SUCH_QUEUE);
         }
@@ -282,8 +282,8 @@ fn control_subject(queue: QueueId, ask: &str) -> Option<(Subject<'_>, Option<Per
             let name = ask.matches(&name).next().unwrap_or_default();
             return Some((Subject::Name(name), Some(Permission::Administer)));
         }
-        Queue(queues::Ask::Deliveries(_)) => Some(Permission::Take),
-        Queue(ask) => ask.administers().then_some(Permission::Administer),
+        Queue(queues::Ask::Deliveries(_) | queues::Ask::ExtendOne { .. }) => Some(Permission::Take),
+        Queue(ask) => ask.change().map(|_| Permission::Administer),
         Cancel(_) | Retry(_) | RunSchedule(_) => Some(Permission::Put),
         Configure(_) | Delete(_) | SetSchedule(_) | RemoveSchedule(_) | PauseSchedule(_)
         | ResumeSchedule(_) => Some(Permission::Administer),

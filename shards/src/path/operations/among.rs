@@ -6,7 +6,7 @@
 //!  scatter       | queues u32 | count u32 | queues x u64 | records ... |
 //!                reply: that of a publish
 //!  give          | the body of a move |
-//!                reply: | the body of a delivery | more u64 | base u64 |
+//!                reply: | the body of a delivery | more u8 | are blocked u8 | 6 x 0 | base u64 |
 //!  each          | queue u64 | redrive u8 | to origin u8 | 6 x 0 | records as they were ... |
 //!                reply: | stored (1) or refused (0) u8 for each record |
 //!  part          | number u8 | partition u8 | 0 0 | traits length u32 | options | traits | name |
@@ -316,6 +316,8 @@ pub struct Given<'a> {
     pub delivery: Delivery<'a>,
     /// Whether there may be more messages to move.
     pub more: bool,
+    /// Whether all of those wait for the keys of other messages.
+    pub are_blocked: bool,
     /// The queue whose dead letters these are.
     pub base: Option<QueueId>,
 }
@@ -325,12 +327,13 @@ pub fn given(frame: Frame<'_>) -> Result<Given<'_>, Rejection> {
     let malformed = Rejection::malformed("a shard gives less than a delivery");
     let (rest, base) = frame.body.split_last_chunk::<8>().ok_or(malformed)?;
     let (body, more) = rest.split_last_chunk::<8>().ok_or(malformed)?;
-    let (more, base) = (*more != [0; 8], QueueId(u64::from_le_bytes(*base)));
+    let (more, are_blocked, base) =
+        (more[0] != 0, more[1] != 0, QueueId(u64::from_le_bytes(*base)));
     let header = Header { kind: Kind::Take as u8 | frame::REPLY, ..frame.header };
     let header = Header { length: body.len() as u32, ..header };
     match Reply::decode(Frame { header, body })? {
         Reply::Delivery(delivery) => {
-            Ok(Given { delivery, more, base: Some(base).filter(|base| base.0 != 0) })
+            Ok(Given { delivery, more, are_blocked, base: Some(base).filter(|base| base.0 != 0) })
         }
         _ => Err(malformed),
     }

@@ -51,6 +51,8 @@ struct Taken {
     records: Vec<u8>,
     /// Whether the part may have more messages to move.
     more: bool,
+    /// Whether these can move only after some of the leased messages have.
+    are_blocked: bool,
     /// The queue whose dead letters these are.
     base: Option<QueueId>,
 }
@@ -142,7 +144,10 @@ impl Move {
             let how = Return { redrive: self.redrive, to_origin };
             let from = self.parts[taken.at];
             let stored = match queue {
-                Some(to) if self.origins.is_some() && to.partition() != from.partition() => {
+                Some(to)
+                    if (self.origins.is_some() || self.redrive && self.to.is_none())
+                        && to.partition() != from.partition() =>
+                {
                     background::put_with_blobs(operation, &together, (from, to), how).await
                 }
                 _ => put(operation, &together, queue, how).await,
@@ -165,7 +170,7 @@ impl Move {
             if refused > 0 {
                 runner.give_back(self.parts[taken.at], taken.lease);
             }
-            let next = taken.at + usize::from(!taken.more);
+            let next = taken.at + usize::from(!taken.more || taken.are_blocked && moved == 0);
             let more = next < self.parts.len();
             let Performer { spreads, now, .. } = &mut *runner.performer;
             let stopped = more.then_some((next, self.digest));
@@ -196,10 +201,10 @@ impl Move {
                     return None;
                 }
                 let given = given(reply.frame).expect("shards speak one protocol");
-                let Given { delivery, more, base } = given;
+                let Given { delivery, more, are_blocked, base } = given;
                 let records = delivery.records.map_or(&[][..], |records| records.as_bytes());
                 let (lease, records) = (delivery.lease, records.to_vec());
-                Some(Taken { at, lease, records, more, base })
+                Some(Taken { at, lease, records, more, are_blocked, base })
             });
             let taken = taken.await?;
             if !taken.records.is_empty() || taken.more || at == last {

@@ -452,7 +452,8 @@ impl Performer {
         )?;
         let (start, leased) = (out.bytes.len(), self.taken.count > 0);
         write::delivery(out, asker.ids(), &mut self.taken, false);
-        out.bytes.extend_from_slice(&u64::from(more).to_le_bytes());
+        let are_blocked = more && !self.stores.get(take.queue).has_unsearched(take.queue);
+        out.bytes.extend_from_slice(&[more.into(), are_blocked.into(), 0, 0, 0, 0, 0, 0]);
         let base = self.base_of(wanted.from);
         out.bytes.extend_from_slice(&base.map_or(0, |base| base.0).to_le_bytes());
         let length = out.bytes.len() - start - HEADER_BYTES;

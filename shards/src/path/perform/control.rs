@@ -88,6 +88,9 @@ impl Performer {
             {
                 Err(NOT_SPREAD)
             }
+            Ask::Configure(new) => {
+                self.may_get_dead_letters(user, queue, new.dead_letters.as_deref())
+            }
             Ask::SetSchedule(_) => {
                 self.gate.check(
                     user,

@@ -5,7 +5,7 @@ use ringway_jobs::words::to_json;
 use ringway_protocol::name::is_internal;
 use ringway_protocol::options::LEASE_MS_MAX;
 use ringway_protocol::request::{Range, Ranges, Settle};
-use ringway_protocol::{Code, Kind, Permission, QueueId, QueueName, Rejection};
+use ringway_protocol::{Code, Kind, LeaseId, Permission, QueueId, QueueName, Rejection};
 use ringway_workflows::SUFFIX;
 
 use super::Performer;
@@ -46,6 +46,10 @@ impl Performer {
                 to_json(&self.create(user, (queue, &name), definition)?)
             }
             Ask::Deliveries(deliveries) => to_json(&self.step_delivered(queue, &deliveries)?),
+            Ask::ExtendOne { lease, index, lease_ms } => {
+                to_json(&store.extend_one(queue, (LeaseId(lease), index), lease_ms, now)?)
+            }
+            Ask::EndDelays {} => to_json(&store.end_delays(queue, now)?),
             Ask::Clear {} => to_json(&store.clear(queue, now)?),
             Ask::Moves {} => {
                 let mut tasks = store.move_tasks(queue)?.to_vec();
@@ -82,16 +86,23 @@ impl Performer {
     }
 
     fn redefine(&mut self, user: UserId, queue: QueueId, new: Definition) -> Result<(), Rejection> {
-        if let Some(name) = &new.settings.dead_letters
-            && self.stores.get(queue).definition(queue)?.settings.dead_letters.as_ref()
-                != Some(name)
-        {
-            self.may_administer(user, name)?;
-        }
+        self.may_get_dead_letters(user, queue, new.settings.dead_letters.as_deref())?;
         self.stores.of(queue).redefine(queue, new, self.now)?;
         // Gateways remember the settings together with the name.
         self.stats().renames.add(1);
         Ok(())
+    }
+
+    /// Checks the name of the queue that is to get the dead letters, unless it gets them already.
+    pub(super) fn may_get_dead_letters(
+        &self,
+        user: UserId,
+        of: QueueId,
+        name: Option<&str>,
+    ) -> Result<(), Rejection> {
+        let current = self.stores.get(of).controls(of)?.dead_letters;
+        let new = name.filter(|name| !name.is_empty() && current.as_deref() != Some(name));
+        new.map_or(Ok(()), |name| self.may_administer(user, name))
     }
 
     /// Checks a name that the server will use on behalf of a user.

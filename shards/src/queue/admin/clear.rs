@@ -1,4 +1,5 @@
-//! Removes the messages that a purge leaves in a queue: leased, delayed and scheduled ones.
+//! Removes the messages that a purge leaves in a queue: leased, delayed and scheduled ones. Also
+//! makes all scheduled messages ready.
 
 use ringway_jobs::words::State;
 use ringway_protocol::{QueueId, QueueOptions, Rejection};
@@ -15,13 +16,9 @@ impl Store {
     /// Removes some messages that are not ready, and forgets earlier puts. Returns true if there
     /// may be more such messages.
     pub fn clear(&mut self, id: QueueId, now: Now) -> Result<bool, Rejection> {
-        let (queue, slot, segments) = (self.catalog.get(id)?, id.slot() as u32, &self.segments);
+        let (queue, slot) = (self.catalog.get(id)?, id.slot() as u32);
         let (options, groups) = (queue.options, queue.groups.indices());
-        let slots = queue.logs.get(SCHEDULED).into_iter().flat_map(|log| log.slots(segments));
-        let scheduled = slots.map(|slot| &segments[slot]).flat_map(|segment| {
-            (segment.first_sequence..segment.end()).filter(|it| !segment.is_gone(*it))
-        });
-        let scheduled = Vec::from_iter(scheduled.take(CLEARED_PER_CALL_MAX as usize));
+        let scheduled = self.first_scheduled(slot);
         let mut left = CLEARED_PER_CALL_MAX - self.remove(id, scheduled.into_iter())?.removed;
         for group in groups {
             while left > 0
@@ -41,6 +38,28 @@ impl Store {
         self.stir(id, now.ns);
         self.offer_all(id);
         Ok(left == 0)
+    }
+
+    /// Makes some scheduled messages ready, oldest first. Returns true if there may be more.
+    pub fn end_delays(&mut self, id: QueueId, now: Now) -> Result<bool, Rejection> {
+        let slot = self.catalog.get(id)?.id.slot() as u32;
+        let scheduled = self.first_scheduled(slot);
+        for sequence in &scheduled {
+            let one = self.catalog.at(slot).message(&self.segments, *sequence);
+            self.end_delay(&one.expect("it is not gone"), now);
+        }
+        self.follow_due(slot, now);
+        Ok(scheduled.len() == CLEARED_PER_CALL_MAX as usize)
+    }
+
+    /// Returns the sequences of the oldest scheduled messages.
+    fn first_scheduled(&self, slot: u32) -> Vec<u64> {
+        let (log, segments) = (self.catalog.at(slot).logs.get(SCHEDULED), &self.segments);
+        let slots = log.into_iter().flat_map(|log| log.slots(segments));
+        let scheduled = slots.map(|slot| &segments[slot]).flat_map(|segment| {
+            (segment.first_sequence..segment.end()).filter(|it| !segment.is_gone(*it))
+        });
+        scheduled.take(CLEARED_PER_CALL_MAX as usize).collect()
     }
 
     /// Ends the messages of a lease, or some delayed ones. Returns their number.

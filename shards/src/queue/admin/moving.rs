@@ -113,6 +113,11 @@ impl Store {
         Ok(sifted.stopped_at.is_some() || sifted.count > 0 && blocks)
     }
 
+    /// Returns true if the last search of a move has stopped before the end of its queue.
+    pub(crate) fn has_unsearched(&self, queue: QueueId) -> bool {
+        self.catalog.get(queue).ok().and_then(|queue| queue.known_rare()?.moves).is_some()
+    }
+
     /// Takes out the messages that a search selects, continuing where the last request stopped.
     /// Also returns the position from which it continued, if any.
     fn sift(

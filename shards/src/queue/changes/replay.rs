@@ -939,7 +939,8 @@ impl Queue {
 
     /// Finds the keys that messages of a group keep busy.
     fn find_busy_keys(&mut self, segments: &Segments, leases: &Leases, group: usize) {
-        let has_batches = self.has_key_batches();
+        // Batches can be in flight after their setting was removed.
+        let has_batches = self.known_extras().is_some();
         let Self { logs, groups, .. } = self;
         let holder = groups.at_mut(group);
         let leased = leases.of_group(holder.leases).flat_map(|it| it.unsettled_pieces(segments));

@@ -1,146 +1,282 @@
-//! Finds the slot of a job by the hash of its id.
+//! Finds the slot of a job or a tenant by a hash.
 //!
-//! With millions of jobs, each lookup waits for memory. An entry is found in one cache line, whose
-//! place is known from the hash alone, so the waits of a batch can overlap. The hash tables of
-//! libraries cannot be prefetched.
+//! With millions of entries, each lookup waits for memory. An entry is found in one cache line,
+//! whose place is known from the hash alone, so the waits of a batch can overlap. The hash tables
+//! of libraries cannot be prefetched. The entries of a bucket are compared at once, because a loop
+//! over them ends with a branch that the CPU cannot predict.
+//!
+//! The table is one block in huge pages, since translating an address would otherwise take longer
+//! than reading it. It grows in steps, in the order of the hashes, so that no put waits for all.
 
-use crate::queue::slab::NIL;
-use crate::world::prefetch;
+use crate::world::{prefer_huge_for, prefetch};
 
-/// There are this many tables, so that the growth of one does not stop the shard.
-const TABLES: usize = 256;
+/// The entries of a bucket, and how many of them are used on average before the table grows.
+const ENTRIES: usize = 7;
+const LOAD_MAX: usize = 4;
+/// While the table grows, so many buckets move after so many new entries.
+const STEP_BUCKETS: usize = 1_024;
+const STEP_ENTRIES: usize = 256;
+/// The bit that the tag of a used entry has, and that bit in all tags of a bucket.
+const USED: u8 = 0x80;
+const ALL_USED: u64 = u64::from_le_bytes([USED; 8]) >> 8;
+/// The count of a bucket that was passed once.
+const PASSED: u64 = 1 << (8 * ENTRIES);
 
-/// 32 bits of an id, and its slot.
-type Entry = (u32, u32);
+/// The slots of hashes.
+#[derive(Default, Debug)]
+pub(super) struct Index {
+    table: Table,
+    /// While the table grows, the previous one has the hashes from `moved_until` on.
+    previous: Table,
+    moved_until: u64,
+    used: usize,
+    /// The next step of growth is due at this number of entries.
+    grows_at: usize,
+}
 
-const FREE: Entry = (0, NIL);
-
-/// The slots of ids.
-#[derive(Debug)]
-pub(super) struct Index(Box<[Table; TABLES]>);
-
-/// A hash table with linear probing. Its length is 0 or a power of two, and at most half is used.
+/// An entry whose home is full is in the next bucket that has room, even beyond the last home.
 #[derive(Default, Debug)]
 struct Table {
-    entries: Box<[Entry]>,
-    used: usize,
+    buckets: Vec<Bucket>,
+    homes: usize,
 }
 
-#[inline]
-fn table_of(id: u128) -> usize {
-    (id >> 64) as usize % TABLES
+#[derive(Clone, Copy, Default, Debug)]
+#[repr(align(64))]
+struct Bucket {
+    /// One byte for each entry, which is 0 if it is free. The highest byte counts the entries that
+    /// have passed this bucket because it was full, and stays at 255 once it is there.
+    tags: u64,
+    hashes: [u32; ENTRIES],
+    slots: [u32; ENTRIES],
 }
+
+const _: () = assert!(size_of::<Bucket>() == 64, "a bucket fills one cache line");
 
 impl Index {
-    pub fn new() -> Self {
-        Self(Box::new(std::array::from_fn(|_| Table::default())))
+    #[inline(always)]
+    pub fn prefetch(&self, hash: u32) {
+        let table = self.table_of(hash);
+        table.buckets.get(table.home(hash)).into_iter().for_each(prefetch);
     }
 
-    #[inline]
-    pub fn prefetch(&self, id: u128) {
-        let table = &self.0[table_of(id)];
-        table.entries.get(table.wrap(id as usize)).into_iter().for_each(prefetch);
-    }
-
-    /// Returns the slot that may belong to an id and passes `is_it`.
-    #[inline]
-    pub fn find(&self, id: u128, is_it: impl Fn(u32) -> bool) -> Option<u32> {
-        let table = &self.0[table_of(id)];
-        let at = table.search(id as u32, |(bits, slot)| bits == id as u32 && is_it(slot));
-        table.entries.get(at).map(|entry| entry.1).filter(|slot| *slot != NIL)
-    }
-
-    #[inline]
-    pub fn insert(&mut self, id: u128, slot: u32) {
-        let table = &mut self.0[table_of(id)];
-        table.used += 1;
-        if 2 * table.used > table.entries.len() {
-            table.grow();
+    /// Also prefetches the next bucket, which is often needed if entries come and go.
+    #[inline(always)]
+    pub fn prefetch_two(&self, hash: u32) {
+        let table = self.table_of(hash);
+        if let Some([home, next, ..]) = table.buckets.get(table.home(hash)..) {
+            prefetch(home);
+            prefetch(next);
         }
-        table.place((id as u32, slot));
+    }
+
+    /// Returns the slot that may belong to a hash and passes `is_it`.
+    #[inline(always)]
+    pub fn find(&self, hash: u32, is_it: impl Fn(u32) -> bool) -> Option<u32> {
+        let table = self.table_of(hash);
+        let mut at = table.home(hash);
+        loop {
+            let bucket = table.buckets.get(at)?;
+            if let Some(entry) = bucket.find(hash, &is_it) {
+                return Some(bucket.slots[entry]);
+            }
+            if bucket.tags < PASSED {
+                return None;
+            }
+            at += 1;
+        }
+    }
+
+    #[inline(always)]
+    pub fn insert(&mut self, hash: u32, slot: u32) {
+        if self.used >= self.grows_at {
+            self.grow();
+        }
+        self.used += 1;
+        self.table_of_mut(hash).place(hash, slot);
     }
 
     /// Removes an entry, which must exist.
-    #[inline]
-    pub fn remove(&mut self, id: u128, slot: u32) {
-        let table = &mut self.0[table_of(id)];
-        let mut hole = table.search(id as u32, |entry| entry.1 == slot);
-        debug_assert_eq!(table.entries[hole].1, slot);
-        let mut at = table.wrap(hole + 1);
-        // A search ends at a free entry, so each entry whose search passes the hole moves into it.
-        while table.entries[at] != FREE {
-            let distance = |from: usize| table.wrap(at.wrapping_sub(from));
-            if distance(table.entries[at].0 as usize) >= distance(hole) {
-                table.entries[hole] = table.entries[at];
-                hole = at;
+    #[inline(always)]
+    pub fn remove(&mut self, hash: u32, slot: u32) {
+        self.used -= 1;
+        let table = self.table_of_mut(hash);
+        let mut at = table.home(hash);
+        loop {
+            let bucket = &mut table.buckets[at];
+            if let Some(entry) = bucket.find(hash, |other| other == slot) {
+                return bucket.free(entry);
             }
-            at = table.wrap(at + 1);
+            bucket.tags -= bucket.count_step();
+            at += 1;
         }
-        table.entries[hole] = FREE;
-        table.used -= 1;
     }
 
     /// Returns all slots.
     pub fn slots(&self) -> impl Iterator<Item = u32> {
-        self.0.iter().flat_map(|table| &table.entries).map(|it| it.1).filter(|slot| *slot != NIL)
-    }
-}
-
-impl Table {
-    #[inline]
-    fn wrap(&self, at: usize) -> usize {
-        at & self.entries.len().wrapping_sub(1)
+        let buckets = self.table.buckets.iter().chain(&self.previous.buckets);
+        buckets.flat_map(|bucket| marked(bucket.tags).map(|entry| bucket.slots[entry]))
     }
 
-    /// Returns the first place for these bits that is free or passes `is_it`.
-    #[inline]
-    fn search(&self, bits: u32, is_it: impl Fn(Entry) -> bool) -> usize {
-        let mut at = self.wrap(bits as usize);
-        while self.entries.get(at).is_some_and(|entry| entry.1 != NIL && !is_it(*entry)) {
-            at = self.wrap(at + 1);
-        }
-        at
+    #[inline(always)]
+    fn table_of(&self, hash: u32) -> &Table {
+        if u64::from(hash) < self.moved_until { &self.table } else { self.previous() }
     }
 
-    #[inline]
-    fn place(&mut self, entry: Entry) {
-        let at = self.search(entry.0, |_| false);
-        self.entries[at] = entry;
+    #[cold]
+    fn previous(&self) -> &Table {
+        &self.previous
+    }
+
+    #[inline(always)]
+    fn table_of_mut(&mut self, hash: u32) -> &mut Table {
+        if u64::from(hash) < self.moved_until { &mut self.table } else { &mut self.previous }
     }
 
     #[cold]
     fn grow(&mut self) {
-        let larger = vec![FREE; (2 * self.entries.len()).max(4)].into();
-        let old = std::mem::replace(&mut self.entries, larger);
-        old.into_iter().filter(|entry| *entry != FREE).for_each(|entry| self.place(entry));
+        let Self { table, previous, moved_until, .. } = self;
+        if previous.homes == 0 {
+            (*previous, *moved_until) =
+                (std::mem::replace(table, Table::new((2 * table.homes).max(1))), 0);
+        }
+        let first = previous.home(*moved_until as u32);
+        *moved_until += (1 << u32::BITS) / (previous.homes / STEP_BUCKETS).max(1) as u64;
+        for (count, bucket) in (1..).zip(previous.buckets.iter_mut().skip(first)) {
+            for entry in marked(bucket.tags) {
+                if u64::from(bucket.hashes[entry]) < *moved_until {
+                    table.place(bucket.hashes[entry], bucket.slots[entry]);
+                    bucket.free(entry);
+                }
+            }
+            if count >= STEP_BUCKETS && bucket.tags < PASSED {
+                break;
+            }
+        }
+        self.grows_at = self.used + STEP_ENTRIES;
+        if *moved_until > u32::MAX.into() {
+            (*previous, self.grows_at) = (Table::default(), LOAD_MAX * table.homes);
+        }
     }
+}
+
+impl Table {
+    /// Creates a table whose memory is not touched before it is used.
+    fn new(homes: usize) -> Self {
+        let mut buckets = Vec::with_capacity(homes + homes / 64);
+        prefer_huge_for(&mut buckets);
+        Self { buckets, homes }
+    }
+
+    #[inline(always)]
+    fn home(&self, hash: u32) -> usize {
+        (hash as usize * self.homes) >> u32::BITS
+    }
+
+    #[inline(always)]
+    fn place(&mut self, hash: u32, slot: u32) {
+        let mut at = self.home(hash);
+        loop {
+            if self.buckets.len() <= at {
+                self.reach(at);
+            }
+            let bucket = &mut self.buckets[at];
+            if let Some(entry) = marked(!bucket.tags).next() {
+                (bucket.hashes[entry], bucket.slots[entry]) = (hash, slot);
+                return bucket.tags |= u64::from(hash as u8 | USED) << (8 * entry);
+            }
+            bucket.tags += bucket.count_step();
+            at += 1;
+        }
+    }
+
+    #[cold]
+    fn reach(&mut self, at: usize) {
+        self.buckets.resize((at + STEP_BUCKETS).min(self.homes).max(at + 1), Bucket::default());
+    }
+}
+
+impl Bucket {
+    #[inline(always)]
+    fn find(&self, hash: u32, is_it: impl Fn(u32) -> bool) -> Option<usize> {
+        const ONES: u64 = u64::from_le_bytes([1; 8]);
+        let differences = self.tags ^ (ONES * u64::from(hash as u8 | USED));
+        // This marks each equal tag, and rarely another used one.
+        let mut alike = marked(differences.wrapping_sub(ONES) & !differences);
+        alike.find(|entry| self.hashes[*entry] == hash && is_it(self.slots[*entry]))
+    }
+
+    #[inline(always)]
+    fn free(&mut self, entry: usize) {
+        self.tags &= !(0xff << (8 * entry));
+    }
+
+    /// Returns by how much an entry that passes changes the count.
+    #[inline(always)]
+    fn count_step(&self) -> u64 {
+        if self.tags < 255 * PASSED { PASSED } else { 0 }
+    }
+}
+
+/// Returns the indices of the bytes that have the bit [`USED`].
+#[inline(always)]
+fn marked(bytes: u64) -> impl Iterator<Item = usize> {
+    let mut left = bytes & ALL_USED;
+    std::iter::from_fn(move || {
+        let first = std::num::NonZero::new(left)?.trailing_zeros();
+        left &= left - 1;
+        Some(first as usize / 8)
+    })
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
+    use std::collections::BTreeMap;
 
     use proptest::prelude::*;
 
-    use super::Index;
+    use super::*;
+
+    #[test]
+    fn entries_are_found_and_removed_while_the_table_grows() {
+        // Some hundred share the hash at the end of a step, more than a bucket can count.
+        let hash = |slot: u32| match slot % 101 {
+            0 => u32::MAX / 2,
+            _ => xxhash_rust::xxh3::xxh3_64(&slot.to_le_bytes()) as u32,
+        };
+        let mut index = Index::default();
+        for slot in 0..100_000 {
+            index.insert(hash(slot), slot);
+            assert_eq!(index.find(hash(slot / 2), |it| it == slot / 2), Some(slot / 2));
+            if slot % 2 == 1 {
+                index.remove(hash(slot / 2), slot / 2);
+            }
+        }
+        assert_eq!(index.slots().count(), 50_000);
+    }
 
     proptest! {
-        /// Ids that differ only in their highest bits collide.
+        /// The masks crowd the hashes into a few buckets or tags.
         #[test]
-        fn it_has_the_ids_of_a_set(slots in prop::collection::vec(0..60_u32, 0..400)) {
-            let id = |slot: u32| u128::from(slot) << 100 | u128::from(slot / 3 * 7);
-            let (mut index, mut set) = (Index::new(), BTreeSet::new());
-            for slot in slots {
-                let found = index.find(id(slot), |other| other == slot);
-                assert_eq!(found, set.take(&slot));
+        fn the_index_finds_what_a_map_finds(
+            mask in prop::sample::select(vec![u32::MAX, 0xff_ffff, 0xc000_0003, 0]),
+            steps in prop::collection::vec((0..100_u32, any::<u32>()), 0..400),
+        ) {
+            let (mut index, mut model) = (Index::default(), BTreeMap::new());
+            for (slot, hash) in steps {
+                let hash = model.get(&slot).copied().unwrap_or(hash | !mask);
+                let found = index.find(hash, |other| other == slot);
+                prop_assert_eq!(found, model.remove(&slot).map(|_| slot));
                 if found.is_some() {
-                    index.remove(id(slot), slot);
+                    index.remove(hash, slot);
                 } else {
-                    index.insert(id(slot), slot);
-                    set.insert(slot);
+                    index.insert(hash, slot);
+                    model.insert(slot, hash);
                 }
             }
-            assert_eq!(BTreeSet::from_iter(index.slots()), set);
+            let mut slots = Vec::from_iter(index.slots());
+            slots.sort_unstable();
+            prop_assert_eq!(slots, Vec::from_iter(model.into_keys()));
         }
     }
 }

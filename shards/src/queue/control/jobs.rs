@@ -15,13 +15,19 @@ use crate::limits::{JOB_ERRORS_MAX, JOB_NOTES_BYTES_MAX, OUTCOMES_MAX};
 use crate::queue::changes::{self, Change, Changes, Field, UNFIT};
 use crate::queue::pages::Table;
 use crate::queue::slab::{Links, List, NIL, Slab};
+use crate::world::prefetch;
 
 /// Maximum number of outcomes that one call forgets, or that one change of a checkpoint has.
-const TOGETHER_MAX: usize = 4_096;
+pub(super) const TOGETHER_MAX: usize = 4_096;
+/// A put forgets at least so many, when the oldest is overdue by this time.
+const TOGETHER_MIN: usize = 64;
+const OVERDUE_MS: u64 = 50;
 
 /// Outcomes are forgotten up to this much later, so that many share a change.
 const FORGET_MS: u64 = 500;
 
+/// Memory is prefetched so many jobs ahead.
+const PREFETCHED: usize = 16;
 /// While memory is short, the limits on outcomes are divided by this.
 const SHORT_DIVISOR: usize = 64;
 
@@ -85,7 +91,7 @@ pub(super) struct Jobs {
     pub group: usize,
     /// How long outcomes are kept.
     pub track_ms: u64,
-    pub index: Index,
+    index: Index,
     /// An unfinished job is linked to the one that was added after it, which may be gone by now.
     slots: Slab<(Job, Links)>,
     last_added: u32,
@@ -106,7 +112,7 @@ pub(super) struct Jobs {
 impl Jobs {
     pub fn new(queue: u32, seed: u64, group: usize) -> Self {
         let (slots, finished, unrecorded, notes, cancelling) = Default::default();
-        let index = Index::new();
+        let index = Index::default();
         Self {
             queue,
             seed,
@@ -125,15 +131,18 @@ impl Jobs {
         }
     }
 
-    #[inline]
+    /// Returns the hash of an id, and prefetches its slot.
+    #[inline(always)]
     pub fn hash(&self, id: &[u8]) -> u128 {
-        xxhash_rust::xxh3::xxh3_128_with_seed(id, self.seed)
+        let hash = xxhash_rust::xxh3::xxh3_128_with_seed(id, self.seed);
+        self.index.prefetch_two(hash as u32);
+        hash
     }
 
     /// Returns the slot of a job.
-    #[inline]
+    #[inline(always)]
     pub fn find(&self, id: u128) -> Option<u32> {
-        self.index.find(id, |slot| self[slot].id == id)
+        self.index.find(id as u32, |slot| self[slot].id == id)
     }
 
     /// Returns the slot of the unfinished job whose message this is.
@@ -146,7 +155,15 @@ impl Jobs {
     #[inline]
     pub fn following(&self, slot: u32) -> Option<u32> {
         let (job, links) = &self.slots[slot];
+        self.prefetch_slots(slot, links.next);
         Some(links.next).filter(|next| self.is_unfinished(*next, job.sequence + 1))
+    }
+
+    /// Prefetches a later slot of a list. The jobs of a put mostly have adjacent slots.
+    #[inline(always)]
+    fn prefetch_slots(&self, slot: u32, next: u32) {
+        let later = slot.wrapping_add(next.wrapping_sub(slot).wrapping_mul(PREFETCHED as u32));
+        self.slots.get(later).into_iter().for_each(prefetch);
     }
 
     #[inline]
@@ -165,10 +182,12 @@ impl Jobs {
     }
 
     /// Adds an unfinished job with a new id.
-    #[inline]
+    #[inline(always)]
     pub fn add(&mut self, id: u128, sequence: u64) -> u32 {
-        let slot = self.slots.insert((Job { id, sequence, ..Job::default() }, Links::NONE));
-        self.index.insert(id, slot);
+        // `Slab::insert` would copy the job through the stack, which stalls the CPU.
+        let slot = self.slots.reuse(|| (Job::default(), Links::NONE));
+        self.slots[slot] = (Job { id, sequence, ..Job::default() }, Links::NONE);
+        self.index.insert(id as u32, slot);
         let before = std::mem::replace(&mut self.last_added, slot);
         if self.is_unfinished(before, sequence.wrapping_sub(1)) {
             self.slots[before].1.next = slot;
@@ -177,8 +196,9 @@ impl Jobs {
     }
 
     /// Removes a job, but not its notes.
+    #[inline(always)]
     pub fn remove(&mut self, slot: u32) {
-        self.index.remove(self[slot].id, slot);
+        self.index.remove(self[slot].id as u32, slot);
         if self[slot].state.is_finished() {
             self.finished.unlink(&mut self.slots, slot, |it| &mut it.1);
             self.finished_count -= 1;
@@ -187,12 +207,14 @@ impl Jobs {
         self.slots.free(slot);
     }
 
-    /// Removes the unfinished jobs, but not their notes. Visits each job.
+    /// Returns the slots of the unfinished jobs. Visits each job.
+    pub fn unfinished(&self) -> impl Iterator<Item = u32> {
+        self.index.slots().filter(|slot| !self[*slot].state.is_finished())
+    }
+
+    /// Removes the unfinished jobs, but not their notes.
     pub fn remove_unfinished(&mut self) {
-        let slots = self.index.slots();
-        for slot in Vec::from_iter(slots.filter(|slot| !self[*slot].state.is_finished())) {
-            self.remove(slot);
-        }
+        Vec::from_iter(self.unfinished()).into_iter().for_each(|slot| self.remove(slot));
         self.cancelling.clear();
     }
 
@@ -211,11 +233,18 @@ impl Jobs {
     }
 
     /// Gives an unfinished job its outcome. [`Jobs::record_ends`] must follow.
-    #[inline]
+    #[inline(always)]
     pub fn end(&mut self, slot: u32, outcome: Job, changes: &mut Changes) {
+        let Job { id, sequence, is_moving, .. } = self[slot];
+        let state = if is_moving { State::Removed } else { outcome.state };
+        let is_cancelled = !self.cancelling.is_empty() && self.cancelling.remove(&sequence);
+        let state = if is_cancelled && state == State::Removed { State::Cancelled } else { state };
+        let outcome = Job { id, state, ..outcome };
         if self.track_ms > 0 {
             self.keep(slot, outcome);
-            self.unrecorded.push(outcome);
+            if changes.are_recorded() {
+                self.unrecorded.push(outcome);
+            }
         } else if self.notes.contains_key(&outcome.id) {
             self.mark(outcome.id, noted::FORGOTTEN, changes);
         } else {
@@ -223,7 +252,7 @@ impl Jobs {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn keep(&mut self, slot: u32, outcome: Job) {
         self[slot] = outcome;
         self.finished.append(&mut self.slots, slot, |it| &mut it.1);
@@ -276,10 +305,17 @@ impl Jobs {
         Some((ended_ms + self.track_ms + FORGET_MS).saturating_sub(wall_ms))
     }
 
-    /// Forgets some outcomes whose time is over.
-    pub fn forget_old(&mut self, wall_ms: u64, changes: &mut Changes) {
-        let old = self.oldest_first().take_while(|job| job.ended_ms + self.track_ms <= wall_ms);
-        self.forget(old.take(TOGETHER_MAX).count(), changes);
+    /// Forgets at most so many outcomes whose time is over.
+    pub fn forget_old(&mut self, most: usize, wall_ms: u64, changes: &mut Changes) {
+        self.forget(most, |it| it[it.finished.first].ended_ms + it.track_ms <= wall_ms, changes);
+    }
+
+    /// Forgets old outcomes before a put, since the timer alone falls behind a busy queue. The new
+    /// jobs then get slots that are in the cache.
+    pub fn make_room(&mut self, jobs: u32, wall_ms: u64, changes: &mut Changes) {
+        if self.next_look_ms(wall_ms).is_some_and(|in_ms| in_ms < FORGET_MS - OVERDUE_MS) {
+            self.forget_old(TOGETHER_MIN.max(jobs as usize), wall_ms, changes);
+        }
     }
 
     /// Forgets notes without a job, and some of the oldest outcomes if there are too many.
@@ -288,19 +324,37 @@ impl Jobs {
             self.mark(id, noted::FORGOTTEN, changes);
         }
         let divisor = if is_short_of_memory { SHORT_DIVISOR } else { 1 };
-        let (mut count, mut bytes) = (self.finished_count, self.notes_bytes);
-        let excess = self.oldest_first().take_while(|job| {
-            let is_over = count > OUTCOMES_MAX / divisor || bytes > JOB_NOTES_BYTES_MAX / divisor;
-            (count, bytes) = (count - 1, bytes - self.notes(job.id).map_or(0, Notes::bytes));
-            is_over
-        });
-        self.forget(excess.take(2 * TOGETHER_MAX).count(), changes);
+        let (count_max, bytes_max) = (OUTCOMES_MAX / divisor, JOB_NOTES_BYTES_MAX / divisor);
+        let is_over = |it: &Self| it.finished_count > count_max || it.notes_bytes > bytes_max;
+        self.forget(2 * TOGETHER_MAX, is_over, changes);
     }
 
-    fn forget(&mut self, count: usize, changes: &mut Changes) {
-        if count > 0 {
-            self.change(Change::JobsForgotten { queue: self.queue, count: count as u32 }, changes);
+    fn forget(&mut self, most: usize, goes_on: impl Fn(&Self) -> bool, changes: &mut Changes) {
+        if let count @ 1.. = self.remove_oldest(most, goes_on) as u32 {
+            changes.record(|| Change::JobsForgotten { queue: self.queue, count });
         }
+    }
+
+    /// Removes the oldest outcomes with their notes while `goes_on` holds. Returns their number.
+    fn remove_oldest(&mut self, most: usize, goes_on: impl Fn(&Self) -> bool) -> usize {
+        let (mut ahead, mut count) = (self.finished.first, 0);
+        while count < most && !self.finished.is_empty() && goes_on(self) {
+            for _ in 0..if count == 0 { PREFETCHED.min(most) } else { 1 } {
+                let Some((job, links)) = self.slots.get(ahead) else { break };
+                self.index.prefetch_two(job.id as u32);
+                self.prefetch_slots(ahead, links.next);
+                ahead = links.next;
+            }
+            if !self.notes.is_empty() {
+                self.take_notes(self[self.finished.first].id);
+            }
+            self.remove(self.finished.first);
+            count += 1;
+        }
+        if count > 0 && self.slots.is_empty() {
+            (self.slots, self.index) = Default::default();
+        }
+        count
     }
 
     fn take_notes(&mut self, id: u128) -> Notes {
@@ -311,7 +365,7 @@ impl Jobs {
     pub fn apply(&mut self, change: Change<'_>) -> Option<()> {
         match change {
             Change::JobsEnded { jobs, .. } => {
-                jobs.iter().for_each(|job| self.index.prefetch(job.id));
+                jobs.iter().for_each(|job| self.index.prefetch_two(job.id as u32));
                 for job in jobs.iter() {
                     self.find(job.id).is_none().then_some(())?;
                     let slot = self.add(job.id, job.sequence);
@@ -319,19 +373,8 @@ impl Jobs {
                 }
             }
             Change::JobsForgotten { count, .. } => {
-                self.oldest_first()
-                    .take(count as usize)
-                    .for_each(|job| self.index.prefetch(job.id));
-                for _ in 0..count {
-                    let id = self.oldest_first().next()?.id;
-                    if !self.notes.is_empty() {
-                        self.take_notes(id);
-                    }
-                    self.remove(self.finished.first);
-                }
-                if self.slots.is_empty() {
-                    (self.slots, self.index) = (Slab::new(), Index::new());
-                }
+                let removed = self.remove_oldest(count as usize, |_| true);
+                (removed == count as usize).then_some(())?;
             }
             Change::JobNoted { id, what, attempt, at_ms, bytes, .. } => {
                 let mut notes = self.take_notes(id);

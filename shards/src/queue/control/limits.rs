@@ -9,7 +9,8 @@ use std::collections::BinaryHeap;
 use ringway_jobs::interval_ns;
 use ringway_jobs::words::Controls;
 
-use super::subqueues::{NO_TENANT, Subqueues};
+use super::names::{NO_HASH, NO_TENANT};
+use super::subqueues::Subqueues;
 use crate::queue::changes::{Change, Changes};
 use crate::queue::log::piece::Piece;
 use crate::queue::log::segments::Segments;
@@ -24,7 +25,7 @@ const RECORDED_NS: u64 = 1_000_000_000;
 const WOKEN_PER_CALL_MAX: usize = 8_192;
 
 /// Stands for the whole group where a change has the hash of a tenant.
-const WHOLE_GROUP: u64 = 0;
+const WHOLE_GROUP: u64 = NO_HASH;
 
 /// The limits of a queue.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -94,7 +95,7 @@ struct Usage {
     is_resting: bool,
 }
 
-/// The usage of each tenant, by its slot. Each leased message holds the slot, and so does a rest.
+/// The usage of each tenant, by its slot.
 #[derive(Default, Debug)]
 pub(super) struct Tenants {
     limit: Limit,
@@ -110,7 +111,12 @@ impl Tenants {
     /// Returns true if limits apply to a tenant.
     #[inline]
     pub fn is_limited(&self, slot: u32) -> bool {
-        self.limit != Limit::default() && slot != NO_TENANT
+        self.have_limits() && slot != NO_TENANT
+    }
+
+    #[inline]
+    pub fn have_limits(&self) -> bool {
+        self.limit != Limit::default()
     }
 
     /// Returns how many messages of a tenant the current selection may have, and how many it has.
@@ -171,13 +177,17 @@ impl Limiter {
         self.limit.allowance(self.due_ns, leased, now_ns)
     }
 
+    /// Returns true if the group is at its limit, or takes have found all its tenants at theirs.
+    pub fn holds_back(&self, leased: u64, now_ns: u64) -> bool {
+        let has_rested = self.tenants.resting.peek().is_some_and(|first| first.0.0 <= now_ns);
+        self.allowance(leased, now_ns) == 0 || !has_rested && self.subqueues.are_limited()
+    }
+
     /// Returns true if the tenant of a message may get it now.
     pub fn allows(&mut self, segments: &Segments, one: &Piece, now_ns: u64) -> bool {
         self.begin(now_ns);
-        let slot = self.subqueues.hold(&segments.traits_of(one));
-        let allows = !self.tenants.is_limited(slot) || self.tenants.allowance(slot).0 > 0;
-        self.subqueues.let_go(slot);
-        allows
+        let slot = self.subqueues.names.of(&segments.traits_of(one));
+        !self.tenants.is_limited(slot) || self.tenants.allowance(slot).0 > 0
     }
 
     /// Begins a selection.
@@ -198,21 +208,17 @@ impl Limiter {
             usage.is_resting = false;
             match usage.due_ns {
                 due_ns if due_ns > now_ns => self.rest(slot, due_ns),
-                _ => {
-                    self.subqueues.rejoin(slot);
-                    self.subqueues.let_go(slot);
-                }
+                _ => self.subqueues.rejoin(slot),
             }
         }
     }
 
-    /// Sets when the next message of a tenant is due. Takes over the caller's hold of the slot.
+    /// Sets when the next message of a tenant is due.
     fn rest(&mut self, slot: u32, due_ns: u64) {
         let usage = self.tenants.of(slot);
         usage.due_ns = due_ns;
-        match std::mem::replace(&mut usage.is_resting, true) {
-            true => self.subqueues.let_go(slot),
-            false => self.tenants.resting.push(Reverse((due_ns, slot))),
+        if !std::mem::replace(&mut usage.is_resting, true) {
+            self.tenants.resting.push(Reverse((due_ns, slot)));
         }
     }
 
@@ -242,7 +248,7 @@ impl Limiter {
         let limit = self.tenants.limit;
         for piece in pieces.iter().filter(|_| limit.interval_ns > 0) {
             segments.slots[piece.segment].for_each_traits(*piece, |one, traits| {
-                let slot = self.subqueues.hold(&traits);
+                let slot = self.subqueues.names.of(&traits);
                 if slot != NO_TENANT {
                     let due_ns = limit.after(self.tenants.of(slot).due_ns, 1, now_ns);
                     self.tenants.of(slot).last = one.sequence;
@@ -272,7 +278,7 @@ impl Limiter {
             self.limit.record(&mut segments.changes, place, WHOLE_GROUP, now_ns);
         }
         segments.slots[piece.segment].for_each_traits(*piece, |one, traits| {
-            let slot = self.subqueues.hold(&traits);
+            let slot = self.subqueues.names.of(&traits);
             let usage = self.tenants.usage.get_mut(slot as usize);
             if let Some(usage) = usage.filter(|it| it.last == one.sequence && it.due_ns > now_ns) {
                 usage.due_ns = now_ns;
@@ -284,7 +290,6 @@ impl Limiter {
                 );
                 self.subqueues.rejoin(slot);
             }
-            self.subqueues.let_go(slot);
         });
     }
 
@@ -294,23 +299,26 @@ impl Limiter {
             return;
         }
         segments[piece.segment].for_each_traits(*piece, |_, traits| {
-            let slot = self.subqueues.hold(&traits);
+            let slot = self.subqueues.names.of(&traits);
             if enters {
                 self.tenants.of(slot).leased += 1;
             } else {
                 self.tenants.of(slot).leased -= 1;
                 self.subqueues.rejoin(slot);
-                // The lookup and the lease have each held the slot.
-                (0..2).for_each(|_| self.subqueues.let_go(slot));
             }
         });
     }
 
     /// Sets the leased messages of each tenant to 0.
     pub fn forget_leased(&mut self) {
-        for (slot, usage) in (0..).zip(&mut self.tenants.usage) {
-            (0..std::mem::take(&mut usage.leased)).for_each(|_| self.subqueues.let_go(slot));
-        }
+        self.tenants.usage.iter_mut().for_each(|usage| usage.leased = 0);
+    }
+
+    /// Forgets some tenants that have no messages, and whose rate allows the next one.
+    pub fn sweep(&mut self) {
+        let usage = |slot| self.tenants.usage.get(slot as usize);
+        self.subqueues
+            .sweep(|slot| usage(slot).is_some_and(|it: &Usage| it.leased > 0 || it.is_resting));
     }
 
     /// Applies a recorded time of the group or of a tenant.
@@ -319,8 +327,9 @@ impl Limiter {
             self.due_ns = due_ns;
         } else {
             self.wake(now_ns);
-            let slot = self.subqueues.names.hold_hash(tenant);
+            let slot = self.subqueues.names.slot(tenant);
             self.rest(slot, due_ns);
+            self.sweep();
         }
     }
 

@@ -57,6 +57,8 @@ struct Entry {
     refused: Option<Refusal>,
     /// A refused run is not tried again before this time, which is not stored.
     retry_ms: u64,
+    /// The time in the id of the last run by hand, which is not stored either.
+    manual_ms: u64,
 }
 
 impl Entry {
@@ -276,7 +278,10 @@ impl Store {
         now: Now,
     ) -> Result<Schedule, Refused> {
         // Regular times are whole seconds, so an odd millisecond gives another id.
-        self.with_schedule(id, name, now, |store, entry| store.run(id, entry, now.wall_ms | 1, now))
+        self.with_schedule(id, name, now, |store, entry| {
+            entry.manual_ms = (entry.manual_ms + 1).max(now.wall_ms) | 1;
+            store.run(id, entry, entry.manual_ms, now)
+        })
     }
 
     /// Removes and returns a queue for which [`Store::run_due_schedules`] has to be called.

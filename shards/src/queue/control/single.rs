@@ -5,6 +5,7 @@
 
 use ringway_jobs::words::{self, State};
 use ringway_protocol::{Code, QueueId, Rejection, record};
+use ringway_workflows::SUFFIX;
 use ringway_workflows::words::fields;
 
 use super::jobs::{Job, noted};
@@ -13,7 +14,7 @@ use crate::queue::cache::COLD;
 use crate::queue::catalog::Queue;
 use crate::queue::log::logs::{SCHEDULED, priority_of};
 use crate::queue::log::piece::Piece;
-use crate::queue::log::segments::{Segments, Spot};
+use crate::queue::log::segments::Segments;
 use crate::queue::{Return, Store};
 use crate::world::Now;
 
@@ -23,9 +24,15 @@ const NOT_TRACKED: Rejection = Rejection::new(
     Code::NoSuchJob,
     "the queue has no unfinished job with this id, and does not track finished ones",
 );
+const ELSEWHERE: Rejection = Rejection::new(
+    Code::NoSuchJob,
+    "the queues of dead letters and of workflows have no jobs: name the queue in which the job \
+     ran, or ask the workflow for its instance",
+);
 const NO_MESSAGE: Rejection = Rejection::new(
     Code::Conflict,
-    "the job has ended without a dead letter, or that was deleted or moved to another queue",
+    "the job has ended without a dead letter, or that was deleted or moved to another queue, from \
+     which `ringway queue redrive` brings it back",
 );
 const UNFINISHED: Rejection = Rejection::new(Code::Conflict, "the job is not finished: cancel it");
 const LETTER_LEASED: Rejection =
@@ -142,8 +149,7 @@ impl Store {
         }
         let Standing { one, state, .. } = self.standing(found, group, job.sequence, now);
         if state == State::Scheduled {
-            let index = self.segments[one.segment].index(one.sequence);
-            self.join_priority(Spot { segment: one.segment, index, offset: one.offset }, now);
+            self.end_delay(&one, now);
         } else if state == State::Retrying
             && let Some(delayed) = &mut self.catalog.at_mut(slot).groups.at_mut(group).delayed
             && delayed.dead_letter_reason(one.sequence).is_none()
@@ -185,8 +191,10 @@ impl Store {
     ) -> Result<(&Queue, Job, usize), Rejection> {
         record::check_label(id.as_bytes())?;
         let queue = self.catalog.get(queue)?;
-        let jobs = queue.known_jobs().ok_or(NOT_TRACKED)?;
-        let missing = if jobs.track_ms > 0 { NO_SUCH_JOB } else { NOT_TRACKED };
+        let keeps_none = queue.name.is_dead_letter() || queue.name.as_str().ends_with(SUFFIX);
+        let untracked = if keeps_none { ELSEWHERE } else { NOT_TRACKED };
+        let jobs = queue.known_jobs().ok_or(untracked)?;
+        let missing = if jobs.track_ms > 0 { NO_SUCH_JOB } else { untracked };
         Ok((queue, jobs[jobs.find(jobs.hash(id.as_bytes())).ok_or(missing)?], jobs.group))
     }
 

@@ -7,19 +7,15 @@
 //! skipped when it is next, and the subqueues are built again when most entries are such.
 
 use std::collections::{BTreeMap, VecDeque};
-
-use ringway_protocol::Record;
+use std::ops::Range;
 
 use super::limits::Tenants;
-use crate::queue::keys::{Keys, NO_KEY};
+use super::names::Names;
 use crate::queue::log::cursor::Cursor;
 use crate::queue::log::logs::priority_of;
 use crate::queue::log::piece::Piece;
 use crate::queue::log::segments::Segments;
 use crate::queue::slab::{NIL, Slab};
-
-/// The slot for messages without a tenant. They share a subqueue, and have no limit of their own.
-pub(super) const NO_TENANT: u32 = NO_KEY;
 
 /// Maximum number of entries and subqueues that one selection skips.
 const SKIPPED_PER_CALL_MAX: u32 = 16_384;
@@ -30,14 +26,13 @@ const STALE_MIN: usize = 1_024;
 /// The subqueues of one group.
 #[derive(Debug)]
 pub(super) struct Subqueues {
-    /// The slots of the tenants. A subqueue that has entries holds its slot.
-    pub names: Keys,
+    pub names: Names,
     priorities: Vec<Priority>,
     /// Whether the last selection has stopped only because its work was limited.
     pub is_behind: bool,
     skipped: u32,
     /// A reused buffer for the hashes of the tenants of messages, and their bytes.
-    arrived: Vec<(Option<u64>, u32)>,
+    arrived: Vec<(u64, u32)>,
 }
 
 /// The subqueues of one priority.
@@ -50,8 +45,10 @@ struct Priority {
     turns: VecDeque<u32>,
     /// The subqueues from which the current selection has all that their limits allow.
     spent: Vec<u32>,
-    /// The entries that were added in the order of their sequences.
-    entries: Slab<Entry>,
+    /// The number of entries that were added in the order of their sequences, and those of them
+    /// that are not the first of their subqueue.
+    appended: usize,
+    later: Slab<Entry>,
     /// The bytes of messages that have returned, by their subqueue and sequence.
     returned: BTreeMap<(u32, u64), u32>,
     /// No message from this sequence on has an entry yet.
@@ -60,11 +57,22 @@ struct Priority {
 
 #[derive(Clone, Copy, Debug)]
 struct Subqueue {
-    first: u32,
+    /// The oldest appended entry. Most tenants have only one, which thus needs no further memory.
+    first: Entry,
+    /// The last of its entries in `later`, if it has any.
     last: u32,
     /// The number of its entries in `returned`.
     returned: u32,
     takes_turns: bool,
+}
+
+impl Subqueue {
+    const EMPTY: Self = Self { first: Entry::NONE, last: NIL, returned: 0, takes_turns: false };
+
+    #[inline(always)]
+    fn is_empty(&self) -> bool {
+        self.first.bytes | self.returned == 0
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -74,10 +82,15 @@ struct Entry {
     next: u32,
 }
 
+impl Entry {
+    /// No record has 0 bytes.
+    const NONE: Self = Self { sequence: u64::MAX, bytes: 0, next: NIL };
+}
+
 impl Subqueues {
     pub fn new(seed: u64) -> Self {
         Self {
-            names: Keys::new(seed),
+            names: Names::new(seed),
             priorities: Vec::new(),
             is_behind: false,
             skipped: 0,
@@ -85,23 +98,22 @@ impl Subqueues {
         }
     }
 
-    /// Returns the slot of a message's tenant, which stays until [`Subqueues::let_go`].
-    #[inline]
-    pub fn hold(&mut self, record: &Record<'_>) -> u32 {
-        record.tenant().map_or(NO_TENANT, |tenant| self.names.hold(tenant))
-    }
-
-    #[inline]
-    pub fn let_go(&mut self, slot: u32) {
-        if slot != NO_TENANT {
-            self.names.let_go(slot);
-        }
+    /// Frees the slots of some tenants that have no entries, and do not pass `is_used`.
+    pub fn sweep(&mut self, is_used: impl Fn(u32) -> bool) {
+        self.names
+            .sweep(|slot| is_used(slot) || self.priorities.iter().any(|it| !it.is_empty(slot)));
     }
 
     /// Begins a selection.
     pub fn begin(&mut self) {
         (self.is_behind, self.skipped) = (false, 0);
         self.priorities.iter_mut().for_each(|it| it.turns.extend(it.spent.drain(..)));
+    }
+
+    /// Returns true if there are entries, and all their subqueues have left the turns.
+    pub fn are_limited(&self) -> bool {
+        self.priorities.iter().any(|it| it.appended > 0 || !it.returned.is_empty())
+            && self.priorities.iter().all(|it| it.turns.is_empty() && it.spent.is_empty())
     }
 
     /// Lets the subqueues of a tenant take turns again.
@@ -112,13 +124,12 @@ impl Subqueues {
     /// Makes the subqueue of a listed message the next one.
     pub fn prefer(&mut self, segments: &Segments, one: &Piece) {
         self.begin();
-        let slot = self.hold(&segments.traits_of(one));
+        let slot = self.names.of(&segments.traits_of(one));
         let turns = &mut self.priorities[priority_of(one.sequence)].turns;
         if let Some(at) = turns.iter().rposition(|other| *other == slot) {
             turns.remove(at);
             turns.push_front(slot);
         }
-        self.let_go(slot);
     }
 
     /// Adds entries for the messages that have returned to a cursor, and for at most `most` that
@@ -133,10 +144,10 @@ impl Subqueues {
         if self.priorities.len() <= priority {
             self.priorities.resize_with(priority + 1, Priority::default);
         }
-        let Priority { subqueues, entries, returned, .. } = &self.priorities[priority];
+        let Priority { subqueues, appended, returned, .. } = &self.priorities[priority];
         let entries_max = 2 * cursor.returned() as usize + STALE_MIN + subqueues.len() / 8;
-        if entries.len() + returned.len() > entries_max {
-            self.clear(priority);
+        if appended + returned.len() > entries_max {
+            self.priorities[priority] = Priority::default();
         }
         let mut until = self.priorities[priority].listed_until;
         while let Some((mut from, end)) = cursor.next_return() {
@@ -153,7 +164,7 @@ impl Subqueues {
         self.is_behind |= most == 0;
     }
 
-    #[inline]
+    #[inline(never)]
     fn add(
         &mut self,
         priority: usize,
@@ -162,35 +173,18 @@ impl Subqueues {
         add: impl Fn(&mut Priority, u32, (u64, u32)),
     ) {
         let Self { names, arrived, priorities, .. } = self;
-        segments[piece.segment].for_each_traits(piece, |one, traits| {
-            arrived.push((traits.tenant().map(|tenant| names.hash_of(tenant)), one.bytes));
-        });
-        arrived.iter().filter_map(|it| it.0).for_each(|hash| names.prefetch(hash));
+        arrived.clear();
+        segments[piece.segment].for_each_traits(
+            piece,
+            #[inline(always)]
+            |one, traits| arrived.push((names.hash_of(&traits), one.bytes)),
+        );
         let of_priority = &mut priorities[priority];
-        for (sequence, (hash, bytes)) in (piece.sequence..).zip(arrived.drain(..)) {
-            let slot = hash.map_or(NO_TENANT, |hash| names.hold_hash(hash));
-            if of_priority.subqueues.len() <= slot as usize {
-                let empty = Subqueue { first: NIL, last: NIL, returned: 0, takes_turns: false };
-                of_priority.subqueues.resize(slot as usize + 1, empty);
-            }
-            let was_empty = of_priority.is_empty(slot);
-            add(of_priority, slot, (sequence, bytes));
-            // A subqueue that has entries holds its slot once, and takes turns unless it is
-            // limited.
-            if was_empty {
-                of_priority.rejoin(slot);
-            } else if slot != NO_TENANT {
-                names.let_go(slot);
-            }
+        for (sequence, (hash, bytes)) in (piece.sequence..).zip(arrived) {
+            let slot = names.slot(*hash);
+            of_priority.prepare(slot);
+            add(of_priority, slot, (sequence, *bytes));
         }
-    }
-
-    #[cold]
-    fn clear(&mut self, priority: usize) {
-        let old = std::mem::take(&mut self.priorities[priority]);
-        (0..old.subqueues.len() as u32)
-            .filter(|it| !old.is_empty(*it))
-            .for_each(|it| self.let_go(it));
     }
 
     /// Takes the next message of each subqueue in turn out of the cursor, as long as they are
@@ -202,81 +196,151 @@ impl Subqueues {
         ((messages_max, mut bytes_left), one): ((u32, u32), bool),
         is_cold: &mut bool,
     ) -> Option<Piece> {
-        let (mut first, mut count, mut end) = (0, 0, 0);
-        while count < messages_max
-            && let Some(slot) = self.next_subqueue(priority, tenants)
-        {
-            let (sequence, bytes) = self.priorities[priority].first(slot);
-            if count == 0 {
-                let Some(piece) = cursor.ready_at(sequence) else {
-                    self.skipped += 1;
-                    self.pop((priority, slot), sequence, VecDeque::push_front);
-                    continue;
-                };
-                *is_cold = !segments.is_ready(piece.segment);
-                if !segments[piece.segment].is_plain() {
-                    segments.read_ahead(piece.segment);
-                }
-                (first, end) = (sequence, piece.end());
+        let (of_priority, skipped) = (&mut self.priorities[priority], &mut self.skipped);
+        let (first, piece) = loop {
+            let slot = of_priority.next_subqueue(tenants, skipped);
+            self.is_behind |= *skipped >= SKIPPED_PER_CALL_MAX;
+            let (sequence, bytes) = of_priority.first(slot?);
+            if let Some(piece) = cursor.ready_at(sequence) {
+                bytes_left = bytes_left.max(if one { bytes } else { 0 });
+                break (sequence, piece);
             }
-            let fits = bytes <= bytes_left || one && count == 0;
-            if *is_cold || !fits || sequence != first + u64::from(count) || sequence == end {
+            *skipped += 1;
+            of_priority.pop(slot?, sequence, VecDeque::push_front);
+        };
+        *is_cold = !segments.is_ready(piece.segment);
+        if !segments[piece.segment].is_plain() {
+            segments.read_ahead(piece.segment);
+        }
+        if *is_cold {
+            return None;
+        }
+        let sequences = first..piece.end().min(first + u64::from(messages_max));
+        let count = of_priority.pop_run(sequences, bytes_left, tenants, skipped);
+        (count > 0).then(|| cursor.take_returned(segments, first, count).expect("they are ready"))
+    }
+}
+
+impl Priority {
+    /// Removes entries in turn, as long as they have these sequences and fit. Returns their number.
+    #[inline(never)]
+    fn pop_run(
+        &mut self,
+        sequences: Range<u64>,
+        mut bytes_left: u32,
+        tenants: &mut Tenants,
+        skipped: &mut u32,
+    ) -> u32 {
+        let mut next = sequences.start;
+        loop {
+            if !tenants.have_limits() {
+                next += self.pop_single(next..sequences.end, &mut bytes_left);
+            }
+            let slot =
+                (next < sequences.end).then(|| self.next_subqueue(tenants, skipped)).flatten();
+            let Some((slot, (sequence, bytes))) = slot.map(|slot| (slot, self.first(slot))) else {
+                break;
+            };
+            if sequence != next || bytes > bytes_left {
                 break;
             }
-            (count, bytes_left) = (count + 1, bytes_left.saturating_sub(bytes));
+            (next, bytes_left) = (next + 1, bytes_left - bytes);
+            self.pop(slot, sequence, VecDeque::push_back);
             if tenants.is_limited(slot) {
                 *tenants.allowance(slot).1 += 1;
             }
-            self.pop((priority, slot), sequence, VecDeque::push_back);
         }
-        (count > 0).then(|| cursor.take_returned(segments, first, count).expect("they are ready"))
+        (next - sequences.start) as u32
+    }
+
+    /// Like [`Priority::pop_run`] without limits, as long as each subqueue has only one entry.
+    #[inline(always)]
+    fn pop_single(&mut self, sequences: Range<u64>, bytes_left: &mut u32) -> u64 {
+        let mut count = 0;
+        for (sequence, slot) in sequences.zip(self.turns.as_slices().0) {
+            let subqueue = &mut self.subqueues[*slot as usize];
+            let Subqueue { first: first @ Entry { next: NIL, .. }, returned: 0, .. } = *subqueue
+            else {
+                break;
+            };
+            if first.sequence != sequence || first.bytes > *bytes_left {
+                break;
+            }
+            (*subqueue, *bytes_left, count) =
+                (Subqueue::EMPTY, *bytes_left - first.bytes, count + 1);
+        }
+        if count > 0 {
+            self.turns.drain(..count);
+            self.appended -= count;
+        }
+        count as u64
     }
 
     /// Returns the first subqueue whose tenant may get another message.
     #[inline(always)]
-    fn next_subqueue(&mut self, priority: usize, tenants: &mut Tenants) -> Option<u32> {
-        let Priority { subqueues, turns, spent, .. } = &mut self.priorities[priority];
-        while self.skipped < SKIPPED_PER_CALL_MAX {
-            let slot = *turns.front()?;
-            match tenants.is_limited(slot).then(|| tenants.allowance(slot)) {
-                Some((0, _)) => subqueues[slot as usize].takes_turns = false,
-                Some((allowed, picked)) if *picked >= allowed => spent.push(slot),
-                _ => return Some(slot),
+    fn next_subqueue(&mut self, tenants: &mut Tenants, skipped: &mut u32) -> Option<u32> {
+        while *skipped < SKIPPED_PER_CALL_MAX {
+            let slot = *self.turns.front()?;
+            if !tenants.is_limited(slot) || self.keeps_turn(slot, tenants) {
+                return Some(slot);
             }
-            turns.pop_front();
-            self.skipped += 1;
+            self.turns.pop_front();
+            *skipped += 1;
         }
-        self.is_behind = true;
         None
+    }
+
+    #[cold]
+    fn keeps_turn(&mut self, slot: u32, tenants: &mut Tenants) -> bool {
+        match tenants.allowance(slot) {
+            (0, _) => self.subqueues[slot as usize].takes_turns = false,
+            (allowed, picked) if *picked >= allowed => self.spent.push(slot),
+            _ => return true,
+        }
+        false
     }
 
     /// Removes the first entry of the first subqueue. If the subqueue has more, `place` gives it a
     /// turn.
     #[inline(always)]
-    fn pop(
-        &mut self,
-        (priority, slot): (usize, u32),
-        sequence: u64,
-        place: impl Fn(&mut VecDeque<u32>, u32),
-    ) {
-        let of_priority = &mut self.priorities[priority];
-        of_priority.turns.pop_front();
-        of_priority.remove_first(slot, sequence);
-        if of_priority.is_empty(slot) {
-            of_priority.subqueues[slot as usize].takes_turns = false;
-            self.let_go(slot);
+    fn pop(&mut self, slot: u32, sequence: u64, place: impl Fn(&mut VecDeque<u32>, u32)) {
+        self.turns.pop_front();
+        let subqueue = &mut self.subqueues[slot as usize];
+        if subqueue.returned > 0 && self.returned.remove(&(slot, sequence)).is_some() {
+            subqueue.returned -= 1;
         } else {
-            place(&mut of_priority.turns, slot);
+            self.appended -= 1;
+            subqueue.first = match subqueue.first.next {
+                NIL => Entry::NONE,
+                next => {
+                    self.later.free(next);
+                    self.later[next]
+                }
+            };
+        }
+        if subqueue.is_empty() {
+            subqueue.takes_turns = false;
+        } else {
+            place(&mut self.turns, slot);
         }
     }
-}
 
-impl Priority {
+    /// Creates a subqueue that is about to get an entry, and gives it a turn if it is empty.
+    #[inline(always)]
+    fn prepare(&mut self, slot: u32) {
+        if self.subqueues.len() <= slot as usize {
+            self.subqueues.resize(slot as usize + 1, Subqueue::EMPTY);
+        }
+        let subqueue = &mut self.subqueues[slot as usize];
+        if subqueue.is_empty() {
+            subqueue.takes_turns = true;
+            self.turns.push_back(slot);
+        }
+    }
+
     #[inline]
     fn is_empty(&self, slot: u32) -> bool {
-        self.subqueues
-            .get(slot as usize)
-            .is_none_or(|subqueue| subqueue.first == NIL && subqueue.returned == 0)
+        self.subqueues.get(slot as usize).is_none_or(Subqueue::is_empty)
     }
 
     #[inline]
@@ -289,15 +353,21 @@ impl Priority {
     }
 
     /// Adds a message that is newer than all listed ones.
-    #[inline]
+    #[inline(always)]
     fn append(&mut self, slot: u32, (sequence, bytes): (u64, u32)) {
-        let entry = self.entries.insert(Entry { sequence, bytes, next: NIL });
-        let subqueue = &mut self.subqueues[slot as usize];
-        match subqueue.first {
-            NIL => subqueue.first = entry,
-            _ => self.entries[subqueue.last].next = entry,
+        self.appended += 1;
+        let (subqueue, entry) =
+            (&mut self.subqueues[slot as usize], Entry { sequence, bytes, next: NIL });
+        if subqueue.first.bytes == 0 {
+            return subqueue.first = entry;
         }
-        subqueue.last = entry;
+        let place = self.later.reuse(|| Entry::NONE);
+        self.later[place] = entry;
+        match subqueue.first.next {
+            NIL => subqueue.first.next = place,
+            _ => self.later[subqueue.last].next = place,
+        }
+        subqueue.last = place;
     }
 
     /// Adds any message.
@@ -310,24 +380,12 @@ impl Priority {
     #[inline(always)]
     fn first(&self, slot: u32) -> (u64, u32) {
         let subqueue = self.subqueues[slot as usize];
-        let new =
-            self.entries.get(subqueue.first).map_or((u64::MAX, 0), |it| (it.sequence, it.bytes));
+        let new = (subqueue.first.sequence, subqueue.first.bytes);
         if subqueue.returned == 0 {
             return new;
         }
         let ((_, sequence), bytes) =
             self.returned.range((slot, 0)..).next().expect("it is counted");
         new.min((*sequence, *bytes))
-    }
-
-    #[inline(always)]
-    fn remove_first(&mut self, slot: u32, sequence: u64) {
-        let subqueue = &mut self.subqueues[slot as usize];
-        if subqueue.returned > 0 && self.returned.remove(&(slot, sequence)).is_some() {
-            subqueue.returned -= 1;
-        } else {
-            self.entries.free(subqueue.first);
-            subqueue.first = self.entries[subqueue.first].next;
-        }
     }
 }

@@ -87,6 +87,26 @@ impl Queue {
         jobs.filter(|jobs| group.is_none_or(|group| group == jobs.group))
     }
 
+    /// Returns for each of these records whether it has the id of an unfinished job.
+    fn duplicates(&self, mut records: &[u8]) -> impl Iterator<Item = bool> {
+        std::iter::from_fn(move || {
+            let (jobs, (record, rest)) = (self.known_jobs()?, record::first(records)?);
+            records = rest;
+            let slot = record.own_id().and_then(|id| jobs.find(jobs.hash(id)));
+            Some(slot.is_some_and(|slot| !jobs[slot].state.is_finished()))
+        })
+    }
+
+    /// Returns true if a put would store nothing, and so need not wait for room.
+    pub fn has_all_jobs(&self, records: &[u8]) -> bool {
+        self.known_jobs().is_some() && self.duplicates(records).all(|it| it)
+    }
+
+    /// Returns true if a put needs less room than its records have.
+    pub fn has_any_job(&self, records: &[u8]) -> bool {
+        self.duplicates(records).any(|it| it)
+    }
+
     fn oldest_group(&self, except: Option<usize>) -> usize {
         let groups = self.groups.iter().filter(|(index, _)| Some(*index) != except);
         groups.min_by_key(|(_, group)| group.incarnation).map_or(0, |(index, _)| index)
@@ -199,27 +219,32 @@ fn end(jobs: &mut Jobs, segments: &mut Segments, piece: &Piece, (state, sequence
     let (segment, now) = (&segments.slots[piece.segment], segments.changes.now());
     let (first_ms, last_ms) =
         (segment.put_at_ms(piece.sequence), segment.put_at_ms(piece.end() - 1));
-    let mut next = jobs.of_message(segments.traits_of(piece).id(), piece.sequence);
-    let mut end_one = |jobs: &mut Jobs, slot: u32| {
-        let message = jobs[slot].sequence;
-        let state = if jobs[slot].is_moving { State::Removed } else { state };
-        let is_cancelled = !jobs.cancelling.is_empty() && jobs.cancelling.remove(&message);
-        let state = if is_cancelled && state == State::Removed { State::Cancelled } else { state };
-        let put_ms = if first_ms == last_ms { first_ms } else { segment.put_at_ms(message) };
-        let (put_ms, ended_ms, attempts) = (wall_ms(put_ms, now), now.wall_ms, piece.deliveries);
-        let outcome = Job { sequence, put_ms, ended_ms, attempts, state, ..jobs[slot] };
-        jobs.end(slot, outcome, &mut segments.changes);
+    let outcome = Job {
+        sequence,
+        ended_ms: now.wall_ms,
+        attempts: piece.deliveries,
+        state,
+        ..Job::default()
+    };
+    let put_ms = |sequence| {
+        wall_ms(if first_ms == last_ms { first_ms } else { segment.put_at_ms(sequence) }, now)
     };
     // Jobs that were put together are found without their records.
-    let mut ended = 0;
-    while let Some(slot) = next.filter(|_| ended < piece.count) {
-        (next, ended) = (jobs.following(slot), ended + 1);
-        end_one(jobs, slot);
+    let (mut next, mut message) =
+        (jobs.of_message(segments.traits_of(piece).id(), piece.sequence), piece.sequence);
+    while let Some(slot) = next.filter(|_| message < piece.end()) {
+        next = jobs.following(slot);
+        jobs.end(slot, Job { put_ms: put_ms(message), ..outcome }, &mut segments.changes);
+        message += 1;
     }
-    if ended < piece.count {
+    if message < piece.end() {
         segment.for_each_traits(*piece, |one, traits| {
             if let Some(slot) = jobs.of_message(traits.id(), one.sequence) {
-                end_one(jobs, slot);
+                jobs.end(
+                    slot,
+                    Job { put_ms: put_ms(one.sequence), ..outcome },
+                    &mut segments.changes,
+                );
             }
         });
     }
@@ -300,6 +325,7 @@ impl Store {
             return self.store_placed(put, now, scratch);
         };
         jobs.forget_excess(self.short_of_memory, &mut self.segments.changes);
+        jobs.make_room(put.records.count(), now.wall_ms, &mut self.segments.changes);
         let mut claims = std::mem::take(&mut scratch.claims);
         let outcome = claims.claim(jobs, (put.records, putting), next, scratch).and_then(|()| {
             let records = match claims.records.is_empty() {
@@ -327,6 +353,7 @@ impl Store {
 impl Claims {
     /// Adds a job for each new id, and places the remaining messages as duplicates. `next` has the
     /// next sequence of each log.
+    #[inline(never)]
     fn claim(
         &mut self,
         jobs: &mut Jobs,
@@ -341,7 +368,6 @@ impl Claims {
         let is_replay = matches!(putting, Putting::Replayed(_));
         let ids = records.iter().map(|it| if is_replay { it.id() } else { it.own_id() });
         self.hashes.extend(ids.map(|id| id.map(|id| jobs.hash(id))));
-        self.hashes.iter().flatten().for_each(|id| jobs.index.prefetch(*id));
         let chooses = jobs.track_ms > 0 && self.hashes.contains(&None);
         if let Some(log) = scratch.together {
             scratch.placements.resize(self.hashes.len(), Placement::Priority(log));

@@ -143,7 +143,7 @@ impl Queue {
 
     /// Gathers the records for each log. Ignores their keys unless `keyed` is true.
     pub fn gather(&mut self, records: Records<'_>, now: Now, scratch: &mut Scratch, keyed: bool) {
-        scratch.parts.iter_mut().for_each(Part::clear);
+        scratch.parts.iter_mut().filter(|part| part.count > 0).for_each(Part::clear);
         let keyed = (keyed, keyed && records.tags().meets(Tags::SESSION));
         if let Some(priority) = scratch.together {
             let part = &mut scratch.parts[priority];

@@ -1,11 +1,12 @@
 //! Acts on single messages of deliveries, also after their lease has ended.
 //!
-//! A message whose time differs from that of its delivery moves to a lease of its own. Its consumer
-//! still names the first lease, so the message is found by its sequence.
+//! A message whose time differs from that of its delivery moves to a lease of its own. A consumer
+//! of SQS still names the first lease, so its message is found by the sequence.
 
 use std::collections::BTreeMap;
 
-use ringway_jobs::queues::{Delivered, Found, Step};
+use ringway_jobs::queues::{Delivered, Found, OwnLease, Step};
+use ringway_protocol::options::LEASE_MS_MAX;
 use ringway_protocol::{Code, GroupId, LeaseId, QueueId, Rejection};
 
 use crate::queue::Store;
@@ -25,6 +26,12 @@ const SEARCHED_LEASES_MAX: usize = 4_096;
 /// So many entries of ended leases never cause the table of own leases to be cleaned.
 const ENDED_MIN: usize = 64;
 
+const NOT_LEASED: Rejection =
+    Rejection::new(Code::NoSuchLease, "the lease has ended, or has no such unsettled message");
+const PUSHED: Rejection = Rejection::new(
+    Code::Unsupported,
+    "the lease of a subscription is extended only as a whole: take the messages instead",
+);
 const NO_LEASE: Rejection =
     Rejection::new(Code::ResourceExhausted, "the shard has as many leases as it may have");
 
@@ -67,9 +74,8 @@ impl Store {
             leased = self.find_late(slot, sequence, now)?;
         }
         let Some((lease, index)) = leased else { return Ok((Found::Late, None)) };
-        let (held, mut pieces) = (self.leases.slot(lease).expect("it was found"), Vec::new());
-        find(&self.leases[held], &self.segments, &[(index, 1)], &mut pieces);
-        let one = pieces[0];
+        let held = self.leases.slot(lease).expect("it was found");
+        let one = self.leased_one(held, index);
         if wanted.only_delivery.is_some_and(|delivery| delivery != one.deliveries) {
             return Ok((Found::Late, None));
         }
@@ -79,29 +85,70 @@ impl Store {
             first_ms: now.wall_ms.saturating_sub(short_ms(now).wrapping_sub(one.first_ms).into()),
         };
         if let Step::Extend(lease_ms) = wanted.step {
-            self.extend_one(id, (held, index, one), lease_ms, now)?;
+            self.extend_found(id, (held, index, one), lease_ms, now)?;
         }
         Ok((done, leased.filter(|_| wanted.step == Step::Ack)))
     }
 
-    fn extend_one(
+    /// Gives one message of a lease its own lease, which lasts `lease_ms` or the queue's time.
+    pub fn extend_one(
+        &mut self,
+        id: QueueId,
+        (lease, index): Leased,
+        lease_ms: u32,
+        now: Now,
+    ) -> Result<OwnLease, Rejection> {
+        self.catalog.get(id)?;
+        let has_it = |it: &Lease| {
+            it.queue == id.slot() as u32 && index < it.messages && !it.is_settled(index)
+        };
+        let mut held =
+            self.leases.slot(lease).filter(|it| has_it(&self.leases[*it])).ok_or(NOT_LEASED)?;
+        if self.leases[held].subscription != NIL {
+            return Err(PUSHED);
+        }
+        // A time that will be refused must leave the lease whole.
+        if self.leases[held].messages > 1 && lease_ms <= LEASE_MS_MAX {
+            held = self.split_lease((held, index, self.leased_one(held, index)), now)?;
+        }
+        let lease = self.leases[held].id;
+        Ok(OwnLease { lease: lease.0, lease_ms: self.extend(id, lease, lease_ms, now)?.0 })
+    }
+
+    fn leased_one(&self, held: u32, index: u32) -> Piece {
+        let mut pieces = Vec::new();
+        find(&self.leases[held], &self.segments, &[(index, 1)], &mut pieces);
+        pieces[0]
+    }
+
+    /// Moves a message of a lease to a new one, and returns the slot of that.
+    fn split_lease(
+        &mut self,
+        (held, first, one): (u32, u32, Piece),
+        now: Now,
+    ) -> Result<u32, Rejection> {
+        self.check_lease_room()?;
+        let Lease { id: lease, queue, group, consumer, .. } = self.leases[held];
+        self.leases[held].claim(first, 1, |_, _, _| ());
+        self.segments.changes.record(|| Change::Released { queue, lease, first, count: 1 });
+        let own = self.lease_alone((queue, group.into()), consumer, one, now);
+        if self.leases[held].unsettled == 0 {
+            self.close_lease(held);
+        }
+        Ok(own)
+    }
+
+    fn extend_found(
         &mut self,
         id: QueueId,
         (mut held, index, one): (u32, u32, Piece),
         lease_ms: u32,
         now: Now,
     ) -> Result<(), Rejection> {
-        let Lease { id: lease, queue, unsettled, .. } = self.leases[held];
+        let Lease { queue, unsettled, .. } = self.leases[held];
         if unsettled > 1 {
-            self.check_lease_room()?;
-            self.leases[held].claim(index, 1, |_, _, _| ());
-            self.segments.changes.record(|| Change::Released {
-                queue,
-                lease,
-                first: index,
-                count: 1,
-            });
-            held = self.lease_alone(queue, one, now);
+            held = self.split_lease((held, index, one), now)?;
+            self.note_own_lease(held);
         }
         if lease_ms > 0 {
             return self.extend(id, self.leases[held].id, lease_ms, now).map(drop);
@@ -146,7 +193,8 @@ impl Store {
             if queue.control.is_some() {
                 queue.charge(&mut self.segments, GROUP, (&[one], true), now);
             }
-            let held = self.lease_alone(slot, one, now);
+            let held = self.lease_alone((slot, GROUP), Consumer::NONE, one, now);
+            self.note_own_lease(held);
             return Ok(Some((self.leases[held].id, 0)));
         }
         let leases = self.leases.of_group(queue.groups.at(GROUP).leases);
@@ -158,13 +206,18 @@ impl Store {
     }
 
     /// Creates a lease for a message that counts as leased already, and returns its slot.
-    fn lease_alone(&mut self, slot: u32, one: Piece, now: Now) -> u32 {
+    fn lease_alone(
+        &mut self,
+        (slot, group): (u32, usize),
+        consumer: Consumer,
+        one: Piece,
+        now: Now,
+    ) -> u32 {
         let (queue, pieces) = (self.catalog.at_mut(slot), [Piece { losses: 0, ..one }]);
         let ends_ns = deadline_ns(now.ns, queue.options.lease_ms);
-        let (list, ends) = (&mut queue.groups.at_mut(GROUP).leases, (ends_ns, &mut self.wheel));
-        let (lease, held) =
-            self.leases.grant((slot, GROUP), list, &pieces, 1, Consumer::NONE, ends);
-        let (group, messages) = (GROUP as u16, List::Values(&pieces));
+        let (list, ends) = (&mut queue.groups.at_mut(group).leases, (ends_ns, &mut self.wheel));
+        let (lease, held) = self.leases.grant((slot, group), list, &pieces, 1, consumer, ends);
+        let (group, messages) = (group as u16, List::Values(&pieces));
         self.segments.changes.record(|| Change::Leased {
             queue: slot,
             group,
@@ -172,8 +225,12 @@ impl Store {
             ends_ns,
             messages,
         });
-        self.own_leases(slot).insert(one.sequence, lease);
         held
+    }
+
+    fn note_own_lease(&mut self, held: u32) {
+        let Lease { id, queue, first, .. } = self.leases[held];
+        self.own_leases(queue).insert(first.sequence, id);
     }
 
     /// Returns the table of own leases. Builds it from the leases of the group if it is missing, or

@@ -107,3 +107,14 @@ fn outcomes_and_errors_are_limited() {
     }
     assert_eq!((shop.job("@30"), shop.job("@40").unwrap().errors.len()), (None, 10));
 }
+
+#[test]
+fn a_job_that_only_a_deleted_group_needed_is_removed() {
+    let mut shop = Shop::new(TRACK);
+    shop.put("a", &[id("a")], 1).unwrap();
+    let (store, now) = (&mut shop.stage.store, shop.stage.now);
+    store.create_group(shop.queue, "next", Start::Latest, GroupFlags::default(), now).unwrap();
+    store.delete_group(shop.queue, "default").unwrap();
+    shop.restart(false);
+    assert_eq!(shop.state("a"), Some(Removed));
+}

@@ -61,9 +61,11 @@ fn limits_continue_after_a_restart_and_can_be_changed() {
             shop.restart(from_checkpoint);
             shop.stage.advance(300);
             assert_eq!(shop.take(9).1, "", "{control}");
+            assert_eq!(shop.stage.figure(shop.queue, "limited"), 1, "{control}");
         }
         shop.configure(&format!(r#""{control}": {high}"#));
         shop.stage.advance(10);
+        assert_eq!(shop.stage.figure(shop.queue, "limited"), 0, "{control}");
         assert_eq!(shop.take(9).1, "a", "{control}");
     }
 }
@@ -89,4 +91,20 @@ fn a_million_messages_of_one_tenant_or_key_do_not_delay_another() {
         shop.put("b", &[other], 1).unwrap();
         assert_eq!(shop.take(2).1, "ab");
     }
+}
+
+#[test]
+fn a_tenant_keeps_its_limit_while_many_others_come_and_go() {
+    let mut shop = Shop::new(r#""tenant_concurrency": 1"#);
+    shop.put("a", &[tenant("a")], 1).unwrap();
+    let (first, _) = shop.take(9);
+    for number in 0..40_000 {
+        shop.put("-", &[tenant(&number.to_string())], 1).unwrap();
+        let (lease, _) = shop.take(9);
+        shop.ack(lease, 0);
+    }
+    shop.put("b", &[tenant("a")], 1).unwrap();
+    assert_eq!(shop.take(9).1, "");
+    shop.ack(first, 0);
+    assert_eq!(shop.take(9).1, "b");
 }

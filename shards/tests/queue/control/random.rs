@@ -21,6 +21,8 @@ struct Run {
     shop: Shop,
     leases: Vec<LeaseId>,
     other: Option<GroupId>,
+    /// Tenants switch key batches off.
+    has_tenants: bool,
     /// The sequences of the jobs that were cancelled.
     cancelled: BTreeSet<u64>,
 }
@@ -84,7 +86,7 @@ impl Run {
             0..8 => {
                 let attributes = [
                     (pick(3, 4) > 0).then(|| id(job)),
-                    (pick(5, 4) > 0).then(|| tenant(name(7, 3))),
+                    (self.has_tenants && pick(5, 4) > 0).then(|| tenant(name(7, 3))),
                     (pick(10, 3) == 0).then(|| Attribute::Key(name(12, 2).as_bytes())),
                     (pick(14, 5) == 0).then_some(Attribute::Priority(3)),
                     (pick(17, 5) == 0).then_some(Attribute::DelayMs(70)),
@@ -157,6 +159,13 @@ impl Run {
                 };
                 shop.stage.store.move_messages(&back, now).unwrap();
             }
+            30 | 31 => {
+                let own =
+                    shop.stage.store.extend_one(queue, (lease, pick(0, 3)), pick(4, 400), now);
+                self.leases.extend(own.map(|own| LeaseId(own.lease)));
+            }
+            32 => shop.configure(&format!(r#""key_batches": {}"#, pick(0, 3) > 0)),
+            33 => assert_eq!(shop.stage.store.end_delays(queue, now), Ok(false)),
             28 if pick(0, 3) == 0 => drop(purge(&mut shop.stage.store, queue, now).unwrap()),
             _ => {
                 let (track_ms, rate) =
@@ -170,14 +179,14 @@ impl Run {
 proptest! {
     #[test]
     fn jobs_agree_with_their_messages_and_all_messages_are_delivered(
-        flags: [bool; 4],
-        steps in prop::collection::vec((0..30_u8, any::<u32>()), 0..300),
+        flags: [bool; 5],
+        steps in prop::collection::vec((0..34_u8, any::<u32>()), 0..300),
     ) {
         play(flags, &steps);
     }
 }
 
-fn play(flags: [bool; 4], steps: &[(u8, u32)]) {
+fn play(flags: [bool; 5], steps: &[(u8, u32)]) {
     let options = QueueOptions {
         messages_max: 40,
         lease_ms: 200,
@@ -191,7 +200,13 @@ fn play(flags: [bool; 4], steps: &[(u8, u32)]) {
         ..QueueOptions::default()
     };
     let shop = Shop::with(r#""track_ms": 900, "concurrency": 7, "tenant_concurrency": 2"#, options);
-    let mut run = Run { shop, leases: Vec::new(), other: None, cancelled: BTreeSet::new() };
+    let mut run = Run {
+        shop,
+        leases: Vec::new(),
+        other: None,
+        has_tenants: flags[4],
+        cancelled: BTreeSet::new(),
+    };
     for step in steps {
         run.act(*step);
         run.check();

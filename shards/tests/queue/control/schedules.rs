@@ -108,3 +108,13 @@ fn many_schedules_are_listed_and_run_once_each_and_invalid_ones_are_refused() {
     );
     assert_eq!((shop.schedules().len(), shop.pass(HOUR_MS)), (1_000, 1_000));
 }
+
+#[test]
+fn runs_by_hand_in_one_millisecond_are_different_jobs() {
+    let mut shop = Shop::new("");
+    shop.set(&Rule { overlap: true, ..hourly() }).unwrap();
+    for _ in 0..3 {
+        shop.stage.store.run_schedule_now(shop.queue, "h", shop.stage.now).unwrap();
+    }
+    assert_eq!(shop.take(9).1, "xxx");
+}

@@ -115,9 +115,15 @@ fn workflows_end_whatever_happens() {
         report.tally.into_iter().for_each(|(name, count)| *tally.entry(name).or_default() += count);
     }
     assert!(tally["workflows done"] >= 4 * WORKFLOW_SEEDS, "{tally:?}");
-    for name in
-        ["steps that failed", "jobs done", "jobs cancelled", "process crashes", "power failures"]
-    {
+    for name in [
+        "steps that failed",
+        "jobs done",
+        "jobs cancelled",
+        "batches of a key",
+        "dead letters moved on",
+        "process crashes",
+        "power failures",
+    ] {
         assert!(tally.get(name).is_some_and(|times| *times > 0), "no seed had {name}: {tally:?}");
     }
 }

@@ -119,7 +119,7 @@ class Intake:
                     if left > 0:
                         continue  # The server may be slow or have been restarted: ask again.
                     raise
-                self._ahead.extend(messages)
+                self._ahead.extend(self._one_of_each_key(messages))
                 if messages or left == 0:
                     return bool(messages)
                 if wait_max == 0:
@@ -127,6 +127,21 @@ class Intake:
         finally:
             del self._asked[id(asked)]
         return False
+
+    def _one_of_each_key(self, messages: list[Message]) -> list[Message]:
+        """Returns the later messages of a key batch to the queue. They would otherwise run after
+        the first one has failed, or beside it in another thread."""
+        if len(messages) < 2 or self._source.name.endswith(".unkeyed"):
+            return messages
+        kept, keys = [], set()
+        for position, message in enumerate(messages):
+            key = message.key or message.headers.get("ringway-session")
+            if not key or key not in keys:
+                kept.append(message)
+                keys.add(key)
+            elif message.claim():
+                self.settle(message, "nack", partial(_not_begun, position))
+        return kept
 
     async def _wait_max(self, end: float) -> float:
         """The longest wait of a take. The first call also finds out whether there are limits.
@@ -155,6 +170,10 @@ class Intake:
         # This must not refer to the intake, which has to be deleted as soon as its loop ends.
         asked.append(request.then(partial(_keep, self._carrier.engine), request.unclaimed))
         return asked[-1]
+
+
+def _not_begun(position: int, queue: int, lease: int, _: object) -> Request[Settled]:
+    return requests.not_begun(queue, lease, range(position, position + 1))
 
 
 def _keep(engine: Engine, messages: list[Message]) -> list[Message]:

@@ -16,7 +16,7 @@ from ringway.core.arguments import Seconds, Text, switch
 from ringway.core.deadline import Timeout
 from ringway.core.lease import Lease, Way
 from ringway.core.records import PAYLOAD_BYTES_MAX, NewMessage
-from ringway.core.replies import Delivered, Settled, Transferred
+from ringway.core.replies import Delivered, Delivery, Settled, Transferred
 from ringway.core.requests import Request
 from ringway.errors import (
     Fate,
@@ -54,6 +54,7 @@ _SETTLED: dict[Way, str] = {
     "nack": "returned to its queue",
     "reject": "rejected",
     "fail": "reported as failed",
+    "move": "moved to a lease of its own",
 }
 
 
@@ -207,6 +208,25 @@ class Message:
             raise LeaseGone(str(error)) from error
         self.lease.began, self.lease.seconds = began, left
         return left
+
+    async def extend_one(self, seconds: Seconds = 0) -> Message:
+        """Moves this message of a take to its own lease, which lasts so many seconds; 0 for the
+        queue's time. Settle the returned message. The rest of the delivery keeps its time."""
+        lease, positions = self.lease, {self._position}
+        lease_ms = arguments.milliseconds(seconds, "seconds")
+        if self.settled:
+            raise self._late(LeaseLost)
+        ask = {"extend_one": {"lease": lease.id, "index": self._position, "lease_ms": lease_ms}}
+        try:
+            own = await self._ask(requests.control(lease.queue, "queue", ask))
+        except NoSuchLease as error:
+            lease.miss(positions)
+            raise LeaseGone(str(error)) from error
+        lease.attempt(positions, "move")
+        lease.answered(positions, "move", Settled(1, 0, 0))
+        one = Delivered(self.sequence, self.deliveries, self._record)
+        delivery = Delivery(own["lease"], own["lease_ms"] / 1000, 0, [one])
+        return Message(self._carrier, Lease(lease.queue, delivery), 0, one)
 
     async def transfer(self, to: Queue, *results: Text | NewMessage) -> Transferred:
         """Acknowledges it and puts its results, atomically if one shard holds both queues.

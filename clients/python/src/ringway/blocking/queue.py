@@ -299,7 +299,7 @@ class Queue(Source, Scheduled):
         except Forbidden:
             # As with options, each user of a queue may declare the values that it has.
             present = self.control("controls", {})
-            if any(str(present.get(name, 0)) != str(value) for name, value in controls.items()):
+            if any(str(present.get(name, 0)) != str(it or 0) for name, it in controls.items()):
                 raise
             return
         self._controls |= controls

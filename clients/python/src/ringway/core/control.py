@@ -29,7 +29,7 @@ JobState = Literal[
 
 @dataclass(frozen=True, slots=True)
 class Controls:
-    """The limits of a queue, and how long it tracks jobs. None for those that are not set."""
+    """The limits of a queue, and its further settings. None for those that are not set."""
 
     rate: str | None = None
     """Deliveries in a time, such as ``10/s``."""
@@ -39,6 +39,10 @@ class Controls:
     tenant_concurrency: int | None = None
     track: float | None = None
     """Seconds for which the outcome of a job is kept."""
+    dead_letters: str | None = None
+    """The queue to which dead letters are moved on from ``NAME.dead``."""
+    key_batches: bool = False
+    """Whether a take can get several messages of one key."""
 
 
 @dataclass(slots=True)
@@ -125,6 +129,10 @@ def split_controls(values: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str,
             controls[name] = arguments.whole(wanted, name)
         elif name == "track":
             controls["track_ms"] = arguments.milliseconds(wanted, name, arguments.U64)
+        elif name == "dead_letters":
+            controls[name] = arguments.name(value, name) if value else ""
+        elif name == "key_batches":
+            controls[name] = arguments.switch(value or False, name)
         else:
             options[name] = value
     return options, controls
@@ -138,6 +146,8 @@ def read_controls(fields: dict[str, Any]) -> Controls:
         fields.get("tenant_rate"),
         fields.get("tenant_concurrency"),
         _seconds(fields, "track_ms"),
+        fields.get("dead_letters"),
+        fields.get("key_batches", False),
     )
 
 

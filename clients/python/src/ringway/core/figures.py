@@ -9,7 +9,7 @@ QUEUE = """
     dead_lettered dropped refused purged waiting_takes delayed blocked scheduled groups
     subscriptions expired removed duplicates held_puts held_put_bytes kept_messages
     dead_letters_refused moved_out oldest_age_ms puts_per_second acks_per_second paused messages
-    level
+    level limited
 """
 
 SHARD = """

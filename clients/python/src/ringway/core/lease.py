@@ -12,8 +12,9 @@ from ringway.core.subscription import Subscription
 from ringway.core.ticket import Timer
 from ringway.errors import Fate
 
-Way = Literal["ack", "result", "nack", "reject", "fail"]
-"""How a message is settled. ``result`` acknowledges it and stores a result."""
+Way = Literal["ack", "result", "nack", "reject", "fail", "move"]
+"""How a message is settled. ``result`` acknowledges it and stores a result. ``move`` gives it
+another lease."""
 
 
 class Lease:

@@ -44,7 +44,7 @@ _LAYOUT = "QQIIIBBBBQIIIIQQQQHB5x"
 
 class OptionValues(TypedDict, total=False):
     """The options by name, for calls that take some of them. :class:`Options` explains them,
-    and :class:`ringway.Controls` the last five, which 0 or None removes."""
+    and :class:`ringway.Controls` the last seven, which 0 or None removes."""
 
     messages_max: int
     bytes_max: int
@@ -71,6 +71,8 @@ class OptionValues(TypedDict, total=False):
     tenant_rate: str | float | None
     tenant_concurrency: int | None
     track: Seconds | str | None
+    dead_letters: str | None
+    key_batches: bool | None
 
 
 @dataclass(frozen=True, slots=True)

@@ -30,7 +30,7 @@ VERSIONS = 1, 3
 REJECT = 0xFFFF_FFFF
 """The delay of a nack that means: make dead letters."""
 _DONE, _FAILED, _NOT_BEGUN, _PROGRESS = range(1, 5)
-_UNREPEATABLE = ("retry", "delete", "run_schedule", "remove_schedule")
+_UNREPEATABLE = ("retry", "delete", "run_schedule", "remove_schedule", "queue")
 """Requests of job control whose repeat could run a job again, or report a false error."""
 _PUT = struct.Struct("<QII")
 _FINISH = struct.Struct("<QQIIB3xIII")

@@ -44,16 +44,6 @@ function judge(queues, now) {
   }
 }
 
-/** Consumers also get nothing while a limit holds messages back, which is no fault. */
-function excuseLimited(queues) {
-  const stuck = queues.filter(({ finding }) => finding === "stuck");
-  return eachOf(stuck, async (queue) => {
-    const limits = await askFor(["controls", queue.name]).catch(() => ({}));
-    const isBusy = queue.figures.leased > 0 && (limits.concurrency || limits.tenant_concurrency);
-    if (isBusy || limits.rate || limits.tenant_rate) queue.finding = "";
-  });
-}
-
 /** What an operator should know about a queue, if there is anything. */
 function findingOf({ name, figures, hasRates }, hasGrown) {
   const paused = ["", "puts paused", "takes paused", "paused"][figures.paused];
@@ -61,7 +51,7 @@ function findingOf({ name, figures, hasRates }, hasGrown) {
   if (hasGrown("refused_total")) return "full: refuses messages";
   if (hasGrown("expired_leases_total")) return "leases run out: consumers are slow";
   const isOld = figures.ready > 0 && figures.oldest_seconds > 60 && !name.endsWith(".dead");
-  if (isOld && hasRates && !hasGrown("delivered_total")) {
+  if (isOld && hasRates && !figures.limited && !hasGrown("delivered_total")) {
     const hasConsumers = figures.waiting_takes + figures.subscriptions > 0;
     return hasConsumers ? "stuck" : "no consumer takes messages";
   }

@@ -70,7 +70,6 @@ async function refresh() {
   if (reading !== readings) return;
   const queues = withRates("queue", before, now);
   judge(queues, now);
-  await excuseLimited(queues);
   if (reading !== readings) return;
   showSummary(before, now);
   showQueuesAndOpenOne(queues);

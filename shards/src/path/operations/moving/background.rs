@@ -1,5 +1,5 @@
 //! Carries out the moves that queues plan themselves. No client could deal with a long message that
-//! stays behind, so these moves copy blobs to other partitions.
+//! stays behind, so these moves copy blobs to other partitions, and a redrive copies them back.
 
 use ringway_protocol::limits::CHUNK_BYTES_MAX;
 use ringway_protocol::reply::Moved;
