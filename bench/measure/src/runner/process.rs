@@ -73,11 +73,13 @@ mod tests {
     use std::process::{Command, Stdio};
 
     /// `work` uses 200 ms of CPU time, and `wait` reports that and waits for the end of stdin.
+    /// It prints the time of earlier children, which `python3` has if it is a script.
     const PRELUDE: &str = "import os, sys, threading, time
+earlier_ms = round(1000 * sum(os.times()[2:4]))
 def work():
     while time.thread_time() < 0.2: pass
 def wait():
-    print(flush=True)
+    print(earlier_ms, flush=True)
     sys.stdin.read()
 ";
 
@@ -89,12 +91,14 @@ def wait():
         let child = python.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
         let mut child = child.expect("python3 is installed");
         let mut output = BufReader::new(child.stdout.take().expect("it is piped"));
-        assert_eq!(output.read_line(&mut String::new()).expect("it reports"), 1);
+        let mut report = String::new();
+        output.read_line(&mut report).expect("it reports");
+        let earlier_ns = first_number(&report).expect("a number") * 1_000_000;
         let all_ns = cpu_ns(child.id()).expect("it runs");
         let main_thread = fs::read_to_string(format!("/proc/{}/schedstat", child.id()));
         let main_ns = first_number(&main_thread.expect("it runs")).expect("a number");
         assert!(child.wait().expect("it ends with its stdin").success());
-        let others_ms = all_ns.saturating_sub(main_ns) / 1_000_000;
+        let others_ms = all_ns.saturating_sub(main_ns + earlier_ns) / 1_000_000;
         assert!((170..380).contains(&others_ms), "{others_ms} ms were counted of {program}");
     }
 
