@@ -31,24 +31,8 @@ macro_rules! call {
 impl Client {
     /// Changes the controls that are given, and returns all that are set. 0 removes a control.
     pub async fn configure(&self, queue: &str, wanted: &Controls) -> Result<Controls, Error> {
-        let Controls {
-            rate,
-            concurrency,
-            tenant_rate,
-            tenant_concurrency,
-            track_ms,
-            dead_letters,
-            key_batches,
-        } = wanted.clone();
-        let wanted = proto::Controls {
-            rate,
-            concurrency,
-            tenant_rate,
-            tenant_concurrency,
-            track_ms,
-            dead_letters,
-            key_batches,
-        };
+        let wanted = wanted.clone();
+        let wanted = proto::convert_controls!(wanted => proto::Controls);
         let request = proto::SetControlsRequest { queue: queue.into(), controls: Some(wanted) };
         call!(self.set_controls(request), Harmless).map(controls)
     }
@@ -195,24 +179,7 @@ fn schedule_request(queue: &str, name: &str) -> proto::ScheduleRequest {
 }
 
 fn controls(controls: proto::Controls) -> Controls {
-    let proto::Controls {
-        rate,
-        concurrency,
-        tenant_rate,
-        tenant_concurrency,
-        track_ms,
-        dead_letters,
-        key_batches,
-    } = controls;
-    Controls {
-        rate,
-        concurrency,
-        tenant_rate,
-        tenant_concurrency,
-        track_ms,
-        dead_letters,
-        key_batches,
-    }
+    proto::convert_controls!(controls => Controls)
 }
 
 fn job(job: proto::Job) -> Result<Job, Error> {

@@ -110,45 +110,11 @@ fn named(request: proto::MessageRequest) -> Result<(String, u64), Refused> {
 }
 
 fn read_controls(controls: proto::Controls) -> Controls {
-    let proto::Controls {
-        rate,
-        concurrency,
-        tenant_rate,
-        tenant_concurrency,
-        track_ms,
-        dead_letters,
-        key_batches,
-    } = controls;
-    Controls {
-        rate,
-        concurrency,
-        tenant_rate,
-        tenant_concurrency,
-        track_ms,
-        dead_letters,
-        key_batches,
-    }
+    proto::convert_controls!(controls => Controls)
 }
 
 fn controls_of(controls: Controls) -> proto::Controls {
-    let Controls {
-        rate,
-        concurrency,
-        tenant_rate,
-        tenant_concurrency,
-        track_ms,
-        dead_letters,
-        key_batches,
-    } = controls;
-    proto::Controls {
-        rate,
-        concurrency,
-        tenant_rate,
-        tenant_concurrency,
-        track_ms,
-        dead_letters,
-        key_batches,
-    }
+    proto::convert_controls!(controls => proto::Controls)
 }
 
 fn read_rule(rule: proto::ScheduleRule) -> Rule {

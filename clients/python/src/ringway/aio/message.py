@@ -163,8 +163,7 @@ class Message:
     async def release(self) -> None:
         """Returns it to the queue at once, because its work has not begun. The delivery does not
         count."""
-        one = range(self._position, self._position + 1)
-        await self._settle("nack", lambda queue, lease, _: requests.not_begun(queue, lease, one))
+        await self._settle("nack", not_begun)
 
     async def fail(
         self, error: str | BaseException, *, delay: Seconds | None = None, retry: bool = True
@@ -365,6 +364,12 @@ def settle(messages: list[Message], way: Way, how: How) -> Request[Settled]:
     lease = messages[0].lease
     positions = {message._position for message in messages}
     return settling.noted(lease, positions, way, how(lease.queue, lease.id, positions))
+
+
+def not_begun(queue: int, lease: int, positions: Iterable[int]) -> Request[Settled]:
+    """The request that returns one message without counting its delivery."""
+    [one] = requests.runs(positions)
+    return requests.not_begun(queue, lease, one)
 
 
 def give_back(messages: list[Message]) -> Request[Settled] | None:

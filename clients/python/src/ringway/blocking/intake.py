@@ -12,7 +12,7 @@ from time import monotonic
 from typing import TYPE_CHECKING
 
 from ringway.blocking.carrier import Carrier
-from ringway.blocking.message import How, Message, settle
+from ringway.blocking.message import How, Message, not_begun, settle
 from ringway.core import requests, settling
 from ringway.core.control import Limited
 from ringway.core.deadline import ANSWER_SECONDS
@@ -135,13 +135,13 @@ class Intake:
         if len(messages) < 2 or self._source.name.endswith(".unkeyed"):
             return messages
         kept, keys = [], set()
-        for position, message in enumerate(messages):
+        for message in messages:
             key = message.key or message.headers.get("ringway-session")
             if not key or key not in keys:
                 kept.append(message)
                 keys.add(key)
             elif message.claim():
-                self.settle(message, "nack", partial(_not_begun, position))
+                self.settle(message, "nack", not_begun)
         return kept
 
     def _wait_max(self, end: float) -> float:
@@ -171,10 +171,6 @@ class Intake:
         # This must not refer to the intake, which has to be deleted as soon as its loop ends.
         asked.append(request.then(partial(_keep, self._carrier.engine), request.unclaimed))
         return asked[-1]
-
-
-def _not_begun(position: int, queue: int, lease: int, _: object) -> Request[Settled]:
-    return requests.not_begun(queue, lease, range(position, position + 1))
 
 
 def _keep(engine: Engine, messages: list[Message]) -> list[Message]:

@@ -164,8 +164,7 @@ class Message:
     def release(self) -> None:
         """Returns it to the queue at once, because its work has not begun. The delivery does not
         count."""
-        one = range(self._position, self._position + 1)
-        self._settle("nack", lambda queue, lease, _: requests.not_begun(queue, lease, one))
+        self._settle("nack", not_begun)
 
     def fail(
         self, error: str | BaseException, *, delay: Seconds | None = None, retry: bool = True
@@ -366,6 +365,12 @@ def settle(messages: list[Message], way: Way, how: How) -> Request[Settled]:
     lease = messages[0].lease
     positions = {message._position for message in messages}
     return settling.noted(lease, positions, way, how(lease.queue, lease.id, positions))
+
+
+def not_begun(queue: int, lease: int, positions: Iterable[int]) -> Request[Settled]:
+    """The request that returns one message without counting its delivery."""
+    [one] = requests.runs(positions)
+    return requests.not_begun(queue, lease, one)
 
 
 def give_back(messages: list[Message]) -> Request[Settled] | None:
