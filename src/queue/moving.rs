@@ -158,8 +158,14 @@ pub fn redrive(session: &mut Session, arguments: &RedriveArguments) -> Outcome {
 
 /// Returns the queue to which the dead letters of a queue are moved on.
 fn dead_letter_target(session: &Session, name: &str) -> Result<Option<String>, Failure> {
-    let Ok(queue) = session.client.open(name) else { return Ok(None) };
-    Ok(super::controls::read(session, queue)?.dead_letters)
+    if name.is_empty() {
+        return Ok(None);
+    }
+    // Dead letters outlive their queue, and a user may have permission only for them.
+    match session.client.open(name) {
+        Err(why) if matches!(why.code(), Some(Code::NoSuchQueue | Code::Forbidden)) => Ok(None),
+        queue => Ok(super::controls::read(session, queue.map_err(failure)?)?.dead_letters),
+    }
 }
 
 /// Redrives the dead letters of a queue from that target, and those that still wait for it.

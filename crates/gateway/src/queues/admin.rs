@@ -186,11 +186,11 @@ impl Queues {
             self.on_existing(name, async |from| self.move_back(from, filter).await).await
         };
         let own = Some(HeaderFilter { name: QUEUE_HEADER, value: name.as_bytes() });
-        let target = self
-            .control(name, &Ask::Controls {})
-            .await
-            .ok()
-            .and_then(|it: Controls| it.dead_letters);
+        // Dead letters outlive their queue, and a user may have permission only for them.
+        let target = match self.control::<Controls>(name, &Ask::Controls {}).await {
+            Err(why) if matches!(why.code, Code::NoSuchQueue | Code::Forbidden) => None,
+            controls => controls?.dead_letters,
+        };
         let dead = dead_letters_of(name);
         let Some(target) = target.filter(|target| *target != dead) else {
             return back(&dead, None).await;
