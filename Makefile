@@ -50,6 +50,14 @@ test: setup built $(if $(BUILT),,examples) ## the tests; ARGS=dead_letter choose
 test-others: $(if $(BUILT),,programs) built ## the tests that need other programs, or root
 	@scripts/tests.sh others $(ARGS)
 
+.PHONY: test-drivers
+# The contract of `World`, and planes and programs with faults and crashes.
+ON_EPOLL = machine::linux:: embedded:: broken_off:: slow_reader:: descriptors:: data::killed:: \
+  data::large:: data::levels:: cluster::failover:: tls:: demo:: idle::
+test-drivers: built ## some tests again: with epoll, and with the ring of Linux before 6.15
+	@scripts/sandbox.py no-io-uring scripts/tests.sh $(or $(ARGS),$(ON_EPOLL))
+	@scripts/sandbox.py no-iowait-flag scripts/tests.sh $(or $(ARGS),machine::linux:: idle::)
+
 .PHONY: dist
 dist: ## a static program in an archive, a Debian package and the Python wheel, in target/dist
 	@scripts/dist.sh

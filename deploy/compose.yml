@@ -24,11 +24,10 @@ x-host: &host
   restart: unless-stopped
   read_only: true
   cap_drop: [ALL]
-  # The default profile forbids io_uring.
-  security_opt: ["seccomp=./seccomp.json", "no-new-privileges=true"]
+  # The default profile forbids io_uring, so the hosts use epoll. For io_uring, add
+  # "seccomp=./seccomp.json".
+  security_opt: ["no-new-privileges=true"]
   ulimits:
-    # The kernel adds up the locked memory of all three, because they have the same user.
-    memlock: 67108864
     nofile: 65536
   # It fails while there is no majority, so no host may depend on the health of another.
   healthcheck:

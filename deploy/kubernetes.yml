@@ -68,8 +68,8 @@ spec:
         # A new volume and the files of the Secret belong to root otherwise.
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
-        # RuntimeDefault forbids io_uring. This is seccomp.json, in the kubelet's seccomp directory.
-        seccompProfile: { type: Localhost, localhostProfile: ringway.json }
+        # It forbids io_uring, so the hosts use epoll. docs/cluster.md says how to allow it.
+        seccompProfile: { type: RuntimeDefault }
       containers:
         - name: ringway
           # The image of the Dockerfile, in your registry.

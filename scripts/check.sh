@@ -28,7 +28,7 @@ wait $installing && [[ -z $failed ]] || exit 1
   steps bridge-test && [[ -z $failed ]]
 } &
 beside=$!
-steps test test-others pytest quick || failed=yes
+steps test test-drivers test-others pytest quick || failed=yes
 wait $beside || failed=yes
 [[ -z $failed ]] || { echo "check: FAILED after $SECONDS s"; exit 1; }
 echo "check: everything passed in $SECONDS s"

@@ -21,7 +21,8 @@ PATH=$environment/bin:$PATH
 pip install --quiet --disable-pip-version-check "clients/python[test]"
 
 cd clients/python
-ruff check --quiet --config pyproject.toml .
-ruff format --check --quiet --config pyproject.toml .
+ruff check --quiet --config pyproject.toml . ../../scripts/sandbox.py
+ruff format --check --quiet --config pyproject.toml . ../../scripts/sandbox.py
 mypy
+mypy ../../scripts/sandbox.py
 pytest "$@"

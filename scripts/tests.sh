@@ -11,6 +11,8 @@ leave_out() {
   echo "tests: LEFT OUT, since $1: ${*:2}"
   for name in "${@:2}"; do chosen+=(--skip "$name"); done
 }
+scripts/sandbox.py has-io-uring && [[ ${RINGWAY_DRIVER:-} != epoll ]] ||
+  leave_out "they test io_uring itself, which is not available" on_io_uring
 if [[ ${1:-} == others ]]; then
   shift
   PATH+=:/usr/sbin:/sbin kinds=(--lib --test '*')

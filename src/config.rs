@@ -19,6 +19,7 @@ use ringway_protocol::options::{FullPolicy, QueueOptions};
 use ringway_shards::encryption::{CertificateFiles, Certificates};
 use ringway_shards::gateway::GatewayPorts;
 use ringway_shards::limits::MEMORY_BYTES_MIN;
+use ringway_shards::machine::driver::Driver;
 use ringway_shards::machine::linux::ReceiveMode;
 use ringway_shards::plane::PlaneConfig;
 use ringway_shards::queue::{Quota, Quotas};
@@ -54,6 +55,8 @@ pub struct Config {
     pub drain: Duration,
     pub strict_drain: bool,
     pub port_file: Option<PathBuf>,
+    /// `None` for the best one that works.
+    pub driver: Option<Driver>,
     pub accept_known_bad_kernel: bool,
     /// A way of receiving to be used instead of the best one that works.
     pub receive: Option<ReceiveMode>,
@@ -131,6 +134,7 @@ impl Config {
             drain: within("drain", settings.drain, Span::of_ns(0), Span::of_ms(24 * 3_600_000))?.0,
             strict_drain: settings.strict_drain,
             port_file: settings.port_file.clone(),
+            driver: driver(&settings.driver)?,
             accept_known_bad_kernel: settings.accept_known_bad_kernel,
             receive: receive(&settings.receive)?,
             log: logging::level(&word(&settings.log))?,
@@ -324,6 +328,12 @@ fn word(text: &str) -> String {
     text.trim().to_lowercase().replace('_', "-")
 }
 
+/// Reads the setting `driver`.
+pub fn driver(text: &str) -> Result<Option<Driver>, Failure> {
+    let refusal = |remedy| Failure::usage(format!("driver: '{text}' is no driver"), remedy);
+    Driver::parse(text).map_err(refusal)
+}
+
 fn receive(text: &str) -> Result<Option<ReceiveMode>, Failure> {
     match &*word(text) {
         "auto" => Ok(None),
@@ -401,6 +411,7 @@ mod tests {
             ("messages_max", "queue_messages_max = 0"),
             ("lease", "queue_lease = '13h'"),
             ("receive", "receive = 'fast'"),
+            ("driver", "driver = 'kqueue'"),
             ("log", "log = 'loud'"),
             ("otlp", "otlp = 'localhost:4317'"),
             ("log_format", "log_format = 'xml'"),

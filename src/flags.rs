@@ -84,8 +84,8 @@ pub struct Flags {
     #[serde(skip)]
     cluster_secret_file: Option<PathBuf>,
 
-    /// Number of shards, or auto for one on each CPU but two, which are left to clients
-    /// [default: auto]
+    /// Number of shards, or auto for one on each CPU but two, as far as the limits of the host
+    /// allow [default: auto]
     #[arg(long, value_name = "N|auto", env = "RINGWAY_SHARDS")]
     shards: Option<ShardCount>,
 
@@ -219,13 +219,18 @@ pub struct Flags {
     #[serde(skip)]
     port_file: Option<PathBuf>,
 
-    /// Serve on a kernel that is too old, or known to hand one receive buffer to two sockets
+    /// How shards use sockets and files: io_uring, epoll, or auto for io_uring where it works
+    /// [default: auto]
+    #[arg(long, value_name = "DRIVER", env = "RINGWAY_DRIVER")]
+    driver: Option<String>,
+
+    /// Treat the known faults of this kernel's io_uring as fixed by its distributor
     #[arg(long, env = "RINGWAY_ACCEPT_KNOWN_BAD_KERNEL", value_name = "BOOL",
         value_parser = switch, num_args = 0..=1, require_equals = true,
         default_missing_value = "true")]
     accept_known_bad_kernel: Option<bool>,
 
-    /// How to receive: auto, multishot, single-shot or readiness [default: auto]
+    /// How io_uring receives: auto, multishot, single-shot or readiness [default: auto]
     #[arg(long, value_name = "WAY", env = "RINGWAY_RECEIVE")]
     receive: Option<String>,
 

@@ -10,8 +10,10 @@ use ringway_cluster::host::{Host, HostConfig};
 use ringway_protocol::Rejection;
 use ringway_protocol::limits::SHARDS_MAX;
 use ringway_shards::gateway::GatewayPorts;
+use ringway_shards::machine::driver;
 use ringway_shards::machine::linux::LinuxConfig;
-use ringway_shards::machine::probe::{self, Probe, ProbeOptions, Severity};
+use ringway_shards::machine::probe::{self, Finding, Probe, ProbeOptions, Severity};
+use ringway_shards::machine::sizing::Resources;
 use ringway_shards::machine::{affinity, cgroup, clock, memory_use};
 use ringway_shards::plane::{Plane, PlaneConfig, StartError};
 use ringway_shards::storage::files::FileSizes;
@@ -91,7 +93,11 @@ pub fn run(arguments: &ServeArguments) -> Outcome {
     let files = WatchedFiles::new(&settings);
     let config = Config::check(&settings)?;
     let cpus = choose_cpus(&config.plane.cpus)?;
-    let shards = config.shards.unwrap_or_else(|| count_shards(&config.plane.cpus, &cpus));
+    probe::raise_limits();
+    let (shards, shortage) = match config.shards {
+        Some(shards) => (shards, None),
+        None => fit_shards(count_shards(&config.plane.cpus, &cpus), &config.plane),
+    };
     if arguments.print_config {
         settings.shards = ShardCount::Exactly(shards as u64);
         settings.cpus = CpuList(cpus);
@@ -105,6 +111,7 @@ pub fn run(arguments: &ServeArguments) -> Outcome {
     let mut stop = Stop::catch().map_err(uncaught)?;
     let certificates = config.plane.certificates.clone();
     let linux = probe_host(&config, shards)?;
+    shortage.iter().for_each(|finding| log::warn!("{finding}"));
     warn_of_loopback(&config, &settings);
     if config.is_exposed {
         log::warn!("--insecure: other hosts can reach this server without TLS or without a token");
@@ -174,8 +181,8 @@ pub fn choose_cpus(asked: &[usize]) -> Result<Vec<usize>, Failure> {
         .map_err(|error| Failure::usage(format!("cpus: {error}"), "give --cpus allowed ones"))
 }
 
-/// The number of shards of `--shards auto`. Each CPU that was asked for gets one, as far as a quota
-/// pays for it.
+/// The number of shards that suits the CPUs. Each CPU that was asked for gets one, as far as a
+/// quota pays for it.
 pub fn count_shards(asked: &[usize], cpus: &[usize]) -> usize {
     if asked.is_empty() {
         return affinity::shards_by_default(cpus);
@@ -184,23 +191,38 @@ pub fn count_shards(asked: &[usize], cpus: &[usize]) -> usize {
     cpus.len().min(paid).clamp(1, SHARDS_MAX)
 }
 
-/// Tries the host before anything is bound. What cannot work ends here with code 78.
+/// The number of shards of `--shards auto`: those that suit the CPUs, as far as the other limits of
+/// the host allow. A finding says why there are fewer.
+pub fn fit_shards(suited: usize, plane: &PlaneConfig) -> (usize, Option<Finding>) {
+    let (fit, limit) = Resources::read(plane.memory_budget()).shards();
+    let shortage = (fit < suited).then(|| Finding {
+        check: "shards",
+        found: format!("{fit}, because of {limit}"),
+        wanted: format!("{suited} for these CPUs"),
+        remedy: "raise that limit, or choose a number with --shards".to_owned(),
+        severity: Severity::Advice,
+    });
+    (fit.min(suited), shortage)
+}
+
+/// Tries the host and chooses the driver, before anything is bound. What cannot work ends here with
+/// code 78.
 fn probe_host(config: &Config, shards: usize) -> Result<LinuxConfig, Failure> {
     let options = ProbeOptions {
         receive: config.receive,
         accept_known_bad_kernel: config.accept_known_bad_kernel,
         ..ProbeOptions::new(shards, config.plane.connections_max)
     };
-    let probe = Probe::run(&options);
+    let (probe, choice) = Probe::with_driver(&options, config.driver);
     if let Some(finding) = probe.fatal() {
         return Err(Failure::unable(finding, "`ringway doctor` shows every check"));
     }
     for finding in probe.findings.iter().filter(|finding| finding.severity != Severity::Good) {
-        log::warn!("{finding}");
+        // The line of the start says why the driver is epoll, which is usual in a container.
+        let level = if finding.check == "io_uring" { log::Level::Info } else { log::Level::Warn };
+        log::log!(level, "{finding}");
     }
-    if let Err(error) = probe::raise_descriptor_limit() {
-        log::warn!("cannot raise the limit on open files: {error}");
-    }
+    driver::choose(choice);
     Ok(LinuxConfig { receive: probe.mode, ..options.world })
 }
 
@@ -232,7 +254,10 @@ fn announce(server: &Server, port_file: Option<&Path>) -> Result<PortFile, Failu
             plane.address()
         }
         Server::OfCluster(Host { address, cluster_address, .. }) => {
-            notice(format_args!("serving on {address}: a host of a cluster at {cluster_address}"));
+            notice(format_args!(
+                "serving on {address}: a host of a cluster at {cluster_address}, driver {}",
+                driver::choice()
+            ));
             *address
         }
     };
@@ -252,11 +277,12 @@ fn describe(plane: &Plane) {
         GatewayPorts::All | GatewayPorts::None => String::new(),
     };
     notice(format_args!(
-        "serving on {}: {shards} shard{} on CPU {}{}{gateway}",
+        "serving on {}: {shards} shard{} on CPU {}{}{gateway}, driver {}",
         plane.address(),
         if shards == 1 { "" } else { "s" },
         CpuList(plane.cpus().to_vec()),
         if ports.is_empty() { String::new() } else { format!(", own port {}", CpuList(ports)) },
+        driver::choice(),
     ));
     if plane.shares_cpus() {
         log::warn!(

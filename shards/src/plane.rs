@@ -24,9 +24,11 @@ use crate::gateway::{Gateway, GatewayPorts};
 use crate::lane::{Command, Lane, LaneError};
 use crate::machine::affinity;
 use crate::machine::doorbell::Doorbell;
-use crate::machine::executor::{self, ExecutorError, ExecutorHandle};
+use crate::machine::driver::{self, Driver};
+use crate::machine::executor::{self, ExecutorError, ExecutorHandle, Glommio};
 use crate::machine::linux::{self, LinuxSocket};
 use crate::machine::listeners::Listener;
+use crate::machine::probe::Fit;
 use crate::path::dispatch::Reception;
 use crate::path::handoff::Handoffs;
 use crate::queue::Quotas;
@@ -361,6 +363,8 @@ impl Starting {
         let mut listeners: Vec<Vec<Listener>> = (0..config.shards).map(|_| Vec::new()).collect();
         ports.own.into_iter().zip(&mut listeners).for_each(|(own, listeners)| listeners.push(own));
         listeners[0].extend(ports.shared);
+        let fit = Fit::here(config.shards, &config.linux);
+        let mut tries_glommio = driver::choice().driver == Driver::IoUring && fit.has_glommio;
         let spin_ns = if self.plane.shares_cpus() { 0 } else { config.spin_ns };
         for (shard, (handoffs, listeners)) in
             Handoffs::connect(config.shards).into_iter().zip(listeners).enumerate()
@@ -372,7 +376,7 @@ impl Starting {
                     (listeners.len(), self.plane.gateway_ports),
                     (self.reception.clone(), self.quotas.clone(), self.budget.clone()),
                 ),
-                linux: config.linux.clone(),
+                linux: fit.world.clone(),
                 handoffs,
                 listeners,
                 doorbells: doorbells.clone(),
@@ -382,16 +386,18 @@ impl Starting {
                 capabilities: config.capabilities,
                 source: source(),
             };
-            self.start_shard(shard, start)?;
+            tries_glommio = self.start_shard(shard, start, tries_glommio)?;
         }
         Ok(())
     }
 
+    /// Returns true if the shard runs on glommio.
     fn start_shard(
         &mut self,
         shard: usize,
         start: ShardStart<LinuxSocket>,
-    ) -> Result<(), StartError> {
+        tries_glommio: bool,
+    ) -> Result<bool, StartError> {
         let plane = &mut self.plane;
         let cpu = plane.cpus[shard % plane.cpus.len()];
         plane.stats[shard].cpu.set(cpu as u64);
@@ -399,12 +405,14 @@ impl Starting {
         let doorbell = start.doorbells[shard].clone();
         let (ready, outcome) = sync_channel(1);
         let name = format!("shard-{shard}");
-        let thread =
-            executor::spawn(&name, Some(cpu), move || drive::drive(start, from_process, ready))?;
+        let glommio = if tries_glommio { Glommio::Preferred } else { Glommio::Unused };
+        let drive = move || drive::drive(start, from_process, ready);
+        let thread = executor::spawn_with(&name, Some(cpu), glommio, drive)?;
+        let has_glommio = thread.has_glommio;
         let commands = Mutex::new(commands);
         plane.shards.push(ShardHandle { commands, doorbell, thread: Some(thread) });
         self.outcomes.push(outcome);
-        Ok(())
+        Ok(has_glommio)
     }
 
     /// Waits for the next report of each shard. If that takes long, writes the progress to the log.
@@ -535,7 +543,7 @@ pub enum StartError {
     /// A shard's thread did not start.
     #[error(transparent)]
     Executor(#[from] ExecutorError),
-    /// A shard's io_uring ring could not be created.
+    /// A shard's driver could not be set up.
     #[error("shard {shard} cannot start: {source}; `ringway doctor` says more")]
     World {
         /// The shard.

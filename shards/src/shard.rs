@@ -66,7 +66,7 @@ pub struct ShardConfig {
     pub certificates: Option<Certificates>,
     /// The ports on which connections may speak another protocol.
     pub gateway_ports: GatewayPorts,
-    /// Maximum number of connections of this shard.
+    /// This shard's share of the connections of its host. It may use the shares of other shards.
     pub connections_max: usize,
     /// Connections that each listener accepts per second; 0 for no limit. Further connections wait.
     pub connects_max: u32,

@@ -13,11 +13,12 @@ use ringway_command::table::{columns, plain};
 use ringway_command::terminal::line;
 use ringway_protocol::limits::SHARDS_MAX;
 use ringway_shards::limits::CONNECTIONS_MAX;
-use ringway_shards::machine::probe::{Finding, Probe, ProbeOptions, Severity};
+use ringway_shards::machine::probe::{self, Finding, Probe, ProbeOptions, Severity};
+use ringway_shards::plane::PlaneConfig;
 use serde_json::{Value, json};
 
 use crate::failure::{Failure, Outcome};
-use crate::serve::{choose_cpus, count_shards};
+use crate::serve::{choose_cpus, count_shards, fit_shards};
 use crate::units::{CpuList, ShardCount, count};
 use placement::Placement;
 
@@ -40,6 +41,10 @@ pub struct DoctorArguments {
     #[arg(long, value_name = "DIR", env = "RINGWAY_DATA")]
     data: Option<PathBuf>,
 
+    /// Look at what this driver needs: auto, io_uring or epoll
+    #[arg(long, value_name = "DRIVER", env = "RINGWAY_DRIVER")]
+    driver: Option<String>,
+
     /// Print one JSON document
     #[arg(long)]
     json: bool,
@@ -53,14 +58,20 @@ const PIPE_COLUMNS: u16 = 120;
 pub fn run(arguments: &DoctorArguments) -> Outcome {
     let CpuList(asked) = arguments.cpus.clone().unwrap_or_default();
     let (allowed, cpus) = (&choose_cpus(&[])?, choose_cpus(&asked)?);
-    let shards = match arguments.shards.unwrap_or(ShardCount::Auto) {
-        ShardCount::Auto => count_shards(&asked, &cpus),
+    let driver = crate::config::driver(arguments.driver.as_deref().unwrap_or("auto"))?;
+    // As the server does.
+    probe::raise_limits();
+    let plane = PlaneConfig { data: arguments.data.clone(), ..PlaneConfig::default() };
+    let (shards, shortage) = match arguments.shards.unwrap_or(ShardCount::Auto) {
+        ShardCount::Auto => fit_shards(count_shards(&asked, &cpus), &plane),
         // Released versions accept numbers here that the server refuses.
-        ShardCount::Exactly(count) => count.min(u16::MAX.into()) as usize,
+        ShardCount::Exactly(count) => (count.min(u16::MAX.into()) as usize, None),
     };
     let pinned: Vec<_> = cpus.into_iter().cycle().take(shards).collect();
     let connections = usize::try_from(arguments.connections).unwrap_or(usize::MAX);
-    let mut findings = Probe::run(&ProbeOptions::new(shards, connections)).findings;
+    let (Probe { mut findings, .. }, _) =
+        Probe::with_driver(&ProbeOptions::new(shards, connections), driver);
+    findings.extend(shortage);
     findings.extend(impossible_count(shards));
     findings.extend(host::findings(&host::read));
     findings.extend(Placement { root: Path::new("/"), allowed, shards: &pinned }.findings());

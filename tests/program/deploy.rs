@@ -44,14 +44,20 @@ fn the_seccomp_profile_allows_the_server_and_not_everything() {
     assert!(refused.stderr.contains("Operation not permitted"), "{refused:?}");
     let data = tempfile::tempdir().expect("a temporary folder");
     let data = data.path().join("data").to_str().expect("a plain path").to_owned();
-    let arguments = ["--shards", "2", "--data", &data, "--memory", "256MiB"];
-    let server = Server::start_as(confined(env!("CARGO_BIN_EXE_ringway")), &arguments);
-    let client = server.client();
-    let queue = client.declare("jobs", None).expect("made");
-    client.put(queue, &["one"]).expect("put");
-    server.signal("TERM");
-    let (status, said) = server.ended();
-    assert!(status.success() && said.contains("every message is stored"), "{said}");
+    for driver in ["auto", "epoll"] {
+        let arguments =
+            ["--shards", "2", "--data", &data, "--memory", "256MiB", "--driver", driver];
+        let server = Server::start_as(confined(env!("CARGO_BIN_EXE_ringway")), &arguments);
+        let client = server.client();
+        let queue = client.declare("jobs", None).expect("made");
+        client.put(queue, &["one"]).expect("put");
+        server.signal("TERM");
+        let (status, said) = server.ended();
+        assert!(status.success() && said.contains("every message is stored"), "{said}");
+        // The profile itself is no reason for epoll.
+        let unconfined = ringway_shards::machine::driver::choice().driver;
+        assert!(driver != "auto" || said.contains(&format!("driver {unconfined}")), "{said}");
+    }
 }
 
 /// Starts a server before its name is in the DNS, before its host has the address, and after both.

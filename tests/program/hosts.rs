@@ -53,11 +53,27 @@ fn an_ordinary_user_with_8_mib_of_locked_memory_can_serve() {
 }
 
 #[test]
-fn too_little_locked_memory_is_code_78_with_the_figures() {
+fn no_limit_on_locked_memory_keeps_the_server_from_serving() {
+    for (limit, shards) in [("8388608", "38"), ("65536:8388608", "1"), ("65536", "2"), ("0", "1")] {
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let command = limited(&folder, USER + 1, &[&format!("--memlock={limit}")]);
+        let server = Server::start_as(command, &["--shards", shards]);
+        server.queue(&["declare", "jobs"]).well();
+        let limits = fs::read_to_string(format!("/proc/{}/limits", server.pid())).expect("it runs");
+        let line = limits.lines().find(|line| line.starts_with("Max locked")).expect("a line");
+        assert_eq!(line.split_whitespace().nth(3), limit.rsplit(':').next(), "{line}");
+    }
+}
+
+#[test]
+fn the_default_number_of_shards_fits_the_descriptors() {
+    use ringway_shards::machine::affinity::{allowed_cpus, format_cpu_list};
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let command = limited(&folder, USER + 1, &["--memlock=65536:65536"]);
-    let line = finished(command, &["serve", "--listen", "127.0.0.1:0"]).one_line(78);
-    assert!(line.contains("64 KiB") && line.contains("ulimit -l"), "{line}");
+    let cpus = format_cpu_list(&allowed_cpus().expect("Linux says"));
+    let command = limited(&folder, USER + 4, &["--nofile=90"]);
+    let mut server = Server::start_as(command, &["--cpus", &cpus]);
+    assert!(server.next_line_with("serving on").contains(": 1 shard "));
+    server.client().ping().expect("it serves");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Many connections that greet and then do nothing.
+//! Servers without work, and many connections that greet and then do nothing.
 
 use ringway_measure::load::idle::{greeted, is_open};
 use ringway_measure::runner::process::resident_bytes;
@@ -23,4 +23,22 @@ fn an_idle_connection_needs_at_most_one_kib() {
     assert!(bytes <= 1_024);
     server.client().ping().expect("another client is served");
     assert!(idle.iter().all(is_open));
+}
+
+/// Linux counts the tasks in iowait only for the whole host. Those of other programs come and go,
+/// but sleeping shards would always be among them.
+#[test]
+fn idle_shards_do_not_count_as_waiting_for_the_disk() {
+    const SHARDS: usize = 24;
+    let waiting = || {
+        std::thread::sleep(std::time::Duration::from_millis(100));
+        let stat = std::fs::read_to_string("/proc/stat").expect("proc is mounted");
+        let count = stat.lines().find_map(|line| line.strip_prefix("procs_blocked "));
+        count.and_then(|count| count.parse::<usize>().ok()).expect("Linux counts them")
+    };
+    let before = waiting();
+    let server = Server::start(&["--shards", &SHARDS.to_string()]);
+    // Each shard gets a connection, so all have begun to serve.
+    let _idle = greeted(&server.address, "", SHARDS).expect("it serves");
+    assert!((0..300).any(|_| waiting() < before + SHARDS / 2), "{} wait", waiting());
 }

@@ -59,6 +59,8 @@ pub fn begin(level: LevelFilter, format: Format) {
     FORMAT.get_or_init(|| format);
     let mut builder = env_logger::Builder::new();
     builder.filter_level(level);
+    // glommio warns if it cannot lock buffers for files, which shards never read through it.
+    builder.filter_module("glommio", level.min(LevelFilter::Error));
     if format == Format::Json {
         builder.format(|out, record| {
             let line = document(record.level().as_str(), record.target(), record.args());

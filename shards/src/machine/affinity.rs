@@ -49,6 +49,11 @@ pub fn allowed_cpus() -> io::Result<Vec<usize>> {
 /// # Errors
 /// When the CPU is outside the allowed set or does not exist.
 pub fn pin_this_thread(cpu: usize) -> io::Result<()> {
+    if cpu < libc::CPU_SETSIZE as usize {
+        let is_pinned = core_affinity::set_for_current(core_affinity::CoreId { id: cpu });
+        return if is_pinned { Ok(()) } else { Err(io::Error::last_os_error()) };
+    }
+    // The mask of `core_affinity` is that of the C library, which ends at CPU 1023.
     let mut mask = [0u64; CPUS_MAX / u64::BITS as usize];
     if let Some(word) = mask.get_mut(cpu / 64) {
         *word = 1 << (cpu % 64);
@@ -146,7 +151,7 @@ pub fn shards_by_default(allowed: &[usize]) -> usize {
 
 /// Returns the default number of shards. CPUs of the host that this process may not use count as
 /// free for clients.
-fn shards_for(allowed: usize, online: usize, quota: Option<f64>) -> usize {
+pub(super) fn shards_for(allowed: usize, online: usize, quota: Option<f64>) -> usize {
     let left = CPUS_LEFT.saturating_sub(online.saturating_sub(allowed));
     let paid = quota.map_or(usize::MAX, |cpus| cpus as usize);
     allowed.saturating_sub(left).min(paid).clamp(1, SHARDS_MAX)

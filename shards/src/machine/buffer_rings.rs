@@ -60,7 +60,7 @@ pub struct BufferGroup {
 enum Free {
     /// Published in the group's entries, up to this tail.
     Provided(u16),
-    /// In this list, for kernels on which provided buffers do not work.
+    /// In this list, for epoll and for kernels on which provided buffers do not work.
     Plain(Vec<u16>),
 }
 

@@ -1,4 +1,4 @@
-//! Limits of the control group on CPU time and memory, under cgroup v1 and v2.
+//! Limits of the control group on CPU time, memory and threads, under cgroup v1 and v2.
 //!
 //! Under a CPU quota a shard must not spin, since that uses up time that the next message needs.
 //! Limits apply at every level of the hierarchy, so the smallest limit of this process's group and
@@ -15,6 +15,11 @@ pub fn cpu_quota() -> Option<f64> {
 /// Returns the memory limit of this process in bytes; `None` without a limit.
 pub fn memory_limit() -> Option<u64> {
     Groups::of_this_process(read).memory_limit()
+}
+
+/// Returns the most threads that the group of this process may have; `None` without a limit.
+pub(super) fn threads_max() -> Option<u64> {
+    Groups::of_this_process(read).threads_max()
 }
 
 fn read(path: &Path) -> Option<String> {
@@ -59,6 +64,11 @@ impl<R: Fn(&Path) -> Option<String>> Groups<R> {
             share(quota.trim(), (self.read)(&directory.join("cpu.cfs_period_us"))?.trim())
         });
         v2.chain(v1).min_by(f64::total_cmp)
+    }
+
+    fn threads_max(&self) -> Option<u64> {
+        let groups = [None, Some("pids")].into_iter().flat_map(|it| self.directories(it));
+        groups.filter_map(|group| (self.read)(&group.join("pids.max"))?.trim().parse().ok()).min()
     }
 
     fn memory_limit(&self) -> Option<u64> {

@@ -2,7 +2,7 @@
 //! and a load.
 //!
 //! Each shard has one, which is shared with all threads that push to its rings. The shard's
-//! io_uring ring signals completions on the same eventfd, so a parked shard waits for only one
+//! driver watches the eventfd together with the sockets, so a parked shard waits for only one
 //! thing. The owner proceeds in this order:
 //!
 //! ```text

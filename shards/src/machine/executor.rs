@@ -6,6 +6,8 @@
 //! of [`spawn_beside`], which may use glommio's timers and files. `docs/decisions/0001-executor.md`
 //! explains the choice of glommio and the constants below.
 //!
+//! glommio needs io_uring and locked memory. Without them a shard's tasks run on `plain.rs`.
+//!
 //! glommio has two peculiarities. While a task is always runnable, it does not process timers,
 //! files and wake-ups, so the turn task makes room with [`ParkEvent::yield_if_due`]. And it can
 //! sleep although a task is runnable if its preempt timer fires at a bad moment, so that timer is
@@ -17,8 +19,12 @@
 
 use super::affinity;
 use super::doorbell::Doorbell;
+use super::plain;
+use super::ring::when_returned;
 use super::slices::{SLICE_NS, request_short_slices};
 use crate::limits::PASS_NS;
+use futures_channel::oneshot;
+use futures_util::FutureExt;
 use glommio::io::BufferedFile;
 use glommio::{GlommioError, LocalExecutor, LocalExecutorBuilder, Placement};
 use std::cell::Cell;
@@ -29,7 +35,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Once};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use thiserror::Error;
 
 /// Memory that glommio registers for file I/O on an executor: the minimum, since the shards' data
@@ -55,9 +61,14 @@ const PREEMPT_INTERVAL: Duration = Duration::from_secs(1);
 /// is always armed. A wake-up costs an idle shard 50 to 100 us, which is at most 0.01 % of a core.
 const HEARTBEAT: Duration = Duration::from_secs(1);
 
-/// Memory of closed rings counts against the user's memlock limit for some milliseconds (measured:
-/// up to 11 ms), so a start that finds too little waits this long.
-const MEMLOCK_RETURN: Duration = Duration::from_secs(1);
+/// Whether a thread gets an executor of glommio.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Glommio {
+    Required,
+    /// The thread runs without one if it cannot be created.
+    Preferred,
+    Unused,
+}
 
 /// Why an executor failed.
 #[derive(Debug, Error)]
@@ -102,6 +113,7 @@ pub enum ExecutorError {
 pub struct ExecutorHandle<T> {
     name: String,
     thread: JoinHandle<Option<T>>,
+    pub(crate) has_glommio: bool,
 }
 
 impl<T> ExecutorHandle<T> {
@@ -131,16 +143,31 @@ where
     Task: Future + 'static,
     Task::Output: Send + 'static,
 {
+    spawn_with(name, cpu, Glommio::Required, make)
+}
+
+/// Like [`spawn`], for a task that may run without glommio.
+pub(crate) fn spawn_with<Make, Task>(
+    name: &str,
+    cpu: Option<usize>,
+    glommio: Glommio,
+    make: Make,
+) -> Result<ExecutorHandle<Task::Output>, ExecutorError>
+where
+    Make: FnOnce() -> Task + Send + 'static,
+    Task: Future + 'static,
+    Task::Output: Send + 'static,
+{
     abort_on_panic_of_executors();
     let (started, outcome) = sync_channel(1);
     let thread_name = name.to_owned();
     let thread = std::thread::Builder::new()
         .name(name.to_owned())
-        .spawn(move || run(&thread_name, cpu, &started, make))
+        .spawn(move || run(&thread_name, cpu, glommio, &started, make))
         .map_err(|source| ExecutorError::Thread { name: name.to_owned(), source })?;
-    let handle = ExecutorHandle { name: name.to_owned(), thread };
+    let handle = ExecutorHandle { name: name.to_owned(), thread, has_glommio: false };
     match outcome.recv() {
-        Ok(Ok(())) => Ok(handle),
+        Ok(Ok(has_glommio)) => Ok(ExecutorHandle { has_glommio, ..handle }),
         Ok(Err(error)) => {
             // The thread is ending. Waiting for it ensures that its rings and locked memory are
             // freed.
@@ -154,7 +181,8 @@ where
 fn run<Make, Task>(
     name: &str,
     cpu: Option<usize>,
-    started: &SyncSender<Result<(), ExecutorError>>,
+    glommio: Glommio,
+    started: &SyncSender<Result<bool, ExecutorError>>,
     make: Make,
 ) -> Option<Task::Output>
 where
@@ -164,11 +192,12 @@ where
     IS_EXECUTOR.set(true);
     let work = || {
         // `spawn` waits for the outcome, so the channel is open.
-        let executor = match executor(name, cpu) {
+        let executor = match pin(name, cpu).and_then(|()| executor(name, glommio)) {
             Ok(executor) => executor,
             Err(error) => return started.send(Err(error)).map(|()| None).unwrap_or(None),
         };
-        let _ = started.send(Ok(()));
+        let _ = started.send(Ok(executor.is_some()));
+        let Some(executor) = executor else { return Some(plain::block_on(async { make().await })) };
         Some(executor.run(async move {
             glommio::spawn_local(heartbeat()).detach();
             make().await
@@ -181,34 +210,41 @@ where
     }
 }
 
-fn executor(name: &str, cpu: Option<usize>) -> Result<LocalExecutor, ExecutorError> {
-    // This pins the thread itself, because glommio reads the whole topology from /sys for that, and
-    // panics if there is none. It does so before the first allocation, for memory of the right NUMA
-    // node. glommio's thread for blocking calls inherits the CPU.
-    if let Some(cpu) = cpu {
-        affinity::pin_this_thread(cpu).map_err(|source| ExecutorError::Pin {
-            name: name.to_owned(),
-            cpu,
-            source,
-        })?;
-    }
+/// Pins the thread with `core_affinity`, because glommio reads the whole topology from /sys for
+/// that, and panics if there is none. This precedes the first allocation, for memory of the right
+/// NUMA node. Threads that the shard or glommio start inherit the CPU.
+fn pin(name: &str, cpu: Option<usize>) -> Result<(), ExecutorError> {
     request_short_slices(SLICE_NS);
-    let started = Instant::now();
-    loop {
+    let Some(cpu) = cpu else { return Ok(()) };
+    affinity::pin_this_thread(cpu).or_else(|source| match source.raw_os_error() {
+        Some(libc::EPERM | libc::ENOSYS) => {
+            log::warn!("{name} runs on any CPU, because this host forbids sched_setaffinity");
+            Ok(())
+        }
+        _ => Err(ExecutorError::Pin { name: name.to_owned(), cpu, source }),
+    })
+}
+
+fn executor(name: &str, glommio: Glommio) -> Result<Option<LocalExecutor>, ExecutorError> {
+    if glommio == Glommio::Unused {
+        return Ok(None);
+    }
+    let made = when_returned(|| {
         let builder = LocalExecutorBuilder::new(Placement::Unbound).name(name);
         let builder = builder.io_memory(FILE_IO_BYTES).ring_depth(RING_DEPTH);
-        match builder.preempt_timer(PREEMPT_INTERVAL).make() {
-            Ok(executor) => return Ok(executor),
-            Err(GlommioError::IoError(error))
-                if error.kind() == io::ErrorKind::OutOfMemory
-                    && started.elapsed() < MEMLOCK_RETURN =>
-            {
-                std::thread::sleep(Duration::from_millis(5));
-            }
-            Err(error) => {
-                let (name, reason) = (name.to_owned(), error.to_string());
-                return Err(ExecutorError::Start { name, reason });
-            }
+        builder.preempt_timer(PREEMPT_INTERVAL).make().map_err(|error| match error {
+            GlommioError::IoError(error) => error,
+            error => io::Error::other(error.to_string()),
+        })
+    });
+    match made {
+        Ok(executor) => Ok(Some(executor)),
+        Err(error) if glommio == Glommio::Preferred => {
+            log::info!("{name} runs without glommio: {error}");
+            Ok(None)
+        }
+        Err(error) => {
+            Err(ExecutorError::Start { name: name.to_owned(), reason: error.to_string() })
         }
     }
 }
@@ -240,6 +276,9 @@ impl Drop for Beside {
 /// task must await one of them regularly: while it is always runnable, the turn task may not run
 /// for up to a second. glommio's timers and files work only while there is such a task, since a
 /// shard without one sleeps in its own ring.
+///
+/// Unless [`has_glommio`], the task runs between two turns whenever it was woken, and must not call
+/// glommio.
 pub fn spawn_beside<Task>(task: Task) -> impl Future<Output = Option<Task::Output>>
 where
     Task: Future + 'static,
@@ -251,7 +290,18 @@ where
         let _counted = counted;
         task.await
     };
-    glommio::spawn_local(counted_task).detach()
+    if has_glommio() {
+        return glommio::spawn_local(counted_task).detach().left_future();
+    }
+    let (result, outcome) = oneshot::channel();
+    // The caller need not wait for the result.
+    plain::spawn(counted_task.map(|output| drop(result.send(output))).boxed_local());
+    outcome.map(Result::ok).right_future()
+}
+
+/// Returns true if the calling shard runs on glommio, which needs io_uring and locked memory.
+pub fn has_glommio() -> bool {
+    !plain::is_running()
 }
 
 /// Returns true if this thread has tasks of [`spawn_beside`].
@@ -267,7 +317,8 @@ pub fn has_tasks_beside() -> bool {
 #[derive(Debug)]
 pub struct ParkEvent {
     doorbell: Arc<Doorbell>,
-    event: BufferedFile,
+    /// `None` without glommio.
+    event: Option<BufferedFile>,
     /// When glommio should run its next pass, in monotonic nanoseconds.
     pass_due_ns: Cell<u64>,
 }
@@ -279,9 +330,14 @@ impl ParkEvent {
     /// When the process has no file descriptor left: glommio closes what it waits on, so it gets
     /// a duplicate.
     pub fn new(doorbell: &Arc<Doorbell>) -> io::Result<Self> {
+        if !has_glommio() {
+            plain::wake_with(doorbell);
+            let doorbell = Arc::clone(doorbell);
+            return Ok(Self { doorbell, event: None, pass_due_ns: Cell::new(0) });
+        }
         let duplicate = doorbell.as_fd().try_clone_to_owned()?;
         // SAFETY: the descriptor is open, and its only owner passes it on.
-        let event = unsafe { BufferedFile::from_raw_fd(duplicate.into_raw_fd()) };
+        let event = Some(unsafe { BufferedFile::from_raw_fd(duplicate.into_raw_fd()) });
         Ok(Self { doorbell: Arc::clone(doorbell), event, pass_due_ns: Cell::new(0) })
     }
 
@@ -292,7 +348,12 @@ impl ParkEvent {
     /// # Errors
     /// When glommio cannot read the eventfd. The shard could not be woken any more and must end.
     pub async fn wait(&self) -> io::Result<()> {
-        let count = self.event.read_at(0, size_of::<u64>()).await.map_err(io::Error::from)?;
+        let Some(event) = &self.event else {
+            plain::poll_tasks();
+            self.doorbell.wait();
+            return Ok(());
+        };
+        let count = event.read_at(0, size_of::<u64>()).await.map_err(io::Error::from)?;
         assert_eq!(count.len(), size_of::<u64>(), "an eventfd is read whole or not at all");
         Ok(())
     }
@@ -310,9 +371,14 @@ impl ParkEvent {
     /// As [`wait`](Self::wait).
     #[inline]
     pub async fn yield_if_due(&self, now_ns: u64) -> io::Result<()> {
-        if !has_tasks_beside()
-            || (now_ns < self.pass_due_ns.get() && !glommio::executor().need_preempt())
-        {
+        if !has_tasks_beside() {
+            return Ok(());
+        }
+        if self.event.is_none() {
+            plain::poll_tasks();
+            return Ok(());
+        }
+        if now_ns < self.pass_due_ns.get() && !glommio::executor().need_preempt() {
             return Ok(());
         }
         self.pass_due_ns.set(now_ns + PASS_NS);
@@ -325,7 +391,8 @@ impl ParkEvent {
     /// # Errors
     /// When closing fails.
     pub async fn close(self) -> io::Result<()> {
-        self.event.close().await.map_err(io::Error::from)
+        let Some(event) = self.event else { return Ok(()) };
+        event.close().await.map_err(io::Error::from)
     }
 }
 
@@ -357,4 +424,32 @@ fn abort() -> ! {
         "ringway: '{name}' panicked; aborting, because the other shards must not serve without it"
     );
     std::process::abort()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn without_glommio_a_woken_task_wakes_its_shard_and_runs() {
+        let ((wake, woken), (begun, has_begun)) = (oneshot::channel(), sync_channel(1));
+        let shard = spawn_with("shard-0", None, Glommio::Unused, move || async move {
+            let doorbell = Arc::new(Doorbell::new().expect("a descriptor is left"));
+            let event = ParkEvent::new(&doorbell).expect("it needs nothing");
+            let task = spawn_beside(async move {
+                begun.send(()).expect("the test waits");
+                let number: u32 = woken.await.expect("the test sends it");
+                spawn_beside(async move { number + 1 }).await
+            });
+            while has_tasks_beside() {
+                doorbell.wait();
+                event.yield_if_due(0).await.expect("it cannot fail");
+            }
+            (has_glommio(), task.await, spawn_beside(async { 9 }).await)
+        });
+        has_begun.recv().expect("the task runs");
+        wake.send(6).expect("the task waits");
+        let results = shard.expect("it starts").join().expect("it returns");
+        assert_eq!(results, (false, Some(Some(7)), Some(9)));
+    }
 }

@@ -2,7 +2,7 @@
 //!
 //! Linux copies a listener's TCP options to each accepted socket, so they are set here once. All
 //! sockets are blocking: io_uring waits for them by polling, and would return `EAGAIN` for
-//! non-blocking ones.
+//! non-blocking ones. The driver for epoll changes that for a listener when it begins to accept.
 
 use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
 use std::io;

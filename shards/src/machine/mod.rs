@@ -10,6 +10,7 @@ pub mod capabilities;
 pub mod cgroup;
 pub mod clock;
 pub mod doorbell;
+pub mod driver;
 pub mod executor;
 pub mod heap;
 pub(crate) mod interface;
@@ -21,11 +22,12 @@ pub mod memory_use;
 pub mod names;
 pub mod pages;
 mod parked;
+mod plain;
 pub mod probe;
 pub mod ring;
+pub mod sizing;
 mod slices;
 pub mod wheel;
-mod writer;
 
 #[cfg(test)]
 mod alone;

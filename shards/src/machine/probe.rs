@@ -1,4 +1,5 @@
-//! The start-up check: whether this host can run a plane, before any address is bound.
+//! The start-up check: whether this host can run a plane, and with which driver, before any
+//! address is bound.
 //!
 //! Each check returns a [`Finding`]. `ringway doctor` prints all of them, and a start stops at the
 //! first fatal one, whose `Display` is a sentence with cause and remedy. `kernel.rs` has the known
@@ -12,6 +13,7 @@ mod limits;
 mod refusal;
 mod trial;
 
+use super::driver::{Choice, Driver};
 use super::linux::{LinuxConfig, ReceiveMode};
 use host::Host;
 use kernel::Fault;
@@ -19,7 +21,9 @@ use std::fmt;
 use trial::Trial;
 
 pub(super) use host::limit as resource_limit;
-pub use limits::{connections_that_fit, raise_descriptor_limit};
+pub(crate) use limits::Fit;
+pub(super) use limits::{DESCRIPTORS_OF_PROGRAM, DESCRIPTORS_OF_SHARD};
+pub use limits::{connections_that_fit, raise_descriptor_limit, raise_limits};
 
 /// The severity of a finding.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -103,11 +107,17 @@ pub struct Probe {
 }
 
 impl Probe {
-    /// Checks this host, on the calling thread.
+    /// Checks this host, on the calling thread, for the best driver that works.
     pub fn run(options: &ProbeOptions) -> Self {
+        Self::with_driver(options, None).0
+    }
+
+    /// Checks this host for the `wanted` driver, or for the best one that works. Also returns the
+    /// driver, to be [chosen](super::driver::choose) if nothing is fatal.
+    pub fn with_driver(options: &ProbeOptions, wanted: Option<Driver>) -> (Self, Choice) {
         let host = Host::read();
-        let trial = trial::run(&options.world);
-        Self::judge(options, &host, &trial)
+        let world = Fit::on(&host, options.shards, &options.world).world;
+        Self::judge(options, &host, wanted, || trial::run(&world, &host))
     }
 
     /// Returns the first fatal finding. The program prints it and exits with 78.
@@ -115,26 +125,60 @@ impl Probe {
         self.findings.iter().find(|finding| finding.severity == Severity::Fatal)
     }
 
-    fn judge(options: &ProbeOptions, host: &Host, trial: &Trial) -> Self {
-        let faults = kernel::faults(options, host);
-        let (mode, tried) = match trial {
-            Trial::Refused { errno, missing_flags } => {
-                let refusal = refusal::explain(*errno, missing_flags, options, host);
-                let fastest = || kernel::fastest(&ReceiveMode::ALL, &faults);
-                (options.receive.unwrap_or_else(fastest), vec![refusal])
-            }
-            Trial::Made { missing_operations, working } => {
-                let (mode, received) = receiving(options, working, &faults);
-                let allowed = Finding::good("io_uring", "allowed", "allowed");
-                (mode, vec![allowed, operations(missing_operations), received])
+    fn judge(
+        options: &ProbeOptions,
+        host: &Host,
+        wanted: Option<Driver>,
+        trial: impl FnOnce() -> Trial,
+    ) -> (Self, Choice) {
+        let of_epoll = |more: Option<Finding>| {
+            let findings = [kernel::judge_for_epoll(host)].into_iter().chain(more).collect();
+            Self { findings, mode: ReceiveMode::Readiness }
+        };
+        let (mut probe, choice) = if wanted == Some(Driver::Epoll) {
+            (of_epoll(None), Choice::requested(Driver::Epoll))
+        } else {
+            match (Self::of_io_uring(options, host, &trial()), wanted) {
+                (Ok(probe), None) => {
+                    (probe, Choice::automatic(Driver::IoUring, "this host allows it"))
+                }
+                (Ok(probe), Some(driver)) => (probe, Choice::requested(driver)),
+                (Err(obstacle), Some(driver)) => {
+                    (of_epoll(Some(obstacle)), Choice::requested(driver))
+                }
+                (Err(obstacle), None) => {
+                    let reason = format!("{}: {}", obstacle.check, obstacle.found);
+                    let remedy =
+                        format!("the server uses epoll; for io_uring, {}", obstacle.remedy);
+                    let advice = obstacle.but(Severity::Advice, remedy);
+                    (of_epoll(Some(advice)), Choice::automatic(Driver::Epoll, reason))
+                }
             }
         };
-        let mut findings = vec![kernel::judge(options, host, mode)];
-        findings.extend(host.advice());
-        findings.extend(tried);
-        findings.push(limits::memlock(options, host));
-        findings.push(limits::descriptors(options, host));
-        Self { findings, mode }
+        probe.findings.push(Finding::good("driver", choice.to_string(), "io_uring or epoll"));
+        probe.findings.extend(host.advice());
+        probe.findings.push(limits::descriptors(options, host));
+        (probe, choice)
+    }
+
+    /// Returns the findings about io_uring, or the one that keeps shards from using it.
+    fn of_io_uring(options: &ProbeOptions, host: &Host, trial: &Trial) -> Result<Self, Finding> {
+        let (missing_operations, working) = match trial {
+            Trial::Refused { errno, missing_flags } => {
+                return Err(refusal::explain(*errno, missing_flags, options, host));
+            }
+            Trial::Made { missing_operations, working } => (missing_operations, working),
+        };
+        let passed = |it: Finding| if it.severity == Severity::Fatal { Err(it) } else { Ok(it) };
+        let (mode, received) = receiving(options, working, &kernel::faults(options, host));
+        let findings = vec![
+            kernel::judge(options, host, mode),
+            Finding::good("io_uring", "allowed", "allowed"),
+            passed(operations(missing_operations))?,
+            received,
+            passed(limits::memlock(options, host))?,
+        ];
+        Ok(Self { findings, mode })
     }
 }
 
@@ -145,8 +189,7 @@ fn operations(missing: &[&str]) -> Finding {
         return Finding::good(CHECK, "all there", WANTED);
     }
     let found = format!("{} missing", missing.join(", "));
-    let remedy = "they came with Linux 5.6 at the latest: something between the program and the \
-                  kernel hides them; run it outside the sandbox";
+    let remedy = "run the program outside of the sandbox that hides them";
     Finding::good(CHECK, found, WANTED).but(Severity::Fatal, remedy)
 }
 

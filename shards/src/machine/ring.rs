@@ -5,16 +5,25 @@
 //! descriptor, which saves a lookup in each system call, belongs to one `Submitter`. A caller that
 //! pushes an entry guarantees that the memory it refers to outlives the operation. The ring counts
 //! operations in flight, so that its owner can wait for the last one before it frees memory.
+//!
+//! A thread that waits in `io_uring_enter` counts as waiting for the disk, unless the kernel knows
+//! `NO_IOWAIT` (Linux 6.15). On other kernels it waits in `poll` instead. Deferred completions do
+//! not end a `poll`, so the ring does not defer them there. See `docs/decisions/0009-sleeping.md`.
 
 use io_uring::types::{BufRingEntry, SubmitArgs, Timespec};
 use io_uring::{CompletionQueue, CompletionStatus, EnterFlags, IoUring};
 use io_uring::{SubmissionQueue, Submitter, cqueue, squeue};
+use rustix::event::{PollFd, PollFlags, poll};
 use std::io;
 use std::mem::ManuallyDrop;
-use std::os::fd::{AsRawFd, BorrowedFd};
+use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
 use std::ptr::NonNull;
 use std::sync::atomic::{Ordering, fence};
-use std::time::Duration;
+use std::time::{Duration, Instant};
+
+/// Memory of closed rings counts against the user's memlock limit for some milliseconds (measured:
+/// up to 11 ms), so a start that finds too little waits this long.
+const MEMLOCK_RETURN: Duration = Duration::from_secs(1);
 
 /// A completion from the kernel.
 #[derive(Clone, Copy, Debug)]
@@ -56,6 +65,8 @@ pub struct Ring {
     ring: NonNull<IoUring>,
     /// Whether the ring's descriptor is registered for this thread.
     is_registered: bool,
+    /// The ring's descriptor, if the thread has to wait in `poll`.
+    polled: Option<RawFd>,
     /// Operations in flight: their terminal completion was not taken out yet.
     under_way: usize,
 }
@@ -66,7 +77,9 @@ impl Ring {
     /// # Errors
     /// The error of `io_uring_setup`, which `probe.rs` can explain.
     pub fn new(submission_entries: u32, completion_entries: u32) -> io::Result<Self> {
-        let ring = build(submission_entries, completion_entries)?;
+        let defers = knows_no_iowait()?;
+        let ring = build(submission_entries, completion_entries, defers)?;
+        let polled = (!defers).then(|| ring.as_raw_fd());
         let ring = NonNull::from(Box::leak(Box::new(ring)));
         // SAFETY: the box was just leaked, so this is the only reference to it; the ends that
         // borrow from it are dropped in `drop` before the box is taken back.
@@ -82,6 +95,7 @@ impl Ring {
             status,
             ring,
             is_registered,
+            polled,
             under_way: 0,
         })
     }
@@ -162,15 +176,35 @@ impl Ring {
 
     /// Like [`enter`](Self::enter), but waits for a completion for up to `timeout`.
     pub fn enter_and_wait(&mut self, timeout: Duration) -> Entered {
+        if let Some(ring) = self.polled {
+            return self.enter_and_poll(ring, timeout);
+        }
         self.submissions.sync();
         let timeout = Timespec::from(timeout);
         let arguments = SubmitArgs::new().timespec(&timeout);
-        let result = self.submitter.submit_with_args(1, &arguments);
+        let queued = self.submissions.len() as u32;
+        let flags = EnterFlags::GETEVENTS | EnterFlags::EXT_ARG | EnterFlags::NO_IOWAIT;
+        // SAFETY: the argument is that of `EXT_ARG`, and the entries satisfy the conditions of
+        // `push`.
+        let result = unsafe { self.submitter.enter(queued, 1, flags.bits(), Some(&arguments)) };
         self.submissions.sync();
         match result {
             Err(error) if error.raw_os_error() == Some(libc::ETIME) => Entered::Taken,
             result => meaning(result).unwrap_or_else(|error| give_up(&error)),
         }
+    }
+
+    fn enter_and_poll(&mut self, ring: RawFd, timeout: Duration) -> Entered {
+        let is_needed = self.queued() > 0 || self.must_enter();
+        let entered = if is_needed { self.enter() } else { Entered::Taken };
+        if entered != Entered::Taken || self.has_completions() {
+            return entered;
+        }
+        // SAFETY: the descriptor is open until `self` is dropped.
+        let ring = unsafe { BorrowedFd::borrow_raw(ring) };
+        let timeout = timeout.try_into().ok();
+        let polled = poll(&mut [PollFd::new(&ring, PollFlags::IN)], timeout.as_ref());
+        meaning(polled.map_err(io::Error::from)).unwrap_or_else(|error| give_up(&error))
     }
 
     /// Returns the operations that the kernel supports.
@@ -282,14 +316,44 @@ impl std::fmt::Debug for Ring {
     }
 }
 
-/// Creates a ring for one thread that fetches completions itself, and has a flag that shows when
-/// there are any.
-fn build(submission_entries: u32, completion_entries: u32) -> io::Result<IoUring> {
+/// Repeats something that needs locked memory, for as long as closed rings may still return some.
+pub(super) fn when_returned<T>(mut make: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    let (started, mut pause) = (Instant::now(), Duration::from_millis(5));
+    loop {
+        match make() {
+            Err(error)
+                if error.kind() == io::ErrorKind::OutOfMemory
+                    && started.elapsed() + pause < MEMLOCK_RETURN =>
+            {
+                std::thread::sleep(pause);
+                // A failed attempt leaves memory to return as well.
+                pause *= 2;
+            }
+            made => return made,
+        }
+    }
+}
+
+/// Tries `NO_IOWAIT` on the smallest ring. Fails on kernels that cannot defer completions, because
+/// they also lack other features and repairs that shards need.
+fn knows_no_iowait() -> io::Result<bool> {
+    let (ring, flags) = (build(1, 2, true)?, EnterFlags::NO_IOWAIT.bits());
+    // SAFETY: it submits nothing, and no argument is passed.
+    match unsafe { ring.submitter().enter::<libc::sigset_t>(0, 0, flags, None) } {
+        Err(error) if error.raw_os_error() == Some(libc::EINVAL) => Ok(false),
+        entered => entered.map(|_| true),
+    }
+}
+
+/// Creates a ring for one thread, with a flag that shows when the kernel has completions to make.
+/// If the ring `defers` them, the kernel waits with that until the thread enters the ring, and
+/// otherwise until it makes any system call or sleeps.
+fn build(submission_entries: u32, completion_entries: u32, defers: bool) -> io::Result<IoUring> {
     let mut builder = IoUring::builder();
+    let builder = if defers { builder.setup_defer_taskrun() } else { builder.setup_coop_taskrun() };
     builder
         .dontfork()
         .setup_single_issuer()
-        .setup_defer_taskrun()
         .setup_taskrun_flag()
         .setup_submit_all()
         .setup_cqsize(completion_entries);
@@ -334,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn completions_come_out_in_order_and_are_counted() {
+    fn completions_come_out_in_order_and_are_counted_on_io_uring() {
         let mut ring = Ring::new(8, 32).expect("this kernel has io_uring");
         for number in 0..8 {
             // SAFETY: a no-op refers to no memory.
@@ -366,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_can_make_many_rings_one_after_the_other() {
+    fn a_thread_can_make_many_rings_one_after_the_other_on_io_uring() {
         // More than the 16 rings that a thread can register at a time.
         for number in 0..40 {
             let ring = Ring::new(8, 32).expect("nothing is left over from the one before");

@@ -21,6 +21,11 @@ pub fn deny(call: libc::c_long, errno: i32) {
     install(call, libc::SECCOMP_RET_ERRNO | errno as u32, 0);
 }
 
+/// Makes this system call end the process from now on, if this thread or a child makes it.
+pub fn kill_at(call: libc::c_long) {
+    install(call, libc::SECCOMP_RET_KILL_PROCESS, 0);
+}
+
 /// Makes this operation of `io_uring_register` fail with `errno` on this thread from now on.
 pub fn deny_registering(operation: u32, errno: i32) {
     const REGISTERED_RING: u32 = 1 << 31;

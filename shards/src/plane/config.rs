@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ringway_protocol::QueueOptions;
+use ringway_protocol::limits::SHARDS_MAX;
 
 use crate::encryption::Certificates;
 use crate::gateway::{Gateway, GatewayPorts};
@@ -108,7 +109,7 @@ impl Default for PlaneConfig {
             listen: any,
             shard_listen: Some(any),
             advertise: None,
-            shards: affinity::allowed_cpus().map_or(1, |cpus| cpus.len()),
+            shards: affinity::allowed_cpus().map_or(1, |cpus| cpus.len().min(SHARDS_MAX)),
             partitions: None,
             data: None,
             cpus: Vec::new(),

@@ -11,7 +11,7 @@ use crate::gateway::Gateway;
 use crate::lane::Command;
 use crate::machine::capabilities::Capabilities;
 use crate::machine::doorbell::Doorbell;
-use crate::machine::executor::{ParkEvent, has_tasks_beside};
+use crate::machine::executor::{ParkEvent, has_glommio, has_tasks_beside};
 use crate::machine::linux::{LinuxConfig, LinuxWorld, StartError};
 use crate::machine::listeners::Listener;
 use crate::path::handoff::Handoffs;
@@ -86,8 +86,9 @@ pub async fn drive(
         if shard.life() == Life::Stopped {
             break shard.stores().left_over();
         }
-        // The thread that writes for the shard may need its CPU.
-        let spin_ns = if shard.waits_for_disk() { 0 } else { start.spin_ns };
+        // The threads that write and read for the shard may need its CPU.
+        let waits = shard.waits_for_disk() || shard.world().waits_for_readers();
+        let spin_ns = if waits { 0 } else { start.spin_ns };
         if turn == Turn::Worked {
             // The next request often follows at once, and checking for it is cheaper than an idle
             // turn.
@@ -171,11 +172,12 @@ async fn park(shard: &mut Shard<LinuxWorld>, doorbell: &Doorbell, event: &ParkEv
     // can be missed in this order.
     doorbell.prepare_to_park();
     let deadline = shard.next_deadline();
-    let in_ring = !has_tasks_beside();
-    let prepare = if in_ring { LinuxWorld::prepare_to_sleep } else { LinuxWorld::prepare_to_park };
+    let in_driver = !has_tasks_beside() || !has_glommio();
+    let prepare =
+        if in_driver { LinuxWorld::prepare_to_sleep } else { LinuxWorld::prepare_to_park };
     if !shard.has_work() && prepare(shard.world(), deadline) {
         shard.stats().parks.add(1);
-        if in_ring {
+        if in_driver {
             shard.world().sleep();
         } else {
             event.wait().await.expect(DEAF);

@@ -166,12 +166,12 @@ impl<W: World> Shard<W> {
         }
     }
 
-    /// Refuses a new connection with a reason. If the shard already has [`TURNED_AWAY_MAX`]
-    /// connections more than its limit, closes the connection without a reason, since each needs a
-    /// descriptor until it ends.
+    /// Refuses a new connection with a reason. If the host already has [`TURNED_AWAY_MAX`]
+    /// connections for each shard more than its limit, closes the connection without a reason,
+    /// since each needs a descriptor until it ends.
     fn refuse_socket(&mut self, socket: W::Socket, why: Rejection) {
         self.performer.stats().refused.add(why.code, 1);
-        if self.connections.len() < self.config.connections_max + TURNED_AWAY_MAX {
+        if self.mean_connections() < self.config.connections_max + TURNED_AWAY_MAX {
             let slot = self.begin(socket);
             self.turn_away(slot, why);
         } else {
@@ -195,12 +195,20 @@ impl<W: World> Shard<W> {
         if self.life >= Life::Stopping {
             return Some(DRAINING);
         }
-        if self.connections.len() >= self.config.connections_max {
+        if self.mean_connections() >= self.config.connections_max {
             return Some(TOO_MANY);
         }
         let is_spared = self.connections.len() < CONNECTIONS_SPARED;
         (self.performer.shed == Shed::Connections && !is_spared)
             .then(|| self.performer.count_shed(NO_MEMORY))
+    }
+
+    /// Returns the connections of this host for each of its shards, rounded down. The limit applies
+    /// to this mean, because all clients of a queue may connect to one of many shards. Shards that
+    /// accept at the same moment can exceed it by one connection each.
+    fn mean_connections(&self) -> usize {
+        let shards = &self.performer.stats[self.handoffs.local()];
+        shards.iter().map(|it| it.connections.get() as usize).sum::<usize>() / shards.len()
     }
 
     /// Starts a timer for the connection in a slot. It fires after `after_ns` nanoseconds.

@@ -8,7 +8,7 @@ mod accepting;
 mod broken_off;
 mod deadlines;
 mod descriptors;
-mod executor;
+mod glommio_on_io_uring;
 mod half_open;
 mod in_flight;
 mod nonsense;

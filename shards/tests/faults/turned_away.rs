@@ -16,6 +16,15 @@ fn one_more_than_the_plane_may_have_hears_so() {
 }
 
 #[test]
+fn one_shard_may_have_all_connections_of_the_plane() {
+    let plane = process::plane(|config| config.connections_max = 4);
+    let &[first, second] = plane.shard_addresses() else { panic!("it has two shards") };
+    let mut peers: Vec<Peer> = (0..4).map(|_| Peer::connect(second)).collect();
+    Peer::silent(first).expect_dismissal(Code::TooManyConnections, "the fifth of four");
+    peers.iter_mut().for_each(Peer::is_served);
+}
+
+#[test]
 fn without_memory_only_a_few_are_let_in() {
     // Whatever the process uses is more than that.
     let plane = process::plane(|config| config.memory_bytes = Some(1));
@@ -61,7 +70,8 @@ fn a_crowd_that_is_turned_away_takes_no_places() {
     let accepted =
         || -> u64 { plane.stats().iter().map(|stats| stats.connections_accepted.get()).sum() };
     process::wait_until("all have been seen", process::PATIENCE, || accepted() == 104);
-    let most = 4 + 2 * TURNED_AWAY_MAX as u64;
+    // Both shards may have taken the last place at once.
+    let most = 4 + 2 * TURNED_AWAY_MAX as u64 + 1;
     assert!(process::connections(&plane) <= most, "{}", process::connections(&plane));
     peers.iter_mut().for_each(Peer::is_served);
     drop(crowd);

@@ -17,7 +17,9 @@ fn finish(command: &mut Command) -> Finished {
 }
 
 fn run_in_namespaces(manifest: &str) {
-    let mut command = without_settings(Command::new("unshare"));
+    // As under the default profile and limits of a container.
+    let mut command = without_settings(Command::new(format!("{ROOT}/scripts/sandbox.py")));
+    command.args(["no-io-uring", "prlimit", "--memlock=65536", "unshare"]);
     command.args(["--map-root-user", "--net", "--mount", &installed("python")]);
     command.arg(format!("{ROOT}/tests/program/cluster/manifests.py"));
     command.args([env!("CARGO_BIN_EXE_ringway"), &format!("{ROOT}/deploy/{manifest}")]);

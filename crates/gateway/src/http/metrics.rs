@@ -189,6 +189,7 @@ pub async fn respond(queues: &Queues, wanted: &Wanted) -> Response<Body> {
         serves && within(queues, time_ns, write_plane(&mut text, queues, wanted)).await.is_ok();
     let survey = queues.shard.cluster.as_ref().map(|cluster| cluster.survey());
     host::write_state(&mut text, is_complete, false);
+    host::write_driver(&mut text);
     cluster::write_serving(&mut text, survey.as_deref(), serves);
     if queues.session.check_cluster(None).is_ok() {
         host::write_resources(&mut text, queues, survey.as_deref());

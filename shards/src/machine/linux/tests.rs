@@ -1,16 +1,20 @@
-//! The world with real sockets on loopback. A shard must see the same behaviour in every
-//! [`ReceiveMode`], so the tests run in all of them.
+//! The contract of [`World`], with real sockets and files. A shard must see the same behaviour with
+//! both drivers and in every [`ReceiveMode`]. The tests use the driver of their process, and
+//! `make test-drivers` repeats them with the other one.
 
 mod echo;
 mod faults;
+mod files;
 mod park;
 mod receive;
 mod send;
 
 use std::net::TcpStream;
+use std::os::fd::AsFd;
 use std::time::Instant;
 
 use super::*;
+use crate::machine::interface::Purpose;
 
 const MODES: [ReceiveMode; 3] = ReceiveMode::ALL;
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -44,6 +48,18 @@ impl Stage {
         let world = LinuxWorld::new(config, 0, vec![doorbell], vec![listener])
             .expect("this kernel can do everything");
         Self { world, address, completions: Vec::new() }
+    }
+
+    fn uring(&mut self) -> &mut Uring {
+        let Io::Uring(uring) = &mut self.world.io else { panic!("{}", driver::choice()) };
+        uring
+    }
+
+    /// Sleeps. Returns true if an event has ended the sleep, and not its time limit.
+    fn is_woken(&mut self) -> bool {
+        let began = Instant::now();
+        self.world.sleep();
+        began.elapsed() < SLEEP_MAX
     }
 
     /// Runs one turn: submits queued operations and returns completions.
@@ -111,7 +127,9 @@ impl Stage {
     /// does not read.
     fn connect_with_little_room(&mut self) -> (TcpStream, LinuxSocket) {
         let (client, socket) = self.connect();
-        SockRef::from(&socket.0).set_send_buffer_size(16 << 10).expect("an option of every socket");
+        SockRef::from(&socket.descriptor)
+            .set_send_buffer_size(16 << 10)
+            .expect("an option of every socket");
         (client, socket)
     }
 }

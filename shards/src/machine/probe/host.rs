@@ -90,9 +90,9 @@ impl Host {
 
 /// Returns a finding if the program was not tested on this processor.
 pub fn processor(name: &str) -> Option<Finding> {
-    (name != "x86_64").then(|| {
-        let remedy = "Ringway supports x86-64 only; use such a host for work that matters";
-        Finding::good("processor", name, "x86_64").but(Severity::Advice, remedy)
+    (!["x86_64", "aarch64"].contains(&name)).then(|| {
+        let remedy = "Ringway supports x86-64 and ARM64; use such a host for work that matters";
+        Finding::good("processor", name, "x86_64 or aarch64").but(Severity::Advice, remedy)
     })
 }
 

@@ -1,4 +1,5 @@
-//! Kernel versions that are too old, and those with faults that the server has to avoid.
+//! Kernel versions with faults that the server has to avoid. No kernel is refused for its version:
+//! the trial shows what it can do.
 //!
 //! The start-up check, `ringway doctor` and the choice of how to receive all use the list
 //! [`FAULTS`], and a test compares it with the table in `docs/operating.md`.
@@ -95,8 +96,10 @@ pub const RINGS_ARE_LOCKED: Releases = Releases {
     until: &[Version(6, 18, 58), Version(7, 2, 11), Version(7, 3, 0)],
 };
 
-/// The first version with `IORING_SETUP_DEFER_TASKRUN`, which shards need.
-pub const OLDEST: Version = Version(6, 1, 0);
+/// The first version with `IORING_SETUP_DEFER_TASKRUN`, which the ring of a shard needs.
+const FIRST_WITH_RINGS: Version = Version(6, 1, 0);
+/// The oldest supported version.
+pub const OLDEST: Version = Version(5, 10, 0);
 
 /// Returns the version of a host's kernel. The release on Debian may contain only the series
 /// (`6.1.0-59-amd64`), while the banner has the version (`Debian 6.1.195-1`).
@@ -119,9 +122,14 @@ pub fn parse(release: &str) -> Option<Version> {
 }
 
 /// Returns the faults of this host's kernel, or none if the operator declares them fixed.
+///
+/// If the ring of a shard works on a kernel that is too old for it, as on RHEL 9, its io_uring is
+/// from an unknown later version, and may have any fault.
 pub fn faults(options: &ProbeOptions, host: &Host) -> Vec<&'static Fault> {
     let version = version(host).filter(|_| !options.accept_known_bad_kernel);
-    let is_there = |fault: &&Fault| version.is_some_and(|it| fault.releases.contains(it));
+    let is_there = |fault: &&Fault| {
+        version.is_some_and(|it| it < FIRST_WITH_RINGS || fault.releases.contains(it))
+    };
     FAULTS.iter().filter(is_there).collect()
 }
 
@@ -139,34 +147,37 @@ pub fn without_faults() -> String {
     versions.join(", ")
 }
 
+/// Returns the finding about the kernel's version, for shards without io_uring.
+pub fn judge_for_epoll(host: &Host) -> Finding {
+    let finding = |found| Finding::good("kernel", found, format!("Linux {OLDEST} or newer"));
+    match version(host) {
+        _ if host.is_gvisor() => finding("gVisor".to_owned()),
+        Some(version) if version < OLDEST => finding(format!("Linux {version}"))
+            .but(Severity::Advice, "the server was not tested on it; install a newer kernel"),
+        Some(version) => finding(format!("Linux {version}")),
+        None => finding(format!("'{}'", host.release)),
+    }
+}
+
 /// Returns the finding about the kernel's version, for shards that receive in this way.
 pub fn judge(options: &ProbeOptions, host: &Host, mode: ReceiveMode) -> Finding {
     let finding = |found: String| {
         let wanted = format!("Linux {OLDEST} or newer, best {} or newer", without_faults());
         Finding::good("kernel", found, wanted)
     };
-    if host.is_gvisor() {
-        let found = "gVisor, whose io_uring lacks what a shard needs";
-        let remedy =
-            "run the container with another runtime than runsc (docker run --runtime runc)";
-        return finding(found.into()).but(Severity::Fatal, remedy);
-    }
     let upgrade = "install a newer kernel";
     let Some(version) = version(host) else {
         let found = format!("a version that is not understood ('{}')", host.release);
         return finding(found).but(Severity::Advice, upgrade);
     };
-    if version < OLDEST {
-        let found = format!("Linux {version}, which lacks IORING_SETUP_DEFER_TASKRUN");
-        return finding(found).but(Severity::Fatal, upgrade);
-    }
     let faults = faults(options, host);
     if faults.is_empty() {
         return finding(format!("Linux {version}"));
     }
     let effects: Vec<_> =
         faults.iter().map(|fault| format!("{} ({})", fault.effect, fault.name)).collect();
-    let found = format!("Linux {version}, on which {}", effects.join(", and "));
+    let later = if version < FIRST_WITH_RINGS { " with a later io_uring" } else { "" };
+    let found = format!("Linux {version}{later}, on which {}", effects.join(", and "));
     let concerned = faults.iter().filter(|fault| fault.concerns.contains(&mode));
     let (severity, consequence) = match concerned.map(|fault| fault.severity).max() {
         Some(severity) => (severity, "leave out --receive, and the server avoids this".to_owned()),

@@ -1,4 +1,4 @@
-//! Checks of the limits on locked memory and file descriptors.
+//! The limits on locked memory and file descriptors: what fits into them, and raising them.
 
 use super::host::{Host, limit};
 use super::kernel;
@@ -12,36 +12,58 @@ use std::io;
 const EXECUTOR_MEMLOCK_MIN_BYTES: u64 = 512 << 10;
 /// Descriptors of a shard in addition to its connections: rings, eventfds, listeners, and those of
 /// glommio.
-const DESCRIPTORS_OF_SHARD: u64 = 16;
+pub const DESCRIPTORS_OF_SHARD: u64 = 16;
 /// Descriptors of the program in addition to its shards: standard streams, the admin port, and
 /// files that are open briefly.
-const DESCRIPTORS_OF_PROGRAM: u64 = 64;
+pub const DESCRIPTORS_OF_PROGRAM: u64 = 64;
 
-/// The default limit on locked memory for all processes of an ordinary user.
-const MEMLOCK_DEFAULT_BYTES: u64 = 8 << 20;
+/// Submission entries to which a ring may shrink. A turn needs more only if it cancels much.
+const SUBMISSION_ENTRIES_MIN: u32 = 64;
 
-const _: () = assert!(
-    sum(12, &LinuxConfig::DEFAULT, 4096) <= MEMLOCK_DEFAULT_BYTES,
-    "an ordinary user can start 12 shards without raising a limit"
-);
+/// What shards with io_uring can have within the limit on locked memory. They give up glommio
+/// first, which the server does not miss, and then use smaller rings.
+#[derive(Clone, Debug)]
+pub struct Fit {
+    pub world: LinuxConfig,
+    pub has_glommio: bool,
+    /// The locked memory of the rings, in bytes; 0 where they do not count.
+    needed_bytes: u64,
+}
 
-/// Returns how many bytes of the plane count against the limit on locked memory.
-pub fn needed_memlock_bytes(options: &ProbeOptions, rings_count: bool) -> u64 {
-    let shards = options.shards as u64;
-    if rings_count {
-        sum(shards, &options.world, page_bytes() as u64)
-    } else {
-        shards * EXECUTOR_MEMLOCK_BYTES as u64
+impl Fit {
+    /// For shards that the calling thread starts.
+    pub fn here(shards: usize, world: &LinuxConfig) -> Self {
+        Self::on(&Host::read(), shards, world)
+    }
+
+    pub(super) fn on(host: &Host, shards: usize, world: &LinuxConfig) -> Self {
+        let stated = host.memlock_bytes.unwrap_or(u64::MAX);
+        let limit = if host.may_lock() { u64::MAX } else { stated };
+        let rings_count = !host.may_lock()
+            && kernel::version(host).is_none_or(|it| kernel::RINGS_ARE_LOCKED.contains(it));
+        let needed = |world: &_| if rings_count { rings_bytes(shards, world) } else { 0 };
+        // On each executor glommio has three rings of up to four pages.
+        let of_executor = EXECUTOR_MEMLOCK_BYTES + if rings_count { 12 * page_bytes() } else { 0 };
+        let has_glommio = stated >= EXECUTOR_MEMLOCK_MIN_BYTES
+            && needed(world) + (shards * of_executor) as u64 <= limit;
+        let mut world = world.clone();
+        // Half of the limit remains for a standby, and for other processes of the user.
+        while needed(&world) > limit / 2 && world.submission_entries > SUBMISSION_ENTRIES_MIN {
+            world.submission_entries /= 2;
+            world.completion_entries /= 2;
+        }
+        Self { needed_bytes: needed(&world), world, has_glommio }
     }
 }
 
-/// Returns the locked memory of the shards in bytes if rings count. This includes the ring of the
-/// probe, which the kernel may free later.
-const fn sum(shards: u64, world: &LinuxConfig, page_bytes: u64) -> u64 {
-    // On each executor glommio has three rings of 128 entries, with twice as many completions.
-    let executor_rings_bytes = 3 * ((128 * 64_u64).next_multiple_of(page_bytes) + 2 * page_bytes);
-    let ring_bytes = ring_bytes(world, page_bytes);
-    shards * (ring_bytes + executor_rings_bytes + EXECUTOR_MEMLOCK_BYTES as u64) + ring_bytes
+/// Returns the locked memory that rings of the full size need where they count, in bytes.
+pub fn needed_memlock_bytes(options: &ProbeOptions) -> u64 {
+    rings_bytes(options.shards, &options.world)
+}
+
+/// Includes the ring of the probe, which the kernel may free later.
+fn rings_bytes(shards: usize, world: &LinuxConfig) -> u64 {
+    (shards as u64 + 1) * ring_bytes(world, page_bytes() as u64)
 }
 
 const fn ring_bytes(world: &LinuxConfig, page_bytes: u64) -> u64 {
@@ -57,14 +79,12 @@ const fn ring_bytes(world: &LinuxConfig, page_bytes: u64) -> u64 {
 
 /// Returns the finding about locked memory.
 pub fn memlock(options: &ProbeOptions, host: &Host) -> Finding {
-    let version = kernel::version(host);
-    let rings_count = version.is_none_or(|it| kernel::RINGS_ARE_LOCKED.contains(it));
-    let needed = match needed_memlock_bytes(options, rings_count) {
-        _ if host.may_lock() => EXECUTOR_MEMLOCK_MIN_BYTES,
-        needed => needed.max(EXECUTOR_MEMLOCK_MIN_BYTES),
-    };
+    let needed = Fit::on(host, options.shards, &options.world).needed_bytes;
     let kib = needed.div_ceil(1024);
-    let wanted = format!("{kib} KiB for {} shards", options.shards);
+    let wanted = match needed {
+        0 => "any limit".to_owned(),
+        _ => format!("{kib} KiB for {} shards", options.shards),
+    };
     let Some(limit) = host.memlock_bytes else {
         return Finding::good("locked memory", "no limit", wanted);
     };
@@ -88,7 +108,8 @@ pub fn descriptors(options: &ProbeOptions, host: &Host) -> Finding {
     let finding = Finding::good("open files", format!("at most {limit_max}"), wanted);
     let remedy = format!("raise it (ulimit -n {needed}, LimitNOFILE={needed})");
     if limit_max < to_start {
-        return finding.but(Severity::Fatal, remedy);
+        let fewer = if options.shards > 1 { ", or start fewer --shards" } else { "" };
+        return finding.but(Severity::Fatal, remedy + fewer);
     }
     if limit_max < needed {
         let remedy = format!("connections beyond it are refused; {remedy}");
@@ -113,11 +134,25 @@ pub fn connections_that_fit(shards: usize) -> usize {
 /// # Errors
 /// When the operating system refuses, which is not expected for an ordinary process.
 pub fn raise_descriptor_limit() -> io::Result<u64> {
-    let (_, maximum) = limit(libc::RLIMIT_NOFILE);
+    raise(libc::RLIMIT_NOFILE)
+}
+
+/// Raises the soft limits on open files, locked memory and processes to the hard ones. A limit that
+/// cannot be raised stays, and the shards adapt to it.
+pub fn raise_limits() {
+    for resource in [libc::RLIMIT_NOFILE, libc::RLIMIT_MEMLOCK, libc::RLIMIT_NPROC] {
+        if let Err(error) = raise(resource) {
+            log::info!("cannot raise resource limit {resource}: {error}");
+        }
+    }
+}
+
+fn raise(resource: libc::__rlimit_resource_t) -> io::Result<u64> {
+    let (_, maximum) = limit(resource);
     let maximum = maximum.unwrap_or(libc::RLIM_INFINITY);
     let raised = libc::rlimit { rlim_cur: maximum, rlim_max: maximum };
     // SAFETY: the pointer is valid for one rlimit, which the kernel only reads.
-    if unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const raised) } != 0 {
+    if unsafe { libc::setrlimit(resource, &raw const raised) } != 0 {
         return Err(io::Error::last_os_error());
     }
     Ok(maximum)

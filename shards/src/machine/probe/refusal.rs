@@ -7,6 +7,10 @@ use super::{Finding, ProbeOptions, Severity};
 /// Returns the finding for an error of `io_uring_setup`.
 pub fn explain(errno: i32, missing_flags: &[&str], options: &ProbeOptions, host: &Host) -> Finding {
     let (found, remedy) = match errno {
+        _ if host.is_gvisor() => (
+            "not complete under gVisor".to_owned(),
+            "run the container with another runtime (docker run --runtime runc)".to_owned(),
+        ),
         libc::EPERM | libc::EACCES => denied(host),
         libc::ENOSYS => absent(host),
         libc::ENOMEM => no_memory(options, host),
@@ -15,7 +19,8 @@ pub fn explain(errno: i32, missing_flags: &[&str], options: &ProbeOptions, host:
             "raise the limit on open files (ulimit -n)".to_owned(),
         ),
         libc::EINVAL if !missing_flags.is_empty() => (
-            format!("the kernel does not know {}", missing_flags.join(", ")),
+            // The newest flag says which kernel is needed.
+            format!("the kernel does not know {}", missing_flags[missing_flags.len() - 1]),
             "boot a newer kernel".to_owned(),
         ),
         _ => {
@@ -28,7 +33,7 @@ pub fn explain(errno: i32, missing_flags: &[&str], options: &ProbeOptions, host:
 }
 
 const ALLOW_IN_FILTER: &str = "allow io_uring_setup, io_uring_enter and io_uring_register: in a \
-     container with a profile of your own (docker run --security-opt seccomp=PROFILE.json), under \
+     container with our profile (docker run --security-opt seccomp=deploy/seccomp.json), under \
      systemd with SystemCallFilter=@system-service @aio";
 
 fn denied(host: &Host) -> (String, String) {
@@ -65,7 +70,7 @@ fn absent(host: &Host) -> (String, String) {
 }
 
 fn no_memory(options: &ProbeOptions, host: &Host) -> (String, String) {
-    let needed = needed_memlock_bytes(options, true);
+    let needed = needed_memlock_bytes(options);
     match host.memlock_bytes {
         Some(limit) if !host.may_lock() => (
             format!(

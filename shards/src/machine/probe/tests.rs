@@ -44,7 +44,7 @@ fn host(release: &str) -> Host {
 fn judged(options: &ProbeOptions, host: &Host) -> Probe {
     let working = ReceiveMode::ALL.to_vec();
     let trial = Trial::Made { missing_operations: Vec::new(), working };
-    Probe::judge(options, host, &trial)
+    Probe::judge(options, host, Some(Driver::IoUring), || trial).0
 }
 
 #[test]
@@ -92,14 +92,28 @@ fn a_faulty_kernel_is_used_without_what_is_faulty() {
 }
 
 #[test]
-fn kernels_without_deferred_task_work_are_refused() {
-    for release in ["5.15.0-91-generic", "6.0.19", "4.4.0"] {
-        for accept_known_bad_kernel in [false, true] {
-            let options = ProbeOptions { accept_known_bad_kernel, ..ProbeOptions::new(1, 1) };
-            let sentence = judged(&options, &host(release)).fatal().map(ToString::to_string);
-            assert!(sentence.is_some_and(|it| it.contains("DEFER_TASKRUN")), "{release}");
-        }
+fn the_trial_chooses_the_driver_and_not_the_version() {
+    let options = ProbeOptions::new(1, 1);
+    let missing_flags = vec!["IORING_SETUP_DEFER_TASKRUN (6.1)"];
+    let old = Trial::Refused { errno: libc::EINVAL, missing_flags };
+    let made =
+        |missing_operations| Trial::Made { missing_operations, working: ReceiveMode::ALL.to_vec() };
+    for (release, trial, driver, reason) in [
+        ("5.10.0-33-amd64", old.clone(), Driver::Epoll, "DEFER_TASKRUN"),
+        ("4.18.0-553.el8", old, Driver::Epoll, "DEFER_TASKRUN"),
+        ("7.2.1", made(vec!["SEND"]), Driver::Epoll, "SEND missing"),
+        ("5.14.0-570.el9_6", made(vec![]), Driver::IoUring, "allows it"),
+    ] {
+        let judge = |wanted| Probe::judge(&options, &host(release), wanted, || trial.clone());
+        let (probe, choice) = judge(None);
+        assert_eq!((probe.fatal(), probe.mode), (None, ReceiveMode::Readiness), "{release}");
+        assert!(choice.driver == driver && choice.reason.contains(reason), "{release}: {choice}");
+        assert_eq!(judge(Some(Driver::IoUring)).0.fatal().is_some(), driver == Driver::Epoll);
     }
+    let untried = || unreachable!("a host may punish the trial");
+    let (probe, choice) = Probe::judge(&options, &host("6.8.0"), Some(Driver::Epoll), untried);
+    assert_eq!(choice, Choice::requested(Driver::Epoll));
+    assert!(probe.findings.iter().all(|it| it.severity == Severity::Good), "{probe:?}");
 }
 
 #[test]
@@ -134,17 +148,18 @@ fn gvisor_is_recognised_by_its_release_and_by_its_banner() {
     let banner = "Linux version 4.4.0 #1 SMP Sun Jan 10 15:06:54 PST 2016";
     let older = Host { banner: banner.into(), ..host("4.4.0") };
     for host in [host("4.19.0-gvisor"), older] {
-        let probe = judged(&ProbeOptions::new(1, 1), &host);
-        let sentence = probe.fatal().expect("no shard runs there").to_string();
-        assert!(sentence.contains("gVisor") && sentence.contains("runc"), "{sentence}");
+        let trial = || Trial::Refused { errno: libc::ENOSYS, missing_flags: Vec::new() };
+        let (probe, choice) = Probe::judge(&ProbeOptions::new(1, 1), &host, None, trial);
+        assert_eq!((probe.fatal(), choice.driver), (None, Driver::Epoll));
+        assert!(choice.reason.contains("gVisor"), "{choice}");
     }
 }
 
 #[test]
 fn other_processors_are_warned_about() {
-    assert_eq!(super::host::processor("x86_64"), None);
-    let finding = super::host::processor("aarch64").expect("it was never tested");
-    assert!(finding.to_string().contains("aarch64") && finding.severity == Severity::Advice);
+    assert_eq!(["x86_64", "aarch64"].map(super::host::processor), [None, None]);
+    let finding = super::host::processor("riscv64").expect("it was never tested");
+    assert!(finding.to_string().contains("riscv64") && finding.severity == Severity::Advice);
 }
 
 /// Checks that `docs/operating.md` has the same table of kernels as the code, and the README the
@@ -251,10 +266,10 @@ fn limits_are_compared_with_what_is_needed() {
     assert_eq!(limits::memlock(&options, &ample).severity, Severity::Good, "12 shards in 8 MiB");
     assert_eq!(limits::descriptors(&options, &ample).severity, Severity::Good);
 
-    let scarce = host(4 << 20, (1024, 4096));
+    let scarce = host(64 << 10, (1024, 4096));
     let finding = limits::memlock(&options, &scarce);
     assert_eq!(finding.severity, Severity::Fatal);
-    assert!(finding.found.contains("4096 KiB") && finding.remedy.contains("ulimit -l"));
+    assert!(finding.found.contains("64 KiB") && finding.remedy.contains("ulimit -l"));
     assert_eq!(limits::descriptors(&options, &scarce).severity, Severity::Advice);
     assert_eq!(limits::descriptors(&options, &host(0, (100, 100))).severity, Severity::Fatal);
 
@@ -270,15 +285,40 @@ fn limits_are_compared_with_what_is_needed() {
     let root = Host { capabilities: u64::MAX, in_initial_namespace: true, ..scarce };
     assert_eq!(limits::memlock(&options, &root).severity, Severity::Good);
     // glommio checks the limit even if it does not apply.
-    let root = Host { memlock_bytes: Some(64 << 10), ..root };
-    assert_eq!(limits::memlock(&options, &root).severity, Severity::Fatal);
+    assert!(!Fit::on(&root, 1, &options.world).has_glommio);
 }
 
 #[test]
-fn this_host_is_found_good() {
-    let probe = Probe::run(&ProbeOptions::new(2, 100));
+fn the_shards_of_1_12_64_and_192_cpus_fit_the_locked_memory_of_an_ordinary_user() {
+    // Rings count on the first kernel, in whole pages.
+    for (release, entries) in [("6.18.0", [1024, 1024, 256, 64]), ("6.12.90", [1024; 4])] {
+        let host = Host { memlock_bytes: Some(8 << 20), ..host(release) };
+        for (shards, entries) in [1, 10, 62, 190].into_iter().zip(entries) {
+            let options = ProbeOptions::new(shards, 1);
+            let made =
+                || Trial::Made { missing_operations: vec![], working: ReceiveMode::ALL.to_vec() };
+            let (probe, choice) = Probe::judge(&options, &host, None, made);
+            assert_eq!(probe.fatal(), None, "{shards} shards on {release}");
+            if crate::machine::pages::page_bytes() == 4096 {
+                let Fit { world, has_glommio, .. } = Fit::on(&host, shards, &options.world);
+                let expected = (Driver::IoUring, entries, shards <= 10);
+                assert_eq!((choice.driver, world.submission_entries, has_glommio), expected);
+            }
+        }
+    }
+}
+
+/// Checks this host for a plane that must use io_uring.
+fn insist() -> Probe {
+    Probe::with_driver(&ProbeOptions::new(2, 100), Some(Driver::IoUring)).0
+}
+
+#[test]
+fn this_host_is_found_good_on_io_uring() {
+    let probe = insist();
     assert_eq!(probe.fatal(), None, "these tests need a host that can run the plane");
-    assert_eq!(probe.mode, ReceiveMode::Multishot);
+    let faults = kernel::faults(&ProbeOptions::new(2, 100), &Host::read());
+    assert_eq!(probe.mode, kernel::fastest(&ReceiveMode::ALL, &faults));
     assert!(probe.findings.iter().all(|finding| !finding.check.is_empty()));
 }
 
@@ -286,7 +326,7 @@ fn this_host_is_found_good() {
 fn probe_with_setup_failing(errno: i32) -> String {
     let probing = std::thread::spawn(move || {
         seccomp::deny(libc::SYS_io_uring_setup, errno);
-        let probe = Probe::run(&ProbeOptions::new(2, 100));
+        let probe = insist();
         probe.fatal().expect("there is no io_uring").to_string()
     });
     probing.join().expect("the probe does not panic")
@@ -295,7 +335,13 @@ fn probe_with_setup_failing(errno: i32) -> String {
 #[test]
 fn what_keeps_a_faulty_kernel_from_serving_is_named_and_not_its_fault() {
     let trial = Trial::Refused { errno: libc::ENOSYS, missing_flags: Vec::new() };
-    let probe = Probe::judge(&ProbeOptions::new(1, 1), &host("6.8.0-51-generic"), &trial);
+    let probe = Probe::judge(
+        &ProbeOptions::new(1, 1),
+        &host("6.8.0-51-generic"),
+        Some(Driver::IoUring),
+        || trial,
+    )
+    .0;
     assert_eq!(probe.fatal().map(|finding| finding.check), Some("io_uring"));
 }
 
@@ -310,10 +356,10 @@ fn a_seccomp_filter_is_named() {
 }
 
 #[test]
-fn without_registrations_there_is_no_start() {
+fn without_registrations_there_is_no_start_on_io_uring() {
     let probing = std::thread::spawn(|| {
         seccomp::deny(libc::SYS_io_uring_register, libc::EPERM);
-        Probe::run(&ProbeOptions::new(2, 100))
+        insist()
     });
     let probe = probing.join().expect("the probe does not panic");
     let sentence = probe.fatal().expect("nothing can be registered").to_string();
@@ -321,68 +367,58 @@ fn without_registrations_there_is_no_start() {
 }
 
 #[test]
-fn without_buffer_rings_readiness_is_chosen() {
+fn without_buffer_rings_readiness_is_chosen_on_io_uring() {
     const IORING_REGISTER_PBUF_RING: u32 = 22;
     let probing = std::thread::spawn(|| {
         seccomp::deny_registering(IORING_REGISTER_PBUF_RING, libc::EINVAL);
-        Probe::run(&ProbeOptions::new(2, 100))
+        insist()
     });
     let probe = probing.join().expect("the probe does not panic");
     assert_eq!((probe.fatal(), probe.mode), (None, ReceiveMode::Readiness));
 }
 
 #[test]
-fn too_little_locked_memory_is_named_with_both_figures() {
-    alone("machine::probe::tests::too_little_locked_memory_is_named_with_both_figures", || {
-        set_limit(libc::RLIMIT_MEMLOCK, 600 << 10);
-        become_ordinary_user();
-        let options = ProbeOptions::new(12, 100);
-        let probe = Probe::run(&options);
-        let sentence = probe.fatal().expect("12 shards do not fit into 600 KiB").to_string();
-        let version = kernel::version(&Host::read());
-        let rings_count = version.is_none_or(|it| kernel::RINGS_ARE_LOCKED.contains(it));
-        let needed = limits::needed_memlock_bytes(&options, rings_count) / 1024;
-        assert!(sentence.contains("600 KiB"), "{sentence}");
-        assert!(sentence.contains(&format!("{needed} KiB for 12 shards")), "{sentence}");
-        assert!(sentence.contains(&format!("ulimit -l {needed}")), "{sentence}");
-
-        // If not even one ring fits, the refusal itself is explained.
-        set_limit(libc::RLIMIT_MEMLOCK, 64 << 10);
-        let sentence = Probe::run(&options).fatal().expect("no ring fits").to_string();
-        assert!(sentence.contains("64 KiB"), "{sentence}");
+fn a_filter_that_kills_is_survived() {
+    let probing = std::thread::spawn(|| {
+        seccomp::kill_at(libc::SYS_io_uring_register);
+        insist().fatal().map(|finding| finding.check)
     });
+    assert_eq!(probing.join().expect("the probe does not panic"), Some("io_uring"));
 }
 
 #[test]
-fn twelve_shards_start_as_an_ordinary_user_with_8_mib() {
-    alone("machine::probe::tests::twelve_shards_start_as_an_ordinary_user_with_8_mib", || {
-        set_limit(libc::RLIMIT_MEMLOCK, 8 << 20);
-        become_ordinary_user();
-        assert_eq!(Probe::run(&ProbeOptions::new(12, 100)).fatal(), None);
-        let (standing, stands) = channel();
-        let mut signals = Vec::new();
-        let mut shards = Vec::new();
-        for number in 0..12 {
-            let (signal, opened) = channel::<()>();
-            let standing = standing.clone();
-            signals.push(signal);
-            let shard = executor::spawn(&format!("shard-{number}"), None, move || async move {
-                let doorbell = Arc::new(Doorbell::new().expect("a descriptor is left"));
-                let config = LinuxConfig::default();
-                let world = LinuxWorld::new(&config, 0, vec![doorbell], Vec::new());
-                let error = world.as_ref().err().map(ToString::to_string);
-                standing.send(error).expect("the test waits");
-                // All worlds exist at the same time: each waits for its signal before it ends.
-                let _ = opened.recv();
-            });
-            shards.push(shard.expect("an executor fits too"));
-        }
-        for _ in 0..12 {
-            assert_eq!(stands.recv().expect("each shard says so"), None);
-        }
-        drop(signals);
-        for shard in shards {
-            shard.join().expect("a clean end");
-        }
-    });
+fn twelve_shards_start_as_an_ordinary_user_with_8_mib_on_io_uring() {
+    alone(
+        "machine::probe::tests::twelve_shards_start_as_an_ordinary_user_with_8_mib_on_io_uring",
+        || {
+            set_limit(libc::RLIMIT_MEMLOCK, 8 << 20);
+            become_ordinary_user();
+            assert_eq!(Probe::run(&ProbeOptions::new(12, 100)).fatal(), None);
+            let (standing, stands) = channel();
+            let mut signals = Vec::new();
+            let mut shards = Vec::new();
+            for number in 0..12 {
+                let (signal, opened) = channel::<()>();
+                let standing = standing.clone();
+                signals.push(signal);
+                let shard = executor::spawn(&format!("shard-{number}"), None, move || async move {
+                    let doorbell = Arc::new(Doorbell::new().expect("a descriptor is left"));
+                    let config = LinuxConfig::default();
+                    let world = LinuxWorld::new(&config, 0, vec![doorbell], Vec::new());
+                    let error = world.as_ref().err().map(ToString::to_string);
+                    standing.send(error).expect("the test waits");
+                    // All worlds exist at the same time: each waits for its signal before it ends.
+                    let _ = opened.recv();
+                });
+                shards.push(shard.expect("an executor fits too"));
+            }
+            for _ in 0..12 {
+                assert_eq!(stands.recv().expect("each shard says so"), None);
+            }
+            drop(signals);
+            for shard in shards {
+                shard.join().expect("a clean end");
+            }
+        },
+    );
 }

@@ -1,10 +1,11 @@
 //! Tests a ring like that of a shard: its setup flags, its operations, and whether received data
 //! arrives.
 
+use super::host::Host;
 use crate::machine::buffer_rings::BufferGroup;
 use crate::machine::interface::BufferSize;
 use crate::machine::linux::{LinuxConfig, ReceiveMode};
-use crate::machine::ring::{RawCompletion, Ring};
+use crate::machine::ring::{RawCompletion, Ring, when_returned};
 use io_uring::{IoUring, opcode};
 use std::io::{self, Write};
 use std::os::fd::AsRawFd;
@@ -36,8 +37,12 @@ pub enum Trial {
 }
 
 /// Creates a ring with the sizes of a shard, tests it, and removes it.
-pub fn run(world: &LinuxConfig) -> Trial {
-    let mut ring = match Ring::new(world.submission_entries, world.completion_entries) {
+pub fn run(world: &LinuxConfig, host: &Host) -> Trial {
+    if host.is_filtered && filter_kills() {
+        return refused(&io::Error::from_raw_os_error(libc::EPERM));
+    }
+    let ring = when_returned(|| Ring::new(world.submission_entries, world.completion_entries));
+    let mut ring = match ring {
         Ok(ring) => ring,
         Err(error) => return refused(&error),
     };
@@ -50,6 +55,33 @@ pub fn run(world: &LinuxConfig) -> Trial {
     let works = |mode: &ReceiveMode| delivers(&mut ring, *mode).unwrap_or(false);
     let working = ReceiveMode::ALL.into_iter().filter(works).collect();
     Trial::Made { missing_operations, working }
+}
+
+/// Returns true if the seccomp filter ends a process that uses io_uring, as the filters of systemd
+/// do. A child process tries it.
+fn filter_kills() -> bool {
+    const NONE: libc::c_long = 0;
+    // SAFETY: without flags this is a fork whose end sends no signal. The child makes only system
+    // calls, which need no lock of a thread that it lacks, and which get no memory.
+    unsafe {
+        let child = libc::syscall(libc::SYS_clone, NONE, NONE, NONE, NONE, NONE) as libc::pid_t;
+        if child == 0 {
+            libc::prctl(libc::PR_SET_DUMPABLE, NONE); // no core dump
+            libc::signal(libc::SIGSYS, libc::SIG_DFL);
+            for call in
+                [libc::SYS_io_uring_setup, libc::SYS_io_uring_enter, libc::SYS_io_uring_register]
+            {
+                libc::syscall(call, !NONE, NONE, NONE, NONE, NONE, NONE);
+            }
+            libc::_exit(0);
+        }
+        let mut status = 0;
+        while child > 0
+            && libc::waitpid(child, &raw mut status, libc::__WALL) < 0
+            && io::Error::last_os_error().kind() == io::ErrorKind::Interrupted
+        {}
+        libc::WIFSIGNALED(status) && libc::WTERMSIG(status) == libc::SIGSYS
+    }
 }
 
 fn refused(error: &io::Error) -> Trial {

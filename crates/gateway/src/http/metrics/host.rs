@@ -1,10 +1,12 @@
 //! The state of the server, and the disks and certificates of its hosts.
 
 use super::durations::describe;
+use super::workers::escaped;
 use super::{add, add_gauge, cluster};
 use crate::cluster::Survey;
 use crate::queues::Queues;
 use crate::resources::Resources;
+use ringway_shards::machine::driver;
 
 /// A metric, what it means, and its value at a time in seconds since 1970.
 type Row = (&'static str, &'static str, fn(&Resources, i64) -> Option<i64>);
@@ -36,6 +38,16 @@ pub fn write_state(text: &mut String, is_complete: bool, is_restoring: bool) {
     let help = "0 if figures are missing, because the shards did not answer in time or none serve.";
     add_gauge(text, "ringway_scrape_complete", help, is_complete);
     add_gauge(text, "ringway_restoring", "1 while the server reads its queues.", is_restoring);
+}
+
+/// Appends the driver of this host.
+pub fn write_driver(text: &mut String) {
+    const NAME: &str = "ringway_driver_info";
+    describe(text, NAME, "gauge", "The driver of this host's shards, and why it was chosen.");
+    for choice in driver::in_use() {
+        let (driver, reason) = (choice.driver, escaped(&choice.reason));
+        add(text, format_args!("{NAME}{{driver=\"{driver}\",reason=\"{reason}\"}} 1\n"));
+    }
 }
 
 /// Appends the resources of the server; in a cluster, those of each member that is reachable.

@@ -41,7 +41,7 @@ fn converse_with(errnos: &[i32]) -> (Result<Counters, String>, usize) {
 }
 
 #[test]
-fn interruptions_and_refusals_are_ridden_out() {
+fn interruptions_and_refusals_are_ridden_out_on_io_uring() {
     let errnos = [libc::EINTR, libc::EBUSY, libc::EAGAIN, libc::EINTR, libc::ENOMEM, libc::EBUSY];
     let (outcome, calls) = converse_with(&errnos);
     let counters = outcome.expect("the conversation was held");
@@ -50,7 +50,7 @@ fn interruptions_and_refusals_are_ridden_out() {
 }
 
 #[test]
-fn a_lost_completion_ends_the_shard() {
+fn a_lost_completion_ends_the_shard_on_io_uring() {
     for errno in [libc::EBADR, libc::EBADF] {
         let (outcome, _) = converse_with(&[errno]);
         let sentence = outcome.expect_err("it must not go on");
@@ -60,7 +60,7 @@ fn a_lost_completion_ends_the_shard() {
 }
 
 #[test]
-fn a_refused_enter_makes_room_and_keeps_what_has_completed() {
+fn a_refused_enter_makes_room_and_keeps_what_has_completed_on_io_uring() {
     let thread = std::thread::spawn(|| {
         let mut stage = Stage::new(&small_config(ReceiveMode::Multishot));
         let cancel_absent = |world: &mut LinuxWorld, number| {
@@ -69,16 +69,29 @@ fn a_refused_enter_makes_room_and_keeps_what_has_completed() {
         };
         (0..10).for_each(|number| cancel_absent(&mut stage.world, number));
         stage.world.submit();
-        assert_eq!(stage.world.ring.completed(), 10);
+        assert_eq!(stage.uring().ring.completed(), 10);
         let _supervisor = seccomp::fail_next(libc::SYS_io_uring_enter, vec![libc::EBUSY; 3]);
         cancel_absent(&mut stage.world, 10);
-        stage.world.enter_once();
-        assert_eq!((stage.world.ring.completed(), stage.world.held.len()), (0, 10));
+        stage.uring().enter_once();
+        assert_eq!((stage.uring().ring.completed(), stage.uring().held.len()), (0, 10));
         assert!(stage.world.pending());
         let slots: Vec<_> = stage.settle().iter().map(|c| c.token.slot()).collect();
         assert_eq!(slots, (0..=10).collect::<Vec<_>>(), "in order, and each once");
     });
     thread.join().expect("nothing was lost");
+}
+
+#[test]
+fn a_shard_that_gets_no_ring_uses_epoll_beside_others_on_io_uring() {
+    let name = "machine::linux::tests::faults::\
+                a_shard_that_gets_no_ring_uses_epoll_beside_others_on_io_uring";
+    alone(name, || {
+        driver::choose(driver::Choice::automatic(Driver::IoUring, "it has worked"));
+        Stage::new(&LinuxConfig::default()).uring();
+        seccomp::deny(libc::SYS_io_uring_setup, libc::EPERM);
+        Stage::new(&LinuxConfig::default()).connect();
+        assert!(driver::in_use().map(|it| it.driver).eq([Driver::IoUring, Driver::Epoll]));
+    });
 }
 
 fn open_files() -> usize {
@@ -99,7 +112,7 @@ fn stop_in_the_middle(mode: ReceiveMode) {
     stage.world.send(&socket, send_token(0), outgoing);
     stage.world.accept(0, Token::new(Purpose::Accept, 0, 0));
     let deadline = stage.world.now_ns() + 3_600_000_000_000;
-    stage.world.prepare_to_park(Some(deadline));
+    stage.world.prepare_to_sleep(Some(deadline));
     // The kernel accepts and receives this, and the shard never sees it.
     let _unseen = TcpStream::connect(stage.address).expect("it listens");
     client.write_all(b"too late").expect("open");

@@ -22,7 +22,7 @@ fn in_ns(stage: &mut Stage, delay_ns: u64) -> Option<u64> {
 }
 
 #[test]
-fn the_alarm_rings_on_time_and_is_not_the_shards_business() {
+fn the_alarm_rings_on_time_and_is_not_the_shards_business_on_io_uring() {
     let mut stage = Stage::new(&LinuxConfig::default());
     for delay_ns in [0, 1_000_000, 30_000_000] {
         let started = Instant::now();
@@ -38,7 +38,7 @@ fn the_alarm_rings_on_time_and_is_not_the_shards_business() {
 }
 
 #[test]
-fn an_earlier_deadline_moves_the_alarm_and_a_later_one_does_not() {
+fn an_earlier_deadline_moves_the_alarm_and_a_later_one_does_not_on_io_uring() {
     let mut stage = Stage::new(&LinuxConfig::default());
     let late = in_ns(&mut stage, 3600 * SECOND_NS);
     assert!(stage.world.prepare_to_park(late));
@@ -58,7 +58,7 @@ fn an_earlier_deadline_moves_the_alarm_and_a_later_one_does_not() {
 }
 
 #[test]
-fn completions_ring_only_for_a_parked_shard() {
+fn completions_ring_only_for_a_parked_shard_on_io_uring() {
     for mode in MODES {
         let mut stage = Stage::new(&small_config(mode));
         let (mut client, socket) = stage.connect();
@@ -86,24 +86,20 @@ fn what_is_there_already_keeps_a_shard_awake() {
     let (mut client, socket) = stage.connect();
     stage.world.receive(&socket, receive_token(0), BufferSize::Small);
     client.write_all(b"a").expect("open");
+    assert!(!stage.world.prepare_to_sleep(None));
     assert!(!stage.world.prepare_to_park(None));
     assert_eq!(stage.wait_for(receive_token(0)).result, 1);
 }
 
 #[test]
 fn nothing_is_slept_through() {
-    race(3_000, LinuxWorld::prepare_to_sleep, |stage| {
-        let began = Instant::now();
-        stage.world.sleep();
-        // Without an event it wakes after a second.
-        began.elapsed() < Duration::from_millis(900)
-    });
+    race(3_000, LinuxWorld::prepare_to_sleep, Stage::is_woken);
 }
 
 /// Sleeps like a shard that has other tasks on its executor. Each wake-up may take the kernel 16
 /// ms.
 #[test]
-fn nothing_is_slept_through_beside_other_tasks() {
+fn nothing_is_slept_through_beside_other_tasks_on_io_uring() {
     race(200, LinuxWorld::prepare_to_park, |stage| rung(stage, PATIENCE));
 }
 
@@ -166,7 +162,7 @@ fn shards_wake_each_other() {
 }
 
 #[test]
-fn each_ring_ends_one_sleep_with_one_system_call() {
+fn each_ring_ends_one_sleep_with_one_system_call_on_io_uring() {
     let mut stage = Stage::new(&LinuxConfig::default());
     let doorbell = stage.world.doorbells[0].clone();
     for round in 0..100 {
@@ -177,5 +173,31 @@ fn each_ring_ends_one_sleep_with_one_system_call() {
         assert!(began.elapsed() < Duration::from_millis(900), "slept through ring {round}");
         assert_eq!(stage.world.counters().enters - entered, 1);
         assert!(!rung(&stage, Duration::ZERO), "the next sleep would end at once");
+    }
+}
+
+#[test]
+fn a_sleep_ends_at_the_earliest_deadline_and_not_before() {
+    let mut stage = Stage::new(&LinuxConfig::default());
+    for delay_ns in [0, 1_000_000, 30_000_000] {
+        let late = in_ns(&mut stage, 3600 * SECOND_NS);
+        assert!(stage.world.prepare_to_sleep(late));
+        let deadline = in_ns(&mut stage, delay_ns);
+        assert!(!stage.world.prepare_to_sleep(deadline) || stage.is_woken(), "{delay_ns} ns");
+        assert!(Some(stage.world.now_ns()) >= deadline, "it rang before {delay_ns} ns");
+        assert_eq!((stage.settle(), stage.world.under_way()), (vec![], 0));
+    }
+}
+
+#[test]
+fn a_ring_just_before_the_last_check_ends_the_sleep() {
+    let mut stage = Stage::new(&LinuxConfig::default());
+    for round in 0..100 {
+        stage.world.doorbells[0].ring();
+        if round % 2 == 0 {
+            std::thread::sleep(Duration::from_micros(10));
+            stage.world.pending();
+        }
+        assert!(!stage.world.prepare_to_sleep(None) || stage.is_woken(), "round {round}");
     }
 }

@@ -92,7 +92,7 @@ fn a_dry_group_loses_nothing_and_starves_nobody() {
 }
 
 #[test]
-fn an_overflowing_completion_queue_loses_nothing() {
+fn an_overflowing_completion_queue_loses_nothing_on_io_uring() {
     const BYTES: usize = 20_000;
     const CONNECTIONS: usize = 40;
     let config = LinuxConfig {
@@ -214,5 +214,56 @@ fn a_cancelled_receive_ends_once() {
         assert_eq!(of(receive).len(), 1, "{mode:?}: {all:?}");
         assert_eq!((of(receive)[0].result, of(receive)[0].more), (-libc::ECANCELED, false));
         assert_eq!((of(cancel).len(), of(cancel)[0].result), (1, 0));
+    }
+}
+
+/// A short read usually means that a socket is empty, but not in these cases.
+#[test]
+fn what_follows_a_short_read_arrives_without_further_bytes() {
+    for (mode, ends) in MODES.into_iter().flat_map(|mode| [(mode, true), (mode, false)]) {
+        let mut stage = Stage::new(&small_config(mode));
+        let (mut client, socket) = stage.connect();
+        client.write_all(b"one").expect("open");
+        if ends {
+            client.shutdown(Shutdown::Write).expect("open");
+        } else {
+            SockRef::from(&client).send_out_of_band(b"!").expect("open");
+            client.write_all(b"more").expect("open");
+        }
+        stage.world.receive(&socket, receive_token(0), BufferSize::Small);
+        let (started, mut results) = (Instant::now(), Vec::new());
+        while results.len() < 2 {
+            assert!(started.elapsed() < PATIENCE, "{mode:?}, ends: {ends}: only {results:?}");
+            for Completion { token, result, more, .. } in stage.turn() {
+                results.push(result);
+                if !more && result > 0 {
+                    stage.world.receive(&socket, token, BufferSize::Small);
+                }
+            }
+        }
+        assert_eq!(results, [3, if ends { 0 } else { 4 }], "{mode:?}");
+    }
+}
+
+#[test]
+fn bytes_of_a_pause_arrive_after_it_also_in_a_reused_slot() {
+    let mut stage = Stage::new(&LinuxConfig::default());
+    let (token, cancel) = (receive_token(0), Token::new(Purpose::Cancel, 0, 7));
+    // Each socket is dropped, so the next one gets its descriptor.
+    for size in [BufferSize::Small, BufferSize::Large] {
+        let (mut client, socket) = stage.connect();
+        stage.world.receive(&socket, token, BufferSize::Small);
+        stage.settle();
+        client.write_all(b"a").expect("open");
+        assert_eq!(stage.wait_for(token).result, 1);
+        stage.world.cancel(token, cancel);
+        stage.wait_for_all(&[token, cancel]);
+        client.write_all(b"late").expect("open");
+        assert_eq!((stage.settle(), stage.world.pending()), (vec![], false));
+        stage.world.receive(&socket, token, size);
+        let buffer = stage.wait_for(token).buffer.expect("bytes have arrived");
+        assert_eq!((buffer.size, stage.world.received(buffer, 4)), (size, &b"late"[..]));
+        stage.world.cancel(token, cancel);
+        stage.wait_for_all(&[token, cancel]);
     }
 }

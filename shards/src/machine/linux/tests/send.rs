@@ -38,15 +38,16 @@ fn more_slices_than_one_send_takes_go_in_two() {
     let mut outgoing = Outgoing::default();
     (0..PIECES).for_each(|number| outgoing.pin(segment.pin(number * 10, 10)));
 
-    stage.world.send(&socket, send_token(0), outgoing);
-    let first = stage.wait_for(send_token(0));
-    assert_eq!(first.result as usize, limits::SLICES_PER_SEND_MAX * 10);
-    let mut rest = stage.world.take_back(send_token(0));
-    assert!(segment.is_pinned(), "the rest is still to be sent");
-    rest.sent += first.result as usize;
-    stage.world.send(&socket, send_token(0), rest);
-    assert_eq!(stage.wait_for(send_token(0)).result, 1000);
-    drop(stage.world.take_back(send_token(0)));
+    // A driver may leave the second send to the shard.
+    while outgoing.sent < bytes.len() {
+        assert!([0, limits::SLICES_PER_SEND_MAX * 10].contains(&outgoing.sent));
+        stage.world.send(&socket, send_token(0), outgoing);
+        let sent = usize::try_from(stage.wait_for(send_token(0)).result).expect("no error");
+        outgoing = stage.world.take_back(send_token(0));
+        outgoing.sent += sent;
+    }
+    assert!(segment.is_pinned() && outgoing.sent == bytes.len());
+    drop(outgoing);
     assert!(!segment.is_pinned());
 
     let mut received = vec![0; bytes.len()];
@@ -127,7 +128,7 @@ fn sending_to_a_peer_that_is_gone_is_an_error_and_no_signal() {
 }
 
 #[test]
-fn a_full_submission_queue_drops_nothing() {
+fn a_full_submission_queue_drops_nothing_on_io_uring() {
     const CONNECTIONS: u32 = 40;
     for mode in MODES {
         let config = LinuxConfig {

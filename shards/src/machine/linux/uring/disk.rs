@@ -2,6 +2,10 @@
 //! slot.
 //!
 //! The kernel uses the bytes until an operation has completed, so they stay here meanwhile.
+//!
+//! A thread does the direct writes. The ring could do them. But the kernel would then sync each one
+//! in a worker on the CPU that gets the disk's interrupts. If that CPU is busy, as under another
+//! shard, this takes a whole time slice: 1.7 ms beside a write of 0.8 ms.
 
 use std::fs::File;
 use std::ops::Range;
@@ -10,9 +14,9 @@ use std::sync::Arc;
 
 use io_uring::{opcode, squeue, types};
 
-use super::LinuxWorld;
+use super::Uring;
 use crate::machine::interface::{Disk, Purpose, Token};
-use crate::machine::writer::Writer;
+use crate::machine::linux::file_threads::{FileThreads, Job, Work};
 
 /// The operation in flight, or the bytes of the last one.
 #[derive(Debug, Default)]
@@ -23,7 +27,7 @@ pub(super) struct DiskWork {
     /// The same for the read in each slot.
     reads: Vec<(Option<Arc<File>>, Vec<u8>)>,
     /// Starts with the first direct write.
-    writer: Option<Writer>,
+    writer: Option<FileThreads>,
     /// Whether the operation in flight waits for the writer.
     is_direct: bool,
 }
@@ -32,8 +36,9 @@ impl DiskWork {
     /// Notes that the write or sync has completed in the ring, and returns its result.
     pub fn completed(&mut self, mut result: i32) -> i32 {
         assert!(self.file.take().is_some(), "a completion matches the operation in flight");
-        if let Some(writer) = self.writer.as_ref().filter(|_| std::mem::take(&mut self.is_direct)) {
-            (result, self.bytes) = writer.end();
+        if let Some(writer) = self.writer.as_mut().filter(|_| std::mem::take(&mut self.is_direct)) {
+            let done = writer.wait();
+            (result, self.bytes) = (done.result, done.buffer);
         }
         result
     }
@@ -44,7 +49,7 @@ impl DiskWork {
     }
 }
 
-impl LinuxWorld {
+impl Uring {
     fn begin(&mut self, file: &Arc<File>, entry: squeue::Entry) {
         assert!(self.disk.file.replace(file.clone()).is_none(), "one disk operation at a time");
         // SAFETY: `disk` keeps the file and the bytes until `completed`.
@@ -52,7 +57,7 @@ impl LinuxWorld {
     }
 }
 
-impl Disk for LinuxWorld {
+impl Disk for Uring {
     fn write_file(&mut self, file: &Arc<File>, at: u64, bytes: (Vec<u8>, usize), syncs: bool) {
         self.disk.bytes = bytes.0;
         let rest = &self.disk.bytes[bytes.1..];
@@ -72,10 +77,12 @@ impl Disk for LinuxWorld {
     ) {
         let disk = &mut *self.disk;
         if disk.writer.is_none() {
-            disk.writer = Writer::start().ok();
+            disk.writer = FileThreads::writer().ok();
         }
-        let Some(writer) = &disk.writer else { return self.write_file(file, at, bytes, true) };
-        let event = types::Fd(writer.begin((direct.clone(), at, bytes)));
+        let Some(writer) = &mut disk.writer else { return self.write_file(file, at, bytes, true) };
+        let work = Work::Write { start: bytes.1, syncs: true };
+        writer.begin(Job { file: direct.clone(), at, buffer: bytes.0, work });
+        let event = types::Fd(writer.event().as_raw_fd());
         // The counter of the eventfd is read into these bytes.
         (disk.bytes, disk.is_direct) = (vec![0; 8], true);
         let entry = opcode::Read::new(event, disk.bytes.as_mut_ptr(), 8).build();
@@ -109,10 +116,6 @@ impl Disk for LinuxWorld {
         let entry = entry.offset(at).build().user_data(Token::new(Purpose::Read, slot, 0).0);
         // SAFETY: `disk` keeps the file and the buffer, and leaves them alone until the completion.
         unsafe { self.push(&entry) };
-    }
-
-    fn reads_directly(&self) -> bool {
-        true
     }
 
     fn take_back_read(&mut self, slot: u32) -> Vec<u8> {

@@ -156,7 +156,7 @@ fn a_panic_takes_the_process_down_before_anything_unwinds() {
             eprintln!("unwound");
         }
     }
-    let name = "executor::a_panic_takes_the_process_down_before_anything_unwinds";
+    let name = "glommio_on_io_uring::a_panic_takes_the_process_down_before_anything_unwinds";
     if process::is_alone(name) {
         let task = || async {
             let _buffer = SaysWhenDropped;
@@ -178,7 +178,7 @@ fn a_panic_takes_the_process_down_before_anything_unwinds() {
 
 #[test]
 fn a_panic_is_fatal_even_where_the_hook_was_replaced() {
-    let name = "executor::a_panic_is_fatal_even_where_the_hook_was_replaced";
+    let name = "glommio_on_io_uring::a_panic_is_fatal_even_where_the_hook_was_replaced";
     if process::is_alone(name) {
         spawn("shard-2", None, || async {}).expect("it starts").join().expect("it returns");
         std::panic::set_hook(Box::new(|_| {}));
@@ -196,7 +196,7 @@ fn a_panic_is_fatal_even_where_the_hook_was_replaced() {
 
 #[test]
 fn too_little_locked_memory_is_an_error_with_the_reason() {
-    let name = "executor::too_little_locked_memory_is_an_error_with_the_reason";
+    let name = "glommio_on_io_uring::too_little_locked_memory_is_an_error_with_the_reason";
     process::alone(name, &LITTLE_LOCKED, || {
         let error = spawn("shard-0", None, || async {}).expect_err("64 KiB are too little");
         assert!(matches!(error, ExecutorError::Start { .. }), "{error}");
@@ -221,7 +221,7 @@ fn executors_leave_nothing_behind() {
         doorbell.ring();
         handle.expect("it starts").join().expect("it returns");
     }
-    process::alone("executor::executors_leave_nothing_behind", &[], || {
+    process::alone("glommio_on_io_uring::executors_leave_nothing_behind", &[], || {
         one_life();
         let before = held();
         (0..50).for_each(|_| one_life());
