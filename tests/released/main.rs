@@ -1,6 +1,6 @@
 //! Programs written against released versions, which every later one must serve: `docs/` promises
 //! their functions, arguments, flags, routes and bytes. Those of commit 58dde72 are in this folder,
-//! and `7930bb43/` has programs for what that commit added.
+//! and `7930bb43/` and `b103ce0b/` have programs for what those commits added.
 //!
 //! They are frozen. If one fails, the change is wrong and not the program, unless it relied
 //! on a result that was wrong. `python.py`, `grpc.py` and `7930bb43/services.py` run with the tests
@@ -9,6 +9,12 @@
 #[allow(dead_code, reason = "the tests in `program/` use more of it")]
 #[path = "../program/command.rs"]
 mod command;
+#[path = "b103ce0b/embedding.rs"]
+mod embedding;
+#[path = "b103ce0b/enums.rs"]
+mod enums;
+#[path = "b103ce0b/rust.rs"]
+mod jobs;
 mod rust;
 mod wire;
 #[path = "7930bb43/rust.rs"]
@@ -39,12 +45,12 @@ fn run_script(script: &str) {
     run(bash, script);
 }
 
-/// Runs a program of commit 7930bb43, which starts its own servers.
+/// Runs a program that starts its own servers with `7930bb43/shell.py`.
 fn run_python(program: &str) {
     let mut python = command::without_settings(Command::new("python3"));
-    python.env("PYTHONPATH", format!("{ROOT}/clients/python/src"));
+    python.env("PYTHONPATH", format!("{ROOT}/clients/python/src:{ROOT}/tests/released/7930bb43"));
     python.env("PYTHONDONTWRITEBYTECODE", "1");
-    run(python, &format!("7930bb43/{program}"));
+    run(python, program);
 }
 
 #[test]
@@ -60,35 +66,60 @@ fn programs_that_speak_http_go_on_working() {
 
 #[test]
 fn pools_and_their_workers_go_on_working() {
-    run_python("pools.py");
+    run_python("7930bb43/pools.py");
 }
 
 #[test]
 fn calls_and_requests_go_on_working() {
-    run_python("calls.py");
+    run_python("7930bb43/calls.py");
 }
 
 #[test]
 fn workflows_go_on_working() {
-    run_python("workflows.py");
+    run_python("7930bb43/workflows.py");
 }
 
 #[test]
 fn users_and_their_permissions_go_on_working() {
-    run_python("users.py");
+    run_python("7930bb43/users.py");
 }
 
 #[test]
 fn commands_for_data_directories_go_on_working() {
-    run_python("data.py");
+    run_python("7930bb43/data.py");
 }
 
 #[test]
 fn commands_for_clusters_go_on_working() {
-    run_python("cluster.py");
+    run_python("7930bb43/cluster.py");
 }
 
 #[test]
 fn the_names_of_metrics_go_on_working() {
-    run_python("metrics.py");
+    run_python("7930bb43/metrics.py");
+}
+
+#[test]
+fn job_control_goes_on_working() {
+    run_python("b103ce0b/jobs.py");
+}
+
+#[test]
+fn tasks_go_on_working() {
+    run_python("b103ce0b/shop.py");
+}
+
+#[test]
+fn schedules_go_on_working() {
+    run_python("b103ce0b/schedules.py");
+}
+
+#[test]
+fn applications_for_sqs_go_on_working() {
+    run_python("b103ce0b/sqs.py");
+}
+
+#[test]
+fn the_names_of_later_metrics_go_on_working() {
+    run_python("b103ce0b/metrics.py");
 }
