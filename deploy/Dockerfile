@@ -1,8 +1,9 @@
 # A small image with the program alone:
 #   docker build -t ringway --build-arg SOURCE_COMMIT=$(git rev-parse HEAD) -f deploy/Dockerfile .
-#   docker run --security-opt seccomp=deploy/seccomp.json --ulimit memlock=67108864 \
-#     -v ringway:/data -p 127.0.0.1:7311:7311 ringway serve --insecure
+#   docker run -v ringway:/data -p 127.0.0.1:7311:7311 ringway serve --insecure
 # --insecure is right while only this host reaches the port: see docs/security.md otherwise.
+# Docker's default seccomp profile forbids io_uring, so the server uses epoll. To allow io_uring, add
+#   --security-opt seccomp=deploy/seccomp.json --ulimit memlock=67108864
 FROM docker.io/library/rust:1-slim-bookworm AS build
 WORKDIR /source
 COPY . .

@@ -1,37 +1,40 @@
 #!/usr/bin/env bash
 # Builds the archive, the Debian package and the Python wheel, and writes them to DIST (target/dist)
 # with their checksums. PROGRAM is packaged in place of a new static build; LEVEL is that of gzip.
+# ARCH names another architecture than that of this host.
 set -euo pipefail
 umask 022
 program=${PROGRAM:+$(realpath "$PROGRAM")} out=${DIST:+$(realpath -m "$DIST")}
 cd "$(dirname "$0")/.."
+. scripts/arch.sh
 target=${CARGO_TARGET_DIR:-target} level=${LEVEL:-9} work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 out=${out:-$target/dist}
 
 if [[ -z $program ]]; then
   scripts/setup.sh build dist
-  RUSTFLAGS="-C target-feature=+crt-static" cargo build --release --locked \
-    --target x86_64-unknown-linux-gnu --package ringway
-  program=$target/x86_64-unknown-linux-gnu/release/ringway
+  program=$(scripts/static.sh ringway)/ringway
 fi
-read -r _ version _ < <("$program" --version)
+[[ -z $cross ]] || scripts/setup.sh +qemu-user "+binutils-${arch/_/-}-linux-gnu"
+ringway() { ${cross:+"qemu-$arch"} "$program" "$@"; }
+read -r _ version _ < <(ringway --version)
 
-name=ringway-$version-x86_64-linux
+name=ringway-$version-$arch-linux
 tree=$work/$name
 mkdir -p "$tree/completions" "$work/dist" "$out"
 # The names of functions stay, for backtraces.
-strip --strip-debug -o "$tree/ringway" "$program"
+"${cross}strip" --strip-debug -o "$tree/ringway" "$program"
 chmod 755 "$tree/ringway"
 for it in bash:ringway zsh:_ringway fish:ringway.fish; do
-  "$program" completions "${it%:*}" >"$tree/completions/${it#*:}"
+  ringway completions "${it%:*}" >"$tree/completions/${it#*:}"
 done
-cp -r --no-preserve=mode --parents ./*.md LICENSE-* docs deploy proto/ringway "$tree"
+scripts/packed.sh "$tree"
+mv "$tree/clients" "$work"
 rm -r "$tree/deploy/debian"
 tar -C "$work" --owner=0 --group=0 --numeric-owner --sort=name -c "$name" |
   gzip -n "-$level" >"$work/dist/$name.tar.gz"
 
-scripts/deb.sh "$tree" "$version" "$level" "$work/dist/ringway_${version}_amd64.deb"
+scripts/deb.sh "$tree" "$version" "$level" "$work/dist/ringway_${version}_$debian_arch.deb"
 
 python=python3
 if ! $python -c 'import hatchling' 2>/dev/null; then
@@ -39,9 +42,9 @@ if ! $python -c 'import hatchling' 2>/dev/null; then
   python=$work/python/bin/python
   $python -m pip install --quiet --disable-pip-version-check 'hatchling>=1.27'
 fi
-(cd clients/python && $python -m hatchling build --target wheel --directory "$work/dist" >/dev/null)
+(cd "$work/clients/python" && $python -m hatchling build -t wheel -d "$work/dist" >/dev/null)
 
 (cd "$work/dist" && sums=$(sha256sum -- *) && echo "$sums" >SHA256SUMS)
 cp "$work"/dist/* "$out"
-echo "dist: $("$program" --version) is in $out:"
+echo "dist: $(ringway --version) is in $out:"
 ls "$work/dist"

@@ -22,7 +22,7 @@ if [[ $purposes == *" bridge "* ]]; then
   pkg-config --exists openssl zlib 2>&- || missing+=(pkg-config libssl-dev zlib1g-dev)
 fi
 if [[ $purposes == *" python "* ]]; then # its tests use a database server, and Redis as a stranger
-  need redis-server curl openssl
+  need redis-server curl openssl git
   compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || need initdb:postgresql
 fi
 [[ $purposes != *@(python|bridge|dist|others)* ]] || python3 -c 'import ensurepip' 2>&- ||

@@ -19,7 +19,7 @@ const BYTES_PER_PEER: u64 = 2 << 20;
 fn memory_of(server: &Server) -> u64 {
     let statm = std::fs::read_to_string(format!("/proc/{}/statm", server.pid()));
     let pages = statm.expect("it runs").split(' ').nth(1).expect("a figure").parse::<u64>();
-    pages.expect("a number") * 4096
+    pages.expect("a number") * rustix::param::page_size() as u64
 }
 
 /// Puts a message of so many bytes, which are text or not.

@@ -6,8 +6,11 @@ These tests are here because this environment has the tools that build a wheel.
 from __future__ import annotations
 
 import os
+import re
+import shutil
 import subprocess
 import sys
+import zipfile
 from pathlib import Path
 
 import pytest
@@ -19,6 +22,15 @@ trap 'kill $(jobs -p) 2>&- || true' EXIT
 export RINGWAY_LISTEN=127.0.0.1:0 RINGWAY_SHARDS=1 RINGWAY_PORT_FILE=$PWD/port
 started() { until [[ -s port ]]; do sleep 0.1; done; export RINGWAY_ADDRESS=$(<port); rm port; }
 """
+PRIVATE = [
+    "private.md",
+    "deploy/secrets/private-key.pem",
+    "deploy/private.env",
+    "docs/private.txt",
+    "scripts/private.sh",
+    "clients/python/src/ringway/private.env",
+    "crates/tls/private.toml",
+]
 
 
 def run(folder: Path, *command: str | Path, **variables: str) -> str:
@@ -26,11 +38,31 @@ def run(folder: Path, *command: str | Path, **variables: str) -> str:
     return subprocess.check_output(command, cwd=folder, env=plain | variables, text=True)
 
 
+def plant(folder: Path, names: list[str]) -> None:
+    for name in names:
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).touch()
+
+
+def copy_sources(source: Path, folder: Path) -> set[Path]:
+    """Copies the files that are packed, and the scripts. Returns the names of the former."""
+    folder.mkdir(exist_ok=True)
+    run(folder, source / "scripts/packed.sh", ".")
+    packed = {it.relative_to(folder) for it in folder.rglob("*")}
+    shutil.copytree(source / "scripts", folder / "scripts", dirs_exist_ok=True)
+    return packed
+
+
 @pytest.fixture(scope="module")
 def dist(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    source = tmp_path_factory.mktemp("source")
+    copy_sources(ROOT, source)
+    run(source, "git", "init", "--quiet")
+    run(source, "git", "add", "--force", ".")
+    plant(source, [*PRIVATE, "docs/private.md", "clients/python/src/ringway/private.py"])
     folder = tmp_path_factory.mktemp("dist")
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-    run(folder, ROOT / "scripts/dist.sh", PROGRAM=str(PROGRAM), DIST=".", LEVEL="1", PATH=path)
+    run(folder, source / "scripts/dist.sh", PROGRAM=str(PROGRAM), DIST=".", LEVEL="1", PATH=path)
     return folder
 
 
@@ -45,6 +77,41 @@ def first_queue(programs: Path, folder: Path) -> str:
 
 def test_each_file_has_its_checksum(dist: Path) -> None:
     assert run(dist, "sha256sum", "--check", "SHA256SUMS").count("\n") == 3
+
+
+def test_only_tracked_files_are_packed(dist: Path) -> None:
+    archive = run(dist, "tar", "-tvf", *dist.glob("*.tar.gz"))
+    package = run(dist, "dpkg-deb", "--contents", *dist.glob("*.deb"))
+    with zipfile.ZipFile(next(dist.glob("*.whl"))) as wheel:
+        assert "/private" not in " ".join([archive, package, *wheel.namelist()])
+    for listing in (archive, package):
+        scripts = re.findall(r"-rwxr-xr-x .*/scripts/(.+)", listing)
+        assert sorted(scripts) == ["load.sh", "tune-shards.sh"]
+
+
+def test_sources_without_git_give_the_same_files(tmp_path: Path) -> None:
+    tracked = copy_sources(ROOT, tmp_path / "source")
+    plant(tmp_path / "source", PRIVATE)
+    assert copy_sources(tmp_path / "source", tmp_path / "packed") == tracked, "see packed.sh"
+
+
+def test_an_image_is_built_from_the_sources_alone(tmp_path: Path) -> None:
+    first, *allowed = re.findall(r"(?m)^[^#\n].*", (ROOT / ".dockerignore").read_text())
+    assert first == "*"
+
+    def context(folder: Path) -> set[Path]:
+        return {it.resolve() for line in allowed for it in folder.glob(line.removeprefix("!"))}
+
+    plant(tmp_path, PRIVATE)
+    assert not context(tmp_path)
+    files = context(ROOT)
+    assert all(it.is_file() for it in files), "a folder would bring all that is in it"
+    for file in files:
+        if file.suffix == ".rs" and "tests" not in file.relative_to(ROOT).parts:
+            for name in re.findall(r'include\w*!\("([^"]+)"\)', file.read_text()):
+                # Only tests read the manual, and the image has no benchmark suite.
+                is_needed = not name.endswith(".md") and ROOT / "bench/src" not in file.parents
+                assert not is_needed or (file.parent / name).resolve() in files
 
 
 def test_the_archive(dist: Path, tmp_path: Path) -> None:
