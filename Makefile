@@ -59,7 +59,7 @@ test-drivers: built ## some tests again: with epoll, and with the ring of Linux 
 	@scripts/sandbox.py no-iowait-flag scripts/tests.sh $(or $(ARGS),machine::linux:: idle::)
 
 .PHONY: dist
-dist: ## a static program in an archive, a Debian package and the Python wheel, in target/dist
+dist: ## an archive, a Debian package and the Python wheel, in target/dist; ARCH=aarch64 for ARM
 	@scripts/dist.sh
 
 .PHONY: figures
@@ -75,12 +75,8 @@ scale: ## how speed grows with the number of shards, as far as this host has CPU
 	cargo build --release --quiet --package ringway --package ringway-bench
 	@$${CARGO_TARGET_DIR:-target}/release/ringway-suite --scale $(ARGS)
 
-# For a host without Rust: copy both files, and run `ringway-suite --scale` there.
-STATIC = $${CARGO_TARGET_DIR:-target}/x86_64-unknown-linux-gnu/release
-static: ## both programs of `make scale` without shared libraries, for other hosts
-	RUSTFLAGS="-C target-feature=+crt-static" cargo build --release --quiet \
-	  --target x86_64-unknown-linux-gnu --package ringway --package ringway-bench
-	@ls $(STATIC)/ringway $(STATIC)/ringway-suite
+static: ## the programs without shared libraries, for other hosts; ARCH=aarch64 for ARM
+	@folder=$$(scripts/static.sh ringway ringway-bench); ls "$$folder"/ringway{,-suite}
 
 peers: ## the same work on Redis, NATS, beanstalkd and RabbitMQ: make peers ARGS="--only synced"
 	cargo build --release --quiet --package ringway --package ringway-bench
@@ -105,6 +101,10 @@ chaos: ## real processes under faults, judged: make chaos DURATION=1h ARGS=--app
 .PHONY: night
 night: ## the tests with faults at much larger counts: make night ROWS="kills cuts" SEED=7
 	@SEED=$(SEED) scripts/night.sh $(ROWS)
+
+.PHONY: hosts
+hosts: ## load and crashes on other kernels and on ARM, in QEMU: make hosts GUESTS="6.1 aarch64"
+	@tests/hosts/run.sh $(GUESTS)
 
 fuzz: ## search for bytes that break a parser: make fuzz RUNS=10000000
 	@RUNS=$(RUNS) scripts/fuzz.sh
