@@ -1,12 +1,15 @@
 //! The audit log: a line of JSON for each login, refusal and change of a queue.
 
-use std::fs::OpenOptions;
+use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Once;
 use std::sync::mpsc::Receiver;
 use std::time::SystemTime;
 
 use ringway_protocol::{Kind, Rejection};
+use ringway_shards::storage::private;
 use ringway_shards::users::{Audit, Event, Happened};
 use serde::Serialize;
 
@@ -79,7 +82,26 @@ fn write(Log { path, events, audit }: Log) {
 
 /// Opens the file each time, so that it can be moved away while the server runs.
 fn append(path: &Path, text: &[u8]) -> io::Result<()> {
-    OpenOptions::new().append(true).create(true).open(path)?.write_all(text)
+    static WARNING: Once = Once::new();
+    let mut file = private::options().append(true).open(path)?;
+    if !is_inherited(path, &file)
+        && let Err(error) = private::restrict(&file)
+    {
+        let path = path.display();
+        WARNING.call_once(|| {
+            log::warn!("other users can read {path} ({error}): run `chmod o= {path}`")
+        });
+    }
+    file.write_all(text)
+}
+
+/// Returns true for a name like `/dev/stdout`. The program that has opened its file sets the mode.
+fn is_inherited(path: &Path, file: &File) -> bool {
+    let id = |metadata: io::Result<fs::Metadata>| metadata.ok().map(|it| (it.dev(), it.ino()));
+    let is_stream = |name| id(fs::metadata(name)) == id(file.metadata());
+    path.starts_with("/dev/fd")
+        || path.starts_with("/proc")
+        || path.is_symlink() && ["/dev/stdout", "/dev/stderr"].into_iter().any(is_stream)
 }
 
 fn line(event: &Event, lost: Option<u64>) -> Line<'_> {

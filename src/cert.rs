@@ -2,7 +2,7 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -122,7 +122,7 @@ fn generate() -> Result<KeyPair, rcgen::Error> {
 
 /// Writes the files, keys for their owner alone. Existing files stay as they are.
 fn store(directory: &Path, files: &[(&str, String)]) -> io::Result<()> {
-    fs::create_dir_all(directory)?;
+    fs::DirBuilder::new().recursive(true).mode(0o755).create(directory)?;
     if let Some((name, _)) = files.iter().find(|(name, _)| directory.join(name).exists()) {
         return Err(io::Error::new(io::ErrorKind::AlreadyExists, format!("{name} exists")));
     }

@@ -241,7 +241,7 @@ fn change(path: &Path, edit: impl FnOnce(&mut DocumentMut) -> Outcome) -> Outcom
         if fs::exists(&new)? {
             fs::remove_file(&new)?;
         }
-        let mode = if has_secrets { 0o600 } else { 0o666 };
+        let mode = if has_secrets { 0o600 } else { 0o644 };
         let mut file = File::options().write(true).create_new(true).mode(mode).open(&new)?;
         file.write_all(document.to_string().as_bytes())?;
         if let Ok(known) = fs::metadata(path) {

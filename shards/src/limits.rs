@@ -54,9 +54,19 @@ pub const REARMED_PER_TURN_MAX: usize = SMALL_BUFFERS as usize / 4;
 /// connections wait.
 pub const LARGE_BUFFERS: u16 = 4;
 
-/// Bytes of a log file. Each shard has two that are ready, so that the second one is a reserve when
-/// the disk is full. Smaller files would have to be created more often.
+/// Bytes up to which a log file grows, unless the disk is small. A backlog would have more files if
+/// they were smaller.
 pub const LOG_FILE_BYTES: u64 = 64 << 20;
+/// Bytes of a new log file, and the unit in which it grows: the largest page of a processor.
+pub const LOG_START_BYTES: u64 = 64 << 10;
+/// Free bytes below which even the smallest disk is full: the puts of one turn must still fit.
+pub const FREE_BYTES_MIN: u64 = 4 << 20;
+/// Bytes of the volume for each shard, unless their number is given: room for a few large batches.
+pub const SHARD_DISK_BYTES: u64 = 4 << 20;
+/// Bytes of the volume that a shard needs: twice what its log files can keep on a full disk.
+pub const SHARD_DISK_BYTES_MIN: u64 = 8 * LOG_START_BYTES;
+/// Bytes of files for which quiet logs are worth a checkpoint.
+pub const QUIET_CHECKPOINT_BYTES: u64 = 8 << 20;
 /// Bytes of full log files after which a checkpoint is written. More would make a start longer, and
 /// less would write the same state more often.
 pub const CHECKPOINT_BYTES: u64 = 256 << 20;

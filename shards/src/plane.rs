@@ -292,6 +292,7 @@ impl Plane {
             // The iterator is lazy, so health checks are answered while log files are created.
             let waiting = waiting.iter_mut().flat_map(Waiting::end).flatten();
             let waiting = waiting.map(|stream| LinuxSocket::from(OwnedFd::from(stream)));
+            data.wake_with(starting.plane.shards.iter().map(|it| it.doorbell.clone()).collect());
             starting.plane.data = Some(data.begin(restored, waiting)?);
         }
         // All threads exist now, so the address space that they reserve is known.

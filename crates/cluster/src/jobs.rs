@@ -2,7 +2,7 @@
 //! heartbeats and hands over the lead even if its disk stalls.
 
 use crate::checkpoint::{Checkpoint, Plan};
-use crate::limits::TICK;
+use crate::limits::{TENDED_STEPS_MAX, TICK};
 use crate::roster::Roster;
 use crate::wire::{END, Piece};
 use bytes::Bytes;
@@ -164,6 +164,10 @@ impl Worker {
             }
             Job::Upkeep => {
                 self.upkeep.step();
+                let mut left = TENDED_STEPS_MAX;
+                while left > 0 && self.archive.tend() {
+                    left -= 1;
+                }
                 return Ok(None);
             }
             Job::Delete(path) => return delete(&path).map(|()| None),
@@ -189,6 +193,7 @@ impl Worker {
         }
         assert_eq!(write.at, self.appender.at(), "one worker does all writes to a file");
         write.append_to(self.appender.out());
+        self.archive.make_room(&log.data, write.at + self.appender.gathered() as u64);
         let (bytes, sealed) = self.appender.seal(log, write.at);
         let mut direct = log.direct.as_ref().filter(|_| sealed.is_aligned());
         let blocks = &bytes[sealed.blocks];
@@ -196,8 +201,8 @@ impl Worker {
             match error.kind() {
                 // The file system may need larger blocks for direct writes.
                 ErrorKind::InvalidInput if direct.take().is_some() => {}
-                // Only a write that makes its file longer needs room. It waits, as on a stalled
-                // disk.
+                // A file system that copies on write needs room even now. The write waits, as on a
+                // stalled disk.
                 ErrorKind::StorageFull | ErrorKind::QuotaExceeded => std::thread::sleep(TICK),
                 _ => return Err(error),
             }

@@ -43,6 +43,8 @@ pub const APPENDS_IN_FLIGHT_MAX: usize = 64;
 pub const PROPOSALS_IN_FLIGHT_MAX: usize = 64;
 /// Bytes that wait for the disk, after which a node accepts no more entries.
 pub const UNWRITTEN_BYTES_MAX: usize = 32 << 20;
+/// Steps by which log files grow or shrink in one job: enough to fill a whole file with zeros.
+pub const TENDED_STEPS_MAX: usize = 32;
 /// Bytes of written entries that stay in memory for slow followers. Older ones are read again.
 pub const CACHED_BYTES_MAX: usize = 32 << 20;
 /// They may also use no more than this fraction of the memory budget.

@@ -226,7 +226,7 @@ impl Node {
         match done {
             Done::Written => self.core.mut_store().written(),
             Done::Prepared(file) => {
-                self.core.mut_store().files.prepared(file, self.config.archive.sizes().log_bytes);
+                self.core.mut_store().files.prepared(file);
                 // The leader has to know of a full disk before puts use up its reserve.
                 self.report_now();
             }

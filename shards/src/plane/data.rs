@@ -10,6 +10,7 @@ use ringway_protocol::Level;
 
 use super::{PlaneConfig, StartError};
 use crate::limits::MEMORY_PERCENT_MAX;
+use crate::machine::doorbell::Doorbell;
 use crate::machine::linux::LinuxSocket;
 use crate::machine::{clock, memory_use};
 use crate::queue::StoreConfig;
@@ -20,7 +21,7 @@ use crate::storage::folder::{Folder, random};
 use crate::storage::log::Log;
 use crate::storage::recovery::Progress;
 use crate::storage::replicated::CLUSTER;
-use crate::storage::room::is_memory;
+use crate::storage::room::{check_shards, is_memory};
 
 pub use crate::shard::{Begin, Destination, Known, Restored};
 
@@ -65,7 +66,12 @@ impl Data {
         config.seed = folder.seed();
         config.defaults.level = Level::Durable;
         let store = StoreConfig::for_checkpoints(config.defaults, config.seed);
-        if folder.files()?.iter().any(|file| file.header.owner == CLUSTER) {
+        let files = folder.files()?;
+        // Stored messages must stay within reach, even if puts are refused.
+        if files.is_empty() {
+            check_shards(path, config.shards)?;
+        }
+        if files.iter().any(|file| file.header.owner == CLUSTER) {
             return Err(StorageError::OfCluster(path.to_owned()));
         }
         Ok(Self {
@@ -86,6 +92,11 @@ impl Data {
         let (to, begin) = channel();
         self.begins.push(to);
         ShardData { archive: self.archive.clone(), progress: self.progress.clone(), begin }
+    }
+
+    /// Names the doorbell of each shard, for the thread that gives room to their logs.
+    pub(super) fn wake_with(&self, doorbells: Vec<Arc<Doorbell>>) {
+        self.archive.wake_with(doorbells);
     }
 
     /// Returns how far the shards are.

@@ -77,9 +77,10 @@ impl<W: World> Shard<W> {
             return journal.commit(journal.appended());
         };
         log.gather(&mut performer.stores, || world.now_ns());
-        // A stopping shard syncs without waiting for more changes.
-        let now_ns = if self.life < Life::Stopping { performer.now.ns } else { u64::MAX };
-        log.advance(world, now_ns);
+        if self.life >= Life::Stopping {
+            log.hurry();
+        }
+        log.advance(world, performer.now.ns);
         performer.not_stored = refusal(log.is_full(), log.is_behind());
     }
 

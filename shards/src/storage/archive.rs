@@ -5,6 +5,8 @@
 //! [`Extent`] or a checkpoint refers to it. The places of a partition's payloads have levels: those
 //! of the current checkpoint, frozen ones from which the next checkpoint is made, and recent ones.
 
+mod growth;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -13,27 +15,29 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use ringway_protocol::{BlobId, Rejection};
 
+use self::growth::Growth;
 use super::StorageError;
 use super::abstracts::Abstracts;
 use super::checkpoint::{Checkpoint, offset_in};
 use super::entries::Entries;
 use super::extent::{DataFile, Extent};
-use super::files::{
-    FIRST_BYTES_MIN, FileSizes, Fill, Need, Prepared, as_large_as_fits, delete_in_steps, reserve_in,
-};
+use super::files::{FileSizes, Fill, Need, Prepared, delete_in_steps, reserve_in};
 use super::folder::{Folder, RESERVE, file_name, sync_folder, unfinished};
-use super::format::{ALL, FileHeader, FileKind, PARTITIONS_MAX};
+use super::format::{ALL, FileHeader, FileKind, PARTITIONS_MAX, StoredFile};
 use super::places::Places;
-use super::replicated::CLUSTER;
-use super::room::check_memory;
-use crate::limits::{ABSTRACT_BYTES_MAX, ABSTRACTS_DIVISOR, HUGE_PAGES_FROM_BYTES};
+use super::room::is_memory;
+use crate::limits::{
+    ABSTRACT_BYTES_MAX, ABSTRACTS_DIVISOR, HUGE_PAGES_FROM_BYTES, LOG_START_BYTES,
+};
 use crate::queue::cache::Key;
 use crate::queue::{Payload, Payloads};
 
 /// Maximum number of log files that are kept for reuse: as many as one checkpoint replaces.
 const SPARE_FILES_MAX: usize = 5;
-/// Maximum number of files that one sweep frees. Syncs of the log can wait for each.
-const FREED_PER_SWEEP_MAX: usize = 16;
+/// Maximum number of files that one sweep frees, and their bytes. Syncs of the log can wait for
+/// each.
+const FREED_PER_SWEEP_MAX: usize = 512;
+const FREED_PER_SWEEP_BYTES_MAX: u64 = 1 << 30;
 /// Maximum number of damaged places that are reported.
 const REPORTED_MAX: usize = 1_000;
 
@@ -57,8 +61,8 @@ struct Index {
 #[derive(Debug, Default)]
 struct Files {
     all: BTreeMap<(FileKind, u16, u64), Arc<DataFile>>,
-    /// Log files that can be reused. They are named like unfinished files.
-    spare: Vec<PathBuf>,
+    /// Log files that can be reused, and their lengths. They are named like unfinished files.
+    spare: Vec<(PathBuf, u64)>,
 }
 
 /// An open data directory with its files and payloads. All threads share it.
@@ -66,6 +70,7 @@ struct Files {
 pub struct Archive {
     folder: Arc<Folder>,
     sizes: FileSizes,
+    growth: Growth,
     indices: Vec<Mutex<Index>>,
     current: Mutex<Arc<Checkpoint>>,
     files: Mutex<Files>,
@@ -111,6 +116,7 @@ impl Archive {
         let archive = Self {
             folder,
             sizes,
+            growth: Growth::default(),
             indices: (0..PARTITIONS_MAX).map(|_| Mutex::default()).collect(),
             current: Mutex::new(checkpoint),
             files: Mutex::new(Files { all, ..Files::default() }),
@@ -128,6 +134,7 @@ impl Archive {
             damages: AtomicU64::new(0),
         };
         archive.forget_entries();
+        archive.measure();
         Ok(Arc::new(archive))
     }
 
@@ -136,9 +143,9 @@ impl Archive {
         &self.folder
     }
 
-    /// Returns the sizes of its files.
+    /// Returns the sizes of its files, which are smaller than those given if room is short.
     pub fn sizes(&self) -> FileSizes {
-        self.sizes
+        self.room().fit(self.sizes)
     }
 
     /// Returns the current checkpoint.
@@ -381,7 +388,7 @@ impl Archive {
 
 /// Creates and frees files.
 impl Archive {
-    /// Returns true if the last attempt to create a whole log file has failed.
+    /// Returns true if the disk has too little room for puts.
     #[inline]
     pub fn is_full(&self) -> bool {
         self.is_full.load(Relaxed)
@@ -389,7 +396,9 @@ impl Archive {
 
     /// Limits the bytes of the directory if its file system is memory, such as tmpfs.
     pub fn set_memory_bytes(&self, bytes: u64) {
-        self.memory_bytes.store(bytes, Relaxed);
+        if is_memory(self.folder.path()) {
+            self.memory_bytes.store(bytes, Relaxed);
+        }
     }
 
     /// Returns the bytes of the files in use.
@@ -406,70 +415,55 @@ impl Archive {
         retained.map(|file| file.length()).sum::<u64>().saturating_sub(checkpoint.bytes())
     }
 
-    /// Creates a log file, or reuses one. If it is smaller than usual, the disk counts as full.
+    /// Creates a small log file, which [`Archive::tend`] lets grow. A busy log reuses an old one.
     pub fn prepare(
         &self,
         header: FileHeader,
         fill: Fill,
         need: Need,
     ) -> Result<Prepared, StorageError> {
-        let (whole, path) = (self.sizes.log_bytes, self.folder.path());
-        // Zeros would double the bytes that a growing backlog writes.
-        let fill = if self.retained_bytes() > 2 * whole { Fill::Allocated } else { fill };
-        let create = |bytes| {
-            let spare = lock(&self.files).spare.pop_if(|_| bytes == whole);
-            if spare.is_none() && need == Need::Later {
-                check_memory(path, self.bytes() + bytes, self.memory_bytes.load(Relaxed))?;
-            }
-            Prepared::create(path, header, (bytes, fill), spare)
-        };
-        let outcome = match need {
-            Need::Later => {
-                self.keep_reserve();
-                create(whole)
-            }
-            Need::Awaited => as_large_as_fits(whole, create),
-            Need::First { others } => {
-                let free = || {
-                    rustix::fs::statvfs(path)
-                        .map_or(u64::MAX, |it| it.f_bavail.saturating_mul(it.f_frsize))
-                };
-                if free() / whole < 2 * (others as u64 + 1) {
-                    self.trim_logs()?;
-                    self.shrink_reserve();
-                }
-                if free() < FIRST_BYTES_MIN {
-                    // There may be none.
-                    let _ = fs::remove_file(self.reserve());
-                }
-                // Leave room for the other logs, and for a checkpoint.
-                let share = free() / (others as u64 + 2);
-                as_large_as_fits(whole.min(share.max(FIRST_BYTES_MIN)), create)
-            }
-        };
-        let is_full = outcome.as_ref().map_or(true, |it| it.data.stored.bytes < whole);
-        outcome.as_ref().err().into_iter().for_each(StorageError::end_if_disk_failed);
-        match (self.is_full.swap(is_full, Relaxed), is_full, &outcome) {
-            (true, false, _) => log::warn!("the data directory has room again: puts are accepted"),
-            (false, true, Err(error)) => {
-                log::error!("puts are refused, because no log file can be created: {error}")
-            }
-            (false, true, Ok(_)) => {
-                log::error!("puts are refused, because {} is nearly full", path.display())
-            }
-            _ => {}
+        if let Need::First { others } = need
+            && !self.has_begun()
+        {
+            self.make_room_to_start(others as u64 + 1)?;
         }
-        outcome.inspect(|prepared| _ = self.register(prepared.data.clone()))
+        let (whole, reuses) = (self.sizes().log_bytes, self.needs_whole_file(header.owner));
+        self.add_log_file(header.owner, || {
+            let spare = lock(&self.files).spare.pop_if(|(_, bytes)| reuses && *bytes <= whole);
+            let (spare, bytes) = spare.unzip();
+            let (path, bytes) = (self.folder.path(), bytes.unwrap_or(whole.min(LOG_START_BYTES)));
+            let new = Prepared::create(path, header, (bytes, self.fill_for(fill)), spare)?;
+            let stored = StoredFile { bytes: whole, ..new.data.stored.clone() };
+            let data = DataFile::new(stored, Some(&new.file));
+            data.set_length(bytes);
+            Ok(Prepared { data, ..new })
+        })
+    }
+
+    /// Returns `fill`, unless zeros would double the bytes that a growing backlog writes.
+    fn fill_for(&self, fill: Fill) -> Fill {
+        if self.retained_bytes() > 2 * self.sizes().log_bytes { Fill::Allocated } else { fill }
+    }
+
+    /// Frees room for the first files of so many logs if the disk is nearly full.
+    fn make_room_to_start(&self, logs: u64) -> Result<(), StorageError> {
+        let (room, needed) = (self.measure(), logs * LOG_START_BYTES);
+        // The last run may have left large files.
+        self.set_may_free(true);
+        if room.free_bytes < 2 * (needed + room.margin_bytes(true)) {
+            self.trim_logs()?;
+            self.shrink_reserve();
+        }
+        if self.measure().free_bytes < 2 * needed {
+            // There may be none.
+            let _ = fs::remove_file(self.reserve());
+        }
+        Ok(())
     }
 
     /// Frees the end of each log file that an earlier run has not used, for a start on a full disk.
     fn trim_logs(&self) -> Result<(), StorageError> {
-        // The files of this run are open.
-        for log in self
-            .logs()
-            .into_iter()
-            .filter(|log| !log.is_open() || log.stored.header.owner == CLUSTER)
-        {
+        for log in self.logs() {
             let (file, path) = (log.open()?, &log.stored.path);
             let mut entries = Entries::new(&file, log.stored.header.seed(), Prepared::START);
             while entries.next_entry().is_some() {}
@@ -496,16 +490,26 @@ impl Archive {
             Arc::strong_count(file) == 1 && !checkpoint.is_continued_by(&file.stored.header)
         };
         let mut files = lock(&self.files);
-        let free = files.all.extract_if(.., |_, file| is_free(file)).take(FREED_PER_SWEEP_MAX);
-        let free: Vec<_> = free.map(|(_, file)| file).collect();
+        let (mut bytes, whole) = (0, self.sizes().log_bytes);
+        let free = files.all.extract_if(.., |_, file| {
+            let is_freed = bytes < FREED_PER_SWEEP_BYTES_MAX && is_free(file);
+            bytes += if is_freed { file.length() } else { 0 };
+            is_freed
+        });
+        let free: Vec<_> = free.take(FREED_PER_SWEEP_MAX).map(|(_, file)| file).collect();
         drop(files);
         for file in &free {
             let (header, path) = (&file.stored.header, &file.stored.path);
-            let is_reusable = header.kind == FileKind::Log && file.length() == self.sizes.log_bytes;
+            let length = file.length();
+            let can_grow =
+                (whole / 2..whole).contains(&length) && length.is_multiple_of(LOG_START_BYTES);
+            let has_use = whole <= LOG_START_BYTES || !self.is_quiet();
+            let is_reusable =
+                header.kind == FileKind::Log && has_use && (length == whole || can_grow);
             if is_reusable && !file.is_open() && lock(&self.files).spare.len() < SPARE_FILES_MAX {
                 let spare = self.folder.path().join(unfinished(&file_name(header)));
                 fs::rename(path, &spare).map_err(StorageError::at(path))?;
-                lock(&self.files).spare.push(spare);
+                lock(&self.files).spare.push((spare, length));
             } else {
                 delete_in_steps(path).map_err(StorageError::at(path))?;
             }
@@ -517,7 +521,7 @@ impl Archive {
     pub fn delete_spare(&self, kept: usize) {
         let spare = || Some(lock(&self.files)).filter(|it| it.spare.len() > kept)?.spare.pop();
         // The next start deletes a file that stays.
-        std::iter::from_fn(spare).for_each(|path| _ = delete_in_steps(&path));
+        std::iter::from_fn(spare).for_each(|(path, _)| _ = delete_in_steps(&path));
     }
 
     /// Writes a checkpoint with `write`. If the disk is full, tries again with the room of the
@@ -570,6 +574,11 @@ impl Archive {
         2 * checkpoint.map_or(0, |it| it.bytes()) + self.sizes.log_bytes / 256
     }
 
+    /// Returns the bytes of the reserve together with the room for copied payloads.
+    fn whole_reserve(&self) -> u64 {
+        self.least_reserve() + self.sizes().log_bytes.min(self.bytes()) / 2
+    }
+
     fn shrink_reserve(&self) {
         let (_unchanged, least) = (lock(&self.lends_reserve), self.least_reserve());
         if self.reserved_bytes() > least {
@@ -586,11 +595,12 @@ impl Archive {
             return;
         }
         let (least, reserved) = (self.least_reserve(), self.reserved_bytes());
-        let bytes = least + self.sizes.log_bytes / 2;
+        let bytes = self.whole_reserve();
         let is_kept = (bytes - bytes / 8..2 * bytes).contains(&reserved)
-            || reserve_in(&self.reserve(), bytes).is_ok();
+            || bytes <= reserved + self.measure().free_bytes
+                && reserve_in(&self.reserve(), bytes).is_ok();
         if !is_kept && reserved < least {
-            // The next attempt follows with the next log file.
+            // The next attempt follows with the next step.
             let _ = reserve_in(&self.reserve(), least);
         }
     }

@@ -78,7 +78,9 @@ impl Checkpointing {
         let closed = self.shared.closed.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let bytes: u64 = closed.iter().map(|file| file.length()).sum();
         let since_ms = self.steps * STEP.as_millis() as u64;
-        let is_idle = bytes < self.archive.logs_bytes_max();
+        let least = self.archive.counted_bytes_min(self.shared.shards);
+        let counted: u64 = closed.iter().map(|file| file.length().max(least)).sum();
+        let is_idle = counted < self.archive.logs_bytes_max();
         if self.steps < self.pause
             || is_idle && !self.archive.is_idle_checkpoint_due(since_ms, bytes)
         {
@@ -101,6 +103,7 @@ impl Checkpointing {
         self.shared.closed.lock().unwrap_or_else(PoisonError::into_inner).drain(..closed.len());
         drop(closed);
         self.upkeep.sweep();
+        self.archive.ask_to_tend();
         true
     }
 

@@ -4,8 +4,9 @@ use std::fs::File;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use ringway_protocol::record::record_bytes;
 
@@ -24,7 +25,7 @@ const GAP_BYTES_MAX: u64 = 4 << 10;
 /// [`Archive`](super::archive::Archive) refers to it.
 #[derive(Debug)]
 pub struct DataFile {
-    /// Its name, header and length.
+    /// Its name, header and length. For a log file of this run, the length up to which it grows.
     pub stored: StoredFile,
     /// Its length now.
     length: AtomicU64,
@@ -34,6 +35,21 @@ pub struct DataFile {
     /// Whether this run has written to it through the page cache.
     is_cached: AtomicBool,
     syncs: AtomicU64,
+    usage: Mutex<Usage>,
+    is_retired: AtomicBool,
+}
+
+/// How a log uses a file of this run. Its lock is never held during a system call.
+#[derive(Debug, Default)]
+pub(super) struct Usage {
+    /// The end of the last write, which may still wait for room.
+    pub claimed: u64,
+    /// The offset at which the log asks for more room.
+    pub low_at: Option<u64>,
+    /// The bytes and syncs that are not counted for the load of the log yet.
+    pub load: (u64, u64),
+    /// The bytes that the last checkpoint did not need.
+    pub ended_bytes: u64,
 }
 
 impl DataFile {
@@ -46,6 +62,8 @@ impl DataFile {
             direct: Mutex::default(),
             is_cached: AtomicBool::new(false),
             syncs: AtomicU64::new(0),
+            usage: Mutex::default(),
+            is_retired: AtomicBool::new(false),
         })
     }
 
@@ -99,11 +117,26 @@ impl DataFile {
 
     /// Returns the bytes of the file.
     pub fn length(&self) -> u64 {
-        self.length.load(Relaxed)
+        // Pairs with `set_length`: a log writes to new room only after its zeros.
+        self.length.load(Acquire)
     }
 
     pub(super) fn set_length(&self, bytes: u64) {
-        self.length.store(bytes, Relaxed);
+        self.length.store(bytes, Release);
+    }
+
+    pub(super) fn usage(&self) -> MutexGuard<'_, Usage> {
+        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns true if the log should continue in its next file, although this one is not full.
+    #[inline]
+    pub fn is_retired(&self) -> bool {
+        self.is_retired.load(Relaxed)
+    }
+
+    pub(super) fn retire(&self) {
+        self.is_retired.store(true, Relaxed);
     }
 
     /// Returns true if the file is open.

@@ -1,12 +1,14 @@
 //! The log files of a single host, and the threads of its data directory.
 //!
-//! While a shard writes to one log file, the next file is ready. If the disk has no room for a
-//! third file, puts are refused, and takes and acknowledgements use the space that is left in the
-//! second.
+//! While a shard writes to one log file, the next file is ready. One thread creates them and lets
+//! them grow, and another one writes checkpoints.
 
 use rustix::fs::{FallocateFlags, IFlags, fallocate, ioctl_getflags, ioctl_setflags};
+use rustix::io::{Errno, retry_on_intr};
+use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
+use std::io;
+use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,8 +24,9 @@ use super::entries::Entries;
 use super::extent::{DataFile, open_direct};
 use super::folder::{StoredFile, file_name, publish, unfinished};
 use super::format::{FILE_HEADER_BYTES, FileHeader, FileKind};
+use super::private;
 use super::upkeep::STEP;
-use super::writer::Paced;
+use crate::limits::SYNC_STEP_BYTES;
 use crate::queue::StoreConfig;
 
 /// Bytes of zeros that are written at once to a new file. The kernel caches them as one unit. Later
@@ -31,16 +34,16 @@ use crate::queue::StoreConfig;
 const ZEROS_BYTES: usize = 64 << 10;
 /// Bytes of a deleted file that are freed at once.
 const FREED_BYTES: u64 = 4 << 20;
-/// The minimum size of the first log file in bytes.
-pub(super) const FIRST_BYTES_MIN: u64 = 1 << 20;
+/// Bytes of the smallest file that [`as_large_as_fits`] tries.
+const FIRST_BYTES_MIN: u64 = 1 << 20;
 /// Bytes that a disk writes in the time that a sync needs for the metadata of new blocks: 85 us at
 /// 400 MB/s.
 const METADATA_BYTES: u64 = 32 << 10;
 
-/// The sizes of the files.
+/// The sizes of the files on a disk with enough room.
 #[derive(Clone, Copy, Debug)]
 pub struct FileSizes {
-    /// Bytes of a log file.
+    /// Bytes up to which a log file grows.
     pub log_bytes: u64,
     /// A checkpoint is written when the full log files have this many bytes, or more if the last
     /// checkpoint is large.
@@ -57,8 +60,7 @@ impl Default for FileSizes {
 /// The state that the threads and the shards share.
 #[derive(Debug, Default)]
 pub(super) struct Shared {
-    /// Whether a shard cannot write because its next file is missing.
-    is_awaited: AtomicBool,
+    pub shards: usize,
     ends: AtomicBool,
     /// Files that no shard writes to any more, and that the checkpoint does not include.
     pub closed: Mutex<Vec<Arc<DataFile>>>,
@@ -83,12 +85,10 @@ impl ShardFiles {
     /// Returns the next file if it is ready. In that case the shard must not write to `before` any
     /// more. `syncs` is how often `before` was synced.
     pub fn next(&mut self, before: &Prepared, syncs: u64) -> Option<Prepared> {
-        let Ok(next) = self.prepared.try_recv() else {
-            self.shared.is_awaited.store(true, Ordering::Relaxed);
-            return None;
-        };
+        let next = self.prepared.try_recv().ok()?;
         // This fails only if the thread has ended, which happens when the process ends.
-        let _ = self.asks.send((self.shard, Fill::for_writes(before.data.stored.bytes, syncs)));
+        let _ = self.asks.send((self.shard, Fill::for_writes(before.data.length(), syncs)));
+        self.archive.ask_to_tend();
         self.shared.closed.lock().unwrap_or_else(PoisonError::into_inner).push(before.data.clone());
         self.shared.checkpoints.get().into_iter().for_each(thread::Thread::unpark);
         Some(next)
@@ -110,8 +110,8 @@ pub struct Preparing {
     number: u64,
     asked: Receiver<Ask>,
     to_shards: Vec<Sender<Prepared>>,
-    /// The requests for files that could not be created, which are tried again.
-    unserved: Vec<Ask>,
+    /// The requests for files that are not created yet.
+    unserved: VecDeque<Ask>,
 }
 
 /// The source of a shard's log files, and its first file.
@@ -132,11 +132,11 @@ pub fn open_files(
     }
     closed.iter().try_for_each(|log| log.sync())?;
     archive.set_may_free(true);
-    let shared = Arc::new(Shared { closed: Mutex::new(closed), ..Shared::default() });
+    let shared = Arc::new(Shared { shards, closed: Mutex::new(closed), ..Shared::default() });
     let (asks, asked) = channel();
     let (to_shards, prepared): (Vec<_>, Vec<_>) = (0..shards).map(|_| channel()).unzip();
     let checkpointing = Checkpointing::new(archive.clone(), shared.clone(), store);
-    let (archive, unserved) = (archive.clone(), Vec::new());
+    let (archive, unserved) = (archive.clone(), VecDeque::new());
     let mut preparing = Preparing {
         archive: archive.clone(),
         shared: shared.clone(),
@@ -148,7 +148,14 @@ pub fn open_files(
     let mut of_shards = Vec::new();
     for (shard, prepared) in prepared.into_iter().enumerate() {
         let ask = (shard, Fill::Zeros);
-        let first = preparing.prepare(ask, Need::First { others: shards - 1 - shard })?;
+        let first = preparing.prepare(ask, Need::First { others: shards - 1 - shard });
+        let first = first.map_err(|error| match error {
+            StorageError::Io { path, source } if error.is_full() && shard > 0 => {
+                let why = format!("{source}: free some room, or lower --shards");
+                StorageError::Io { path, source: io::Error::new(source.kind(), why) }
+            }
+            other => other,
+        })?;
         let _ = asks.send(ask);
         let (archive, shared, asks) = (archive.clone(), shared.clone(), asks.clone());
         of_shards.push((ShardFiles { shard, archive, shared, asks, prepared }, first));
@@ -164,34 +171,37 @@ fn is_unused(log: &DataFile) -> bool {
 }
 
 impl Preparing {
-    /// Creates a file for each shard that needs one. Returns false if one cannot be created, or if
-    /// no shard is left.
+    /// Creates a file for each shard that needs one, and lets the files grow. Returns false if one
+    /// cannot be created, or if no shard is left.
     pub fn step(&mut self) -> bool {
-        let is_left = loop {
-            match self.asked.try_recv() {
-                Ok(ask) => self.unserved.push(ask),
-                Err(error) => break error == TryRecvError::Empty,
-            }
-        };
-        let is_awaited = self.shared.is_awaited.swap(false, Ordering::Relaxed);
-        let need = if is_awaited && self.archive.is_full() { Need::Awaited } else { Need::Later };
-        for ask in std::mem::take(&mut self.unserved) {
-            match self.prepare(ask, need) {
-                // A shard that has stopped needs no file.
-                Ok(prepared) => _ = self.to_shards[ask.0].send(prepared),
-                Err(_) => self.unserved.push(ask),
-            }
-        }
-        is_left && self.unserved.is_empty()
+        while self.work() {}
+        self.receive() && self.unserved.is_empty()
     }
 
-    /// Waits a while for a shard to ask for a file, unless a request is pending, and then does a
-    /// step.
-    fn wait_and_step(&mut self) -> bool {
-        if self.unserved.is_empty() {
-            self.unserved.extend(self.asked.recv_timeout(STEP));
+    /// Takes the requests of the shards. Returns false if no shard is left.
+    fn receive(&mut self) -> bool {
+        loop {
+            match self.asked.try_recv() {
+                Ok(ask) => self.unserved.push_back(ask),
+                Err(error) => return error == TryRecvError::Empty,
+            }
         }
-        self.step()
+    }
+
+    /// Creates at most one file, so that no log waits long for room. Returns true if there may be
+    /// more to do.
+    fn work(&mut self) -> bool {
+        self.receive();
+        let has_tended = self.archive.tend();
+        let Some(ask) = self.unserved.pop_front() else { return has_tended };
+        let Ok(prepared) = self.prepare(ask, Need::Later) else {
+            self.unserved.push_back(ask);
+            return has_tended;
+        };
+        // A shard that has stopped needs no file.
+        let _ = self.to_shards[ask.0].send(prepared);
+        self.archive.wake(ask.0 as u16);
+        true
     }
 
     fn prepare(&mut self, (shard, fill): Ask, need: Need) -> Result<Prepared, StorageError> {
@@ -208,7 +218,7 @@ impl Preparing {
 pub enum Need {
     /// The log still has room.
     Later,
-    /// Nothing can be written without the file, so a small one is better than none.
+    /// Nothing can be written without the file.
     Awaited,
     /// The server cannot start without the file, nor without those of so many other logs.
     First {
@@ -235,7 +245,8 @@ impl FileThreads {
     ) -> std::io::Result<Self> {
         let shared = preparing.shared.clone();
         let mut threads = Self { shared: shared.clone(), threads: Vec::new() };
-        threads.add("log-files", move || preparing.wait_and_step())?;
+        let archive = preparing.archive.clone();
+        archive.tend_with(threads.add("log-files", move || preparing.work())?);
         let mut stepped = Instant::now();
         let thread = threads.add("checkpoints", move || {
             if stepped.elapsed() < STEP {
@@ -349,8 +360,7 @@ impl Prepared {
     }
 }
 
-/// Creates the first log file of a run with `create`. If the disk is almost full, creates a smaller
-/// file, so that the server can start and consumers can free space.
+/// Creates a log file with `create`. If the disk is almost full, creates a smaller one.
 ///
 /// # Errors
 /// See [`StorageError`].
@@ -396,35 +406,48 @@ pub(super) fn delete_in_steps(path: &Path) -> io::Result<()> {
 
 /// Gives a file exactly this length, and reserves its room on the disk.
 pub(super) fn reserve_in(path: &Path, bytes: u64) -> io::Result<()> {
-    let file = OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
+    let file = private::options().open(path)?;
     let before = file.metadata()?.len();
-    let reserved = fallocate(&file, FallocateFlags::empty(), 0, bytes);
-    file.set_len(if reserved.is_ok() { bytes } else { before })?;
-    Ok(reserved?)
+    if bytes <= before {
+        return file.set_len(bytes);
+    }
+    extend(&file, before..bytes, Fill::Allocated, || file.sync_data())
 }
 
 fn create_new(path: &Path, header: &FileHeader, bytes: u64, fill: Fill) -> io::Result<File> {
-    let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path)?;
+    let file = private::options().read(true).truncate(true).open(path)?;
     overwrite_in_place(&file);
-    let mut writer = Paced::new(file.try_clone()?);
-    writer.write_all(&header.encode())?;
-    let allocated =
-        (fill == Fill::Allocated).then(|| fallocate(&file, FallocateFlags::empty(), 0, bytes));
-    // Some file systems cannot allocate blocks without writing them.
-    match allocated.filter(|outcome| *outcome != Err(rustix::io::Errno::OPNOTSUPP)) {
-        Some(outcome) => outcome?,
-        None => {
-            let (zeros, mut left) = ([0; ZEROS_BYTES], bytes as usize - FILE_HEADER_BYTES);
-            while left > 0 {
-                // Align the writes to multiples of `ZEROS_BYTES`, like the units of the page cache.
-                let some = (left - 1) % ZEROS_BYTES + 1;
-                writer.write_all(&zeros[..some])?;
-                left -= some;
-            }
-        }
-    }
-    writer.finish()?;
+    let is_long = bytes > SYNC_STEP_BYTES as u64;
+    extend(&file, 0..bytes, fill, || if is_long { file.sync_data() } else { Ok(()) })?;
+    file.write_all_at(&header.encode(), 0)?;
+    file.sync_all()?;
     Ok(file)
+}
+
+/// Adds room at the end of a file, completely or not at all. Calls `sync` after each
+/// [`SYNC_STEP_BYTES`] of zeros, and after the last ones.
+pub(super) fn extend(
+    file: &File,
+    Range { start, end }: Range<u64>,
+    fill: Fill,
+    sync: impl Fn() -> io::Result<()>,
+) -> io::Result<()> {
+    static ZEROS: [u8; ZEROS_BYTES] = [0; ZEROS_BYTES];
+    let write_step = |from: u64| {
+        for at in (from..end.min(from + SYNC_STEP_BYTES as u64)).step_by(ZEROS_BYTES) {
+            file.write_all_at(&ZEROS[..ZEROS_BYTES.min((end - at) as usize)], at)?;
+        }
+        sync()
+    };
+    let allocate = || fallocate(file, FallocateFlags::empty(), start, end - start);
+    let outcome = match (fill == Fill::Allocated).then(|| retry_on_intr(allocate)) {
+        // Some file systems and sandboxes cannot allocate blocks without writing them.
+        None | Some(Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::PERM | Errno::INVAL)) => {
+            (start..end).step_by(SYNC_STEP_BYTES).try_for_each(write_step)
+        }
+        Some(outcome) => outcome.map_err(Into::into),
+    };
+    outcome.or_else(|error| file.set_len(start).and(Err(error)))
 }
 
 /// Switches off copy-on-write for a file that is still empty. Otherwise Btrfs needs new room for
@@ -464,8 +487,11 @@ mod tests {
     fn each_new_file_has_its_room_and_nothing_after_its_header() {
         let path = tempfile::tempdir().expect("a temporary folder");
         let folder = Folder::open(path.path(), 1, (0, [1, 2])).expect("an empty folder");
-        let bytes = 2 * crate::limits::SYNC_STEP_BYTES as u64 + 1_000;
-        for (number, fill) in [(1, Fill::Zeros), (2, Fill::Allocated)] {
+        let bytes = 2 * SYNC_STEP_BYTES as u64 + 1_000;
+        for (number, fill) in [(1, Fill::Zeros), (2, Fill::Allocated), (3, Fill::Allocated)] {
+            if number == 3 {
+                crate::machine::seccomp::deny(libc::SYS_fallocate, libc::ENOSYS);
+            }
             let header = folder.header(FileKind::Log, 0, number);
             let log = Prepared::create(folder.path(), header, (bytes, fill), None).expect("room");
             let content = fs::read(&log.data.stored.path).expect("it has its name");

@@ -5,11 +5,11 @@ use super::StorageError;
 use super::format::{
     ALL, BadHeader, FILE_HEADER_BYTES, FileHeader, FileKind, JOBS_VERSION, VERSION,
 };
+use super::private;
 use super::replicated::CLUSTER;
 use crate::machine::clock;
-use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -26,6 +26,8 @@ const LOCK_PAUSE: Duration = Duration::from_millis(20);
 const UNFINISHED: &str = ".new";
 /// The file whose room a checkpoint can use when the disk is full. It outlives a restart.
 pub(super) const RESERVE: &str = "reserve.new";
+/// The file whose room the logs can use then. A start deletes it, and so has room for new logs.
+pub(super) const LOG_RESERVE: &str = "reserve-logs.new";
 
 /// An open data directory.
 #[derive(Debug)]
@@ -50,7 +52,7 @@ impl Folder {
         if path.is_file() {
             return Err(StorageError::File(path.to_owned()));
         }
-        make_private(path).map_err(StorageError::at(path))?;
+        private::create_folder(path).map_err(StorageError::at(path))?;
         let settings = path.join(SETTINGS);
         if !settings.exists() {
             let mut others = fs::read_dir(path).map_err(StorageError::at(path))?;
@@ -105,6 +107,11 @@ impl Folder {
             }
         }
         let settings = Self::read_settings(path)?;
+        // An earlier version or a copying tool may have left the files readable.
+        let is_ours = |name: &String| {
+            name == SETTINGS || name.ends_with(SUFFIX) || name.ends_with(UNFINISHED)
+        };
+        private::restrict_all(path, names(path)?.into_iter().filter(is_ours));
         Ok(Self { path: path.to_owned(), settings, lock })
     }
 
@@ -256,22 +263,6 @@ pub(super) fn names(folder: &Path) -> Result<Vec<String>, StorageError> {
     Ok(names)
 }
 
-/// Creates a directory unless it exists. Only its owner can read it, because it will contain all
-/// messages.
-fn make_private(path: &Path) -> io::Result<()> {
-    if path.is_dir() {
-        return Ok(());
-    }
-    let path = std::path::absolute(path)?;
-    let new = path.ancestors().take_while(|it| !it.exists()).count();
-    path.parent().map_or(Ok(()), fs::create_dir_all)?;
-    DirBuilder::new().mode(0o700).create(&path)?;
-    // A power failure must not take the new names, and with them all files. A directory that this
-    // user may not read cannot be synced.
-    let mut parents = path.ancestors().skip(1).take(new).flat_map(File::open);
-    parents.try_for_each(|parent| parent.sync_all())
-}
-
 /// Reads the header of a file.
 ///
 /// # Errors
@@ -299,12 +290,7 @@ fn damaged(path: &Path, what: &str) -> StorageError {
 /// Creates a file with this content, completely or not at all.
 pub(super) fn create(folder: &Path, name: &str, content: &[u8]) -> Result<(), StorageError> {
     let new = folder.join(unfinished(name));
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .open(&new)
-        .map_err(StorageError::at(&new))?;
+    let mut file = private::options().truncate(true).open(&new).map_err(StorageError::at(&new))?;
     let written = file.write_all(content).and_then(|()| file.sync_all());
     written.map_err(StorageError::at(&new))?;
     publish(folder, name)

@@ -14,7 +14,7 @@
 //! entries rely on is older still, and was written before the last round began.
 
 use std::fmt::Display;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -32,6 +32,7 @@ use super::format::{
     ALL, ENTRY_HEADER_BYTES, EntryHeader, FILE_HEADER_BYTES, FileHeader, FileKind, PARTITIONS_MAX,
 };
 use super::places::Places;
+use super::private;
 use super::reading::has_lost_entry;
 use super::replicated::{CHANGES, CLUSTER, DISCARD, VOTE, sections};
 use crate::queue::cache::Key;
@@ -339,12 +340,7 @@ impl Snapshot {
                 io::Error::new(ErrorKind::DirectoryNotEmpty, "this directory is not empty");
             return Err(StorageError::Io { path: target.to_owned(), source });
         }
-        fs::create_dir_all(target).map_err(StorageError::at(target))?;
-        // The copy has all messages, so it is as private as the original.
-        let original = fs::metadata(&self.path).map_err(StorageError::at(&self.path))?;
-        let changed = fs::set_permissions(target, original.permissions());
-        changed.map_err(StorageError::at(target))?;
-        sync_folder(&target.join(".."))
+        private::create_folder(target).map_err(StorageError::at(target))
     }
 
     /// Returns true if a host of a cluster has written to the directory.
@@ -567,7 +563,7 @@ impl OpenFile {
 
     /// Copies the valid entries to a new file.
     fn copy_to(&self, path: &Path) -> io::Result<()> {
-        let (mut file, mut copy) = (&*self.file, File::create_new(path)?);
+        let (mut file, mut copy) = (&*self.file, private::options().create_new(true).open(path)?);
         file.seek(SeekFrom::Start(0))?;
         io::copy(&mut file.take(self.end), &mut copy)?;
         copy.sync_all()

@@ -10,11 +10,11 @@ use super::appender::{Appender, Sealed};
 use super::archive::Archive;
 use super::files::{Prepared, ShardFiles};
 use super::format::{ENTRY_HEADER_BYTES, EntryHeader, begin_entry, end_entry};
-use crate::limits::{LOG_BEHIND_BYTES_MAX, LOG_SYNC_NS};
+use crate::limits::LOG_SYNC_NS;
 use crate::queue::stores::Stores;
 use crate::world::Disk;
 
-/// Nanoseconds between two checks whether the next file is ready.
+/// Nanoseconds between two checks whether a file has room.
 const RETRY_NS: u64 = 1_000_000;
 
 /// The indices of a partition's entries.
@@ -92,8 +92,10 @@ pub struct Log {
     sync_ns: Option<u64>,
     /// Bytes that were written since the start.
     written_bytes: u64,
-    /// When to check again whether the next file is ready, if the current one is full.
+    /// When to check again whether a file has room for the next write.
     retry_ns: Option<u64>,
+    /// How long written changes may stay unsynced.
+    sync_after_ns: u64,
 }
 
 impl Log {
@@ -123,16 +125,17 @@ impl Log {
             sync_ns: None,
             written_bytes: 0,
             retry_ns: None,
+            sync_after_ns: LOG_SYNC_NS,
         }
     }
 
     /// Returns true if so many changes wait to be written that no more puts should be accepted.
     #[inline]
     pub fn is_behind(&self) -> bool {
-        self.appender.gathered() > LOG_BEHIND_BYTES_MAX
+        self.appender.gathered() > self.archive().behind_bytes_max()
     }
 
-    /// Returns true if there is no room for another log file. The remaining space is reserved for
+    /// Returns true if the disk has too little room for puts. The remaining space is reserved for
     /// requests that free space.
     pub fn is_full(&self) -> bool {
         self.archive().is_full()
@@ -161,6 +164,11 @@ impl Log {
         self.step == Step::Idle && self.next.is_none() && self.unsynced_since_ns.is_none()
     }
 
+    /// Syncs without waiting for more changes from now on, because the shard stops.
+    pub(crate) fn hurry(&mut self) {
+        self.sync_after_ns = 0;
+    }
+
     /// Frees the buffers of earlier writes, because memory is short.
     pub fn release_memory(&mut self) {
         self.appender.release_memory();
@@ -181,7 +189,7 @@ impl Log {
         if self.step != Step::Idle {
             return None;
         }
-        let sync_ns = self.unsynced_since_ns.map(|since| since + LOG_SYNC_NS);
+        let sync_ns = self.unsynced_since_ns.map(|since| since + self.sync_after_ns);
         sync_ns.into_iter().chain(self.retry_ns).min()
     }
 
@@ -220,31 +228,34 @@ impl Log {
             return;
         }
         self.began_ns = now_ns;
-        let is_due = |since: u64| since.saturating_add(LOG_SYNC_NS) <= now_ns;
+        let is_due = |since: u64| since.saturating_add(self.sync_after_ns) <= now_ns;
         if self.unsynced_since_ns.is_some_and(is_due) {
             return self.sync(disk);
         }
-        let Some(next) = self.next else { return };
-        let at = self.appender.at();
-        let is_full = at + self.appender.gathered() as u64 > self.file.data.stored.bytes;
+        let is_retired = self.file.data.is_retired();
+        if self.next.is_none() && !is_retired {
+            return;
+        }
+        self.retry_ns = Some(now_ns.saturating_add(RETRY_NS));
+        let is_full = self.end() > self.file.data.stored.bytes;
         // Changes that are larger than a whole file are written to an empty file, which grows.
-        if is_full && at > Prepared::START {
+        if (is_full || is_retired) && self.appender.at() > Prepared::START {
             if self.unsynced_since_ns.is_some() {
                 // Sync this file completely before the next one begins.
                 return self.sync(disk);
             }
-            // A checkpoint includes all entries of a file that is closed.
-            self.note_payloads();
-            let Some(file) = self.files.next(&self.file, self.syncs) else {
-                self.retry_ns = Some(now_ns.saturating_add(RETRY_NS));
+            if !self.change_file(now_ns) && is_full && self.next.is_some() {
                 return;
-            };
-            self.appender.begin_file(&file);
-            (self.file, self.retry_ns) = (file, None);
-            (self.synced, self.syncs) = (Prepared::START, 0);
-            self.mention_all();
+            }
         }
-        (self.next, self.under_way) = (None, Some(next));
+        let Some(next) = self.next else {
+            self.retry_ns = None;
+            return;
+        };
+        if !self.archive().claim(&self.file.data, self.end(), next.must_sync) {
+            return;
+        }
+        (self.next, self.under_way, self.retry_ns) = (None, Some(next), None);
         self.sequences.iter_mut().for_each(|sequence| sequence.written = sequence.last);
         let (bytes, sealed) = self.appender.seal(&self.file, self.synced);
         (self.sealed, self.done) = (sealed, 0);
@@ -318,6 +329,26 @@ impl Log {
             at += header.bytes();
         }
         self.appender.reuse(bytes);
+    }
+
+    /// Returns where the gathered entries will end in the file.
+    fn end(&self) -> u64 {
+        self.appender.at() + self.appender.gathered() as u64
+    }
+
+    /// Continues in the next file. Returns false if it is not ready.
+    fn change_file(&mut self, now_ns: u64) -> bool {
+        // A checkpoint includes all entries of a file that is closed.
+        self.note_payloads();
+        let Some(file) = self.files.next(&self.file, self.syncs) else { return false };
+        self.appender.begin_file(&file);
+        (self.file, self.synced, self.syncs) = (file, Prepared::START, 0);
+        if self.next.is_none() {
+            self.next = Some(Batch { position: self.position, must_sync: true });
+            self.made_us = (now_ns / 1_000) as u32;
+        }
+        self.mention_all();
+        true
     }
 
     /// Adds an empty entry for each partition. If entries at the end of the previous file are

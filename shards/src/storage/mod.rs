@@ -24,6 +24,7 @@ pub mod inspect;
 pub mod loader;
 pub mod log;
 pub mod places;
+pub mod private;
 pub mod reading;
 pub mod recovery;
 pub mod repartition;

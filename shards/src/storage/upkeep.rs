@@ -7,16 +7,19 @@ use std::time::Duration;
 use super::archive::Archive;
 use crate::limits::{
     CHECKPOINT_RATE_BYTES, IDLE_CHECKPOINT_MS, LOG_BYTES_PER_CHECKPOINT_BYTE,
-    VERIFIED_PER_STEP_BYTES,
+    QUIET_CHECKPOINT_BYTES, VERIFIED_PER_STEP_BYTES,
 };
 use crate::queue::cache::Key;
 
 /// The pause between two steps.
 pub const STEP: Duration = Duration::from_millis(500);
-/// Steps without a freed file after which all spare log files but one are deleted: 10 s.
+/// Steps without a freed file after which the spare log files are deleted, except for one if a log
+/// is busy: 10 s.
 const SPARE_STEPS: u64 = 20;
 /// Steps between the end of one pass over all payloads and the next pass: a day.
 const VERIFY_STEPS: u64 = 2 * 24 * 3_600;
+/// Full log files, beside one of each log, after which a checkpoint is due although they are small.
+const SMALL_FILES_MAX: u64 = 8;
 /// Bytes for which a read counts at least.
 const READ_BYTES_MIN: u64 = 16 << 10;
 
@@ -42,8 +45,9 @@ impl Upkeep {
     pub fn step(&mut self) {
         self.sweep();
         self.steps += 1;
-        if self.steps - self.freed_at == SPARE_STEPS {
-            self.archive.delete_spare(1);
+        self.archive.note_step();
+        if self.steps - self.freed_at >= SPARE_STEPS {
+            self.archive.delete_spare((!self.archive.is_quiet()).into());
         }
         if self.steps > self.verifies_at {
             self.verify();
@@ -91,7 +95,14 @@ impl Archive {
     pub fn logs_bytes_max(&self) -> u64 {
         let checkpoint = Some(self.checkpoint()).filter(|it| it.is_outlined());
         let own = checkpoint.map_or(0, |checkpoint| checkpoint.bytes());
-        self.sizes().checkpoint_bytes.max(LOG_BYTES_PER_CHECKPOINT_BYTE * own)
+        let for_own = (LOG_BYTES_PER_CHECKPOINT_BYTE * own).min(self.room().bytes / 4);
+        self.sizes().checkpoint_bytes.max(for_own)
+    }
+
+    /// Returns the bytes for which a full file of one of so many logs counts at least. Each start
+    /// leaves small files, and a checkpoint may have to open all of them.
+    pub fn counted_bytes_min(&self, logs: usize) -> u64 {
+        self.sizes().checkpoint_bytes / (logs as u64 + SMALL_FILES_MAX)
     }
 
     /// Returns true if a checkpoint is worth writing although the logs are short, because it may
@@ -103,8 +114,10 @@ impl Archive {
         let own_ms = if is_old { 0 } else { checkpoint.bytes() * 1_000 / CHECKPOINT_RATE_BYTES };
         let pause_ms = if self.is_full() { own_ms / 8 } else { own_ms.max(IDLE_CHECKPOINT_MS) };
         let has_room_to_gain = || {
-            let least = if self.is_full() { 1 } else { 2 * self.sizes().log_bytes };
-            log_bytes + self.retained_bytes() + checkpoint.bytes() >= least
+            let least = if self.is_full() { 0 } else { 2 * self.sizes().log_bytes };
+            let closed = log_bytes + self.retained_bytes() + checkpoint.bytes();
+            let quiet = self.quiet_bytes() + if self.is_quiet() { closed } else { 0 };
+            closed >= least || quiet >= QUIET_CHECKPOINT_BYTES
         };
         since_ms >= pause_ms && (is_old || self.may_free() && has_room_to_gain())
     }

@@ -20,7 +20,8 @@ use super::format::{
     begin_entry, end_entry, seal_entries,
 };
 use super::places::{self, Places};
-use crate::limits::SYNC_STEP_BYTES;
+use super::private;
+use crate::limits::{QUIET_CHECKPOINT_BYTES, SYNC_STEP_BYTES};
 use crate::queue::cache::{Key, StoredRun};
 use crate::queue::{Payload, Payloads, Store, StoreConfig};
 
@@ -296,7 +297,7 @@ impl CheckpointWriter {
     }
 
     /// Returns the names of the files whose payloads are most worth copying, and whether
-    /// another checkpoint would find more.
+    /// another checkpoint would find more. Notes in the later log files how much has ended.
     fn sparse_files(
         &self,
         is_settled: impl Fn(&FileHeader) -> bool,
@@ -310,14 +311,20 @@ impl CheckpointWriter {
                 *live += partition.bytes(key, extent);
             }
         }
+        for log in self.archive.logs() {
+            let live = files.get(&log.stored.header.name()).map_or(0, |(_, live)| *live);
+            let mut usage = log.usage();
+            usage.ended_bytes = usage.claimed.saturating_sub(live);
+        }
         files.retain(|_, (file, _)| is_settled(&file.stored.header));
         let size = |file: &DataFile| file.length().max(log_bytes / SMALL_FILE_DIVISOR);
         let live: u64 = files.values().map(|(_, live)| live).sum();
         let mut wasted: u64 =
             files.values().map(|(file, live)| size(file).saturating_sub(*live)).sum();
+        let slack = if self.archive.is_quiet() { QUIET_CHECKPOINT_BYTES } else { u64::MAX };
         // On a full disk, any gain is needed.
         let (allowed, percent) =
-            if self.archive.is_full() { (0, 90) } else { (live / 8 + log_bytes, 67) };
+            if self.archive.is_full() { (0, 90) } else { (live / 8 + log_bytes.min(slack), 67) };
         let mut sparse: Vec<_> = files.into_values().collect();
         sparse.retain(|(file, live)| 100 * live < percent * size(file));
         sparse.sort_by_key(|(file, live)| 1_000 * live / size(file));
@@ -443,7 +450,7 @@ impl NewFile {
         if header.kind == FileKind::Checkpoint {
             archive.lend_reserve(&path);
         }
-        let file = File::options().write(true).create(true).truncate(false).open(&path);
+        let file = private::options().open(&path);
         let file = file.map_err(StorageError::at(&path))?;
         let mut new =
             Self { path, header, writer: BufWriter::with_capacity(1 << 20, Paced::new(file)) };
@@ -481,13 +488,13 @@ impl Drop for NewFile {
 /// One sync at the end would give the disk all bytes at once, and each sync of a log would wait
 /// behind them.
 #[derive(Debug)]
-pub(super) struct Paced {
+struct Paced {
     file: File,
     unsynced_bytes: usize,
 }
 
 impl Paced {
-    pub fn new(file: File) -> Self {
+    fn new(file: File) -> Self {
         Self { file, unsynced_bytes: 0 }
     }
 
@@ -497,7 +504,7 @@ impl Paced {
     }
 
     /// Syncs the rest and the metadata, and returns the file.
-    pub fn finish(&self) -> io::Result<&File> {
+    fn finish(&self) -> io::Result<&File> {
         self.file.sync_all().map(|()| &self.file)
     }
 }

@@ -146,24 +146,25 @@ fn a_disk_that_fills_up_until_nothing_is_answered() {
     };
     let server = on_disk_of("194m");
     let free = |it: &Scrape| it.sum("disk_free_bytes") / f64::from(1 << 20);
-    // Two log files take 128 MiB, and the reserve takes 32 MiB.
-    let roomy = Scrape::when(&[&server.address], |it| free(it) < 35.0);
+    let roomy = Scrape::when(&[&server.address], |it| free(it) > 190.0);
     Recording::of(&roomy).with(FREE).fires(&[]);
     let other = format!("/proc/{}/root{disk}/other", server.pid());
-    fs::write(other, vec![0; 26 << 20]).expect("there is room");
-    let tight = Scrape::when(&[&server.address], |it| free(it) < 9.0);
+    fs::write(other, vec![0; 184 << 20]).expect("there is room");
+    let tight = Scrape::when(&[&server.address], |it| free(it) < 11.0);
     Recording::of(&tight).with(FREE).fires(&["RingwayDiskAlmostFull"]);
 
     let server = on_disk_of("1536k");
     let full = Scrape::when(&[&server.address], |it| it.sum("disk_full") == 1.0);
     Recording::of(&full).with(FREE).fires(&["RingwayDiskFull"]);
-    // These changes use up the last log file. Replies then wait as for a disk that stalls.
+    let other = format!("/proc/{}/root{disk}/other", server.pid());
+    fs::write(other, vec![0; 2 << 20]).expect_err("it takes all room");
+    // These queues use up the reserves. Replies then wait as for a disk that stalls.
     for number in 0..32 {
         let client = Client::new(&server.address, &Options::default());
-        let name = format!("{number:x>200}");
-        let change = move || client.delete(client.declare(&name, None)?);
+        let declare =
+            move |count| client.declare(&format!("{number:x>200}-{count}"), None).map(drop);
         // The thread ends with the server.
-        std::thread::spawn(move || (0..1_000).try_for_each(|_| change().map(drop)));
+        std::thread::spawn(move || (0..1_000).try_for_each(declare));
     }
     let stalled = Scrape::when(&[&server.address], |it| it.sum("scrape_complete") == 0.0);
     Recording::of(&stalled).fires(&["RingwayDiskFull", "RingwayNotAnswering"]);

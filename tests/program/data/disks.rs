@@ -15,7 +15,7 @@ use crate::command::{Finished, Server, without_settings};
 
 /// Longer than a server takes to notice that its disk has room again.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Less than three log files and the reserve, beside what the file system needs itself.
+/// A disk that is quickly filled.
 const SMALL_BYTES: u64 = 196 << 20;
 /// The file systems, and the smallest size that each accepts.
 const SYSTEMS: [(&str, u64); 2] = [("ext4", 0), ("xfs", 300 << 20)];
@@ -127,7 +127,7 @@ fn fill(disk: Disk) {
         };
         assert!(is_full(&refused), "{refused:?}");
         if round == 0 {
-            assert!(stored as u64 * 1_000 > SMALL_BYTES / 4, "only {stored} messages");
+            assert!(stored as u64 * 1_000 > SMALL_BYTES / 2, "only {stored} messages");
             server = {
                 drop(server);
                 disk.serve()

@@ -7,7 +7,9 @@ mod large;
 mod levels;
 mod order;
 mod partitions;
+mod private;
 mod restored;
+mod room;
 mod sample;
 
 use std::fs::{self, File};

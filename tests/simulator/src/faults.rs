@@ -105,7 +105,7 @@ impl StorageFaults {
             wrong_read: draw_rate(chance, 500_000),
             cut: draw_rate(chance, 600_000),
             cache_bytes: chance.pick(&[0, 0, 20 << 10, 100 << 10, 1 << 20]),
-            log_bytes: chance.pick(&[4 << 10, 16 << 10, 64 << 10]),
+            log_bytes: chance.pick(&[4 << 10, 16 << 10, 128 << 10]),
             late_sync: draw_rate(chance, 900_000),
             syncs_later: chance.once_in(2),
         }

@@ -1,8 +1,7 @@
 //! The log files of a host: what is written next, and which files are needed.
 //!
 //! At most one write is under way. Entries that arrive meanwhile are part of the next one. The
-//! next file is always being prepared; if the disk has no room for it, the current one is the
-//! reserve for takes and acknowledgements.
+//! next file is always being prepared. The archive lets both files grow.
 
 use crate::jobs::{Job, Write};
 use crate::limits::{REPEAT_TICKS, STALLED_TICKS, UNWRITTEN_BYTES_MAX};
@@ -55,8 +54,8 @@ pub struct Files {
     writes_before: u64,
     /// How the next file is filled.
     fill: Fill,
-    /// Whether the last attempt to create a whole file has failed.
-    pub is_full: bool,
+    /// Whether the last attempt to create a file has failed.
+    pub has_failed: bool,
     /// The entries of the next write, if one is needed, and their bytes.
     queued: Option<Vec<(EntryHeader, Bytes)>>,
     queued_bytes: usize,
@@ -102,11 +101,11 @@ impl Files {
     }
 
     /// Returns the highest index in the file before the current one, and the bytes of all files up
-    /// to that one.
-    pub fn full(&self) -> (u64, u64) {
+    /// to that one. Each counts for `bytes_min` at least.
+    pub fn full(&self, bytes_min: u64) -> (u64, u64) {
         let full = self.used.iter().rev().skip(1);
         let newest = full.clone().next().map_or(0, |used| used.last);
-        (newest, full.map(|used| used.file.data.length()).sum())
+        (newest, full.map(|used| used.file.data.length().max(bytes_min)).sum())
     }
 
     pub fn numbered(&self, number: u32) -> Arc<Prepared> {
@@ -146,24 +145,22 @@ impl Files {
             jobs.push(Job::Sweep);
         }
         if self.under_way.is_none() {
+            if self.leaves_early() {
+                self.queue_vote();
+            }
             jobs.extend(self.begin_write(state).map(Job::Write));
         }
         // The directory of a single host stays as it is until the host becomes a member.
         if matches!(self.next, Next::Missing) && (base > 0 || !self.is_synced()) {
             (self.next, self.number) = (Next::Preparing, self.number + 1);
-            let is_awaited = self.is_full && self.under_way.is_none() && self.queued.is_some();
-            let need = match self.at {
-                None => Need::First { others: 0 },
-                Some(_) if is_awaited => Need::Awaited,
-                Some(_) => Need::Later,
-            };
+            let need = if self.at.is_none() { Need::First { others: 0 } } else { Need::Later };
             jobs.push(Job::Prepare { number: self.number, need, fill: self.fill });
         }
     }
 
-    /// Notes the outcome of creating a file. A whole one has `log_bytes`.
-    pub fn prepared(&mut self, outcome: Result<Prepared, StorageError>, log_bytes: u64) {
-        self.is_full = !outcome.as_ref().is_ok_and(|file| file.data.stored.bytes >= log_bytes);
+    /// Notes the outcome of creating a file.
+    pub fn prepared(&mut self, outcome: Result<Prepared, StorageError>) {
+        self.has_failed = outcome.is_err();
         self.next = outcome.map_or(Next::Failed(REPEAT_TICKS), Next::Ready);
     }
 
@@ -171,6 +168,12 @@ impl Files {
     pub fn written(&mut self) -> Vec<Placed> {
         (self.writes, self.waited_ticks) = (self.writes + 1, 0);
         self.under_way.take().expect("a write was under way")
+    }
+
+    /// Returns true if the next write goes to the next file, so that the current one can be freed.
+    fn leaves_early(&self) -> bool {
+        matches!(self.next, Next::Ready(_))
+            && self.used.back().is_some_and(|current| current.file.data.is_retired())
     }
 
     fn begin_write(&mut self, state: &HardState) -> Option<Write> {
@@ -195,6 +198,7 @@ impl Files {
     fn room_for(&mut self, bytes: u64) -> Option<u64> {
         if let (Some(at), Some(current)) = (self.at, self.used.back())
             && at + bytes <= current.file.data.stored.bytes
+            && !self.leaves_early()
         {
             return Some(at);
         }

@@ -43,7 +43,7 @@ impl Node {
         self.checkpoints.checked_at = self.now;
         let (log, archive) = (self.log(), &self.config.archive);
         let Some(before) = &log.checkpoint else { return };
-        let (newest, bytes) = log.files.full();
+        let (newest, bytes) = log.files.full(archive.counted_bytes_min(1));
         let entries = newest.saturating_sub(before.index);
         let is_idle = bytes < archive.logs_bytes_max() && entries < CHECKPOINT_ENTRIES;
         if is_idle && !self.may_free_files() {
@@ -53,7 +53,7 @@ impl Node {
         // backlog, because a follower that copies the queues needs all entries of that time.
         let kept_bytes = 2 * archive.logs_bytes_max().max(archive.retained_bytes());
         let is_overdue = bytes >= kept_bytes || entries >= 2 * CHECKPOINT_ENTRIES;
-        let index = if log.files.is_full || is_overdue {
+        let index = if self.is_disk_full() || is_overdue {
             self.core.raft.raft_log.applied
         } else if self.unneeded() >= newest {
             self.unneeded()
@@ -69,9 +69,13 @@ impl Node {
         }
     }
 
+    pub(super) fn is_disk_full(&self) -> bool {
+        self.log().files.has_failed || self.config.archive.is_full()
+    }
+
     fn may_free_files(&self) -> bool {
         let since_ms = (self.now - self.checkpoints.written_at) * TICK.as_millis() as u64;
-        self.config.archive.is_idle_checkpoint_due(since_ms, self.log().files.full().1)
+        self.config.archive.is_idle_checkpoint_due(since_ms, self.log().files.full(0).1)
     }
 
     /// Returns true if another checkpoint would free files, but the last one has all entries.

@@ -9,6 +9,7 @@
 //! | `directory` | directories that must not be opened, and other numbers of shards |
 //! | `checkpoints` | a crash between any two steps of a checkpoint |
 //! | `writes` | short and failed writes, and a full disk |
+//! | `growth` | files that grow and shrink with the load |
 //! | `power` | random work that ends with a power cut or an error of the disk |
 //! | `series` | single takes and acknowledgements that are served and restored together |
 //! | `times` | when messages come after a restart |
@@ -17,6 +18,7 @@ mod blobs;
 mod checkpoints;
 mod damage;
 mod directory;
+mod growth;
 mod image;
 mod payloads;
 mod power;

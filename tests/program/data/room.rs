@@ -1,0 +1,105 @@
+//! The files of a server fit its load and its volume.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::process::Command;
+use std::thread::sleep;
+use std::time::{Duration, Instant, SystemTime};
+
+use ringway_client::{Client, Code, Error, NewMessage, QueueId};
+
+use super::{Data, drain};
+use crate::cluster::ask;
+use crate::command::{Finished, Server, free_address, without_settings};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Returns the bytes of a directory on its disk, and when a file was last changed.
+fn usage(folder: &Path) -> (u64, Option<SystemTime>) {
+    let entries = fs::read_dir(folder).expect("the test's own folder").flatten();
+    let files: Vec<_> = entries.flat_map(|entry| entry.metadata()).collect();
+    let changed = files.iter().flat_map(fs::Metadata::modified).max();
+    (files.iter().map(|file| 512 * file.blocks()).sum(), changed)
+}
+
+fn check_small_start(flags: &[&str]) {
+    let data = Data::new();
+    let serve = || data.serve(&[&["--shards=12", "--spin=0s"], flags].concat());
+    let mut server = serve();
+    if !flags.is_empty() {
+        ask(&server.address, "init").well();
+    }
+    let queue = server.client().declare("jobs", None).expect("declared");
+    drop(server);
+    server = serve();
+    let (client, began) = (server.client(), Instant::now());
+    client.declare("other", None).expect("declared");
+    let mut before = None;
+    while before.replace(usage(data.path())) != before {
+        assert!(began.elapsed() < PATIENCE, "an idle server keeps writing");
+        sleep(Duration::from_millis(1_200));
+    }
+    assert!(usage(data.path()).0 < 8 << 20, "{before:?}");
+    let long = vec![7; 16 << 20];
+    client.put_from(queue, &NewMessage::new(""), long.len() as u64, &long[..]).expect("stored");
+}
+
+#[test]
+fn an_empty_server_is_small_and_accepts_a_long_message() {
+    check_small_start(&[]);
+}
+
+#[test]
+fn an_empty_cluster_is_small_and_accepts_a_long_message() {
+    check_small_start(&["--cluster-listen", &free_address()]);
+}
+
+/// Returns the program with a data directory on a new volume of so many MiB.
+fn on_volume(data: &Data, mebibytes: usize) -> Command {
+    let line = format!(r#"mount -t tmpfs -o size={mebibytes}m tmpfs "$RINGWAY_DATA" && exec "$@""#);
+    let mut command = without_settings(Command::new("unshare"));
+    command.args(["--map-root-user", "--mount", "sh", "-c", &line, "sh"]);
+    command.arg(env!("CARGO_BIN_EXE_ringway")).env("RINGWAY_DATA", data.path());
+    command
+}
+
+/// Puts a quarter of a MiB. Returns false if the disk is full.
+fn put(client: &Client, queue: QueueId) -> bool {
+    match client.put(queue, &vec![vec![b'x'; 32 << 10]; 8]) {
+        Err(Error::Refused { code: Code::ResourceExhausted, .. }) => false,
+        outcome => outcome.map(|_| true).expect("stored"),
+    }
+}
+
+#[ignore = "needs namespaces"]
+#[test]
+fn a_disk_that_fills_up_is_mostly_used_for_messages() {
+    for shards in ["--shards=2", "--shards=12"] {
+        let data = Data::new();
+        let server = Server::start_as(on_volume(&data, 64), &[shards, "--spin=0s"]);
+        let client = server.client();
+        let declare = |number| client.declare(&format!("q{number}"), None).expect("declared");
+        let queues: Vec<_> = (0..30).map(declare).collect();
+        let puts = queues.iter().cycle().take_while(|queue| put(&client, **queue)).count();
+        assert!(puts / 4 >= 44, "{shards}: only {} MiB", puts / 4);
+        let take = |queue: &QueueId| drain(&client, *queue, Duration::ZERO).len();
+        assert_eq!(queues.iter().map(take).sum::<usize>(), 8 * puts);
+        for queue in queues.iter().cycle().take(2 * puts) {
+            let began = Instant::now();
+            while !put(&client, *queue) {
+                assert!(began.elapsed() < PATIENCE, "{shards}: the disk stays full");
+                sleep(Duration::from_millis(20));
+            }
+            assert_eq!(take(queue), 8);
+        }
+    }
+}
+
+#[ignore = "needs namespaces"]
+#[test]
+fn a_disk_that_fills_up_without_messages_is_refused() {
+    let (data, flags) = (Data::new(), ["serve", "--listen=127.0.0.1:0", "--shards=12"]);
+    let refused = Finished::new(on_volume(&data, 8).args(flags).output().expect("it starts"));
+    assert!(refused.one_line(78).contains("use --shards 2"));
+}
