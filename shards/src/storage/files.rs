@@ -32,6 +32,8 @@ use crate::queue::StoreConfig;
 /// Bytes of zeros that are written at once to a new file. The kernel caches them as one unit. Later
 /// writes to larger or smaller units are up to twice as slow.
 const ZEROS_BYTES: usize = 64 << 10;
+/// This fraction of the requested files is created before the existing ones grow again.
+const CREATED_DIVISOR: usize = 4;
 /// Bytes of a deleted file that are freed at once.
 const FREED_BYTES: u64 = 4 << 20;
 /// Bytes of the smallest file that [`as_large_as_fits`] tries.
@@ -188,20 +190,23 @@ impl Preparing {
         }
     }
 
-    /// Creates at most one file, so that no log waits long for room. Returns true if there may be
+    /// Creates only a few files, so that no log waits long for room. Returns true if there may be
     /// more to do.
     fn work(&mut self) -> bool {
         self.receive();
-        let has_tended = self.archive.tend();
-        let Some(ask) = self.unserved.pop_front() else { return has_tended };
-        let Ok(prepared) = self.prepare(ask, Need::Later) else {
-            self.unserved.push_back(ask);
-            return has_tended;
-        };
-        // A shard that has stopped needs no file.
-        let _ = self.to_shards[ask.0].send(prepared);
-        self.archive.wake(ask.0 as u16);
-        true
+        let mut has_worked = self.archive.tend();
+        for _ in 0..self.unserved.len().div_ceil(CREATED_DIVISOR) {
+            let ask = self.unserved.pop_front().expect("they were counted");
+            let Ok(prepared) = self.prepare(ask, Need::Later) else {
+                self.unserved.push_back(ask);
+                break;
+            };
+            // A shard that has stopped needs no file.
+            let _ = self.to_shards[ask.0].send(prepared);
+            self.archive.wake(ask.0 as u16);
+            has_worked = true;
+        }
+        has_worked
     }
 
     fn prepare(&mut self, (shard, fill): Ask, need: Need) -> Result<Prepared, StorageError> {

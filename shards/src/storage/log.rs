@@ -14,8 +14,10 @@ use crate::limits::LOG_SYNC_NS;
 use crate::queue::stores::Stores;
 use crate::world::Disk;
 
-/// Nanoseconds between two checks whether a file has room.
-const RETRY_NS: u64 = 1_000_000;
+/// Nanoseconds between two checks whether a file has room, at least and at most. The pause grows
+/// with the wait, so that many shards do not take the CPU from the thread that makes the room. This
+/// thread wakes a shard that sleeps.
+const RETRY_NS: (u64, u64) = (200_000, 100_000_000);
 
 /// The indices of a partition's entries.
 #[derive(Clone, Copy, Debug)]
@@ -94,6 +96,8 @@ pub struct Log {
     written_bytes: u64,
     /// When to check again whether a file has room for the next write.
     retry_ns: Option<u64>,
+    /// When that wait began.
+    waits_since_ns: u64,
     /// How long written changes may stay unsynced.
     sync_after_ns: u64,
 }
@@ -125,6 +129,7 @@ impl Log {
             sync_ns: None,
             written_bytes: 0,
             retry_ns: None,
+            waits_since_ns: 0,
             sync_after_ns: LOG_SYNC_NS,
         }
     }
@@ -236,7 +241,11 @@ impl Log {
         if self.next.is_none() && !is_retired {
             return;
         }
-        self.retry_ns = Some(now_ns.saturating_add(RETRY_NS));
+        if self.retry_ns.is_none() {
+            self.waits_since_ns = now_ns;
+        }
+        let pause_ns = now_ns.saturating_sub(self.waits_since_ns).clamp(RETRY_NS.0, RETRY_NS.1);
+        self.retry_ns = Some(now_ns.saturating_add(pause_ns));
         let is_full = self.end() > self.file.data.stored.bytes;
         // Changes that are larger than a whole file are written to an empty file, which grows.
         if (is_full || is_retired) && self.appender.at() > Prepared::START {

@@ -321,7 +321,7 @@ impl Archive {
         let worth = (retained / 16 / pairs.len() as u64).max(SLACK_BYTES);
         let (mut kept, mut quiet) = (0, 0);
         pairs.sort_by_key(|pair| pair.claimed);
-        for Pair { owner, current, claimed, .. } in &*pairs {
+        for Pair { owner, current, next, claimed } in &*pairs {
             let is_quiet = state.logs[owner].is_quiet() && *claimed >= worth;
             let is_wasteful = (is_quiet || is_full) && current.usage().ended_bytes > claimed / 2;
             kept += if current.is_retired() { 0 } else { *claimed };
@@ -329,7 +329,7 @@ impl Archive {
             if *claimed > LOG_START_BYTES && (is_wasteful || kept > self.room().current_bytes_max())
             {
                 current.retire();
-                self.wake(*owner);
+                next.iter().for_each(|_| self.wake(*owner));
             }
         }
         self.growth.quiet_bytes.store(quiet, Relaxed);
