@@ -8,6 +8,7 @@ use std::time::Duration;
 use clap::Args;
 use ringway_measure::baseline::saved::{Host, Saved};
 use ringway_measure::baseline::{MORE_ROUNDS_UNTIL, run as measure, scenarios::SCENARIOS};
+use ringway_measure::driver::Driver;
 use ringway_measure::floors::CpuPair;
 use ringway_measure::html::{Charts, page};
 use ringway_measure::live::Live;
@@ -22,7 +23,8 @@ use crate::units::count_within;
 const AFTER_HELP: &str = "\
 The servers run on one CPU and the load on another; leave both alone meanwhile. Each figure stands \
 beside a reference of the host that is measured directly before or after it. Figures that vary \
-much get more rounds, as long as that takes less than four minutes in all.
+much get more rounds, as long as that takes less than four minutes in all. RINGWAY_DRIVER \
+chooses the driver of the servers.
 
 Examples:
   ringway bench --save before.json         before a change
@@ -84,6 +86,11 @@ pub fn run(arguments: &BenchArguments) -> Outcome {
         })?;
     }
     let bench = bench(arguments)?;
+    let driver = Driver::of_program(&bench.program);
+    if let Some(earlier) = earlier.as_ref().filter(|it| it.driver.differs_from(&driver)) {
+        let told = format!("--add: the file is of {}, and this run of {driver}", earlier.driver);
+        return Err(Failure::usage(told, "set RINGWAY_DRIVER, or save to another file"));
+    }
     bench.warn("ringway bench");
     // Servers and loads start and end, too.
     let seconds = 2 * time_needed(&chosen, arguments.rounds, &bench).as_secs() + 1;
@@ -93,8 +100,10 @@ pub fn run(arguments: &BenchArguments) -> Outcome {
     let measured = measure(&chosen, arguments.rounds, &bench, &|text| live.show(text));
     drop(live);
     let version = env!("CARGO_PKG_VERSION").to_owned();
-    let saved = Saved::new(version, Host::read(), &measured);
+    let mut saved = Saved::new(version, Host::read(), &measured);
+    saved.driver = driver;
     println!("{}", saved.text(std::io::stdout().is_terminal()));
+    println!("\ndriver: {}", saved.driver);
     if let Some(path) = &arguments.html {
         let failed = |told: String| Failure::failed(told, "the table above is all there is");
         let charts = Charts::measure(&bench).map_err(|failure| failed(failure.to_string()))?;

@@ -8,7 +8,7 @@ use ringway_measure::baseline::compare::{Limits, Verdict, compare, text};
 use ringway_measure::baseline::saved::Saved;
 
 use crate::failure::{Failure, Outcome};
-use crate::output::documented;
+use crate::output::{documented, print_document};
 
 /// What follows the options of `ringway compare` in `--help`.
 const AFTER_HELP: &str = "\
@@ -56,9 +56,17 @@ pub fn run(arguments: &CompareArguments) -> Outcome {
     let lines = compare(&before, &after, &limits)
         .map_err(|told| Failure::usage(told, "correct the file of --limits"))?;
     if arguments.json {
-        println!("{:#}", serde_json::json!({ "figures": lines }));
+        let drivers = serde_json::json!({ "before": before.driver, "after": after.driver });
+        print_document(&serde_json::json!({ "figures": lines, "drivers": drivers }))?;
     } else {
         println!("{}", text(&lines, std::io::stdout().is_terminal()));
+        println!("\ndriver before: {}\ndriver after: {}", before.driver, after.driver);
+    }
+    if before.driver.differs_from(&after.driver) {
+        eprintln!(
+            "ringway compare: warning: the runs have different drivers; to compare only the \
+             builds, measure both with the same RINGWAY_DRIVER"
+        );
     }
     let count = |is: fn(&Verdict) -> bool| lines.iter().filter(|line| is(&line.verdict)).count();
     let worse = count(|verdict| matches!(verdict, Verdict::Regression | Verdict::Missing));

@@ -6,8 +6,10 @@ use std::sync::atomic::AtomicBool;
 
 use ringway_client::{Client, Error, Options, resolve_url};
 use ringway_measure::check;
+use ringway_measure::driver::Driver;
 use ringway_measure::load::{LoadError, Settings, run as run_load, text};
 use ringway_measure::scenario::{self, Played};
+use serde::Serialize;
 
 use crate::connect::ConnectArguments;
 use crate::failure::Failure;
@@ -146,11 +148,7 @@ fn await_server(LoadArguments { settings, patience, .. }: &LoadArguments) -> Res
 /// Returns whether everything that was asked for was done.
 fn measure(arguments: &LoadArguments, interrupted: &AtomicBool) -> Result<bool, LoadError> {
     let report = run_load(&arguments.settings, interrupted)?;
-    let output = match arguments.json {
-        true => report.to_json() + "\n",
-        false => text::render(&report),
-    };
-    print(&output, &report.warnings);
+    print(&with_driver(arguments, &report, &text::render(&report)), &report.warnings);
     Ok(report.is_clean())
 }
 
@@ -171,11 +169,8 @@ fn play(
         print(&format!("{}\n", scenario.about), &[]);
     }
     let played = scenario.play(&arguments.settings, interrupted)?;
-    let output = match arguments.json {
-        true => format!("{:#}\n", serde_json::json!({ "about": scenario.about, "loads": played })),
-        false => scenario::table(&played),
-    };
-    print(&output, &[]);
+    let document = serde_json::json!({ "about": scenario.about, "loads": played });
+    print(&with_driver(arguments, document, &scenario::table(&played)), &[]);
     for Played { step, load, violations, .. } in &played {
         violations.iter().for_each(|told| eprintln!("ringway load: {step} {load}: {told}"));
     }
@@ -189,6 +184,22 @@ fn judge(arguments: &LoadArguments, interrupted: &AtomicBool) -> Result<bool, Lo
     let output = if arguments.json { report.to_json() + "\n" } else { report.to_string() };
     print(&output, &report.warnings);
     Ok(report.is_good())
+}
+
+/// Returns the document or the text of a measurement, with the driver of the server.
+fn with_driver(arguments: &LoadArguments, figures: impl Serialize, text: &str) -> String {
+    #[derive(Serialize)]
+    struct Document<T> {
+        #[serde(flatten)]
+        figures: T,
+        driver: Driver,
+    }
+    let driver = Driver::ask(&arguments.settings.address, &arguments.settings.client_options());
+    if !arguments.json {
+        return format!("{text}driver: {driver}\n");
+    }
+    let document = serde_json::to_string_pretty(&Document { figures, driver });
+    terminal::json(document.expect("numbers, texts and lists always serialize")) + "\n"
 }
 
 fn print(report: &str, warnings: &[String]) {

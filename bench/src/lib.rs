@@ -6,5 +6,4 @@ pub mod instructions;
 pub mod overload;
 pub mod page;
 pub mod queue_figures;
-pub mod scale;
 pub mod suite;

@@ -38,6 +38,14 @@ fn a_run_is_saved_and_gets_more_rounds() {
     assert_eq!(rounds(), Some(2));
     bench(file, &["--add"]).well();
     assert_eq!(rounds(), Some(4));
+    let text = fs::read_to_string(&path).expect("it was saved");
+    let mut changed: Value = serde_json::from_str(&text).expect("it is JSON");
+    changed["driver"]["name"] = json!("another");
+    let copy = format!("{file}.copy");
+    fs::write(&copy, changed.to_string()).expect("a folder of our own");
+    assert!(bench(&copy, &["--add"]).one_line(2).contains("RINGWAY_DRIVER"));
+    assert!(run(&["compare", file, &copy]).stderr.contains("different drivers"));
+    assert!(!run(&["compare", file, file]).stderr.contains("different drivers"));
     let other = run(&["bench", "--only", "nothing"]);
     assert_eq!(other.code, Some(2));
     assert!(other.stderr.contains("batches of 16"), "it names what there is: {other:?}");
@@ -56,6 +64,7 @@ fn the_page_has_a_chart_for_each_question() {
         assert!(chart.is_some_and(|chart| chart.contains("<polyline")), "{title}: {page}");
     }
     assert!(page.contains("Scaling") && page.contains("batches of 16: messages a second<td>"));
+    assert!(page.contains("Driver: io_uring (") || page.contains("Driver: epoll ("));
     assert!(!page.contains("src=") && !page.contains("href="), "it needs other files");
     let refused = run(&["bench", "--html", &path("no-folder/page.html")]).one_line(2);
     assert!(refused.contains("No such file") && refused.contains("--html"), "{refused}");

@@ -100,6 +100,7 @@ fn a_wrong_scenario_is_refused_with_the_place() {
         ("[[step]]\nat-least = 1\nat_least = 2", "'at_least' is there twice"),
         ("```toml\n[[step]]\n```", "line 1 is not TOML: it is a code fence"),
         ("", "write [[step]]"),
+        ("[[step]]\nload = []", "'load' is a list of tables"),
         ("[[step]]\ngrow = 2", "'grow' needs a 'rate'"),
         ("[[step]]\naddress = \"a:1\"", "'address' is an option of the command"),
         ("[[step]]\nat-most = { p98 = \"1s\" }", "not 'p98'"),

@@ -3,6 +3,7 @@
 
 pub mod baseline;
 pub mod check;
+pub mod driver;
 pub mod floors;
 pub mod html;
 pub mod live;

@@ -1,8 +1,9 @@
 //! `ringway-suite`: measures Ringway beside other systems and beside the limits of the host.
 
 use std::error::Error;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use clap::{ArgGroup, Parser, Subcommand};
@@ -10,12 +11,12 @@ use ringway_bench::overload::neighbours::{RATE, come_first};
 use ringway_bench::overload::peers::{Place, play};
 use ringway_bench::overload::{scenarios::OVERLOAD, soak};
 use ringway_bench::page::{Run, Setup};
-use ringway_bench::scale::Scale;
+use ringway_bench::suite::pairs::{BEFORE, BUILDS};
 use ringway_bench::suite::tables::{FURTHER, HEADLINES, TABLES};
 use ringway_bench::suite::{Entry, Results, Row, Table, shards};
+use ringway_measure::driver::Driver;
 use ringway_measure::floors::CpuPair;
 use ringway_measure::floors::cpus::pin_to;
-use ringway_measure::live::Live;
 use ringway_measure::runner::figure::Failure;
 use ringway_measure::runner::subject::Bench;
 
@@ -47,6 +48,12 @@ struct Arguments {
     /// Write the page and its results below this folder, and not into the repository
     #[arg(long, value_name = "FOLDER", requires = "page")]
     into: Option<PathBuf>,
+    /// Replace only the tables of --only in docs/benchmarks.md, which needs no other systems
+    #[arg(long, requires = "only", conflicts_with_all = ["set", "soak", "quick", "before"])]
+    update_page: bool,
+    /// Measure the main loads in turn on this other program `ringway`, such as an earlier release
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["set", "soak", "instructions"])]
+    before: Option<PathBuf>,
     /// Measure the same work on other message systems
     #[arg(long)]
     peers: bool,
@@ -56,7 +63,7 @@ struct Arguments {
     /// Measure well-behaved clients beside misbehaving ones
     #[arg(long)]
     overload: bool,
-    /// Measure how speed grows with the number of shards
+    /// Measure how speed grows with the number of shards: runs `ringway tune`
     #[arg(long, conflicts_with_all = ["soak", "only", "list", "rounds", "rate", "json",
           "server_cpu", "client_cpu"])]
     scale: bool,
@@ -126,15 +133,20 @@ fn measure(arguments: &Arguments) -> Result<bool, Box<dyn Error>> {
     let bench = bench(arguments)?;
     bench.warn("ringway-suite");
     if arguments.scale {
-        let live = Live::default();
-        let scale = Scale::measure(&bench, &|text| live.show(text));
-        drop(live);
-        println!("{}", scale.map_err(|failure| failure.to_string())?);
-        return Ok(true);
+        let mut tune = Command::new(&bench.program);
+        tune.arg("tune");
+        if arguments.quick {
+            tune.args(["--shards-max=2", "--rounds=1", "--duration=100ms", "--warmup=100ms"]);
+        }
+        return Err(format!("{}: {}", bench.program.display(), tune.exec()).into());
     }
     if arguments.instructions {
         shards::instructions(&bench, |line| println!("{line}")).map_err(|why| why.to_string())?;
         return Ok(true);
+    }
+    println!("driver: {}\n", Driver::of_program(&bench.program));
+    if let Some(before) = &arguments.before {
+        println!("driver before: {}\n", Driver::of_program(BEFORE.get_or_init(|| before.clone())));
     }
     if let Some(rate) = arguments.rate {
         RATE.get_or_init(|| rate);
@@ -154,8 +166,23 @@ fn measure(arguments: &Arguments) -> Result<bool, Box<dyn Error>> {
     if arguments.page {
         return page(arguments, &entries, rounds, &bench).map(|()| true);
     }
+    print_tables(arguments, tables, &entries, rounds, &bench)
+}
+
+/// Measures `entries` and prints their tables. Returns whether every measurement worked.
+fn print_tables(
+    arguments: &Arguments,
+    mut tables: Vec<&'static Table>,
+    entries: &[Entry],
+    rounds: u32,
+    bench: &Bench,
+) -> Result<bool, Box<dyn Error>> {
+    if arguments.update_page && cfg!(debug_assertions) {
+        return Err("figures of a debug build mean nothing: leave out --update-page".into());
+    }
+    let setup = arguments.update_page.then(|| Setup::without_others(bench, rounds)).transpose()?;
     let mut results = Results::default();
-    let failures = results.measure(&entries, rounds, &bench, |results| {
+    let failures = results.measure(entries, rounds, bench, |results| {
         let Some(file) = &arguments.json else { return Ok(()) };
         let text = serde_json::to_string_pretty(results).map_err(|why| why.to_string())?;
         std::fs::write(file, text).map_err(|why| format!("{}: {why}", file.display()))
@@ -171,6 +198,11 @@ fn measure(arguments: &Arguments) -> Result<bool, Box<dyn Error>> {
             Failure::Failed(why) => println!("Failed ({name}): {why}"),
         }
     }
+    if let Some(setup) = setup {
+        tables.retain(|table| entries.iter().any(|entry| entry.table.name == table.name));
+        Run { setup, results }.update_page(&tables)?;
+        eprintln!("ringway-suite: updated docs/benchmarks.md");
+    }
     Ok(failures.values().all(|failure| matches!(failure, Failure::NotInstalled(_))))
 }
 
@@ -180,6 +212,8 @@ fn chosen(arguments: &Arguments) -> (Vec<&'static Table>, Vec<Entry>) {
     tables.extend(FURTHER.into_iter().filter(|_| !arguments.page));
     if arguments.overload {
         tables = vec![&OVERLOAD];
+    } else if arguments.before.is_some() {
+        tables = vec![&BUILDS];
     } else if arguments.readme {
         tables = HEADLINES.map(|(table, _)| table).to_vec();
     } else if arguments.peers {

@@ -25,7 +25,7 @@ struct Sample {
     seconds: f64,
     resident_bytes: u64,
     descriptors: usize,
-    /// Requests that its rings wait for.
+    /// Requests that its driver waits for.
     requests: usize,
 }
 
@@ -53,23 +53,25 @@ pub fn run(bench: &Bench, duration: Duration) -> Result<Soak, Failure> {
             seconds: began.elapsed().as_secs_f64(),
             resident_bytes: resident_bytes(server.id())?,
             descriptors: descriptors(server.id())?,
-            requests: requests_in_rings(server.id())?,
+            requests: requests_in_kernel(server.id())?,
         });
     }
     Ok(soak)
 }
 
-/// Requests that the rings of `process` wait for, as the kernel lists them.
-fn requests_in_rings(process: u32) -> io::Result<usize> {
+/// Requests that the rings of `process` wait for, and descriptors that it watches with epoll.
+fn requests_in_kernel(process: u32) -> io::Result<usize> {
     let mut requests = 0;
     for entry in fs::read_dir(format!("/proc/{process}/fd"))? {
         let entry = entry?;
-        if fs::read_link(entry.path()).is_ok_and(|to| to.to_string_lossy().contains("[io_uring]")) {
-            let number = entry.file_name();
-            let told =
-                fs::read_to_string(format!("/proc/{process}/fdinfo/{}", number.to_string_lossy()))?;
-            requests += told.lines().filter(|line| line.trim_start().starts_with("op=")).count();
-        }
+        let start = match fs::read_link(entry.path()).unwrap_or_default().to_str() {
+            Some("anon_inode:[io_uring]") => "op=",
+            Some("anon_inode:[eventpoll]") => "tfd:",
+            _ => continue,
+        };
+        let number = entry.file_name();
+        let told = fs::read_to_string(format!("/proc/{process}/fdinfo/{}", number.display()))?;
+        requests += told.lines().filter(|line| line.trim_start().starts_with(start)).count();
     }
     Ok(requests)
 }
@@ -123,7 +125,7 @@ impl fmt::Display for Soak {
             size(self.bytes_an_hour()),
         )?;
         writeln!(out, "descriptors: {} and {}", first.descriptors, last.descriptors)?;
-        write!(out, "requests in its rings: {} and {}", first.requests, last.requests)
+        write!(out, "requests in the kernel: {} and {}", first.requests, last.requests)
     }
 }
 

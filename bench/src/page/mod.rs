@@ -13,10 +13,12 @@ use std::process::Command;
 use std::time::SystemTime;
 
 use ringway_measure::baseline::saved::Host;
+use ringway_measure::driver::Driver;
 use ringway_measure::runner::figure::Figure;
 use ringway_measure::runner::subject::Bench;
 use serde::{Deserialize, Serialize};
 
+use crate::suite::pairs::DRIVERS;
 use crate::suite::tables::{HEADLINES, MEMORY, REPLICATED, SYNCED, SYNCED_TRIP, TABLES, TRIP};
 use crate::suite::{Entry, Results, Role, Table, peers};
 
@@ -44,6 +46,8 @@ pub struct Setup {
     commit: String,
     date: String,
     host: String,
+    #[serde(default)]
+    driver: String,
     /// A hash of the measured program.
     program: u64,
     versions: String,
@@ -63,6 +67,14 @@ impl Setup {
         let servers = peers::versions().map_err(|why| missing(&why.to_string()))?;
         let celery = output(CELERY).ok_or_else(|| missing("Celery is not installed."))?;
         let versions = format!("{servers}, Celery {celery}");
+        Ok(Self { versions, ..Self::without_others(bench, rounds)? })
+    }
+
+    /// Like [`Setup::read`], for tables without other systems.
+    ///
+    /// # Errors
+    /// When the program or the commit cannot be read.
+    pub fn without_others(bench: &Bench, rounds: u32) -> Result<Self, String> {
         let commit = output(&["git", "rev-parse", "--short=8", "HEAD"]);
         let mut commit = commit.ok_or("git does not know the commit of this folder")?;
         let changes = output(&["git", "status", "--porcelain", "--", ":!docs", ":!*.md"]);
@@ -80,7 +92,8 @@ impl Setup {
             date: humantime::format_rfc3339(SystemTime::now()).to_string()[..10].to_owned(),
             host: format!("{cpus} CPUs ({cpu}), Linux {kernel}{files}"),
             program: program.finish(),
-            versions,
+            driver: Driver::of_program(&bench.program).to_string(),
+            versions: String::new(),
             rounds,
             seconds: bench.duration.as_secs_f64(),
         })
@@ -89,8 +102,8 @@ impl Setup {
     /// Returns true if figures of both may stand in one page. The commits may differ as long as the
     /// program is the same.
     fn matches(&self, other: &Self) -> bool {
-        (&self.host, self.program, &self.versions, self.seconds)
-            == (&other.host, other.program, &other.versions, other.seconds)
+        (&self.host, &self.driver, self.program, &self.versions, self.seconds)
+            == (&other.host, &other.driver, other.program, &other.versions, other.seconds)
     }
 }
 
@@ -134,7 +147,10 @@ impl Run {
     /// # Errors
     /// When a row lacks a round; nothing is written then.
     pub fn write_page(&self, folder: &Path) -> Result<(), String> {
-        let entries = TABLES.iter().flat_map(|table| table.entries());
+        // Only a run on io_uring is sure to have both drivers.
+        let is_needed =
+            |it: &Entry| it.table.name != DRIVERS.name || !self.setup.driver.starts_with("epoll");
+        let entries = TABLES.iter().flat_map(|table| table.entries()).filter(is_needed);
         let missing = entries.filter(|it| self.results.count(*it) < it.rounds(self.setup.rounds));
         let missing: Vec<_> = missing.map(Entry::name).collect();
         if !missing.is_empty() {
@@ -146,15 +162,44 @@ impl Run {
         self.files(read)?.iter().try_for_each(|(name, text)| write(&folder.join(name), text))
     }
 
+    /// Replaces only these tables of the page, and notes below each when and where it was measured.
+    ///
+    /// # Errors
+    /// When one of their rows lacks a round; nothing is written then.
+    pub fn update_page(&self, tables: &[&'static Table]) -> Result<(), String> {
+        write(Path::new(PAGE), &self.updated(read(PAGE)?, tables)?)
+    }
+
+    fn updated(&self, mut page: String, tables: &[&'static Table]) -> Result<String, String> {
+        let Setup { commit, date, host, driver, rounds, seconds, .. } = &self.setup;
+        for table in tables {
+            let lacks_round = |it: &Entry| self.results.count(*it) < it.rounds(*rounds);
+            if let Some(entry) = table.entries().find(lacks_round) {
+                return Err(format!("the page was not written: '{}' is missing", entry.name()));
+            }
+            let marker = format!("{BEGIN}{} -->", table.name);
+            let missing = || format!("{PAGE} has no place for the table '{}'", table.name);
+            let (before, rest) = page.split_once(&marker).ok_or_else(missing)?;
+            let (_, after) = rest.split_once(END).ok_or_else(missing)?;
+            let on = if table.name == DRIVERS.name { host } else { &format!("{host}, {driver}") };
+            page = format!(
+                "{before}{marker}\n{}\nMeasured separately on {date}: commit {commit}, {rounds} \
+                 rounds of {seconds} s, {on}.\n\n{END}{after}",
+                self.results.markdown(table)
+            );
+        }
+        Ok(page)
+    }
+
     /// Returns the paths and the contents of the page, the README and the charts.
     fn files(
         &self,
         read: impl Fn(&str) -> Result<String, String>,
     ) -> Result<Vec<(String, String)>, String> {
-        let Setup { commit, date, host, versions, rounds, seconds, .. } = &self.setup;
+        let Setup { commit, date, host, driver, versions, rounds, seconds, .. } = &self.setup;
         let setup = format!(
             "- **Commit**: {commit}, measured on {date}\n- **Host**: {host}\n\
-             - **Other systems**: {versions}\n\
+             - **Driver**: {driver}\n- **Other systems**: {versions}\n\
              - **Command**: `make figures`, with {rounds} rounds of {seconds} s\n"
         );
         let mut parts = BTreeMap::from([("setup", setup), ("better", self.better())]);
@@ -266,7 +311,7 @@ mod tests {
     use ringway_measure::runner::server::Folder;
 
     /// Words of the page as `wc -w` counts them, with the bars of its tables.
-    const WORDS_MAX: usize = 2_500;
+    const WORDS_MAX: usize = 2_750;
 
     fn of_repository(file: &str) -> Result<String, String> {
         read(&format!("{}/../{file}", env!("CARGO_MANIFEST_DIR")))
@@ -299,6 +344,17 @@ mod tests {
             let words = page.split_whitespace().count();
             assert!(words <= WORDS_MAX, "{PAGE} has {words} words");
         }
+    }
+
+    #[test]
+    fn a_complete_table_is_updated_alone() {
+        let page = "<!-- figures: a -->kept<!-- end --><!-- figures: drivers -->old<!-- end -->";
+        let mut run = run(&[]);
+        let new = run.updated(page.into(), &[&DRIVERS]).expect("it is complete");
+        assert!(new.contains("kept") && !new.contains("old"), "{new}");
+        assert!(new.contains("| round trip, epoll | 8 us ±0% | 8 us | 1 |\n\nMeasured"), "{new}");
+        run.results.0.remove("drivers: batches, epoll");
+        assert!(run.updated(page.into(), &[&DRIVERS]).is_err());
     }
 
     #[test]

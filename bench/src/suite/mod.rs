@@ -9,6 +9,7 @@ mod cluster;
 mod floors;
 mod gateways;
 mod jobs;
+pub mod pairs;
 pub(crate) mod peers;
 mod producers;
 mod server;
@@ -194,6 +195,7 @@ impl Results {
         mut save: impl FnMut(&Self) -> Result<(), String>,
     ) -> Result<BTreeMap<String, Failure>, String> {
         let (began, mut failures) = (Instant::now(), BTreeMap::new());
+        let mut entries = entries.to_vec();
         for round in 1..=rounds as usize {
             for (at, entry) in entries.iter().enumerate() {
                 let name = entry.name();
@@ -212,6 +214,8 @@ impl Results {
                 }
                 save(self)?;
             }
+            // No row always finds the host as its reference has left it.
+            entries.reverse();
         }
         Ok(failures)
     }
@@ -286,8 +290,14 @@ impl Results {
         text
     }
 
+    /// Ratios are taken within each round, unless the rows have different numbers of rounds.
     fn ratio(&self, entry: Entry) -> Option<f64> {
         let other = entry.table.entries().find(|other| entry.is_against(*other))?;
+        if self.count(entry) == self.count(other) {
+            let rounds = self.0.get(&entry.name())?.iter().zip(self.0.get(&other.name())?);
+            let pairs = rounds.map(|it| (it.0.get(entry.figure()), it.1.get(entry.figure())));
+            return Spread::of_ratios(&Vec::from_iter(pairs)).map(|spread| spread.median);
+        }
         let median = |of| self.spread(of, entry.figure()).map(|spread| spread.median);
         Some(median(entry)? / median(other)?)
     }

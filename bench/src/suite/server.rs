@@ -113,9 +113,16 @@ pub(super) struct InMemory(pub LoadRun);
 
 impl Subject for InMemory {
     fn measure(&self, bench: &Bench) -> Result<Figures, Failure> {
+        self.measure_with(bench, &[])
+    }
+}
+
+impl InMemory {
+    /// Measures a server that has these further flags.
+    pub fn measure_with(&self, bench: &Bench, flags: &[&str]) -> Result<Figures, Failure> {
         // A round trip has the default, with which the shard polls.
-        let flags = if self.0.connections == 1 { &[] } else { NO_SPIN };
-        drive(bench, &[serve(bench, flags)?], self.0)
+        let spin = if self.0.connections == 1 { &[] } else { NO_SPIN };
+        drive(bench, &[serve(bench, &[spin, flags].concat())?], self.0)
     }
 }
 
@@ -126,7 +133,14 @@ pub(super) struct OnDisk(pub LoadRun);
 
 impl Subject for OnDisk {
     fn measure(&self, bench: &Bench) -> Result<Figures, Failure> {
-        let stored = Stored::start(bench, NO_SPIN)?;
+        self.measure_with(bench, &[])
+    }
+}
+
+impl OnDisk {
+    /// Measures a server that has these further flags.
+    pub fn measure_with(&self, bench: &Bench, flags: &[&str]) -> Result<Figures, Failure> {
+        let stored = Stored::start(bench, &[NO_SPIN, flags].concat())?;
         fill_log_files(bench, &stored.server, LoadRun { wait: "block", ..BATCHES })?;
         drive(bench, &stored.server, LoadRun { wait: "block", ..self.0 })
     }

@@ -2,13 +2,14 @@
 //!
 //! All shards share the server's CPU and do not spin, and each has the same load at every count. So
 //! the figures show work that grows with the number of shards. They cannot show the cost of cache
-//! lines that move between cores: `--scale` measures that on a larger host. The CPU time also grows
+//! lines that move between cores: `ringway tune` measures that. The CPU time also grows
 //! because the shards share the caches of one core, but the number of instructions does not.
 
 use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
+use ringway_measure::driver::Driver;
 use ringway_measure::load::settings::WaitMode;
 use ringway_measure::load::{Report, Settings};
 use ringway_measure::runner::figure::{Failure, Figure, Figures};
@@ -165,6 +166,11 @@ pub fn instructions(bench: &Bench, show: impl Fn(&str)) -> Result<(), Failure> {
              micromamba install -c conda-forge valgrind"
         )));
     }
+    // Valgrind decides which system calls work, and so which driver the server chooses.
+    let case = Case { shards: 1, is_stored: false, is_direct: true };
+    let tool = ["valgrind", "--fair-sched=yes", "--tool=none"];
+    let driver = Driver::of_server(&case.start(bench, &Folder::new()?, &tool)?);
+    show(&format!("driver: {driver}\n"));
     show(&format!("| shards | {} |", COUNTS.map(|count| count.to_string()).join(" | ")));
     show(&format!("|{}", "---|".repeat(1 + COUNTS.len())));
     for &(label, is_stored, is_direct) in CASES {

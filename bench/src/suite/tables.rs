@@ -37,6 +37,7 @@ pub const TABLES: &[&Table] = &[
     &CLUSTER,
     &LATENCY,
     &NEIGHBOURS,
+    &super::pairs::DRIVERS,
     &SHARDS,
     &SIZING,
 ];

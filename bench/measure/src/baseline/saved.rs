@@ -6,6 +6,7 @@ use std::path::Path;
 use comfy_table::Cell;
 use serde::{Deserialize, Serialize};
 
+use crate::driver::Driver;
 use crate::runner::figure::{Figure, Figures, digits};
 use crate::runner::rounds::Measured;
 use crate::runner::spread::Spread;
@@ -22,6 +23,9 @@ pub struct Saved {
     pub version: String,
     /// The host.
     pub host: Host,
+    /// The driver of the measured servers.
+    #[serde(default = "Driver::of_earlier_versions")]
+    pub driver: Driver,
     /// In the order of the report.
     pub figures: Vec<Series>,
 }
@@ -71,7 +75,8 @@ impl Saved {
                 }
             }
         }
-        Self { format: FORMAT, version, host, figures }
+        let driver = Driver::unknown("no server was asked");
+        Self { format: FORMAT, version, host, driver, figures }
     }
 
     /// Reads a file.
@@ -183,8 +188,7 @@ mod tests {
         let rounds = ours.iter().map(|ours| Round { ours: *ours, reference: Some(2.0) }).collect();
         let series =
             Series { name: "puts: rate".into(), figure: Figure::MessagesPerSecond, rounds };
-        let host = Host::default();
-        Saved { format: FORMAT, version: "1".into(), host, figures: vec![series] }
+        Saved { figures: vec![series], ..Saved::new("1".into(), Host::default(), &[]) }
     }
 
     #[test]

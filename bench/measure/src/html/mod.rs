@@ -105,8 +105,8 @@ pub fn page(saved: &Saved, charts: &Charts, history: &[Saved]) -> String {
     );
     let host = &saved.host;
     let host = format!(
-        "Version {}, Linux {}, {} CPUs: {}",
-        saved.version, host.kernel, host.cpus, host.cpu
+        "Version {}, Linux {}, {} CPUs: {}. Driver: {}",
+        saved.version, host.kernel, host.cpus, host.cpu, saved.driver
     );
     include_str!("page.html")
         .replace("HOST", &escape(&host))

@@ -143,7 +143,14 @@ impl Plan {
 
     fn connect(&mut self, settings: &Settings, options: &Options) -> Result<(), LoadError> {
         let address_of = |shard: usize| self.welcome.shards[shard].clone();
-        let addresses: Vec<_> = with_partitions(&self.welcome).map(address_of).collect();
+        // With fewer queues than shards, a client that knows the shards has no use for the rest.
+        let is_useful = |shard: &usize| {
+            self.queues.is_empty()
+                || settings.route == Route::Other
+                || self.queues.iter().any(|queue| queue.shard == *shard)
+        };
+        let useful = with_partitions(&self.welcome).filter(is_useful);
+        let addresses: Vec<_> = useful.map(address_of).collect();
         if settings.shard_aware && addresses.iter().any(String::is_empty) {
             let sentence = "--shard-aware: the server gives its shards no addresses of their own";
             return Err(LoadError::Usage(sentence.to_owned()));

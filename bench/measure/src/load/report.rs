@@ -61,7 +61,7 @@ pub struct Report {
     /// The run by the shard that owns the queues.
     pub by_shard: Vec<Shard>,
     /// CPU time of the server for one operation, in nanoseconds: of its whole processes if the
-    /// settings name them, or else of its shards, without checkpoints and the workers of io_uring.
+    /// settings name them, or else of its shards, without the threads that write files.
     pub server_cpu_ns_per_message: Option<f64>,
     /// CPU time of the generator's threads for one request, in nanoseconds; polling in vain is not
     /// counted.

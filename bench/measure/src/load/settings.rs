@@ -1,5 +1,6 @@
 //! What a run is asked to do, and what of it makes no sense.
 
+use std::fmt;
 use std::time::Duration;
 
 use clap::ValueEnum;
@@ -27,6 +28,17 @@ pub enum Operation {
     PutTake,
     /// Send bytes and get them back: no queue.
     Echo,
+}
+
+impl fmt::Display for Operation {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(match self {
+            Self::Put => "put",
+            Self::Take => "take",
+            Self::PutTake => "put, take and acknowledge",
+            Self::Echo => "echo",
+        })
+    }
 }
 
 /// How a thread waits for replies.
@@ -110,7 +122,7 @@ pub struct Settings {
     /// Open loop: begin so many messages a second in total, and measure from the intended time
     #[arg(long, value_name = "PER_SECOND", value_parser = number)]
     pub rate: Option<f64>,
-    /// Connect to the address of each shard that has partitions, and use the queues that live there
+    /// Connect to the address of each shard that has queues, and use the queues that live there
     #[arg(long)]
     pub shard_aware: bool,
     /// Whose queues a connection uses: of any shard, of its own, of others

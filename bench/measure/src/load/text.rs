@@ -21,12 +21,7 @@ pub fn render(report: &Report) -> String {
 
 fn headline(report: &Report) -> String {
     let settings = &report.settings;
-    let operation = match settings.operation {
-        Operation::Put => "put",
-        Operation::Take => "take",
-        Operation::PutTake => "put, take and acknowledge",
-        Operation::Echo => "echo",
-    };
+    let operation = settings.operation;
     let mut text = format!(
         "{operation}: {} operations/s of {} B, {} requests/s, {}, over {:.1} s\n",
         count(report.messages_per_second),

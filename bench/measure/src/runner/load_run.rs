@@ -5,12 +5,13 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use super::bare::of_latency;
+use super::division::{Division, HostCpus};
 use super::figure::{Failure, Figure, Figures};
 use super::server::Server;
 use super::subject::Bench;
 use crate::load::settings::{Settings, read};
 use crate::load::{self, Report};
-use ringway_shards::machine::affinity::{allowed_cpus, format_cpu_list, order_for_shards};
+use ringway_shards::machine::affinity::format_cpu_list;
 
 /// How one load is put on a server.
 #[derive(Clone, Copy, Debug)]
@@ -121,18 +122,15 @@ pub fn figures(report: &Report) -> Result<Figures, String> {
         .with_server_cpu(report.server_cpu_ns_per_message))
 }
 
-/// Numbers of shards with which servers are compared.
-const SHARDS: [usize; 8] = [1, 2, 4, 8, 12, 16, 32, 64];
-/// Connections for each shard, and the most threads that load it.
+/// Connections for each shard.
 const CONNECTIONS_PER_SHARD: usize = 50;
-const THREADS_PER_SHARD: usize = 4;
 /// How long a load of [`load_shards`] takes.
 const TIME: Duration = Duration::from_secs(5);
 
 /// Returns the numbers of shards that leave at least one CPU of this host to the load.
 pub fn numbers_of_shards() -> impl Iterator<Item = usize> {
-    let cpus = allowed_cpus().map_or(1, |cpus| cpus.len());
-    SHARDS.into_iter().filter(move |shards| *shards == 1 || *shards < cpus)
+    let host = HostCpus::read().unwrap_or_else(|_| HostCpus::new(1, 1, None));
+    host.steps(None).into_iter().filter(move |shards| *shards == 1 || *shards < host.usable())
 }
 
 /// Starts a server with so many shards and loads it. Each shard has a CPU of its own, and the load
@@ -147,13 +145,7 @@ pub fn load_shards(
     flags: &[&str],
     rate: Option<f64>,
 ) -> Result<Report, Failure> {
-    let mut of_server = order_for_shards(&allowed_cpus()?);
-    let mut of_load = of_server.split_off(shards.min(of_server.len()));
-    if of_load.is_empty() {
-        of_load.clone_from(&of_server);
-    }
-    of_load.truncate(THREADS_PER_SHARD * shards);
-    of_server.sort_unstable();
+    let Division { server: of_server, load: of_load, .. } = HostCpus::read()?.divide(shards, &[]);
     let (count, cpus) = (shards.to_string(), format_cpu_list(&of_server));
     let mut serve = vec!["--shards", &count, "--cpus", &cpus, "--shard-ports", "0"];
     if rate.is_none() {

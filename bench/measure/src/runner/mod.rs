@@ -5,6 +5,7 @@
 //! minutes. A ratio is taken within a round.
 
 pub mod bare;
+pub mod division;
 pub mod figure;
 pub mod load_run;
 pub mod process;

@@ -1,5 +1,6 @@
 //! The CPU time, memory and descriptors of a process, as the kernel counts them.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
@@ -29,6 +30,18 @@ fn ended_children_ns(process: u32) -> io::Result<u64> {
     // The name of the program, in parentheses, may contain spaces.
     let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
     Ok(fields.skip(13).take(2).map(first_number).sum::<io::Result<u64>>()? * TICK_NS)
+}
+
+/// Returns the time for which any program or another virtual machine has had these CPUs, in
+/// nanoseconds. Interrupts do not count.
+pub fn used_ns(cpus: &BTreeSet<usize>) -> io::Result<u64> {
+    let ticks = |line: &str| {
+        let (cpu, times) = line.strip_prefix("cpu")?.split_once(' ')?;
+        let times: Vec<u64> = times.split_whitespace().flat_map(str::parse).collect();
+        let [user, nice, system, _, _, _, _, stolen] = *times.first_chunk()?;
+        cpus.contains(&cpu.parse().ok()?).then_some(user + nice + system + stolen)
+    };
+    Ok(fs::read_to_string("/proc/stat")?.lines().filter_map(ticks).sum::<u64>() * TICK_NS)
 }
 
 /// Waits for `time`, and returns the percentage of one core that `process` has used meanwhile.

@@ -20,6 +20,11 @@ const TOLD_MAX: usize = 600;
 /// The kernel's number for file systems in memory.
 const TMPFS: i64 = 0x0102_1994;
 
+/// Variables that say how to serve on this host. They name no file and no address.
+const INHERITED: [&str; 2] = ["RINGWAY_DRIVER", "RINGWAY_ACCEPT_KNOWN_BAD_KERNEL"];
+/// Beginnings of the variables of a server's settings, its collector of spans, and systemd.
+const NOT_INHERITED: [&str; 4] = ["RINGWAY_", "OTEL_", "NOTIFY_SOCKET", "WATCHDOG_"];
+
 /// A running server.
 pub struct Server {
     /// Its process.
@@ -111,6 +116,11 @@ impl Server {
         &self.address
     }
 
+    /// The end of its log.
+    pub fn told(&self) -> String {
+        self.folder.told()
+    }
+
     /// Its process id.
     pub fn id(&self) -> u32 {
         self.child.id()
@@ -125,11 +135,13 @@ impl Drop for Server {
     }
 }
 
-/// `program` without the variables that configure it: only its flags may decide what is measured.
-fn ringway(program: &Path) -> Command {
+/// Returns `program` without the variables that configure a server, except for its driver. They
+/// would change what is measured, and may name the files and addresses of another server.
+pub fn ringway(program: &Path) -> Command {
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("RINGWAY_") {
+        let text = name.to_string_lossy();
+        if NOT_INHERITED.iter().any(|it| text.starts_with(it)) && !INHERITED.contains(&&*text) {
             command.env_remove(name);
         }
     }
@@ -145,22 +157,33 @@ pub struct Folder {
 impl Folder {
     /// Makes the folder.
     pub fn new() -> io::Result<Self> {
+        Self::within(&std::env::temp_dir())
+    }
+
+    /// Makes the folder in `parent`, under a name that is not in use.
+    pub fn within(parent: &Path) -> io::Result<Self> {
         static NUMBER: AtomicU32 = AtomicU32::new(0);
-        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        let name = format!("ringway-{}-{number}", std::process::id());
-        let path = std::env::temp_dir().join(name);
-        // A process with the same id may have been killed before it removed its folder.
-        let _ = fs::remove_dir_all(&path);
-        DirBuilder::new().mode(0o700).create(&path)?;
-        Ok(Self { path })
+        loop {
+            let number = NUMBER.fetch_add(1, Ordering::Relaxed);
+            let path = parent.join(format!("ringway-{}-{number}", std::process::id()));
+            match DirBuilder::new().mode(0o700).create(&path) {
+                // A process in another container may have the same id.
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+                made => return made.map(|()| Self { path }),
+            }
+        }
+    }
+
+    /// Returns true if its file system is in memory, where a sync costs nothing.
+    pub fn is_in_memory(&self) -> io::Result<bool> {
+        Ok(rustix::fs::statfs(&self.path)?.f_type == TMPFS)
     }
 
     /// Makes a folder for stored queues. Fails if it is in memory, where a sync costs nothing,
     /// unless nothing is measured.
     pub fn on_disk(bench: &Bench) -> Result<Self, Failure> {
         let folder = Self::new()?;
-        let system = rustix::fs::statfs(&folder.path).map_err(io::Error::from)?;
-        if system.f_type == TMPFS && !bench.is_quick {
+        if folder.is_in_memory()? && !bench.is_quick {
             let told = "temporary folders are in memory: set TMPDIR to a folder on a disk";
             return Err(Failure::Failed(told.to_owned()));
         }

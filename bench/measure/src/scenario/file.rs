@@ -12,6 +12,7 @@
 //! at-most = { p99 = "5ms" } # a step that exceeds this fails
 //! ```
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
@@ -35,6 +36,9 @@ const KNOWN: [(&str, &str); 7] = [
 /// Options that a scenario cannot set: they are given to `ringway load` for the whole scenario.
 const OF_THE_COMMAND: [&str; 2] = ["address", "token"];
 
+/// The options that were set for a load, named as their flags.
+pub type Given = BTreeSet<String>;
+
 /// Returns the text of a scenario: one that is part of the program, or a file.
 pub fn text(name: &str) -> Result<String, String> {
     if let Some((_, text)) = KNOWN.iter().find(|(known, _)| *known == name) {
@@ -48,6 +52,11 @@ pub fn text(name: &str) -> Result<String, String> {
 
 /// Reads a scenario from its text.
 pub fn parse(text: &str) -> Result<Scenario, String> {
+    parse_with_given(text).map(|(scenario, _)| scenario)
+}
+
+/// Like [`parse`], and also returns the options that the text sets for each load of each step.
+pub fn parse_with_given(text: &str) -> Result<(Scenario, Vec<Vec<Given>>), String> {
     let mut file = with_usual_names(values::file::table(text)?)?;
     refuse_ambiguous_points(text)?;
     let about = file.remove("about").map(|about| string("about", &about)).transpose()?;
@@ -62,7 +71,8 @@ pub fn parse(text: &str) -> Result<Scenario, String> {
         let number = index + 1;
         read_step(&all, step, number).map_err(|told| format!("step {number}: {told}"))
     });
-    Ok(Scenario { about: about.unwrap_or_default(), steps: steps.collect::<Result<_, _>>()? })
+    let (steps, given) = steps.collect::<Result<_, _>>()?;
+    Ok((Scenario { about: about.unwrap_or_default(), steps }, given))
 }
 
 /// Writes all names as the flags have them: in lower case, and with `-` for `_`.
@@ -99,7 +109,7 @@ fn refuse_ambiguous_points(text: &str) -> Result<(), String> {
     Ok(())
 }
 
-fn read_step(all: &Table, mut step: Table, number: usize) -> Result<Step, String> {
+fn read_step(all: &Table, mut step: Table, number: usize) -> Result<(Step, Vec<Given>), String> {
     let name = take_name(&mut step)?.unwrap_or_else(|| number.to_string());
     let grow = match step.remove("grow") {
         None => None,
@@ -111,6 +121,7 @@ fn read_step(all: &Table, mut step: Table, number: usize) -> Result<Step, String
         Some(loads) => loads,
     };
     let of_step: Table = of_step.into_iter().filter(|(key, _)| key != "load").collect();
+    let given = loads.iter().map(|it| of_step.keys().chain(it.keys()).cloned().collect()).collect();
     let is_alone = loads.len() == 1;
     let loads = loads.into_iter().enumerate().map(|(index, load)| {
         let prefix = format!("load-{}/{number}-{}/", std::process::id(), index + 1);
@@ -120,7 +131,7 @@ fn read_step(all: &Table, mut step: Table, number: usize) -> Result<Step, String
     if grow.is_some() && loads.iter().any(|load| load.settings.rate.is_none()) {
         return Err("'grow' needs a 'rate' to begin with".to_owned());
     }
-    Ok(Step { name, grow, loads })
+    Ok((Step { name, grow, loads }, given))
 }
 
 fn read_load(
@@ -219,6 +230,9 @@ fn tables(table: &mut Table, key: &str) -> Result<Option<Vec<Table>>, String> {
     let wrong = || format!("'{key}' is a list of tables: write [[{key}]]");
     let Some(value) = table.remove(key) else { return Ok(None) };
     let Value::Array(values) = value else { return Err(wrong()) };
+    if values.is_empty() {
+        return Err(wrong());
+    }
     let tables = values.into_iter().map(|value| match value {
         Value::Table(table) => Ok(table),
         _ => Err(wrong()),

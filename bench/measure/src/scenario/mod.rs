@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-pub use self::file::{parse, text};
+pub use self::file::{Given, parse, parse_with_given, text};
 use crate::load::{LoadError, Prepared, Report, Settings};
 use crate::runner::figure::{Figure, scaled};
 use ringway_command::table::plain;
