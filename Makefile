@@ -71,7 +71,14 @@ bench: ## measure Ringway beside the limits of this host: make bench ARGS="--onl
 	cargo build --release --quiet --package ringway --package ringway-bench
 	@$${CARGO_TARGET_DIR:-target}/release/ringway-suite $(ARGS)
 
-scale: ## how speed grows with the number of shards, as far as this host has CPUs
+.PHONY: criterion tune
+criterion: ## time rings, queue and protocol alone: make criterion ARGS=rings
+	cargo bench --package ringway-bench --bench parts -- $(ARGS)
+
+tune: ## try 1 to N shards, and recommend --shards and --cpus: make tune ARGS="--batch 256"
+	@$(RINGWAY) tune $(ARGS)
+
+scale: ## `make tune` with its default load, through ringway-suite
 	cargo build --release --quiet --package ringway --package ringway-bench
 	@$${CARGO_TARGET_DIR:-target}/release/ringway-suite --scale $(ARGS)
 

@@ -9,7 +9,7 @@ use clap_complete::Shell;
 use crate::failure::{Failure, Outcome};
 use crate::{
     bench, cert, cluster, compare, data, demo, doctor, flow, job, load, output, queue, schedule,
-    secrets, serve, token, top, work,
+    secrets, serve, token, top, tune, work,
 };
 
 /// What follows the list of commands in `--help`.
@@ -51,6 +51,8 @@ enum Command {
     Serve(Box<serve::ServeArguments>),
     /// Drive a plane with load, and report throughput and latency
     Load(Box<load::LoadArguments>),
+    /// Load servers with 1 to N shards on this host, and recommend --shards and --cpus
+    Tune(Box<tune::TuneArguments>),
     /// Declare queues, put, take and acknowledge messages, by hand and from scripts
     Queue(Box<queue::QueueArguments>),
     /// Show, await, cancel, retry or delete one job by its id
@@ -99,6 +101,7 @@ pub fn run() -> ExitCode {
     let outcome = match cli.command {
         Command::Serve(arguments) => serve::run(&arguments),
         Command::Load(arguments) => return load::run(*arguments),
+        Command::Tune(arguments) => tune::run(&arguments),
         Command::Queue(arguments) => queue::run(*arguments),
         Command::Job(arguments) => job::run(arguments),
         Command::Schedule(arguments) => schedule::run(*arguments),

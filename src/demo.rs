@@ -8,14 +8,18 @@ use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use ringway_measure::driver::Driver;
+use ringway_measure::load::settings::WaitMode;
 use ringway_measure::load::{self, LoadError, Report, text};
-use ringway_measure::runner::server::{Folder, Server};
-use ringway_shards::machine::affinity;
+use ringway_measure::runner::division::{Division, HostCpus};
+use ringway_measure::runner::server::{Folder, Server, ringway};
+use ringway_protocol::limits::SHARDS_MAX;
+use ringway_shards::machine::affinity::format_cpu_list;
 
 use crate::failure::{Failure, Outcome};
 use crate::signals;
 use crate::text::several;
-use crate::units::{CpuList, Span, count};
+use crate::units::{Span, count};
 
 #[derive(Args)]
 pub struct DemoArguments {
@@ -32,6 +36,16 @@ pub struct DemoArguments {
     size: usize,
 }
 
+/// The rate for which Ringway is designed, in millions of operations a second.
+const TARGET_MILLIONS: f64 = 10.0;
+/// Variables that adapt a server to its host, beside its driver. They name no file and no address.
+const INHERITED: [&str; 5] = [
+    "RINGWAY_RECEIVE",
+    "RINGWAY_SPIN",
+    "RINGWAY_MEMORY",
+    "RINGWAY_GREETING_TIMEOUT",
+    "RINGWAY_LOG",
+];
 /// Connections of each load thread.
 const CONNECTIONS_PER_THREAD: usize = 8;
 /// Messages in flight on a connection, and the requests that this may mean: enough to keep a shard
@@ -46,17 +60,28 @@ const LOOK_EVERY: Duration = Duration::from_millis(10);
 pub fn run(arguments: &DemoArguments) -> Outcome {
     let interrupted = signals::interrupted()
         .map_err(|error| Failure::failed(format!("cannot catch signals: {error}"), "retry"))?;
-    let (shard_cpus, load_cpus) = split_cpus()?;
+    let host = HostCpus::read()
+        .map_err(|error| Failure::unable(format!("cannot ask for CPUs: {error}"), "mount /proc"))?;
+    let cpus = divide(&host);
     println!(
-        "{} on CPU {shard_cpus}, {} on CPU {load_cpus}",
-        several(shard_cpus.0.len() as u64, "shard"),
-        several(load_cpus.0.len() as u64, "load thread"),
+        "{} on CPU {}, {} on CPU {}",
+        several(cpus.shards as u64, "shard"),
+        format_cpu_list(&cpus.server),
+        several(cpus.load.len() as u64, "load thread"),
+        format_cpu_list(&cpus.load),
     );
-    let plane = start(&shard_cpus)?;
-    let report = drive(plane.address(), &load_cpus, arguments, &interrupted);
+    let plane = start(&cpus)?;
+    let driver = Driver::of_server(&plane);
+    let report = drive(plane.address(), &cpus, arguments, &interrupted);
     let ended = stop(plane);
     let report = report?;
-    print!("{}", text::render(&report));
+    println!("\n{}driver: {driver}", text::render(&report));
+    println!(
+        "target: {}, with {}, {} a request, in memory, over loopback",
+        against_target(report.messages_per_second),
+        several(cpus.shards as u64, "shard"),
+        several(arguments.batch.into(), "message"),
+    );
     for warning in &report.warnings {
         println!("note: {warning}");
     }
@@ -68,9 +93,8 @@ pub fn run(arguments: &DemoArguments) -> Outcome {
         ));
     }
     println!(
-        "Each request carried {}. Next: `make serve`, or `ringway serve` once it is installed, \
-         serves queues on 127.0.0.1:7311; README.md shows the first one.",
-        several(arguments.batch.into(), "message"),
+        "\nNext: `make serve`, or `ringway serve` once it is installed, serves queues on \
+         127.0.0.1:7311; README.md shows the first one. `ringway tune` finds the number of shards."
     );
     if report.is_clean() {
         return Ok(());
@@ -78,23 +102,26 @@ pub fn run(arguments: &DemoArguments) -> Outcome {
     Err(Failure::failed("something was refused or failed", "the report says what"))
 }
 
-/// One half for the shards, the other for the load; a single CPU has to do for both.
-fn split_cpus() -> Result<(CpuList, CpuList), Failure> {
-    let allowed = affinity::allowed_cpus()
-        .map_err(|error| Failure::unable(format!("cannot ask for CPUs: {error}"), "mount /proc"))?;
-    Ok(split(&affinity::order_for_shards(&allowed)))
+/// One half of the cores for the shards, the other for the load; a single one has to do for both.
+fn divide(host: &HostCpus) -> Division {
+    host.divide((host.cores().min(host.usable()) / 2).clamp(1, SHARDS_MAX), &[])
 }
 
-fn split(cpus: &[usize]) -> (CpuList, CpuList) {
-    let half = (cpus.len() / 2).max(1);
-    let (shards, load) = cpus.split_at(half);
-    let load = if load.is_empty() { shards } else { load };
-    (CpuList(shards.to_vec()), CpuList(load.to_vec()))
+/// The percentage is rounded down, so that 100 % means that the target was reached.
+fn against_target(per_second: f64) -> String {
+    let percent = (100.0 * per_second / (TARGET_MILLIONS * 1e6)).floor();
+    let verdict = if percent < 100.0 { "not reached" } else { "reached" };
+    format!("{verdict}, {percent} % of {TARGET_MILLIONS} million operations a second")
+}
+
+/// Returns the requests in flight on a connection, for batches of so many messages.
+pub fn pipeline_for(batch: u32) -> u32 {
+    (IN_FLIGHT / batch.max(1)).clamp(*PIPELINE.start(), *PIPELINE.end())
 }
 
 fn drive(
     address: &str,
-    cpus: &CpuList,
+    cpus: &Division,
     arguments: &DemoArguments,
     interrupted: &AtomicBool,
 ) -> Result<Report, Failure> {
@@ -103,10 +130,12 @@ fn drive(
         duration: arguments.duration.0,
         batch: arguments.batch,
         size: arguments.size,
-        pipeline: (IN_FLIGHT / arguments.batch.max(1)).clamp(*PIPELINE.start(), *PIPELINE.end()),
-        connections: CONNECTIONS_PER_THREAD * cpus.0.len(),
-        threads: cpus.0.len(),
-        cpus: cpus.0.clone(),
+        pipeline: pipeline_for(arguments.batch),
+        connections: CONNECTIONS_PER_THREAD * cpus.load.len(),
+        queues: cpus.shards,
+        threads: cpus.load.len(),
+        cpus: cpus.load.clone(),
+        wait: if cpus.is_crowded() { WaitMode::Block } else { WaitMode::Auto },
         shard_aware: true,
         ..load::Settings::default()
     };
@@ -116,19 +145,26 @@ fn drive(
     })
 }
 
-/// Starts `ringway serve` as a child, which drains when the pipe to its stdin closes.
-fn start(cpus: &CpuList) -> Result<Server, Failure> {
+/// Returns the command for a server that shares no setting, port or file with another one, and that
+/// drains when the pipe to its stdin closes.
+pub fn serve_command(cpus: &Division, folder: &Folder) -> std::io::Result<Command> {
+    let mut command = ringway(&std::env::current_exe()?);
+    command
+        .envs(INHERITED.iter().filter_map(|name| Some((name, std::env::var_os(name)?))))
+        .args(["serve", "--listen", "127.0.0.1:0", "--shard-ports", "0", "--until-stdin-ends"])
+        .args(["--shards", &cpus.shards.to_string(), "--cpus", &format_cpu_list(&cpus.server)])
+        .args(["--log-format", "text", "--port-file"])
+        .arg(folder.port_file())
+        .stdin(Stdio::piped());
+    Ok(command)
+}
+
+fn start(cpus: &Division) -> Result<Server, Failure> {
     let failed = |error: std::io::Error| {
         Failure::failed(format!("cannot start the plane: {error}"), "see the error")
     };
     let folder = Folder::new().map_err(failed)?;
-    let shards = cpus.0.len().to_string();
-    let child = Command::new(std::env::current_exe().map_err(failed)?)
-        .args(["serve", "--listen", "127.0.0.1:0", "--until-stdin-ends"])
-        .args(["--shards", &shards, "--cpus", &cpus.to_string(), "--port-file"])
-        .arg(folder.port_file())
-        .stdin(Stdio::piped())
-        .spawn();
+    let child = serve_command(cpus, &folder).and_then(|mut command| command.spawn());
     let mut plane = Server::new(child.map_err(failed)?, folder);
     plane.wait(PATIENCE).map_err(|ended| match ended.map(|status| status.code()) {
         // The plane has written why.
@@ -156,17 +192,24 @@ fn stop(mut plane: Server) -> Result<ExitStatus, Failure> {
 
 #[cfg(test)]
 mod tests {
-    use super::split;
+    use super::*;
 
     #[test]
     fn cpus_are_divided_and_one_has_to_do_for_both() {
-        let shown = |cpus: &[usize]| {
-            let (shards, load) = split(cpus);
-            format!("{shards} | {load}")
+        let shown = |cpus, cores, quota| {
+            let Division { server, load, .. } = divide(&HostCpus::new(cpus, cores, quota));
+            format!("{} | {}", format_cpu_list(&server), format_cpu_list(&load))
         };
-        assert_eq!(shown(&[0]), "0 | 0");
-        assert_eq!(shown(&[0, 1]), "0 | 1");
-        assert_eq!(shown(&[0, 1, 2]), "0 | 1-2");
-        assert_eq!(shown(&[0, 2, 4, 6, 1, 3, 5, 7]), "0,2,4,6 | 1,3,5,7");
+        assert_eq!(shown(1, 1, None), "0 | 0");
+        assert_eq!(shown(2, 2, None), "0 | 1");
+        assert_eq!(shown(3, 3, None), "0 | 1-2");
+        assert_eq!(shown(8, 4, None), "0-1 | 2-3,6-7");
+        assert_eq!(shown(192, 96, Some(4.0)), "0-1 | 2-3");
+    }
+
+    #[test]
+    fn a_rate_is_not_rounded_up_to_the_target() {
+        assert!(against_target(9_999_999.0).starts_with("not reached, 99 % of 10 million"));
+        assert!(against_target(1e7).starts_with("reached, 100 %"));
     }
 }

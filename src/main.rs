@@ -28,6 +28,7 @@ mod spans;
 mod supervisor;
 mod token;
 mod top;
+mod tune;
 mod units;
 mod users;
 mod variables;

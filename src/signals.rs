@@ -32,6 +32,23 @@ pub fn interrupted() -> io::Result<Arc<AtomicBool>> {
     Ok(asked)
 }
 
+/// A flag that these signals and the end of the terminal raise. None of them ends the program,
+/// which has to watch the flag and remove its files.
+pub fn deferred() -> io::Result<Arc<AtomicBool>> {
+    let asked = Arc::new(AtomicBool::new(false));
+    for signal in ENDING.into_iter().chain((!ignores_hangups()).then_some(SIGHUP)) {
+        flag::register(signal, Arc::clone(&asked))?;
+    }
+    Ok(asked)
+}
+
+/// Returns true under `nohup`.
+fn ignores_hangups() -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:")).unwrap_or_default();
+    u64::from_str_radix(mask.trim(), 16).is_ok_and(|mask| mask & (1 << (SIGHUP - 1)) != 0)
+}
+
 impl Stop {
     /// Catches them from here on. One that comes before [`Stop::wait`] is not lost.
     pub fn catch() -> io::Result<Self> {

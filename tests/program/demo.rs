@@ -16,6 +16,9 @@ fn the_demo_reports_and_leaves_nothing_behind() {
     for word in ["on CPU", "operations/s", "p99.9", "max", "0 refused, 0 failed", "memory"] {
         assert!(report.contains(word), "no '{word}' in {report}");
     }
+    assert!(report.contains("% of 10 million operations a second"), "{report}");
+    assert!(report.contains("driver: ") && !report.contains("driver: unknown"), "{report}");
+    assert!(!report.contains('{') && !said.contains('{'), "{report}\n{said}");
     // The plane has said its last words before the demo ended, and took its port file along.
     assert!(said.contains("drained, every queue is empty"), "{said}");
     assert_eq!(std::fs::read_dir(folder.path()).expect("our own folder").count(), 0);
@@ -39,6 +42,7 @@ fn a_load_s_document_has_what_later_versions_keep() {
         "acknowledged",
         "settings",
         "by_shard",
+        "driver",
         "server_cpu_ns_per_message",
     ] {
         assert!(!document[name].is_null(), "no {name} in {document:#}");
@@ -49,6 +53,24 @@ fn a_load_s_document_has_what_later_versions_keep() {
     assert_eq!(document["by_shard"].as_array().map(Vec::len), Some(2));
     assert!(document["messages"].as_u64() > Some(0), "{document:#}");
     assert_eq!(server.queue(&["ls"]).well(), "", "its queues are gone again");
+}
+
+#[test]
+fn a_load_learns_the_driver_from_the_server() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let path = |name| folder.path().join(name).display().to_string();
+    run(&["cert", "dev", &path("")]).well();
+    let [cert, key, ca] = ["server.pem", "server-key.pem", "ca.pem"].map(path);
+    let secured = ["--cert", &cert, "--key", &key, "--token=sesame"];
+    for (serve, load, expected) in [
+        (&secured[..], &["--ca", &ca, "--token=sesame"][..], "driver: epoll ("),
+        (&["--http=false"], &[], "driver: unknown ("),
+    ] {
+        let server = Server::start(&[&["--shards=1", "--driver=epoll"], serve].concat());
+        let briefly = ["load", "--duration=50ms", "--warmup=0s", "--connections=1"];
+        let report = run(&[&briefly[..], &["--address", &server.address], load].concat()).well();
+        assert!(report.contains(expected), "{report}");
+    }
 }
 
 #[test]

@@ -41,6 +41,7 @@ mod sqs;
 mod tls;
 mod top;
 mod traces;
+mod tune;
 mod unread;
 mod users;
 mod values;

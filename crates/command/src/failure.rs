@@ -88,3 +88,9 @@ impl Failure {
         ExitCode::from(self.code)
     }
 }
+
+impl Display for Failure {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.write_str(&self.text)
+    }
+}

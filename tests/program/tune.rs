@@ -1,0 +1,142 @@
+//! `ringway tune` and the load scripts from outside: what they report, and what they leave alone.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+
+use crate::command::{Finished, Server, ringway, run, without_settings};
+
+const BRIEFLY: [&str; 3] = ["--rounds=1", "--duration=100ms", "--warmup=0s"];
+
+/// The command, with all its files in `folder`.
+fn tune(folder: &Path, flags: &[&str]) -> Command {
+    let mut command = ringway();
+    command.arg("tune").args(flags).arg("--scratch").arg(folder).env("TMPDIR", folder);
+    command
+}
+
+fn finish(command: &mut Command) -> Finished {
+    Finished::new(command.output().expect("it starts"))
+}
+
+fn entries(folder: &Path) -> Vec<PathBuf> {
+    fs::read_dir(folder).expect("it exists").flatten().map(|entry| entry.path()).collect()
+}
+
+fn wait_for<T>(look: impl Fn() -> Option<T>) -> T {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    loop {
+        if let Some(found) = look() {
+            return found;
+        }
+        assert!(Instant::now() < deadline, "it does not happen");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+/// Returns true if a process has this folder among its arguments.
+fn is_in_use(folder: &Path) -> bool {
+    let lines = entries("/proc".as_ref()).into_iter().map(|process| process.join("cmdline"));
+    lines.flat_map(fs::read_to_string).any(|line| line.contains(&*folder.to_string_lossy()))
+}
+
+#[test]
+fn tune_and_demo_use_nothing_that_the_environment_names() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let other = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = other.local_addr().expect("it listens").to_string();
+    let beside_a_server = |command: &mut Command| {
+        for name in ["ADDRESS", "LISTEN", "HTTP_LISTEN", "CLUSTER_LISTEN", "CLUSTER_HOSTS"] {
+            command.env(format!("RINGWAY_{name}"), &address);
+        }
+        for name in ["DATA", "CONFIG", "AUDIT_LOG", "PORT_FILE", "USERS", "CERT", "CA", "TOKEN"] {
+            command.env(format!("RINGWAY_{name}"), folder.path().join(name));
+        }
+        finish(command.env("RINGWAY_DRIVER", "epoll")).well()
+    };
+    let demo = beside_a_server(ringway().args(["demo", "--duration=100ms"]));
+    assert!(demo.contains("driver: epoll ("), "{demo}");
+    let flags = ["--shards=1-2", "--queues=1", "--pipeline=1", "--json"];
+    let document = beside_a_server(tune(folder.path(), &flags).args(BRIEFLY));
+    let document: Value = serde_json::from_str(&document).expect("one document");
+    assert_eq!(document["driver"]["name"], "epoll", "{document:#}");
+    assert_eq!(document["runs"][1]["shards"], 2, "{document:#}");
+    let step = &document["runs"][1]["steps"][0];
+    assert!(step["limit"].is_string() && step["p99_ns"].is_u64(), "{step:#}");
+    let chosen = &document["recommendation"];
+    let (shards, cpus) = (chosen["shards"].to_string(), chosen["cpus"].as_str().expect("a list"));
+    run(&["serve", "--print-config", "--shards", &shards, "--cpus", cpus]).well();
+    other.set_nonblocking(true).expect("a socket");
+    assert_eq!(other.accept().expect_err("no client came").kind(), ErrorKind::WouldBlock);
+    assert!(entries(folder.path()).is_empty() && !is_in_use(folder.path()));
+}
+
+#[test]
+fn no_signal_leaves_a_server_behind() {
+    for signals in [&[Signal::TERM][..], &[Signal::INT, Signal::TERM], &[Signal::KILL]] {
+        let temporary = tempfile::tempdir().expect("a temporary folder");
+        let folder = temporary.path();
+        let mut command = tune(folder, &["--shards=1", "--rate=10", "--duration=2m", "--json"]);
+        let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+        let child = child.expect("it starts");
+        wait_for(|| entries(folder).into_iter().find(|it| it.join("port").exists()));
+        for signal in signals {
+            kill_process(Pid::from_child(&child), *signal).expect("it is our child");
+        }
+        let ended = Finished::new(child.wait_with_output().expect("it ends"));
+        if signals != [Signal::KILL] {
+            assert!(ended.stdout.contains("\"interrupted\": true"), "{ended:?}");
+            assert_eq!((ended.code, entries(folder), is_in_use(folder)), (Some(1), vec![], false));
+        }
+        wait_for(|| (!is_in_use(folder)).then_some(()));
+    }
+}
+
+#[test]
+fn wrong_loads_and_the_directories_of_servers_are_refused() {
+    let [folder, data] = [(); 2].map(|()| tempfile::tempdir().expect("a temporary folder"));
+    let path = data.path().to_str().expect("a plain name");
+    let server = Server::start(&["--shards", "1", "--data", path]);
+    assert!(finish(&mut tune(data.path(), &[])).one_line(2).contains("data directory"));
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    fs::write(&file, format!("[[step]]\naddress = '{}'", server.address)).expect("our own file");
+    for (flags, code, named) in [
+        (&["--address", &server.address][..], 2, "--address"),
+        (&["--scenario", file.path().to_str().expect("a plain name")], 2, "'address'"),
+        (&["--scenario=spike", "--batch=2"], 2, "--batch"),
+        (&["--batch=0"], 2, "--batch"),
+        (&["--shards=4-2"], 2, "backwards"),
+        (&["--level=replicated"], 1, "declaring the queue"),
+    ] {
+        let ended = finish(tune(folder.path(), flags).args(BRIEFLY));
+        assert!(ended.code == Some(code) && ended.stderr.contains(named), "{ended:?}");
+        assert!(entries(folder.path()).is_empty() && !is_in_use(folder.path()));
+    }
+}
+
+#[test]
+fn the_scripts_use_the_installed_program() {
+    let installed = Path::new(env!("CARGO_BIN_EXE_ringway")).parent().expect("its folder");
+    let script = |name: &str| {
+        let file = format!("{}/scripts/{name}", env!("CARGO_MANIFEST_DIR"));
+        let mut command = without_settings(Command::new(file));
+        command.env("PATH", format!("{}:/usr/bin:/bin", installed.display()));
+        command.env_remove("RINGWAY").current_dir("/");
+        command
+    };
+    let flags = ["--shards-max=1", "--scenario=failing-workers", "--driver=epoll"];
+    let report = finish(script("tune-shards.sh").args(flags).args(BRIEFLY)).well();
+    for part in ["driver: epoll (", "step: ", "busiest shard", "serve --shards 1 --cpus "] {
+        assert!(report.contains(part), "no '{part}' in {report}");
+    }
+    let server = Server::start(&["--shards", "1"]);
+    let variables = [("RINGWAY_ADDRESS", &*server.address), ("DURATION", "100ms")];
+    let report = finish(script("load.sh").envs(variables)).well();
+    assert_eq!(report.matches("0 refused, 0 failed").count(), 3, "{report}");
+}
