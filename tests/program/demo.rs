@@ -63,7 +63,7 @@ fn a_load_learns_the_driver_from_the_server() {
     let [cert, key, ca] = ["server.pem", "server-key.pem", "ca.pem"].map(path);
     let secured = ["--cert", &cert, "--key", &key, "--token=sesame"];
     for (serve, load, expected) in [
-        (&secured[..], &["--ca", &ca, "--token=sesame"][..], "driver: epoll ("),
+        (&secured[..], &["--tls", "--ca", &ca, "--token=sesame"][..], "driver: epoll ("),
         (&["--http=false"], &[], "driver: unknown ("),
     ] {
         let server = Server::start(&[&["--shards=1", "--driver=epoll"], serve].concat());
