@@ -12,7 +12,7 @@ use crate::roster::Roster;
 use bytes::Bytes;
 use prost::Message as _;
 use raft::eraftpb::{self, EntryType, MessageType};
-use ringway_gateway::resources::Resources;
+use ringway_gateway::resources::{DriverInUse, Resources};
 use ringway_proto::ClusterStatus;
 use ringway_shards::storage::checksum::crc32c;
 use std::io;
@@ -193,6 +193,9 @@ pub struct Report {
     /// Whether it could free files, or complete its upgrade, if the log had another entry.
     #[prost(bool, tag = 16)]
     pub wants_entry: bool,
+    /// The drivers of its shards.
+    #[prost(message, repeated, tag = 17)]
+    pub drivers: Vec<DriverInUse>,
 }
 
 /// The request of an operator.

@@ -1,7 +1,7 @@
 //! Requests about the cluster. The gateway checks the user and passes them to the host.
 
 use crate::queues::{Queues, Refused};
-use crate::resources::Resources;
+use crate::resources::{DriverInUse, Resources};
 use ringway_proto::{
     ClusterStatus, JoinClusterRequest, LeaveClusterRequest, MoveLeaderRequest,
     RecoverClusterRequest,
@@ -34,6 +34,8 @@ pub struct Survey {
     pub status: ClusterStatus,
     /// The last resources of each of these members.
     pub resources: Vec<Resources>,
+    /// The drivers of each of them; none for a host of an earlier version.
+    pub drivers: Vec<Vec<DriverInUse>>,
 }
 
 /// A call of `ClusterService`.

@@ -1,6 +1,8 @@
-//! What a host can run out of: room on its disk, and the time of its certificate.
+//! What a host can run out of: room on its disk, and the time of its certificate. Also the
+//! driver that it allows.
 
 use ringway_shards::encryption::Certificates;
+use ringway_shards::machine::driver::{self, Choice};
 use rustls::pki_types::ServerName;
 use rustls::server::Acceptor;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConfig};
@@ -29,6 +31,26 @@ pub struct Resources {
     /// When it expires; 0 if there is none.
     #[prost(int64, tag = 4)]
     pub valid_until_s: i64,
+}
+
+/// A driver that shards of a host use. The hosts of a cluster send this to each other.
+#[derive(Clone, PartialEq, prost::Message)]
+#[non_exhaustive]
+pub struct DriverInUse {
+    /// `io_uring` or `epoll`.
+    #[prost(string, tag = 1)]
+    pub name: String,
+    /// Why it was chosen.
+    #[prost(string, tag = 2)]
+    pub reason: String,
+}
+
+impl DriverInUse {
+    /// Returns those of this host, which has two only if a shard had to fall back.
+    pub fn here() -> Vec<Self> {
+        let of = |it: &Choice| Self { name: it.driver.to_string(), reason: it.reason.clone() };
+        driver::in_use().map(of).collect()
+    }
 }
 
 /// Measures the resources in a thread of its own, so that no reader waits for a stalled disk.

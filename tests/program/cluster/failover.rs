@@ -20,6 +20,24 @@ fn puts_are_stored_once_while_leaders_are_killed() {
     });
 }
 
+#[ignore = "needs curl"]
+#[test]
+fn a_leader_returns_with_another_driver_and_the_metrics_name_it() {
+    Cluster::of(3, &[]).under_load(|cluster, more| {
+        let host = cluster.leader();
+        cluster.kill(host);
+        cluster.flags.push("--driver=epoll".to_owned());
+        cluster.start(host);
+        more();
+        let member = format!("ringway_cluster_member_driver_info{{member=\"{}:", cluster.ip(host));
+        let names_it = |line: &str| {
+            line.starts_with(&member) && line.ends_with(r#""epoll",reason="as configured"} 1"#)
+        };
+        let url = format!("http://{}:7311/metrics", cluster.ip(host));
+        until("its driver is known", || curl(&url, &[]).lines().any(names_it));
+    });
+}
+
 #[test]
 fn five_hosts_survive_the_loss_of_two() {
     Cluster::of(5, &[]).under_load(|cluster, more| {

@@ -7,6 +7,7 @@
 use super::Node;
 use crate::limits::{REPEAT_TICKS, SILENT_TICKS};
 use crate::wire::{Body, Envelope, Report};
+use ringway_gateway::resources::DriverInUse;
 use ringway_shards::remote;
 
 /// Another host.
@@ -102,6 +103,7 @@ impl Node {
             shards: self.config.shards.clone(),
             handoffs: remote::VERSION,
             resources: Some(self.resources),
+            drivers: DriverInUse::here(),
             wants_entry: self.wants_entry() || self.awaits_first_write(),
             is_ready: self.standby.is_ready() && self.stopped_at.is_none(),
             hears: self

@@ -127,8 +127,10 @@ impl Node {
     /// members.
     pub fn survey(&mut self, own: Resources) -> Survey {
         self.resources = own;
-        let of = |member: &Member| self.report_of(member.id).resources.unwrap_or_default();
-        Survey { status: self.status(), resources: self.roster.members.iter().map(of).collect() }
+        let reports = self.roster.members.iter().map(|member| self.report_of(member.id));
+        let (resources, drivers) =
+            reports.map(|it| (it.resources.unwrap_or_default(), it.drivers)).unzip();
+        Survey { status: self.status(), resources, drivers }
     }
 
     /// Returns why this host serves no queues while it knows no leader.

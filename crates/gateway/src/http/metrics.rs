@@ -194,6 +194,7 @@ pub async fn respond(queues: &Queues, wanted: &Wanted) -> Response<Body> {
     if queues.session.check_cluster(None).is_ok() {
         host::write_resources(&mut text, queues, survey.as_deref());
         survey.iter().for_each(|survey| cluster::write_members(&mut text, &survey.status));
+        survey.iter().for_each(|survey| host::write_member_drivers(&mut text, survey));
     }
     of_type(TYPE, StatusCode::OK, Body::new(text))
 }

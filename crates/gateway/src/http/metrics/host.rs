@@ -1,12 +1,11 @@
-//! The state of the server, and the disks and certificates of its hosts.
+//! The state of the server, and the drivers, disks and certificates of its hosts.
 
 use super::durations::describe;
 use super::workers::escaped;
 use super::{add, add_gauge, cluster};
 use crate::cluster::Survey;
 use crate::queues::Queues;
-use crate::resources::Resources;
-use ringway_shards::machine::driver;
+use crate::resources::{DriverInUse, Resources};
 
 /// A metric, what it means, and its value at a time in seconds since 1970.
 type Row = (&'static str, &'static str, fn(&Resources, i64) -> Option<i64>);
@@ -40,14 +39,29 @@ pub fn write_state(text: &mut String, is_complete: bool, is_restoring: bool) {
     add_gauge(text, "ringway_restoring", "1 while the server reads its queues.", is_restoring);
 }
 
-/// Appends the driver of this host.
+/// Appends the driver of this host. A follower passes a scrape on to the leader.
 pub fn write_driver(text: &mut String) {
     const NAME: &str = "ringway_driver_info";
-    describe(text, NAME, "gauge", "The driver of this host's shards, and why it was chosen.");
-    for choice in driver::in_use() {
-        let (driver, reason) = (choice.driver, escaped(&choice.reason));
-        add(text, format_args!("{NAME}{{driver=\"{driver}\",reason=\"{reason}\"}} 1\n"));
+    describe(text, NAME, "gauge", "The driver of the shards that serve, and why it was chosen.");
+    for driver in DriverInUse::here() {
+        add(text, format_args!("{NAME}{{{}}} 1\n", driver_labels(&driver)));
     }
+}
+
+/// Appends the driver of each member that is reachable.
+pub fn write_member_drivers(text: &mut String, Survey { status, drivers, .. }: &Survey) {
+    const NAME: &str = "ringway_cluster_member_driver_info";
+    describe(text, NAME, "gauge", "The driver of a member's shards, and why it was chosen.");
+    for (member, drivers) in status.members.iter().zip(drivers).filter(|(it, _)| it.reachable) {
+        let member = cluster::labels(member);
+        for driver in drivers.iter().map(driver_labels) {
+            add(text, format_args!("{NAME}{},{driver}}} 1\n", member.trim_end_matches('}')));
+        }
+    }
+}
+
+fn driver_labels(DriverInUse { name, reason }: &DriverInUse) -> String {
+    format!("driver=\"{}\",reason=\"{}\"", escaped(name), escaped(reason))
 }
 
 /// Appends the resources of the server; in a cluster, those of each member that is reachable.
@@ -58,7 +72,7 @@ pub fn write_resources(text: &mut String, queues: &Queues, survey: Option<&Surve
     add_gauge(text, "ringway_disk_damaged", help, queues.session.damages() > 0);
     let hosts = match survey.filter(|survey| !survey.status.members.is_empty()) {
         None => vec![(String::new(), queues.shard.monitor.read())],
-        Some(Survey { status, resources }) => {
+        Some(Survey { status, resources, .. }) => {
             let members = status.members.iter().zip(resources).filter(|(it, _)| it.reachable);
             members.map(|(member, resources)| (cluster::labels(member), *resources)).collect()
         }

@@ -10,7 +10,7 @@ fn disk_token() -> Token {
 fn written_bytes_are_read_in_many_slots_at_once() {
     let mut stage = Stage::new(&LinuxConfig::default());
     let file = Arc::new(tempfile::tempfile().expect("a temporary file"));
-    let mut whole = Vec::new();
+    let mut whole = Vec::<u8>::new();
     for round in 0..3 {
         let (bytes, at) = (pattern(round, 4096 + 10), whole.len() as u64);
         match round {

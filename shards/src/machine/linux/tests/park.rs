@@ -185,7 +185,7 @@ fn a_sleep_ends_at_the_earliest_deadline_and_not_before() {
         let deadline = in_ns(&mut stage, delay_ns);
         assert!(!stage.world.prepare_to_sleep(deadline) || stage.is_woken(), "{delay_ns} ns");
         assert!(Some(stage.world.now_ns()) >= deadline, "it rang before {delay_ns} ns");
-        assert_eq!((stage.settle(), stage.world.under_way()), (vec![], 0));
+        assert_eq!(stage.settle(), [], "the alarm is not the business of the shard");
     }
 }
 
