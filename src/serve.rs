@@ -17,6 +17,7 @@ use ringway_shards::machine::sizing::Resources;
 use ringway_shards::machine::{affinity, cgroup, clock, memory_use};
 use ringway_shards::plane::{Plane, PlaneConfig, StartError};
 use ringway_shards::storage::files::FileSizes;
+use ringway_shards::storage::room::shards_that_fit;
 use ringway_shards::users::User;
 use sd_notify::NotifyState;
 
@@ -194,7 +195,9 @@ pub fn count_shards(asked: &[usize], cpus: &[usize]) -> usize {
 /// The number of shards of `--shards auto`: those that suit the CPUs, as far as the other limits of
 /// the host allow. A finding says why there are fewer.
 pub fn fit_shards(suited: usize, plane: &PlaneConfig) -> (usize, Option<Finding>) {
-    let (fit, limit) = Resources::read(plane.memory_budget()).shards();
+    let of_disk = plane.data.as_deref().map_or(usize::MAX, shards_that_fit);
+    let (fit, limit) =
+        Resources::read(plane.memory_budget()).shards().min((of_disk, "the size of the disk"));
     let shortage = (fit < suited).then(|| Finding {
         check: "shards",
         found: format!("{fit}, because of {limit}"),
