@@ -49,7 +49,9 @@ fn each_scenario_runs() {
         let written = text.matches("[[step]]").count().max(text.matches("[[step.load]]").count());
         assert!(loads.len() >= written, "{name}: {} of {written} loads", loads.len());
         for load in loads {
-            let done = load["report"]["requests"].as_u64();
+            // On a busy host, all replies may arrive after the measured time.
+            let report = &load["report"];
+            let done = report["requests"].as_u64().max(report["latency_ns"]["count"].as_u64());
             assert!(done.is_some_and(|done| done > 0), "{name}: {load}");
         }
     }

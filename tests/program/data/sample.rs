@@ -225,7 +225,10 @@ fn new_logs_and_checkpoints_have_the_newest_version() {
     let data = Data::new();
     copy(&sample(VERSION), data.path());
     write_checkpoints(data.path());
-    data.kill(data.serve(&["--shards", "1"]));
+    // A log without entries may be deleted.
+    let server = data.serve(&["--shards", "1"]);
+    server.client().declare("newest", None).expect("declared");
+    data.kill(server);
     let cluster = Cluster::of(1, &[]);
     cluster.client().declare("jobs", None).expect("declared");
     for path in [data.path(), cluster.data(0).as_ref()] {
