@@ -25,7 +25,7 @@ row() {
     errors) tests queue power::an_error ;;
     stops) tests program sigterm_under_load ;;
     idle) tests program an_idle_connection --show-output ;;
-    loom) tests doorbell_model caller --show-output ;;
+    loom) tests ring_models --show-output ;;
     model) tests queue the_store_agrees_with_the_model &&
         PROPTEST_CASES=100 tests queue compaction_changes_only ;;
     hosts) SEEDS=${CLUSTERS:-1000} tests simulation clusters_keep ;;

@@ -4,9 +4,7 @@
 //! majority of the hosts has synced them. It knows nothing else about the cluster.
 
 use std::collections::VecDeque;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::task::Waker;
 
 use bytes::Bytes;
@@ -15,6 +13,8 @@ use rtrb::{Consumer, Producer, RingBuffer};
 use crate::limits::{
     LOG_BEHIND_BYTES_MAX, PROPOSAL_BYTES, PROPOSAL_SLOTS, SMALL_PROPOSALS_IN_FLIGHT_MAX,
 };
+use crate::machine::atomics::Ordering::{Acquire, Relaxed, Release, SeqCst};
+use crate::machine::atomics::{AtomicBool, AtomicU64, OnceLock, fence};
 use crate::machine::doorbell::Doorbell;
 use crate::queue::stores::Stores;
 use crate::storage::replicated::add_section;
@@ -28,10 +28,12 @@ pub struct Proposal {
     pub sections: Bytes,
 }
 
-/// What the cluster tells a shard. No value guards other memory, so relaxed accesses suffice; the
+/// What the cluster tells a shard. No flag guards other memory, so relaxed accesses suffice; the
 /// doorbell orders them with the sleep of the shard.
 #[derive(Debug, Default)]
 struct Shared {
+    /// The shard also concludes from this position that the slots of the committed proposals are
+    /// free, so it must not become visible before their removal from the ring.
     committed: AtomicU64,
     is_full: AtomicBool,
     has_old_readers: AtomicBool,
@@ -85,7 +87,8 @@ impl Proposer {
     /// Tells the journal what the cluster has committed, and whether it has old readers. Calls
     /// `on_commit` with the time at which each of the committed proposals was made.
     pub fn note_committed(&mut self, stores: &Stores, mut on_commit: impl FnMut(u64)) {
-        let committed = self.shared.committed.load(Relaxed);
+        // Pairs with the store in `Proposals::commit`.
+        let committed = self.shared.committed.load(Acquire);
         while let Some(proposal) = self.in_flight.pop_front_if(|it| it.position <= committed) {
             self.in_flight_bytes -= proposal.bytes;
             on_commit(proposal.proposed_ns);
@@ -167,7 +170,8 @@ impl Proposals {
 
     /// Lets the replies leave that depend on changes up to this position.
     pub fn commit(&self, position: u64) {
-        self.shared.committed.store(position, Relaxed);
+        // Pairs with the load in `Proposer::note_committed`.
+        self.shared.committed.store(position, Release);
         self.wake();
     }
 
@@ -198,6 +202,9 @@ impl Proposals {
     }
 
     fn wake(&self) {
+        // Pairs with the fence before the shard's sleep. If the doorbell is not visible yet, the
+        // shard sees the change instead.
+        fence(SeqCst);
         self.shared.doorbell.get().into_iter().for_each(|doorbell| _ = doorbell.ring_if_parked());
     }
 }

@@ -34,7 +34,9 @@ mod alone;
 #[cfg(test)]
 mod seccomp;
 
-/// The atomics of `parked.rs`. Its model test replaces them with those of loom.
-mod atomics {
-    pub use std::sync::atomic::{AtomicBool, Ordering, fence};
+/// The primitives that `tests/ring_models` replaces with those of loom.
+pub(crate) mod atomics {
+    pub use std::sync::OnceLock;
+    pub use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
+    pub use std::thread::yield_now;
 }

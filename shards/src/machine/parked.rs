@@ -1,7 +1,7 @@
 //! The parked flag, with which a shard goes to sleep without missing work.
 //!
 //! This file has only the protocol; `doorbell.rs` adds the eventfd. The atomics come from the
-//! parent module, so that `tests/doorbell_model.rs` can compile this file with loom and try every
+//! parent module, so that `tests/ring_models` can compile this file with loom and try every
 //! interleaving.
 //!
 //! The flag and the ring's head follow Dekker's algorithm: each side writes its own word, executes

@@ -5,8 +5,8 @@
 //! copied once out of the receive buffer and never refers to another shard's memory. Each request
 //! gets one reply, unless its sender is gone. The receiver uses the buffer of a batch for its own
 //! next batch, and returns surplus buffers. So buffers circulate, and none is allocated in the
-//! steady state. If a ring is full, the connection that needs it has to wait. Nothing is dropped,
-//! and no shard spins.
+//! steady state. If a ring is full, the connection that needs it has to wait. Nothing is dropped.
+//! A pop rings no doorbell, so the sender does not sleep until the ring has room.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -88,7 +88,7 @@ pub struct Handoffs<S> {
     /// The links, by the number of the other shard. The entry for this shard is `None`.
     links: Vec<Option<Link<S>>>,
     /// Unused buffers of received batches, for the next batches.
-    spare: Vec<Vec<u8>>,
+    pub(super) spare: Vec<Vec<u8>>,
     /// Whether anything waits for room in a ring.
     unsent: bool,
     /// The lowest journal position for which replies wait.
@@ -661,6 +661,3 @@ pub struct Promise {
     /// Whether the promise is to a take that may wait, or to a subscription.
     pub waits: bool,
 }
-
-#[cfg(test)]
-mod tests;

@@ -15,3 +15,7 @@ pub mod reply;
 
 #[doc(hidden)]
 pub use crate::old_paths::path::*;
+
+// These are not in `handoff.rs`, because `tests/ring_models` compiles that file with other rings.
+#[cfg(test)]
+mod handoff_tests;

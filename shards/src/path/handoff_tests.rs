@@ -1,7 +1,12 @@
 //! Tests full rings, late commits, and two shards that both send many long replies.
 
-use super::*;
-use crate::origin::Interface;
+use ringway_protocol::{Frame, HEADER_BYTES, Header, Kind, LeaseId, QueueId, reply};
+
+use super::handoff::*;
+use crate::limits::{HANDOFF_BATCH_BYTES, HANDOFF_SLOTS};
+use crate::origin::{Identity, Interface};
+use crate::queue::journal::Journal;
+use crate::stats::ShardStats;
 
 fn frame(body: &[u8]) -> Frame<'_> {
     let mut header = Header::request(Kind::Echo, 0, 9);
