@@ -181,9 +181,10 @@ build:
 built: $(if $(BUILT),,build)
 
 # Instructions of queues and protocol beside bench/instructions.json; ARGS=--save writes a new
-# baseline.
+# baseline. It is that of x86-64, so other processors only print their counts.
+UNCOMPARED = $(if $(filter x86_64,$(shell uname -m)),,--save --file $(TARGET)/instructions.json)
 instructions: built
-	@$${CARGO_TARGET_DIR:-target}/debug/ringway-instructions $(ARGS)
+	@$${CARGO_TARGET_DIR:-target}/debug/ringway-instructions $(or $(ARGS),$(UNCOMPARED))
 
 # The benchmarks with tiny inputs, so that they cannot rot.
 quick: built
