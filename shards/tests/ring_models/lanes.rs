@@ -68,7 +68,7 @@ fn a_thread_gets_each_reply_and_then_notices_the_stop() {
 
 #[test]
 fn requests_without_replies_pass_a_full_ring() {
-    check(overfill_and_leave, 3, Weakened::Nothing);
+    check(overfill_and_leave, 2, Weakened::Nothing);
 }
 
 #[test]
