@@ -10,7 +10,8 @@ mod growth;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::{Acquire, Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, fence};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use ringway_protocol::{BlobId, Rejection};
@@ -498,6 +499,9 @@ impl Archive {
         });
         let free: Vec<_> = free.take(FREED_PER_SWEEP_MAX).map(|(_, file)| file).collect();
         drop(files);
+        // `strong_count` is relaxed. This pairs with the drops of the other references, so that the
+        // last changes to the files are visible.
+        fence(Acquire);
         for file in &free {
             let (header, path) = (&file.stored.header, &file.stored.path);
             let length = file.length();
