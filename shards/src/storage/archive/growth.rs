@@ -173,8 +173,8 @@ impl Archive {
     }
 
     pub(crate) fn ask_to_tend(&self) {
-        // Pairs with the swap in `tend`.
-        self.growth.is_due.store(true, Release);
+        // Pairs with the swap in `tend`. A plain store would hide the release of another shard.
+        self.growth.is_due.fetch_or(true, Release);
         self.growth.thread.get().into_iter().for_each(Thread::unpark);
     }
 }
@@ -184,7 +184,7 @@ impl Archive {
     /// Gives room to all logs that wait for it, and then changes one file by a short step. Returns
     /// true if it should be called again at once.
     pub fn tend(&self) -> bool {
-        // Pairs with the store in `ask_to_tend`.
+        // Pairs with the write in `ask_to_tend`.
         if !self.growth.is_due.swap(false, Acquire) {
             return false;
         }
@@ -380,7 +380,7 @@ impl Archive {
             log.files.insert(data.stored.header.number, Arc::downgrade(file));
         }
         self.judge(state);
-        self.growth.is_due.store(true, Relaxed);
+        self.growth.is_due.fetch_or(true, Relaxed);
         outcome
     }
 
