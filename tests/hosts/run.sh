@@ -17,7 +17,8 @@ boot() { # runs a phase of checks.sh
   timeout --foreground 30m "qemu-system-$ARCH" -accel tcg -M $machine -cpu "$cpu" -smp "$cpus" \
     -m 2G -nodefaults -nic none -display none -serial stdio -no-reboot -kernel "$folder/kernel" \
     -initrd "$folder/initrd" -drive "file=$folder/disk,format=raw,if=virtio" \
-    -append "console=$console quiet panic=-1 tsc=reliable mitigations=off -- $1" </dev/null |
+    -append "console=$console quiet panic=-1 tsc=reliable mitigations=off -- $1" \
+    ${QEMU_FLAGS:-} </dev/null |
     tee "$folder/$1.log" && grep -q "^$1: passed" "$folder/$1.log"
 }
 
