@@ -8,6 +8,7 @@ use crate::command::{Server, free_address};
 /// Commands that are not run here, and why.
 const NOT_RUN: &[(&str, &str)] = &[
     ("make ", "CI runs these targets themselves"),
+    ("scripts/", "they measure for a while, and have tests of their own"),
     ("cargo install ", "builds for minutes what the tests have built already"),
 ];
 

@@ -32,7 +32,7 @@ pub mod wheel;
 #[cfg(test)]
 mod alone;
 #[cfg(test)]
-mod seccomp;
+pub(crate) mod seccomp;
 
 /// The primitives that `tests/ring_models` replaces with those of loom.
 pub(crate) mod atomics {
