@@ -91,6 +91,11 @@ impl Sweeper {
         self.taken
     }
 
+    /// Returns a number that grows with each taken message, and with each queue that it finishes.
+    pub fn progress(&self) -> u64 {
+        self.taken + self.at as u64
+    }
+
     /// Describes the queue that it is emptying, and what it waits for.
     pub fn waiting(&self) -> String {
         let waits: Vec<String> = self.peer.iter().flat_map(Peer::waiting).collect();

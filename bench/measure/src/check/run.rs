@@ -224,14 +224,14 @@ impl Check {
     }
 
     fn sweep(&mut self) -> Result<(), String> {
-        let (mut taken, mut since) = (0, Instant::now());
+        let (mut progress, mut since) = (0, Instant::now());
         while !self.sweeper.is_done() {
             self.round(|outside, workers, _, sweeper| {
                 // They ask for nothing, and see whether their connections live.
                 workers.iter_mut().for_each(|worker| worker.step(outside));
                 sweeper.step(outside);
             });
-            if std::mem::replace(&mut taken, self.sweeper.taken()) != taken {
+            if std::mem::replace(&mut progress, self.sweeper.progress()) != progress {
                 since = Instant::now();
             }
             if since.elapsed() > PATIENCE {
