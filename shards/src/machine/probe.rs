@@ -107,7 +107,7 @@ pub struct Probe {
 }
 
 impl Probe {
-    /// Checks this host, on the calling thread, for the best driver that works.
+    /// Checks this host, with the calling thread's permissions, for the best driver that works.
     pub fn run(options: &ProbeOptions) -> Self {
         Self::with_driver(options, None).0
     }

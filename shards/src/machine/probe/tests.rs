@@ -322,6 +322,15 @@ fn this_host_is_found_good_on_io_uring() {
     assert!(probe.findings.iter().all(|finding| !finding.check.is_empty()));
 }
 
+#[test]
+fn the_check_interrupts_no_later_read_of_its_caller_on_io_uring() {
+    use std::io::{ErrorKind, Read};
+    let (mut silent, _peer) = std::os::unix::net::UnixStream::pair().expect("two descriptors");
+    silent.set_read_timeout(Some(std::time::Duration::from_millis(500))).expect("a timeout");
+    assert_eq!(insist().fatal(), None);
+    assert_eq!(silent.read(&mut [0]).map_err(|error| error.kind()), Err(ErrorKind::WouldBlock));
+}
+
 /// Returns the fatal finding of the check on a thread that cannot create rings.
 fn probe_with_setup_failing(errno: i32) -> String {
     let probing = std::thread::spawn(move || {

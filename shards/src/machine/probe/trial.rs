@@ -10,6 +10,7 @@ use io_uring::{IoUring, opcode};
 use std::io::{self, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
+use std::thread;
 use std::time::Duration;
 
 /// How often to check for a byte that this thread has written, and the interval. It arrives at once
@@ -37,7 +38,20 @@ pub enum Trial {
 }
 
 /// Creates a ring with the sizes of a shard, tests it, and removes it.
+///
+/// Some milliseconds after a ring was closed, the kernel interrupts each thread that has used it,
+/// and a read with a timeout then fails with `EINTR`. So the test has a thread of its own, which
+/// inherits the filters and capabilities of the caller.
 pub fn run(world: &LinuxConfig, host: &Host) -> Trial {
+    let test = || run_on_this_thread(world, host);
+    thread::scope(|scope| match thread::Builder::new().spawn_scoped(scope, test) {
+        Ok(thread) => thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
+        // No shard will get a thread either, and the start reports that.
+        Err(_) => test(),
+    })
+}
+
+fn run_on_this_thread(world: &LinuxConfig, host: &Host) -> Trial {
     if host.is_filtered && filter_kills() {
         return refused(&io::Error::from_raw_os_error(libc::EPERM));
     }
@@ -164,7 +178,7 @@ fn delivers(ring: &mut Ring, mode: ReceiveMode) -> io::Result<bool> {
 fn next_completion(ring: &mut Ring) -> io::Result<Option<RawCompletion>> {
     for step in 0..STEPS {
         if step > 0 {
-            std::thread::sleep(STEP);
+            thread::sleep(STEP);
         }
         ring.try_enter()?;
         ring.taken();
