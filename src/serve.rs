@@ -10,6 +10,7 @@ use ringway_cluster::host::{Host, HostConfig};
 use ringway_protocol::Rejection;
 use ringway_protocol::limits::SHARDS_MAX;
 use ringway_shards::gateway::GatewayPorts;
+use ringway_shards::limits::LOG_FILE_BYTES;
 use ringway_shards::machine::driver;
 use ringway_shards::machine::linux::LinuxConfig;
 use ringway_shards::machine::probe::{self, Finding, Probe, ProbeOptions, Severity};
@@ -19,6 +20,7 @@ use ringway_shards::plane::{Plane, PlaneConfig, StartError};
 use ringway_shards::storage::files::FileSizes;
 use ringway_shards::storage::room::shards_that_fit;
 use ringway_shards::users::User;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use sd_notify::NotifyState;
 
 use crate::audit::Log;
@@ -208,6 +210,21 @@ pub fn fit_shards(suited: usize, plane: &PlaneConfig) -> (usize, Option<Finding>
     (fit.min(suited), shortage)
 }
 
+/// Raises the limit on the size of files. Returns a finding if log files could not reach their
+/// size, which would only show under load.
+pub fn allow_log_files() -> Option<Finding> {
+    let Rlimit { current, maximum } = getrlimit(Resource::Fsize);
+    let raised = setrlimit(Resource::Fsize, Rlimit { current: maximum, maximum });
+    let bytes = if raised.is_ok() { maximum } else { current }?;
+    (bytes < LOG_FILE_BYTES).then(|| Finding {
+        check: "size of files",
+        found: format!("at most {} KiB", bytes >> 10),
+        wanted: format!("{} MiB or more for --data", LOG_FILE_BYTES >> 20),
+        remedy: "remove the limit (ulimit -f unlimited, LimitFSIZE=infinity)".to_owned(),
+        severity: Severity::Fatal,
+    })
+}
+
 /// Tries the host and chooses the driver, before anything is bound. What cannot work ends here with
 /// code 78.
 fn probe_host(config: &Config, shards: usize) -> Result<LinuxConfig, Failure> {
@@ -216,7 +233,8 @@ fn probe_host(config: &Config, shards: usize) -> Result<LinuxConfig, Failure> {
         accept_known_bad_kernel: config.accept_known_bad_kernel,
         ..ProbeOptions::new(shards, config.plane.connections_max)
     };
-    let (probe, choice) = Probe::with_driver(&options, config.driver);
+    let (mut probe, choice) = Probe::with_driver(&options, config.driver);
+    probe.findings.extend(config.plane.data.as_ref().and_then(|_| allow_log_files()));
     if let Some(finding) = probe.fatal() {
         return Err(Failure::unable(finding, "`ringway doctor` shows every check"));
     }

@@ -8,7 +8,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGXFSZ};
 use signal_hook::iterator::Signals;
 use signal_hook::{flag, low_level};
 
@@ -53,6 +53,8 @@ impl Stop {
     /// Catches them from here on. One that comes before [`Stop::wait`] is not lost.
     pub fn catch() -> io::Result<Self> {
         interrupted()?;
+        // A file that reaches `ulimit -f` is then an error of its write, and no silent end.
+        flag::register(SIGXFSZ, Arc::default())?;
         Ok(Self { signals: Signals::new(ENDING.into_iter().chain([SIGHUP]))? })
     }
 

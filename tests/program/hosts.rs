@@ -85,6 +85,23 @@ fn too_few_descriptors_are_code_78_with_the_figures() {
 }
 
 #[test]
+fn a_limit_on_the_size_of_files_is_raised_or_named_at_the_start() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let data = ["--data", folder.path().to_str().expect("a plain path"), "--listen", "127.0.0.1:0"];
+    let under = |limit: &str| {
+        let mut command = Command::new("prlimit");
+        command.args([limit, env!("CARGO_BIN_EXE_ringway")]);
+        command
+    };
+    let line = finished(under("--fsize=100000"), &[&["serve"], &data[..]].concat()).one_line(78);
+    assert!(line.contains("97 KiB") && line.contains("ulimit -f"), "{line}");
+    let server = Server::start_as(under("--fsize=100000:"), &data);
+    let client = server.client();
+    let queue = client.declare("jobs", None).expect("declared");
+    client.put(queue, &vec![vec![1; 50_000]; 8]).expect("the log file grows");
+}
+
+#[test]
 fn few_descriptors_are_raised_to_what_is_allowed() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let command = limited(&folder, USER + 3, &["--nofile=100:2000"]);

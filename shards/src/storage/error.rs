@@ -75,7 +75,14 @@ impl StorageError {
     /// Adds the path to an error of the operating system.
     pub fn at(path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_owned();
-        move |source| Self::Io { path, source }
+        move |mut source| {
+            // The kernel says "No space left on device", although `df` shows free bytes.
+            if source.raw_os_error() == Some(libc::ENOSPC) && lacks_inodes(&path) {
+                let why = "the file system has no free inode (df -i): delete other files there";
+                source = io::Error::new(source.kind(), why);
+            }
+            Self::Io { path, source }
+        }
     }
 
     /// Describes an entry whose checksum is right, but whose changes do not fit.
@@ -83,4 +90,9 @@ impl StorageError {
         let what = format!("a valid entry cannot be applied: {why}");
         Self::Damaged { path: path.to_owned(), offset, what }
     }
+}
+
+fn lacks_inodes(path: &Path) -> bool {
+    let volume = path.ancestors().find_map(|it| rustix::fs::statvfs(it).ok());
+    volume.is_some_and(|it| it.f_files > 0 && it.f_favail == 0 && it.f_bavail > 0)
 }

@@ -55,9 +55,9 @@ fn an_empty_cluster_is_small_and_accepts_a_long_message() {
     check_small_start(&["--cluster-listen", &free_address()]);
 }
 
-/// Returns the program with a data directory on a new volume of so many MiB.
-fn on_volume(data: &Data, mebibytes: usize) -> Command {
-    let line = format!(r#"mount -t tmpfs -o size={mebibytes}m tmpfs "$RINGWAY_DATA" && exec "$@""#);
+/// Returns the program with a data directory on a new volume with these options of tmpfs.
+fn on_volume(data: &Data, options: &str) -> Command {
+    let line = format!(r#"mount -t tmpfs -o {options} tmpfs "$RINGWAY_DATA" && exec "$@""#);
     let mut command = without_settings(Command::new("unshare"));
     command.args(["--map-root-user", "--mount", "sh", "-c", &line, "sh"]);
     command.arg(env!("CARGO_BIN_EXE_ringway")).env("RINGWAY_DATA", data.path());
@@ -77,7 +77,7 @@ fn put(client: &Client, queue: QueueId) -> bool {
 fn a_disk_that_fills_up_is_mostly_used_for_messages() {
     for shards in ["--shards=2", "--shards=12"] {
         let data = Data::new();
-        let server = Server::start_as(on_volume(&data, 64), &[shards, "--spin=0s"]);
+        let server = Server::start_as(on_volume(&data, "size=64m"), &[shards, "--spin=0s"]);
         let client = server.client();
         let declare = |number| client.declare(&format!("q{number}"), None).expect("declared");
         let queues: Vec<_> = (0..30).map(declare).collect();
@@ -100,6 +100,9 @@ fn a_disk_that_fills_up_is_mostly_used_for_messages() {
 #[test]
 fn a_disk_that_fills_up_without_messages_is_refused() {
     let (data, flags) = (Data::new(), ["serve", "--listen=127.0.0.1:0", "--shards=12"]);
-    let refused = Finished::new(on_volume(&data, 8).args(flags).output().expect("it starts"));
-    assert!(refused.one_line(78).contains("use --shards 2"));
+    for (options, cause) in [("size=8m", "use --shards 2"), ("size=64m,nr_inodes=8", "inode")] {
+        let refused =
+            Finished::new(on_volume(&data, options).args(flags).output().expect("it starts"));
+        assert!(refused.code == Some(78) && refused.stderr.contains(cause), "{refused:?}");
+    }
 }
