@@ -178,6 +178,8 @@ pub fn recommend(runs: &[Run]) -> Option<Recommendation> {
         let run = good.iter().find(|run| run.share_of_best(&good) >= NEARLY * best)?;
         if !run.all(|it| it.offered_per_second.is_none() || it.follows()) {
             (run, "The offered rate was not kept. These are the fewest shards near the best run.")
+        } else if runs.len() == 1 {
+            (run, "No other number of shards was measured.")
         } else if good.len() == 1 {
             (run, "There is no other run that has kept the limits of the load.")
         } else {

@@ -12,6 +12,8 @@ use ringway_measure::scenario::{self, Given, Limits, Load, Scenario, Step};
 use ringway_shards::machine::memory_use::host_or_group_bytes;
 
 use crate::demo::pipeline_for;
+use ringway_protocol::Level;
+
 use crate::failure::Failure;
 use crate::text::several;
 
@@ -44,7 +46,7 @@ impl Args for LoadFlags {
                 "pipeline" => "Requests in flight on a connection [default: 4 to 64, by --batch]",
                 "threads" => "Threads that drive the connections [default: one for each CPU]",
                 "route" => "Whose queues a connection uses [default: own]",
-                "cpus" => "CPUs of the load, like 8-11; shards take others [default: free cores]",
+                "cpus" => "CPUs of the load, like 8-11; shards prefer others [default: free cores]",
                 _ => return flag,
             };
             flag.help(help).hide_default_value(true)
@@ -92,6 +94,10 @@ impl Workload {
         };
         for (at, step) in scenario.steps.iter_mut().enumerate() {
             for (Load { settings, .. }, given) in step.loads.iter_mut().zip(&given[at]) {
+                if !is_stored && let Some(Level::Written | Level::Durable) = settings.work.level {
+                    let sentence = "--level: the servers keep their queues in memory";
+                    return Err(Failure::usage(sentence, "add --scratch DIR"));
+                }
                 if flags.given.contains("duration") {
                     settings.duration = flags.settings.duration;
                 }

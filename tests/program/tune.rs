@@ -104,6 +104,7 @@ fn wrong_loads_and_the_directories_of_servers_are_refused() {
     let path = data.path().to_str().expect("a plain name");
     let server = Server::start(&["--shards", "1", "--data", path]);
     assert!(finish(&mut tune(data.path(), &[])).one_line(2).contains("data directory"));
+    assert!(crate::command::run(&["tune", "--level=durable"]).one_line(2).contains("--scratch"));
     let file = tempfile::NamedTempFile::new().expect("a temporary file");
     fs::write(&file, format!("[[step]]\naddress = '{}'", server.address)).expect("our own file");
     for (flags, code, named) in [

@@ -266,7 +266,7 @@ impl Settings {
             };
         }
         if self.size > PAYLOAD_BYTES_MAX {
-            return Err(format!("--size is above {PAYLOAD_BYTES_MAX} bytes, the longest message"));
+            return Err(format!("--size is above {PAYLOAD_BYTES_MAX} bytes, the limit of a load"));
         }
         if self.batch > TAKE_MESSAGES_MAX {
             return Err(format!("--batch is above {TAKE_MESSAGES_MAX}, the longest take"));
