@@ -38,7 +38,7 @@ demo: ## build, serve on loopback, drive it for ten seconds, report
 serve: ## serve queues on 127.0.0.1:7311: make serve ARGS="--shards 2"
 	@$(RINGWAY) serve $(ARGS)
 
-load: ## drive a plane that is serving: make load ARGS="--op put", or judge it: ARGS=--check
+load: ## drive a running server: make load ARGS="--op put", or judge it: ARGS=--check
 	@$(RINGWAY) load $(ARGS)
 
 doctor: ## say what this host allows, and what to do about the rest
@@ -93,10 +93,10 @@ overload: ## well-behaved clients beside misbehaving ones: make overload ARGS="-
 	cargo build --release --quiet --package ringway --package ringway-bench
 	@$${CARGO_TARGET_DIR:-target}/release/ringway-suite --overload $(ARGS)
 
-soak: ## half of the plane's rate for a while, and what grows meanwhile: make soak DURATION=1h
+soak: ## half of the server's rate for a while, and what grows meanwhile: make soak DURATION=1h
 	@$(MAKE) overload ARGS="--soak $(DURATION) $(ARGS)"
 
-sim: ## whole planes under a seed: make sim SEED=7, or SEEDS=1000
+sim: ## whole servers under a seed: make sim SEED=7, or SEEDS=1000
 	cargo run --quiet --package ringway-simulator -- \
 	  $(if $(SEED),--seed $(SEED),--seeds $(SEEDS)) $(ARGS)
 

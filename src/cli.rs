@@ -36,7 +36,7 @@ static VERSION: LazyLock<String> = LazyLock::new(|| {
     format!("{} (commit {commit:.12})", env!("CARGO_PKG_VERSION"))
 });
 
-/// A message data plane for Linux: lease queues served by one pinned shard per core over io_uring
+/// A message queue server for Linux, with leases, worker pools, workflows and clusters
 #[derive(Parser)]
 #[command(name = "ringway", version = VERSION.as_str(), propagate_version = true)]
 #[command(after_help = AFTER_HELP)]
@@ -49,7 +49,7 @@ struct Cli {
 enum Command {
     /// Serve queues until SIGTERM or Ctrl-C, then drain
     Serve(Box<serve::ServeArguments>),
-    /// Drive a plane with load, and report throughput and latency
+    /// Drive a server with load, and report throughput and latency
     Load(Box<load::LoadArguments>),
     /// Load servers with 1 to N shards on this host, and recommend --shards and --cpus
     Tune(Box<tune::TuneArguments>),

@@ -1,6 +1,6 @@
-//! `ringway demo`: a plane in a process of its own, driven with real load for some seconds.
+//! `ringway demo`: a server in a process of its own, driven with real load for some seconds.
 //!
-//! The allowed CPUs are divided between the two, because each needs cores of its own. The plane
+//! The allowed CPUs are divided between the two, because each needs cores of its own. The server
 //! drains and ends when a pipe from this process closes, however this process ends.
 
 use std::process::{Command, ExitStatus, Stdio};
@@ -52,7 +52,7 @@ const CONNECTIONS_PER_THREAD: usize = 8;
 /// busy, few enough that a request does not queue for long.
 const IN_FLIGHT: u32 = 1024;
 const PIPELINE: std::ops::RangeInclusive<u32> = 4..=64;
-/// How long the plane may take to start and to end on a slow host.
+/// How long the server may take to start and to end on a slow host.
 const PATIENCE: Duration = Duration::from_secs(30);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
@@ -88,7 +88,7 @@ pub fn run(arguments: &DemoArguments) -> Outcome {
     let status = ended?;
     if !status.success() {
         return Err(Failure::failed(
-            format!("the plane ended with {status}"),
+            format!("the server ended with {status}"),
             "see its last lines",
         ));
     }
@@ -141,7 +141,7 @@ fn drive(
     };
     load::run(&settings, interrupted).map_err(|error| match error {
         LoadError::Usage(sentence) => Failure::usage(sentence, "see `ringway demo --help`"),
-        error => Failure::failed(error, "see what the plane said above"),
+        error => Failure::failed(error, "see what the server said above"),
     })
 }
 
@@ -161,17 +161,17 @@ pub fn serve_command(cpus: &Division, folder: &Folder) -> std::io::Result<Comman
 
 fn start(cpus: &Division) -> Result<Server, Failure> {
     let failed = |error: std::io::Error| {
-        Failure::failed(format!("cannot start the plane: {error}"), "see the error")
+        Failure::failed(format!("cannot start the server: {error}"), "see the error")
     };
     let folder = Folder::new().map_err(failed)?;
     let child = serve_command(cpus, &folder).and_then(|mut command| command.spawn());
     let mut plane = Server::new(child.map_err(failed)?, folder);
     plane.wait(PATIENCE).map_err(|ended| match ended.map(|status| status.code()) {
-        // The plane has written why.
-        Some(Some(78)) => Failure::unable("the plane did not start", "see the line above"),
-        Some(_) => Failure::failed("the plane did not start", "see the line above"),
+        // The server has written why.
+        Some(Some(78)) => Failure::unable("the server did not start", "see the line above"),
+        Some(_) => Failure::failed("the server did not start", "see the line above"),
         None => {
-            Failure::failed("the plane does not start", "look at the host with `ringway doctor`")
+            Failure::failed("the server does not start", "look at the host with `ringway doctor`")
         }
     })?;
     Ok(plane)
@@ -187,7 +187,7 @@ fn stop(mut plane: Server) -> Result<ExitStatus, Failure> {
         }
         std::thread::sleep(LOOK_EVERY);
     }
-    Err(Failure::failed("the plane does not end, and is killed", "this is a defect: report it"))
+    Err(Failure::failed("the server does not end, and is killed", "this is a defect: report it"))
 }
 
 #[cfg(test)]

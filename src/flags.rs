@@ -142,7 +142,7 @@ pub struct Flags {
         num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     strict_drain: Option<bool>,
 
-    /// Most connections of the plane [default: 10000]
+    /// Most connections of the server [default: 10000]
     #[arg(long, value_name = "N", env = "RINGWAY_CONNECTIONS_MAX",
         value_parser = count::<u64>)]
     connections_max: Option<u64>,
@@ -167,7 +167,7 @@ pub struct Flags {
     #[arg(long, value_name = "SIZE", env = "RINGWAY_MESSAGE_BYTES_MAX")]
     message_bytes_max: Option<Size>,
 
-    /// Memory that the plane uses before it refuses more and more, or auto [default: auto]
+    /// Memory that the server uses before it refuses more and more, or auto [default: auto]
     #[arg(long, value_name = "SIZE", env = "RINGWAY_MEMORY")]
     memory: Option<Memory>,
 

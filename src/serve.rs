@@ -46,8 +46,8 @@ pub struct ServeArguments {
     #[arg(long)]
     print_config: bool,
 
-    /// Drain when stdin ends, so that the plane does not outlive the program that started it; a
-    /// line with a number sets the plane's wall clock so many seconds ahead of the host's
+    /// Drain when stdin ends, so that the server does not outlive the program that started it; a
+    /// line with a number sets the server's wall clock so many seconds ahead of the host's
     #[arg(long, hide = true)]
     until_stdin_ends: bool,
 

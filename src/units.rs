@@ -119,7 +119,7 @@ impl Display for ShardCount {
     }
 }
 
-/// How much memory the plane may use.
+/// How much memory the server may use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Memory {
     /// A part of what the process may have.
@@ -151,7 +151,7 @@ impl Display for Memory {
 /// Where the shards' own ports are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ShardPorts {
-    /// From the port after the plane's on; any free ones if that one is 0.
+    /// From the port after the server's on; any free ones if that one is 0.
     Next,
     /// No shard has a port of its own.
     None,

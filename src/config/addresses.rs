@@ -71,7 +71,7 @@ pub fn shard_listen(listen: SocketAddr, ports: ShardPorts) -> Result<Option<Sock
         (ShardPorts::None, _) => return Ok(None),
         (ShardPorts::From(port), plane) if port != 0 && port == plane => {
             return Err(Failure::usage(
-                format!("shard_ports: {port} is the port of the plane"),
+                format!("shard_ports: {port} is the port of the server"),
                 "choose another one, 0 for any, next or none",
             ));
         }

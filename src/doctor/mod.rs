@@ -53,7 +53,7 @@ pub struct DoctorArguments {
 /// Columns of the table if the width of the terminal is not known, as in a pipe.
 const PIPE_COLUMNS: u16 = 120;
 
-/// Looks at everything, prints it, and fails with 1 if something was found, with 78 if the plane
+/// Looks at everything, prints it, and fails with 1 if something was found, with 78 if the server
 /// cannot run here.
 pub fn run(arguments: &DoctorArguments) -> Outcome {
     let CpuList(asked) = arguments.cpus.clone().unwrap_or_default();
@@ -106,10 +106,10 @@ fn verdict(findings: &[Finding]) -> Outcome {
         None | Some(Severity::Good) => Ok(()),
         Some(Severity::Advice) => Err(Failure::failed(
             format!("{bad} of {} checks found something", findings.len()),
-            "the plane runs; the lines below the table say what would make it better",
+            "the server runs; the lines below the table say what would make it better",
         )),
         Some(Severity::Fatal) => {
-            Err(Failure::unable("the plane cannot run on this host", "the table says why"))
+            Err(Failure::unable("the server cannot run on this host", "the table says why"))
         }
     }
 }

@@ -17,7 +17,7 @@ use crate::values;
 
 const DECLARE_EXAMPLES: &str = "\
 Examples:
-  ringway queue declare jobs                      the plane's defaults
+  ringway queue declare jobs                      the server's defaults
   ringway queue declare jobs --lease 1m --deliveries-max 5 --backoff 1s --backoff-max 5m
   ringway queue declare mails --ttl 1d --dead-letter-expired
   ringway queue declare payments --dedup 1h       a put that is repeated is stored once
@@ -49,7 +49,7 @@ To spread a queue further is possible while it is in use: groups, messages and l
 and subscriptions that wait are told to ask again. A window of deduplication has to be off then \
 (--dedup 0s), and a queue is never spread over fewer shards again.";
 
-/// Without any option the plane's defaults count.
+/// Without any option the server's defaults count.
 #[derive(Args)]
 #[command(after_help = DECLARE_EXAMPLES)]
 pub struct DeclareArguments {
@@ -114,7 +114,7 @@ pub struct OptionArguments {
     #[arg(long, value_name = "LEVEL", value_parser = one_of(LEVELS))]
     level: Option<Level>,
 
-    /// How the bands of priority share the queue
+    /// How the priorities share the queue
     #[arg(long, value_name = "ORDER", value_parser = one_of(PRIORITIES))]
     priorities: Option<PriorityOrder>,
 
@@ -194,8 +194,8 @@ const LEVELS: &[(&str, Level, &str)] = &[
     ("replicated", Level::Replicated, "Once a majority of the cluster has synced it"),
 ];
 const PRIORITIES: &[(&str, PriorityOrder, &str)] = &[
-    ("strict", PriorityOrder::Strict, "A higher band first, always"),
-    ("weighted", PriorityOrder::Weighted, "Band b gets b + 1 shares"),
+    ("strict", PriorityOrder::Strict, "A higher priority first, always"),
+    ("weighted", PriorityOrder::Weighted, "Priority p gets p + 1 shares"),
 ];
 const SPREAD_ORDERS: &[(&str, SpreadOrder, &str)] = &[
     ("relaxed", SpreadOrder::Relaxed, "Within each shard's part only"),
@@ -203,7 +203,7 @@ const SPREAD_ORDERS: &[(&str, SpreadOrder, &str)] = &[
 ];
 
 impl OptionArguments {
-    /// What was asked for; `None` leaves everything to the plane. One option given fixes the rest
+    /// What was asked for; `None` leaves everything to the server. One option given fixes the rest
     /// at the protocol's defaults, because a declaration carries all of them or none.
     fn declared(&self) -> Option<QueueOptions> {
         (*self != Self::default()).then(|| self.over(QueueOptions::default()))

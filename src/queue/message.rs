@@ -37,7 +37,7 @@ pub struct MessageArguments {
     ttl: Option<Span>,
 
     /// 0 to 7; 7 goes first
-    #[arg(long, value_name = "BAND", value_parser = count_within::<u8>(0..=7))]
+    #[arg(long, value_name = "PRIORITY", value_parser = count_within::<u8>(0..=7))]
     priority: Option<u8>,
 
     /// Names one message: a repeat within the queue's --dedup is stored once

@@ -165,7 +165,7 @@ pub fn run(arguments: QueueArguments) -> Outcome {
     in_session(session, |session| verb.carry_out(session))
 }
 
-/// Writes to stdout what comes piece by piece, perhaps from the plane.
+/// Writes to stdout what comes piece by piece, perhaps from the server.
 fn print_with(write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> Outcome {
     output::print_with(write, |error| match error.downcast::<Error>() {
         Ok(error) => failure(error),
@@ -199,7 +199,7 @@ pub fn failure(error: Error) -> Failure {
             let sentence = as_flags(rejection.sentence);
             return Failure::usage(sentence, rejection.code.remedy()).named(name);
         }
-        Error::Protocol(_) => "name the address of a Ringway plane with --address",
+        Error::Protocol(_) => "name the address of a Ringway server with --address",
         error if error.fate_unknown() => "look with `ringway queue stat` before trying again",
         _ => "try again",
     };

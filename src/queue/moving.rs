@@ -17,7 +17,7 @@ Examples:
   ringway queue move jobs mails --header kind=mail     only those with that header
 
 Messages that arrive during the move stay. Between two shards a message is there twice rather \
-than lost if the plane ends in between.";
+than lost if the server ends in between.";
 
 const REDRIVE_EXAMPLES: &str = "\
 Examples:

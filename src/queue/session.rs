@@ -15,7 +15,7 @@ use crate::failure::{Failure, Outcome};
 use crate::output::{print, print_document};
 use crate::patience::Patience;
 
-/// How to reach the plane, and how to answer.
+/// How to reach the server, and how to answer.
 #[derive(Args)]
 pub struct SessionArguments {
     #[command(flatten)]

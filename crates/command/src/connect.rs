@@ -15,10 +15,10 @@ const HEADING: &str = "Connection";
 /// Where the help lists the flags of all commands.
 pub const EVERYWHERE: &str = "With every command";
 
-/// How to reach the plane.
+/// How to reach the server.
 #[derive(clap::Args, Clone, Debug)]
 pub struct ServerArguments {
-    /// Where the plane listens; commas separate the hosts of a cluster
+    /// Where the server listens; commas separate the hosts of a cluster
     #[arg(
         long,
         global = true,
@@ -30,7 +30,7 @@ pub struct ServerArguments {
     )]
     pub address: String,
 
-    /// Token that the plane asks for
+    /// Token that the server asks for
     #[arg(
         long,
         global = true,

@@ -37,7 +37,7 @@ impl Failure {
         }
     }
 
-    /// This host cannot run the plane: exit code 78, as in sysexits' `EX_CONFIG`.
+    /// This host cannot run the server: exit code 78, as in sysexits' `EX_CONFIG`.
     pub fn unable(sentence: impl Display, remedy: impl Display) -> Self {
         Self::new(78, sentence, remedy)
     }

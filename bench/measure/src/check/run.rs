@@ -99,7 +99,7 @@ fn remove(settings: &Settings, options: &Options) -> Result<(), ringway_client::
 fn listeners(address: &str, shards: &[String]) -> Result<Vec<SocketAddr>, LoadError> {
     let resolve = |name: &str| {
         idle::resolve(name)
-            .map_err(|error| LoadError::failed("looking for the plane's addresses", error))
+            .map_err(|error| LoadError::failed("looking for the server's addresses", error))
     };
     let own = |shard: &String| resolve(if shard.is_empty() { address } else { shard });
     shards.iter().map(own).chain([resolve(address)]).collect()

@@ -209,7 +209,7 @@ impl Plan {
         if chosen.is_empty() {
             return Err(LoadError::Usage(format!(
                 "no queue of the run lives where --route {} wants one for a connection of shard \
-                 {home}: the plane has {} shards and the run {} queues",
+                 {home}: the server has {} shards and the run {} queues",
                 if settings.route == Route::Other { "other" } else { "own" },
                 self.welcome.shards.len(),
                 self.queues.len(),
