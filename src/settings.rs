@@ -207,8 +207,8 @@ mod tests {
     }
 
     #[test]
-    fn every_flag_is_on_the_operator_s_page_with_its_default() {
-        let page = include_str!("../docs/operating.md");
+    fn every_flag_is_on_the_page_of_settings_with_its_default() {
+        let page = include_str!("../docs/settings.md");
         let defaults = Table::try_from(Settings::default()).expect("plain values");
         for argument in Flags::augment_args(clap::Command::new("serve")).get_arguments() {
             let flag = argument.get_long().expect("every flag is long");

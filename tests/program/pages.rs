@@ -54,8 +54,8 @@ fn the_readme_s_commands_work_as_printed() {
 }
 
 #[test]
-fn the_operator_s_commands_work_as_printed() {
-    let commands = script(include_str!("../../docs/operating.md"));
+fn the_commands_about_settings_work_as_printed() {
+    let commands = script(include_str!("../../docs/settings.md"));
     // What the page starts is used, and ended.
     let commands = commands + "ringway queue declare jobs\nringway queue ls\nkill %1\nwait\n";
     assert_eq!(run_commands(&commands, &free_address()), "jobs\t0\t0\n");

@@ -2,7 +2,7 @@
 //! the trial shows what it can do.
 //!
 //! The start-up check, `ringway doctor` and the choice of how to receive all use the list
-//! [`FAULTS`], and a test compares it with the table in `docs/operating.md`.
+//! [`FAULTS`], and a test compares it with the table in `docs/hosts.md`.
 
 use std::fmt;
 

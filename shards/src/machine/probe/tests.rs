@@ -162,11 +162,11 @@ fn other_processors_are_warned_about() {
     assert!(finding.to_string().contains("riscv64") && finding.severity == Severity::Advice);
 }
 
-/// Checks that `docs/operating.md` has the same table of kernels as the code, and the README the
+/// Checks that `docs/hosts.md` has the same table of kernels as the code, and the README the
 /// same oldest version.
 #[test]
 fn the_documents_and_the_code_know_the_same_kernels() {
-    let page = include_str!("../../../../docs/operating.md");
+    let page = include_str!("../../../../docs/hosts.md");
     let readme = include_str!("../../../../README.md");
     let row = |effect: &str, releases: &kernel::Releases| {
         let until: Vec<String> = releases.until.iter().map(Version::to_string).collect();
@@ -178,14 +178,14 @@ fn the_documents_and_the_code_know_the_same_kernels() {
         .collect();
     rows.push(row("io_uring's rings count as locked memory", &kernel::RINGS_ARE_LOCKED));
     for row in rows {
-        assert!(page.contains(&row), "docs/operating.md has no row that begins with\n{row}");
+        assert!(page.contains(&row), "docs/hosts.md has no row that begins with\n{row}");
     }
     let oldest = format!("Linux {} or newer", kernel::OLDEST);
     let best = kernel::without_faults();
-    for (name, text) in [("README.md", readme), ("docs/operating.md", page)] {
+    for (name, text) in [("README.md", readme), ("docs/hosts.md", page)] {
         assert!(text.contains(&oldest), "{name} does not say '{oldest}'");
     }
-    assert!(page.contains(&best), "docs/operating.md does not name {best}");
+    assert!(page.contains(&best), "docs/hosts.md does not name {best}");
 }
 
 /// Checks the assumption of `without_faults`, which uses only the last entry of `FAULTS`.
