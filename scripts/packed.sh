@@ -4,8 +4,8 @@
 set -euo pipefail
 to=$(realpath "$1")
 cd "$(dirname "$0")/.."
-named=({README,ARCHITECTURE,CONTRIBUTING}.md LICENSE-{MIT,APACHE} scripts/{load,tune-shards}.sh
-  clients/python/{README.md,LICENSE-{MIT,APACHE},pyproject.toml})
+named=({README,ARCHITECTURE,CHANGELOG,CONTRIBUTING}.md LICENSE-{MIT,APACHE}
+  scripts/{load,tune-shards}.sh clients/python/{README.md,LICENSE-{MIT,APACHE},pyproject.toml})
 
 if [[ -e .git ]]; then
   git ls-files -z -- "${named[@]}" ':(glob)*.md' docs deploy proto/ringway clients/python/src

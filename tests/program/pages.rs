@@ -54,6 +54,12 @@ fn the_readme_s_commands_work_as_printed() {
 }
 
 #[test]
+fn the_first_steps_work_as_printed() {
+    let commands = script(include_str!("../../docs/getting-started.md")) + "kill %1\nwait\n";
+    assert_eq!(run_commands(&commands, &free_address()), "ann\n");
+}
+
+#[test]
 fn the_commands_about_settings_work_as_printed() {
     let commands = script(include_str!("../../docs/settings.md"));
     // What the page starts is used, and ended.
