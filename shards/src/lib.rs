@@ -1,4 +1,5 @@
-//! Ringway's data plane: what the pinned cores run. No Tokio, no configuration files, no lock.
+//! Ringway's data plane: what the pinned cores run. No Tokio and no configuration files.
+//! Shards exchange messages through rings, without locks; storage and control take a few.
 //!
 //! A program starts a [`plane`], which runs one [`shard`] on each core. Threads of the program
 //! reach the queues through a [`lane`], and other protocols through a [`gateway`].

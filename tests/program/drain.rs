@@ -178,7 +178,7 @@ fn a_second_signal_ends_at_once() {
     assert!(asked.elapsed() < Duration::from_secs(10));
 }
 
-/// FAULTS row 34 under load: every message that was acknowledged is either acknowledged by a
+/// A drain under load: every message that was acknowledged is either acknowledged by a
 /// consumer or counted as left over, clients see refusals and no protocol error, the code is 0.
 /// Every other server has a data directory, where the next one must find the messages left over.
 #[test]

@@ -1,4 +1,4 @@
-//! Row 14: peers that reset, or end, in the middle of a frame.
+//! Peers that reset, or end, in the middle of a frame.
 
 use crate::peer::{Peer, put_of};
 use crate::process::{self, Base};

@@ -1,4 +1,4 @@
-//! Row 15, without TLS: a greeting that does not come, and a frame that does not end.
+//! A greeting that does not come, and a frame that does not end.
 
 use crate::peer::{Peer, greeting, put_of};
 use crate::process::{self, Base};

@@ -1,4 +1,4 @@
-//! Row 21: a plane that has no descriptor left keeps serving, does not spin, and accepts again
+//! A plane that has no descriptor left keeps serving, does not spin, and accepts again
 //! when it has one.
 
 use crate::peer::{Peer, greeting};

@@ -1,4 +1,4 @@
-//! Row 13: peers that vanish without a word are found by the heartbeat.
+//! Peers that vanish without a word are found by the heartbeat.
 //!
 //! In a network namespace of its own, packets to the peers' address are dropped by a route: the
 //! peers' sockets stay open, and nothing of what the plane sends arrives or is answered.

@@ -1,4 +1,4 @@
-//! Rows of FAULTS.md against a whole plane: real threads, real sockets, peers that misbehave. Also
+//! A whole plane under faults: real threads, real sockets, and peers that misbehave. Also
 //! how connections are accepted, and the executor threads of a plane.
 //!
 //! Tests that count descriptors or memory, or end their process, run in one of their own.

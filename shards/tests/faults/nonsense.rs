@@ -1,4 +1,4 @@
-//! Rows 16 and 17 against a plane that serves: bytes that are no frames, and frames that mean
+//! Bytes that are no frames, and frames that mean
 //! nothing.
 
 use crate::peer::{Peer, greeting, put_of};

@@ -1,4 +1,4 @@
-//! Rows 41 and 42: an acknowledgement that never arrives, and a message that no consumer can use.
+//! An acknowledgement that never arrives, and a message that no consumer can use.
 
 use crate::peer::{Peer, name_on, take_of};
 use crate::process;

@@ -126,7 +126,7 @@ fn deliveries(peer: &mut Peer, queue: QueueId) -> (u64, u64) {
     (received.figure("takes"), received.figure("expired_leases"))
 }
 
-/// Row 11 for a subscriber: the leases of what it does not read run out, which gives its credit
+/// A slow subscriber: the leases of what it does not read run out, which gives its credit
 /// back, and all of it is pushed again: without a bound on what it is owed, for ever.
 #[test]
 fn pushes_that_nobody_reads() {

@@ -1,4 +1,4 @@
-//! Row 20: many connections at once, and connections that are closed as soon as they are open.
+//! Many connections at once, and connections that are closed as soon as they are open.
 
 use crate::peer::{Peer, greeting};
 use crate::process::{self, Base};

@@ -238,7 +238,7 @@ fn a_message_scheduled_for_a_time_follows_the_wall_clock() {
     assert_eq!(stage.take(queue, GroupId::DEFAULT, 10).1, ["second"]);
 }
 
-/// Part of row 33 of FAULTS: in 2038, the seconds since 1970 no longer fit into 32 bits. Steps of
+/// In 2038, the seconds since 1970 no longer fit into 32 bits. Steps of
 /// the clock are tested in `tests/cases/queue/clocks.txt`.
 #[test]
 fn timers_are_correct_when_32_bit_seconds_overflow_in_2038() {

@@ -1,4 +1,4 @@
-//! Rows of FAULTS.md about completions, each alone and at a high rate: the shards must not notice.
+//! Faults of completions, each alone and at a high rate: the shards must not notice.
 
 use ringway_checker::chance::Rate;
 use ringway_simulator::faults::Faults;

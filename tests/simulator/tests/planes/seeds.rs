@@ -82,7 +82,7 @@ const TRIED: [&str; 65] = [
 /// Seeds with clients that use workflows and job control.
 const WORKFLOW_SEEDS: u64 = 40;
 
-/// Scripted faults of completions in the seeds together, as FAULTS.md asks of its first tier.
+/// The fewest scripted faults of completions that all seeds together must contain.
 const COMPLETION_FAULTS_MIN: u64 = 10_000;
 
 #[test]
