@@ -122,6 +122,10 @@ python: ## the Python client: its tests, types and lints; RINGWAY=PROGRAM tests 
 bridge: ## the bridge to NATS and Kafka: its lints, and its tests with real servers
 	@RINGWAY="$(RINGWAY)" scripts/bridge.sh $(ARGS)
 
+.PHONY: api
+api: ## whether the Rust and Python APIs still serve programs of the last release
+	@scripts/api.sh $(ARGS)
+
 proto: ## make Rust code of the .proto files again, after a change of one
 	cargo run --quiet --locked --manifest-path proto/generate/Cargo.toml \
 	  --target-dir $${CARGO_TARGET_DIR:-target}/generate
