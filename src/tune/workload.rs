@@ -7,13 +7,12 @@ use std::time::Duration;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 use ringway_measure::load::settings::{Operation, Route, Settings, WaitMode};
+use ringway_measure::load::work::StorageLevel;
 use ringway_measure::runner::division::Division;
 use ringway_measure::scenario::{self, Given, Limits, Load, Scenario, Step};
 use ringway_shards::machine::memory_use::host_or_group_bytes;
 
 use crate::demo::pipeline_for;
-use ringway_protocol::Level;
-
 use crate::failure::Failure;
 use crate::text::several;
 
@@ -94,7 +93,8 @@ impl Workload {
         };
         for (at, step) in scenario.steps.iter_mut().enumerate() {
             for (Load { settings, .. }, given) in step.loads.iter_mut().zip(&given[at]) {
-                if !is_stored && let Some(Level::Written | Level::Durable) = settings.work.level {
+                let level = settings.work.level;
+                if !is_stored && let Some(StorageLevel::Written | StorageLevel::Durable) = level {
                     let sentence = "--level: the servers keep their queues in memory";
                     return Err(Failure::usage(sentence, "add --scratch DIR"));
                 }
@@ -204,7 +204,8 @@ fn fit(load: &mut Settings, given: &Given, shards: usize) {
 mod tests {
     use super::*;
     use ringway_measure::load::settings::read;
-    use ringway_measure::runner::division::HostCpus;
+    use ringway_measure::load::work::StorageLevel;
+use ringway_measure::runner::division::HostCpus;
 
     #[test]
     fn the_load_grows_with_the_shards_unless_it_was_given() {
