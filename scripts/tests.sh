@@ -22,6 +22,7 @@ if [[ ${1:-} == others ]]; then
       starts_before_its_network form_in_namespaces a_disk_that_fills_up sqs::
   [[ -w /dev/loop-control ]] && unshare --mount true 2>/dev/null ||
     leave_out "this user may not mount loop devices" data::disks::
+  [[ $EUID == 0 ]] || leave_out "only root can be other users" hosts::few_threads hosts::root_does
   grep -qw btrfs /proc/filesystems || leave_out "the kernel has not loaded Btrfs" on_btrfs
   [[ -w /sys/fs/cgroup/memory || -w /sys/fs/cgroup/cgroup.subtree_control ]] ||
     leave_out "this user may create no control groups" in_a_small_control_group

@@ -1,8 +1,9 @@
 //! `ringway demo`: a server in a process of its own, driven with real load for some seconds.
 //!
 //! The allowed CPUs are divided between the two, because each needs cores of its own. The server
-//! drains and ends when a pipe from this process closes, however this process ends.
+//! ends when a pipe from this process closes, however this process ends.
 
+use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
@@ -58,7 +59,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// Serves, drives, reports, and leaves nothing running.
 pub fn run(arguments: &DemoArguments) -> Outcome {
-    let interrupted = signals::interrupted()
+    let interrupted = signals::interrupted_or_hung_up()
         .map_err(|error| Failure::failed(format!("cannot catch signals: {error}"), "retry"))?;
     let host = HostCpus::read()
         .map_err(|error| Failure::unable(format!("cannot ask for CPUs: {error}"), "mount /proc"))?;
@@ -146,15 +147,17 @@ fn drive(
 }
 
 /// Returns the command for a server that shares no setting, port or file with another one, and that
-/// drains when the pipe to its stdin closes.
+/// ends when the pipe to its stdin closes. Signals of the terminal reach only this process, which
+/// ends its load first.
 pub fn serve_command(cpus: &Division, folder: &Folder) -> std::io::Result<Command> {
     let mut command = ringway(&std::env::current_exe()?);
     command
         .envs(INHERITED.iter().filter_map(|name| Some((name, std::env::var_os(name)?))))
         .args(["serve", "--listen", "127.0.0.1:0", "--shard-ports", "0", "--until-stdin-ends"])
         .args(["--shards", &cpus.shards.to_string(), "--cpus", &format_cpu_list(&cpus.server)])
-        .args(["--log-format", "text", "--port-file"])
+        .args(["--drain", "0s", "--log-format", "text", "--port-file"])
         .arg(folder.port_file())
+        .process_group(0)
         .stdin(Stdio::piped());
     Ok(command)
 }
@@ -177,7 +180,7 @@ fn start(cpus: &Division) -> Result<Server, Failure> {
     Ok(plane)
 }
 
-/// Asks for a drain and waits for the end.
+/// Asks the server to end, and waits for that.
 fn stop(mut plane: Server) -> Result<ExitStatus, Failure> {
     drop(plane.child.stdin.take());
     let deadline = Instant::now() + PATIENCE;

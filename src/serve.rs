@@ -14,13 +14,14 @@ use ringway_shards::limits::LOG_FILE_BYTES;
 use ringway_shards::machine::driver;
 use ringway_shards::machine::linux::LinuxConfig;
 use ringway_shards::machine::probe::{self, Finding, Probe, ProbeOptions, Severity};
-use ringway_shards::machine::sizing::Resources;
+use ringway_shards::machine::sizing::{Resources, THREADS_REMEDY};
 use ringway_shards::machine::{affinity, cgroup, clock, memory_use};
 use ringway_shards::plane::{Plane, PlaneConfig, StartError};
 use ringway_shards::storage::files::FileSizes;
 use ringway_shards::storage::room::shards_that_fit;
 use ringway_shards::users::User;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::fs::Mode;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit, umask};
 use sd_notify::NotifyState;
 
 use crate::audit::Log;
@@ -109,6 +110,9 @@ pub fn run(arguments: &ServeArguments) -> Outcome {
     }
     logging::begin(config.log, config.log_format);
     memory_use::save_addresses();
+    // The server must be able to write the files that it creates.
+    let others = Mode::RWXG | Mode::RWXO;
+    umask(umask(others) & others);
     // From here on a signal is a wish for a drain, also while the plane starts.
     let uncaught = |error| Failure::failed(format!("cannot catch signals: {error}"), "try again");
     let mut stop = Stop::catch().map_err(uncaught)?;
@@ -131,16 +135,14 @@ pub fn run(arguments: &ServeArguments) -> Outcome {
     let server =
         Server::start(plane, config.cluster, arguments.cluster_log_bytes).map_err(start_failure)?;
     // Threads that begin now have none of the privileges of the start.
-    log.map(Log::begin).transpose().map_err(unwritten)?;
+    let no_thread =
+        |error| Failure::unable(format!("cannot start a thread: {error}"), THREADS_REMEDY);
+    log.map(Log::begin).transpose().map_err(no_thread)?;
     // When this is dropped, after the drain, the last spans are sent.
-    let _exporting = exporter.map(Exporter::begin).transpose().map_err(|error| {
-        Failure::failed(format!("cannot start a thread: {error}"), "raise the limits")
-    })?;
-    config.monitor.begin(settings.data.clone(), certificates.clone()).map_err(|error| {
-        Failure::failed(format!("cannot start a thread: {error}"), "raise the limits")
-    })?;
+    let _exporting = exporter.map(Exporter::begin).transpose().map_err(no_thread)?;
+    config.monitor.begin(settings.data.clone(), certificates.clone()).map_err(no_thread)?;
     if arguments.until_stdin_ends {
-        follow_stdin();
+        follow_stdin().map_err(no_thread)?;
     }
     let announced = announce(&server, config.port_file.as_deref())?;
     supervisor::tell(NotifyState::Ready);
@@ -210,9 +212,18 @@ pub fn fit_shards(suited: usize, plane: &PlaneConfig) -> (usize, Option<Finding>
     (fit.min(suited), shortage)
 }
 
+/// Returns the findings about limits that the probe does not know: memory, threads and file sizes.
+pub fn check_limits(plane: &PlaneConfig, shards: usize) -> impl Iterator<Item = Finding> {
+    let resources = Resources::read(plane.memory_budget());
+    let of_files = plane.data.as_ref().and_then(|_| allow_log_files());
+    [resources.check_memory(shards), resources.check_threads(shards), of_files]
+        .into_iter()
+        .flatten()
+}
+
 /// Raises the limit on the size of files. Returns a finding if log files could not reach their
 /// size, which would only show under load.
-pub fn allow_log_files() -> Option<Finding> {
+fn allow_log_files() -> Option<Finding> {
     let Rlimit { current, maximum } = getrlimit(Resource::Fsize);
     let raised = setrlimit(Resource::Fsize, Rlimit { current: maximum, maximum });
     let bytes = if raised.is_ok() { maximum } else { current }?;
@@ -234,7 +245,7 @@ fn probe_host(config: &Config, shards: usize) -> Result<LinuxConfig, Failure> {
         ..ProbeOptions::new(shards, config.plane.connections_max)
     };
     let (mut probe, choice) = Probe::with_driver(&options, config.driver);
-    probe.findings.extend(config.plane.data.as_ref().and_then(|_| allow_log_files()));
+    probe.findings.extend(check_limits(&config.plane, shards));
     if let Some(finding) = probe.fatal() {
         return Err(Failure::unable(finding, "`ringway doctor` shows every check"));
     }
@@ -250,7 +261,7 @@ fn probe_host(config: &Config, shards: usize) -> Result<LinuxConfig, Failure> {
 fn start_failure(error: StartError) -> Failure {
     match error {
         // The limits of the host, found too late for the probe.
-        StartError::World { .. } | StartError::Executor(_) => {
+        StartError::World { .. } | StartError::Executor(_) | StartError::Resources(_) => {
             Failure::unable(error, "`ringway doctor` says what this host allows")
         }
         StartError::Data(_) => Failure::unable(error, "nothing was started"),
@@ -261,9 +272,7 @@ fn start_failure(error: StartError) -> Failure {
                 "start again when its network is up, or name an address that `ip address` lists",
             )
         }
-        StartError::Bind { .. } | StartError::Resources(_) => {
-            Failure::failed(error, "nothing was started")
-        }
+        StartError::Bind { .. } => Failure::failed(error, "nothing was started"),
     }
 }
 
@@ -307,8 +316,8 @@ fn describe(plane: &Plane) {
     ));
     if plane.shares_cpus() {
         log::warn!(
-            "{shards} shards share fewer CPUs or a quota: none of them spins; \
-             start fewer with --shards, or allow more CPUs"
+            "no shard spins, because there is less than one CPU for each: allow more CPUs{}",
+            if shards == 1 { "" } else { ", or start fewer with --shards" }
         );
     }
 }
@@ -340,8 +349,8 @@ impl Drop for PortFile {
 
 /// Steps the wall clock as the lines of stdin say, and turns their end into the signal that asks
 /// for a drain.
-fn follow_stdin() {
-    std::thread::spawn(|| {
+fn follow_stdin() -> io::Result<()> {
+    let thread = std::thread::Builder::new().spawn(|| {
         for line in io::stdin().lock().split(b'\n').map_while(Result::ok) {
             if let Ok(seconds) = String::from_utf8_lossy(&line).trim().parse() {
                 clock::set_wall_ahead(seconds);
@@ -351,4 +360,5 @@ fn follow_stdin() {
         // The signals are caught already, so this one cannot fail to arrive.
         let _ = signal_hook::low_level::raise(signal_hook::consts::SIGTERM);
     });
+    thread.map(drop)
 }

@@ -32,6 +32,15 @@ pub fn interrupted() -> io::Result<Arc<AtomicBool>> {
     Ok(asked)
 }
 
+/// Like [`interrupted`], but the end of the terminal raises the flag too.
+pub fn interrupted_or_hung_up() -> io::Result<Arc<AtomicBool>> {
+    let asked = interrupted()?;
+    if !ignores_hangups() {
+        flag::register(SIGHUP, Arc::clone(&asked))?;
+    }
+    Ok(asked)
+}
+
 /// A flag that these signals and the end of the terminal raise. None of them ends the program,
 /// which has to watch the flag and remove its files.
 pub fn deferred() -> io::Result<Arc<AtomicBool>> {

@@ -29,6 +29,7 @@ use crate::machine::executor::{self, ExecutorError, ExecutorHandle, Glommio};
 use crate::machine::linux::{self, LinuxSocket};
 use crate::machine::listeners::Listener;
 use crate::machine::probe::Fit;
+use crate::machine::sizing::THREADS_REMEDY;
 use crate::path::dispatch::Reception;
 use crate::path::handoff::Handoffs;
 use crate::queue::Quotas;
@@ -535,8 +536,8 @@ pub enum StartError {
         /// The operating system's error.
         source: io::Error,
     },
-    /// The process has no file descriptor left, or cannot read its set of CPUs.
-    #[error("cannot set up the shards: {0}; check the limit on open files (ulimit -n)")]
+    /// The process has no file descriptor or thread left, or cannot read its set of CPUs.
+    #[error("cannot set up the shards: {0}; {remedy}", remedy = remedy(.0))]
     Resources(#[from] io::Error),
     /// The data directory cannot be used.
     #[error(transparent)]
@@ -552,4 +553,11 @@ pub enum StartError {
         /// The operation that failed.
         source: linux::StartError,
     },
+}
+
+fn remedy(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::WouldBlock => THREADS_REMEDY,
+        _ => "check the limit on open files (ulimit -n)",
+    }
 }

@@ -18,7 +18,7 @@ use ringway_shards::plane::PlaneConfig;
 use serde_json::{Value, json};
 
 use crate::failure::{Failure, Outcome};
-use crate::serve::{allow_log_files, choose_cpus, count_shards, fit_shards};
+use crate::serve::{check_limits, choose_cpus, count_shards, fit_shards};
 use crate::units::{CpuList, ShardCount, count};
 use placement::Placement;
 
@@ -72,7 +72,7 @@ pub fn run(arguments: &DoctorArguments) -> Outcome {
     let (Probe { mut findings, .. }, _) =
         Probe::with_driver(&ProbeOptions::new(shards, connections), driver);
     findings.extend(shortage);
-    findings.extend(arguments.data.as_ref().and_then(|_| allow_log_files()));
+    findings.extend(check_limits(&plane, shards));
     findings.extend(impossible_count(shards));
     findings.extend(host::findings(&host::read));
     findings.extend(Placement { root: Path::new("/"), allowed, shards: &pinned }.findings());

@@ -97,7 +97,7 @@ impl Trials {
         let folder = Folder::new().map_err(cannot_start)?;
         let mut command = serve_command(division, &folder).map_err(cannot_start)?;
         // Without spinning, the CPU time of a shard is its work.
-        command.args(["--spin", "0us", "--drain", "0s"]).env("RINGWAY_DRIVER", &self.wanted_driver);
+        command.args(["--spin", "0us"]).env("RINGWAY_DRIVER", &self.wanted_driver);
         if let Some(data) = data {
             command.arg("--data").arg(data.data());
         }
@@ -131,7 +131,8 @@ fn check_scratch(path: &Path) -> Result<bool, Failure> {
     if real.ancestors().any(|folder| DataFolder::read_settings(folder).is_ok()) {
         return Err(wrong(&"it is the data directory of a server, or within one"));
     }
-    Folder::within(path).and_then(|folder| folder.is_in_memory()).map_err(|error| wrong(&error))
+    let is_in_memory = Folder::within(path).and_then(|folder| folder.is_in_memory());
+    is_in_memory.map_err(|error| wrong(&error.kind()))
 }
 
 /// Plays a step. `cpus` are those of the shards and the load.
@@ -183,6 +184,10 @@ fn sample(played: &[Played]) -> Sample {
     for Played { violations: broken, report, .. } in played {
         let cause = report.refusals.first().map(|it| &it.sentence).or(report.errors.first());
         violations.extend(broken.iter().chain(cause.filter(|_| !broken.is_empty())).cloned());
+    }
+    if violations.is_empty() && reports().all(|it| it.messages == 0) {
+        violations
+            .push("no message was finished in the measured time: raise --duration".to_owned());
     }
     Sample {
         step: played[0].step.clone(),

@@ -204,8 +204,7 @@ fn fit(load: &mut Settings, given: &Given, shards: usize) {
 mod tests {
     use super::*;
     use ringway_measure::load::settings::read;
-    use ringway_measure::load::work::StorageLevel;
-use ringway_measure::runner::division::HostCpus;
+    use ringway_measure::runner::division::HostCpus;
 
     #[test]
     fn the_load_grows_with_the_shards_unless_it_was_given() {

@@ -1,7 +1,7 @@
 //! Limits of a host: an ordinary user's locked memory, few descriptors, what the doctor prints.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
@@ -81,7 +81,53 @@ fn too_few_descriptors_are_code_78_with_the_figures() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let command = limited(&folder, USER + 2, &["--nofile=40:40"]);
     let line = finished(command, &["serve", "--listen", "127.0.0.1:0"]).one_line(78);
-    assert!(line.contains("open files") && line.contains("ulimit -n"), "{line}");
+    assert!(line.contains("80 to start") && line.contains("ulimit -n"), "{line}");
+}
+
+#[test]
+fn shards_that_would_use_all_memory_are_code_78() {
+    let refused = run(&["serve", "--listen=127.0.0.1:0", "--shards=32", "--memory=64MiB"]);
+    assert!(refused.one_line(78).contains("start with --shards 2,"));
+}
+
+#[ignore = "needs root, for a user without other processes"]
+#[test]
+fn few_threads_are_enough_or_are_named() {
+    let serve = ["serve", "--listen=127.0.0.1:0", "--shards=1", "--until-stdin-ends", "--data"];
+    let mut has_served = false;
+    for threads in 1..=10 {
+        let (folder, user) =
+            (tempfile::tempdir().expect("a temporary folder"), USER + 10 + threads);
+        chown(&folder, Some(user), None).expect("this is root");
+        let data = folder.path().join("data").display().to_string();
+        let command = limited(&folder, user, &[&format!("--nproc={threads}")]);
+        let ended = finished(command, &[&serve[..], &[&data]].concat());
+        let last = ended.stderr.lines().last().unwrap_or_default();
+        has_served = ended.code == Some(0);
+        assert!(has_served || ended.code == Some(78) && last.contains("ulimit -u"), "{ended:?}");
+        assert!(!ended.stderr.contains("panicked"), "{ended:?}");
+    }
+    assert!(has_served);
+}
+
+#[ignore = "needs root, for another user"]
+#[test]
+fn root_does_not_take_a_data_directory_from_its_owner() {
+    let (folder, user) = (tempfile::tempdir().expect("a temporary folder"), USER + 5);
+    chown(&folder, Some(user), None).expect("this is root");
+    let data = folder.path().join("data").display().to_string();
+    let serve =
+        ["serve", "--listen=127.0.0.1:0", "--shards=1", "--until-stdin-ends", "--data", &data];
+    finished(limited(&folder, user, &[]), &serve).well();
+    let of_root = Server::start(&["--shards=2", "--data", &data]);
+    of_root.queue(&["declare", "jobs"]).well();
+    drop(of_root);
+    finished(limited(&folder, user, &[]), &serve).well();
+    run(&["data", "repartition", &data, "--partitions=3"]).well();
+    finished(limited(&folder, user, &[]), &serve).well();
+    let refused = finished(limited(&folder, user + 1, &[]), &serve);
+    let cause = format!("belongs to user {user}");
+    assert!(refused.code == Some(78) && refused.stderr.contains(&cause), "{refused:?}");
 }
 
 #[test]

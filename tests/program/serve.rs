@@ -134,5 +134,5 @@ fn more_shards_than_cpus_are_warned_about() {
     server.client().ping().expect("it answers");
     server.signal("INT");
     let (status, said) = server.ended();
-    assert!(status.success() && said.contains("none of them spins"), "{said}");
+    assert!(status.success() && said.contains("no shard spins"), "{said}");
 }

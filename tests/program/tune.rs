@@ -3,11 +3,12 @@
 use std::fs;
 use std::io::ErrorKind;
 use std::net::TcpListener;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use serde_json::Value;
 
 use crate::command::{Finished, Server, ringway, run, without_settings};
@@ -75,6 +76,36 @@ fn tune_and_demo_use_nothing_that_the_environment_names() {
     other.set_nonblocking(true).expect("a socket");
     assert_eq!(other.accept().expect_err("no client came").kind(), ErrorKind::WouldBlock);
     assert!(entries(folder.path()).is_empty() && !is_in_use(folder.path()));
+}
+
+#[test]
+fn a_run_without_a_message_is_not_recommended() {
+    let flags = ["tune", "--shards=1", "--rounds=1", "--duration=50ms", "--warmup=0s", "--op=take"];
+    let ended = run(&flags);
+    assert!(ended.code == Some(1) && ended.stdout.contains("no message"), "{ended:?}");
+    assert!(!ended.stdout.contains("recommended: "), "{ended:?}");
+}
+
+#[test]
+fn a_signal_of_the_terminal_ends_the_demo_with_its_report() {
+    for signal in [Signal::INT, Signal::HUP] {
+        let temporary = tempfile::tempdir().expect("a temporary folder");
+        let folder = temporary.path();
+        // The test may run under `nohup`.
+        let mut command = without_settings(Command::new("env"));
+        command.args(["--default-signal", env!("CARGO_BIN_EXE_ringway"), "demo", "--duration=5m"]);
+        command.env("TMPDIR", folder).process_group(0);
+        let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+        let child = child.expect("it starts");
+        let port = |it: PathBuf| fs::read_to_string(it.join("port")).ok();
+        let address = wait_for(|| entries(folder).into_iter().find_map(port));
+        let queues = || run(&["queue", "--address", address.trim(), "ls"]).well();
+        wait_for(|| queues().contains("load").then_some(()));
+        kill_process_group(Pid::from_child(&child), signal).expect("it is our child");
+        let ended = Finished::new(child.wait_with_output().expect("it ends"));
+        assert!(ended.stdout.contains("0 refused, 0 failed"), "{ended:?}");
+        assert_eq!((ended.code, entries(folder), is_in_use(folder)), (Some(0), vec![], false));
+    }
 }
 
 #[test]

@@ -15,6 +15,8 @@ impl Capabilities {
     pub const NONE: Self = Self(CapabilitySet::empty());
     /// Using files whose owner is another user.
     pub const FILES_OF_OTHERS: Self = Self(CapabilitySet::DAC_OVERRIDE);
+    /// Using the data directory of another user, and giving new files there to that user.
+    pub const DATA_OF_OTHERS: Self = Self(CapabilitySet::DAC_OVERRIDE.union(CapabilitySet::CHOWN));
 
     /// Returns these and the one for locked memory, which io_uring may need for its buffers.
     pub fn with_locked_memory(self) -> Self {

@@ -21,6 +21,7 @@ use super::affinity;
 use super::doorbell::Doorbell;
 use super::plain;
 use super::ring::when_returned;
+use super::sizing::THREADS_REMEDY;
 use super::slices::{SLICE_NS, request_short_slices};
 use crate::limits::PASS_NS;
 use futures_channel::oneshot;
@@ -74,7 +75,7 @@ pub(crate) enum Glommio {
 #[derive(Debug, Error)]
 pub enum ExecutorError {
     /// The operating system refused a thread.
-    #[error("cannot start the thread '{name}': {source}; check the limit on processes (ulimit -u)")]
+    #[error("cannot start the thread '{name}': {source}; {THREADS_REMEDY}")]
     Thread {
         /// The thread's name.
         name: String,
@@ -189,7 +190,7 @@ where
     Make: FnOnce() -> Task,
     Task: Future + 'static,
 {
-    IS_EXECUTOR.set(true);
+    ON_PANIC.set(OnPanic::Abort);
     let work = || {
         // `spawn` waits for the outcome, so the channel is open.
         let executor = match pin(name, cpu).and_then(|()| executor(name, glommio)) {
@@ -232,7 +233,13 @@ fn executor(name: &str, glommio: Glommio) -> Result<Option<LocalExecutor>, Execu
     let made = when_returned(|| {
         let builder = LocalExecutorBuilder::new(Placement::Unbound).name(name);
         let builder = builder.io_memory(FILE_IO_BYTES).ring_depth(RING_DEPTH);
-        builder.preempt_timer(PREEMPT_INTERVAL).make().map_err(|error| match error {
+        let make = AssertUnwindSafe(|| builder.preempt_timer(PREEMPT_INTERVAL).make());
+        // glommio panics if it gets no thread for its blocking calls.
+        ON_PANIC.set(OnPanic::StaySilent);
+        let made = catch_unwind(make);
+        ON_PANIC.set(OnPanic::Abort);
+        let made = made.map_err(|_| io::Error::other(format!("no thread; {THREADS_REMEDY}")))?;
+        made.map_err(|error| match error {
             GlommioError::IoError(error) => error,
             error => io::Error::other(error.to_string()),
         })
@@ -396,8 +403,18 @@ impl ParkEvent {
     }
 }
 
+/// What the panic hook does on a thread.
+#[derive(Clone, Copy)]
+enum OnPanic {
+    Report,
+    /// It reports the panic, and ends the process.
+    Abort,
+    /// The thread catches the panic, and returns an error.
+    StaySilent,
+}
+
 thread_local! {
-    static IS_EXECUTOR: Cell<bool> = const { Cell::new(false) };
+    static ON_PANIC: Cell<OnPanic> = const { Cell::new(OnPanic::Report) };
 }
 
 /// Extends the process's panic hook, once. A panic on an executor thread is reported as usual, and
@@ -406,11 +423,13 @@ fn abort_on_panic_of_executors() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         let report = std::panic::take_hook();
-        std::panic::set_hook(Box::new(move |info| {
-            report(info);
-            if IS_EXECUTOR.get() {
+        std::panic::set_hook(Box::new(move |info| match ON_PANIC.get() {
+            OnPanic::Report => report(info),
+            OnPanic::Abort => {
+                report(info);
                 abort();
             }
+            OnPanic::StaySilent => {}
         }));
     });
 }

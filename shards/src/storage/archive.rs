@@ -64,6 +64,8 @@ struct Files {
     all: BTreeMap<(FileKind, u16, u64), Arc<DataFile>>,
     /// Log files that can be reused, and their lengths. They are named like unfinished files.
     spare: Vec<(PathBuf, u64)>,
+    /// The same for the unused log files of the last run, if the start has found the disk full.
+    inherited: Vec<(PathBuf, u64)>,
 }
 
 /// An open data directory with its files and payloads. All threads share it.
@@ -429,12 +431,15 @@ impl Archive {
             self.make_room_to_start(others as u64 + 1)?;
         }
         let (whole, reuses) = (self.sizes().log_bytes, self.needs_whole_file(header.owner));
-        self.add_log_file(header.owner, || {
-            let spare = lock(&self.files).spare.pop_if(|(_, bytes)| reuses && *bytes <= whole);
+        self.add_log_file(header.owner, need, |reserve| {
+            let mut files = lock(&self.files);
+            let spare = reserve.or_else(|| files.inherited.pop());
+            let spare = spare.or_else(|| files.spare.pop_if(|it| reuses && it.1 <= whole));
+            drop(files);
             let (spare, bytes) = spare.unzip();
             let (path, bytes) = (self.folder.path(), bytes.unwrap_or(whole.min(LOG_START_BYTES)));
             let new = Prepared::create(path, header, (bytes, self.fill_for(fill)), spare)?;
-            let stored = StoredFile { bytes: whole, ..new.data.stored.clone() };
+            let stored = StoredFile { bytes: whole.max(bytes), ..new.data.stored.clone() };
             let data = DataFile::new(stored, Some(&new.file));
             data.set_length(bytes);
             Ok(Prepared { data, ..new })
@@ -455,7 +460,8 @@ impl Archive {
             self.trim_logs()?;
             self.shrink_reserve();
         }
-        if self.measure().free_bytes < 2 * needed {
+        let inherited: u64 = lock(&self.files).inherited.len() as u64 * LOG_START_BYTES;
+        if self.measure().free_bytes + self.log_reserve_bytes() + 2 * inherited < 2 * needed {
             // There may be none.
             let _ = fs::remove_file(self.reserve());
         }
@@ -477,10 +483,18 @@ impl Archive {
         Ok(())
     }
 
-    /// Deletes a log file that an earlier run has prepared but not used.
+    /// Deletes a log file that an earlier run has prepared but not used. On a full disk it becomes
+    /// a log file of this run, since freed room may not be available to this user.
     pub fn delete_unused(&self, log: &DataFile) -> Result<(), StorageError> {
-        lock(&self.files).all.remove(&log.stored.header.name());
-        fs::remove_file(&log.stored.path).map_err(StorageError::at(&log.stored.path))
+        let StoredFile { path, header, .. } = &log.stored;
+        lock(&self.files).all.remove(&header.name());
+        if self.measure().free_bytes > 0 || log.length() < LOG_START_BYTES {
+            return fs::remove_file(path).map_err(StorageError::at(path));
+        }
+        let kept = self.folder.path().join(unfinished(&format!("unused-{}", file_name(header))));
+        fs::rename(path, &kept).map_err(StorageError::at(path))?;
+        lock(&self.files).inherited.push((kept, log.length()));
+        Ok(())
     }
 
     /// Deletes some of the files that are not needed, or keeps them to use them again. Returns true

@@ -1,7 +1,9 @@
 //! The errors of a data directory.
 
 use ringway_protocol::Rejection;
+use rustix::process::geteuid;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// Why a data directory cannot be used.
@@ -75,13 +77,14 @@ impl StorageError {
     /// Adds the path to an error of the operating system.
     pub fn at(path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_owned();
-        move |mut source| {
-            // The kernel says "No space left on device", although `df` shows free bytes.
-            if source.raw_os_error() == Some(libc::ENOSPC) && lacks_inodes(&path) {
-                let why = "the file system has no free inode (df -i): delete other files there";
-                source = io::Error::new(source.kind(), why);
-            }
-            Self::Io { path, source }
+        move |source| {
+            let cause = match source.raw_os_error() {
+                Some(libc::ENOSPC) => why_no_space(&path),
+                Some(libc::EACCES) => why_denied(&path),
+                _ => None,
+            };
+            let kind = source.kind();
+            Self::Io { path, source: cause.map_or(source, |cause| io::Error::new(kind, cause)) }
         }
     }
 
@@ -92,7 +95,26 @@ impl StorageError {
     }
 }
 
-fn lacks_inodes(path: &Path) -> bool {
-    let volume = path.ancestors().find_map(|it| rustix::fs::statvfs(it).ok());
-    volume.is_some_and(|it| it.f_files > 0 && it.f_favail == 0 && it.f_bavail > 0)
+/// Explains "No space left on device" for a file system that has free blocks.
+fn why_no_space(path: &Path) -> Option<String> {
+    let volume = path.ancestors().find_map(|it| rustix::fs::statvfs(it).ok())?;
+    if volume.f_bavail == 0 {
+        let why = "No space left on device: its free blocks are reserved for root; delete other \
+                   files there until `df` shows available room";
+        return (volume.f_bfree > 0 && !geteuid().is_root()).then(|| why.to_owned());
+    }
+    let why = "the file system has no free inode (df -i): delete other files there";
+    (volume.f_files > 0 && volume.f_favail == 0).then(|| why.to_owned())
+}
+
+/// Explains "Permission denied" for a file, or the directory of a missing one, of another user.
+fn why_denied(path: &Path) -> Option<String> {
+    let (place, found) = path.ancestors().find_map(|it| Some((it, it.metadata().ok()?)))?;
+    let (place, owner, user) = (place.display(), found.uid(), geteuid().as_raw());
+    (owner != user).then(|| {
+        format!(
+            "Permission denied: {place} belongs to user {owner}, and this is user {user}; run \
+             ringway as the owner, or give the data directory to this user (chown -R {user})"
+        )
+    })
 }

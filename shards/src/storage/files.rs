@@ -411,7 +411,7 @@ pub(super) fn delete_in_steps(path: &Path) -> io::Result<()> {
 
 /// Gives a file exactly this length, and reserves its room on the disk.
 pub(super) fn reserve_in(path: &Path, bytes: u64) -> io::Result<()> {
-    let file = private::options().open(path)?;
+    let file = private::open_data(path)?;
     let before = file.metadata()?.len();
     if bytes <= before {
         return file.set_len(bytes);
@@ -420,7 +420,8 @@ pub(super) fn reserve_in(path: &Path, bytes: u64) -> io::Result<()> {
 }
 
 fn create_new(path: &Path, header: &FileHeader, bytes: u64, fill: Fill) -> io::Result<File> {
-    let file = private::options().read(true).truncate(true).open(path)?;
+    let file = private::open_data(path)?;
+    file.set_len(0)?;
     overwrite_in_place(&file);
     let is_long = bytes > SYNC_STEP_BYTES as u64;
     extend(&file, 0..bytes, fill, || if is_long { file.sync_data() } else { Ok(()) })?;

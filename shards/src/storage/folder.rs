@@ -18,15 +18,15 @@ use std::time::{Duration, Instant};
 pub use super::format::StoredFile;
 
 /// The file with the settings. Its lock is held while a server uses the directory.
-pub(super) const SETTINGS: &str = "settings";
+pub const SETTINGS: &str = "settings";
 /// How long to wait for another server to end, and the pause between two attempts.
 const LOCK_WAIT: Duration = Duration::from_secs(3);
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
 /// The suffix of the names of files that are not complete yet.
 const UNFINISHED: &str = ".new";
-/// The file whose room a checkpoint can use when the disk is full. It outlives a restart.
+/// The file whose room a checkpoint can use when the disk is full.
 pub(super) const RESERVE: &str = "reserve.new";
-/// The file whose room the logs can use then. A start deletes it, and so has room for new logs.
+/// The file whose room the logs can use then, also at a start.
 pub(super) const LOG_RESERVE: &str = "reserve-logs.new";
 
 /// An open data directory.
@@ -74,9 +74,7 @@ impl Folder {
             create(path, SETTINGS, &header.encode())?;
         }
         let folder = Self::open_existing(path)?;
-        for left in
-            folder.names()?.into_iter().filter(|name| name.ends_with(UNFINISHED) && name != RESERVE)
-        {
+        for left in folder.names()?.into_iter().filter(|name| is_unfinished(name)) {
             let left = path.join(left);
             fs::remove_file(&left).map_err(StorageError::at(&left))?;
         }
@@ -109,7 +107,9 @@ impl Folder {
         let settings = Self::read_settings(path)?;
         // An earlier version or a copying tool may have left the files readable.
         let is_ours = |name: &String| {
-            name == SETTINGS || name.ends_with(SUFFIX) || name.ends_with(UNFINISHED)
+            [SETTINGS, RESERVE, LOG_RESERVE].contains(&name.as_str())
+                || name.ends_with(SUFFIX)
+                || is_unfinished(name)
         };
         private::restrict_all(path, names(path)?.into_iter().filter(is_ours));
         Ok(Self { path: path.to_owned(), settings, lock })
@@ -253,6 +253,11 @@ pub fn unfinished(name: &str) -> String {
     format!("{name}{UNFINISHED}")
 }
 
+/// Returns true for the name of an unfinished file of the server. Users may keep other files here.
+fn is_unfinished(name: &str) -> bool {
+    name.strip_suffix(UNFINISHED).is_some_and(|name| name == SETTINGS || name.ends_with(SUFFIX))
+}
+
 pub(super) fn names(folder: &Path) -> Result<Vec<String>, StorageError> {
     let entries = fs::read_dir(folder).map_err(StorageError::at(folder))?;
     let mut names = Vec::new();
@@ -290,9 +295,12 @@ fn damaged(path: &Path, what: &str) -> StorageError {
 /// Creates a file with this content, completely or not at all.
 pub(super) fn create(folder: &Path, name: &str, content: &[u8]) -> Result<(), StorageError> {
     let new = folder.join(unfinished(name));
-    let mut file = private::options().truncate(true).open(&new).map_err(StorageError::at(&new))?;
-    let written = file.write_all(content).and_then(|()| file.sync_all());
-    written.map_err(StorageError::at(&new))?;
+    let write = |mut file: File| {
+        file.set_len(0)?;
+        file.write_all(content)?;
+        file.sync_all()
+    };
+    private::open_data(&new).and_then(write).map_err(StorageError::at(&new))?;
     publish(folder, name)
 }
 

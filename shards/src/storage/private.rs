@@ -2,14 +2,38 @@
 
 use std::fs::{DirBuilder, File, OpenOptions, Permissions};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::Path;
+use std::sync::Once;
+
+use super::folder::SETTINGS;
 
 /// Returns options that open a file for writing, and create it for its owner alone.
 pub fn options() -> OpenOptions {
     let mut options = File::options();
     options.write(true).create(true).truncate(false).mode(0o600);
     options
+}
+
+/// Opens a file of a data directory for reading and writing. If root creates it, it gets the owner
+/// of the settings, whose server could not read it otherwise.
+pub(super) fn open_data(path: &Path) -> io::Result<File> {
+    let file = match options().read(true).create_new(true).open(path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+            return options().read(true).open(path);
+        }
+        created => created?,
+    };
+    if rustix::process::geteuid().is_root()
+        && let Ok(settings) = path.with_file_name(SETTINGS).symlink_metadata()
+        && settings.uid() != 0
+        && let Err(error) = fchown(&file, Some(settings.uid()), Some(settings.gid()))
+    {
+        static WARNING: Once = Once::new();
+        let (path, owner) = (path.display(), settings.uid());
+        WARNING.call_once(|| log::warn!("user {owner} will not be able to read {path}: {error}"));
+    }
+    Ok(file)
 }
 
 /// Takes all permissions for a regular file from its group and from other users.

@@ -4,7 +4,6 @@
 //! files at once. The settings follow it; until they have, no server opens the directory.
 
 use std::io;
-use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -15,7 +14,7 @@ use super::archive::Archive;
 use super::checkpoint::Checkpoint;
 use super::checkpointing::Checkpointing;
 use super::files::FileSizes;
-use super::folder::{Folder, SETTINGS, StoredFile};
+use super::folder::Folder;
 use super::format::{ALL, FileKind};
 use super::recovery::{Progress, recover};
 use super::replicated::CLUSTER;
@@ -48,26 +47,12 @@ pub fn repartition(path: &Path, partitions: usize) -> Result<usize, StorageError
     let folder = Arc::new(folder);
     if folder.partitions() != partitions {
         let archive = Archive::open(folder.clone(), FileSizes::default())?;
-        let written = write_converted(&archive, partitions);
-        give_to_owner(&folder, &files)?;
-        written?;
+        write_converted(&archive, partitions)?;
         while archive.sweep()? {}
         archive.delete_spare(0);
     }
     Arc::into_inner(folder).expect("the archive is closed").set_partitions(partitions)?;
     Ok(before)
-}
-
-/// Gives the new files to the owner of the settings. The server could not read those of root.
-fn give_to_owner(folder: &Folder, old: &[StoredFile]) -> Result<(), StorageError> {
-    let metadata = |path: &Path| path.symlink_metadata().map_err(StorageError::at(path));
-    let owner = metadata(&folder.path().join(SETTINGS))?;
-    for StoredFile { path, .. } in folder.files()? {
-        if owner.uid() != 0 && metadata(&path)?.uid() == 0 && old.iter().all(|it| it.path != path) {
-            lchown(&path, Some(owner.uid()), Some(owner.gid())).map_err(StorageError::at(&path))?;
-        }
-    }
-    Ok(())
 }
 
 fn write_converted(archive: &Arc<Archive>, partitions: usize) -> Result<(), StorageError> {

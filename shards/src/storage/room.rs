@@ -15,6 +15,9 @@ const MEMORY_TYPES: [u32; 2] = [0x0102_1994, 0x8584_58f6];
 const WHOLE_FILES: u64 = 48;
 /// Bytes of a whole log file on the smallest disks.
 const WHOLE_BYTES_MIN: u64 = 4 * LOG_START_BYTES;
+/// The changes that wait for the disk may have this fraction of the memory budget. Their buffers
+/// take up to four times as much, and a shortage of memory refuses puts for a whole second.
+const BEHIND_DIVISOR: u64 = 16;
 
 /// Returns true if the files of a directory are only in memory. They count for the memory of the
 /// host and of the control group, so the kernel would end the server before the disk is full.
@@ -38,16 +41,21 @@ pub(crate) fn check_shards(path: &Path, shards: usize) -> Result<(), StorageErro
     if can_work(bytes, shards) {
         return Ok(());
     }
-    let why = format!(
-        "a volume of {} MiB is too small for {shards} shards: use --shards {}, or a larger volume",
-        bytes >> 20,
-        shards_within(bytes)
-    );
+    let (mib, fewer) = (bytes >> 20, shards_within(bytes));
+    let why = if can_work(bytes, fewer) {
+        format!(
+            "a volume of {mib} MiB is too small for {shards} shards: use --shards {fewer}, or a \
+             larger volume"
+        )
+    } else {
+        let least = (FREE_BYTES_MIN + SHARD_DISK_BYTES_MIN).div_ceil(1 << 20);
+        format!("a volume of {mib} MiB has no room for messages: use one of {least} MiB or more")
+    };
     Err(StorageError::at(path)(io::Error::new(io::ErrorKind::StorageFull, why)))
 }
 
 fn can_work(volume_bytes: u64, shards: usize) -> bool {
-    shards == 1 || FREE_BYTES_MIN + shards as u64 * SHARD_DISK_BYTES_MIN <= volume_bytes
+    FREE_BYTES_MIN + shards as u64 * SHARD_DISK_BYTES_MIN <= volume_bytes
 }
 
 /// The bytes that a volume or a directory can have, and how many of them are free.
@@ -103,9 +111,11 @@ impl Room {
         self.free_bytes / 8 / logs.max(1) as u64
     }
 
-    /// Returns how many bytes may wait to be written in each of so many busy logs.
-    pub fn behind_bytes_max(self, logs: usize) -> usize {
-        let share = self.free_bytes / 2 / logs.max(1) as u64;
+    /// Returns how many bytes may wait to be written in each of so many busy logs, in a process
+    /// with this memory budget.
+    pub fn behind_bytes_max(self, logs: usize, budget_bytes: u64) -> usize {
+        let all = (self.free_bytes / 2).min(budget_bytes / BEHIND_DIVISOR);
+        let share = all / logs.max(1) as u64;
         share.clamp(LOG_START_BYTES, LOG_BEHIND_BYTES_MAX as u64) as usize
     }
 }
@@ -119,7 +129,7 @@ mod tests {
         // KiB of the volume, of a log file and until a checkpoint; the shards for 1, 12, 64 and 192
         // CPUs; the most shards that a start accepts.
         for (volume, log, checkpoint, shards, most) in [
-            (1 << 10, 256, 1 << 10, [1, 1, 1, 1], 1),
+            (5 << 10, 256, 1 << 10, [1, 1, 1, 1], 2),
             (16 << 10, 512, 2 << 10, [1, 4, 4, 4], 24),
             (64 << 10, 2 << 10, 8 << 10, [1, 12, 16, 16], 120),
             (1 << 20, 32 << 10, 128 << 10, [1, 12, 64, 192], 256),
@@ -135,6 +145,17 @@ mod tests {
                 let each = 2 * LOG_START_BYTES + room.ahead_bytes_max(shards);
                 assert!(shards as u64 * each <= room.bytes / 4, "{volume}, {shards}");
             }
+        }
+    }
+
+    #[test]
+    fn changes_that_wait_fit_the_disk_and_the_memory() {
+        // MiB that are free and of the budget, busy logs, and the MiB for each.
+        for (free, budget, logs, behind) in
+            [(9_000, 16_000, 12, 64), (96, 16_000, 12, 4), (9_000, 64, 1, 4), (9_000, 384, 12, 2)]
+        {
+            let room = Room { bytes: free << 20, free_bytes: free << 20 };
+            assert_eq!(room.behind_bytes_max(logs, budget << 20), behind << 20);
         }
     }
 

@@ -450,8 +450,7 @@ impl NewFile {
         if header.kind == FileKind::Checkpoint {
             archive.lend_reserve(&path);
         }
-        let file = private::options().open(&path);
-        let file = file.map_err(StorageError::at(&path))?;
+        let file = private::open_data(&path).map_err(StorageError::at(&path))?;
         let mut new =
             Self { path, header, writer: BufWriter::with_capacity(1 << 20, Paced::new(file)) };
         new.writer.write_all(&header.encode()).map_err(StorageError::at(&new.path))?;

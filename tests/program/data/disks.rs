@@ -176,6 +176,50 @@ fn files_are_freed_after_a_restart_on_a_disk_that_another_program_keeps_full() {
     }
 }
 
+#[ignore = "needs mkfs, and root for loop devices"]
+#[test]
+fn an_ordinary_user_restarts_and_consumes_on_a_disk_that_root_has_filled() {
+    for shards in ["1", "12"] {
+        let disk = Disk::new("ext4", SMALL_BYTES);
+        // Blocks that the server frees refill those that ext4 reserves for root.
+        let program = disk.folder.path().join("ringway");
+        let mut prepare = disk.command("rw", "sh");
+        prepare.args(["-c", r#"cp "$0" "$1" && chmod 755 "$2" && chown 2000100 "$3""#]);
+        prepare.arg(env!("CARGO_BIN_EXE_ringway")).arg(&program).arg(disk.folder.path());
+        Finished::new(prepare.arg(disk.path()).output().expect("a shell")).well();
+        let serve = || {
+            let mut command = disk.command("rw", "setpriv");
+            command.args(["--reuid=2000100", "--regid=2000100", "--clear-groups"]).arg(&program);
+            let [_, _, flag, data] = disk.arguments();
+            Server::start_as(command, &["--shards", shards, "--spin=0s", &flag, &data])
+        };
+        let server = serve();
+        let client = server.client();
+        let queue = client.declare("jobs", None).expect("declared");
+        let payloads = vec![vec![b'x'; 2_000]; 500];
+        (0..20).for_each(|_| _ = client.put(queue, &payloads).expect("there is room"));
+        let inside = format!("/proc/{}/root{}", server.pid(), disk.path().display());
+        let until = Instant::now() + PATIENCE;
+        let reserve = PathBuf::from(&inside).join("queues/reserve-logs.new");
+        while !reserve.metadata().is_ok_and(|it| it.len() >= 2 << 20) {
+            assert!(Instant::now() < until, "the server keeps no reserve");
+            thread::sleep(Duration::from_millis(20));
+        }
+        let mut shell = Command::new("sh");
+        let filled = shell.args(["-c", "cat /dev/zero >other"]).current_dir(inside).output();
+        assert!(!filled.expect("a shell").status.success());
+        drop(server);
+        let server = serve();
+        let client = server.client();
+        // Single takes write more than the first log file has.
+        let one = TakeOptions { messages_max: 1, acknowledged: true, ..TakeOptions::default() };
+        for _ in 0..2_000 {
+            assert!(!client.take(queue, &one).expect("the log has room").is_empty());
+        }
+        assert_eq!(drain(&client, queue, Duration::ZERO).len(), 8_000);
+    }
+}
+
 #[ignore = "needs mkfs.btrfs, and root for loop devices"]
 #[test]
 fn consumers_continue_on_btrfs_that_another_program_has_filled() {

@@ -49,3 +49,14 @@ fn files_are_private_in_directories_that_are_not() {
     drop(Server::start_as(unmasked(&format!(">{out}")), &[&flags[..], &["/dev/stdout"]].concat()));
     assert_eq!(mode(&out), 0o666);
 }
+
+#[test]
+fn a_start_leaves_the_files_of_users_alone() {
+    let data = Data::new();
+    drop(data.serve(&["--shards=1"]));
+    let notes = data.path().join("notes.new");
+    fs::write(&notes, "mine").expect("there is room");
+    fs::set_permissions(&notes, Permissions::from_mode(0o644)).expect("the test's own file");
+    drop(data.serve(&["--shards=1"]));
+    assert_eq!(mode(&notes), 0o644);
+}

@@ -100,7 +100,11 @@ fn a_disk_that_fills_up_is_mostly_used_for_messages() {
 #[test]
 fn a_disk_that_fills_up_without_messages_is_refused() {
     let (data, flags) = (Data::new(), ["serve", "--listen=127.0.0.1:0", "--shards=12"]);
-    for (options, cause) in [("size=8m", "use --shards 2"), ("size=64m,nr_inodes=8", "inode")] {
+    for (options, cause) in [
+        ("size=8m", "use --shards 2"),
+        ("size=3m", "5 MiB or more"),
+        ("size=64m,nr_inodes=8", "inode"),
+    ] {
         let refused =
             Finished::new(on_volume(&data, options).args(flags).output().expect("it starts"));
         assert!(refused.code == Some(78) && refused.stderr.contains(cause), "{refused:?}");

@@ -169,7 +169,11 @@ impl Folder {
             match DirBuilder::new().mode(0o700).create(&path) {
                 // A process in another container may have the same id.
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-                made => return made.map(|()| Self { path }),
+                Err(error) => {
+                    let cause = format!("{}: {error}", parent.display());
+                    return Err(io::Error::new(error.kind(), cause));
+                }
+                Ok(()) => return Ok(Self { path }),
             }
         }
     }

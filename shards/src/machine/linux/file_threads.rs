@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::ops::Range;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Once};
 use std::thread::{self, JoinHandle};
 
 use rustix::event::{EventfdFlags, eventfd};
@@ -16,6 +16,7 @@ use rustix::io::{pread, pwrite, retry_on_intr};
 
 use crate::limits::LOADS_MAX;
 use crate::machine::interface::{Purpose, Token};
+use crate::machine::sizing::THREADS_REMEDY;
 use crate::machine::slices::{WRITER_SLICE_NS, request_short_slices};
 
 /// The threads only make system calls. Their stacks count against limits on address space.
@@ -105,17 +106,20 @@ impl FileThreads {
     /// Begins a job. If the system grants no thread at all, the shard does the job itself, since
     /// a failed write would end the process.
     pub fn begin(&mut self, job: Job) {
+        static WARNING: Once = Once::new();
         self.under_way += 1;
         if self.threads.len() < self.under_way.min(self.threads_max) {
             let shared = self.shared.clone();
             let thread = thread::Builder::new().name(self.name.to_owned()).stack_size(STACK_BYTES);
             match thread.spawn(move || shared.work()) {
                 Ok(thread) => self.threads.push(thread),
-                Err(error) => log::warn!(
-                    "cannot start the thread '{}', so the disk is used more slowly: {error}; \
-                     raise the limit on processes (ulimit -u, --pids-limit)",
-                    self.name
-                ),
+                Err(error) => WARNING.call_once(|| {
+                    log::warn!(
+                        "cannot start the thread '{}', so the disk is used more slowly: {error}; \
+                         {THREADS_REMEDY}",
+                        self.name
+                    )
+                }),
             }
         }
         if self.threads.is_empty() {

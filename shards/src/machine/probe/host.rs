@@ -1,6 +1,8 @@
 //! Properties of the host that the checks need.
 
 use super::{Finding, Severity};
+use crate::machine::sizing;
+use std::ffi::CStr;
 use std::fs;
 
 /// With `CAP_IPC_LOCK` the limit on locked memory does not apply.
@@ -13,7 +15,7 @@ const CAP_SYS_ADMIN: u32 = 21;
 pub struct Host {
     /// The kernel's release, as `uname -r` prints it.
     pub release: String,
-    /// The kernel's banner, from `/proc/version`.
+    /// The kernel's banner, from `/proc/version` or as `uname -v` prints it.
     pub banner: String,
     /// The sysctl `kernel.io_uring_disabled`; kernels before 6.6 have none.
     pub io_uring_disabled: u32,
@@ -27,6 +29,8 @@ pub struct Host {
     pub memlock_bytes: Option<u64>,
     /// `RLIMIT_NOFILE`: the current limit, and the highest one that the process may set.
     pub descriptors: (u64, u64),
+    /// The most threads of this process; `None` for no limit.
+    pub threads_max: Option<u64>,
 }
 
 impl Host {
@@ -38,17 +42,24 @@ impl Host {
             let line = status.lines().find_map(|line| line.strip_prefix(name));
             line.unwrap_or_default().trim().to_owned()
         };
+        // Sandboxes such as `ProcSubset=pid` of systemd hide these files.
+        let kernel = rustix::system::uname();
+        let text_or = |path: &str, named: &CStr| match text(path) {
+            text if text.is_empty() => named.to_string_lossy().into_owned(),
+            text => text,
+        };
         let (memlock, _) = limit(libc::RLIMIT_MEMLOCK);
         let (descriptors, descriptors_max) = limit(libc::RLIMIT_NOFILE);
         Self {
-            release: text("/proc/sys/kernel/osrelease"),
-            banner: text("/proc/version"),
+            release: text_or("/proc/sys/kernel/osrelease", kernel.release()),
+            banner: text_or("/proc/version", kernel.version()),
             io_uring_disabled: text("/proc/sys/kernel/io_uring_disabled").parse().unwrap_or(0),
             is_filtered: field("Seccomp:") == "2",
             capabilities: u64::from_str_radix(&field("CapEff:"), 16).unwrap_or(0),
             in_initial_namespace: is_identity(&text("/proc/self/uid_map")),
             memlock_bytes: memlock,
             descriptors: (descriptors.unwrap_or(u64::MAX), descriptors_max.unwrap_or(u64::MAX)),
+            threads_max: sizing::threads_max(),
         }
     }
 

@@ -6,6 +6,7 @@ use super::{Finding, ProbeOptions, Severity};
 use crate::machine::executor::EXECUTOR_MEMLOCK_BYTES;
 use crate::machine::linux::LinuxConfig;
 use crate::machine::pages::page_bytes;
+use crate::machine::sizing::threads_wanted;
 use std::io;
 
 /// glommio requires at least this limit to start an executor.
@@ -20,8 +21,8 @@ pub const DESCRIPTORS_OF_PROGRAM: u64 = 64;
 /// Submission entries to which a ring may shrink. A turn needs more only if it cancels much.
 const SUBMISSION_ENTRIES_MIN: u32 = 64;
 
-/// What shards with io_uring can have within the limit on locked memory. They give up glommio
-/// first, which the server does not miss, and then use smaller rings.
+/// What shards with io_uring can have within the limits on locked memory and threads. They give up
+/// glommio first, which the server does not miss, and then use smaller rings.
 #[derive(Clone, Debug)]
 pub struct Fit {
     pub world: LinuxConfig,
@@ -45,7 +46,8 @@ impl Fit {
         // On each executor glommio has three rings of up to four pages.
         let of_executor = EXECUTOR_MEMLOCK_BYTES + if rings_count { 12 * page_bytes() } else { 0 };
         let has_glommio = stated >= EXECUTOR_MEMLOCK_MIN_BYTES
-            && needed(world) + (shards * of_executor) as u64 <= limit;
+            && needed(world) + (shards * of_executor) as u64 <= limit
+            && host.threads_max.is_none_or(|most| threads_wanted(shards) <= most);
         let mut world = world.clone();
         // Half of the limit remains for a standby, and for other processes of the user.
         while needed(&world) > limit / 2 && world.submission_entries > SUBMISSION_ENTRIES_MIN {
@@ -109,7 +111,8 @@ pub fn descriptors(options: &ProbeOptions, host: &Host) -> Finding {
     let remedy = format!("raise it (ulimit -n {needed}, LimitNOFILE={needed})");
     if limit_max < to_start {
         let fewer = if options.shards > 1 { ", or start fewer --shards" } else { "" };
-        return finding.but(Severity::Fatal, remedy + fewer);
+        let wanted = format!("{to_start} to start, and {}", finding.wanted);
+        return Finding { wanted, ..finding }.but(Severity::Fatal, remedy + fewer);
     }
     if limit_max < needed {
         let remedy = format!("connections beyond it are refused; {remedy}");

@@ -14,6 +14,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
+use std::path::PathBuf;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
@@ -25,7 +26,7 @@ use crate::limits::{LOG_BEHIND_BYTES_MAX, LOG_START_BYTES, SYNC_STEP_BYTES};
 use crate::machine::doorbell::Doorbell;
 use crate::storage::StorageError;
 use crate::storage::extent::DataFile;
-use crate::storage::files::{Fill, Prepared, extend, reserve_in};
+use crate::storage::files::{Fill, Need, Prepared, extend, reserve_in};
 use crate::storage::folder::LOG_RESERVE;
 use crate::storage::format::FileKind;
 use crate::storage::replicated::CLUSTER;
@@ -84,6 +85,9 @@ struct State {
     period: u64,
     /// Why a file could not grow, and the step of the last attempt.
     failure: Option<(String, u64)>,
+    /// Whether freed room has not become available. ext4 first refills the blocks that it reserves
+    /// for root. No file is shortened then, and the reserve is handed over as a whole file.
+    loses_freed_room: bool,
 }
 
 /// The files and the load of one log.
@@ -97,6 +101,8 @@ struct LogRoom {
     goal: u64,
     /// Why its next file could not be created.
     missing: Option<String>,
+    /// Whether it waits for room that its current file cannot get.
+    is_stuck: bool,
 }
 
 impl LogRoom {
@@ -151,7 +157,7 @@ impl Archive {
         }
     }
 
-    /// Returns how many bytes may wait to be written to a log, so that the disk has room for them.
+    /// Returns how many bytes may wait to be written to a log, so that disk and memory have room.
     #[inline]
     pub(crate) fn behind_bytes_max(&self) -> usize {
         self.growth.behind_bytes_max.load(Relaxed)
@@ -211,10 +217,12 @@ impl Archive {
         let pairs: Vec<_> = logs.filter_map(|(owner, log)| self.follow(*owner, log)).collect();
         let mut have_room = true;
         for Pair { owner, current, claimed, .. } in &pairs {
-            let (log, needed) = (&state.logs[owner], length_for(current, *claimed));
+            let needed = length_for(current, *claimed);
+            state.logs.entry(*owner).or_default().is_stuck = false;
             if needed <= current.length() {
                 continue;
             }
+            let log = &state.logs[owner];
             // The log must not wait for zeros, but short writes should reach them soon.
             let most = if log.fill() == Fill::Zeros { SLACK_BYTES } else { RESIZED_BYTES };
             let ample = claimed + self.ahead_bytes(log, busy(state)).min(most);
@@ -222,8 +230,10 @@ impl Archive {
             let grow = |length| resize(log, current, length, Fill::Allocated);
             if self.is_full() || grow(ample).is_err() {
                 let missing = needed - current.length();
-                if let Err(error) = self.with_log_reserve(missing, || grow(needed)) {
+                let loses = &mut state.loses_freed_room;
+                if let Err(error) = self.with_log_reserve(missing, loses, || grow(needed)) {
                     self.note_failure(state, &error);
+                    state.logs.entry(*owner).or_default().is_stuck = true;
                     // The next file may have enough room.
                     current.retire();
                     have_room = false;
@@ -286,9 +296,9 @@ impl Archive {
             current.usage().low_at = Some(log.goal - ahead / 2);
             let slack = match (is_full, log.is_quiet()) {
                 (false, _) => (2 * ahead).max(SLACK_BYTES),
-                (true, true) => 0,
+                (true, true) if self.room().free_bytes > 0 => 0,
                 // Another program could take the room that the consumers need.
-                (true, false) => continue,
+                (true, _) => continue,
             };
             let beyond = log.goal.saturating_sub(current.stored.bytes).max(1);
             for (file, goal) in [(current, log.goal)].into_iter().chain(next.iter().zip([beyond])) {
@@ -362,15 +372,26 @@ impl Archive {
         whole <= LOG_START_BYTES || state.logs.get(&owner).is_some_and(is_busy)
     }
 
-    /// Creates the next file of a log with `create`, and lets it grow from now on.
+    /// Creates the next file of a log with `create`, and lets it grow from now on. As a last resort,
+    /// `create` gets the path and the length of the reserve, and turns it into that file.
     pub(super) fn add_log_file(
         &self,
         owner: u16,
-        mut create: impl FnMut() -> Result<Prepared, StorageError>,
+        need: Need,
+        mut create: impl FnMut(Option<(PathBuf, u64)>) -> Result<Prepared, StorageError>,
     ) -> Result<Prepared, StorageError> {
-        let (mut outcome, state) = (create(), &mut *lock(&self.growth.state));
+        let (mut outcome, state) = (create(None), &mut *lock(&self.growth.state));
         if outcome.as_ref().is_err_and(StorageError::is_full) {
-            outcome = self.with_log_reserve(LOG_START_BYTES, create);
+            let loses = &mut state.loses_freed_room;
+            outcome = self.with_log_reserve(LOG_START_BYTES, loses, || create(None));
+        }
+        let is_awaited =
+            need != Need::Later || state.logs.get(&owner).is_some_and(|it| it.is_stuck);
+        if is_awaited
+            && outcome.as_ref().is_err_and(StorageError::is_full)
+            && let reserved @ LOG_START_BYTES.. = self.log_reserve_bytes()
+        {
+            outcome = create(Some((self.folder.path().join(LOG_RESERVE), reserved)));
         }
         outcome.as_ref().err().into_iter().for_each(StorageError::end_if_disk_failed);
         let log = state.logs.entry(owner).or_default();
@@ -406,7 +427,7 @@ impl Archive {
     }
 
     /// Decides whether puts are refused.
-    fn judge(&self, state: &State) {
+    fn judge(&self, state: &mut State) {
         // The room that a checkpoint has borrowed from its reserve does not count. It can borrow or
         // return it during the measurement.
         let borrowed = || self.whole_reserve().saturating_sub(self.reserved_bytes());
@@ -416,7 +437,9 @@ impl Archive {
             self.delete_spare(0);
             room = self.measure();
         }
-        self.growth.behind_bytes_max.store(room.behind_bytes_max(busy(state)), Relaxed);
+        state.loses_freed_room &= room.free_bytes == 0;
+        let behind_bytes_max = room.behind_bytes_max(busy(state), self.budget());
+        self.growth.behind_bytes_max.store(behind_bytes_max, Relaxed);
         let to_resume = borrowed_before.map_or(0, |before| margin / 8 + before.max(borrowed()));
         let is_short = room.free_bytes < margin + to_resume;
         let missing = state.logs.values().find_map(|log| log.missing.as_ref());
@@ -472,25 +495,34 @@ impl Archive {
         }
     }
 
-    fn log_reserve_bytes(&self) -> u64 {
+    pub(super) fn log_reserve_bytes(&self) -> u64 {
         fs::metadata(self.folder.path().join(LOG_RESERVE)).map_or(0, |reserve| reserve.len())
     }
 
     /// Calls `attempt`, which needs so many bytes. While the disk is full, gives it more and more
-    /// of the reserve: a file system can need room for its own tables too.
+    /// of the reserve: a file system can need room for its own tables too. Sets `loses_freed_room`
+    /// if half of the reserve has made no room available.
     fn with_log_reserve<T>(
         &self,
         mut bytes: u64,
+        loses_freed_room: &mut bool,
         mut attempt: impl FnMut() -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
-        let path = self.folder.path().join(LOG_RESERVE);
+        let (path, whole) = (self.folder.path().join(LOG_RESERVE), self.log_reserve_bytes());
+        let half = (whole / 2).next_multiple_of(LOG_START_BYTES);
         loop {
             let (outcome, reserved) = (attempt(), self.log_reserve_bytes());
             if reserved == 0 || !outcome.as_ref().is_err_and(StorageError::is_full) {
                 return outcome;
             }
+            let has_room = self.measure().free_bytes > 0;
+            *loses_freed_room |= !has_room && reserved < whole && reserved <= half;
+            if *loses_freed_room {
+                return outcome;
+            }
+            let least = if has_room || reserved <= half { 0 } else { half };
             // Some file systems use freed blocks again only after a sync.
-            let freed = reserve_in(&path, reserved.saturating_sub(bytes));
+            let freed = reserve_in(&path, reserved.saturating_sub(bytes).max(least));
             freed.and_then(|()| File::open(&path)?.sync_all()).map_err(StorageError::at(&path))?;
             bytes *= 2;
         }
