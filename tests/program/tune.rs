@@ -13,7 +13,8 @@ use serde_json::Value;
 
 use crate::command::{Finished, Server, ringway, run, without_settings};
 
-const BRIEFLY: [&str; 3] = ["--rounds=1", "--duration=100ms", "--warmup=0s"];
+/// A run fails unless a message is finished in its time, which includes a sync on a busy disk.
+const BRIEFLY: [&str; 3] = ["--rounds=1", "--duration=3s", "--warmup=0s"];
 
 /// The command, with all its files in `folder`.
 fn tune(folder: &Path, flags: &[&str]) -> Command {
@@ -80,7 +81,8 @@ fn tune_and_demo_use_nothing_that_the_environment_names() {
 
 #[test]
 fn a_run_without_a_message_is_not_recommended() {
-    let flags = ["tune", "--shards=1", "--rounds=1", "--duration=50ms", "--warmup=0s", "--op=take"];
+    let flags =
+        ["tune", "--shards=1", "--rounds=1", "--duration=1ms", "--warmup=900ms", "--rate=1"];
     let ended = run(&flags);
     assert!(ended.code == Some(1) && ended.stdout.contains("no message"), "{ended:?}");
     assert!(!ended.stdout.contains("recommended: "), "{ended:?}");

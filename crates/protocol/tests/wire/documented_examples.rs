@@ -142,7 +142,7 @@ fn each_limit_and_default_is_the_real_one() {
         ("ranges of an ack or nack", u64::from(limits::RANGES_MAX)),
         ("messages named by an ack or nack", u64::from(limits::TAKE_MESSAGES_MAX)),
         ("entries of a page of a listing", u64::from(limits::LIST_ENTRIES_MAX)),
-        ("shards of a plane", limits::SHARDS_MAX as u64),
+        ("shards of a server", limits::SHARDS_MAX as u64),
         ("queues of a shard that ids can name", limits::QUEUES_PER_SHARD_MAX as u64),
         (
             "messages of a batch with delays, times, priorities or deduplication ids",

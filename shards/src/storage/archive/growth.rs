@@ -372,8 +372,8 @@ impl Archive {
         whole <= LOG_START_BYTES || state.logs.get(&owner).is_some_and(is_busy)
     }
 
-    /// Creates the next file of a log with `create`, and lets it grow from now on. As a last resort,
-    /// `create` gets the path and the length of the reserve, and turns it into that file.
+    /// Creates the next file of a log with `create`, and lets it grow from now on. As a last
+    /// resort, `create` gets the path and the length of the reserve, and turns it into that file.
     pub(super) fn add_log_file(
         &self,
         owner: u16,
