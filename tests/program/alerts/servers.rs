@@ -153,11 +153,13 @@ fn a_disk_that_fills_up_until_nothing_is_answered() {
     let tight = Scrape::when(&[&server.address], |it| free(it) < 11.0);
     Recording::of(&tight).with(FREE).fires(&["RingwayDiskAlmostFull"]);
 
-    let server = on_disk_of("1536k");
+    let server = on_disk_of("5m");
+    let other = format!("/proc/{}/root{disk}/other", server.pid());
+    fs::write(other, vec![0; 5 << 20]).expect_err("it takes all room");
     let full = Scrape::when(&[&server.address], |it| it.sum("disk_full") == 1.0);
     Recording::of(&full).with(FREE).fires(&["RingwayDiskFull"]);
-    let other = format!("/proc/{}/root{disk}/other", server.pid());
-    fs::write(other, vec![0; 2 << 20]).expect_err("it takes all room");
+    let more = format!("/proc/{}/root{disk}/more", server.pid());
+    fs::write(more, vec![0; 5 << 20]).expect_err("it takes the room that the server has freed");
     // These queues use up the reserves. Replies then wait as for a disk that stalls.
     for number in 0..32 {
         let client = Client::new(&server.address, &Options::default());
