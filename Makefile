@@ -126,6 +126,11 @@ bridge: ## the bridge to NATS and Kafka: its lints, and its tests with real serv
 api: ## whether the Rust and Python APIs still serve programs of the last release
 	@scripts/api.sh $(ARGS)
 
+.PHONY: options
+options: ## write what derives from the tables of options and operations, after a change of one
+	WRITE_DERIVED=yes cargo test --quiet --package ringway-jobs --test derived
+	@$(MAKE) proto
+
 proto: ## make Rust code of the .proto files again, after a change of one
 	cargo run --quiet --locked --manifest-path proto/generate/Cargo.toml \
 	  --target-dir $${CARGO_TARGET_DIR:-target}/generate

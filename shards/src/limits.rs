@@ -221,7 +221,14 @@ pub const LEASES_MAX: usize = 4 << 20;
 /// Milliseconds for which a message that may crash its consumer waits for a consumer without other
 /// messages. This gives a supervisor time to restart a crashed worker.
 pub const SUSPECT_WAIT_MS: u32 = 5_000;
-/// Waiting takes of one shard.
+/// Requests of one connection that sleep until an event. They do not count as in flight, so they
+/// never keep the connection from doing the jobs for which they wait.
+pub const SLEEPING_MAX: u16 = 2_048;
+/// Nanoseconds in which a client may continue a wait for a job without missing the job's end.
+pub const PAUSED_WAIT_NS: u64 = 5_000_000_000;
+/// Such waits in one partition.
+pub const PAUSED_WAITS_MAX: usize = 16_384;
+/// Waiting takes and sleeping requests of one shard.
 pub const WAITS_MAX: usize = 1 << 20;
 /// Subscriptions of one shard.
 pub const SUBSCRIPTIONS_MAX: usize = 1 << 20;
@@ -280,7 +287,11 @@ pub const BROWSE_BYTES_MAX: usize = FRAME_BYTES_MAX - 64 * (BROWSE_MESSAGES_MAX 
 /// Messages with keys that a page of a browse examines. It also examines at most as many messages
 /// before the page, to learn their keys.
 pub const BROWSE_LOOKED_AT_MAX: u32 = 65_536;
-/// Messages that one move request examines.
+/// Running moves of one queue. Each round records all of them.
+pub const MOVES_MAX: usize = 128;
+/// Ended moves that a queue remembers for clients that ask again, and as many for SQS.
+pub const MOVES_KEPT_MAX: usize = 16;
+/// Messages that one move request, or one round of a move, examines.
 pub const MOVES_LOOKED_AT_MAX: u32 = 16_384;
 /// Milliseconds within which the next move request continues where the last one stopped.
 pub const MOVES_GO_ON_MS: u64 = 10_000;

@@ -7,7 +7,6 @@
 
 mod bindings;
 mod browse;
-mod controls;
 mod declare;
 mod describe;
 mod document;
@@ -17,6 +16,7 @@ pub mod input;
 mod message;
 pub mod moment;
 mod moving;
+mod options;
 mod pause;
 mod put;
 mod relay;

@@ -1,8 +1,7 @@
 //! `ringway queue move`, `redrive` and `rename`: messages in other queues, queues with other names.
 
 use clap::Args;
-use ringway_client::{Code, HeaderFilter, MoveOptions, MovedAll, QueueId};
-use ringway_shards::queue::QUEUE_HEADER;
+use ringway_client::{Code, HeaderFilter, MoveOptions, MovedAll};
 use serde_json::json;
 
 use super::message::HeaderText;
@@ -16,12 +15,12 @@ Examples:
   ringway queue move jobs jobs-later --count 100
   ringway queue move jobs mails --header kind=mail     only those with that header
 
-Messages that arrive during the move stay. Between two shards a message is there twice rather \
-than lost if the server ends in between.";
+Messages that arrive during the move stay. The server finishes the move also if this command ends, \
+and after a crash. Some messages may then exist twice, but none is lost.";
 
 const REDRIVE_EXAMPLES: &str = "\
 Examples:
-  ringway queue redrive jobs                           all of jobs.dead, back where they came from
+  ringway queue redrive jobs                           all its dead letters, wherever they are
   ringway queue redrive jobs --reason expired          only those that died so
   ringway queue redrive jobs --header kind=mail
   ringway queue redrive jobs --sequence 7              one, as `browse jobs.dead` numbers it
@@ -131,75 +130,38 @@ pub fn redrive(session: &mut Session, arguments: &RedriveArguments) -> Outcome {
         .as_ref()
         .map(|it| HeaderFilter { name: HeaderFilter::OWN_SEQUENCE, value: it.as_bytes() });
     let filter = one.or(reason).or(filter(arguments.header.as_ref()));
-    if let Some(target) = dead_letter_target(session, given)?.filter(|target| *target != name) {
-        if filter.is_some() {
+    // Dead letters outlive their queue, and a user may have permission only for them.
+    let queue = match (arguments.from.is_none() && name != given)
+        .then(|| session.client.open(given))
+    {
+        Some(Err(why)) if matches!(why.code(), Some(Code::NoSuchQueue | Code::Forbidden)) => None,
+        queue => queue.transpose().map_err(failure)?,
+    };
+    let controls = queue.map(|queue| super::options::controls(session, queue)).transpose()?;
+    let target = controls.and_then(|it| it.dead_letters).filter(|target| *target != name);
+    let moved = match (queue, &target) {
+        (_, Some(target)) if one.is_some() => {
             return Err(Failure::usage(
-                format!("the dead letters of {given} go to {target}, which other queues can share"),
-                format!("select them there: ringway queue redrive --from {target} ..."),
+                format!("the dead letters of {given} go to {target}, which numbers them anew"),
+                format!("select it there: ringway queue redrive --from {target} --sequence N"),
             ));
         }
-        return redrive_moved_on(session, given, [&target, &name]);
-    }
-    let dead = session.open(&name)?;
-    let moved = bring_back(session, (dead, &name), filter)?;
+        (Some(queue), _) => session.client.redrive_into(queue, filter),
+        (None, _) => {
+            let dead = session.open(&name)?;
+            session.client.redrive(dead, filter)
+        }
+    };
+    let (moved, name) = (moved.map_err(failure)?, target.unwrap_or(name));
     if let Some(sequence) = sequence
         && (moved.moved, moved.refused) == (0, 0)
     {
         return Err(Failure::failed(
             format!("{name} has no ready message {sequence}"),
-            format!(
-                "it is gone, leased, or behind one with its key: see \
-                 `ringway queue browse {name} --state blocked`"
-            ),
+            format!("it is gone, leased or delayed: see `ringway queue browse {name}`"),
         ));
     }
     report(session, moved, &format!("brought back from {name}"))
-}
-
-/// Returns the queue to which the dead letters of a queue are moved on.
-fn dead_letter_target(session: &Session, name: &str) -> Result<Option<String>, Failure> {
-    if name.is_empty() {
-        return Ok(None);
-    }
-    // Dead letters outlive their queue, and a user may have permission only for them.
-    match session.client.open(name) {
-        Err(why) if matches!(why.code(), Some(Code::NoSuchQueue | Code::Forbidden)) => Ok(None),
-        queue => Ok(super::controls::read(session, queue.map_err(failure)?)?.dead_letters),
-    }
-}
-
-/// Redrives the dead letters of a queue from that target, and those that still wait for it.
-fn redrive_moved_on(session: &Session, name: &str, [target, dead]: [&str; 2]) -> Outcome {
-    let own = HeaderFilter { name: QUEUE_HEADER, value: name.as_bytes() };
-    let mut all = MovedAll::default();
-    for (from, filter) in [(target, Some(own)), (dead, None)] {
-        let some = match session.client.open(from) {
-            Err(why) if why.code() == Some(Code::NoSuchQueue) => continue,
-            queue => bring_back(session, (queue.map_err(failure)?, from), filter)?,
-        };
-        (all.moved, all.refused) = (all.moved + some.moved, all.refused + some.refused);
-    }
-    report(session, all, &format!("brought back from {target}"))
-}
-
-/// Redrives dead letters, and warns if the filter could not reach all.
-fn bring_back(
-    session: &Session,
-    (queue, name): (QueueId, &str),
-    filter: Option<HeaderFilter<'_>>,
-) -> Result<MovedAll, Failure> {
-    let moved = session.client.redrive(queue, filter).map_err(failure)?;
-    if filter.is_some_and(|it| it.name != HeaderFilter::OWN_SEQUENCE)
-        && let blocked @ 1.. = session.client.stat_queue(queue).map_err(failure)?.get(0, "blocked")
-    {
-        let warning = format!(
-            "{} behind others of the same key could not be examined: see `ringway queue browse \
-             {name} --state blocked`, or bring back all with `ringway queue redrive --from {name}`",
-            counted(blocked)
-        );
-        eprintln!("ringway: {}", crate::terminal::line(&warning));
-    }
-    Ok(moved)
 }
 
 /// Says what was moved. What had to stay makes the command fail, after the document.
@@ -210,9 +172,9 @@ fn report(session: &Session, moved: MovedAll, how: &str) -> Outcome {
         return Err(Failure::failed(
             format!("{} had to stay", counted(moved.refused)),
             "their queue is full or paused, or it or their group is gone: see `ringway queue stat` \
-             and `ringway queue group ls`; long messages move only within their partition, a user \
-             needs permission for both queues, and no unfinished job there may have the same id; a \
-             redrive leaves messages that are no dead letters",
+             and `ringway queue group ls`; a user needs permission for both queues, and no \
+             unfinished job there may have the same id; a redrive \
+             leaves messages that are no dead letters",
         ));
     }
     Ok(())
@@ -236,10 +198,7 @@ pub fn rename(session: &mut Session, arguments: &RenameArguments) -> Outcome {
     if renamed.left > 0 {
         return Err(Failure::failed(
             format!("{} stayed in {name}, which is still there", counted(renamed.left)),
-            format!(
-                "settle leased ones, then: ringway queue move {name} {to}; long messages cannot \
-                 move, so consume them from {name}"
-            ),
+            format!("settle leased ones, then: ringway queue move {name} {to}"),
         ));
     }
     Ok(())

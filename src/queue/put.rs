@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::input::{InputArguments, Sink, unreadable};
 use super::message::MessageArguments;
-use super::{Session, controls, counted, failure};
+use super::{Session, counted, failure, options};
 use crate::failure::{Failure, Outcome};
 use crate::units::count;
 
@@ -110,7 +110,7 @@ pub fn run(session: &mut Session, arguments: &PutArguments) -> Outcome {
         return Err(Failure::usage("--id names one job", remedy));
     }
     let queue = session.open(&arguments.name)?;
-    let has_ids = arguments.id.is_some() || controls::read(session, queue)?.track_ms.is_some();
+    let has_ids = arguments.id.is_some() || options::controls(session, queue)?.track_ms.is_some();
     let mut putting = Putting {
         session,
         queue,

@@ -57,7 +57,7 @@ pub enum Event {
     /// Whether the queue has limits; `None` if the question has failed.
     Watched(Option<bool>),
     /// The jobs with these sequences were cancelled.
-    Cancelled(QueueId, HashSet<u64>),
+    Cancelled(Option<(QueueId, HashSet<u64>)>),
     /// A source has subscribed to its queue.
     Attached(usize),
     /// The subscription of a source has ended.
@@ -114,8 +114,8 @@ pub struct Pool {
     pub queue: Option<QueueId>,
     /// Lets the watcher ask the server.
     pub watch: Arc<Notify>,
-    /// Whether jobs have arrived since the last look.
-    pub has_new_jobs: bool,
+    /// The sequences of the leased jobs that were cancelled, and their queue.
+    pub cancelled: Option<(QueueId, HashSet<u64>)>,
     /// Jobs that no worker has, oldest first.
     pub waiting: VecDeque<Job>,
     /// Jobs that return to the queue as soon as the credit is low enough.
@@ -153,7 +153,7 @@ impl Pool {
             sessions: Sessions::default(),
             queue: None,
             watch: Arc::default(),
-            has_new_jobs: false,
+            cancelled: None,
             waiting: VecDeque::new(),
             returning: Vec::new(),
             interrupted: Vec::new(),
@@ -174,7 +174,10 @@ impl Pool {
                 self.watch.notify_one();
             }
             Event::Watched(is_limited) => self.note_watched(is_limited),
-            Event::Cancelled(queue, sequences) => self.cancel(queue, &sequences),
+            Event::Cancelled(cancelled) => {
+                self.cancelled = cancelled;
+                self.stop_cancelled();
+            }
             Event::Refused(error) => {
                 self.refusal = Some(error);
                 self.end();
@@ -221,7 +224,7 @@ impl Pool {
         self.settle_interrupted(now);
         self.look_at_code(now);
         self.look_at_credit(now);
-        self.look_at_queue();
+        self.stop_cancelled();
         self.end_families();
     }
 
@@ -235,7 +238,6 @@ impl Pool {
     /// Adds new jobs. A job that is running or done only gets the new lease.
     fn add(&mut self, jobs: Vec<Job>) {
         let now = Instant::now();
-        self.has_new_jobs = true;
         for mut job in jobs {
             // A function that only reports a failed step must not make it succeed.
             job.has_caller &= !(self.options.has_dead_letters && job.is_step);

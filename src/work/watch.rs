@@ -1,13 +1,14 @@
-//! Asks the server which jobs were cancelled and whether the queue has limits, and stops such jobs.
+//! Learns from the server which jobs were cancelled and whether the queue has limits, and stops
+//! such jobs.
 
-use std::collections::HashSet;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringway_client::tokio::Client;
-use ringway_client::{Code, Error, Options, QueueId};
+use ringway_client::{Code, Error, Options};
 use tokio::sync::Notify;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::family::signal_cancellation;
 use super::job::Job;
@@ -23,28 +24,36 @@ pub struct Watcher {
     pub source: Source,
     pub address: String,
     pub options: Options,
-    /// Notified when the pool wants an answer.
+    /// Notified when the pool has found its queue.
     pub wanted: Arc<Notify>,
 }
 
 impl Watcher {
     /// Runs for as long as the pool does.
     pub async fn run(self) {
+        self.wanted.notified().await;
+        loop {
+            let Err(error) = self.follow().await;
+            self.source.events.send(Event::Watched(None));
+            if error.code() == Some(Code::Unsupported) {
+                self.await_upgrade().await;
+            } else {
+                // The source logs a missing server, queue or permission.
+                log::debug!("the pool cannot ask for cancelled jobs: {error}");
+                timeout(PAUSE, self.wanted.notified()).await.unwrap_or_default();
+            }
+        }
+    }
+
+    /// Passes all news on to the pool.
+    async fn follow(&self) -> Result<Infallible, Error> {
         let Source { client, queue, events, .. } = &self.source;
         let queue = client.queue(queue);
+        let mut known = queue.watch_jobs().await?;
         loop {
-            self.wanted.notified().await;
-            let watched = queue.watch_jobs().await;
-            events.send(Event::Watched(watched.as_ref().ok().map(|watched| watched.limited)));
-            match async { self.pass_on(watched?.cancelling).await }.await {
-                Ok(()) => {}
-                Err(error) if error.code() == Some(Code::Unsupported) => self.await_upgrade().await,
-                // The source logs a missing server, queue or permission.
-                Err(error) => {
-                    log::debug!("the pool cannot ask for cancelled jobs: {error}");
-                    sleep(PAUSE).await;
-                }
-            }
+            events.send(Event::Watched(Some(known.limited)));
+            self.pass_on(known.cancelling.clone()).await?;
+            known = queue.wait_for_cancellations(&known, Duration::MAX).await?;
         }
     }
 
@@ -52,6 +61,7 @@ impl Watcher {
     async fn pass_on(&self, sequences: Vec<u64>) -> Result<(), Error> {
         let Source { client, queue, group, events, .. } = &self.source;
         if sequences.is_empty() {
+            events.send(Event::Cancelled(None));
             return Ok(());
         }
         // A queue that is only in memory uses its sequences again, under another id.
@@ -60,7 +70,7 @@ impl Watcher {
         let groups = client.groups(queue).await?;
         let oldest = groups.iter().min_by_key(|listed| listed.group.incarnation());
         if oldest.is_some_and(|oldest| oldest.name == group.as_deref().unwrap_or("default")) {
-            events.send(Event::Cancelled(queue, sequences.into_iter().collect()));
+            events.send(Event::Cancelled(Some((queue, sequences.into_iter().collect()))));
         }
         Ok(())
     }
@@ -69,7 +79,6 @@ impl Watcher {
     async fn await_upgrade(&self) {
         loop {
             sleep(UPGRADE_EVERY).await;
-            self.wanted.notified().await;
             let client = Client::new(&self.address, &self.options);
             if client.queue(&self.source.queue).watch_jobs().await.is_ok() {
                 return;
@@ -79,14 +88,6 @@ impl Watcher {
 }
 
 impl Pool {
-    /// Lets the watcher ask, if jobs have arrived or the pool has one that can be cancelled.
-    pub fn look_at_queue(&mut self) {
-        let mut jobs = self.workers.iter().flat_map(|worker| &worker.jobs).chain(&self.waiting);
-        if std::mem::take(&mut self.has_new_jobs) || jobs.any(|job| job.has_id) {
-            self.watch.notify_one();
-        }
-    }
-
     /// Notes whether the queue has limits; `None` if the server has not said that.
     pub fn note_watched(&mut self, is_limited: Option<bool>) {
         self.credit.is_watched = true;
@@ -106,11 +107,13 @@ impl Pool {
     }
 
     /// Returns the cancelled jobs that have not begun, and signals the workers of those that have.
-    pub fn cancel(&mut self, queue: QueueId, sequences: &HashSet<u64>) {
+    /// A job can arrive after the news of its cancellation, so each look repeats this.
+    pub fn stop_cancelled(&mut self) {
+        let Some((queue, sequences)) = &self.cancelled else { return };
         let jobs = self.workers.iter_mut().flat_map(|worker| &mut worker.jobs);
         for job in jobs.chain(&mut self.waiting) {
             job.is_cancelled |=
-                job.lease.taken.queue == queue && sequences.contains(&job.identity.sequence);
+                job.lease.taken.queue == *queue && sequences.contains(&job.identity.sequence);
         }
         let is_cancelled = |job: &Job| job.is_cancelled;
         let (cancelled, rest): (Vec<_>, _) = self.waiting.drain(..).partition(is_cancelled);

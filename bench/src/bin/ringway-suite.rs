@@ -136,7 +136,7 @@ fn measure(arguments: &Arguments) -> Result<bool, Box<dyn Error>> {
         let mut tune = Command::new(&bench.program);
         tune.arg("tune");
         if arguments.quick {
-            tune.args(["--shards-max=2", "--rounds=1", "--duration=100ms", "--warmup=100ms"]);
+            tune.args(["--shards-max=2", "--rounds=1", "--duration=1s", "--warmup=100ms"]);
         }
         return Err(format!("{}: {}", bench.program.display(), tune.exec()).into());
     }

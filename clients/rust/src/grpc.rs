@@ -57,6 +57,7 @@ use crate::options::Options;
 use crate::placed::Placed;
 use crate::requests::{Retry, TakeOptions, milliseconds};
 use crate::taken::Taken;
+use crate::{MovedAll, QueuePatch};
 
 /// Connections of a client, which the server distributes over its shards.
 const CONNECTIONS: usize = 4;
@@ -140,7 +141,51 @@ impl Client {
     /// Creates a queue, or finds it with equal options. Returns whether it was created.
     pub async fn declare(&self, queue: &str, options: Option<QueueOptions>) -> Result<bool, Error> {
         let options = options.as_ref().map(words::options).transpose()?;
-        let request = proto::DeclareRequest { queue: queue.to_owned(), options };
+        self.send_declare(proto::DeclareRequest { queue: queue.into(), options, definition: None })
+            .await
+    }
+
+    /// See [`Client::declare_with`](crate::Client::declare_with). Returns whether it was created.
+    pub async fn declare_with(&self, queue: &str, options: &QueuePatch) -> Result<bool, Error> {
+        let definition = Some(words::converted(options)?);
+        // An older server would ignore the definition, but it refuses this call.
+        match self.options_of(queue).await {
+            Err(error) if error.code() != Some(Code::NoSuchQueue) => return Err(error),
+            _ => {}
+        }
+        self.send_declare(proto::DeclareRequest { queue: queue.into(), options: None, definition })
+            .await
+    }
+
+    /// Changes the options that are given, all or none, and returns the values of all.
+    pub async fn alter_with(&self, queue: &str, options: &QueuePatch) -> Result<QueuePatch, Error> {
+        let request = proto::AlterRequest {
+            queue: queue.into(),
+            definition: Some(words::converted(options)?),
+        };
+        let call = async |channel, request| QueueServiceClient::new(channel).alter(request).await;
+        words::converted(&self.ask(Kind::Alter, request, Duration::ZERO, call).await?)
+    }
+
+    /// Returns the values of all options of a queue.
+    pub async fn options_of(&self, queue: &str) -> Result<QueuePatch, Error> {
+        let request = proto::GetDefinitionRequest { queue: queue.into() };
+        let call =
+            async |channel, request| QueueServiceClient::new(channel).get_definition(request).await;
+        words::converted(&self.ask(Kind::Describe, request, Duration::ZERO, call).await?)
+    }
+
+    /// Brings the dead letters of a queue back, wherever they are. Waits for up to an hour.
+    pub async fn redrive_into(&self, queue: &str) -> Result<MovedAll, Error> {
+        let (request, hour) =
+            (proto::RedriveRequest { queue: queue.into() }, Duration::from_secs(3600));
+        let call = async |channel, request| QueueServiceClient::new(channel).redrive(request).await;
+        let proto::RedriveResponse { moved, refused } =
+            self.ask(Kind::Move, request, hour, call).await?;
+        Ok(MovedAll { moved, refused })
+    }
+
+    async fn send_declare(&self, request: proto::DeclareRequest) -> Result<bool, Error> {
         let call = async |channel, request| QueueServiceClient::new(channel).declare(request).await;
         Ok(self.ask(Kind::Declare, request, Duration::ZERO, call).await?.created)
     }

@@ -98,6 +98,8 @@ pub use requests::{
     ListedGroup, MoveOptions, MovedAll, Outcome, Paused, Renamed, Retry, SubscribeOptions,
     TakeOptions, Transferred,
 };
+/// The options of a queue by their names.
+pub use ringway_jobs::definition::{Patch as QueuePatch, Value as OptionValue};
 /// The values of job control.
 pub use ringway_jobs::words::{
     Controls, Failure as JobFailure, Job, Refusal as ScheduleRefusal, Rule as ScheduleRule,

@@ -279,6 +279,10 @@ of_queue! {
     /// Tells a consumer which leased messages were cancelled, and whether the queue has limits.
     fn watch_jobs = watch_jobs() -> Result<Watched, Error>;
 
+    /// See [`Client::wait_for_cancellations`](crate::Client::wait_for_cancellations).
+    fn wait_for_cancellations =
+        wait_for_cancellations(known: &Watched, timeout: Duration) -> Result<Watched, Error>;
+
     /// Creates or replaces a schedule.
     fn set_schedule = set_schedule(rule: &ScheduleRule) -> Result<Schedule, Error>;
 

@@ -1,26 +1,23 @@
 //! [`Workflow`]: a workflow by its name, with all requests about it.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ringway_protocol::{Code, QueueId, Reply, Request};
 use ringway_workflows::SUFFIX;
 use ringway_workflows::words::{
-    Ask, Cancel, Defined, Done, List, Page, Retry, Start, Started, State, Step,
+    Ask, Cancel, Defined, Done, List, Page, Retry, Start, Started, State, Step, Wait,
 };
 use serde::de::DeserializeOwned;
 
 use crate::blocking::link::ThreadLink;
 use crate::error::{Error, invalid};
-use crate::link::Link;
 use crate::link::hub::Hub;
+use crate::link::{Deadline, Link};
 use crate::queue::Named;
 use crate::random;
 use crate::requests::methods_of_both;
-
-/// The pauses between two looks at an instance that someone waits for.
-const LOOK_MIN: Duration = Duration::from_millis(2);
-const LOOK_MAX: Duration = Duration::from_millis(250);
+use crate::requests::waiting::Waiting;
 
 /// A workflow, as its queue.
 #[derive(Debug)]
@@ -41,10 +38,23 @@ impl<L: Link> Flow<L> {
     }
 
     async fn ask<T: DeserializeOwned>(&self, ask: &Ask) -> Result<T, Error> {
+        self.ask_within(self.queue.hub.deadline(), ask).await
+    }
+
+    async fn ask_within<T: DeserializeOwned>(
+        &self,
+        deadline: Deadline,
+        ask: &Ask,
+    ) -> Result<T, Error> {
         let ask = serde_json::to_string(ask);
         let ask = ask.map_err(|_| invalid(Code::InvalidOption, "the request is no text"))?;
         let queue: QueueId = self.queue.id().await?;
-        let reply = self.queue.note(self.queue.hub.ask_workflow(queue, &ask).await)?;
+        let request = |queue| Request::Workflow { queue, ask: &ask };
+        let reply = self.queue.hub.call_on_within(deadline, queue, request, |reply| match reply {
+            Reply::Workflow(reply) => Some(reply.to_owned()),
+            _ => None,
+        });
+        let reply = self.queue.note(reply.await)?;
         serde_json::from_str(&reply).map_err(|_| Error::Protocol("a reply is not understood"))
     }
 
@@ -101,31 +111,18 @@ impl<L: Link> Flow<L> {
     }
 
     async fn wait(&self, id: &str, timeout: Duration) -> Result<State, Error> {
-        let (begun, mut pause) = (Instant::now(), LOOK_MIN);
+        let hub = &self.queue.hub;
+        let mut waiting = Waiting::new(timeout, &hub.options);
         loop {
-            let state = self.state(id).await?;
-            if state.state != "running" {
-                return Ok(state);
+            let ask = match waiting.next_request() {
+                Some(wait_ms) => Ask::Wait(Wait { id: id.into(), wait_ms, known: None }),
+                None => Ask::Show(id.into()),
+            };
+            match self.ask_within::<State>(waiting.reply_deadline(), &ask).await {
+                Ok(state) if state.state != "running" => return Ok(state),
+                state => hub.keep_waiting(&mut waiting, state.err()).await?,
             }
-            let left = timeout.saturating_sub(begun.elapsed());
-            if left.is_zero() {
-                return Err(Error::NoAnswer { after: timeout });
-            }
-            L::sleep(pause.min(left)).await;
-            pause = (pause * 2).min(LOOK_MAX);
         }
-    }
-}
-
-impl<L: Link> Hub<L> {
-    /// Sends a request about the workflow of a queue.
-    async fn ask_workflow(&self, queue: QueueId, ask: &str) -> Result<String, Error> {
-        let request = |queue| Request::Workflow { queue, ask };
-        self.call_on(queue, request, |reply| match reply {
-            Reply::Workflow(reply) => Some(reply.to_owned()),
-            _ => None,
-        })
-        .await
     }
 }
 

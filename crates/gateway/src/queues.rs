@@ -33,6 +33,8 @@ use crate::budget::Budget;
 use crate::connection::Shared;
 use crate::grpc::Accepted;
 use http::{HeaderMap, header};
+use ringway_jobs::definition::Patch;
+use ringway_jobs::words::{Ask, Declare, Defined};
 use ringway_protocol::limits::FRAME_BYTES_MAX;
 use ringway_protocol::reply::Receipt;
 use ringway_protocol::request::{ChangeGroup, DEFAULT_GROUP_NAME, GroupOperation, put_prefix};
@@ -283,15 +285,13 @@ impl Queues {
     }
 
     /// Makes a queue, or finds it with the same options; returns whether it was made.
-    pub async fn declare(
-        &self,
-        name: &str,
-        options: Option<QueueOptions>,
-    ) -> Result<bool, Refused> {
-        self.declare_with_id(name, options).await.map(|(_, created)| created)
+    pub async fn declare(&self, name: &str, options: Patch) -> Result<bool, Refused> {
+        QueueName::new(name)?;
+        let ask = Ask::Declare(Declare { name: name.to_owned(), options });
+        Ok(self.control_of::<Defined>(self.session.partition_of(name), &ask).await?.created)
     }
 
-    /// Like [`Queues::declare`], and returns the id of the queue as well.
+    /// Declares a queue of the gateway itself, and returns its id as well.
     pub async fn declare_with_id(
         &self,
         name: &str,

@@ -76,7 +76,7 @@ impl State {
         Self { keys, known: RefCell::default(), ids: Cell::new((random(), random() | 1)) }
     }
 
-    fn new_id(&self) -> Uuid {
+    pub(crate) fn new_id(&self) -> Uuid {
         let (last, step) = self.ids.get();
         self.ids.set((last.wrapping_add(step), step));
         Uuid::random(last)

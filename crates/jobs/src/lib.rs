@@ -1,6 +1,10 @@
-//! Job control: the requests about single jobs, the limits of a queue and its schedules. This code
-//! does no I/O and reads no clock.
+//! The definition of a queue, and the requests about it, its single jobs and its schedules. This
+//! code does no I/O and reads no clock.
 
+pub mod definition;
+#[cfg(feature = "engine")]
+pub mod moves;
+pub mod operations;
 pub mod queues;
 #[cfg(feature = "engine")]
 mod rate;

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use ringway_protocol::{Code, Rejection};
 use serde::{Deserialize, Serialize};
 
 /// A request about a queue.
@@ -41,23 +42,6 @@ pub enum Ask {
     Moves {},
 }
 
-impl Ask {
-    /// Returns the name of the change, if the request needs the permission to administer the queue.
-    pub fn change(&self) -> Option<&'static str> {
-        Some(match self {
-            Self::Define(_) => "define",
-            Self::Create(..) => "create",
-            Self::EndDelays {} => "end-delays",
-            Self::Clear {} => "clear",
-            Self::StartMove(_) => "move-start",
-            Self::CancelMove(_) => "move-cancel",
-            Self::Definition {} | Self::Deliveries(_) | Self::ExtendOne { .. } | Self::Moves {} => {
-                return None;
-            }
-        })
-    }
-}
-
 /// The settings of a queue, and those of its options that have to change together with them.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -74,7 +58,7 @@ pub struct Definition {
     pub settings: Settings,
 }
 
-/// The settings that the options of a queue have no room for.
+/// The [features](crate::definition::Features) of a queue that SQS reads and replaces.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Settings {
@@ -172,6 +156,12 @@ pub struct MoveTask {
     /// Its state.
     pub state: MoveState,
 }
+
+/// The error for a move that has ended without being completed.
+pub const MOVE_UNFINISHED: Rejection = Rejection::new(
+    Code::Conflict,
+    "the move was cancelled, or could not read or lease its messages: the remaining ones stay",
+);
 
 /// The state of a [`MoveTask`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -6,6 +6,8 @@
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::definition::Patch;
+
 /// The id in the first request for the schedules of all queues. It stands for the first partition.
 pub const FIRST_PARTITION: u64 = 1;
 
@@ -13,6 +15,12 @@ pub const FIRST_PARTITION: u64 = 1;
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Ask {
+    /// Creates a queue, or finds it. The id of the request is not read. Reply: [`Defined`].
+    Declare(Declare),
+    /// Changes the options that are given: all or none. Reply: [`Defined`].
+    Alter(Patch),
+    /// Returns all options. Reply: [`Defined`].
+    Options {},
     /// Changes the controls that are given, and keeps the remaining ones. Reply: [`Controls`].
     Configure(Controls),
     /// Returns the controls that are set. Reply: [`Controls`].
@@ -28,6 +36,13 @@ pub enum Ask {
     Delete(String),
     /// Tells a consumer which jobs it should stop. Reply: [`Watched`].
     Watch {},
+    /// Waits for the end of a job. Reply: the [`Job`] at its end, or when the time is over.
+    Wait(Wait),
+    /// Waits until a further job is cancelled, or the limits change. Reply: [`Watched`].
+    WaitWatch(WaitWatch),
+    /// Begins to move the messages that wait now, unless the queue has a move with this id. Then
+    /// waits for its end. Reply: [`Moved`].
+    Move(Move),
     /// A request about the settings of the queue, single deliveries, or moves in the background.
     Queue(crate::queues::Ask),
     /// Creates or replaces a schedule of the queue. Reply: [`Schedule`].
@@ -49,33 +64,83 @@ pub enum Ask {
     History {},
 }
 
-impl Ask {
-    /// Returns false for the requests that only read, or settle messages.
-    pub fn changes_state(&self) -> bool {
-        self.change().is_some()
-    }
+/// A queue that is to exist.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Declare {
+    /// Its name.
+    pub name: String,
+    /// The options in which it differs from the defaults of the server.
+    #[serde(default)]
+    pub options: Patch,
+}
 
-    /// Returns the name of the change that the request makes, for the audit log.
-    pub fn change(&self) -> Option<&'static str> {
-        Some(match self {
-            Self::Queue(ask) => return ask.change(),
-            Self::Configure(_) => "configure",
-            Self::Cancel(_) => "job-cancel",
-            Self::Retry(_) => "job-retry",
-            Self::Delete(_) => "job-delete",
-            Self::SetSchedule(_) => "schedule-set",
-            Self::RemoveSchedule(_) => "schedule-remove",
-            Self::PauseSchedule(_) => "schedule-pause",
-            Self::ResumeSchedule(_) => "schedule-resume",
-            Self::RunSchedule(_) => "schedule-run",
-            Self::Controls {}
-            | Self::Show(_)
-            | Self::Watch {}
-            | Self::Schedules(_)
-            | Self::AllSchedules(_)
-            | Self::History {} => return None,
-        })
-    }
+/// A queue with the values of all its options.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Defined {
+    /// Its id.
+    pub queue: u64,
+    /// Whether this request has created it.
+    pub created: bool,
+    /// The values.
+    pub options: Patch,
+}
+
+/// A move of messages, which the server carries out also if its client or its leader goes away.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Move {
+    /// A random text of up to 64 bytes, by which a repeat of the request finds the move.
+    pub id: String,
+    /// The queue that gets the messages. Without one, each returns to the queue in which it died.
+    pub to: Option<String>,
+    /// Whether the dead letters of the queue move, wherever they are, and not its own messages.
+    pub dead_letters: bool,
+    /// Whether the headers of dead letters are taken off.
+    pub redrive: bool,
+    /// The number of the group whose messages move.
+    pub group: u32,
+    /// Only messages with a header of this name and these bytes.
+    pub header: Option<(String, Vec<u8>)>,
+    /// The most messages.
+    pub messages_max: Option<u64>,
+    /// The longest wait for the end, up to an hour.
+    pub wait_ms: u32,
+}
+
+/// What a move has done.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Moved {
+    /// Messages that are in their new queue.
+    pub moved: u64,
+    /// Messages that stay, because their new queue has refused them or does not exist.
+    pub refused: u64,
+    /// Whether it continues.
+    pub state: crate::queues::MoveState,
+}
+
+/// A wait for the end of a job.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Wait {
+    /// The id of the job.
+    pub id: String,
+    /// The longest wait, up to an hour.
+    pub wait_ms: u32,
+    /// The sequence in the reply to the wait that this one continues. If that job has ended between
+    /// the two requests, its end is reported, even if it is not tracked or its id is used again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sequence: Option<u64>,
+}
+
+/// A wait for news about the jobs that consumers have.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct WaitWatch {
+    /// The last reply. If it is out of date, the request does not wait.
+    pub known: Watched,
+    /// The longest wait, up to an hour.
+    pub wait_ms: u32,
 }
 
 /// The limits of a queue, which hold for each of its groups, how long it tracks jobs, and further

@@ -10,8 +10,9 @@ pub const MAGIC: [u8; 4] = *b"RWAY";
 /// The oldest version that is still spoken.
 pub const VERSION_MIN: u16 = 1;
 /// The newest version. The reply to a greeting says which shard runs which partition since version
-/// 2, and ends with a [`ClusterId`] since version 3.
-pub const VERSION: u16 = 3;
+/// 2, and ends with a [`ClusterId`] since version 3. Servers of version 4 know patches of options,
+/// and waits for jobs and instances.
+pub const VERSION: u16 = 4;
 
 /// What a client says first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -68,7 +69,7 @@ impl<'a> Greet<'a> {
         if version >= self.version_min.max(VERSION_MIN) {
             Ok(version)
         } else {
-            Err(Rejection::new(Code::UnsupportedVersion, "this server speaks versions 1 to 3"))
+            Err(Rejection::new(Code::UnsupportedVersion, "this server speaks versions 1 to 4"))
         }
     }
 }

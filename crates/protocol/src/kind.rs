@@ -191,7 +191,7 @@ kinds! {
     /// which, and so what permission it needs.
     Workflow = 36, Queue, [], true,
         [NoSuchQueue, Conflict, InvalidName, InvalidOption, TooLarge, Unsupported, Draining,
-         ResourceExhausted, Overloaded, NoSuchInstance];
+         TooManyWaits, ResourceExhausted, Overloaded, NoSuchInstance];
     /// End the delivery of a job with its outcome.
     Finish = 37, Queue, [Take], true,
         [NoSuchQueue, Conflict, InvalidOption, QueueFull, TooLarge, ResourceExhausted, Paused,
@@ -201,9 +201,9 @@ kinds! {
     /// Show and change single jobs, the limits of a queue, and its schedules. The text of the
     /// request says which, and so what permission it needs.
     Control = 39, Queue, [], true,
-        [NoSuchQueue, Conflict, InvalidOption, QueueFull, TooLarge, Unsupported, Draining,
-         ResourceExhausted, NoSuchGroup, NoSuchLease, Paused, QuotaExceeded, Overloaded, NoSuchJob,
-         NoSuchSchedule];
+        [NoSuchQueue, Conflict, InvalidName, InvalidOption, QueueFull, TooLarge, Unsupported,
+         Draining, TooManyWaits, ResourceExhausted, NoSuchGroup, NoSuchLease, Paused, QuotaExceeded,
+         Overloaded, NoSuchJob, NoSuchSchedule];
 }
 
 /// The kinds by their number; 0 and 25 are none.

@@ -18,6 +18,8 @@ pub enum Ask {
     Start(Start),
     /// Describes an instance. Reply: [`State`].
     Show(String),
+    /// Describes an instance when it does not run any more, or the time is over. Reply: [`State`].
+    Wait(Wait),
     /// Lists instances in the order of their ids. Reply: [`Page`].
     List(List),
     /// Gives a step that waits for a signal its result. Reply: [`Done`].
@@ -28,6 +30,19 @@ pub enum Ask {
     Retry(Retry),
     /// Ends an instance. Results that still arrive are ignored. Reply: [`Done`].
     Cancel(Cancel),
+}
+
+/// A wait for an instance.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Wait {
+    /// The id of the instance.
+    pub id: String,
+    /// The longest wait, up to an hour.
+    pub wait_ms: u32,
+    /// The XXH3 hash of the last reply, if any change of the instance should end the wait.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub known: Option<u64>,
 }
 
 /// The start of an instance.

@@ -11,6 +11,7 @@
 //! | `restoring` | writes the state as changes, and restores it |
 //! | `shedding` | drops the payloads of finished instances from memory |
 
+mod awaiting;
 mod inspecting;
 mod requests;
 mod restoring;
@@ -173,6 +174,7 @@ pub struct Workflow {
     /// Answers for callers that have no instance. They are not stored.
     rebuffs: Vec<Send>,
     counts: [u64; Status::ALL.len()],
+    awaited: awaiting::Awaited,
 }
 
 impl Workflow {
@@ -220,6 +222,10 @@ impl Workflow {
         let mut changed = turn.changed;
         changed.sort_unstable();
         changed.dedup();
+        let after = Marks::of(instance);
+        if !changed.is_empty() || after != before {
+            self.awaited.note_change(&id, &definition, instance);
+        }
         let mut bytes = Vec::new();
         for part in changed {
             if instance.has(part) && instance.shed.iter().all(|it| it.part != part.number()) {
@@ -231,7 +237,6 @@ impl Workflow {
         if self.sheds {
             instance.shed(&id);
         }
-        let after = Marks::of(instance);
         self.mark(&id, before, after);
         Some(outcome)
     }

@@ -10,9 +10,14 @@ const FILES: [&str; 5] = [
     "ringway/v1/job.proto",
 ];
 
-/// Messages that HTTP has as JSON. Requests must not have unknown fields.
-const REQUESTS: [&str; 4] =
-    ["JoinClusterRequest", "LeaveClusterRequest", "MoveLeaderRequest", "RecoverClusterRequest"];
+/// Messages that also exist as JSON. Requests must not have unknown fields.
+const REQUESTS: [&str; 5] = [
+    "QueueDefinition",
+    "JoinClusterRequest",
+    "LeaveClusterRequest",
+    "MoveLeaderRequest",
+    "RecoverClusterRequest",
+];
 const RESPONSES: [&str; 2] = ["ClusterStatus", "ClusterMember"];
 const JSON: &str = "#[derive(serde::Serialize, serde::Deserialize)] #[serde(default)]";
 

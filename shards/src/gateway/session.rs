@@ -165,7 +165,7 @@ impl Session {
 
     /// Returns an id that names no queue, but the partition of this name.
     pub fn partition_of(&self, name: &str) -> QueueId {
-        QueueId::new(1, self.state.shared.partitions.named(name) as u8, 1)
+        self.state.shared.partitions.id_named(name)
     }
 
     /// Refuses a user who may not see the cluster, or not make the change with this name.

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::net::IpAddr;
 
 use ringway_protocol::frame::REPLY;
-use ringway_protocol::{Code, HEADER_BYTES, Header, Kind, QueueId, Rejection, reply};
+use ringway_protocol::{Code, HEADER_BYTES, Header, Kind, QueueId, Rejection, frame, reply};
 
 use super::decode::{Flow, Inbox};
 use super::dispatch::{Dispatcher, Served};
@@ -134,6 +134,8 @@ pub struct Connection<S> {
     /// Whether the connection has taken, subscribed or uploaded on other shards. Those shards may
     /// keep state for it, which they must drop when it ends.
     pub asks_elsewhere: bool,
+    /// How many of the requests in `waiting` and `elsewhere` sleep until an event.
+    pub(crate) sleeping: u16,
     /// Whether its subscriptions are suspended until the peer has read more replies.
     pub pushes_held: bool,
     /// The queues that its operations and parked requests have yet to change.
@@ -188,6 +190,7 @@ impl<S> Connection<S> {
             pace: None,
             counted: false,
             asks_elsewhere: false,
+            sleeping: 0,
             pushes_held: false,
             identity: Identity { user: UserId::UNKNOWN, interface: Interface::Native },
             granted: None,
@@ -219,10 +222,32 @@ impl<S> Connection<S> {
         };
         if self.owed + self.outbox.len() >= limit {
             Some(Stall::Outbound)
-        } else if self.waiting + self.elsewhere >= REQUESTS_IN_FLIGHT_MAX {
+        } else if !self.has_room_in_flight() {
             Some(Stall::InFlight)
         } else {
             None
+        }
+    }
+
+    /// Returns true if a further request may be in flight.
+    #[inline]
+    pub(crate) fn has_room_in_flight(&self) -> bool {
+        self.waiting + self.elsewhere < REQUESTS_IN_FLIGHT_MAX + u32::from(self.sleeping)
+    }
+
+    /// Counts the reply to a sleeping request, which begins at `start` in the outbox. No room was
+    /// promised for it, so a long one becomes a refusal if the peer is far behind.
+    pub(crate) fn note_woken(&mut self, start: usize) {
+        const SHORT_BYTES: usize = 4 << 10;
+        self.sleeping = self.sleeping.saturating_sub(1);
+        let frame = &self.outbox.bytes[start..];
+        if frame.len() > SHORT_BYTES && self.owed + start >= OUTBOUND_BYTES_MAX {
+            let header = Header::decode(frame.first_chunk().expect("a frame has a header"));
+            let header = Header { code: Code::Overloaded as u16, ..header };
+            self.outbox.bytes.truncate(start);
+            frame::write(&mut self.outbox.bytes, header, |out| {
+                out.extend_from_slice(b"the connection has too many unread replies: ask again");
+            });
         }
     }
 

@@ -9,6 +9,7 @@ mod reception;
 mod spread;
 mod together;
 
+use ringway_jobs::operations::{has_operation, may_sleep};
 use ringway_protocol::options::OPTIONS_BYTES;
 use ringway_protocol::request::{Take, Upload};
 use ringway_protocol::{
@@ -21,8 +22,9 @@ use super::handoff::{Handoffs, NO_SUCH_SHARD};
 use super::operations::holds::transfer_queues;
 use super::operations::{Begun, Operations, Runner, begins_here};
 use super::perform::{Asker, Performed, Performer, TOO_MUCH, download_bytes, promised_bytes};
-use crate::limits::{OUTBOUND_BYTES_MAX, PARKED_WEIGHT, WAIT_BYTES_MAX};
+use crate::limits::{OUTBOUND_BYTES_MAX, PARKED_WEIGHT, SLEEPING_MAX, WAIT_BYTES_MAX};
 use crate::origin::Origin;
+use crate::path::perform::define::Patching;
 use crate::queue::TokenBucket;
 use crate::queue::listing;
 use crate::queue::partitions::Partitions;
@@ -31,6 +33,10 @@ pub use self::reception::{NOT_A_GREETING, Proxy, Reception};
 pub(crate) use self::together::Single;
 pub use super::handoff::Promise;
 
+const TOO_MANY_SLEEP: Rejection = Rejection::new(
+    Code::TooManyWaits,
+    "the connection has 2,048 waits for jobs and instances: use a further one",
+);
 const TOO_FAST: Rejection = Rejection::new(
     Code::QuotaExceeded,
     "the connection puts more messages a second than it may: wait before the next put",
@@ -94,6 +100,11 @@ impl<S> Dispatcher<'_, S> {
     /// it. The caller has checked that the frame need not wait for earlier requests.
     #[inline]
     fn route(&mut self, connection: &mut Connection<S>, peer: u64, frame: Frame<'_>) -> Flow {
+        if frame.header.kind == Kind::Control as u8
+            && let Some(flow) = self.route_patch(connection, peer, frame)
+        {
+            return flow;
+        }
         if !self.performer.spreads.is_empty()
             && let Some(flow) = self.dispatch_spread(connection, peer, frame)
         {
@@ -107,6 +118,33 @@ impl<S> Dispatcher<'_, S> {
             Ok(Owner::Several) => self.begin(connection, peer, frame),
             Err(why) => self.refuse(connection, peer, frame, why),
         }
+    }
+
+    /// Routes a declaration by its name, and keeps a change of a spread queue behind earlier puts
+    /// to its parts. Returns `None` for other frames.
+    #[cold]
+    fn route_patch(
+        &mut self,
+        connection: &mut Connection<S>,
+        peer: u64,
+        frame: Frame<'_>,
+    ) -> Option<Flow> {
+        let partitions = self.performer.stores.partitions();
+        let id = match Patching::of(frame)? {
+            Patching::Declare(declare) => partitions.id_named(&declare.name),
+            Patching::Alter(queue, _) => {
+                return self
+                    .performer
+                    .spreads
+                    .has(queue)
+                    .then(|| self.begin(connection, peer, frame));
+            }
+        };
+        let frame = Frame { body: &[&id.0.to_le_bytes(), &frame.body[8..]].concat(), ..frame };
+        Some(match partitions.shard_of(id) {
+            shard if shard == self.performer.shard => self.serve(connection, peer, frame),
+            shard => self.forward(connection, peer, (shard, None), frame),
+        })
     }
 
     #[inline]
@@ -125,8 +163,16 @@ impl<S> Dispatcher<'_, S> {
         if begins_here(self.performer, frame) {
             return self.begin(connection, peer, frame);
         }
+        let sleeps = may_sleep(frame);
+        if sleeps && connection.sleeping == SLEEPING_MAX {
+            return self.refuse(connection, peer, frame, TOO_MANY_SLEEP);
+        }
         let asker = self.asker(connection, peer, frame.header);
         let performed = self.performer.perform(asker, frame, &mut connection.outbox);
+        if sleeps && matches!(performed, Performed::Waiting(_)) {
+            connection.sleeping += 1;
+            connection.timed = None;
+        }
         if matches!(performed, Performed::Parked(_)) && connection.session.is_none() {
             connection.holds.park(frame);
         }
@@ -219,6 +265,7 @@ impl<S> Dispatcher<'_, S> {
         let asker = (peer, connection.identity_of(frame.header), promise);
         self.handoffs.ask(shard, asker, (frame, part), self.performer.stats());
         connection.elsewhere += 1;
+        connection.sleeping += u16::from(promise.waits && has_operation(frame.header.kind));
         connection.asks_elsewhere |= promise.bytes > 0 || frame.header.kind == Kind::Upload as u8;
         promise.make(connection);
         Flow::Next
@@ -383,6 +430,12 @@ fn promise<S>(connection: &Connection<S>, frame: Frame<'_>) -> Result<Option<Pro
     match Kind::from_number(frame.header.kind) {
         Some(Kind::Take | Kind::Subscribe | Kind::Credit | Kind::Unsubscribe) => {}
         Some(Kind::Download) => {}
+        _ if may_sleep(frame) => {
+            let has_room = connection.sleeping < SLEEPING_MAX;
+            return has_room
+                .then_some(Some(Promise { bytes: 0, waits: true }))
+                .ok_or(TOO_MANY_SLEEP);
+        }
         _ => return Ok(Some(Promise::default())),
     }
     let left = WAIT_BYTES_MAX - connection.promised;

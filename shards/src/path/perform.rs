@@ -3,7 +3,9 @@
 mod administer;
 mod chunks;
 mod control;
+pub(crate) mod define;
 mod finish;
+mod moves;
 mod parking;
 mod prepare;
 mod series;
@@ -22,8 +24,8 @@ use ringway_protocol::options::LEASE_MS_MAX;
 use ringway_protocol::reply::{self, RangeVerdict};
 use ringway_protocol::request::{Credit, Put, Range, Ranges, Settle, Subscribe, Take, Transfer};
 use ringway_protocol::{
-    Code, Frame, GroupId, HEADER_BYTES, Header, Kind, LeaseId, QueueId, Rejection, Request, Split,
-    SubscriptionId, Tags, frame,
+    Code, Frame, GroupId, HEADER_BYTES, Header, Kind, LeaseId, QueueId, Rejection, Reply, Request,
+    Split, SubscriptionId, Tags, frame,
 };
 
 use self::waitlists::Waitlists;
@@ -32,11 +34,11 @@ use super::operations::is_operation;
 use super::operations::spread::Spreads;
 use super::reply as write;
 use crate::limits::{LARGE_QUEUE_DIVISOR, TAKE_BYTES_DEFAULT};
-use crate::origin::Origin;
+use crate::origin::{Interface, Origin};
 use crate::queue::cache::{COLD, Cache, Want};
 use crate::queue::history::History;
 use crate::queue::stores::Stores;
-use crate::queue::{Admission, Answer, Asked, Stored, Taken};
+use crate::queue::{Admission, Answer, Asked, Sleep, Stored, Taken};
 use crate::shedding::Shed;
 use crate::stats::ShardStats;
 use crate::tracing::Traces;
@@ -457,6 +459,12 @@ impl Performer {
                 reply::number(&mut out.bytes, Kind::Purge, asker.ids(), purged);
                 return Performed::Answered;
             }
+            (Asked::Event(Sleep { queue, kind, .. }), Ok(())) => {
+                let json = self.stores.of(queue).take_reply().expect("it has not failed");
+                let reply = if kind == Kind::Control { Reply::Control } else { Reply::Workflow };
+                reply(&json).encode(kind, asker.ids(), &mut out.bytes);
+                return Performed::Answered;
+            }
             (Asked::Subscription(_), Ok(())) => unreachable!("a subscription ends for a reason"),
         };
         self.refuse(asker, Some(kind_of(answer)), why, out)
@@ -468,12 +476,18 @@ impl Performer {
         let queue = match answer.asked {
             Asked::Take(take) => take.queue,
             Asked::Push(queue) => queue,
-            Asked::Subscription(_) | Asked::Put | Asked::Purge(_) => return,
+            Asked::Subscription(_) | Asked::Put | Asked::Purge(_) | Asked::Event(..) => return,
         };
         if self.taken.lease.0 != 0 {
             self.stores.of(queue).release(queue, self.taken.lease, self.now);
         }
         self.taken.runs.clear();
+    }
+
+    /// Answers the sleeping requests of gateways, whose clients should not wait through a drain.
+    pub fn wake_gateways(&mut self) {
+        let is_meant = |origin: Origin| origin.identity.interface != Interface::Native;
+        self.stores.iter_mut().for_each(|store| store.end_sleeps(is_meant, self.now));
     }
 
     /// Refuses all puts that wait for room, because the server is shutting down.
@@ -497,7 +511,7 @@ impl AnswerEffect {
     pub fn of(answer: &Answer) -> Self {
         let (ends_request, released) = match answer.asked {
             Asked::Take(take) => (true, promised_bytes(&take)),
-            Asked::Put | Asked::Purge(_) => (true, 0),
+            Asked::Put | Asked::Purge(_) | Asked::Event(..) => (true, 0),
             Asked::Push(_) => (false, 0),
             Asked::Subscription(promised) => (false, promised as usize),
         };
@@ -511,6 +525,7 @@ fn kind_of(answer: &Answer) -> Kind {
         Asked::Subscription(_) => Kind::Subscribe,
         Asked::Put => Kind::Put,
         Asked::Purge(_) => Kind::Purge,
+        Asked::Event(sleep) => sleep.kind,
     }
 }
 

@@ -6,7 +6,9 @@ mod moving;
 mod purge;
 mod remove;
 mod search;
+mod select;
 
 pub(super) use self::moving::Progress;
 pub use self::moving::{Return, named_queue};
 pub(super) use self::purge::{Going, Purge};
+pub use self::select::MOVE_LEASE_MS;

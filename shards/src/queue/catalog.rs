@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use ringway_jobs::definition::{FIFO_DEDUP_MS, FIFO_SUFFIX};
 use ringway_protocol::name::DEAD_LETTER_SUFFIX;
 use ringway_protocol::reply::{GROUP_COLUMNS, ListEntry, QUEUE_COLUMNS};
 use ringway_protocol::{Code, Level, QueueId, QueueName, QueueOptions, Rejection, SpreadOrder};
@@ -23,7 +24,7 @@ use super::put::HeldList;
 use super::put::dedup::Memory;
 use super::rarely::Rarely;
 use super::rate::Meter;
-use super::settings::Extras;
+use super::settings::Featured;
 use super::shared::Tally;
 use crate::world::{Now, TimerId, prefetch};
 
@@ -32,6 +33,11 @@ const LISTED_PER_CALL_MAX: usize = 4096;
 
 pub(super) const NO_SUCH_QUEUE: Rejection =
     Rejection::new(Code::NoSuchQueue, "no queue has that name or id");
+
+pub(super) const OTHER_OPTIONS: Rejection = Rejection::new(
+    Code::Conflict,
+    "the queue exists with other options: declare it with the same options, or alter it",
+);
 
 /// Number of slots that an id can name.
 const SLOTS: u32 = 1 << LOWER_BITS;
@@ -155,6 +161,10 @@ impl Catalog {
         self.slots.iter().skip(position).map(|slot| slot.queue.as_deref())
     }
 
+    pub fn defaults(&self) -> QueueOptions {
+        self.defaults
+    }
+
     /// Returns the number of the shard.
     pub fn shard(&self) -> u8 {
         self.shard
@@ -195,20 +205,18 @@ impl Catalog {
         let options = options.transpose()?;
         if let Some(queue) = known {
             if options.is_some_and(|options| options != queue.options) {
-                let sentence = "the queue exists with other options: declare it with the same \
-                    options, or alter it";
-                return Err(Rejection::new(Code::Conflict, sentence));
+                return Err(OTHER_OPTIONS);
             }
             return Ok((queue.id, false));
         }
-        let options = options.unwrap_or_else(|| without_dead_letters(&name, self.defaults));
+        let options = options.unwrap_or_else(|| defaults_for(&name, self.defaults));
         Ok((self.create(name, options, part, now_ns)?, true))
     }
 
     /// Returns the default options with another level, or `None` if there is a queue with this
     /// name.
     pub fn options_for_new(&self, name: &QueueName, level: Level) -> Option<QueueOptions> {
-        let options = QueueOptions { level, ..without_dead_letters(name, self.defaults) };
+        let options = QueueOptions { level, ..defaults_for(name, self.defaults) };
         self.named(name).is_none().then_some(options)
     }
 
@@ -417,8 +425,11 @@ pub(super) fn fit(name: &QueueName, options: QueueOptions) -> Result<QueueOption
 }
 
 /// Returns the default options for a queue with this name. If the name allows no dead-letter queue,
-/// the number of deliveries is not limited.
-fn without_dead_letters(name: &QueueName, defaults: QueueOptions) -> QueueOptions {
+/// the number of deliveries is not limited. SQS promises deduplication for each `NAME.fifo`.
+pub(super) fn defaults_for(name: &QueueName, mut defaults: QueueOptions) -> QueueOptions {
+    if name.as_str().ends_with(FIFO_SUFFIX) {
+        defaults.dedup_ms = defaults.dedup_ms.max(FIFO_DEDUP_MS);
+    }
     let unlimited = QueueOptions { deliveries_max: 0, ..defaults };
     if fit(name, defaults).is_ok() { defaults } else { unlimited }
 }
@@ -499,8 +510,8 @@ pub(super) struct Rare {
     /// Messages that purges have taken out of cursors and not ended yet. A message counts once for
     /// each group that had it.
     pub purging: u64,
-    /// Further settings, and moves in the background.
-    pub extras: Option<Box<Extras>>,
+    /// Features, and moves in the background.
+    pub featured: Option<Box<Featured>>,
 }
 
 /// The facts about a queue that every shard of the plane needs, besides its id. The shard that runs

@@ -12,7 +12,7 @@
 
 pub(super) mod payloads;
 pub(super) mod repartition;
-mod replay;
+pub(super) mod replay;
 pub(super) mod series;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -25,16 +25,16 @@ mod tracking;
 
 use std::collections::{BTreeSet, VecDeque};
 
-use ringway_jobs::words::{Controls, State, Watched, from_json, to_json};
-use ringway_protocol::limits::{DURATION_MS_MAX, TAKE_MESSAGES_MAX};
+use ringway_jobs::words::{Controls, State, Watched};
+use ringway_protocol::limits::TAKE_MESSAGES_MAX;
 use ringway_protocol::{Code, QueueId, Rejection, Tags};
-use ringway_workflows::{Refused, SUFFIX};
 
 use self::jobs::Jobs;
 use self::limits::{Limiter, Limits};
 use self::schedules::Schedules;
 use super::catalog::Queue;
 use super::changes::{Change, UNFIT};
+use super::define::invalid;
 use super::lease::Leases;
 use super::log::piece::Piece;
 use super::log::segments::Segments;
@@ -60,8 +60,6 @@ pub const NOT_SPREAD: Rejection = Rejection::new(
 /// The job control of one queue.
 #[derive(Debug, Default)]
 pub(super) struct Control {
-    /// The controls as they were written, and their meaning.
-    controls: Controls,
     limits: Limits,
     /// The seed for the hashes of tenants.
     seed: u64,
@@ -89,12 +87,7 @@ pub(super) struct Controlled {
 impl Control {
     /// Returns true if even a message without attributes needs work when it is put.
     pub fn follows_puts(&self) -> bool {
-        self.has_tenants || self.controls.track_ms.is_some()
-    }
-
-    /// Returns true if the queue has a limit or tracks jobs.
-    pub fn is_configured(&self) -> bool {
-        self.controls != Controls::default()
+        self.has_tenants || self.jobs.as_ref().is_some_and(|jobs| jobs.track_ms > 0)
     }
 
     pub fn has_schedules(&self) -> bool {
@@ -267,6 +260,13 @@ impl Queue {
         self.control().limiter(group).charge(segments, place, (pieces, is_leased), now.ns);
     }
 
+    /// Counts messages against the concurrency of their tenants, but not against the rates.
+    pub fn count_as_leased(&mut self, segments: &Segments, group: usize, piece: &Piece) {
+        if let Some(control) = &mut self.control {
+            control.limiter(group).count_leased(segments, piece, true);
+        }
+    }
+
     /// Notes that messages have left their lease.
     #[cold]
     pub fn discharge(&mut self, segments: &Segments, group: usize, piece: &Piece) {
@@ -288,21 +288,9 @@ impl Queue {
 }
 
 impl Store {
-    /// Returns the controls of a queue. Two of them are stored among its settings.
-    pub fn controls(&self, id: QueueId) -> Result<Controls, Rejection> {
-        let queue = self.catalog.get(id)?;
-        let settings = queue.known_extras().map(|extras| &extras.settings);
-        Ok(Controls {
-            dead_letters: settings.and_then(|it| it.dead_letters.clone()),
-            key_batches: settings.and_then(|it| it.key_batches.then_some(true)),
-            ..queue.control.as_ref().map(|control| control.controls.clone()).unwrap_or_default()
-        })
-    }
-
-    /// Returns true if a queue has controls or jobs, which a spread queue cannot have.
-    pub fn needs_one_shard(&self, id: QueueId) -> Result<bool, Rejection> {
-        let has_jobs = self.catalog.get(id)?.known_jobs().is_some_and(|jobs| !jobs.is_empty());
-        Ok(has_jobs || self.controls(id)? != Controls::default())
+    /// Returns true if a queue knows jobs by their ids, which a spread queue cannot.
+    pub fn has_jobs(&self, id: QueueId) -> Result<bool, Rejection> {
+        Ok(self.catalog.get(id)?.known_jobs().is_some_and(|jobs| !jobs.is_empty()))
     }
 
     /// Refuses a name in another partition for a queue with controls, schedules or settings.
@@ -312,80 +300,36 @@ impl Store {
                         schedules and the settings of SQS cannot follow: declare a new queue, and \
                         move the messages";
         let queue = self.catalog.get(id)?;
-        let stays =
-            queue.control.as_ref().is_some_and(|it| it.is_configured() || it.has_schedules());
-        if stays || queue.known_extras().is_some_and(|it| it.is_configured()) {
+        let stays = queue.control.as_ref().is_some_and(|it| it.has_schedules());
+        if stays || queue.known_featured().is_some_and(|it| it.is_configured()) {
             Err(Rejection::new(Code::Conflict, sentence))
         } else {
             Ok(())
         }
     }
 
-    /// Changes the controls that are given, and returns all. Visits the leases and tenants of the
-    /// queue.
-    pub fn configure(&mut self, id: QueueId, new: Controls, now: Now) -> Result<Controls, Refused> {
-        let (old, slot) = (self.controls(id)?, id.slot() as u32);
-        let rate = |rate: Option<String>| {
-            rate.filter(|it| ringway_jobs::interval_ns(it) != Ok(0)).map(|it| it.trim().to_owned())
-        };
-        let controls = Controls {
-            rate: rate(new.rate.or(old.rate.clone())),
-            concurrency: new.concurrency.or(old.concurrency).filter(|it| *it > 0),
-            tenant_rate: rate(new.tenant_rate.or(old.tenant_rate.clone())),
-            tenant_concurrency: new
-                .tenant_concurrency
-                .or(old.tenant_concurrency)
-                .filter(|it| *it > 0),
-            track_ms: new.track_ms.or(old.track_ms).filter(|it| *it > 0),
-            dead_letters: new.dead_letters.or(old.dead_letters.clone()).filter(|it| !it.is_empty()),
-            key_batches: new.key_batches.or(old.key_batches).filter(|it| *it),
-        };
-        if controls == old {
-            return Ok(old);
-        }
-        let name = &self.catalog.at(slot).name;
-        if name.is_dead_letter() || name.as_str().ends_with(SUFFIX) {
-            return Err(invalid(
-                "the queues of dead letters and of workflows have no controls: set them on the \
-                 queues in which the jobs run",
-            ));
-        }
-        if controls.track_ms > Some(DURATION_MS_MAX) {
-            return Err(invalid("jobs are tracked for at most 100 years"));
-        }
-        // Only SQS allows this, since AWS does.
-        if controls.dead_letters != old.dead_letters
-            && controls.dead_letters.as_deref() == Some(name.as_str())
-        {
-            return Err(invalid("a queue cannot get its own dead letters"));
-        }
-        Limits::of(&controls).map_err(invalid)?;
-        if (&controls.dead_letters, controls.key_batches) != (&old.dead_letters, old.key_batches) {
-            let mut definition = self.definition(id)?;
-            definition.settings.dead_letters.clone_from(&controls.dead_letters);
-            definition.settings.key_batches = controls.key_batches.is_some();
-            self.redefine(id, definition, now)?;
-        }
-        let stored = Controls { dead_letters: None, key_batches: None, ..controls.clone() };
-        if stored == (Controls { dead_letters: None, key_batches: None, ..old }) {
-            return Ok(controls);
-        }
-        let json = to_json(&stored);
-        self.set_controls(slot, stored, now).map_err(invalid)?;
-        self.segments.changes.record(|| Change::Controlled { queue: slot, controls: &json });
+    /// Applies new limits to the deliveries of a queue. Visits its leases and tenants.
+    pub(super) fn change_limits(&mut self, id: QueueId, limits: &Controls, now: Now) {
+        let slot = id.slot() as u32;
+        self.set_limits(slot, limits, now).expect("the rates were checked");
         self.catalog.at_mut(slot).count_leased(&self.segments, &self.leases);
         self.watch_control(slot, now);
+        self.announce_watched(id);
         self.offer_all(id);
-        Ok(controls)
     }
 
-    fn set_controls(&mut self, slot: u32, controls: Controls, now: Now) -> Result<(), String> {
-        let (limits, queue) = (Limits::of(&controls)?, self.catalog.at_mut(slot));
+    pub(super) fn set_limits(
+        &mut self,
+        slot: u32,
+        controls: &Controls,
+        now: Now,
+    ) -> Result<(), String> {
+        let (limits, queue) = (Limits::of(controls)?, self.catalog.at_mut(slot));
         if controls.track_ms.is_some() || queue.known_jobs().is_some() {
             queue.jobs().track_ms = controls.track_ms.unwrap_or(0);
         }
         let control = queue.control();
-        (control.controls, control.limits) = (controls, limits);
+        control.limits = limits;
         control.limiters.iter_mut().flatten().for_each(|limiter| limiter.change(limits, now.ns));
         Ok(())
     }
@@ -488,9 +432,6 @@ impl Store {
     ) -> Result<(), Rejection> {
         let queue = self.catalog.at_mut(slot);
         match change {
-            Change::Controlled { controls, .. } => {
-                from_json(controls).and_then(|it| self.set_controls(slot, it, now)).or(Err(UNFIT))
-            }
             Change::Paced { group, tenant, due_ns, .. } => {
                 queue.groups.get(group.into()).ok_or(UNFIT)?;
                 queue.control().limiter(group.into()).pace_again(tenant, due_ns, now.ns);
@@ -529,9 +470,6 @@ impl Control {
         queue: u32,
         mut write: impl FnMut(&Change<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        if self.is_configured() {
-            write(&Change::Controlled { queue, controls: &to_json(&self.controls) })?;
-        }
         for (group, limiter) in (0..).zip(&self.limiters) {
             for (tenant, due_ns) in limiter.iter().flat_map(|limiter| limiter.paces()) {
                 write(&Change::Paced { queue, group, tenant, due_ns })?;
@@ -540,8 +478,4 @@ impl Control {
         self.jobs.iter().try_for_each(|jobs| jobs.write(&mut write))?;
         self.schedules.write(queue, write)
     }
-}
-
-fn invalid(sentence: impl Into<String>) -> Refused {
-    Refused { code: Code::InvalidOption, sentence: sentence.into() }
 }

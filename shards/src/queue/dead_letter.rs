@@ -15,6 +15,8 @@ use crate::world::Now;
 pub const QUEUE_HEADER: &str = "ringway-queue";
 /// The header with the name of the group for which a message became a dead letter.
 pub const GROUP_HEADER: &str = "ringway-group";
+/// The header with the time at which the message died.
+pub const DIED_HEADER: &str = "ringway-last-ms";
 
 /// The headers of a dead letter, the most important first.
 pub const DEAD_LETTER_HEADERS: [&str; 7] = [
@@ -24,7 +26,7 @@ pub const DEAD_LETTER_HEADERS: [&str; 7] = [
     "ringway-sequence",
     GROUP_HEADER,
     "ringway-first-ms",
-    "ringway-last-ms",
+    DIED_HEADER,
 ];
 /// The header with the error.
 const ERROR_HEADER: &str = "ringway-error";

@@ -883,7 +883,7 @@ impl Store {
             return;
         }
         let rare = queue.rare();
-        let moves = rare.extras.take().and_then(|it| it.moves.timer).map(|(_, timer)| timer);
+        let moves = rare.featured.take().and_then(|it| it.moves.timer).map(|(_, timer)| timer);
         let timers = [rare.idle.take(), rare.kept.take(), rare.memory.take(), moves];
         for timer in timers.into_iter().flatten() {
             self.wheel.disarm(timer);

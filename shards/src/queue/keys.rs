@@ -453,6 +453,9 @@ pub(super) struct KeyStates {
     followers: BTreeSet<(u32, u64)>,
     /// The keys of the last batches, oldest first.
     recent: VecDeque<u32>,
+    /// For some keys, a place near which a move has taken or returned a message. Without these, a
+    /// move would pass all earlier messages of a key for each one.
+    hints: Vec<u32>,
 }
 
 impl Nothing for KeyStates {
@@ -464,6 +467,7 @@ impl Nothing for KeyStates {
         are_ignored: false,
         followers: BTreeSet::new(),
         recent: VecDeque::new(),
+        hints: Vec::new(),
     };
 }
 

@@ -20,6 +20,8 @@ mod changes;
 mod control;
 mod dead_letter;
 mod declare;
+mod define;
+mod events;
 mod groups;
 pub mod history;
 pub mod ids;
@@ -40,6 +42,7 @@ mod settings;
 mod settle;
 mod shared;
 mod slab;
+mod sleep;
 pub mod stores;
 mod surplus;
 mod take;
@@ -55,6 +58,7 @@ use ringway_protocol::{QueueId, QueueOptions};
 use self::admin::Purge;
 use self::catalog::Catalog;
 use self::control::Controlled;
+use self::events::Sleepers;
 use self::lease::Leases;
 use self::log::piece::Piece;
 use self::log::segments::Segments;
@@ -74,7 +78,7 @@ use crate::limits::{
 };
 use crate::world::{Now, TimerId, Wheel};
 
-pub use self::admin::{Return, named_queue};
+pub use self::admin::{MOVE_LEASE_MS, Return, named_queue};
 pub use self::blobs::NO_SUCH_BLOB;
 pub use self::caller::{Caller, Posting};
 pub use self::catalog::KnownToPlane;
@@ -82,6 +86,7 @@ pub use self::changes::payloads::{Payload, Payloads, fill_in};
 pub use self::changes::repartition::Repartition;
 pub use self::control::{NOT_SPREAD, Report};
 pub use self::declare::GroupsOfPart;
+pub use self::events::Sleep;
 pub use self::lease::{Consumer, Late};
 pub use self::push::TOO_MANY_SUBSCRIPTIONS;
 pub use self::put::placements::{Admission, Stored};
@@ -101,6 +106,7 @@ pub struct Store {
     segments: Segments,
     leases: Leases,
     waits: Waits,
+    sleepers: Sleepers,
     subscriptions: Subscriptions,
     /// Subscriptions that have ended while they still had leases, oldest first.
     leaving: VecDeque<Leaving>,
@@ -163,6 +169,7 @@ impl Store {
             segments: Segments::new(partition),
             leases: Leases::new(partition, leases_max),
             waits: Waits::new(waits_max),
+            sleepers: Sleepers::default(),
             subscriptions: Subscriptions::new(partition),
             leaving: VecDeque::new(),
             endings_left: ENDINGS_PER_CALL_MAX,
@@ -228,7 +235,11 @@ impl Store {
             && let Some(timer) = self.wheel.expire(now.ns, &mut budget)
         {
             match timer {
-                Timer::Wait(slot) => self.time_out(slot),
+                Timer::Wait(slot) => self.time_out(slot, now),
+                Timer::PausedWaits => {
+                    self.sleepers.timer = None;
+                    self.forget_paused_waits(now);
+                }
                 Timer::Lifetimes(slot) => self.look_at_lifetimes(slot, &mut expiring, now),
                 Timer::Kept(slot) => self.look_at_kept(slot, now),
                 Timer::Idle(slot) => self.look_at_use(slot, now),
@@ -328,6 +339,8 @@ enum Timer {
     /// Ends the wait in this slot. If it is a subscription that has reached its rate limit, lets it
     /// receive messages again.
     Wait(u32),
+    /// Forgets the waits for jobs that their clients have not continued.
+    PausedWaits,
     /// Ends expired messages of the queue in this slot.
     Lifetimes(u32),
     /// Makes delayed messages ready again: the slot of their queue, and the index of their group.

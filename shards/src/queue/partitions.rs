@@ -113,6 +113,11 @@ impl Partitions {
         partition_of(name, self.count)
     }
 
+    /// Returns an id that only names the partition of the queue with this name.
+    pub fn id_named(self, name: &str) -> QueueId {
+        QueueId::new(1, self.named(name) as u8, 1)
+    }
+
     /// Returns the partitions that a shard runs, in ascending order.
     pub fn of_shard(self, shard: usize) -> impl Iterator<Item = usize> {
         let (first, step) = if self.table.is_some() { (0, 1) } else { (shard, self.shards) };

@@ -1,10 +1,9 @@
-//! The settings that the options of a queue have no room for. Amazon SQS needs them, and they hold
-//! for all interfaces. A queue that uses none of this has no [`Extras`].
+//! The features of a queue's definition, and the state that follows from them.
 //!
 //! | module | job |
 //! |---|---|
 //! | `deliveries` | finds one message of a delivery, and gives it a lease of its own |
-//! | `moves` | plans moves in the background: of dead letters to their queue, and back |
+//! | `moves`, `plan` | the tasks that move messages, and what is left to do for each |
 //!
 //! Takes of several messages of one key are in `take::batches`.
 
@@ -13,42 +12,40 @@ mod moves;
 
 use std::collections::BTreeMap;
 
-use ringway_jobs::queues::{Definition, Settings};
-use ringway_jobs::words::{from_json, to_json};
-use ringway_protocol::{Code, LeaseId, QueueId, QueueName, QueueOptions, Rejection};
+use ringway_jobs::definition::Features;
+use ringway_jobs::words::{Controls, from_json, to_json};
+use ringway_protocol::{Code, LeaseId, Rejection};
 
 use self::moves::Moves;
 use super::Store;
 use super::catalog::Queue;
 use super::changes::{Change, UNFIT};
-use crate::world::Now;
 
 pub use self::moves::Round;
 
 /// Maximum bytes of the settings of a queue, and of the order of a move, in JSON.
-const JSON_BYTES_MAX: usize = 64 << 10;
+pub(super) const JSON_BYTES_MAX: usize = 64 << 10;
 
-const TOO_LONG: Rejection =
+pub(super) const TOO_LONG: Rejection =
     Rejection::new(Code::TooLarge, "the settings of a queue or of a move have at most 64 KiB");
-const REVISED: Rejection =
-    Rejection::new(Code::Conflict, "the settings have changed meanwhile: read them again");
 
-/// The settings of one queue, and the state that follows from them.
+/// The state of a queue that uses features.
 #[derive(Debug, Default)]
-pub(super) struct Extras {
-    pub settings: Settings,
+pub(super) struct Featured {
+    pub features: Features,
     pub moves: Moves,
     /// The leases that single messages have got, by sequence. Some have ended. This is not
     /// recorded, but found among the leases when it is first needed.
     own_leases: Option<BTreeMap<u64, LeaseId>>,
 }
 
-impl Extras {
-    /// Returns true if a setting differs from its default, or a move was ordered.
+impl Featured {
+    /// Returns true if a setting differs from its default, or a move runs or is listed.
     pub fn is_configured(&self) -> bool {
-        let revision = self.settings.revision;
-        self.settings != Settings { revision, ..Settings::default() }
-            || !self.moves.tasks.is_empty()
+        let mut off = Features::default();
+        off.revision = self.features.revision;
+        self.features != off
+            || self.moves.tasks.iter().any(|task| task.plan.is_some() || task.is_of_sqs())
     }
 
     /// Passes the stored state on as changes of the queue in this slot.
@@ -57,74 +54,54 @@ impl Extras {
         queue: u32,
         mut write: impl FnMut(&Change<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        write(&Change::Settings { queue, settings: &to_json(&self.settings) })?;
+        let limits = self.features.limits();
+        if limits != Controls::default() {
+            write(&Change::Controlled { queue, controls: &to_json(&limits) })?;
+        }
+        write(&Change::Settings { queue, settings: &self.features.settings_json() })?;
         write(&Change::Moves { queue, tasks: &to_json(&self.moves.tasks) })
     }
 }
 
 impl Queue {
-    /// Returns the extras, and creates them if necessary.
-    fn extras(&mut self) -> &mut Extras {
-        self.rare().extras.get_or_insert_default()
+    /// Returns the state of the features, and creates it if necessary.
+    pub fn featured(&mut self) -> &mut Featured {
+        self.rare().featured.get_or_insert_default()
     }
 
     #[inline]
-    pub fn known_extras(&self) -> Option<&Extras> {
-        self.known_rare()?.extras.as_deref()
+    pub fn known_featured(&self) -> Option<&Featured> {
+        self.known_rare()?.featured.as_deref()
+    }
+
+    /// Returns the features; `None` if the queue has never used one.
+    #[inline]
+    pub fn features(&self) -> Option<&Features> {
+        self.known_featured().map(|it| &it.features)
     }
 
     /// Returns true if a take can get several messages of one key.
     #[inline]
     pub fn has_key_batches(&self) -> bool {
-        self.keys.is_some() && self.known_extras().is_some_and(|it| it.settings.key_batches)
+        self.keys.is_some() && self.features().is_some_and(|it| it.key_batches)
     }
 
     /// Returns true if the end of a lease does not make its messages suspects.
     pub fn retries_by_timeout(&self) -> bool {
-        self.known_extras().is_some_and(|it| it.settings.retries_by_timeout)
+        self.features().is_some_and(|it| it.retries_by_timeout)
     }
 }
 
 impl Store {
-    /// Returns the definition of a queue.
-    pub fn definition(&self, id: QueueId) -> Result<Definition, Rejection> {
-        let queue = self.catalog.get(id)?;
-        let QueueOptions { lease_ms, ttl_ms, deliveries_max, dedup_ms, .. } = queue.options;
-        let settings = queue.known_extras().map(|it| it.settings.clone()).unwrap_or_default();
-        Ok(Definition { lease_ms, ttl_ms, deliveries_max, dedup_ms, settings })
-    }
-
-    /// Replaces the definition of a queue, if it still has the revision of the new one.
-    pub fn redefine(&mut self, id: QueueId, new: Definition, now: Now) -> Result<(), Rejection> {
-        let (queue, slot) = (self.catalog.get(id)?, id.slot() as u32);
-        let Definition { lease_ms, ttl_ms, deliveries_max, dedup_ms, mut settings } = new;
-        if settings.revision != queue.known_extras().map_or(0, |it| it.settings.revision) {
-            return Err(REVISED);
-        }
-        settings.revision += 1;
-        settings.dead_letters.as_deref().map(QueueName::new).transpose()?;
-        let json = Some(to_json(&settings)).filter(|it| it.len() <= JSON_BYTES_MAX);
-        let json = json.ok_or(TOO_LONG)?;
-        let dedup_max = if dedup_ms == 0 { 0 } else { queue.options.dedup_max };
-        let options =
-            QueueOptions { lease_ms, ttl_ms, deliveries_max, dedup_ms, dedup_max, ..queue.options };
-        self.alter(id, options, now)?;
-        self.segments.changes.record(|| Change::Settings { queue: slot, settings: &json });
-        self.catalog.at_mut(slot).extras().settings = settings;
-        self.watch_moves(slot, now);
-        Ok(())
-    }
-
-    /// Applies a change of the settings or moves of a queue.
-    pub(super) fn apply_extras(&mut self, slot: u32, change: Change<'_>) -> Result<(), Rejection> {
-        let extras = self.catalog.at_mut(slot).extras();
+    /// Applies a change of the moves of a queue.
+    pub(super) fn apply_moves(&mut self, slot: u32, change: Change<'_>) -> Result<(), Rejection> {
+        let featured = self.catalog.at_mut(slot).featured();
         match change {
-            Change::Settings { settings, .. } => {
-                extras.settings = from_json(settings).or(Err(UNFIT))?;
+            Change::Moves { tasks, .. } => {
+                featured.moves.tasks = from_json(tasks).or(Err(UNFIT))?
             }
-            Change::Moves { tasks, .. } => extras.moves.tasks = from_json(tasks).or(Err(UNFIT))?,
             Change::MoveAdvanced { moved, .. } => {
-                extras.moves.tasks.first_mut().ok_or(UNFIT)?.moved = moved;
+                featured.moves.tasks.first_mut().ok_or(UNFIT)?.listed.moved = moved;
             }
             _ => return Err(UNFIT),
         }

@@ -589,6 +589,14 @@ impl Store {
         delivery.hand_over(queue, pieces, (segments, leases, wheel, uses), taken);
         Ok(())
     }
+
+    /// Leases the selection to a move, which is no consumer.
+    pub(super) fn hand_to_move(&mut self, take: &Take, group: usize, now: Now, taken: &mut Taken) {
+        let Self { catalog, selection, segments, leases, wheel, uses, .. } = self;
+        let delivery = Delivery { take, group, consumer: Consumer::NONE, now };
+        let queue = catalog.at_mut(take.queue.slot() as u32);
+        delivery.hand_over(queue, &selection.pieces, (segments, leases, wheel, uses), taken);
+    }
 }
 
 /// The result of a take. One value is reused for many takes.

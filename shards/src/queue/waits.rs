@@ -1,4 +1,5 @@
-//! The requests that wait in a partition: takes, subscriptions, held puts and purges.
+//! The requests that wait in a partition: takes, subscriptions, held puts, purges, and those
+//! that sleep until an event.
 //!
 //! A request that waits for messages is in one of the lists of its group. A held put
 //! is in the list of its queue (see `put`). A request whose answer is known is in the list of
@@ -17,6 +18,7 @@ use ringway_protocol::request::Take;
 use ringway_protocol::{Code, QueueId, Rejection};
 
 use super::catalog::{NO_SUCH_QUEUE, Queue};
+use super::events::Sleep;
 use super::lease::{Consumer, Meanwhile};
 use super::log::piece::Piece;
 use super::log::segments::Segments;
@@ -56,6 +58,8 @@ pub(super) enum Asks {
     /// A purge that waits for its end. The value is the number of messages that it has dropped so
     /// far.
     Purge(u64),
+    /// A request that sleeps until an event.
+    Event(Sleep),
     /// An entry that marks its asker as the single active consumer of the group. It is not a
     /// request.
     Activity,
@@ -177,7 +181,7 @@ impl Waits {
         let asker = self.askers.entry(origin.asker()).or_insert(none);
         asker.subscriptions += u32::from(matches!(asks, Asks::Subscription(_)));
         prepend(&mut asker.latest, &mut self.slots, slot, |wait| &mut wait.of_asker);
-        self.takes.add(matches!(asks, Asks::Take(_)).into());
+        self.takes.add(matches!(asks, Asks::Take(_) | Asks::Event(_)).into());
         slot
     }
 
@@ -192,7 +196,7 @@ impl Waits {
             Links { previous: NIL, next } => self.asker(origin).latest = next,
             _ => {}
         }
-        self.takes.subtract(matches!(asks, Asks::Take(_)).into());
+        self.takes.subtract(matches!(asks, Asks::Take(_) | Asks::Event(_)).into());
         self[slot].place = Place::Nowhere;
         self.slots.free(slot);
     }
@@ -298,6 +302,8 @@ pub enum Asked {
     Put,
     /// A purge that has ended. The value is the number of messages dropped.
     Purge(u64),
+    /// A request that has slept. [`Store::take_reply`] has its reply.
+    Event(Sleep),
 }
 
 impl Store {
@@ -309,8 +315,12 @@ impl Store {
         taken: &mut Taken,
         stored: &mut Stored,
     ) -> Option<Answer> {
+        if !self.segments.news.is_empty() {
+            self.wake_sleepers();
+        }
         if !self.waits.due.is_empty() {
             taken.clear();
+            self.sleepers.reply = self.sleepers.replies.remove(&self.waits.due.first);
             return self.waits.take_answer().map(answer_due);
         }
         if !self.segments.room.is_empty()
@@ -335,6 +345,7 @@ impl Store {
     pub(super) fn may_have_answers(&self) -> bool {
         !self.waits.due.is_empty()
             || !self.segments.room.is_empty()
+            || !self.segments.news.is_empty()
             || self.leases.consumers.is_any_free && !self.suspected.is_empty()
             || self.sessions.has_waiting()
             || !self.offers.is_empty()
@@ -388,15 +399,23 @@ impl Store {
         self.abandon_uploads((shard, peer));
         while let Some(slot) = self.waits.latest_of((shard, peer)) {
             let Wait { asks, place, queue, group, .. } = self.waits[slot];
-            requests += u32::from(matches!(asks, Asks::Take(_) | Asks::Put(_) | Asks::Purge(_)));
+            requests += u32::from(matches!(
+                asks,
+                Asks::Take(_) | Asks::Put(_) | Asks::Purge(_) | Asks::Event(_)
+            ));
             match asks {
                 _ if place == Place::Due => {
+                    self.sleepers.replies.remove(&slot);
                     self.waits.drop_answer(slot);
                     self.waits.remove(slot);
                 }
                 Asks::Subscription(index) => drop(self.end_subscription(index, End::Lost, now)),
                 Asks::Put(_) => self.drop_held(slot),
                 Asks::Purge(_) => self.forget_purge(slot),
+                Asks::Event(_) => {
+                    self.stop_sleeping(slot);
+                    self.waits.remove(slot);
+                }
                 Asks::Activity => {
                     self.forget_activity(queue, group.into());
                     active.push((queue, group.into()));
@@ -436,6 +455,7 @@ fn answer_due(wait: Wait) -> Answer {
         Asks::Take(take) => Asked::Take(take),
         Asks::Ended(promised) => Asked::Subscription(promised),
         Asks::Put(_) => Asked::Put,
+        Asks::Event(sleep) => Asked::Event(sleep),
         Asks::Purge(purged) => Asked::Purge(purged),
         Asks::Subscription(_) | Asks::Activity => unreachable!("these are never due"),
     };
@@ -624,11 +644,18 @@ impl Store {
 
     /// Handles the timer of a request. Takes and held puts are answered. For a subscription, the
     /// rate allows more messages now.
-    pub(super) fn time_out(&mut self, slot: u32) {
+    pub(super) fn time_out(&mut self, slot: u32, now: Now) {
         self.waits[slot].timer = None;
         match self.waits[slot].asks {
             Asks::Subscription(_) => self.arrange(slot),
             Asks::Put(_) => self.give_up(slot),
+            Asks::Event(_) => {
+                // Its event may have happened in this turn.
+                self.wake_sleepers();
+                if self.waits[slot].place != Place::Due {
+                    self.end_sleep(slot, now);
+                }
+            }
             _ => {
                 self.leave_group(slot);
                 let found = self.catalog.find(self.waits[slot].queue);

@@ -5,11 +5,13 @@
 //! those of the queues, wakes it when it is due, and lets it wait for the messages of its queue.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
+use ringway_jobs::words::to_json;
 use ringway_protocol::record::{self, CORRELATION, REPLY_TO, RUN};
 use ringway_protocol::request::{Put, Take};
 use ringway_protocol::{Code, FullPolicy, GroupId, QueueId, Record, Rejection};
-use ringway_workflows::words::Ask;
+use ringway_workflows::words::{Ask, Wait};
 use ringway_workflows::{
     Change as Part, Inquiry, Now as Clocks, Question, Refused, SUFFIX, Send, Shed, Stored, Ticket,
     Trouble, Workflow, fingerprint,
@@ -18,6 +20,7 @@ use ringway_workflows::{
 use super::cache::{COLD, Key, Load, StoredRun, Want};
 use super::catalog::Queue;
 use super::changes::Change;
+use super::events::{Event, News};
 use super::log::logs::priority_of;
 use super::log::piece::Piece;
 use super::log::segments::Segments;
@@ -111,7 +114,16 @@ impl Entry {
         self.workflow.sheds = segments.cache.is_some() && segments.changes.is_stored(slot);
         // Only checkpoints need more of the queue's id than its slot.
         let queue = QueueId(slot.into());
-        act(&mut self.workflow, &mut |part| segments.changes.record(|| change(queue, part)))
+        let outcome =
+            act(&mut self.workflow, &mut |part| segments.changes.record(|| change(queue, part)));
+        for state in self.workflow.take_news() {
+            let (id, reply) = (Rc::<str>::from(&*state.id), Rc::<str>::from(to_json(&state)));
+            let ended = (state.state != "running").then(|| Event::InstanceEnded(id.clone()));
+            for event in ended.into_iter().chain([Event::InstanceChanged(id)]) {
+                segments.news.push(News { topic: (slot, event), reply: reply.clone() });
+            }
+        }
+        outcome
     }
 }
 
@@ -124,6 +136,14 @@ impl Store {
     /// Returns true if the workflow of a queue has a running instance with this id.
     pub(super) fn has_running_instance(&self, queue: QueueId, id: &str) -> bool {
         self.workflows.all.get(&(queue.slot() as u32)).is_some_and(|it| it.workflow.is_running(id))
+    }
+
+    /// Lets an instance announce the events of a wait. Returns false if it does not run.
+    pub(super) fn await_instance(&mut self, queue: QueueId, wait: &Wait) -> bool {
+        let slot = queue.slot() as u32;
+        let name = self.catalog.at(slot).name.as_str().strip_suffix(SUFFIX).unwrap_or_default();
+        let entry = self.workflows.all.get_mut(&slot);
+        entry.is_some_and(|it| it.workflow.await_instance(name, &wait.id, wait.known.is_some()))
     }
 
     /// Refuses consumers that would take the results of steps away from a workflow.

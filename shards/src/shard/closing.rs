@@ -118,7 +118,7 @@ impl<W: World> Shard<W> {
     pub(super) fn forget_waits(&mut self, slot: u32) {
         let peer = self.connections.peer(slot);
         let Some(connection) = self.connections.at(slot) else { return };
-        connection.waiting = 0;
+        (connection.waiting, connection.sleeping) = (0, 0);
         // Unanswered requests on other shards can be puts that wait for room.
         let may_wait_elsewhere =
             std::mem::take(&mut connection.asks_elsewhere) || connection.elsewhere > 0;
@@ -212,6 +212,7 @@ impl<W: World> Shard<W> {
             self.life = Life::Draining;
             self.performer.draining = true;
             self.performer.refuse_held(DRAINING);
+            self.performer.wake_gateways();
             self.stats().draining.set(1);
         }
     }

@@ -1,6 +1,7 @@
 //! The stages for work between shards: requests and replies that other shards have handed over, and
 //! cross-shard operations.
 
+use ringway_jobs::operations::has_operation;
 use ringway_protocol::frame::REPLY;
 use ringway_protocol::{Frame, HEADER_BYTES, Header, Kind, QueueId};
 
@@ -276,7 +277,11 @@ impl<W: World> Shard<W> {
         // Another shard has committed its changes before it sent the reply.
         self.performer.needs_no_commit = shard != self.config.shard;
         connection.open_outbox(spare_outboxes);
+        let start = connection.outbox.bytes.len();
         connection.outbox.bytes.extend_from_slice(entry.replies().1);
+        if entry.waits && has_operation(entry.frame.header.kind & !REPLY) {
+            connection.note_woken(start);
+        }
         if entry.frame.header.kind == Kind::Goodbye as u8 | REPLY {
             connection.phase = Phase::Flushing;
             return self.after_service(slot);
@@ -316,7 +321,11 @@ impl<W: World> Shard<W> {
             } else {
                 let AnswerEffect { ends_request, released } = AnswerEffect::of(&answer);
                 // No bytes were reserved for the replies to held puts and purges.
-                let waits = !matches!(answer.asked, Asked::Put | Asked::Purge(_));
+                let waits = match answer.asked {
+                    Asked::Put | Asked::Purge(_) => false,
+                    Asked::Event(sleep) => sleep.is_wait,
+                    _ => true,
+                };
                 let promise = Promise { bytes: released, waits };
                 self.reply_to_other_shard(asker, (promise, !ends_request), |performer, out| {
                     performer.write_answer(asker, &answer, out)
@@ -350,7 +359,11 @@ impl<W: World> Shard<W> {
         connection.waiting -= u32::from(ends_request);
         connection.promised -= released;
         connection.open_outbox(spare_outboxes);
+        let start = connection.outbox.bytes.len();
         performer.write_answer(asker, answer, &mut connection.outbox);
+        if matches!(answer.asked, Asked::Event(sleep) if sleep.is_wait) {
+            connection.note_woken(start);
+        }
         let waits = connection.is_behind();
         let full = !ends_request && connection.owes_enough();
         self.list_for_sending(slot);

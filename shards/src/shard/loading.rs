@@ -1,5 +1,6 @@
 //! Evicts and loads payloads, and repeats the requests that have waited for them.
 
+use ringway_jobs::operations::may_sleep;
 use ringway_protocol::{Code, Frame, Kind, Rejection, Request};
 
 use super::Shard;
@@ -92,8 +93,8 @@ impl<W: World> Shard<W> {
         let peer = asker.origin.peer;
         if usize::from(asker.origin.shard) != self.config.shard {
             self.performer.waitlists.unpark(asker.origin.asker(), frame);
-            let waits =
-                matches!(Request::decode(frame), Ok(Request::Take(take)) if take.wait_ms > 0);
+            let waits = may_sleep(frame)
+                || matches!(Request::decode(frame), Ok(Request::Take(take)) if take.wait_ms > 0);
             let promise = match is_operation(peer) {
                 true => Promise::default(),
                 false => Promise { bytes: asker.wait_bytes, waits },

@@ -6,10 +6,9 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use ringway_jobs::words as control;
+use ringway_jobs::operations::Operation;
 use ringway_protocol::name::REPORTS;
-use ringway_protocol::{Code, Frame, Kind, Permission, QueueId, Rejection, Request};
-use ringway_workflows::words::Ask;
+use ringway_protocol::{Code, Frame, Kind, Permission, QueueId, Rejection};
 
 use super::replies::folder_of;
 use super::{Audit, Event, Happened, Seat, Table, TokenHash, hash, is_same};
@@ -205,6 +204,18 @@ impl Gate {
         }
     }
 
+    /// Returns the name under which a user is stored; `None` for a client that may do everything.
+    pub(crate) fn name_of(&self, user: UserId) -> Option<String> {
+        let name = self.table.borrow().get(user).map(|account| account.name.to_string());
+        (![UserId::CLIENT, UserId::PROCESS].contains(&user)).then(|| name.unwrap_or_default())
+    }
+
+    /// Returns the user with such a name, or one without permissions if it is gone.
+    pub(crate) fn user_named(&self, name: Option<&str>) -> UserId {
+        let Some(name) = name else { return UserId::PROCESS };
+        self.table.borrow().by_name().get(name).copied().unwrap_or(UserId::STRANGER)
+    }
+
     /// Returns the folder of a user's reply queues. The token with all permissions has one too.
     pub(super) fn folder(&self, user: UserId) -> String {
         self.table.borrow().get(user).map_or_else(|| folder_of(""), |it| it.folder.clone())
@@ -361,23 +372,16 @@ fn may_be_audited(kind: u8) -> bool {
     })
 }
 
-/// Returns the event of a request that appears in the audit log although it is allowed. Of those
-/// about workflows, these are the ones that change a definition, or by hand an instance.
+/// Returns the event of a request that appears in the audit log although it is allowed.
 pub(crate) fn audited(kind: Kind, frame: Frame<'_>) -> Option<Happened> {
     if !may_be_audited(kind as u8) {
         return None;
     }
-    let is_audited = match Request::decode(frame) {
-        Ok(Request::Control { ask, .. }) => {
-            return control::from_json::<control::Ask>(ask).ok()?.change().map(Happened::Control);
-        }
-        Ok(Request::Workflow { ask, .. }) => matches!(
-            Ask::parse(ask),
-            Ok(Ask::Define(_) | Ask::Complete(_) | Ask::Retry(_) | Ask::Cancel(_))
-        ),
-        _ => kind != Kind::Workflow,
-    };
-    is_audited.then_some(Happened::Request(kind))
+    match kind {
+        Kind::Control => Operation::of(frame)?.audit.map(Happened::Control),
+        Kind::Workflow => Operation::of(frame)?.audit.map(|_| Happened::Request(kind)),
+        _ => Some(Happened::Request(kind)),
+    }
 }
 
 /// The wrong tokens of each address in the current minute.

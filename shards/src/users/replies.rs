@@ -4,6 +4,8 @@
 //! below `ringway-replies/user-HASH/`, where the hash is that of the user's name. So a queue's name
 //! says whose it is, on every shard and after every restart, and clients need not know their user.
 
+use ringway_jobs::operations::key_of;
+use ringway_jobs::words::{Ask, from_json, to_json};
 use ringway_protocol::limits::FRAME_BYTES_MAX;
 use ringway_protocol::name::REPLIES_PREFIX;
 use ringway_protocol::record::{self, REPLY_TO, RESTRICTED};
@@ -51,6 +53,9 @@ impl Gate {
     ) -> Result<Option<Vec<u8>>, Rejection> {
         use Kind::{Declare, Open};
         let kind = Kind::from_number(frame.header.kind);
+        if kind == Some(Kind::Control) {
+            return Ok(self.place_declared(user, frame));
+        }
         if !matches!(kind, Some(Declare | Open | Kind::Put | Kind::Transfer | Kind::Publish)) {
             return Ok(None);
         }
@@ -84,6 +89,18 @@ impl Gate {
         placed.encode(0, 0, &mut bytes);
         bytes.drain(..HEADER_BYTES);
         if bytes.len() > FRAME_BYTES_MAX { Err(NO_ROOM) } else { Ok(Some(bytes)) }
+    }
+
+    /// Returns the body of a declaration with a patch, if it names a reply queue.
+    fn place_declared(&self, user: UserId, frame: Frame<'_>) -> Option<Vec<u8>> {
+        key_of(frame).filter(|key| key == "declare")?;
+        let (id, json) = frame.body.split_at(8);
+        let Ok(Ask::Declare(mut declare)) = from_json(str::from_utf8(json).ok()?) else {
+            return None;
+        };
+        declare.name = self.place(user, &declare.name)?;
+        let body = [id, to_json(&Ask::Declare(declare)).as_bytes()].concat();
+        (body.len() <= FRAME_BYTES_MAX).then_some(body)
     }
 
     /// Returns the full name of a user's reply queue, or `None` if the name stays as it is.

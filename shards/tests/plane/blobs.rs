@@ -166,15 +166,15 @@ fn a_put_names_what_is_there_whole_and_on_its_shard() {
     assert_eq!(put(&mut peer, there, blob, 70_000).code(), Code::OtherShard);
     assert_eq!(put(&mut peer, here, blob, 70_001).code(), Code::Conflict);
     assert_eq!(put(&mut peer, here, blob, 70_000).code(), Code::Ok);
-    // It cannot follow its message to another shard: that stays where it is.
+    // A move to another shard copies it.
     let (group, limit, redrive, filter) = (GroupId::DEFAULT, 9, false, None);
     let wanted = Move { from: here, to: Some(there), group, limit, redrive, filter };
     let received = peer.ask(Request::Move(wanted));
     let Reply::Moved(moved) = received.reply() else { panic!("{received:?}") };
-    assert_eq!((moved.moved, moved.refused), (0, 1));
-    let (lease, named, _) = take_one(&mut peer, here);
-    assert_eq!(named, blob);
-    peer.ack(here, lease, 1);
+    assert_eq!((moved.moved, moved.refused), (1, 0));
+    let (lease, named, length) = take_one(&mut peer, there);
+    assert_eq!((named.partition(), length), (1, 70_000));
+    peer.ack(there, lease, 1);
 }
 
 #[test]

@@ -63,11 +63,12 @@ fn controls_are_declared_altered_and_shown() {
     let rows = "rate\t3/10s\ntenant-rate\t1/s\ntenant-concurrency\t2\ntrack\t1h\n";
     assert!(shown.contains("lease\t7s\n") && shown.ends_with(rows), "{shown}");
     says(&server, "queue alter jobs --spread 2", 1, "spread queue");
-    says(&server, "queue alter jobs --rate none --spread 2", 1, "only the job control was changed");
-    let none = "--tenant-rate 0 --tenant-concurrency 0 --track 0";
+    says(&server, "queue alter jobs --rate none --spread 2", 1, "spread queue");
+    assert_eq!(command(&server, "queue describe jobs").well(), shown);
+    let none = "--rate none --tenant-rate 0 --tenant-concurrency 0 --track 0";
     command(&server, &format!("queue alter jobs --spread 2 {none}")).well();
     assert_eq!(document(&server, "queue show jobs", 0)["controls"], json!({}));
-    says(&server, "queue declare jobs --rate 1/s", 1, "its job control was not set");
+    says(&server, "queue declare jobs --rate 1/s", 1, "spread queue");
     says(&server, "queue put jobs x --id a", 1, "spread queue");
     says(&server, "job show jobs a", 1, "spread queue");
     command(&server, "queue put jobs x --tenant shop").well();

@@ -1,6 +1,6 @@
 //! The client over gRPC has the same job control as the async one on the native protocol.
 
-use ringway_client::{Failed, Options};
+use ringway_client::Options;
 
 use super::*;
 

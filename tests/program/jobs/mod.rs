@@ -2,18 +2,21 @@
 
 mod commands;
 mod grpc;
+mod interfaces;
 mod limits;
+mod moves;
 mod pools;
 mod restarts;
 mod schedules;
 mod settings;
 mod users;
+mod waits;
 
 use std::time::Duration;
 
 use ringway_client::{
-    Client, Code, Controls, Error, JobState, NewMessage, Outcome, Queue, Retry, ScheduleRule,
-    TakeOptions, Taken,
+    Client, Code, Controls, Error, Failed, JobState, NewMessage, Outcome, Queue, Retry,
+    ScheduleRule, TakeOptions, Taken,
 };
 use serde_json::{Value, json};
 
@@ -55,6 +58,25 @@ fn tracked(server: &Server, flags: &str) -> Queue {
 
 fn python(server: &Server, code: &str, workers: &str) -> Pool {
     Pool::start(server, code, &["-n", workers, "--python", "tasks:handle"])
+}
+
+fn messages(client: &Client, queue: &str) -> u64 {
+    client.open(queue).and_then(|it| client.stat_queue(it)).map_or(0, |it| it.get(0, "messages"))
+}
+
+/// Makes dead letters of all messages that are ready.
+fn reject_all(client: &Client, queue: &str) {
+    let (queue, many) =
+        (client.queue(queue), TakeOptions { messages_max: 500, ..Default::default() });
+    let failed = Failed { error: "declined", retry: Retry::Never, ..Failed::default() };
+    while let Some(taken) = Some(queue.take(&many).expect("taken")).filter(|it| !it.is_empty()) {
+        match taken.all().count {
+            1 => {
+                drop(client.finish(&taken, taken.all(), &Outcome::Failed(failed)).expect("failed"))
+            }
+            _ => drop(client.nack_with(&taken, &[taken.all()], Retry::Never).expect("rejected")),
+        }
+    }
 }
 
 /// Puts a job whose payload is its id. Returns whether it existed.

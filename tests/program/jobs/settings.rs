@@ -41,7 +41,8 @@ fn dead_letters_go_to_any_queue_and_return_from_there() {
     command(&server, &format!("queue nack jobs {} 0 --reject", taken.lease.0)).well();
     command(&server, "queue declare failed").well();
     wait("it has moved on", || figure(&server.client().queue("failed"), "ready") == 1);
-    says(&server, "queue redrive jobs --reason rejected", 2, "--from failed");
+    says(&server, "queue redrive jobs --sequence 0", 2, "--from failed");
+    says(&server, "queue redrive jobs --reason expired", 0, "0 messages");
     command(&server, "queue redrive --from failed --header ringway-id=a").well();
     assert_eq!(state(&jobs, "a"), JobState::Waiting);
     let altered = document(&server, "queue alter jobs --dead-letters 0", 0);
@@ -62,11 +63,11 @@ fn a_redrive_fetches_only_its_own_dead_letters_of_any_size() {
         let dead = server.client().queue(&format!("{name}.dead"));
         wait("it has moved on", || figure(&dead, "acks") == 1);
     }
-    says(&server, "queue redrive b", 0, "3 messages behind others");
+    says(&server, "queue redrive d --reason rejected", 0, "1 message brought");
     command(&server, "queue rm b.dead").well();
     let url = format!("http://{}/v1/queues/a/redrive", server.address);
     assert!(curl(&["-X", "POST", &url]).is_some_and(|it| it.contains(r#""moved":1"#)));
-    for name in &names[1..] {
+    for name in &names[1..3] {
         assert_eq!(document(&server, &format!("queue redrive {name}"), 0)["moved"], 1);
     }
 }

@@ -52,8 +52,12 @@ fn a_put_names_the_ids_that_the_queue_knows() {
         let show = format!("GET jobs/jobs?id={}", put["ids"][at].as_str().expect("an id"));
         assert_eq!(ask(&server, &show, &Value::Null)["state"], state);
     }
-    let webhook = ask(&server, "POST queues/jobs/messages?id=7&tenant=8", &batch[3]);
+    let webhook = ask(&server, "POST queues/jobs/messages?event=7", &batch[3]);
     assert_eq!((&webhook["count"], &webhook["ids"]), (&json!(1), &Value::Null));
+    for query in ["id=7", "tenant=8"] {
+        let refused = ask(&server, &format!("POST queues/jobs/messages?{query}"), &batch[3]);
+        assert!(refused.to_string().contains("nothing was done"), "{refused}");
+    }
 }
 
 #[test]

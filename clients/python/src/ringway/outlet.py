@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import time
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Protocol
 
 from ringway.blocking import Queue, connect
@@ -60,15 +61,22 @@ class ServerOutlet:
 
     def control(self, name: str, value: object, timeout: Timeout = None) -> Any:
         """Sends a request about a job."""
-        try:
-            return self._queue.control(name, value, timeout)
-        except NoSuchQueue:
-            self._forget_queue()
-            return self._queue.control(name, value, timeout)
+        return self._ask(lambda queue: queue.control(name, value, timeout))
+
+    def wait_for_job(self, wait: dict[str, Any], timeout: Timeout) -> Any:
+        """Sends one request of a wait."""
+        return self._ask(lambda queue: queue.wait_for_job(wait, timeout))
 
     def sleep(self, seconds: float) -> None:
         """Waits between two requests."""
         time.sleep(seconds)
+
+    def _ask(self, send: Callable[[Queue], Any]) -> Any:
+        try:
+            return send(self._queue)
+        except NoSuchQueue:
+            self._forget_queue()
+            return send(self._queue)
 
     def _forget_queue(self) -> None:
         """Lets the next request declare the queue, as in a new process. It was deleted."""

@@ -241,6 +241,9 @@ class _Outlet:
                 raise Conflict("the job is not finished: cancel it")
         return shown
 
+    def wait_for_job(self, wait: dict[str, Any], timeout: Timeout) -> Any:
+        return self.control("show", wait["id"], timeout)
+
     def sleep(self, seconds: float) -> None:
         if self._pool._waiting:
             self._pool._attempt(self._pool._waiting[0])

@@ -11,7 +11,8 @@ use ringway_workflows::words::{fields, payload};
 use super::{ANSWER_BYTES_MAX, Client, Delivery};
 use crate::error::{Error, invalid};
 use crate::link::hub::Again;
-use crate::requests::{Waiting, milliseconds};
+use crate::requests::milliseconds;
+use crate::requests::waiting::Waiting;
 use crate::{
     Controls, Job, JobFailure, JobState, NewMessage, PlacedJob, Schedule, ScheduleRefusal,
     ScheduleRule, ScheduleRun, Watched,
@@ -19,12 +20,15 @@ use crate::{
 
 /// Calls a method of the service, and says whether a repeat is harmless.
 macro_rules! call {
-    ($client:ident.$method:ident($request:expr), $again:ident) => {{
+    ($client:ident.$method:ident($request:expr), $again:ident) => {
+        call!($client.$method($request), $again, Duration::ZERO)
+    };
+    ($client:ident.$method:ident($request:expr), $again:ident, $longer:expr) => {{
         let call = async |channel, request| {
             let service = JobServiceClient::new(channel);
             service.max_decoding_message_size(ANSWER_BYTES_MAX).$method(request).await
         };
-        $client.ask_as((Kind::Control, Again::$again), $request, Duration::ZERO, call).await
+        $client.ask_as((Kind::Control, Again::$again), $request, $longer, call).await
     }};
 }
 
@@ -94,9 +98,13 @@ impl Client {
         id: &str,
         timeout: Duration,
     ) -> Result<Job, Error> {
-        let mut waiting = Waiting::new(timeout);
+        let mut waiting = Waiting::new(timeout, &self.pool.options);
         loop {
-            let shown = tokio::time::timeout(waiting.reply_time(), self.job(queue, id)).await;
+            let wait_ms = waiting.next_request().unwrap_or(0);
+            let request = proto::GetJobRequest { queue: queue.into(), id: id.into(), wait_ms };
+            let longer = Duration::from_millis(wait_ms.into());
+            let shown = async { job(call!(self.get_job(request), Harmless, longer)?) };
+            let shown = tokio::time::timeout(waiting.reply_deadline().left(), shown).await;
             match shown.unwrap_or(Err(Error::Timeout { after: timeout })) {
                 Ok(job) if job.state.is_finished() => return Ok(job),
                 shown => tokio::time::sleep(waiting.next_pause(shown.err())?).await,

@@ -1,11 +1,14 @@
 //! Conversion between the types of this client and the messages of `proto/`.
 
+use ringway_jobs::words::{from_json, to_json};
 use ringway_proto as proto;
 use ringway_protocol::limits::RANGES_MAX;
 use ringway_protocol::record;
 use ringway_protocol::reply::{Receipt, Run, Settlement};
 use ringway_protocol::request::Range;
 use ringway_protocol::{Attribute, Code, FullPolicy, Level, QueueOptions};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::Delivery;
 use crate::error::{Error, invalid};
@@ -30,7 +33,7 @@ pub(super) fn options(options: &QueueOptions) -> Result<proto::QueueOptions, Err
         ..QueueOptions::default()
     };
     if told != *options {
-        let sentence = "one of the queue's options cannot be set over gRPC";
+        let sentence = "one of the queue's options needs declare_with over gRPC";
         return Err(invalid(Code::InvalidOption, sentence));
     }
     let full_policy = match full_policy {
@@ -116,4 +119,10 @@ pub(super) fn indices(ranges: &[Range]) -> Result<Vec<u32>, Error> {
 pub(super) fn settlement(settled: proto::Settlement) -> Settlement {
     let proto::Settlement { settled, stale, unknown } = settled;
     Settlement { settled, stale, unknown }
+}
+
+/// Converts between a patch and its message, which have the same JSON.
+pub(super) fn converted<T: DeserializeOwned>(options: &impl Serialize) -> Result<T, Error> {
+    let refused = |sentence| Error::Refused { code: Code::InvalidOption, sentence };
+    from_json(&to_json(options)).map_err(refused)
 }

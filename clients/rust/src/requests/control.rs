@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-use ringway_jobs::words::{Ask, FIRST_PARTITION, List, Page, from_json, to_json};
+use ringway_jobs::operations::Operation;
+use ringway_jobs::words::{Ask, FIRST_PARTITION, List, Page, Wait, WaitWatch, from_json, to_json};
 use ringway_protocol::frame::Kind;
 use ringway_protocol::limits::FRAME_BYTES_MAX;
 use ringway_protocol::{Code, QueueId, Reply, Request};
 use serde::de::DeserializeOwned;
 
 use super::restoring::is_unknown;
+use super::waiting::Waiting;
 #[cfg(doc)]
 use crate::Client;
 use crate::error::{Error, invalid};
@@ -16,13 +18,7 @@ use crate::link::hub::{Again, Hub, To};
 use crate::link::{Deadline, Link};
 use crate::wire::mux::Call;
 use crate::wire::outbox::Outbox;
-use crate::{Controls, Job, NewMessage, PlacedJob, Schedule, ScheduleRule, State, Watched};
-
-/// The first and the longest pause between two looks at a job.
-const LOOK_MIN: Duration = Duration::from_millis(2);
-const LOOK_MAX: Duration = Duration::from_millis(200);
-/// The least time for the reply to a look, so that a wait of zero finds a finished job.
-const REPLY_MIN: Duration = Duration::from_secs(1);
+use crate::{Controls, Job, NewMessage, PlacedJob, Schedule, ScheduleRule, Watched};
 
 client_methods! {
     /// Changes the controls that are given, and returns all that are set. 0 removes a control.
@@ -68,22 +64,47 @@ client_methods! {
         self.control(queue, Ask::Delete(id.into())).await
     }
 
-    /// Waits until a job has finished in any way, also through restarts and failovers. The queue
-    /// has to track jobs. [`Error::NoAnswer`] if the job is unfinished after the timeout.
+    /// Waits until a job has finished in any way, also through restarts and failovers. A job that
+    /// has finished before is found only if it is tracked. [`Error::NoAnswer`] after the timeout.
     fn wait_for_job(&self, queue: QueueId, id: &str, timeout: Duration) -> Result<Job, Error> {
-        let (show, mut waiting) = (Ask::Show(id.into()), Waiting::new(timeout));
+        let (mut waiting, mut sequence) = (Waiting::new(timeout, &self.options), None);
         loop {
-            let deadline = Deadline::after(waiting.reply_time().min(self.options.reply_timeout));
-            match self.control_within::<Job>(deadline, queue, &show).await {
-                Ok(job) if job.state.is_finished() => return Ok(job),
-                Err(error) if self.state.get() == State::Closed => return Err(error),
-                shown => L::sleep(waiting.next_pause(shown.err())?).await,
+            let ask = match waiting.next_request() {
+                Some(wait_ms) => Ask::Wait(Wait { id: id.into(), wait_ms, sequence }),
+                None => Ask::Show(id.into()),
+            };
+            let shown = self.control_within::<Job>(waiting.reply_deadline(), queue, &ask).await;
+            match &shown {
+                Ok(job) if job.state.is_finished() => return shown,
+                Ok(job) => sequence = job.sequence,
+                Err(_) => {}
+            }
+            self.keep_waiting(&mut waiting, shown.err()).await?;
+        }
+    }
+
+    /// Like [`Client::watch_jobs`], but waits until the reply differs from the `known` one. The
+    /// end of a cancelled job alone does not end the wait. [`Error::NoAnswer`] after the timeout.
+    fn wait_for_cancellations(
+        &self,
+        queue: QueueId,
+        known: &Watched,
+        timeout: Duration,
+    ) -> Result<Watched, Error> {
+        let mut waiting = Waiting::new(timeout, &self.options);
+        loop {
+            let ask = match waiting.next_request() {
+                Some(wait_ms) => Ask::WaitWatch(WaitWatch { known: known.clone(), wait_ms }),
+                None => Ask::Watch {},
+            };
+            match self.control_within::<Watched>(waiting.reply_deadline(), queue, &ask).await {
+                Ok(watched) if watched != *known => return Ok(watched),
+                watched => self.keep_waiting(&mut waiting, watched.err()).await?,
             }
         }
     }
 
     /// Tells a consumer which leased messages were cancelled, and whether the queue has limits.
-    /// The reply comes at once, so call this periodically while jobs run.
     fn watch_jobs(&self, queue: QueueId) -> Result<Watched, Error> {
         self.control(queue, Ask::Watch {}).await
     }
@@ -153,12 +174,16 @@ impl<L: Link> Hub<L> {
         Ok(found)
     }
 
-    async fn control<T: DeserializeOwned>(&self, queue: QueueId, ask: Ask) -> Result<T, Error> {
+    pub(super) async fn control<T: DeserializeOwned>(
+        &self,
+        queue: QueueId,
+        ask: Ask,
+    ) -> Result<T, Error> {
         self.control_within(self.deadline(), queue, &ask).await
     }
 
     /// Sends a request about a queue, whose id may have changed.
-    async fn control_within<T: DeserializeOwned>(
+    pub(super) async fn control_within<T: DeserializeOwned>(
         &self,
         deadline: Deadline,
         queue: QueueId,
@@ -180,11 +205,8 @@ impl<L: Link> Hub<L> {
         queue: QueueId,
         ask: &Ask,
     ) -> Result<T, Error> {
-        let again = match ask {
-            Ask::Retry(_) | Ask::Delete(_) | Ask::Queue(_) => Again::Never,
-            Ask::RunSchedule(_) | Ask::RemoveSchedule(_) => Again::Never,
-            _ => Again::Harmless,
-        };
+        let again =
+            if Operation::of_control(ask).is_repeatable { Again::Harmless } else { Again::Never };
         let json = to_json(ask);
         if size_of::<QueueId>() + json.len() > FRAME_BYTES_MAX {
             return Err(invalid(Code::TooLarge, "the request does not fit a frame of 1 MiB"));
@@ -199,37 +221,6 @@ impl<L: Link> Hub<L> {
                 Err(Error::Refused { code: Code::Unsupported, sentence })
             }
             reply => reply?.map_err(|_| Error::Protocol("a reply is not understood")),
-        }
-    }
-}
-
-/// The times of a wait for a job.
-pub(crate) struct Waiting {
-    deadline: Deadline,
-    pause: Duration,
-}
-
-impl Waiting {
-    pub fn new(timeout: Duration) -> Self {
-        Self { deadline: Deadline::after(timeout), pause: LOOK_MIN }
-    }
-
-    /// Returns how long the next look may take.
-    pub fn reply_time(&self) -> Duration {
-        self.deadline.left().max(REPLY_MIN)
-    }
-
-    /// Returns the pause after a look that has failed or found an unfinished job, or the error with
-    /// which the wait ends.
-    pub fn next_pause(&mut self, error: Option<Error>) -> Result<Duration, Error> {
-        let pause = self.pause.min(self.deadline.left());
-        self.pause = (self.pause * 2).min(LOOK_MAX);
-        match error {
-            None | Some(Error::Timeout { .. }) if pause.is_zero() => {
-                Err(Error::NoAnswer { after: self.deadline.timeout })
-            }
-            Some(error) if pause.is_zero() || !error.may_pass() => Err(error),
-            _ => Ok(pause),
         }
     }
 }

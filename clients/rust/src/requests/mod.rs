@@ -62,6 +62,7 @@ mod bindings;
 mod bodies;
 mod browsing;
 mod control;
+mod defining;
 mod directory;
 mod finishing;
 mod groups;
@@ -74,6 +75,7 @@ mod sending;
 mod settling;
 mod subscribing;
 mod traffic;
+pub(crate) mod waiting;
 mod window;
 
 use std::time::Duration;
@@ -91,8 +93,6 @@ pub(crate) use asking::ReplyQueues;
 pub use bindings::Bound;
 pub(crate) use bodies::{CHUNK_BYTES, Source, Streamed};
 pub use browsing::{BrowseOptions, Browsed};
-#[cfg(feature = "grpc")]
-pub(crate) use control::Waiting;
 pub(crate) use directory::Directory;
 pub use finishing::{DeadLetter, Failed, Outcome};
 pub use groups::ListedGroup;

@@ -1,20 +1,27 @@
 //! Moving messages between queues, and returning dead letters.
 
+use std::time::Duration;
+
+use ringway_jobs::queues::{MOVE_UNFINISHED, MoveState};
+use ringway_jobs::words::{self, Ask};
 use ringway_protocol::limits::MOVE_MESSAGES_MAX;
+use ringway_protocol::name::DEAD_LETTER_SUFFIX;
 use ringway_protocol::reply::Moved;
 use ringway_protocol::request::{HeaderFilter, Move};
-use ringway_protocol::{GroupId, QueueId, Reply, Request};
+use ringway_protocol::{Code, GroupId, QueueId, Reply, Request};
 
+use super::waiting::Waiting;
 use crate::error::Error;
 use crate::link::Link;
 use crate::link::hub::Hub;
+use crate::random;
 
 /// Which messages to move. [`Default`] moves all messages that are ready for the group `default`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MoveOptions<'a> {
     /// The group whose ready messages are moved. Other groups keep them.
     pub group: GroupId,
-    /// Most messages; `None` for the number that the queue had when the move began.
+    /// Most messages; `None` for all that the queue has when the move begins.
     pub messages_max: Option<u64>,
     /// Only messages with this header; `None` for all.
     pub filter: Option<HeaderFilter<'a>>,
@@ -38,11 +45,11 @@ pub struct MovedAll {
 }
 
 client_methods! {
-    /// Moves ready messages to another queue in their order, with as many requests as necessary.
+    /// Moves the messages that wait now to another queue in their order, and waits for the end of
+    /// that. The server continues after a restart or a failover, also without this client.
     ///
-    /// Between two shards a message is put before it is acknowledged. If the server ends in
-    /// between, or the move takes longer than a minute, the message may exist twice, but is never
-    /// lost.
+    /// A message is put before it is acknowledged. If the server ends in between, the message may
+    /// exist twice, but is never lost.
     fn move_messages(
         &self,
         from: QueueId,
@@ -69,9 +76,40 @@ client_methods! {
             .await
     }
 
+    /// Like [`redrive`](Self::redrive), for the dead letters of this queue, wherever they are: in
+    /// `NAME.dead`, and in the queue that its option `dead_letters` names.
+    fn redrive_into(
+        &self,
+        queue: QueueId,
+        filter: Option<HeaderFilter<'_>>,
+    ) -> Result<MovedAll, Error> {
+        let options = MoveOptions { filter, redrive: true, ..Default::default() };
+        let wanted = words::Move { dead_letters: true, ..task(&options) };
+        if let Some(moved) = self.if_known(self.run_task(queue, wanted)).await? {
+            return Ok(moved);
+        }
+        if self.options_of(queue).await?.get("dead_letters") != Some(&"".into()) {
+            let sentence = "the server is too old to follow dead letters: upgrade it, or redrive \
+                the queue that has them".into();
+            return Err(Error::Refused { code: Code::Unsupported, sentence });
+        }
+        let dead = self.open(&(self.describe(queue).await?.name + DEAD_LETTER_SUFFIX)).await?;
+        self.move_in_steps(dead, None, &options).await
+    }
+
     /// Moves each message to the queue that its header `ringway-queue` names.
     fn move_home(&self, from: QueueId, options: &MoveOptions<'_>) -> Result<MovedAll, Error> {
         self.move_all(from, None, options).await
+    }
+}
+
+fn task(options: &MoveOptions<'_>) -> words::Move {
+    words::Move {
+        id: format!("{:016x}", random::number()),
+        redrive: options.redrive,
+        header: options.filter.map(|it| (it.name.to_owned(), it.value.to_vec())),
+        messages_max: options.messages_max,
+        ..words::Move::default()
     }
 }
 
@@ -82,12 +120,47 @@ impl<L: Link> Hub<L> {
         to: Option<QueueId>,
         options: &MoveOptions<'_>,
     ) -> Result<MovedAll, Error> {
-        let MoveOptions { group, messages_max, filter, redrive } = *options;
+        let mut wanted = task(options);
         // Fails early if a queue does not exist, and restores both after a restart of the server.
-        let figures = self.stat_queue(from).await?;
+        self.describe(from).await?;
         if let Some(to) = to {
-            self.describe(to).await?;
+            wanted.to = Some(self.describe(to).await?.name);
         }
+        wanted.group = self.directory.current_group(from, options.group).0;
+        match self.if_known(self.run_task(from, wanted)).await? {
+            Some(moved) => Ok(moved),
+            None => self.move_in_steps(from, to, options).await,
+        }
+    }
+
+    /// Begins a move, and asks for it again until it has ended.
+    async fn run_task(&self, queue: QueueId, mut wanted: words::Move) -> Result<MovedAll, Error> {
+        let mut waiting = Waiting::new(Duration::MAX, &self.options);
+        loop {
+            wanted.wait_ms = waiting.next_request().unwrap_or(0);
+            let (deadline, ask) = (waiting.reply_deadline(), Ask::Move(wanted.clone()));
+            let words::Moved { moved, refused, state } =
+                self.control_within(deadline, queue, &ask).await?;
+            match state {
+                MoveState::Running => self.keep_waiting(&mut waiting, None).await?,
+                MoveState::Completed => return Ok(MovedAll { moved, refused }),
+                MoveState::Cancelled | MoveState::Failed => {
+                    let sentence = MOVE_UNFINISHED.sentence.to_owned();
+                    return Err(Error::Refused { code: MOVE_UNFINISHED.code, sentence });
+                }
+            }
+        }
+    }
+
+    /// Moves messages on a server that is too old to do that by itself.
+    async fn move_in_steps(
+        &self,
+        from: QueueId,
+        to: Option<QueueId>,
+        options: &MoveOptions<'_>,
+    ) -> Result<MovedAll, Error> {
+        let MoveOptions { group, messages_max, filter, redrive } = *options;
+        let figures = self.stat_queue(from).await?;
         let (from, to) = (self.directory.current(from), to.map(|to| self.directory.current(to)));
         let group = self.directory.current_group(from, group);
         // Messages that arrive during the move are not counted, since a queue that fills as fast as

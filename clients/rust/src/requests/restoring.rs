@@ -32,9 +32,20 @@ impl<L: Link> Hub<L> {
         &self,
         queue: QueueId,
         request: impl Fn(QueueId) -> Request<'r>,
+        read: impl FnMut(Reply<'_>) -> Option<T>,
+    ) -> Result<T, Error> {
+        self.call_on_within(self.deadline(), queue, request, read).await
+    }
+
+    /// Like [`Hub::call_on`], with another deadline.
+    pub(crate) async fn call_on_within<'r, T>(
+        &self,
+        deadline: Deadline,
+        queue: QueueId,
+        request: impl Fn(QueueId) -> Request<'r>,
         mut read: impl FnMut(Reply<'_>) -> Option<T>,
     ) -> Result<T, Error> {
-        let (mut queue, deadline) = (self.directory.current(queue), self.deadline());
+        let mut queue = self.directory.current(queue);
         loop {
             let result = self.call_within(deadline, &request(queue), &mut read).await;
             if !self.follow(&mut queue, is_unknown(&result), deadline).await? {
@@ -138,7 +149,11 @@ impl<L: Link> Hub<L> {
     ) -> Result<(), Error> {
         let current: Controls = self.send_control(deadline, queue, &Ask::Controls {}).await?;
         if current == Controls::default() && current != controls {
-            self.send_control::<Controls>(deadline, queue, &Ask::Configure(controls)).await?;
+            match self.send_control::<Controls>(deadline, queue, &Ask::Configure(controls)).await {
+                // This user has only declared the controls that the queue had.
+                Err(Error::Refused { code: Code::Forbidden, .. }) => {}
+                configured => drop(configured?),
+            }
         }
         Ok(())
     }

@@ -7,14 +7,17 @@ use crate::queues::{Queues, Refused};
 use crate::response::{Body, Source};
 use bytes::Bytes;
 use http::Response;
+use ringway_jobs::definition::Patch;
+use ringway_jobs::words::{Ask, Defined, from_json, to_json};
 use ringway_proto::{
-    AckRequest, DeclareRequest, DeclareResponse, DeleteRequest, ExtendRequest, ExtendResponse,
-    FullPolicy, Level, ListRequest, LongPayload, NackRequest, PayloadPart, PurgeRequest,
-    QueueOptions, ReadPayloadRequest, RemovedResponse, Settlement, StatRequest, StatResponse,
+    AckRequest, AlterRequest, DeclareRequest, DeclareResponse, DeleteRequest, ExtendRequest,
+    ExtendResponse, GetDefinitionRequest, ListRequest, LongPayload, NackRequest, PayloadPart,
+    PurgeRequest, QueueDefinition, QueueOptions, ReadPayloadRequest, RedriveRequest,
+    RedriveResponse, RemovedResponse, Settlement, StatRequest, StatResponse,
 };
+use ringway_protocol::QueueId;
 use ringway_protocol::limits::LIST_ENTRIES_MAX;
 use ringway_protocol::request::{BACK_OFF, DEAD_LETTER};
-use ringway_protocol::{FullPolicy as Policy, Level as OwnLevel, QueueId, QueueOptions as Options};
 use tonic::Status;
 
 /// Answers a call.
@@ -25,10 +28,26 @@ pub async fn serve(
 ) -> Result<Response<Body>, Status> {
     Ok(match method {
         "Declare" => {
-            let DeclareRequest { queue, options } = messages.only().await?;
-            let options = options.as_ref().map(options_of).transpose()?;
-            let created = queues.declare(&queue, options).await?;
-            response(&DeclareResponse { created })
+            let DeclareRequest { queue, options, definition } = messages.only().await?;
+            let patch = match (options, definition) {
+                (Some(_), Some(_)) => Err(Refused::option("set either options or definition"))?,
+                (Some(options), None) => patch_of(&definition_of(&options)?),
+                (None, definition) => patch_of(&definition.unwrap_or_default()),
+            };
+            response(&DeclareResponse { created: queues.declare(&queue, patch).await? })
+        }
+        "Alter" => {
+            let AlterRequest { queue, definition } = messages.only().await?;
+            defined(queues, &queue, &Ask::Alter(patch_of(&definition.unwrap_or_default()))).await?
+        }
+        "GetDefinition" => {
+            let GetDefinitionRequest { queue } = messages.only().await?;
+            defined(queues, &queue, &Ask::Options {}).await?
+        }
+        "Redrive" => {
+            let RedriveRequest { queue } = messages.only().await?;
+            let (moved, refused) = queues.redrive(&queue).await?;
+            response(&RedriveResponse { moved, refused })
         }
         "Ack" => {
             let AckRequest { queue, lease, messages } = messages.only().await?;
@@ -83,32 +102,39 @@ pub async fn serve(
     })
 }
 
-/// Options as the shards want them; what is left out has its default.
-fn options_of(given: &QueueOptions) -> Result<Options, Refused> {
-    let ours = Options::default();
-    Ok(Options {
-        messages_max: given.messages_max.unwrap_or(ours.messages_max),
-        bytes_max: given.bytes_max.unwrap_or(ours.bytes_max),
-        lease_ms: given.lease_ms.unwrap_or(ours.lease_ms),
-        wait_max_ms: given.wait_max_ms.unwrap_or(ours.wait_max_ms),
-        deliveries_max: given.deliveries_max.unwrap_or(ours.deliveries_max),
-        full_policy: match FullPolicy::try_from(given.full_policy) {
-            Ok(FullPolicy::Reject) => Policy::Reject,
-            Ok(FullPolicy::DropOldest) => Policy::DropOldest,
-            Ok(FullPolicy::Hold) => Policy::Hold,
-            Err(_) => return Err(Refused::option("an unknown policy for a full queue")),
-        },
-        level: match given.level.map(Level::try_from) {
-            None => ours.level,
-            Some(Ok(Level::Memory)) => OwnLevel::OnlyMemory,
-            Some(Ok(Level::Written)) => OwnLevel::Written,
-            Some(Ok(Level::Durable)) => OwnLevel::Durable,
-            Some(Ok(Level::Replicated)) => OwnLevel::Replicated,
-            Some(Err(_)) => return Err(Refused::option("an unknown level of acknowledgement")),
-        },
-        ttl_ms: given.ttl_ms.unwrap_or(ours.ttl_ms),
-        dedup_ms: given.dedup_ms.unwrap_or(ours.dedup_ms),
-        ..ours
+fn patch_of(definition: &QueueDefinition) -> Patch {
+    from_json(&to_json(definition)).expect("both derive from one table")
+}
+
+async fn defined(queues: &Queues, name: &str, ask: &Ask) -> Result<Response<Body>, Refused> {
+    let Defined { options, .. } = queues.control(name, ask).await?;
+    let all: QueueDefinition = from_json(&to_json(&options)).expect("both derive from one table");
+    Ok(response(&all))
+}
+
+/// Reads the message of released clients.
+fn definition_of(given: &QueueOptions) -> Result<QueueDefinition, Refused> {
+    let word = |words: &[&str], number: i32, sentence| {
+        words.get(number as usize).map(|it| it.to_string()).ok_or_else(|| Refused::option(sentence))
+    };
+    let (policies, levels) =
+        (["reject", "drop-oldest", "hold"], ["memory", "written", "durable", "replicated"]);
+    let level = given.level.map(|it| word(&levels, it, "an unknown level of acknowledgement"));
+    Ok(QueueDefinition {
+        messages_max: given.messages_max,
+        bytes_max: given.bytes_max,
+        lease_ms: given.lease_ms,
+        wait_max_ms: given.wait_max_ms,
+        deliveries_max: given.deliveries_max,
+        full_policy: Some(word(
+            &policies,
+            given.full_policy,
+            "an unknown policy for a full queue",
+        )?),
+        level: level.transpose()?,
+        ttl_ms: given.ttl_ms,
+        dedup_ms: given.dedup_ms,
+        ..QueueDefinition::default()
     })
 }
 
@@ -147,16 +173,17 @@ impl Source for Payload {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ringway_proto::Level;
 
     #[test]
     fn a_level_that_is_left_out_is_the_servers_choice() {
         let level = |level| {
-            let read = options_of(&QueueOptions { level, ..QueueOptions::default() });
+            let read = definition_of(&QueueOptions { level, ..QueueOptions::default() });
             read.map(|options| options.level).ok()
         };
-        assert_eq!(level(None), Some(OwnLevel::default()));
-        assert_eq!(level(Some(Level::Memory.into())), Some(OwnLevel::OnlyMemory));
-        assert_eq!(level(Some(Level::Durable.into())), Some(OwnLevel::Durable));
+        assert_eq!(level(None), Some(None));
+        assert_eq!(level(Some(Level::Memory.into())), Some(Some("memory".into())));
+        assert_eq!(level(Some(Level::Durable.into())), Some(Some("durable".into())));
         assert_eq!(level(Some(4)), None, "the service has no such level");
     }
 }

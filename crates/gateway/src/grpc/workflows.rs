@@ -6,14 +6,18 @@ use crate::queues::{Queues, Refused};
 use crate::response::{Body, Source};
 use bytes::Bytes;
 use http::Response;
+use ringway_jobs::words::from_json;
 use ringway_proto as proto;
 use ringway_workflows::words::{
-    Ask, Cancel, Defined, Done, List, Page, Retry, Start, Started, State, Step, payload,
+    Ask, Cancel, Defined, Done, List, Page, Retry, Start, Started, State, Step, Wait, payload,
 };
 use tonic::Status;
+use xxhash_rust::xxh3::xxh3_64;
 
-/// Nanoseconds between two looks at an instance that a client watches.
+/// The least time between two messages about a running instance, whose state can be long.
 const WATCH_NS: u64 = 100_000_000;
+/// How long a request for its next change sleeps. It outlasts a client that has left the stream.
+const WAIT_MS: u32 = 60_000;
 
 /// Answers a call.
 pub async fn serve(
@@ -40,7 +44,7 @@ pub async fn serve(
         }
         "Watch" => {
             let wanted = messages.only().await?;
-            let watch = Watch { queues: queues.clone(), wanted, before: None };
+            let watch = Watch { queues: queues.clone(), wanted, before: None, known: 0 };
             return Ok(Body::of(watch, None).into_grpc());
         }
         "ListInstances" => {
@@ -119,6 +123,8 @@ struct Watch {
     queues: Queues,
     wanted: proto::GetWorkflowStateRequest,
     before: Option<proto::WorkflowState>,
+    /// The hash of the last reply.
+    known: u64,
 }
 
 impl Source for Watch {
@@ -127,13 +133,19 @@ impl Source for Watch {
             if self.before.as_ref().is_some_and(|state| state.state != "running") {
                 return Ok(None);
             }
-            let state = state(&self.queues, &self.wanted).await?;
+            if self.before.is_some() {
+                self.queues.session.executor().sleep(WATCH_NS).await;
+            }
+            let wait =
+                Wait { id: self.wanted.id.clone(), wait_ms: WAIT_MS, known: Some(self.known) };
+            let json = self.queues.ask_workflow(&self.wanted.workflow, &Ask::Wait(wait)).await?;
+            self.known = xxh3_64(json.as_bytes());
+            let state = state_of(from_json(&json).expect("a shard replies to what it was asked"));
             if self.before.as_ref() != Some(&state) {
                 let message = written(&state);
                 self.before = Some(state);
                 return Ok(Some(message));
             }
-            self.queues.session.executor().sleep(WATCH_NS).await;
         }
     }
 }

@@ -7,8 +7,9 @@ use super::{options, text};
 use crate::queues::{Figures, Queues, Refused};
 use crate::response::Body;
 use ::http::{Response, StatusCode};
+use ringway_jobs::words::{Ask, Defined};
+use ringway_protocol::Pattern;
 use ringway_protocol::limits::LIST_ENTRIES_MAX;
-use ringway_protocol::{Level, Pattern};
 use serde::{Serialize, Serializer};
 
 /// Requests for one page: a pattern may match few of very many names.
@@ -112,12 +113,10 @@ struct Group {
 pub async fn inspect(queues: &Queues, name: &str) -> Result<Response<Body>, Refused> {
     let seen = queues.on_existing(name, async |queue| {
         let described = queues.describe(queue).await?;
-        Ok((described, queues.stat(queue).await?, queues.groups(queue).await?))
+        let Defined { options, .. } = queues.control_of(queue, &Ask::Options {}).await?;
+        Ok((described, options, queues.stat(queue).await?, queues.groups(queue).await?))
     });
-    let ((mut options, paused, parts), figures, groups) = seen.await?;
-    let level = figures.iter().find(|(name, _)| *name == "level");
-    let level = level.and_then(|(_, level)| Level::from_number((*level).try_into().ok()?));
-    options.level = level.unwrap_or_default();
+    let ((_, paused, parts), options, figures, groups) = seen.await?;
     let groups = groups.into_iter().map(|(group, flags, figures)| {
         let position = figures.iter().find(|(name, _)| *name == "position");
         let position_text = position.map_or(0, |(_, position)| *position).to_string();
@@ -127,7 +126,7 @@ pub async fn inspect(queues: &Queues, name: &str) -> Result<Response<Body>, Refu
     Ok(object!(
         StatusCode::OK,
         queue: name,
-        options: options::document(&options),
+        options: options,
         puts_paused: paused.puts,
         takes_paused: paused.takes,
         parts: parts,
@@ -140,11 +139,11 @@ pub async fn inspect(queues: &Queues, name: &str) -> Result<Response<Body>, Refu
 pub async fn alter(queues: &Queues, name: &str, body: &[u8]) -> Result<(), Problem> {
     let seen =
         queues.on_existing(name, async |queue| Ok((queue, queues.describe(queue).await?))).await?;
-    let (queue, (before, pauses, _)) = seen;
-    let (mut options, mut paused) = (before, pauses);
-    options::change(body, &mut options, &mut paused)?;
-    if options != before {
-        queues.alter(queue, options).await?;
+    let (queue, (_, pauses, _)) = seen;
+    let mut paused = pauses;
+    let patch = options::patch(&text::decode(body)?, |_| true, Some(&mut paused))?;
+    if !patch.is_empty() {
+        queues.control_of::<Defined>(queue, &Ask::Alter(patch)).await?;
     }
     if paused != pauses {
         queues.pause(queue, paused).await?;

@@ -11,7 +11,8 @@ use crate::queues::Queues;
 use crate::response::Body;
 use ::http::{Method, Response, StatusCode};
 use percent_encoding::percent_decode_str;
-use ringway_jobs::words::{Ask, Controls, Job, Rule, Watched};
+use ringway_jobs::definition::QueueOption;
+use ringway_jobs::words::{Ask, Controls, Job, Rule, Watched, from_json, to_json};
 use ringway_workflows::words::fields;
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -160,29 +161,8 @@ fn required(name: &str, value: Option<String>) -> Result<String, Problem> {
 }
 
 fn read_controls(text: &str) -> Result<Controls, Problem> {
-    let known = [
-        "rate",
-        "concurrency",
-        "tenant_rate",
-        "tenant_concurrency",
-        "track_ms",
-        "dead_letters",
-        "key_batches",
-    ];
-    let mut controls = Controls::default();
-    let read = Object::of(text, r#"{"rate": "10/s"}"#)?.each(&known, |name, field| {
-        match name {
-            "rate" => controls.rate = Some(field.text()?.into()),
-            "concurrency" => controls.concurrency = Some(field.number()?),
-            "tenant_rate" => controls.tenant_rate = Some(field.text()?.into()),
-            "tenant_concurrency" => controls.tenant_concurrency = Some(field.number()?),
-            "dead_letters" => controls.dead_letters = Some(field.text()?.into()),
-            "key_batches" => controls.key_batches = Some(field.flag()?),
-            _ => controls.track_ms = Some(field.number()?),
-        }
-        Ok(())
-    });
-    read.map(|()| controls).map_err(|wrong| wrong.within(text))
+    let patch = super::options::patch(text, QueueOption::is_feature, None)?;
+    from_json(&to_json(&patch)).map_err(Problem::wrong)
 }
 
 /// Reads the definition of a schedule. It may repeat the name, as the rule in a reply does.

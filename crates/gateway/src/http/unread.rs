@@ -16,11 +16,11 @@ pub fn refuse(route: &Route, head: &Parts, body: &[u8]) -> Result<(), Problem> {
     // Returns early for the requests that read their query or change nothing.
     let whole = match route {
         Route::Act(_, Action::Put) => {
-            // Senders of webhooks add parameters such as `id`, which mean nothing here.
+            // Senders of webhooks add parameters of their own, so only those of a message count.
             let is_field = |name: &str| {
                 let is_it =
                     |it: &&str| is_same(name, it) || is_same(name, it.trim_end_matches("_ms"));
-                message::FIELDS.iter().filter(|it| !["id", "tenant"].contains(it)).any(is_it)
+                message::FIELDS.iter().any(is_it)
             };
             if let Some(name) = names.find(|name| is_field(name)) {
                 return Err(unknown(&name, "write it in the JSON, or as a header ringway-NAME"));

@@ -2,18 +2,16 @@
 
 use super::{Queues, Refused};
 use crate::proto::{ListResponse, ListedQueue};
-use ringway_jobs::words::{Ask, Controls};
-use ringway_protocol::limits::{LIST_ENTRIES_MAX, MOVE_MESSAGES_MAX};
+use ringway_jobs::queues::{MOVE_UNFINISHED, MoveState};
+use ringway_jobs::words::{Ask, Move, Moved};
+use ringway_protocol::limits::LIST_ENTRIES_MAX;
 use ringway_protocol::name::DEAD_LETTER_SUFFIX;
 use ringway_protocol::name::REPORTS;
-use ringway_protocol::reply::{BrowsePage, GROUP_COLUMNS, Moved, QUEUE_COLUMNS, SHARD_COLUMNS};
-use ringway_protocol::request::{Browse, GroupFlags, HeaderFilter, Move, encode_remove};
-use ringway_protocol::{Code, GroupId, QueueId, QueueName, QueueOptions, Reply, Request};
-use ringway_shards::queue::QUEUE_HEADER;
+use ringway_protocol::options::WAIT_MS_MAX;
+use ringway_protocol::reply::{BrowsePage, GROUP_COLUMNS, QUEUE_COLUMNS, SHARD_COLUMNS};
+use ringway_protocol::request::{Browse, GroupFlags, HeaderFilter, encode_remove};
+use ringway_protocol::{Code, QueueId, QueueName, QueueOptions, Reply, Request};
 use std::collections::BTreeSet;
-
-/// Requests with which dead letters are moved or searched, besides one for each message.
-const MOVE_REQUESTS_MIN: u64 = 1_024;
 
 /// Figures by their names.
 pub type Figures = Vec<(&'static str, u64)>;
@@ -65,12 +63,6 @@ impl Queues {
             (what.options, paused, what.parts)
         });
         self.ask(Request::Describe { queue }, described).await
-    }
-
-    /// Gives a queue these options.
-    pub async fn alter(&self, queue: QueueId, options: QueueOptions) -> Result<(), Refused> {
-        options.check()?;
-        self.ask(Request::Alter { queue, options }, read!(Reply::Done => ())).await
     }
 
     /// Stops or resumes puts and takes.
@@ -181,36 +173,22 @@ impl Queues {
 
     /// Moves the dead letters of a queue back to where they came from; returns how many were moved,
     /// and how many their queues have refused.
-    pub async fn redrive(&self, name: &str) -> Result<(u64, u32), Refused> {
-        let back = async |name: &str, filter| {
-            self.on_existing(name, async |from| self.move_back(from, filter).await).await
-        };
-        let own = Some(HeaderFilter { name: QUEUE_HEADER, value: name.as_bytes() });
-        // Dead letters outlive their queue, and a user may have permission only for them.
-        let target = match self.control::<Controls>(name, &Ask::Controls {}).await {
-            Err(why) if matches!(why.code, Code::NoSuchQueue | Code::Forbidden) => None,
-            controls => controls?.dead_letters,
-        };
+    pub async fn redrive(&self, name: &str) -> Result<(u64, u64), Refused> {
         let dead = dead_letters_of(name);
-        let Some(target) = target.filter(|target| *target != dead) else {
-            return back(&dead, None).await;
-        };
-        let mut sum = (0, 0);
-        for (from, filter) in [(&*target, own), (&*dead, None)] {
-            match back(from, filter).await {
-                Ok((moved, refused)) => sum = (sum.0 + moved, sum.1 + refused),
+        if name != dead {
+            match self.move_back(name, Move { dead_letters: true, ..Move::default() }).await {
+                // Dead letters outlive their queue.
                 Err(why) if why.code == Code::NoSuchQueue => {}
-                Err(why) => return Err(why),
+                moved => return moved,
             }
         }
-        Ok(sum)
+        self.move_back(&dead, Move::default()).await
     }
 
     /// Like [`Queues::redrive`] for the dead letter with this sequence.
-    pub async fn replay(&self, name: &str, sequence: u64) -> Result<(u64, u32), Refused> {
-        let value = sequence.to_string();
-        let one = Some(HeaderFilter { name: HeaderFilter::OWN_SEQUENCE, value: value.as_bytes() });
-        self.on_existing(&dead_letters_of(name), async |from| self.move_back(from, one).await).await
+    pub async fn replay(&self, name: &str, sequence: u64) -> Result<(u64, u64), Refused> {
+        let header = Some((HeaderFilter::OWN_SEQUENCE.into(), sequence.to_string().into()));
+        self.move_back(&dead_letters_of(name), Move { header, ..Move::default() }).await
     }
 
     /// Removes a message unless it is leased; returns how many were removed.
@@ -223,38 +201,18 @@ impl Queues {
         self.on_existing(name, remove).await
     }
 
-    /// Moves all dead letters back, or the only one that passes a filter.
-    async fn move_back(
-        &self,
-        from: QueueId,
-        filter: Option<HeaderFilter<'_>>,
-    ) -> Result<(u64, u32), Refused> {
-        let figures = self.stat(from).await?;
-        // Messages that arrive meanwhile stay: a job that fails again would be moved for ever.
-        let messages = figures.iter().filter(|(name, _)| ["ready", "messages"].contains(name));
-        let (all, mut sum) = (messages.map(|(_, count)| *count).max().unwrap_or_default(), 0);
-        if all == 0 {
-            return Ok((0, 0));
-        }
-        // A request examines a part of the queue. One with another filter makes it begin again.
-        for _ in 0..MOVE_REQUESTS_MIN + all {
-            let (group, limit) =
-                (GroupId::default(), (all - sum).min(MOVE_MESSAGES_MAX.into()) as u32);
-            let wanted = Move { from, to: None, group, limit, redrive: true, filter };
-            let moved = self.ask(Request::Move(wanted), read!(Reply::Moved(moved) => moved));
-            let Moved { moved, refused, more } = moved.await?;
-            sum += u64::from(moved);
-            let has_ended = match filter {
-                Some(HeaderFilter { name: HeaderFilter::OWN_SEQUENCE, .. }) => moved + refused > 0,
-                Some(_) => moved == 0 && refused > 0,
-                None => moved == 0,
-            };
-            if has_ended || !more || sum >= all {
-                // Refused messages stay in front and are tried again, so the last count is right.
-                return Ok((sum, refused));
+    async fn move_back(&self, name: &str, wanted: Move) -> Result<(u64, u64), Refused> {
+        let id = self.shard.sqs.new_id().to_string();
+        let ask = Ask::Move(Move { id, redrive: true, wait_ms: WAIT_MS_MAX, ..wanted });
+        let Moved { moved, refused, state } = self.control(name, &ask).await?;
+        match state {
+            MoveState::Completed => Ok((moved, refused)),
+            MoveState::Running => {
+                let sentence = format!("{moved} messages have moved, and the move continues later");
+                Err(Refused::new(Code::Overloaded, sentence))
             }
+            MoveState::Cancelled | MoveState::Failed => Err(MOVE_UNFINISHED.into()),
         }
-        Err(Refused::new(Code::Overloaded, "other requests are moving these dead letters"))
     }
 }
 

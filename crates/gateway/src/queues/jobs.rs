@@ -2,19 +2,17 @@
 
 use super::{Message, Queues, Refused, without_runs};
 use ringway_jobs::words::{
-    Ask, Controls, FIRST_PARTITION, History, Job, List, MINUTE_MS, Next, Page, Schedule, from_json,
-    to_json,
+    Ask, Controls, FIRST_PARTITION, History, Job, List, MINUTE_MS, Next, Page, Schedule, Wait,
+    from_json, to_json,
 };
 use ringway_proto::PlacedJob;
 use ringway_protocol::record::{ID, check_label};
 use ringway_protocol::reply::{PutOutcome, Receipt};
-use ringway_protocol::{Attribute, QueueId, Reply, Request};
+use ringway_protocol::{Attribute, Code, QueueId, Reply, Request};
 use serde::de::DeserializeOwned;
 
 /// The longest wait for the end of a job.
 const WAIT_MS_MAX: u64 = 3_600_000;
-/// The first and the longest pause between two looks at such a job.
-const PAUSES_NS: (u64, u64) = (2_000_000, 200_000_000);
 /// Requests for one page of schedules: one for each partition that a server can have.
 const LOOKS_MAX: usize = 256;
 /// Bytes of schedules after which a page ends.
@@ -68,16 +66,14 @@ impl Queues {
         if wait_ms > WAIT_MS_MAX {
             return Err(Refused::option("'wait_ms' is at most 3600000: ask again after that"));
         }
-        let (show, executor, mut pause_ns) = (Ask::Show(id), self.session.executor(), PAUSES_NS.0);
-        let deadline_ns = executor.now().ns + wait_ms * 1_000_000;
-        loop {
-            let job: Job = self.control(name, &show).await?;
-            let left_ns = deadline_ns.saturating_sub(executor.now().ns);
-            if job.state.is_finished() || left_ns == 0 || self.session.is_draining() {
-                return Ok(job);
-            }
-            executor.sleep(pause_ns.min(left_ns)).await;
-            pause_ns = PAUSES_NS.1.min(2 * pause_ns);
+        if wait_ms == 0 || self.session.is_draining() {
+            return self.control(name, &Ask::Show(id)).await;
+        }
+        let wait = Wait { id: id.clone(), wait_ms: wait_ms as u32, sequence: None };
+        match self.control(name, &Ask::Wait(wait)).await {
+            // Waits that a client has given up can still fill its connection.
+            Err(why) if why.code == Code::TooManyWaits => self.control(name, &Ask::Show(id)).await,
+            job => job,
         }
     }
 
@@ -127,7 +123,7 @@ impl Queues {
         Ok(whole)
     }
 
-    async fn control_of<T: DeserializeOwned>(
+    pub async fn control_of<T: DeserializeOwned>(
         &self,
         queue: QueueId,
         ask: &Ask,

@@ -11,7 +11,7 @@ impl Queues {
     pub async fn ask_workflow(&self, workflow: &str, ask: &Ask) -> Result<String, Refused> {
         let flow = format!("{workflow}{SUFFIX}");
         if let Ask::Define(_) = ask {
-            self.declare(&flow, None).await?;
+            self.declare_with_id(&flow, None).await?;
         }
         let about = async |queue| self.ask_workflow_of(queue, ask).await;
         self.on_existing(&flow, about).await.map_err(|why| match why.code {

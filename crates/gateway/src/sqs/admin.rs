@@ -1,12 +1,13 @@
 //! The actions that create, list, change, empty and delete queues.
 
 use super::Call;
-use super::attributes::{self, CREATED, Defined, FIFO, FIFO_SUFFIX, MODIFIED, Queue, REDRIVE};
+use super::attributes::{self, CREATED, Defined, FIFO, MODIFIED, Queue, REDRIVE};
 use super::fault::{Fault, Kind};
 use super::input::is_plain_name;
 use super::message::is_text;
 use super::output::Output;
 use crate::queues::Figures;
+use ringway_jobs::definition::FIFO_SUFFIX;
 use ringway_jobs::queues::Ask;
 use ringway_protocol::limits::LIST_ENTRIES_MAX;
 use ringway_protocol::name::{DEAD_LETTER_SUFFIX, is_internal};
@@ -51,6 +52,12 @@ impl<'a> Call<'a> {
             if !self.queues.ask_about::<bool>(new.id, create).await? {
                 found = Some(self.look_up(name).await?);
             }
+        }
+        if found.as_ref().is_some_and(|old| old.definition.dedup_ms < new.definition.dedup_ms) {
+            return Err(Kind::QueueExists.with(format!(
+                "A queue already exists with the same name, and without the deduplication of a \
+                 FIFO queue: run `ringway queue alter {name} --dedup 5m`"
+            )));
         }
         if let Some(old) = found
             && let Some((name, _)) =
@@ -124,13 +131,15 @@ impl<'a> Call<'a> {
         Ok(())
     }
 
-    /// Also deletes `NAME.dead` if dead letters have only passed through it.
+    /// Also deletes `NAME.dead` if dead letters only pass through it. Those that wait there for
+    /// their queue are hidden from SQS, and would reappear with a new queue of this name.
     pub(super) async fn delete_queue(&self) -> Result<(), Fault> {
         let queue = self.look_up(self.queue_name()?).await?;
         self.queues.delete(queue.id).await?;
-        if queue.definition.settings.dead_letters.is_some()
+        if queue.dead_letters() != Some([queue.name, DEAD_LETTER_SUFFIX].concat())
+            && (queue.definition.settings.dead_letters.is_some()
+                || queue.definition.settings.retries_by_timeout)
             && let Some(dead) = self.find(&[queue.name, DEAD_LETTER_SUFFIX].concat()).await?
-            && sum(&self.queues.stat(dead.id).await?, &["messages"]) == 0
         {
             self.queues.delete(dead.id).await?;
         }

@@ -4,12 +4,12 @@
 use super::fault::{Fault, Kind};
 use super::message::is_text;
 use super::{Call, MESSAGE_BYTES_MAX, name_in};
+use ringway_jobs::definition::{FIFO_DEDUP_MS, FIFO_SUFFIX};
 use ringway_jobs::queues::{Definition, Settings};
 use ringway_protocol::QueueId;
 use ringway_protocol::name::DEAD_LETTER_SUFFIX;
 use serde_json::{Value as Json, json};
 
-pub const FIFO_SUFFIX: &str = ".fifo";
 pub const VISIBILITY_SECONDS_MAX: u32 = 43_200;
 const RETENTION_SECONDS_MAX: u64 = 1_209_600;
 /// Bytes of the value of an attribute.
@@ -116,7 +116,7 @@ impl<'a> Defined<'a> {
             lease_ms: 30_000,
             ttl_ms: 4 * 24 * 3_600_000,
             deliveries_max: 0,
-            dedup_ms: if key_batches { 300_000 } else { 0 },
+            dedup_ms: if key_batches { FIFO_DEDUP_MS } else { 0 },
             settings: Settings { key_batches, retries_by_timeout: true, ..Settings::default() },
         };
         Self { id, name, definition }

@@ -157,5 +157,5 @@ fn a_look_at_a_queue_costs_the_same_however_many_there_are() {
     // The first look has to find it in a list.
     look();
     let asked = look();
-    assert!((1..=4).contains(&asked), "{asked} requests");
+    assert!((1..=5).contains(&asked), "{asked} requests");
 }

@@ -50,7 +50,7 @@ impl Workflow {
                 let started = self.start(&start.id, Some(&input), None, now, record)?;
                 Ok(json(serde_json::to_vec(&words::Started { id: start.id.clone(), started })))
             }
-            Ask::Show(id) => {
+            Ask::Show(id) | Ask::Wait(words::Wait { id, .. }) => {
                 let (instance, definition) = self.find(id)?;
                 if instance.is_damaged {
                     let why =

@@ -57,6 +57,7 @@ impl Workflow {
     pub fn needs_payloads<'a>(&self, ask: &'a Ask) -> Option<&'a str> {
         let id = match ask {
             Ask::Show(id) => id,
+            Ask::Wait(wait) => &wait.id,
             Ask::Signal(step) | Ask::Complete(step) => &step.id,
             _ => return None,
         };

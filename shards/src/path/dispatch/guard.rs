@@ -7,13 +7,14 @@ use std::net::IpAddr;
 use std::ops::Deref;
 use std::rc::Rc;
 
-use ringway_jobs::{queues, words as control};
+use ringway_jobs::operations::Operation;
+use ringway_jobs::queues;
+use ringway_jobs::words::{Ask, Declare, from_json};
 use ringway_protocol::name::REPORTS;
 use ringway_protocol::pattern::Pattern;
 use ringway_protocol::{
     Code, Frame, Header, Kind, Permission, QueueId, Rejection, Request, Tags, Target,
 };
-use ringway_workflows::words::Ask;
 
 use super::{Dispatcher, messages_put, stall};
 use crate::origin::UserId;
@@ -262,8 +263,8 @@ fn subjects_of(
         }
         Request::Unbind(binding) => [queue(binding.queue), None],
         Request::Control { queue, ask } => [control_subject(queue, ask), None],
-        Request::Workflow { queue, ask } => {
-            [Some((Subject::Queue(queue), workflow_permission(ask))), None]
+        Request::Workflow { queue, .. } => {
+            [Some((Subject::Queue(queue), Operation::of(frame).and_then(|it| it.permission))), None]
         }
         _ => [None, None],
     }
@@ -272,35 +273,16 @@ fn subjects_of(
 /// Returns the subject of a request of job control. A listing of all schedules has none: it leaves
 /// out the queues that the user may not see.
 fn control_subject(queue: QueueId, ask: &str) -> Option<(Subject<'_>, Option<Permission>)> {
-    use control::Ask::*;
-    let permission = match control::from_json(ask).ok()? {
-        AllSchedules(_) => return None,
-        Controls {} | Show(_) | Schedules(_) | History {} => None,
-        Watch {} => Some(Permission::Take),
-        Queue(queues::Ask::Create(name, _)) => {
+    let parsed = from_json(ask).ok()?;
+    let subject = match &parsed {
+        Ask::AllSchedules(_) => return None,
+        Ask::Declare(Declare { name, .. }) | Ask::Queue(queues::Ask::Create(name, _)) => {
             // A name that JSON has escaped needs the permission for all queues.
-            let name = ask.matches(&name).next().unwrap_or_default();
-            return Some((Subject::Name(name), Some(Permission::Administer)));
+            Subject::Name(ask.matches(name.as_str()).next().unwrap_or_default())
         }
-        Queue(queues::Ask::Deliveries(_) | queues::Ask::ExtendOne { .. }) => Some(Permission::Take),
-        Queue(ask) => ask.change().map(|_| Permission::Administer),
-        Cancel(_) | Retry(_) | RunSchedule(_) => Some(Permission::Put),
-        Configure(_) | Delete(_) | SetSchedule(_) | RemoveSchedule(_) | PauseSchedule(_)
-        | ResumeSchedule(_) => Some(Permission::Administer),
+        _ => Subject::Queue(queue),
     };
-    Some((Subject::Queue(queue), permission))
-}
-
-/// Returns the permission that a request about a workflow needs for its queue. Defining a workflow
-/// also needs permissions for the queues of its steps: see `Performer::may_ask_workflow`.
-fn workflow_permission(ask: &str) -> Option<Permission> {
-    Some(match Ask::parse(ask).ok()? {
-        Ask::Define(_) => Permission::Administer,
-        Ask::Definition {} | Ask::Show(_) | Ask::List(_) => Permission::Take,
-        Ask::Start(_) | Ask::Signal(_) | Ask::Complete(_) | Ask::Retry(_) | Ask::Cancel(_) => {
-            Permission::Put
-        }
-    })
+    Some((subject, Operation::of_control(&parsed).permission))
 }
 
 /// Returns the part of a pattern before its first wildcard. All names that match the pattern begin

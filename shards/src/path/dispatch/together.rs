@@ -9,7 +9,7 @@ use ringway_protocol::request::{SingleAck, SinglePut, SingleTake};
 use ringway_protocol::{HEADER_BYTES, Header, Kind, QueueId};
 
 use super::{Dispatcher, Promise};
-use crate::limits::{REQUESTS_IN_FLIGHT_MAX, SERIES_BYTES_MAX};
+use crate::limits::SERIES_BYTES_MAX;
 use crate::path::connection::{Connection, Phase};
 
 /// A put, take or acknowledgement of one message.
@@ -175,8 +175,7 @@ fn is_unhindered<S>(connection: &Connection<S>) -> bool {
 /// Counts a request to another shard. Returns false if the connection has no room for it.
 #[inline(always)]
 fn reserve<S>(connection: &mut Connection<S>, promise: Promise) -> bool {
-    let has_room = connection.waiting + connection.elsewhere < REQUESTS_IN_FLIGHT_MAX
-        && matches!(promise.fits(connection), Ok(true));
+    let has_room = connection.has_room_in_flight() && matches!(promise.fits(connection), Ok(true));
     if has_room {
         connection.elsewhere += 1;
         promise.make(connection);

@@ -17,6 +17,9 @@
 //!                reply: empty
 //!  by name       | kind u8 | name length u8 | count u32 | name | records ... |
 //!                reply: | queue u64 | first sequence u64 |
+//!  portion       | queue u64 | a `Portion` in JSON, or nothing to ask for the spans of the queue |
+//!                reply: | lease u64 | base u64 | length u64 | its rest in JSON | records ... |
+//!                       or the spans in JSON
 //!  inquire       | name length u8 | name | questions ... |
 //!                question: | queue u64 | sequence u64 | withdraws u8 | length u8 | child's id |
 //!                          without a queue, a fingerprint stands for the sequence
@@ -48,8 +51,14 @@ pub const SCATTER: u8 = 0x71;
 /// Leases messages of a queue to an operation, which moves them to another queue.
 pub const GIVE: u8 = 0x72;
 
+/// Like [`GIVE`], for a round of a move that the server carries out.
+pub const PORTION: u8 = 0x7c;
+
 /// Puts records into one queue. Each of them is stored or refused individually.
 pub const EACH: u8 = 0x74;
+
+/// Ends the reply to [`EACH`] if the shard may accept the remaining records soon.
+pub const LATER: u8 = 2;
 
 /// Declares a part of a spread queue.
 pub const PART: u8 = 0x73;
@@ -241,6 +250,7 @@ pub fn perform(
             answer(out, frame.header, |out| out.extend_from_slice(&findings));
         }),
         GIVE => return performer.give(asker, frame, out),
+        PORTION => return performer.serve_move(asker, frame, out),
         BY_NAME => return put_by_name(performer, asker, frame, out),
         PUT_NOW => return performer.put_now(asker, frame, out),
         PREPARE => return performer.prepare(asker, frame, out),
@@ -347,7 +357,8 @@ pub fn each(out: &mut Vec<u8>, queue: QueueId, how: Return) {
 }
 
 /// Puts records that have left another queue, one by one. Returns a byte for each: 1 if it was
-/// stored, else 0.
+/// stored, else 0. The bytes end where the queue has become full or refuses all messages, since a
+/// later one could pass an earlier one of its key.
 fn put_each(performer: &mut Performer, asker: Asker, body: &[u8]) -> Result<Vec<u8>, Rejection> {
     let mut reader = Reader::new(body);
     let (queue, redrive) = (QueueId(reader.u64()?), reader.u8()? != 0);
@@ -355,7 +366,20 @@ fn put_each(performer: &mut Performer, asker: Asker, body: &[u8]) -> Result<Vec<
     reader.reserved(6)?;
     let (mut stored, mut rest) = (Vec::new(), reader.rest());
     while let Some((record, after)) = record::first(rest) {
-        stored.push(u8::from(performer.enqueue_moved(queue, &record, how).is_ok()));
+        match performer.enqueue_moved(queue, &record, how).map_err(|why| why.code) {
+            Err(
+                Code::QueueFull
+                | Code::Paused
+                | Code::QuotaExceeded
+                | Code::NoSuchQueue
+                | Code::ResourceExhausted,
+            ) => break,
+            Err(Code::Overloaded | Code::Draining) => {
+                stored.push(LATER);
+                break;
+            }
+            outcome => stored.push(outcome.is_ok().into()),
+        }
         rest = after;
     }
     performer.count_request(asker.origin);

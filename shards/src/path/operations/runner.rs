@@ -25,6 +25,7 @@ use crate::path::handoff::{
     Entry, Handoff, Handoffs, NO_SUCH_SHARD, complete_entry, entry_prefix, first_entry,
     mark_pushed, set_client,
 };
+use crate::path::perform::define::Patching;
 use crate::path::perform::{Asker, Performed, Performer, UNLIMITED};
 use crate::queue::partitions::Partitions;
 use crate::stats::ShardStats;
@@ -437,13 +438,25 @@ impl Runner<'_> {
             Request::Put(put) => self.put_to_parts(origin, &put),
             Request::Take(take) => self.take_from_parts(origin, take),
             Request::Declare { name, options: Some(options) } => {
-                self.declare_spread(origin, name, options)
+                self.declare_spread((origin, Kind::Declare), name, options)
             }
             Request::Open { name } | Request::Declare { name, options: None } => {
                 let making = being_spread(self.performer, name).ok_or(NO_SUCH_QUEUE)?;
                 self.wait_for_parts((origin, request.kind()), name, making)
             }
-            Request::Alter { queue, options } => self.alter_spread(origin, queue, (options, frame)),
+            Request::Alter { queue, .. } | Request::Control { queue, .. }
+                if self.shard_of(queue) != self.here() =>
+            {
+                self.relay((origin, request.kind()), queue, frame)
+            }
+            Request::Alter { queue, options } => {
+                let mut new = self.performer.stores.get(queue).definition_of(queue)?;
+                new.options = options;
+                self.alter_spread((origin, Kind::Alter), queue, new)
+            }
+            Request::Control { .. } => {
+                self.patch_spread(origin, &Patching::of(frame).expect("no other is an operation"))
+            }
             Request::Delete { queue } if !self.performer.spreads.has(queue) => {
                 self.delete(origin, queue)
             }
@@ -537,6 +550,9 @@ fn concerns_others(performer: &Performer, frame: Frame<'_>) -> bool {
             | Request::Groups { queue }
             | Request::Remove { queue, .. },
         ) => spreads.has(queue),
+        Ok(Request::Control { .. }) => {
+            Patching::of(frame).is_some_and(|it| performer.patches_parts(&it))
+        }
         Ok(Request::Group(change)) => spreads.has(change.queue),
         _ => false,
     }

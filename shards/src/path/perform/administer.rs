@@ -24,13 +24,11 @@ use crate::limits::{POOL_REPORT_MS, POOL_REPORTS_MAX};
 use crate::origin::{Origin, UserId};
 use crate::path::operations::spread::spread_over;
 use crate::path::reply as write;
-use crate::queue::{Posting, QUEUE_HEADER, Return, listing, named_queue};
+use crate::queue::{MOVE_LEASE_MS, Posting, QUEUE_HEADER, Return, listing, named_queue};
 use crate::world::Outgoing;
 
 const SECOND_GREETING: Rejection =
     Rejection::new(Code::InvalidOption, "a connection is greeted once");
-/// Milliseconds within which an operation must move the messages that it was given.
-const LEASE_MS: u32 = 60_000;
 
 impl Performer {
     /// Carries out a request that is not on the path of a message.
@@ -423,7 +421,7 @@ impl Performer {
 
     /// Returns the queue whose dead letters this queue receives. If that is a part of a spread
     /// queue, returns the id of the whole queue.
-    fn base_of(&self, dead_letters: QueueId) -> Option<QueueId> {
+    pub(super) fn base_of(&self, dead_letters: QueueId) -> Option<QueueId> {
         let base = self.stores.get(dead_letters).base_of(dead_letters).ok()?;
         Some(self.spreads.whole(base).unwrap_or(base))
     }
@@ -440,7 +438,7 @@ impl Performer {
             messages_max: wanted.limit,
             bytes_max: 0,
             wait_ms: 0,
-            lease_ms: LEASE_MS,
+            lease_ms: MOVE_LEASE_MS,
             group: wanted.group,
             acknowledged: false,
         };

@@ -1,15 +1,16 @@
 //! Carries out the requests of job control, and runs schedules that are due.
 
+use ringway_jobs::operations::Operation;
 use ringway_jobs::words::{Ask, List, Next, Page, Schedule, from_json, to_json};
 use ringway_protocol::{Code, Kind, Permission, QueueId, Rejection, Reply};
 use ringway_workflows::Refused;
 
+use super::define::Patching;
 use super::{Asker, Performed, Performer};
 use crate::origin::UserId;
-use crate::queue::cache::COLD;
 use crate::queue::{NOT_SPREAD, Store};
 
-const OLD_HOSTS: Rejection = Rejection::new(
+pub(super) const OLD_HOSTS: Rejection = Rejection::new(
     Code::Unsupported,
     "job control begins when all members of the cluster run this version: upgrade the other hosts",
 );
@@ -23,35 +24,59 @@ impl Performer {
         ask: &str,
         out: &mut Vec<u8>,
     ) -> Result<Performed, Rejection> {
-        let ask = from_json(ask).map_err(|why| Refused {
-            code: Code::InvalidOption,
-            sentence: format!("the request is not understood: {why:.500}"),
-        });
-        match ask.and_then(|ask| self.answer_control(asker.origin.identity.user, queue, ask)) {
-            Ok(json) => Reply::Control(&json).encode(Kind::Control, asker.ids(), out),
-            Err(why) if why.sentence == COLD.sentence => return Err(COLD),
+        let ask = match from_json(ask) {
+            Ok(ask) => ask,
+            Err(why) => {
+                let sentence = format!("the request is not understood: {why:.500}");
+                let why = Refused { code: Code::InvalidOption, sentence };
+                self.refuse_in_words(asker, Kind::Control, &why, out);
+                return Ok(Performed::Answered);
+            }
+        };
+        let (origin, now) = (asker.origin, self.now);
+        self.may_control(origin.identity.user, queue, &ask)?;
+        let store = self.stores.of(queue);
+        let reply = match ask {
+            Ask::Wait(wait) => Ok(store.wait_for_job(queue, &wait, origin, now)?),
+            Ask::WaitWatch(wait) => Ok(store.wait_for_watch(queue, &wait, origin, now)?),
+            Ask::Move(wanted) => Ok(self.begin_move(origin, queue, wanted)?),
+            Ask::Retry(id) if store.follow_letter(queue, &id, false, origin, now)? => Ok(None),
+            Ask::Delete(id) if store.follow_letter(queue, &id, true, origin, now)? => Ok(None),
+            // The caller parks this request if the dead letter is only on the disk.
+            Ask::Retry(id) => Ok(Some(to_json(&store.retry_job(queue, &id, now)?))),
+            ask => self.answer_control(origin.identity.user, queue, ask).map(Some),
+        };
+        match reply {
+            Ok(Some(json)) => Reply::Control(&json).encode(Kind::Control, asker.ids(), out),
+            Ok(None) => return Ok(Performed::Waiting(0)),
             Err(why) => self.refuse_in_words(asker, Kind::Control, &why, out),
         }
         Ok(Performed::Answered)
     }
 
+    /// Carries out a request that never waits.
     fn answer_control(
         &mut self,
         user: UserId,
         queue: QueueId,
         ask: Ask,
     ) -> Result<String, Refused> {
-        self.may_control(user, queue, &ask)?;
         let (now, store) = (self.now, self.stores.of(queue));
         let mut schedule = match ask {
+            Ask::Declare(declare) => return self.patch(user, &Patching::Declare(declare)),
+            Ask::Alter(patch) => return self.patch(user, &Patching::Alter(queue, patch)),
+            Ask::Options {} => return Ok(self.defined(queue, false)?),
             Ask::Configure(controls) => {
-                return Ok(to_json(&store.configure(queue, controls, now)?));
+                self.patch(user, &Patching::Alter(queue, (&controls).into()))?;
+                return Ok(to_json(&self.stores.get(queue).controls(queue)?));
             }
             Ask::Controls {} => return Ok(to_json(&store.controls(queue)?)),
             Ask::Watch {} => return Ok(to_json(&store.watch(queue)?)),
             Ask::Show(id) => return Ok(to_json(&store.job(queue, &id, now)?)),
             Ask::Cancel(id) => return Ok(to_json(&store.cancel_job(queue, &id, now)?)),
-            Ask::Retry(id) => return Ok(to_json(&store.retry_job(queue, &id, now)?)),
+            Ask::Wait(_) | Ask::WaitWatch(_) | Ask::Move(_) | Ask::Retry(_) => {
+                unreachable!("these may wait")
+            }
             Ask::Delete(id) => return Ok(to_json(&store.delete_job(queue, &id, now)?)),
             Ask::Schedules(list) => {
                 return Ok(to_json(&self.schedules(user, (queue, false), &list)?));
@@ -64,7 +89,7 @@ impl Performer {
                 history.parts.extend(self.spreads.parts(queue).iter().skip(1).map(|part| part.0));
                 return Ok(to_json(&history));
             }
-            Ask::Queue(ask) => return Ok(self.answer_about_queue(user, queue, ask)?),
+            Ask::Queue(ask) => return self.answer_about_queue(user, queue, ask),
             Ask::SetSchedule(rule) => store.set_schedule(queue, &rule, now)?,
             Ask::RemoveSchedule(name) => store.remove_schedule(queue, &name, now)?,
             Ask::PauseSchedule(name) => store.pause_schedule(queue, &name, true, now)?,
@@ -79,17 +104,22 @@ impl Performer {
 
     /// Checks the conditions of a request other than the permission for its queue.
     fn may_control(&self, user: UserId, queue: QueueId, ask: &Ask) -> Result<(), Rejection> {
-        if ask.changes_state() && self.stores.journal().has_old_readers() {
+        // These decide later whether they record anything new.
+        let checks_itself = matches!(ask, Ask::Declare(_) | Ask::Alter(_) | Ask::Move(_));
+        let changes_state = Operation::of_control(ask).audit.is_some();
+        if changes_state && !checks_itself && self.stores.journal().has_old_readers() {
             return Err(OLD_HOSTS);
         }
         match ask {
-            Ask::Configure(_) | Ask::Show(_) | Ask::Cancel(_) | Ask::Retry(_) | Ask::Delete(_)
+            Ask::Configure(_)
+            | Ask::Wait(_)
+            | Ask::Show(_)
+            | Ask::Cancel(_)
+            | Ask::Retry(_)
+            | Ask::Delete(_)
                 if self.spreads.has(queue) =>
             {
                 Err(NOT_SPREAD)
-            }
-            Ask::Configure(new) => {
-                self.may_get_dead_letters(user, queue, new.dead_letters.as_deref())
             }
             Ask::SetSchedule(_) => {
                 self.gate.check(

@@ -6,7 +6,7 @@ use ringway_protocol::name::is_internal;
 use ringway_protocol::options::LEASE_MS_MAX;
 use ringway_protocol::request::{Range, Ranges, Settle};
 use ringway_protocol::{Code, Kind, LeaseId, Permission, QueueId, QueueName, Rejection};
-use ringway_workflows::SUFFIX;
+use ringway_workflows::{Refused, SUFFIX};
 
 use super::Performer;
 use crate::origin::UserId;
@@ -20,6 +20,10 @@ const INVALID_STEPS: Rejection = Rejection::new(
     Code::InvalidOption,
     "a request names at most 16 deliveries, and a lease lasts at most 12 hours",
 );
+const REVISED: Rejection =
+    Rejection::new(Code::Conflict, "the settings have changed meanwhile: read them again");
+const NO_TARGET: Rejection =
+    Rejection::new(Code::InvalidOption, "a move needs a target, or the origins to which it may go");
 const INVALID_NAME: Rejection =
     Rejection::new(Code::InvalidOption, "the name is not that of an ordinary queue");
 const OTHER_PARTITION: Rejection =
@@ -32,13 +36,13 @@ impl Performer {
         user: UserId,
         queue: QueueId,
         ask: Ask,
-    ) -> Result<String, Rejection> {
+    ) -> Result<String, Refused> {
         if self.spreads.has(queue) || self.spreads.whole(queue).is_some() {
-            return Err(SPREAD);
+            return Err(SPREAD.into());
         }
         let (now, store) = (self.now, self.stores.of(queue));
         Ok(match ask {
-            Ask::Definition {} => to_json(&store.definition(queue)?),
+            Ask::Definition {} => to_json(&store.definition_of(queue)?.of_sqs()),
             Ask::Define(definition) => {
                 self.redefine(user, queue, definition).map(|()| to_json(&()))?
             }
@@ -52,9 +56,12 @@ impl Performer {
             Ask::EndDelays {} => to_json(&store.end_delays(queue, now)?),
             Ask::Clear {} => to_json(&store.clear(queue, now)?),
             Ask::Moves {} => {
-                let mut tasks = store.move_tasks(queue)?.to_vec();
+                let mut tasks = store.move_tasks(queue)?;
                 tasks.iter_mut().for_each(|task| task.order.origins.clear());
                 to_json(&tasks)
+            }
+            Ask::StartMove(order) if order.to.is_none() && order.origins.is_empty() => {
+                Err(NO_TARGET)?
             }
             Ask::StartMove(order) => {
                 let mut targets = order.to.iter().chain(&order.origins);
@@ -63,7 +70,7 @@ impl Performer {
             }
             Ask::CancelMove(id) => {
                 let before = self.answer_about_queue(user, queue, Ask::Moves {})?;
-                self.stores.of(queue).cancel_move(queue, &id).map(|()| before)?
+                self.stores.of(queue).cancel_move(queue, &id, now).map(|()| before)?
             }
         })
     }
@@ -73,40 +80,35 @@ impl Performer {
         user: UserId,
         (partition, name): (QueueId, &str),
         definition: Definition,
-    ) -> Result<bool, Rejection> {
+    ) -> Result<bool, Refused> {
         self.may_administer(user, name)?;
         if self.stores.partitions().named(name) != partition.partition() {
-            return Err(OTHER_PARTITION);
+            return Err(OTHER_PARTITION.into());
         }
         let (queue, is_new) = self.declare(name, None)?;
         if is_new && let Err(why) = self.redefine(user, queue, definition) {
-            return self.delete(queue).and(Err(why));
+            self.delete(queue)?;
+            return Err(why);
         }
         Ok(is_new)
     }
 
-    fn redefine(&mut self, user: UserId, queue: QueueId, new: Definition) -> Result<(), Rejection> {
-        self.may_get_dead_letters(user, queue, new.settings.dead_letters.as_deref())?;
-        self.stores.of(queue).redefine(queue, new, self.now)?;
+    fn redefine(&mut self, user: UserId, queue: QueueId, new: Definition) -> Result<(), Refused> {
+        let old = self.stores.get(queue).definition_of(queue)?;
+        if new.settings.revision != old.features.revision {
+            return Err(REVISED.into());
+        }
+        let invalid = |sentence| Refused { code: Code::InvalidOption, sentence };
+        let new = old.clone().with_sqs(new).map_err(invalid)?;
+        self.may_define(user, &old, &new)?;
+        self.stores.of(queue).define(queue, new, self.now)?;
         // Gateways remember the settings together with the name.
         self.stats().renames.add(1);
         Ok(())
     }
 
-    /// Checks the name of the queue that is to get the dead letters, unless it gets them already.
-    pub(super) fn may_get_dead_letters(
-        &self,
-        user: UserId,
-        of: QueueId,
-        name: Option<&str>,
-    ) -> Result<(), Rejection> {
-        let current = self.stores.get(of).controls(of)?.dead_letters;
-        let new = name.filter(|name| !name.is_empty() && current.as_deref() != Some(name));
-        new.map_or(Ok(()), |name| self.may_administer(user, name))
-    }
-
     /// Checks a name that the server will use on behalf of a user.
-    fn may_administer(&self, user: UserId, name: &str) -> Result<(), Rejection> {
+    pub(super) fn may_administer(&self, user: UserId, name: &str) -> Result<(), Rejection> {
         if QueueName::new(name).is_err() || is_internal(name) || name.ends_with(SUFFIX) {
             return Err(INVALID_NAME);
         }

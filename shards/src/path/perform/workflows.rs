@@ -52,7 +52,16 @@ impl Performer {
             Ok(ask) => {
                 self.may_ask_workflow(asker.origin.identity.user, queue, &ask)?;
                 self.stores.get(queue).check_instance(queue, &ask)?;
-                self.stores.of(queue).ask_workflow(queue, &ask, self.now)
+                let store = self.stores.of(queue);
+                match (store.ask_workflow(queue, &ask, self.now), &ask) {
+                    (Ok(state), Ask::Wait(wait)) => {
+                        match store.wait_for_instance(queue, wait, state, asker.origin, self.now)? {
+                            Some(state) => Ok(state),
+                            None => return Ok(Performed::Waiting(0)),
+                        }
+                    }
+                    (reply, _) => reply,
+                }
             }
             Err(why) => Err(why),
         };

@@ -1,5 +1,5 @@
-//! Moves messages to another queue of this shard, or delivers them under a lease to a cross-shard
-//! operation that moves them to another shard.
+//! Stores moved messages, and serves the request `Move` of released clients: it moves some messages
+//! within this partition, or leases them to a cross-shard operation.
 //!
 //! Consecutive move requests with the same filter make a single pass over the ready messages. Each
 //! request continues where the previous one stopped, if that request left messages behind and was
@@ -24,7 +24,6 @@ use crate::queue::catalog::NO_SUCH_QUEUE;
 use crate::queue::changes::Change;
 use crate::queue::control::Putting;
 use crate::queue::keys::NO_KEY;
-use crate::queue::lease::Consumer;
 use crate::queue::log::logs::priority_of;
 use crate::queue::log::piece::Piece;
 use crate::queue::settle::{DEAD_LETTER_HEADERS, GROUP_HEADER, LastError, QUEUE_HEADER};
@@ -99,18 +98,33 @@ impl Store {
         let (sifted, _) = self.sift(take.queue, &search)?;
         self.note_progress(take.queue, &search, sifted.stopped_at);
         let blocks = self.catalog.get(take.queue)?.groups.at(group).keys.count > 0;
-        for piece in &sifted.pieces {
-            self.catalog.get_mut(take.queue)?.mark_moving(&self.segments, group, piece, true);
-        }
-        self.selection.fill_with(sifted.pieces, now);
-        if sifted.count > 0 {
-            self.hand_out(take, group, None, Consumer::NONE, now, taken)?;
-            // Mark the lease as pushed, so that after a crash its messages return before its full
-            // time is over.
-            let change = Change::Pushed { queue: take.queue.slot() as u32, lease: taken.lease };
-            self.segments.changes.record(|| change);
-        }
+        self.lease_to_move(take, group, sifted.pieces, now, taken)?;
         Ok(sifted.stopped_at.is_some() || sifted.count > 0 && blocks)
+    }
+
+    /// Leases messages that were taken out of their group. They do not count against its rates.
+    pub(super) fn lease_to_move(
+        &mut self,
+        take: &Take,
+        group: usize,
+        pieces: Vec<Piece>,
+        now: Now,
+        taken: &mut Taken,
+    ) -> Result<(), Rejection> {
+        if pieces.is_empty() {
+            return Ok(());
+        }
+        let queue = self.catalog.get_mut(take.queue)?;
+        for piece in &pieces {
+            queue.mark_moving(&self.segments, group, piece, true);
+            queue.count_as_leased(&self.segments, group, piece);
+        }
+        self.selection.fill_with(pieces, now);
+        self.hand_to_move(take, group, now, taken);
+        // After a crash, the messages of a pushed lease return before its full time is over.
+        let change = Change::Pushed { queue: take.queue.slot() as u32, lease: taken.lease };
+        self.segments.changes.record(|| change);
+        Ok(())
     }
 
     /// Returns true if the last search of a move has stopped before the end of its queue.

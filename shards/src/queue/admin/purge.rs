@@ -144,6 +144,7 @@ impl Store {
         // Do not record these changes: they are part of the recorded deletion.
         let changes = std::mem::take(&mut self.segments.changes);
         self.refuse_held_puts(slot, NO_SUCH_QUEUE, &mut left);
+        self.refuse_sleepers(slot, &mut left);
         for group in self.catalog.at(slot).groups.indices() {
             self.refuse_waits((slot, group), NO_SUCH_QUEUE, &mut left);
             self.end_leases((slot, group), &mut left);

@@ -46,7 +46,7 @@ const NOT_WAITING: Rejection =
     Rejection::new(Code::Conflict, "a change names a message that does not wait for its group");
 /// Nanoseconds after which leases end at the latest, if their messages were pushed or being moved
 /// when the other store ended.
-const PUSHED_NS: u64 = 5_000_000_000;
+pub(in crate::queue) const PUSHED_NS: u64 = 5_000_000_000;
 
 impl Store {
     /// Makes the store count its changes in the journal of the shard, which all stores of the shard
@@ -146,8 +146,8 @@ impl Store {
             for (group, _) in queue.groups.iter() {
                 self.write_group(queue, group, &mut writer)?;
             }
-            if let Some(extras) = queue.known_extras() {
-                extras.write(queue.id.slot() as u32, |change| writer.add(change))?;
+            if let Some(featured) = queue.known_featured() {
+                featured.write(queue.id.slot() as u32, |change| writer.add(change))?;
             }
             if let Some(control) = &queue.control {
                 control.write(queue.id.slot() as u32, |change| writer.add(change))?;
@@ -595,16 +595,18 @@ impl Store {
             Change::Instance { queue, id, part, bytes } => {
                 self.change_workflow(queue, Part::Part { id, part, bytes })?;
             }
-            Change::Controlled { queue, .. }
-            | Change::Paced { queue, .. }
+            Change::Controlled { queue, .. } | Change::Settings { queue, .. } => {
+                self.apply_features(queue, change, now)?
+            }
+            Change::Paced { queue, .. }
             | Change::JobsEnded { queue, .. }
             | Change::JobNoted { queue, .. }
             | Change::JobsForgotten { queue, .. }
             | Change::Scheduled { queue, .. }
             | Change::ScheduleRan { queue, .. } => self.apply_control(queue, change, now)?,
-            Change::Settings { queue, .. }
-            | Change::Moves { queue, .. }
-            | Change::MoveAdvanced { queue, .. } => self.apply_extras(queue, change)?,
+            Change::Moves { queue, .. } | Change::MoveAdvanced { queue, .. } => {
+                self.apply_moves(queue, change)?
+            }
             Change::InstanceGone { queue, id } => {
                 self.change_workflow(queue, Part::Removed { id })?;
             }
@@ -939,8 +941,8 @@ impl Queue {
 
     /// Finds the keys that messages of a group keep busy.
     fn find_busy_keys(&mut self, segments: &Segments, leases: &Leases, group: usize) {
-        // Batches can be in flight after their setting was removed.
-        let has_batches = self.known_extras().is_some();
+        // Batches can be in flight after their setting was removed, and a move leases any message.
+        let has_batches = self.known_featured().is_some() || self.logs.is_single();
         let Self { logs, groups, .. } = self;
         let holder = groups.at_mut(group);
         let leased = leases.of_group(holder.leases).flat_map(|it| it.unsettled_pieces(segments));
@@ -1000,7 +1002,7 @@ impl Store {
         let all: Vec<QueueId> = self.catalog.iter().map(|queue| queue.id).collect();
         for queue in all {
             self.note_held(queue);
-            self.watch_moves(queue.slot() as u32, now);
+            self.resume_moves(queue.slot() as u32, now);
         }
         self.steps.resume(now);
         self.lead_workflows(now);

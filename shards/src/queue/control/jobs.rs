@@ -5,14 +5,17 @@
 //! which [`Jobs::apply`] carries out in the store that leads and in those that follow.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
-use ringway_jobs::words::{Failure, State};
+use ringway_jobs::words::{self, Failure, State, to_json};
 use ringway_protocol::Rejection;
 use ringway_protocol::bytes::Reader;
+use ringway_workflows::words::fields;
 
 use super::index::Index;
 use crate::limits::{JOB_ERRORS_MAX, JOB_NOTES_BYTES_MAX, OUTCOMES_MAX};
 use crate::queue::changes::{self, Change, Changes, Field, UNFIT};
+use crate::queue::events::{Event, News};
 use crate::queue::pages::Table;
 use crate::queue::slab::{Links, List, NIL, Slab};
 use crate::world::prefetch;
@@ -107,6 +110,10 @@ pub(super) struct Jobs {
     orphans: Vec<u128>,
     /// The sequences of unfinished jobs that were cancelled.
     pub cancelling: BTreeSet<u64>,
+    /// The ids of the unfinished jobs for which a client has waited, by their hashes.
+    pub awaited: BTreeMap<u128, Rc<str>>,
+    /// The ends of such jobs, until the store collects them.
+    pub news: Vec<News>,
 }
 
 impl Jobs {
@@ -128,6 +135,8 @@ impl Jobs {
             notes_bytes: 0,
             orphans: Vec::new(),
             cancelling,
+            awaited: BTreeMap::new(),
+            news: Vec::new(),
         }
     }
 
@@ -177,8 +186,26 @@ impl Jobs {
         self.slots.is_empty()
     }
 
-    pub fn notes(&self, id: u128) -> Option<&Notes> {
-        self.notes.get(&id)
+    /// Describes a job, without the facts that only the message of an unfinished one tells.
+    pub fn describe(&self, id: &str, job: &Job) -> words::Job {
+        let Job { state, attempts, put_ms, .. } = *job;
+        let none = Notes::default();
+        let notes = self.notes.get(&job.id).unwrap_or(&none);
+        let (result, result_base64) = notes.result.as_deref().map(fields).unwrap_or_default();
+        words::Job {
+            id: id.into(),
+            state,
+            attempts,
+            sequence: (state == State::Dead || !state.is_finished()).then_some(job.sequence),
+            put_ms,
+            ended_ms: state.is_finished().then_some(job.ended_ms),
+            errors: notes.errors.clone(),
+            progress: notes.progress.as_deref().map(|it| String::from_utf8_lossy(it).into()),
+            result,
+            result_base64,
+            dropped_result_bytes: Some(notes.dropped_result_bytes).filter(|it| *it > 0),
+            ..Default::default()
+        }
     }
 
     /// Adds an unfinished job with a new id.
@@ -240,6 +267,9 @@ impl Jobs {
         let is_cancelled = !self.cancelling.is_empty() && self.cancelling.remove(&sequence);
         let state = if is_cancelled && state == State::Removed { State::Cancelled } else { state };
         let outcome = Job { id, state, ..outcome };
+        if !self.awaited.is_empty() {
+            self.announce(outcome);
+        }
         if self.track_ms > 0 {
             self.keep(slot, outcome);
             if changes.are_recorded() {
@@ -249,6 +279,14 @@ impl Jobs {
             self.mark(outcome.id, noted::FORGOTTEN, changes);
         } else {
             self.remove(slot);
+        }
+    }
+
+    #[cold]
+    fn announce(&mut self, outcome: Job) {
+        if let Some(id) = self.awaited.remove(&outcome.id) {
+            let reply = to_json(&self.describe(&id, &outcome)).into();
+            self.news.push(News { topic: (self.queue, Event::JobEnded(id)), reply });
         }
     }
 

@@ -3,13 +3,15 @@
 //! The table of jobs has only the sequence of an unfinished job. Its state is looked up among the
 //! messages of its group, so deliveries need not report it.
 
-use ringway_jobs::words::{self, State};
+use ringway_jobs::moves::{DeadJob, Plan};
+use ringway_jobs::queues::{MOVE_UNFINISHED, MoveState};
+use ringway_jobs::words::{self, Moved, State, to_json};
 use ringway_protocol::{Code, QueueId, Rejection, record};
 use ringway_workflows::SUFFIX;
-use ringway_workflows::words::fields;
 
 use super::jobs::{Job, noted};
 use super::tracking::wall_ms;
+use crate::origin::Origin;
 use crate::queue::cache::COLD;
 use crate::queue::catalog::Queue;
 use crate::queue::log::logs::{SCHEDULED, priority_of};
@@ -31,8 +33,11 @@ const ELSEWHERE: Rejection = Rejection::new(
 );
 const NO_MESSAGE: Rejection = Rejection::new(
     Code::Conflict,
-    "the job has ended without a dead letter, or that was deleted or moved to another queue, from \
-     which `ringway queue redrive` brings it back",
+    "the job has ended without a dead letter, or that was deleted, consumed or moved by hand",
+);
+const LETTER_REFUSED: Rejection = Rejection::new(
+    Code::Conflict,
+    "the queue is full or paused, or has a new job with this id: the dead letter stays",
 );
 const UNFINISHED: Rejection = Rejection::new(Code::Conflict, "the job is not finished: cancel it");
 const LETTER_LEASED: Rejection =
@@ -49,26 +54,15 @@ impl Store {
     /// Describes a job. Visits the segments of its log, and the leases of its group.
     pub fn job(&self, queue: QueueId, id: &str, now: Now) -> Result<words::Job, Rejection> {
         let (found, job, group) = self.find_job(queue, id)?;
-        let Job { state, attempts, put_ms, sequence, .. } = job;
-        let sequence = (state == State::Dead || !state.is_finished()).then_some(sequence);
-        let mut shown =
-            words::Job { id: id.into(), state, attempts, put_ms, sequence, ..Default::default() };
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        if state.is_finished() {
-            shown.ended_ms = Some(job.ended_ms);
-        } else {
+        let jobs = found.known_jobs().expect("it has this job");
+        let mut shown = jobs.describe(id, &job);
+        if !job.state.is_finished() {
             let Standing { one, state, due_ms } = self.standing(found, group, job.sequence, now);
             (shown.state, shown.attempts, shown.due_ms) = (state, one.deliveries, due_ms);
             shown.put_ms = wall_ms(self.segments[one.segment].put_at_ms(one.sequence), now);
-            shown.tenant = self.segments.traits_of(&one).tenant().map(text);
-        }
-        if let Some(notes) = found.known_jobs().and_then(|jobs| jobs.notes(job.id)) {
-            (shown.errors, shown.progress) =
-                (notes.errors.clone(), notes.progress.as_deref().map(text));
-            (shown.result, shown.result_base64) =
-                notes.result.as_deref().map(fields).unwrap_or_default();
-            shown.dropped_result_bytes = Some(notes.dropped_result_bytes).filter(|it| *it > 0);
-            if notes.is_cancelled && shown.state == State::Running {
+            let tenant = self.segments.traits_of(&one).tenant();
+            shown.tenant = tenant.map(|it| String::from_utf8_lossy(it).into());
+            if state == State::Running && jobs.cancelling.contains(&job.sequence) {
                 shown.state = State::Cancelling;
             }
         }
@@ -91,6 +85,7 @@ impl Store {
             let jobs = self.catalog.at_mut(slot).jobs();
             jobs.mark(job.id, noted::CANCELLED, &mut self.segments.changes);
             jobs.cancelling.insert(job.sequence);
+            self.announce_watched(queue);
             return self.job(queue, id, now);
         }
         let one = self.standing(found, group, job.sequence, now).one;
@@ -181,6 +176,48 @@ impl Store {
             &mut self.segments.changes,
         );
         Ok(shown)
+    }
+
+    /// Begins to retry or delete a dead job whose letter may have been forwarded. Returns false if
+    /// there is no such job. Otherwise the answer to `origin` follows.
+    pub fn follow_letter(
+        &mut self,
+        queue: QueueId,
+        id: &str,
+        deletes: bool,
+        origin: Origin,
+        now: Now,
+    ) -> Result<bool, Rejection> {
+        let (found, job, group) = self.find_job(queue, id)?;
+        if job.state != State::Dead || found.features().is_none_or(|it| it.dead_letters.is_none()) {
+            return Ok(false);
+        }
+        let group = found.groups.at(group).name().to_owned();
+        let job = DeadJob { id: id.to_owned(), group, died_ms: job.ended_ms };
+        self.reach_letter(queue, job, deletes, origin, now).map(|()| true)
+    }
+
+    /// Returns the reply to such a request, after the move that has searched the letter.
+    pub(in crate::queue) fn finish_with_letter(
+        &mut self,
+        queue: QueueId,
+        plan: &Plan,
+        result: Moved,
+        now: Now,
+    ) -> Result<String, Rejection> {
+        let DeadJob { id, died_ms, .. } = plan.filter.job.as_ref().expect("it was for a job");
+        let job = self.job(queue, id, now)?;
+        match result.moved {
+            0 if result.state != MoveState::Completed => Err(MOVE_UNFINISHED),
+            0 if plan.has_missed => Err(LETTER_LEASED),
+            0 if result.refused > 0 => Err(LETTER_REFUSED),
+            // Another request may have retried it meanwhile.
+            0 if !plan.deletes && job.state.is_finished() => Err(NO_MESSAGE),
+            _ if plan.deletes && job.ended_ms == Some(*died_ms) => self.delete_job(queue, id, now),
+            0 if plan.deletes => Err(UNFINISHED),
+            _ => Ok(job),
+        }
+        .map(|job| to_json(&job))
     }
 
     /// Returns a job with its queue, and the index of the group in which it is followed.

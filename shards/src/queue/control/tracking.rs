@@ -80,6 +80,12 @@ impl Queue {
         self.control.as_ref()?.jobs.as_deref()
     }
 
+    /// Lets an unfinished job announce its end.
+    pub fn await_job(&mut self, id: &str) {
+        let jobs = self.jobs();
+        jobs.awaited.insert(jobs.hash(id.as_bytes()), id.into());
+    }
+
     /// Returns the jobs if they are followed in this group. `None` stands for all groups.
     #[inline]
     fn jobs_in(&mut self, group: Option<usize>) -> Option<&mut Jobs> {
@@ -249,6 +255,9 @@ fn end(jobs: &mut Jobs, segments: &mut Segments, piece: &Piece, (state, sequence
         });
     }
     jobs.record_ends(&mut segments.changes);
+    if !jobs.news.is_empty() {
+        segments.news.append(&mut jobs.news);
+    }
 }
 
 /// Converts milliseconds of the monotonic clock to the wall clock.
@@ -414,11 +423,12 @@ impl Store {
     /// Returns what a finish says about its job, if the queue keeps that.
     pub fn report_of(&self, finish: &Finish<'_>, now: Now) -> Option<Report> {
         let jobs = self.catalog.get(finish.queue).ok()?.known_jobs()?;
+        let is_wanted = jobs.track_ms > 0 || !jobs.awaited.is_empty();
         let short = |text: &str| shortened(text, NOTE_BYTES).as_bytes().into();
         let (what, number, bytes) = match finish.outcome {
             Outcome::Failed(failed) => (noted::ERROR, now.wall_ms, short(failed.error)),
             Outcome::Progress(it) => (noted::PROGRESS, 0, short(&String::from_utf8_lossy(it))),
-            Outcome::Done(result) if result.is_empty() || jobs.track_ms == 0 => return None,
+            Outcome::Done(result) if result.is_empty() || !is_wanted => return None,
             Outcome::Done(result) if result.len() > PAYLOAD_BYTES_MAX => {
                 (noted::DROPPED_RESULT, result.len() as u64, Box::default())
             }

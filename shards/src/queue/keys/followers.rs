@@ -1,4 +1,4 @@
-//! Keeps the order of a key of which a take has got several messages.
+//! Keeps the order of a key of which a take or a move has got several messages.
 //!
 //! The oldest of them keeps the key busy, as in any queue. The later ones are its *followers* while
 //! they are leased or delayed. A follower that returns is set aside again, so a message is never
@@ -10,6 +10,9 @@ use crate::queue::log::logs::priority_of;
 use crate::queue::log::piece::Piece;
 use crate::queue::log::segments::Segments;
 use crate::queue::slab::NIL;
+
+/// Keys that have a hint at a time.
+const HINTS: usize = 1_024;
 
 impl KeyStates {
     #[inline]
@@ -49,6 +52,48 @@ impl KeyStates {
     pub fn take_follower(&mut self, key: u32, sequence: u64, segments: &Segments) {
         self.remove((key, sequence), 1, segments).expect("it is the first one");
         self.followers.insert((key, sequence));
+    }
+
+    /// Makes any message that is set aside a follower, and returns it.
+    pub fn take_out_of_turn(
+        &mut self,
+        key: u32,
+        sequence: u64,
+        segments: &Segments,
+    ) -> Option<Piece> {
+        if self.count == 0 {
+            return None;
+        }
+        self.hints.resize(HINTS, NIL);
+        let (before, at) = self.seek(key, sequence);
+        self.blocked.get(at).filter(|it| it.piece.sequence <= sequence)?;
+        self.followers.insert((key, sequence));
+        Some(self.cut((before, at), sequence..sequence + 1, segments))
+    }
+
+    /// Returns the first place of a key that has this message or a later one of its priority, and
+    /// the place before that.
+    fn seek(&mut self, key: u32, sequence: u64) -> (u32, u32) {
+        let is_alike = |it: &Blocked| priority_of(it.piece.sequence) == priority_of(sequence);
+        let hint = self.hints.get(key as usize % HINTS).copied().unwrap_or(NIL);
+        let (mut before, mut at) = match self.blocked.get(hint) {
+            Some(it)
+                if it.key == key
+                    && it.piece.count > 0
+                    && is_alike(it)
+                    && it.piece.end() <= sequence =>
+            {
+                (hint, it.next)
+            }
+            _ => (NIL, self.states.get(key).first),
+        };
+        while let Some(it) = self.blocked.get(at)
+            && (!is_alike(it) || it.piece.end() <= sequence)
+        {
+            (before, at) = (at, it.next);
+        }
+        self.hints.get_mut(key as usize % HINTS).into_iter().for_each(|hint| *hint = before);
+        (before, at)
     }
 
     /// Makes messages in flight keep their keys busy, or follow the messages that do.
@@ -98,13 +143,16 @@ impl KeyStates {
     }
 
     fn set_aside_in_order(&mut self, key: u32, piece: Piece) {
+        // A message of a batch was delivered, so it stays before those of higher priorities.
+        let is_first = self
+            .first_blocked(key)
+            .is_none_or(|first| priority_of(piece.sequence) == 0 && piece.sequence < first);
+        let (before, next) = if is_first {
+            (NIL, self.states.get(key).first)
+        } else {
+            self.seek(key, piece.sequence)
+        };
         let state = self.states.known(key);
-        let (mut before, mut next) = (NIL, state.first);
-        while let Some(other) =
-            self.blocked.get(next).filter(|it| it.piece.sequence < piece.sequence)
-        {
-            (before, next) = (next, other.next);
-        }
         let place = self.blocked.insert(Blocked { piece, key, next });
         match before {
             NIL => state.first = place,

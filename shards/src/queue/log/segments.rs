@@ -23,6 +23,7 @@ use crate::limits::{SEGMENT_BYTES, SEGMENT_POOL_BYTES_MAX};
 use crate::queue::blobs::Blobs;
 use crate::queue::cache::Cache;
 use crate::queue::changes::Changes;
+use crate::queue::events::News;
 use crate::queue::slab::{NIL, Slab, index_by_slot};
 use crate::queue::surplus::Surplus;
 use crate::world::SegmentMemory;
@@ -60,6 +61,8 @@ pub(in crate::queue) struct Segments {
     /// now have room for their held puts.
     pub watched: u32,
     pub room: VecDeque<u32>,
+    /// Events that have not reached their sleeping requests yet.
+    pub news: Vec<News>,
     /// The changes that a journal has to store.
     pub changes: Changes,
     pub partition: u8,
@@ -85,6 +88,7 @@ impl Segments {
             blobs: Blobs::new(shard),
             watched: 0,
             room: VecDeque::new(),
+            news: Vec::new(),
             changes: Changes::default(),
             partition: shard,
             cache: None,

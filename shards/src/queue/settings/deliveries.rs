@@ -238,7 +238,7 @@ impl Store {
     fn own_leases(&mut self, slot: u32) -> &mut BTreeMap<u64, LeaseId> {
         let queue = self.catalog.at_mut(slot);
         let (first, leased) = (queue.groups.at(GROUP).leases, queue.groups.at(GROUP).leased);
-        let table = &mut queue.extras().own_leases;
+        let table = &mut queue.featured().own_leases;
         table.take_if(|table| table.len() > 2 * leased as usize + ENDED_MIN);
         table.get_or_insert_with(|| {
             let alone = self.leases.of_group(first).filter(|lease| lease.messages == 1);

@@ -43,7 +43,10 @@ impl Shop {
 
     fn configure(&mut self, controls: &str) {
         let controls = from_json(&format!("{{{controls}}}")).unwrap();
-        self.stage.store.configure(self.queue, controls, self.stage.now).unwrap();
+        let store = &mut self.stage.store;
+        let name = ringway_protocol::QueueName::new(store.name(self.queue).unwrap()).unwrap();
+        let new = store.resolve(&name, &store.definition_of(self.queue).unwrap(), &controls);
+        store.define(self.queue, new.unwrap(), self.stage.now).unwrap();
     }
 
     /// Continues with a store that has read the log, or a checkpoint of it.

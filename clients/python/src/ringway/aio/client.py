@@ -16,8 +16,8 @@ from ringway.aio.queue import Queue
 from ringway.aio.replying import Requester
 from ringway.core import arguments, requests
 from ringway.core.arguments import Seconds, Text, forever, text
-from ringway.core.control import FIRST_PARTITION, Schedule, read_schedule, split_controls
-from ringway.core.options import OptionValues, options_of
+from ringway.core.control import FIRST_PARTITION, Schedule, read_schedule
+from ringway.core.options import OptionValues, patch_of
 from ringway.core.records import NewMessage
 from ringway.core.replies import Binding, Listed, Published
 from ringway.engine import State
@@ -133,13 +133,12 @@ class Client:
     async def declare(self, name: str, **options: Unpack[OptionValues]) -> Queue:
         """Creates a queue, or finds it with equal options; without options, with any.
 
-        See :class:`ringway.Options`. :class:`ringway.Conflict` if the queue has different options.
-        The :class:`ringway.Controls` among the arguments are set, and the remaining ones stay.
+        Options that are not given have the server's defaults; see docs/options.md.
+        :class:`ringway.Conflict` if the queue has different options, apart from the
+        :class:`ringway.Controls` among the arguments, which are set.
         """
-        values, controls = split_controls(options)
-        queue = Queue(self, arguments.name(name), True, options_of(values) if values else None)
-        await queue.find()
-        await queue.configure(controls)
+        queue = Queue(self, arguments.name(name), True, None)
+        await queue.declare(patch_of(options))
         return queue
 
     async def open(self, name: str) -> Queue:

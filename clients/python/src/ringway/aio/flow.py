@@ -4,22 +4,19 @@ from __future__ import annotations
 
 import json
 import secrets
-from time import monotonic
 from typing import TYPE_CHECKING, Any
 
 from ringway.aio.queue import Queue
 from ringway.aio.schedules import Scheduled
 from ringway.core import arguments, requests
-from ringway.core.arguments import Seconds, Text, forever
-from ringway.core.deadline import ANSWER_SECONDS, Timeout
+from ringway.core.arguments import Seconds, Text
+from ringway.core.deadline import Timeout
 from ringway.core.flows import SUFFIX, RunState, ask, encoded, read_state
-from ringway.errors import DeadlineExceeded, Draining, Overloaded
+from ringway.core.waiting import Waiting
+from ringway.errors import DeadlineExceeded, RingwayError
 
 if TYPE_CHECKING:
     from ringway.aio.client import Client
-
-LOOK_SECONDS = 0.002, 0.25
-"""The shortest and the longest pause between two looks at a run."""
 
 
 class Flow(Scheduled):
@@ -67,6 +64,15 @@ class Flow(Scheduled):
         reply = await self._queue.ask(lambda queue: requests.workflow(queue, text), timeout)
         return json.loads(reply)
 
+    async def wait_for_run(self, id: str, wait_ms: int, timeout: Timeout) -> RunState:
+        """Sends one request of a wait."""
+        texts = ask("wait", {"id": id, "wait_ms": wait_ms}), ask("show", id)
+
+        def request(queue: int) -> requests.Request[str]:
+            return requests.sleeping(*(requests.workflow(queue, text) for text in texts))
+
+        return read_state(json.loads(await self._queue.ask(request, timeout)))
+
     async def control(self, name: str, value: object, timeout: Timeout = None) -> Any:
         """Sends a request about the workflow's schedules."""
         return await self._queue.control(name, value, timeout)
@@ -93,26 +99,20 @@ class Run:
 
         If it has failed, its ``state`` is ``failed``, and ``stuck`` has the step and its error.
         """
-        until = monotonic() + forever(timeout, "timeout")
-        pause, longest = LOOK_SECONDS
-        stuck = None
+        waiting = Waiting(timeout)
         while True:
-            limit = max(until - monotonic(), 0) + ANSWER_SECONDS
             try:
-                state = read_state(await self.flow.ask("show", self.id, limit))
-            except (Draining, Overloaded):
-                if monotonic() >= until:
+                state = await self.flow.wait_for_run(self.id, *waiting.next_request())
+            except RingwayError as error:
+                if not waiting.outlasts(error):
                     raise
             else:
                 if state.state != "running":
                     return state
-                stuck = state.stuck
-            left = until - monotonic()
-            if left <= 0:
-                why = f": it is stuck: {stuck}" if stuck else ""
-                raise DeadlineExceeded(f"{self!r} has not ended within {timeout} s{why}")
-            await self.flow.client.carrier.sleep(min(pause, left))
-            pause = min(2 * pause, longest)
+                if waiting.is_over():
+                    why = f": it is stuck: {state.stuck}" if state.stuck else ""
+                    raise DeadlineExceeded(f"{self!r} has not ended within {timeout} s{why}")
+            await self.flow.client.carrier.sleep(waiting.pause())
 
     async def signal(self, step: str, result: Text = b"") -> None:
         """Gives a step that waits for a signal its result."""

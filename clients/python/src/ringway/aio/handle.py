@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from math import inf
 from typing import Any, Generic, Protocol, TypeVar
 
 from ringway.core import arguments
 from ringway.core.arguments import Label, Seconds
 from ringway.core.control import JobDetails, JobState, read_job
-from ringway.core.deadline import ANSWER_SECONDS, Deadline, Timeout
+from ringway.core.deadline import Timeout
+from ringway.core.waiting import Waiting
 from ringway.errors import (
     DeadlineExceeded,
     Fate,
@@ -17,12 +17,9 @@ from ringway.errors import (
     JobFailed,
     RingwayError,
     TooLarge,
-    is_outage,
 )
 
 T_co = TypeVar("T_co", covariant=True)
-LOOK_SECONDS = 0.002, 0.2
-"""The shortest and the longest pause between two looks at a job."""
 
 
 class Home(Protocol):
@@ -32,6 +29,9 @@ class Home(Protocol):
 
     async def control(self, name: str, value: object, timeout: Timeout = None) -> Any:
         """Sends a request of job control."""
+
+    async def wait_for_job(self, wait: dict[str, Any], timeout: Timeout) -> Any:
+        """Sends one request of a wait."""
 
     async def sleep(self, seconds: float) -> None:
         """Waits between two requests."""
@@ -67,22 +67,23 @@ class JobHandle(Generic[T_co]):
 
         :class:`ringway.DeadlineExceeded` after ``timeout`` seconds; the job then continues.
         """
-        deadline = Deadline(timeout, inf)
-        pause, longest = LOOK_SECONDS
+        waiting, sequence = Waiting(timeout), None
         while True:
+            wait_ms, limit = waiting.next_request()
+            wait = {"id": self.id, "wait_ms": wait_ms, "sequence": sequence}
             try:
-                job = await self._ask("show", deadline.left() + ANSWER_SECONDS)
+                job = read_job(await self._queue.wait_for_job(wait, limit))
             except RingwayError as error:
-                if not is_outage(error) or not deadline.left():
+                if not waiting.outlasts(error):
                     raise
             else:
                 if job.finished:
                     return job
-                if not deadline.left():
+                if waiting.is_over():
                     why = f", after {job.errors[-1].error}" if job.errors else ""
                     raise DeadlineExceeded(f"{self!r} is still {job.state}{why}", Fate.UNKNOWN)
-            await self._queue.sleep(min(pause, deadline.left()))
-            pause = min(2 * pause, longest)
+                sequence = job.sequence
+            await self._queue.sleep(waiting.pause())
 
     async def result(self, timeout: Seconds | None = None) -> T_co:
         """Waits like :meth:`wait`, and returns the result.

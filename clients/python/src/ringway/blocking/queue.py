@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass, field, replace
 from datetime import datetime
 from functools import partial
+from secrets import token_hex
 from time import monotonic, time
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -20,10 +21,10 @@ from ringway.blocking.schedules import Scheduled
 from ringway.blocking.source import Source
 from ringway.core import arguments, requests
 from ringway.core.arguments import Label, Seconds, Text
-from ringway.core.control import Controls, read_controls, split_controls
+from ringway.core.control import FIRST_PARTITION, Controls, read_controls
 from ringway.core.deadline import Deadline, Timeout
 from ringway.core.job import SESSION
-from ringway.core.options import Options, OptionValues, options_of
+from ringway.core.options import Options, OptionValues, only, options_of, patch_of, values_of
 from ringway.core.records import BATCH_BYTES_MAX, PAYLOAD_BYTES_MAX, NewMessage, plain_record
 from ringway.core.replies import (
     Description,
@@ -34,7 +35,16 @@ from ringway.core.replies import (
     Removed,
 )
 from ringway.core.requests import Request
-from ringway.errors import Conflict, Fate, Forbidden, InvalidArgument, NoSuchQueue, TooLarge
+from ringway.core.waiting import Waiting
+from ringway.errors import (
+    Conflict,
+    Fate,
+    Forbidden,
+    InvalidArgument,
+    NoSuchQueue,
+    TooLarge,
+    Unsupported,
+)
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -154,19 +164,23 @@ class Queue(Source, Scheduled):
         return self._describe(None)
 
     def alter(self, **changes: Unpack[OptionValues]) -> None:
-        """Changes the given options and controls of the queue."""
-        values, controls = split_controls(changes)
-        options_of(values)  # reports a wrong option before a control is changed
-        self.configure(controls)
-        if controls and not values:
-            return
-        options = options_of(asdict((self.describe()).options) | values)
-        self.ask(lambda queue: requests.alter(queue, options))
-        if options.level is None and self._options:
-            # The queue has kept its level.
-            options = replace(options, level=self._options.level)
-        self._options = options
+        """Changes the given options and controls of the queue: all or none."""
+        patch = patch_of(changes)
+        if defined := self.ask(lambda queue: requests.patch(queue, "alter", patch)):
+            self._remember(patch, defined["options"])
+        else:  # the server knows no patches
+            self.configure(only(patch, features=True))
+            if values := values_of(only(patch, features=False)):
+                options = options_of(asdict((self.describe()).options) | values)
+                self.ask(lambda queue: requests.alter(queue, options))
+                self._remember(patch, patch_of(asdict(options)))
         self.describe()
+
+    def options(self) -> dict[str, Any]:
+        """The values of all options and controls, as :meth:`alter` takes them."""
+        if defined := self.ask(lambda queue: requests.patch(queue, "options", {})):
+            return values_of(defined["options"])
+        return asdict((self.describe()).options) | asdict(self.controls())
 
     def rename(self, name: str) -> None:
         """Renames the queue. Messages, groups and bindings stay.
@@ -247,23 +261,50 @@ class Queue(Source, Scheduled):
     def move(
         self, to: Queue | None = None, *, header: tuple[str, Text] | None = None
     ) -> Moved:
-        """Moves ready messages to another queue: all, or those with this header and value.
+        """Moves the messages that wait now: all, or those with this header and value.
 
         Without ``to``, dead letters return to the queues from which they came.
         """
         wanted = arguments.pairs([header], "header")[0] if header is not None else None
         if to is not None and not hasattr(to, "confirm"):
             raise InvalidArgument(f"to is {to!r}: pass a queue, as client.open(name) returns it")
-        moved = refused = 0
-        is_more = True
-        while is_more:
-            target = to.confirm() if to else 0
+        name = (to.describe()).name if to else None
+        if moved := self._move({"to": name, "redrive": to is None}, wanted):
+            return moved
+        # The server is too old to move by itself. Messages that arrive meanwhile are not counted.
+        total, count, refused = (self.stat())["messages"], 0, 0
+        while count < total:
+            target, limit = to.confirm() if to else 0, min(total - count, 1024)
             part = self.ask(
-                partial(requests.move, to=target, redrive=to is None, header=wanted)
+                partial(requests.move, to=target, limit=limit, redrive=to is None, header=wanted)
             )
-            moved, refused = moved + part.moved, refused + part.refused
-            is_more = part.more
-        return Moved(moved, refused, False)
+            count, refused = count + part.moved, refused + part.refused
+            if not part.more:
+                break
+        return Moved(count, refused, False)
+
+    def redrive(self, *, header: tuple[str, Text] | None = None) -> Moved:
+        """Brings the dead letters of this queue back, wherever they are."""
+        wanted = arguments.pairs([header], "header")[0] if header is not None else None
+        if moved := self._move({"dead_letters": True, "redrive": True}, wanted):
+            return moved
+        raise Unsupported("the server is too old for this: call move() on the dead-letter queue")
+
+    def _move(self, task: dict[str, Any], header: tuple[str, bytes] | None) -> Moved | None:
+        """Lets the server move messages, and waits for the end. None if it is too old for that."""
+        if header and not header[0]:
+            raise InvalidArgument("header has no name: leave it out to move all messages")
+        task |= {"id": token_hex(8), "header": header and [header[0], list(header[1])]}
+        waiting = Waiting(None)
+        while True:
+            task["wait_ms"], _ = waiting.next_request()
+            limit = self._carrier.engine.deadline(None).left(task["wait_ms"] / 1000)
+            reply = self.ask(partial(requests.move_task, task=task), limit)
+            if reply is None or reply["state"] == "completed":
+                return Moved(reply["moved"], reply["refused"], False) if reply else None
+            if reply["state"] != "running":
+                raise Conflict(f"the move has ended early, after {reply['moved']} messages")
+            self.sleep(waiting.pause())
 
     def request(self, payload: Text, *, timeout: Seconds | None = None) -> bytes:
         """Puts a request and waits for the answer of a worker (``message.reply``).
@@ -290,6 +331,31 @@ class Queue(Source, Scheduled):
         body = store(self._carrier, self.ask, payload, timeout)
         return self._client.requester.call(self, body, extra, timeout)
 
+    def declare(self, patch: dict[str, Any]) -> None:
+        """Creates or finds the queue, with options that are the fields of a request."""
+        losses = self._carrier.engine.losses
+        request = requests.patch(FIRST_PARTITION, "declare", {"name": self.name, "options": patch})
+        request = replace(request, partition=self._carrier.engine.partition_of(self.name))
+        if patch and (defined := self._carrier.call(request)):
+            self._place, self._was_found = _Place(defined["queue"], losses), True
+            self._remember(patch, defined["options"])
+            return
+        # Without options, or for a server that knows no patches.
+        values = values_of(only(patch, features=False))
+        self._options = options_of(values) if values else None
+        self.find()
+        self.configure(only(patch, features=True))
+
+    def _remember(self, patch: dict[str, Any], result: dict[str, Any]) -> None:
+        """Keeps the result of a patch for a server that loses its queues."""
+        if only(patch, features=False):
+            level = patch.get("level", self._options.level if self._options else None)
+            self._options = options_of(values_of(only(result, features=False)) | {"level": level})
+        if controls := only(patch, features=True):
+            self._controls |= controls
+            configure = partial(requests.control, name="configure", value=self._controls)
+            self.restore("controls", configure)
+
     def configure(self, controls: dict[str, Any]) -> None:
         """Sets controls, which are the fields of a request, now and after the queue was lost."""
         if not controls:
@@ -302,12 +368,20 @@ class Queue(Source, Scheduled):
             if any(str(present.get(name, 0)) != str(it or 0) for name, it in controls.items()):
                 raise
             return
-        self._controls |= controls
-        self.restore("controls", partial(requests.control, name="configure", value=self._controls))
+        self._remember(controls, controls)
 
     def control(self, name: str, value: object, timeout: Timeout = None) -> Any:
         """Sends a request of job control."""
         return self.ask(lambda queue: requests.control(queue, name, value), timeout)
+
+    def wait_for_job(self, wait: dict[str, Any], timeout: Timeout) -> Any:
+        """Sends one request of a wait."""
+
+        def request(queue: int) -> Request[Any]:
+            look = requests.control(queue, "show", wait["id"])
+            return requests.sleeping(requests.control(queue, "wait", wait), look)
+
+        return self.ask(request, timeout)
 
     def sleep(self, seconds: float) -> None:
         """Waits between two requests."""
@@ -355,7 +429,8 @@ class Queue(Source, Scheduled):
                 number = self._carrier.call(request, deadline)
             place = _Place(number, losses)
             for restore in list(self._restored.values()):
-                with suppress(Conflict):  # the group exists with other flags
+                # The group exists with other flags, or only another user may set the controls.
+                with suppress(Conflict, Forbidden):
                     self._carrier.call(restore(place.id), deadline)
             self._place, self._was_found = place, True
         return self._place

@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import dataclass
 from math import inf
 from typing import Any, Literal
 
-from ringway.core import arguments
 from ringway.core.flows import decoded
-from ringway.errors import InvalidArgument
 
 FIRST_PARTITION = 1
 """The id at which a listing of all schedules begins."""
@@ -113,29 +110,6 @@ class Schedule:
     refused: float | None
     """When a run was last refused or left out."""
     refused_reason: str | None
-
-
-def split_controls(values: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, Any]]:
-    """The options among these values, and the controls as the fields of a request."""
-    options: dict[str, Any] = {}
-    controls: dict[str, Any] = {}
-    for name, value in values.items():
-        wanted = 0 if value is None else value
-        if name in ("rate", "tenant_rate"):
-            if isinstance(wanted, bool) or not isinstance(wanted, str | int | float):
-                raise InvalidArgument(f'{name} is {value!r}: pass a text such as "10/s"')
-            controls[name] = wanted if isinstance(wanted, str) else f"{wanted}/s" if wanted else "0"
-        elif name in ("concurrency", "tenant_concurrency"):
-            controls[name] = arguments.whole(wanted, name)
-        elif name == "track":
-            controls["track_ms"] = arguments.milliseconds(wanted, name, arguments.U64)
-        elif name == "dead_letters":
-            controls[name] = arguments.name(value, name) if value else ""
-        elif name == "key_batches":
-            controls[name] = arguments.switch(value or False, name)
-        else:
-            options[name] = value
-    return options, controls
 
 
 def read_controls(fields: dict[str, Any]) -> Controls:

@@ -43,6 +43,8 @@ PAUSE, PAUSE_MAX = 0.05, 5.0
 """Seconds before the first attempt to connect again, and the limit of its doubling."""
 WRITE_BYTES = 262_144
 """Bytes after which no further request is added to a write."""
+SLEEPING_MAX = 2048
+"""Requests that a server lets sleep for one connection."""
 GREETING_NUMBER = int.from_bytes(b"\r\n\r\n", "little")
 """The number of the greeting is a line break, so that servers of text protocols answer at once."""
 _TURNED_AWAY: dict[int, type[ConnectFailed]] = {
@@ -92,6 +94,7 @@ class Link:
         self._greeted = False
         self._number = 0
         self._waits = 0
+        self._sleeping = 0
         self._failures = 0
         self._heard = 0.0
         self._goodbye: tuple[int, str] | None = None
@@ -136,13 +139,13 @@ class Link:
         """The data to send now. Call this again after it was written, since there may be more."""
         if self.greeting is None or self._goodbye:
             return b""
-        room = self.greeting.requests_in_flight_max - len(self.flight) - len(self.pushes)
+        room = self.greeting.requests_in_flight_max - len(self.pushes)
         # Requests that wait at the server must leave room for other requests.
         waits_max = self.greeting.requests_in_flight_max // 2
         frames: list[bytes] = []
         size = 0
         put_off: list[Ticket] = []
-        while self.waiting and room > len(frames) and size < WRITE_BYTES:
+        while self.waiting and len(self.flight) - self._sleeping < room and size < WRITE_BYTES:
             if self._fence and not self._fence.waiter.done():
                 break
             ticket = self.waiting.popleft()
@@ -154,6 +157,15 @@ class Link:
             if self._abilities.finish is False and ticket.request.kind == Kind.FINISH:
                 if ticket.request.fallback is None:
                     ticket.fail(Unsupported("the server is too old for this: upgrade it"))
+                    continue
+                ticket.request = ticket.request.fallback
+            is_crowded = ticket.request.sleeps and self._sleeping >= SLEEPING_MAX
+            if is_crowded and ticket.request.fallback is None:
+                put_off.append(ticket)
+                continue
+            if is_crowded or ticket.request.version > self.greeting.version:
+                if ticket.request.fallback is None:
+                    ticket.answer(None)
                     continue
                 ticket.request = ticket.request.fallback
             if ticket.request.wait and self._waits >= waits_max:
@@ -171,6 +183,7 @@ class Link:
             ticket.first_sent = now
         ticket.sendings += 1
         self._waits += ticket.request.wait > 0
+        self._sleeping += ticket.request.sleeps
         self.flight[self._number] = ticket
         self._fence = ticket if ticket.is_fence else None
         return frame(ticket.request.kind, self._number, ticket.request.body)
@@ -201,6 +214,7 @@ class Link:
             else:
                 again.append(ticket)
         self.flight, self.pushes, self._waits, self._fence = {}, {}, 0, None
+        self._sleeping = 0
         self.waiting.extendleft(reversed(again))
         if never_worked:
             self._failures += 1
@@ -284,7 +298,7 @@ class Link:
             push.closed = True
             push.set_exception(ClientClosed("the client was closed"))
         for ticket in tickets:
-            if ticket.request.kind == Kind.TAKE and ticket.request.wait:
+            if ticket.request.sleeps or (ticket.request.kind == Kind.TAKE and ticket.request.wait):
                 ticket.fail(ClientClosed("the client was closed"))
 
     def abort(self) -> None:
@@ -318,6 +332,7 @@ class Link:
             raise error
         self._failures = 0
         self._waits -= ticket.request.wait > 0
+        self._sleeping -= ticket.request.sleeps
         if ticket.request.fallback and one.code == Code.UNSUPPORTED:
             ticket.request = ticket.request.fallback
             ticket.sendings -= 1

@@ -1,15 +1,18 @@
-"""The options of a queue, and their encoding in 96 bytes."""
+"""The options of a queue: as a patch, and in the 96 bytes that all servers know."""
 
 from __future__ import annotations
 
 import struct
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, Literal, TypedDict
+from typing import Any, Literal
 
 from ringway.core import arguments
-from ringway.core.arguments import U32, U64, Seconds, milliseconds
+from ringway.core.arguments import U64, milliseconds
 from ringway.core.fields import Fields
+from ringway.core.tables import OPTIONS
+from ringway.core.tables import OptionValues as OptionValues
+from ringway.errors import InvalidArgument
 
 WhenFull = Literal["reject", "drop-oldest", "hold"]
 Priorities = Literal["strict", "weighted"]
@@ -19,7 +22,6 @@ Level = Literal["memory", "written", "durable", "replicated"]
 _WHEN_FULL: tuple[WhenFull, ...] = ("reject", "drop-oldest", "hold")
 _PRIORITIES: tuple[Priorities, ...] = ("strict", "weighted")
 _SPREAD_ORDERS: tuple[SpreadOrder, ...] = ("relaxed", "per-key")
-_LEVELS: tuple[Level, ...] = ("memory", "written", "durable", "replicated")
 _LEVEL_NUMBERS: dict[Level | None, int] = {
     None: 0,
     "written": 1,
@@ -27,52 +29,7 @@ _LEVEL_NUMBERS: dict[Level | None, int] = {
     "replicated": 3,
     "memory": 4,
 }
-_CHOICES: dict[str, tuple[str, ...]] = {
-    "when_full": _WHEN_FULL,
-    "priorities": _PRIORITIES,
-    "spread_order": _SPREAD_ORDERS,
-    "level": _LEVELS,
-}
-_TIMES = {"ttl": U64, "keep": U64, "idle": U64} | dict.fromkeys(
-    ("lease", "wait_max", "backoff", "backoff_max", "dedup"), U32
-)
-"""The options that are times, with their largest value in milliseconds."""
-_NUMBERS = {"deliveries_max": U32, "dedup_max": U32, "spread": 0xFFFF}
-"""The options with fewer than 64 bits, with their largest value."""
 _LAYOUT = "QQIIIBBBBQIIIIQQQQHB5x"
-
-
-class OptionValues(TypedDict, total=False):
-    """The options by name, for calls that take some of them. :class:`Options` explains them,
-    and :class:`ringway.Controls` the last seven, which 0 or None removes."""
-
-    messages_max: int
-    bytes_max: int
-    lease: Seconds
-    wait_max: Seconds
-    deliveries_max: int
-    when_full: WhenFull
-    priorities: Priorities
-    dead_letter_expired: bool
-    ttl: Seconds
-    backoff: Seconds
-    backoff_max: Seconds
-    dedup: Seconds
-    dedup_max: int
-    keep: Seconds
-    keep_messages: int
-    keep_bytes: int
-    idle: Seconds
-    spread: int
-    spread_order: SpreadOrder
-    level: Level
-    rate: str | float | None
-    concurrency: int | None
-    tenant_rate: str | float | None
-    tenant_concurrency: int | None
-    track: Seconds | str | None
-    dead_letters: str | None
-    key_batches: bool | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,19 +83,7 @@ class Options:
         """Converts the values. :class:`InvalidArgument` for a wrong type or range."""
         for name, field in type(self).__dataclass_fields__.items():
             value = getattr(self, name)
-            if value is None:
-                value = field.default
-            elif name in _CHOICES:
-                choices = _CHOICES[name]
-                value = choices[arguments.choice(value, name, choices)]
-            elif name in _TIMES:
-                value = arguments.seconds(value, name, _TIMES[name] / 1000)
-            elif name == "dead_letter_expired":
-                value = arguments.switch(value, name)
-            elif "bytes" in name:
-                value = arguments.size(value, name, U64)
-            else:
-                value = arguments.whole(value, name, _NUMBERS.get(name, U64))
+            value = field.default if value is None else _checked(name, value)
             object.__setattr__(self, name, value)
 
     def to_bytes(self) -> bytes:
@@ -163,7 +108,7 @@ class Options:
             self.keep_messages,
             self.keep_bytes,
             milliseconds(self.idle, "idle", U64),
-            self.spread,
+            arguments.whole(self.spread, "spread", 0xFFFF),
             _SPREAD_ORDERS.index(self.spread_order),
         )
 
@@ -171,6 +116,59 @@ class Options:
 def options_of(values: Mapping[str, Any]) -> Options:
     """Options from their names and values."""
     return Options(**values)
+
+
+def patch_of(values: Mapping[str, Any]) -> dict[str, Any]:
+    """Arguments as the fields of a request. None stands for the default of the protocol."""
+    patch = {}
+    for name, given in values.items():
+        if name not in OPTIONS:
+            raise TypeError(f"{name!r} is no option of a queue: there are {', '.join(OPTIONS)}")
+        option = OPTIONS[name]
+        value = getattr(Options(), name, 0) if given is None else given
+        if value is not None:
+            value = _checked(name, value)
+            is_time = option.kind == "time"
+            patch[option.name] = milliseconds(value, name, option.most) if is_time else value
+    return patch
+
+
+def values_of(patch: Mapping[str, Any]) -> dict[str, Any]:
+    """The fields of a reply as arguments."""
+    return {
+        name: patch[option.name] / 1000 if option.kind == "time" else patch[option.name]
+        for name, option in OPTIONS.items()
+        if option.name in patch
+    }
+
+
+def only(patch: Mapping[str, Any], *, features: bool) -> dict[str, Any]:
+    """The fields of job control, or the remaining ones."""
+    names = {option.name for option in OPTIONS.values() if option.is_feature == features}
+    return {name: value for name, value in patch.items() if name in names}
+
+
+def _checked(name: str, value: Any) -> Any:
+    """The value of an option. :class:`InvalidArgument` for a wrong type or range."""
+    option = OPTIONS[name]
+    match option.kind:
+        case "count":
+            value = arguments.whole(value, name, option.most)
+        case "size":
+            value = arguments.size(value, name, option.most)
+        case "time":
+            value = arguments.seconds(value, name, option.most / 1000)
+        case "switch":
+            value = arguments.switch(value, name)
+        case "choice":
+            value = option.words[arguments.choice(value, name, option.words)]
+        case "queue":
+            value = arguments.name(value, name) if value else ""
+        case "rate" if not isinstance(value, str):
+            if isinstance(value, bool) or not isinstance(value, int | float):
+                raise InvalidArgument(f'{name} is {value!r}: pass a text such as "10/s"')
+            value = f"{value}/s" if value else "0"
+    return value
 
 
 def read_options(fields: Fields) -> Options:

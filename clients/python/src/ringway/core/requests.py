@@ -20,18 +20,17 @@ from ringway.core.fields import Fields
 from ringway.core.frames import FRAME_BYTES_MAX
 from ringway.core.options import Options
 from ringway.core.routing import partition_of_id
+from ringway.core.tables import UNREPEATABLE
 from ringway.errors import Fate, InvalidArgument, TooLarge
 
 T = TypeVar("T")
 U = TypeVar("U")
 
-VERSIONS = 1, 3
+VERSIONS = 1, 4
 """The oldest and the newest version of the protocol that the client speaks."""
 REJECT = 0xFFFF_FFFF
 """The delay of a nack that means: make dead letters."""
 _DONE, _FAILED, _NOT_BEGUN, _PROGRESS = range(1, 5)
-_UNREPEATABLE = ("retry", "delete", "run_schedule", "remove_schedule", "queue")
-"""Requests of job control whose repeat could run a job again, or report a false error."""
 _PUT = struct.Struct("<QII")
 _FINISH = struct.Struct("<QQIIB3xIII")
 
@@ -57,6 +56,11 @@ class Request(Generic[T]):
     """The subscription that it changes, or 0. Both have to use one connection."""
     fallback: Request[T] | None = None
     """The request for a server that does not know this kind."""
+    version: int = 1
+    """The version of the protocol that it needs. An older server gets the fallback, or if there is
+    none, the request is not sent and returns None."""
+    sleeps: bool = False
+    """Whether it sleeps in the server until an event, without counting as in flight there."""
 
     def then(
         self,
@@ -78,6 +82,8 @@ class Request(Generic[T]):
             unclaimed,
             self.subscription,
             self.fallback.then(change) if self.fallback else None,
+            self.version,
+            self.sleeps,
         )
 
 
@@ -401,8 +407,24 @@ def control(queue: int, name: str, value: object) -> Request[Any]:
     body = json.dumps({name: value}, separators=(",", ":")).encode()
     if 8 + len(body) > FRAME_BYTES_MAX:
         raise TooLarge(f"a request has up to 1 MB, and this has {len(body)} bytes", Fate.NOT_SENT)
-    repeat_for = 0 if name in _UNREPEATABLE else inf
+    operation = ".".join([name, *value]) if name == "queue" and isinstance(value, dict) else name
+    repeat_for = 0 if operation in UNREPEATABLE else inf
     return _about(Kind.CONTROL, queue, lambda fields: json.loads(fields.rest()), body, repeat_for)
+
+
+def patch(queue: int, name: str, value: object) -> Request[Any]:
+    """Declares, alters or describes a queue by the names of its options."""
+    return replace(control(queue, name, value), version=4)
+
+
+def move_task(queue: int, task: object) -> Request[Any]:
+    """Begins a move unless it has begun, and waits for its end."""
+    return replace(control(queue, "move", task), version=4, sleeps=True)
+
+
+def sleeping(wait: Request[T], look: Request[T]) -> Request[T]:
+    """A wait for a job or a run. A server that cannot wait gets the look."""
+    return replace(wait, fallback=look, version=4, sleeps=True)
 
 
 def report(queue: int, text: str) -> Request[None]:

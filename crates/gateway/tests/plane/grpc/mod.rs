@@ -43,7 +43,7 @@ fn wanted(queue: &str, messages_max: u32, wait_ms: u32) -> TakeRequest {
 }
 
 async fn declare(queues: &mut Queues, queue: &str, options: Option<QueueOptions>) -> bool {
-    let request = DeclareRequest { queue: queue.to_owned(), options };
+    let request = DeclareRequest { queue: queue.to_owned(), options, definition: None };
     queues.declare(request).await.expect("declared").into_inner().created
 }
 
@@ -255,8 +255,12 @@ fn refusals_have_their_status_and_say_when_to_try_again() {
         assert_eq!(code(ingest.ingest(batch("jobs", &["x"])).await), Code::NotFound);
         let options = Some(QueueOptions { messages_max: Some(1), ..QueueOptions::default() });
         let queue = "jobs".to_owned();
-        queues.declare(DeclareRequest { queue: queue.clone(), options }).await.expect("declared");
-        let other = DeclareRequest { queue, options: Some(QueueOptions::default()) };
+        queues
+            .declare(DeclareRequest { queue: queue.clone(), options, definition: None })
+            .await
+            .expect("declared");
+        let other =
+            DeclareRequest { queue, options: Some(QueueOptions::default()), definition: None };
         assert_eq!(code(queues.declare(other).await), Code::AlreadyExists);
         assert_eq!(code(ingest.ingest(batch("jobs", &[])).await), Code::InvalidArgument);
         ingest.ingest(batch("jobs", &["x"])).await.expect("there is room for one");

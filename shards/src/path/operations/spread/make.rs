@@ -10,8 +10,9 @@
 //! Declaring a part that exists returns this part, since several clients can declare a queue at the
 //! same time.
 
+use ringway_jobs::definition::{Definition, Features};
 use ringway_protocol::{
-    Code, Frame, Kind, QueueId, QueueName, QueueOptions, Rejection, SpreadOrder, reply,
+    Code, Kind, QueueId, QueueName, QueueOptions, Rejection, Reply, SpreadOrder, reply,
 };
 
 use super::Spread;
@@ -21,6 +22,7 @@ use crate::path::operations::holds::Held;
 use crate::path::operations::runner::{Begun, NO_SUCH_QUEUE, Runner};
 use crate::path::operations::{Operation, Refusal};
 use crate::path::perform::Performer;
+use crate::path::perform::define::Patching;
 use crate::queue::NOT_SPREAD;
 use crate::queue::partitions::Partitions;
 
@@ -60,11 +62,34 @@ pub fn spread_of(order: SpreadOrder, ids: &[u8]) -> Spread {
 }
 
 impl Runner<'_> {
+    /// Declares or alters a queue that is spread, or will be.
+    pub(in crate::path::operations) fn patch_spread(
+        &mut self,
+        origin: Origin,
+        request: &Patching,
+    ) -> Result<Begun, Rejection> {
+        let asked = (origin, Kind::Control);
+        match (self.performer.resolve(origin.identity.user, request), request) {
+            (Ok(new), Patching::Declare(it)) => self.declare_spread(asked, &it.name, new.options),
+            (Ok(new), Patching::Alter(queue, _)) => self.alter_spread(asked, *queue, new),
+            (Err(why), _) => {
+                self.performer.stats().refused.add(why.code, 1);
+                let why =
+                    Refusal { code: why.code as u16, sentence: why.sentence.as_bytes().into() };
+                Ok(self.spawn(
+                    asked,
+                    None,
+                    |it| async move { it.with(|runner| runner.refuse(&why)) },
+                ))
+            }
+        }
+    }
+
     /// Declares a queue that will be spread. Creates the part on this shard first. If this is
     /// refused, nothing has changed.
     pub(in crate::path::operations) fn declare_spread(
         &mut self,
-        origin: Origin,
+        asked: (Origin, Kind),
         name: &str,
         options: QueueOptions,
     ) -> Result<Begun, Rejection> {
@@ -73,7 +98,7 @@ impl Runner<'_> {
         self.performer.may_make(name.as_str())?;
         let home = self.performer.declare_part(partition, name.as_str(), Some(options), 0)?;
         let make = Make::new(self, (name, options), home);
-        Ok(self.make((origin, Kind::Declare), None, make))
+        Ok(self.make(asked, None, make))
     }
 
     /// Replies to an open of a queue that another client is declaring, once all shards know its
@@ -91,18 +116,17 @@ impl Runner<'_> {
     /// Changes the options of a spread queue, or of a queue that will be spread.
     pub(in crate::path::operations) fn alter_spread(
         &mut self,
-        origin: Origin,
+        asked: (Origin, Kind),
         queue: QueueId,
-        (options, frame): (QueueOptions, Frame<'_>),
+        new: Definition,
     ) -> Result<Begun, Rejection> {
-        let asked = (origin, Kind::Alter);
-        if self.shard_of(queue) != self.here() {
-            return self.relay(asked, queue, frame);
-        }
-        let store = self.performer.stores.get(queue);
+        let (store, options) = (self.performer.stores.get(queue), new.options);
         let name = QueueName::new(store.name(queue)?)?;
         store.check_options(queue, &options)?;
-        let make = Make { alters: true, ..Make::new(self, (name, options), (queue, false)) };
+        let make = Make {
+            alters: Some(new.features.clone()),
+            ..Make::new(self, (name, options), (queue, false))
+        };
         if usize::from(options.spread).max(1) < make.known {
             let sentence = "a queue is not spread over fewer shards than it is";
             return Err(Rejection::new(Code::InvalidOption, sentence));
@@ -111,7 +135,7 @@ impl Runner<'_> {
             if options.dedup_ms > 0 && store.options(queue)?.dedup_ms > 0 {
                 return Err(HAS_DEDUPLICATION);
             }
-            if store.needs_one_shard(queue)? {
+            if new.has_features() || store.has_jobs(queue)? {
                 return Err(NOT_SPREAD);
             }
             if store.has_single_active(queue)? {
@@ -158,6 +182,11 @@ impl Runner<'_> {
                 // more.
                 (Err(_), Kind::Open) => runner.refuse(&NO_SUCH_QUEUE.into()),
                 (Err(refusal), _) => runner.refuse(&refusal),
+                (Ok(()), Kind::Control) => match runner.performer.defined(queue, is_new) {
+                    Ok(json) => runner
+                        .reply(0, |out, ids| Reply::Control(&json).encode(Kind::Control, ids, out)),
+                    Err(why) => runner.refuse(&why.into()),
+                },
                 (Ok(()), kind) => runner.reply(0, |out, ids| match kind {
                     Kind::Open => reply::number(out, kind, ids, queue.0),
                     Kind::Declare => reply::declared(out, ids, queue, is_new),
@@ -178,8 +207,8 @@ struct Make {
     parts: Vec<QueueId>,
     /// How many parts existed before.
     known: usize,
-    /// Whether the existing parts get the options too.
-    alters: bool,
+    /// If the existing parts get the options too, the features that the first one keeps.
+    alters: Option<Features>,
     is_dead_letters: bool,
 }
 
@@ -193,7 +222,7 @@ impl Make {
         let known = parts.len();
         let count = spread_over(&options, runner.partitions()).max(known);
         parts.resize(count, QueueId(0));
-        Self { name, options, home, parts, known, alters: false, is_dead_letters: false }
+        Self { name, options, home, parts, known, alters: None, is_dead_letters: false }
     }
 
     /// Describes the dead-letter queue of a queue, which will be spread over as many shards.
@@ -262,15 +291,22 @@ impl Make {
                     continue;
                 }
             }
-            if self.alters {
+            if self.alters.is_some() {
                 operation.with(|runner| self.alter_known(runner));
                 // Old parts refuse this only if the queue is being deleted.
                 operation.accepted(|_| ()).await?;
             }
             operation.with(|runner| {
                 let (home, order) = (self.home.0, self.options.spread_order);
-                runner.performer.stores.of(home).note_parts(home, order, &self.parts);
-            });
+                let Performer { stores, now, .. } = runner.performer;
+                if let Some(features) = &self.alters {
+                    let mut new = stores.get(home).definition_of(home)?;
+                    new.features = features.clone();
+                    stores.of(home).define(home, new, *now)?;
+                }
+                stores.of(home).note_parts(home, order, &self.parts);
+                Ok::<(), Rejection>(())
+            })?;
             operation.committed().await;
             // Groups may have been created meanwhile.
             if !operation.with(|runner| self.is_outdated(runner, &traits)) {

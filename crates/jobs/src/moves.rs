@@ -1,0 +1,157 @@
+//! The stored state of a move: what it has done, and what is left to do.
+
+use std::ops::Range;
+
+use ringway_protocol::request::HeaderFilter;
+use serde::{Deserialize, Serialize};
+
+use crate::queues::{MoveState, MoveTask};
+use crate::words::Moved;
+
+/// A move.
+///
+/// Earlier versions of this format read only `listed`, and know no filters. So that a member with
+/// such a version does not move too much, its state there is `Cancelled` unless SQS has begun it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Task {
+    /// Its order and its count.
+    #[serde(flatten)]
+    pub listed: MoveTask,
+    /// The state of a task that SQS has not begun.
+    #[serde(default)]
+    pub own_state: Option<MoveState>,
+    /// The messages that stay.
+    #[serde(default)]
+    pub refused: u64,
+    /// `None` after its end.
+    #[serde(default)]
+    pub plan: Option<Plan>,
+}
+
+impl Task {
+    /// Returns its id, which is unique in its queue.
+    pub fn id(&self) -> &str {
+        &self.listed.order.id
+    }
+
+    /// Returns true if SQS has begun it.
+    pub fn is_of_sqs(&self) -> bool {
+        self.own_state.is_none()
+    }
+
+    /// Returns what it has done.
+    pub fn result(&self) -> Moved {
+        let state = self.own_state.unwrap_or(self.listed.state);
+        Moved { moved: self.listed.moved, refused: self.refused, state }
+    }
+
+    /// Ends the task, and returns its plan.
+    pub fn end(&mut self, state: MoveState) -> Option<Plan> {
+        *self.own_state.as_mut().unwrap_or(&mut self.listed.state) = state;
+        self.listed.order.origins.clear();
+        self.plan.take()
+    }
+}
+
+/// The rest of a move. It knows queues by their names, since repartitioning changes ids.
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+pub struct Plan {
+    /// The queues that lose messages. The last one is next.
+    pub sources: Vec<Source>,
+    /// Whether the spans of all sources are known.
+    pub is_surveyed: bool,
+    /// The conditions for messages.
+    pub filter: Filter,
+    /// Whether the headers of dead letters are taken off.
+    pub redrive: bool,
+    /// Whether the messages are deleted instead.
+    pub deletes: bool,
+    /// The user who must be allowed to administer each target; `None` for no such check.
+    pub user: Option<String>,
+    /// The most messages that may still move.
+    pub messages_left: Option<u64>,
+    /// The targets that were full or paused. They get nothing more, so that no message passes an
+    /// earlier one of its key.
+    pub closed: Vec<String>,
+    /// How many more seconds the move waits for a target that takes nothing, before it closes it.
+    pub patience: u8,
+    /// Whether a message has passed the filter, but did not wait for the group.
+    pub has_missed: bool,
+}
+
+/// A queue that loses messages.
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+pub struct Source {
+    /// `None` for the queue that has the task.
+    pub name: Option<String>,
+    /// If other queues can share it for their dead letters, the one whose letters move.
+    pub died_in: Option<String>,
+    /// The sequences that are left in each of its parts.
+    pub parts: Vec<Spans>,
+}
+
+impl Plan {
+    /// Drops the sources that are exhausted. Returns true if nothing is left to do.
+    pub fn is_complete(&mut self) -> bool {
+        if self.is_surveyed {
+            self.sources.retain(|source| source.parts.iter().any(|spans| !spans.is_empty()));
+        }
+        self.sources.is_empty() || self.messages_left == Some(0)
+    }
+}
+
+/// Ranges of sequences, one for each priority. The last one is next.
+pub type Spans = Vec<Range<u64>>;
+
+/// The conditions for the messages of a move.
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+pub struct Filter {
+    /// The number of the group for which they wait.
+    pub group: u32,
+    /// A header that they have.
+    pub header: Option<(String, Vec<u8>)>,
+    /// The queue in which they have died.
+    pub died_in: Option<String>,
+    /// The job whose dead letter is wanted.
+    pub job: Option<DeadJob>,
+}
+
+/// Tells the dead letter of a job from those of other groups, and of earlier jobs with its id.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct DeadJob {
+    /// The id of the job.
+    pub id: String,
+    /// The name of its group.
+    pub group: String,
+    /// When it died.
+    pub died_ms: u64,
+}
+
+impl Filter {
+    /// Returns the header that they have.
+    pub fn header(&self) -> Option<HeaderFilter<'_>> {
+        self.header.as_ref().map(|(name, value)| HeaderFilter { name, value })
+    }
+
+    /// Narrows spans to the one sequence that the filter names, if it does.
+    pub fn narrow(&self, spans: &mut Spans) {
+        if let Some(HeaderFilter { name: HeaderFilter::OWN_SEQUENCE, value }) = self.header() {
+            let one = str::from_utf8(value).ok().and_then(|it| it.parse::<u64>().ok());
+            let one = one.filter(|one| spans.iter().any(|span| span.contains(one)));
+            *spans = Vec::from_iter(one.map(|one| one..one + 1));
+        }
+    }
+}
+
+/// The next messages of a move.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Portion {
+    /// Their conditions.
+    pub filter: Filter,
+    /// The sequences that the move has not examined yet.
+    pub spans: Spans,
+    /// The most messages.
+    pub limit: u32,
+    /// Set if a message has passed the filter, but does not wait for the group.
+    pub has_missed: bool,
+}

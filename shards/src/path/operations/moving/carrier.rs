@@ -1,0 +1,258 @@
+//! Brings leased messages to their new queues, with their blobs, and then settles their lease.
+//! Messages that a queue refuses return as if they had not been taken.
+
+use ringway_protocol::limits::CHUNK_BYTES_MAX;
+use ringway_protocol::request::{Download, Range, Upload, encode_settle};
+use ringway_protocol::{
+    Attribute, BlobId, Kind, LeaseId, Permission, QueueId, Record, Reply, Request, record,
+};
+
+use crate::origin::UserId;
+use crate::path::operations::among::{EACH, LATER, each};
+use crate::path::operations::{ALONE, Operation};
+use crate::queue::{Return, named_queue};
+
+/// The targets that one move remembers as closed. After that, it refuses all messages.
+const CLOSED_MAX: usize = 64;
+
+/// Messages of one queue or part.
+pub(super) struct Leased {
+    pub from: QueueId,
+    pub lease: LeaseId,
+    pub records: Vec<u8>,
+    /// The queue whose dead letters these are.
+    pub base: Option<QueueId>,
+}
+
+/// Where messages go.
+#[derive(Clone, Copy)]
+pub(super) enum Target<'a> {
+    Queue(QueueId),
+    /// The queue in the header `ringway-queue` of each. If there are names, it must be one of them.
+    /// If no queue has this name, it may have been renamed, and the `base` gets the message.
+    Origins(&'a [String]),
+    /// The queue does not exist, so they stay.
+    Missing,
+    /// They are deleted.
+    Nowhere,
+}
+
+/// One of the leased messages.
+#[derive(Clone, Copy)]
+struct Message<'a> {
+    /// Its index in the lease.
+    place: u32,
+    /// The record as it is stored.
+    bytes: &'a [u8],
+    record: Record<'a>,
+}
+
+/// Carries the messages of one lease.
+pub(super) struct Carrier<'a> {
+    operation: &'a Operation,
+    target: Target<'a>,
+    user: UserId,
+    redrive: bool,
+    /// The origins that get no further message. An empty name stands for any other target.
+    pub closed: Vec<String>,
+    /// Whether a shard was overloaded, and may accept the refused messages soon.
+    pub is_put_off: bool,
+    /// The places of the messages that are in their new queues.
+    stored: Vec<u32>,
+}
+
+impl<'a> Carrier<'a> {
+    pub fn new(operation: &'a Operation, target: Target<'a>, user: UserId, redrive: bool) -> Self {
+        let (closed, is_put_off, stored) = Default::default();
+        Self { operation, target, user, redrive, closed, is_put_off, stored }
+    }
+
+    /// Returns how many messages have moved, and how many stay.
+    pub async fn carry(&mut self, leased: &Leased) -> (u32, u32) {
+        let (mut left, target) = (messages(&leased.records), self.target);
+        let count = left.len() as u32;
+        let name_of = |message: &Message<'_>| match target {
+            Target::Origins(_) => named_queue(&message.record).unwrap_or_default().to_owned(),
+            _ => String::new(),
+        };
+        while let Some(name) = left.first().map(name_of).filter(|_| !self.is_put_off) {
+            let together = Vec::from_iter(left.extract_if(.., |message| name_of(message) == name));
+            if self.closed.len() < CLOSED_MAX
+                && !self.closed.contains(&name)
+                && !self.bring(&name, together, leased).await
+                && !self.is_put_off
+            {
+                self.closed.push(name);
+            }
+        }
+        self.stored.sort_unstable();
+        let runs = self.stored.chunk_by(|one, next| one + 1 == *next);
+        let ranges = Vec::from_iter(runs.map(|it| Range { first: it[0], count: it.len() as u32 }));
+        let (from, lease, moved) = (leased.from, leased.lease, self.stored.len() as u32);
+        if moved > 0 {
+            let ack =
+                |out: &mut _| encode_settle(Kind::Ack, (from, lease), &ranges, (ALONE, 0), out);
+            self.operation.with(|runner| runner.ask_frame(runner.shard_of(from), ack));
+            self.operation.replies(|_, _| ()).await;
+        }
+        if moved < count {
+            self.operation.with(|runner| runner.give_back(from, lease));
+        }
+        (moved, count - moved)
+    }
+
+    /// Puts the messages for one target. Returns false if it accepts no further ones.
+    async fn bring(&mut self, name: &str, mut left: Vec<Message<'_>>, leased: &Leased) -> bool {
+        let (to, to_origin) = match self.target {
+            Target::Queue(to) => (to, leased.base == Some(to)),
+            Target::Origins(allowed) => {
+                // Any producer can write such a header.
+                let may = self
+                    .operation
+                    .with(|it| it.performer.gate.may(self.user, Permission::Administer, name));
+                let is_listed = allowed.is_empty() || allowed.iter().any(|it| it == name);
+                if name.is_empty() || !may || !is_listed {
+                    return true;
+                }
+                let Some(to) = open(self.operation, name).await.or(leased.base) else {
+                    return true;
+                };
+                (to, true)
+            }
+            Target::Missing => return false,
+            Target::Nowhere => {
+                self.stored.extend(left.iter().map(|message| message.place));
+                return true;
+            }
+        };
+        let spread = self.operation.with(|runner| {
+            let (here, spreads) = (runner.here(), &mut runner.performer.spreads);
+            let spread = spreads.get(to)?.clone();
+            let turn = spreads.turn() % spread.parts.len();
+            Some((spreads.on(&spread, here).unwrap_or(turn), spread))
+        });
+        let part_of = |message: &Message<'_>| match &spread {
+            Some((rest, spread)) => spread.parts[spread.of(&message.record, *rest)],
+            None => to,
+        };
+        let how = Return { redrive: self.redrive, to_origin };
+        let mut accepts = true;
+        while let Some(part) = left.first().map(part_of) {
+            let together = Vec::from_iter(left.extract_if(.., |message| part_of(message) == part));
+            accepts &= self.put_with_blobs(&together, leased.from, part, how).await;
+        }
+        accepts
+    }
+
+    /// Like [`Carrier::put`], but copies blobs first that are in another partition.
+    async fn put_with_blobs(
+        &mut self,
+        all: &[Message<'_>],
+        from: QueueId,
+        to: QueueId,
+        how: Return,
+    ) -> bool {
+        let far =
+            |it: &Message<'_>| it.record.blob().filter(|_| from.partition() != to.partition());
+        for some in all.chunk_by(|one, next| far(one).or(far(next)).is_none()) {
+            let (first, mut id, mut bytes) = (some[0], BlobId::NONE, Vec::new());
+            let accepts = match far(&first) {
+                None => self.put(some, to, how).await,
+                Some((blob, length))
+                    if copy(self.operation, (from, to), (blob, length), &mut id)
+                        .await
+                        .is_some() =>
+                {
+                    let kept = first
+                        .record
+                        .attributes()
+                        .filter(|it| !matches!(it, Attribute::Blob { .. }));
+                    let attributes = Vec::from_iter(kept.chain([Attribute::Blob { id, length }]));
+                    record::write(&mut bytes, &attributes, first.record.payload);
+                    self.put(&[Message { bytes: &bytes, ..first }], to, how).await
+                }
+                // Later messages may pass it, unless it has a key.
+                Some(_) => !first.record.attributes().any(|it| matches!(it, Attribute::Key(_))),
+            };
+            if id != BlobId::NONE && self.stored.last() != Some(&first.place) {
+                self.operation.with(|runner| runner.give_up_blob(id));
+            }
+            if !accepts {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Puts messages, and waits for the commit. Returns false if the queue accepts no further ones.
+    async fn put(&mut self, messages: &[Message<'_>], to: QueueId, how: Return) -> bool {
+        let (shard, here) = self.operation.with(|runner| (runner.shard_of(to), runner.here()));
+        let body = |out: &mut Vec<u8>| {
+            each(out, to, how);
+            messages.iter().for_each(|message| out.extend_from_slice(message.bytes));
+        };
+        let marks =
+            self.operation.ask(shard, EACH, body, |_, reply| reply.frame.body.to_vec()).await;
+        let stored = messages.iter().zip(&marks).filter(|(_, mark)| **mark == 1);
+        self.stored.extend(stored.map(|(message, _)| message.place));
+        self.is_put_off |= marks.last() == Some(&LATER);
+        // Another shard replies only after its commit, but this shard replies at once.
+        if shard == here {
+            self.operation.committed().await;
+        }
+        marks.len() == messages.len() && !self.is_put_off
+    }
+}
+
+fn messages(mut records: &[u8]) -> Vec<Message<'_>> {
+    let mut messages = Vec::new();
+    while let Some((record, rest)) = record::first(records) {
+        let bytes = &records[..records.len() - rest.len()];
+        messages.push(Message { place: messages.len() as u32, bytes, record });
+        records = rest;
+    }
+    messages
+}
+
+/// Returns the queue with this name, if it exists.
+pub(super) async fn open(operation: &Operation, name: &str) -> Option<QueueId> {
+    let partition = operation.with(|runner| runner.partitions().id_named(name));
+    let opened =
+        |reply: Reply<'_>| if let Reply::Opened { queue } = reply { Some(queue) } else { None };
+    ask(operation, partition, Request::Open { name }, opened).await
+}
+
+/// Copies a blob chunk by chunk. Sets `copy` as soon as the new blob has an id.
+async fn copy(
+    operation: &Operation,
+    (from, to): (QueueId, QueueId),
+    (blob, total): (BlobId, u64),
+    copy: &mut BlobId,
+) -> Option<()> {
+    for offset in (0..total.max(1)).step_by(CHUNK_BYTES_MAX) {
+        let wanted = Download { queue: from, blob, offset, length: CHUNK_BYTES_MAX as u32 };
+        let bytes = ask(operation, from, Request::Download(wanted), |reply| match reply {
+            Reply::Downloaded { bytes, .. } => Some(bytes.to_vec()),
+            _ => None,
+        });
+        let chunk = Upload { queue: to, blob: *copy, offset, total, bytes: &bytes.await? };
+        let uploaded = ask(operation, to, Request::Upload(chunk), |reply| match reply {
+            Reply::Uploaded { blob, .. } => Some(blob),
+            _ => None,
+        });
+        *copy = uploaded.await?;
+    }
+    Some(())
+}
+
+async fn ask<T>(
+    operation: &Operation,
+    queue: QueueId,
+    request: Request<'_>,
+    read: impl Fn(Reply<'_>) -> Option<T>,
+) -> Option<T> {
+    operation.with(|runner| runner.ask_request((runner.shard_of(queue), 0), &request));
+    let mut value = None;
+    operation.replies(|_, reply| value = Reply::decode(reply.frame).ok().and_then(&read)).await;
+    value
+}

@@ -1,0 +1,117 @@
+//! Declares and alters queues by a patch: checks the permissions, and lets the store apply it.
+
+use ringway_jobs::definition::{Definition, Patch, Value};
+use ringway_jobs::operations::key_of;
+use ringway_jobs::words::{Ask, Declare, Defined, from_json, to_json};
+use ringway_protocol::{Frame, Permission, QueueId, QueueName, Rejection, Request};
+use ringway_workflows::Refused;
+
+use super::Performer;
+use super::control::OLD_HOSTS;
+use crate::origin::UserId;
+use crate::queue::NOT_SPREAD;
+
+/// A request with a patch.
+pub(crate) enum Patching {
+    Declare(Declare),
+    Alter(QueueId, Patch),
+}
+
+impl Patching {
+    pub fn of(frame: Frame<'_>) -> Option<Self> {
+        key_of(frame).filter(|key| key == "declare" || key == "alter")?;
+        let Ok(Request::Control { queue, ask }) = Request::decode(frame) else { return None };
+        match from_json(ask).ok()? {
+            Ask::Declare(declare) => Some(Self::Declare(declare)),
+            Ask::Alter(patch) => Some(Self::Alter(queue, patch)),
+            _ => None,
+        }
+    }
+}
+
+impl Performer {
+    /// Carries out a request that concerns only this shard, and returns its reply.
+    pub(super) fn patch(&mut self, user: UserId, request: &Patching) -> Result<String, Refused> {
+        let new = self.resolve(user, request)?;
+        let (queue, created) = match request {
+            Patching::Alter(queue, _) => (*queue, false),
+            Patching::Declare(Declare { name, .. }) => match self.stores.open(name) {
+                Ok(queue) => (queue, false),
+                Err(_) => self.declare(name, Some(new.options))?,
+            },
+        };
+        self.stores.of(queue).define(queue, new, self.now)?;
+        Ok(self.defined(queue, created)?)
+    }
+
+    /// Returns true if the queue of a request is spread, or will be.
+    pub(crate) fn patches_parts(&self, request: &Patching) -> bool {
+        let (queue, patch) = match request {
+            Patching::Declare(it) => (self.stores.open(&it.name).ok(), &it.options),
+            Patching::Alter(queue, patch) => (Some(*queue), patch),
+        };
+        let is_spread = |queue| {
+            let options = self.stores.get(queue).options(queue);
+            self.spreads.has(queue)
+                || self.stores.partitions().shards() > 1 && options.is_ok_and(|it| it.spread > 1)
+        };
+        let will_be = matches!(patch.get("spread"), Some(Value::Number(2..)));
+        queue.is_some_and(is_spread) || will_be && self.stores.partitions().shards() > 1
+    }
+
+    /// Returns the definition that a request leads to, if the user may give it. Changes nothing.
+    pub(crate) fn resolve(&self, user: UserId, request: &Patching) -> Result<Definition, Refused> {
+        let (name, old, new) = match request {
+            Patching::Alter(queue, patch) => {
+                let (store, old) = (self.stores.get(*queue), self.definition(*queue)?);
+                let name = store.name(*queue)?;
+                let new = store.resolve(&QueueName::new(name)?, &old, patch)?;
+                (name, Some(old), new)
+            }
+            Patching::Declare(Declare { name, options }) => {
+                self.gate.check(user, None, name)?;
+                let store = self.stores.get(self.stores.partitions().id_named(name));
+                let old = store.open(name).and_then(|queue| store.definition_of(queue)).ok();
+                (&**name, old, store.resolve_declaration(&QueueName::new(name)?, options)?)
+            }
+        };
+        // A user who may use a queue may also declare it as it is.
+        if old.as_ref() != Some(&new) {
+            self.gate.check(user, Some(Permission::Administer), name)?;
+        }
+        if new.has_features() && self.patches_parts(request) {
+            return Err(NOT_SPREAD.into());
+        }
+        self.may_define(user, &old.unwrap_or_default(), &new)?;
+        Ok(new)
+    }
+
+    /// Checks a change of features. A new queue for dead letters needs a permission too.
+    pub(super) fn may_define(
+        &self,
+        user: UserId,
+        old: &Definition,
+        new: &Definition,
+    ) -> Result<(), Rejection> {
+        if new.features != old.features && self.stores.journal().has_old_readers() {
+            return Err(OLD_HOSTS);
+        }
+        let target = new.features.dead_letters.as_ref();
+        let target = target.filter(|_| target != old.features.dead_letters.as_ref());
+        target.map_or(Ok(()), |name| self.may_administer(user, name))
+    }
+
+    /// Returns the reply that describes a queue.
+    pub(crate) fn defined(&self, queue: QueueId, created: bool) -> Result<String, Rejection> {
+        let options = self.definition(queue)?.values();
+        Ok(to_json(&Defined { queue: queue.0, created, options }))
+    }
+
+    /// A dead-letter queue is spread like its queue, whatever its own options say.
+    fn definition(&self, queue: QueueId) -> Result<Definition, Rejection> {
+        let mut definition = self.stores.get(queue).definition_of(queue)?;
+        let parts = self.spreads.get(queue).map_or(0, |spread| spread.parts.len() as u16);
+        definition.options.spread = definition.options.spread.max(parts);
+        Ok(definition)
+    }
+}

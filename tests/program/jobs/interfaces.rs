@@ -1,0 +1,181 @@
+//! Runs `tests/cases/interfaces.txt` through each interface.
+
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Command, Stdio};
+
+use ringway_client::{MovedAll, Options, QueuePatch};
+use ringway_jobs::definition::{Definition, QueueOption, Type};
+
+use super::*;
+use crate::outcomes::ask;
+
+const CASES: &str = include_str!("../../cases/interfaces.txt");
+
+/// A line of the cases.
+struct Step<'a> {
+    verb: &'a str,
+    queue: &'a str,
+    id: &'a str,
+    patch: QueuePatch,
+}
+
+/// `send` returns the options, the counts of a move or the job, or the name of a refusal's code.
+fn check(mut send: impl FnMut(&Server, &Step<'_>) -> Result<Value, String>) {
+    let data = tempfile::tempdir().expect("a temporary folder");
+    let data_flag = format!("--data={}", data.path().display());
+    let server = Server::start(&["--shards=4", "--queue-lease=2m", &data_flag]);
+    let client = server.client();
+    for line in CASES.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        let (request, expected) = line.split_once(" => ").unwrap_or((line, "ok"));
+        let words = Vec::from_iter(request.split(' '));
+        let pairs = words.iter().filter_map(|word| word.split_once('='));
+        let patch = pairs.map(|(name, it)| match name {
+            "rate" => (name, it.into()),
+            _ => (name, serde_json::from_str(it).unwrap_or_else(|_| it.into())),
+        });
+        let (verb, queue, id) = (words[0], words[1], words[words.len() - 1]);
+        let step = Step { verb, queue, id, patch: patch.collect() };
+        if verb == "die" {
+            client.queue(queue).put_job(&NewMessage::new("").id(id).key("one")).expect(line);
+            reject_all(&client, queue);
+        } else if verb == "holds" {
+            wait(line, || messages(&client, queue).to_string() == id);
+        } else {
+            let result = send(&server, &step).map_or_else(|code| code, |it| described(&step, &it));
+            assert_eq!(result, expected, "{line}");
+        }
+    }
+}
+
+fn described(step: &Step<'_>, reply: &Value) -> String {
+    match step.verb {
+        "has" if step.patch.iter().any(|(name, it)| reply[name] != json!(it)) => reply.to_string(),
+        "redrive" => format!("{} moved, {} refused", reply["moved"], reply["refused"]),
+        "retry" | "wait" => reply["state"].as_str().expect("a job").to_owned(),
+        _ => "ok".to_owned(),
+    }
+}
+
+fn named(error: Error) -> String {
+    error.code().map_or(error.to_string(), |code| format!("{code:?}"))
+}
+
+fn counts(MovedAll { moved, refused }: MovedAll) -> Value {
+    json!({ "moved": moved, "refused": refused })
+}
+
+#[test]
+fn the_cases_through_rust() {
+    let send = |client: Client, Step { verb, queue, id, patch }: &Step<'_>| {
+        Ok(match *verb {
+            "declare" => json!(client.declare_with(queue, patch)?.1),
+            "alter" => json!(client.alter_with(client.open(queue)?, patch)?),
+            "has" => json!(client.options_of(client.open(queue)?)?),
+            "redrive" => counts(client.redrive_into(client.open(queue)?, None)?),
+            "retry" => json!(client.queue(queue).retry_job(id)?),
+            "delete" => json!(client.queue(queue).delete_job(id)?),
+            _ => json!(client.queue(queue).wait_for_job(id, PATIENCE)?),
+        })
+    };
+    check(|server, step| send(server.client(), step).map_err(named));
+}
+
+#[test]
+fn the_cases_through_grpc() {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let send = async |address: &str, Step { verb, queue, id, patch }: &Step<'_>| {
+        let client = ringway_client::grpc::Client::connect(address, &Options::default()).await?;
+        Ok(match *verb {
+            "declare" => json!(client.declare_with(queue, patch).await?),
+            "alter" => json!(client.alter_with(queue, patch).await?),
+            "has" => json!(client.options_of(queue).await?),
+            "redrive" => counts(client.redrive_into(queue).await?),
+            "retry" => json!(client.retry_job(queue, id).await?),
+            "delete" => json!(client.delete_job(queue, id).await?),
+            _ => json!(client.wait_for_job(queue, id, PATIENCE).await?),
+        })
+    };
+    check(|server, step| runtime.block_on(send(&server.address, step)).map_err(named));
+}
+
+#[test]
+fn the_cases_through_http() {
+    check(|server, Step { verb, queue, id, patch }| {
+        let (request, body) = match *verb {
+            "declare" => (format!("PUT queues/{queue}"), json!(patch)),
+            "alter" => (format!("POST queues/{queue}/alter"), json!(patch)),
+            "has" => (format!("GET queues/{queue}"), Value::Null),
+            "redrive" => (format!("POST queues/{queue}/redrive"), Value::Null),
+            "retry" => (format!("POST jobs/{queue}/retry?id={id}"), Value::Null),
+            "delete" => (format!("DELETE jobs/{queue}?id={id}"), Value::Null),
+            _ => (format!("GET jobs/{queue}?id={id}&wait_ms=9000"), Value::Null),
+        };
+        let reply = ask(server, &request, &body);
+        match reply["type"].as_str().and_then(|it| it.strip_prefix("urn:ringway:")) {
+            Some(code) => Err(code.to_owned()),
+            None => Ok(reply.get("options").unwrap_or(&reply).clone()),
+        }
+    });
+}
+
+#[test]
+fn the_cases_through_the_command() {
+    check(|server, Step { verb, queue, id, patch }| {
+        let flags = String::from_iter(patch.iter().map(|(name, value)| {
+            let option = QueueOption::named(name).expect(name);
+            let unit = if matches!(option.kind, Type::Duration(..)) { "ms" } else { "" };
+            format!(" --{}={value}{unit}", option.flag)
+        }));
+        let line = match *verb {
+            "declare" | "alter" | "redrive" => format!("queue {verb} {queue}{flags} --json"),
+            "has" => format!("queue show {queue} --json"),
+            _ => format!("job {verb} {queue} {id} --json"),
+        };
+        let mut reply: Value = serde_json::from_str(&command(server, &line).stdout).expect(&line);
+        if let Some(code) = reply["error"]["code"].as_str().filter(|it| *it != "JobFailed") {
+            return Err(code.to_owned());
+        }
+        // It leaves out the controls that are off.
+        for (name, off) in Definition::default().values().iter() {
+            let shown = reply["options"].get(name).or(reply["controls"].get(name));
+            reply[name] = shown.cloned().unwrap_or(json!(off));
+        }
+        Ok(reply)
+    });
+}
+
+const PYTHON: &str = r#"
+import json, sys, ringway
+from ringway.core.options import patch_of, values_of
+for line in sys.stdin:
+    address, verb, name, id, patch = json.loads(line)
+    with ringway.connect(address) as client:
+        try:
+            reply = {"Ok": {
+                "declare": lambda: client.declare(name, **values_of(patch)).name,
+                "alter": lambda: client.open(name).alter(**values_of(patch)),
+                "has": lambda: patch_of(client.open(name).options()),
+                "redrive": lambda: client.open(name).redrive()._asdict(),
+                "retry": lambda: {"state": client.open(name).job(id).retry()},
+                "delete": lambda: client.open(name).job(id).delete(),
+                "wait": lambda: {"state": client.open(name).job(id).wait().state},
+            }[verb]()}
+        except ringway.RingwayError as error:
+            reply = {"Err": type(error).__name__}
+    print(json.dumps(reply), flush=True)
+"#;
+
+#[test]
+fn the_cases_through_python() {
+    let mut python = Command::new("python3");
+    python.env("PYTHONPATH", concat!(env!("CARGO_MANIFEST_DIR"), "/clients/python/src"));
+    python.args(["-Bc", PYTHON]).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut python = python.spawn().expect("Python starts");
+    let mut replies = BufReader::new(python.stdout.take().expect("a pipe")).lines();
+    check(|server, Step { verb, queue, id, patch }| {
+        let request = json!([server.address, verb, queue, id, patch]);
+        writeln!(python.stdin.as_ref().expect("a pipe"), "{request}").expect("it reads");
+        serde_json::from_str(&replies.next().expect("a reply").expect("text")).expect("JSON")
+    });
+    assert!(python.wait().expect("it ends with its input").success());
+}

@@ -1,0 +1,138 @@
+//! Moves as tasks of the server: exact counts, keys, backlogs on the disk, and failovers.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use ringway_client::{Batch, HeaderFilter, MoveOptions, MovedAll, QueueId, QueuePatch};
+
+use super::*;
+use crate::cluster::Cluster;
+
+const WANTED: Option<HeaderFilter<'_>> = Some(HeaderFilter { name: "kind", value: b"0" });
+
+/// Returns the key, the priority and the kind of a message, which look random.
+fn traits(number: u64) -> [u64; 3] {
+    let mut random = fastrand::Rng::with_seed(number);
+    [random.u64(..8) * random.u64(..8), random.u64(..5) / 4, random.u64(..2)]
+}
+
+/// Puts messages whose payloads are their numbers.
+fn fill(client: &Client, queue: QueueId, count: u64, bytes: usize) {
+    for numbers in Vec::from_iter(0..count).chunks(100) {
+        let mut batch = Batch::default();
+        for number in numbers {
+            let [key, priority, kind] = traits(*number);
+            let message = NewMessage::new(format!("{number:bytes$}")).priority(priority as u8);
+            batch.add(&message.key(key.to_string()).header("kind", kind.to_string())).unwrap();
+        }
+        wait("room", || client.put_batch(queue, &batch).is_ok());
+    }
+}
+
+/// Empties a queue, and returns the numbers by key and priority, each in the order of delivery.
+fn emptied(client: &Client, queue: QueueId) -> Vec<u64> {
+    let many = TakeOptions { messages_max: 500, acknowledged: true, ..Default::default() };
+    let mut numbers = Vec::new();
+    while let Some(taken) = Some(client.take(queue, &many).unwrap()).filter(|it| !it.is_empty()) {
+        let texts =
+            taken.messages().map(|it| String::from_utf8_lossy(it.record.payload).into_owned());
+        numbers.extend(texts.map(|it| it.trim().parse::<u64>().unwrap()));
+    }
+    ordered(numbers)
+}
+
+fn ordered(numbers: impl IntoIterator<Item = u64>) -> Vec<u64> {
+    let mut numbers = Vec::from_iter(numbers);
+    numbers.sort_by_key(|number| traits(*number).first_chunk::<2>().copied());
+    numbers
+}
+
+fn of_kind(kind: u64, count: u64) -> Vec<u64> {
+    ordered((0..count).filter(|number| traits(*number)[2] == kind))
+}
+
+#[test]
+fn a_filter_reaches_messages_behind_their_keys_and_on_the_disk() {
+    for (spread, count, bytes) in [(0, 8_000, 5_000), (3, 3_000, 9)] {
+        let data = tempfile::tempdir().expect("a temporary folder");
+        let data_flag = format!("--data={}", data.path().display());
+        let serve = || Server::start(&["--shards=3", "--memory=128MiB", &data_flag]);
+        let options = QueuePatch::new()
+            .with("spread", spread)
+            .with("spread_order", "per-key")
+            .with("level", "written");
+        let server = serve();
+        let [from, to] =
+            ["from", "to"].map(|it| server.client().declare_with(it, &options).unwrap().0);
+        fill(&server.client(), from, count, bytes);
+        drop(server);
+        let server = serve();
+        let moved = server.client().move_messages(
+            from,
+            to,
+            &MoveOptions { filter: WANTED, ..Default::default() },
+        );
+        assert_eq!(moved.unwrap(), MovedAll { moved: of_kind(0, count).len() as u64, refused: 0 });
+        drop(server);
+        let server = serve();
+        assert_eq!(emptied(&server.client(), to), of_kind(0, count));
+        assert_eq!(emptied(&server.client(), from), of_kind(1, count));
+    }
+}
+
+#[test]
+fn a_full_queue_refuses_the_rest_which_keeps_its_order_and_its_rate() {
+    let server = serve();
+    let client = server.client();
+    let (from, _) = client.declare_with("from", &QueuePatch::new().with("rate", "1/h")).unwrap();
+    let (to, _) =
+        client.declare_with("to", &QueuePatch::new().with("messages_max", 1_024)).unwrap();
+    fill(&client, from, 5_000, 9);
+    let moved = client.move_messages(from, to, &MoveOptions::default()).unwrap();
+    assert_eq!(moved, MovedAll { moved: 1_024, refused: 3_976 });
+    let first = emptied(&client, from);
+    assert_eq!(first.len(), 1);
+    client.alter_with(from, &QueuePatch::new().with("rate", "0")).unwrap();
+    let all = [emptied(&client, to), first, emptied(&client, from)];
+    assert_eq!(ordered(all.concat()), ordered(0..5_000));
+}
+
+#[test]
+fn a_redrive_leaves_the_letters_that_die_again() {
+    let (server, is_over) = (serve(), AtomicBool::new(false));
+    let client = server.client();
+    let jobs = client.declare("jobs", None).unwrap();
+    (0..20).for_each(|_| drop(client.put(jobs, &[b"x"; 1_000]).unwrap()));
+    reject_all(&client, "jobs");
+    wait("the dead letters", || messages(&client, "jobs.dead") == 20_000);
+    let moved = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_over.load(Relaxed) {
+                reject_all(&client, "jobs")
+            }
+        });
+        let moved = client.redrive_into(jobs, None);
+        is_over.store(true, Relaxed);
+        moved
+    });
+    assert_eq!(moved.unwrap(), MovedAll { moved: 20_000, refused: 0 });
+}
+
+#[test]
+fn a_move_continues_after_a_failover() {
+    let mut cluster = Cluster::of(3, &[]);
+    let (client, leader, count) = (cluster.client(), cluster.leader(), 60_000);
+    let [from, to] = ["from", "to"].map(|name| client.declare(name, None).unwrap());
+    fill(&client, from, count, 200);
+    let wanted = MoveOptions { filter: WANTED, ..Default::default() };
+    let moved = std::thread::scope(|scope| {
+        let moving = scope.spawn(|| client.move_messages(from, to, &wanted));
+        while messages(&client, "to") == 0 && !moving.is_finished() {}
+        cluster.kill(leader);
+        moving.join().expect("it does not panic")
+    });
+    let expected = of_kind(0, count).len() as u64;
+    assert_eq!(moved.unwrap(), MovedAll { moved: expected, refused: 0 });
+    assert_eq!(messages(&client, "from"), count - expected);
+    // The round that the crash has interrupted can be repeated.
+    assert!((expected..=expected + 1_024).contains(&messages(&client, "to")));
+}
