@@ -50,7 +50,10 @@ test: setup built $(if $(BUILT),,examples) ## the tests; ARGS=dead_letter choose
 test-others: $(if $(BUILT),,programs) built ## the tests that need other programs, or root
 	@scripts/tests.sh others $(ARGS)
 
-.PHONY: test-drivers
+.PHONY: test-queue test-drivers
+test-queue: ## the unit tests of the queues alone
+	cargo test --quiet --package ringway-queue $(ARGS)
+
 # The contract of `World`, and planes and programs with faults and crashes.
 ON_EPOLL = machine::linux:: embedded:: broken_off:: slow_reader:: descriptors:: data::killed:: \
   data::large:: data::levels:: cluster::failover:: tls:: demo:: idle::

@@ -45,6 +45,6 @@ part() { # its name, and a pattern for its files
 }
 status=0
 part protocol "$PWD/crates/protocol/src/" || status=1
-part "message path" "$PWD/shards/src/(shard|path/|queue/|origin)" || status=1
+part "message path" "$PWD/(shards/src/(shard|path/)|crates/queue/src/)" || status=1
 part "Rust client" "$PWD/clients/rust/src/" || status=1
 exit $status

@@ -15,7 +15,7 @@ mod source;
 mod way;
 
 use language::language;
-use layers::{layers, shard_methods};
+use layers::{layers, queue_without_io, shard_methods};
 use source::{File, code_of, repository};
 
 /// Columns of a line of code.
@@ -26,8 +26,10 @@ const SCRIPT_LINES_MAX: usize = 50;
 /// Files with wide lines, and why.
 const WIDE_FILES: &[(&str, &str)] = &[];
 /// Where unsafe code may be, and why.
-const UNSAFE_PLACES: &[(&str, &str)] =
-    &[("shards/src/machine/", "the one folder that talks to the kernel and to raw memory")];
+const UNSAFE_PLACES: &[(&str, &str)] = &[
+    ("shards/src/machine/", "it talks to the kernel"),
+    ("crates/memory/", "the kernel reads a segment while its end is written"),
+];
 /// What the data plane must not depend on: no runtime, no command line, no files of settings.
 const NOT_IN_SHARDS: [&str; 7] =
     ["tokio", "clap", "toml", "serde", "serde_json", "env_logger", "ringway"];
@@ -146,6 +148,7 @@ const RULES: &[Rule] = &[
     language,
     layers,
     shard_methods,
+    queue_without_io,
 ];
 
 #[test]
@@ -184,7 +187,7 @@ fn each_rule_can_fail() {
     shows(unfinished, "src/a.rs", concat!("to", "do!()"), "done!()");
     shows(language, "build.rs", "// Nobody waits.", "// No caller waits.\n\"nobody\"");
     shows(language, "README.md", "somebody", "a consumer");
-    for path in ["shards/src/shard/a.rs", "shards/src/path/a.rs", "shards/src/queue/a.rs"] {
+    for path in ["shards/src/shard/a.rs", "shards/src/path/a.rs"] {
         shows(seam, path, "use crate::machine::ring;", "use crate::world::World;");
     }
     let manifest = "[package]\nname = 'x'\n[dependencies]\n";

@@ -1,9 +1,9 @@
-//! All limits of the data plane, each with its unit and reason. Assertions relate them at compile
-//! time.
+//! All limits of the data plane, each with its unit and reason. It includes those of the queues.
+//! Assertions relate them at compile time.
 
-use ringway_protocol::limits::{
-    BROWSE_MESSAGES_MAX, FRAME_BYTES_MAX, GREETING_BYTES_MAX, SHARDS_MAX,
-};
+use ringway_protocol::limits::{FRAME_BYTES_MAX, GREETING_BYTES_MAX, SHARDS_MAX};
+
+pub use ringway_queue::limits::*;
 
 #[doc(hidden)]
 pub use crate::old_paths::limits::*;
@@ -97,9 +97,6 @@ pub const CACHE_BYTES_MAX: u64 = 256 << 20;
 pub const CACHE_BYTES_MIN: u64 = 4 << 20;
 /// Segments and blobs that a turn considers for eviction, which takes up to 100 us for each.
 pub const EVICTED_PER_TURN_MAX: usize = 4;
-/// Segments after that of a consumer which are loaded before it needs them. The disk reads them
-/// while consumers work, so they have to outnumber those that the consumers take at once.
-pub const READ_AHEAD_SEGMENTS: usize = 16;
 /// Segments, blobs and instances that a shard loads at the same time.
 pub const LOADS_MAX: usize = 8;
 /// Reads in flight for each of them. Only scattered payloads need more than one.
@@ -135,8 +132,6 @@ pub const CONNECTS_MAX: u32 = 5_000;
 pub const WRONG_TOKENS_MAX: u32 = 20;
 /// Addresses whose wrong tokens a shard counts.
 pub const WRONG_TOKENS_ADDRESSES_MAX: usize = 4096;
-/// Unanswered requests of one connection. At this limit the shard stops reading from it.
-pub const REQUESTS_IN_FLIGHT_MAX: u32 = 1024;
 /// A request that waits for a payload from the disk counts as so many of them. Its reply can be a
 /// whole frame, and is made even if the peer reads nothing.
 pub const PARKED_WEIGHT: u32 = 64;
@@ -150,16 +145,8 @@ pub const OUTBOUND_BYTES_MAX: usize = 8 << 20;
 pub const OUTBOUND_BYTES_RESUME: usize = OUTBOUND_BYTES_MAX / 2;
 /// Bytes of replies that the waiting takes of one connection may need together.
 pub const WAIT_BYTES_MAX: usize = 8 << 20;
-/// Bytes that a take returns at most if it sets no limit.
-pub const TAKE_BYTES_DEFAULT: usize = 256 << 10;
-/// Runs in one delivery. A take that finds more gaps between its messages returns early.
-pub const RUNS_PER_TAKE_MAX: usize = 64;
 /// Runs of at least this many bytes are sent from their segment instead of being copied.
 pub const PIN_BYTES_MIN: usize = 4 << 10;
-/// Bytes of single puts or takes that are served as one batch, so that they stay in the L1 cache.
-pub const SERIES_BYTES_MAX: u32 = 16 << 10;
-/// Bytes of a record in such a batch. The limit is low because each record is copied once more.
-pub const SERIES_RECORD_BYTES_MAX: u32 = 1 << 10;
 /// Slices of one vectored send. The kernel accepts 1,024.
 pub const SLICES_PER_SEND_MAX: usize = 512;
 
@@ -191,58 +178,16 @@ pub const LANE_SLOTS: usize = 64;
 /// Short jobs that a thread gets one after the other in one turn. Each takes about a microsecond.
 pub const LANE_ROUNDS_PER_TURN_MAX: usize = 64;
 
-/// Timers of one kind that fire in one call. A turn repeats the call while it has time.
-pub const TIMERS_PER_CALL_MAX: usize = 256;
-/// Messages that become due or expire in one call. Each costs up to 8 us if its queue, segment and
-/// record are not in the cache.
-pub const DUE_PER_CALL_MAX: usize = 64;
-/// Messages that return to their queue in one call because their lease or delay ends. Messages that
-/// return together are not split, so one call can exceed this by one delivery.
-pub const COMING_BACK_PER_CALL_MAX: u32 = 4096;
-/// Leases that end in one call because their subscription ends. Each 64 messages of a lease count
-/// as one more lease.
-pub const ENDINGS_PER_CALL_MAX: u32 = 256;
-/// Dead letters that one call creates when leases end, delays end and messages expire. This takes
-/// about 250 us.
-pub const DEAD_LETTERS_PER_CALL_MAX: u32 = 256;
-/// Messages that end in one call because their queue's time to live is over: up to 300 ns each if
-/// they have keys.
-pub const EXPIRED_PER_CALL_MAX: u32 = 1024;
-/// Messages that purges end in one call: up to 300 ns each if they have keys.
-pub const PURGED_PER_CALL_MAX: u32 = 1024;
-/// Leases, waiting requests, segments and blobs of deleted queues that end in one call: up to
-/// 500 ns each.
-pub const DELETED_PER_CALL_MAX: u32 = 256;
 /// Waiting takes that a turn answers.
 pub const ANSWERS_PER_TURN_MAX: usize = 1024;
 
 /// Leases of one shard.
 pub const LEASES_MAX: usize = 4 << 20;
-/// Milliseconds for which a message that may crash its consumer waits for a consumer without other
-/// messages. This gives a supervisor time to restart a crashed worker.
-pub const SUSPECT_WAIT_MS: u32 = 5_000;
 /// Requests of one connection that sleep until an event. They do not count as in flight, so they
 /// never keep the connection from doing the jobs for which they wait.
 pub const SLEEPING_MAX: u16 = 2_048;
-/// Nanoseconds in which a client may continue a wait for a job without missing the job's end.
-pub const PAUSED_WAIT_NS: u64 = 5_000_000_000;
-/// Such waits in one partition.
-pub const PAUSED_WAITS_MAX: usize = 16_384;
 /// Waiting takes and sleeping requests of one shard.
 pub const WAITS_MAX: usize = 1 << 20;
-/// Subscriptions of one shard.
-pub const SUBSCRIPTIONS_MAX: usize = 1 << 20;
-/// Subscriptions of one connection on one shard. The same limit applies to the connection's
-/// requests to spread queues that wait for messages.
-pub const SUBSCRIPTIONS_PER_ASKER_MAX: u32 = 4096;
-/// Puts that wait for room on one shard. Each costs about 200 bytes besides its records.
-pub const HELD_PUTS_MAX: usize = 1 << 17;
-/// Bytes of the records of all puts that wait for room on one shard.
-pub const HELD_BYTES_MAX: u64 = 64 << 20;
-/// Bytes of the records of all puts of one connection that wait for room on one shard.
-pub const HELD_BYTES_PER_ASKER_MAX: u64 = 4 << 20;
-/// Bytes of the largest buffer of a waiting put that is reused.
-pub const SPARE_HELD_BYTES_MAX: usize = 4 << 10;
 /// Traced messages that a shard remembers. The oldest are forgotten first.
 pub const TRACED_MAX: usize = 1 << 16;
 /// Queues of one shard.
@@ -279,74 +224,17 @@ pub const SCATTER_QUEUE_BYTES: usize = 1 << 10;
 pub const PUBLISHED_NAMES_MAX: usize = 1 << 12;
 /// Queues in the cache of published names, for all names together.
 pub const PUBLISHED_QUEUES_MAX: usize = 1 << 16;
-/// Bytes of records that a browse returns at most if it sets no limit.
-pub const BROWSE_BYTES_DEFAULT: usize = 256 << 10;
-/// Bytes of records that a browse returns at most. With the data before each record they fit into a
-/// frame.
-pub const BROWSE_BYTES_MAX: usize = FRAME_BYTES_MAX - 64 * (BROWSE_MESSAGES_MAX as usize + 1);
-/// Messages with keys that a page of a browse examines. It also examines at most as many messages
-/// before the page, to learn their keys.
-pub const BROWSE_LOOKED_AT_MAX: u32 = 65_536;
-/// Running moves of one queue. Each round records all of them.
-pub const MOVES_MAX: usize = 128;
-/// Ended moves that a queue remembers for clients that ask again, and as many for SQS.
-pub const MOVES_KEPT_MAX: usize = 16;
-/// Messages that one move request, or one round of a move, examines.
-pub const MOVES_LOOKED_AT_MAX: u32 = 16_384;
-/// Milliseconds within which the next move request continues where the last one stopped.
-pub const MOVES_GO_ON_MS: u64 = 10_000;
-/// Quotas of a plane. Each queue has a bit for each of them.
-pub const QUOTAS_MAX: usize = 32;
-/// Producers that a queue remembers. The least recently active one is forgotten first.
-pub const PRODUCERS_MAX: usize = 1 << 16;
-/// Batches of one producer that a queue remembers: as many as a connection may have in flight.
-pub const PRODUCER_BATCHES_MAX: usize = REQUESTS_IN_FLIGHT_MAX as usize;
 
-/// The sizes of segments in bytes. A queue starts with small segments and gets larger ones as it
-/// grows.
-pub const SEGMENT_BYTES: [usize; 3] = [16 << 10, 128 << 10, 1 << 20];
-/// Bytes of empty segments that a shard keeps for reuse.
-pub const SEGMENT_POOL_BYTES_MAX: usize = 64 << 20;
-/// Bytes of new segments after which a shard prepares the next one, unless it has freed one
-/// meanwhile. Producers of smaller queues never wait for that.
-pub const GROWING_FROM_BYTES: u64 = 8 << 20;
 /// Bytes that a connection must put at once to wait for new pages. Less delays no other client.
 pub const PACED_BYTES_MIN: usize = 4 << 10;
-/// Bytes of pages that are prepared in one step, which takes 20 to 100 us.
-pub const PAGES_STEP_BYTES: usize = 32 << 10;
 /// Preparing pages makes the turns of a busy shard longer by this part of their time.
 pub const PAGES_TIME_DIVISOR: u64 = 16;
 /// Nanoseconds after a request for which its client counts as active beside a growing queue.
 pub const NEIGHBOUR_NS: u64 = 100_000_000;
-/// Bytes that a shard always keeps of each pool, since waking it for less is not worthwhile.
-pub const POOL_KEPT_BYTES: usize = 4 << 20;
-/// Bytes of the buffers of resting stores that a shard keeps for stores that get work. One store
-/// keeps about a quarter of this.
-pub const SPARE_BUFFER_BYTES_MAX: usize = 4 << 20;
-/// Nanoseconds between two checks for unused memory in pools.
-pub const POOL_LOOK_NS: u64 = 1_000_000_000;
-/// Bytes of pooled memory that one call returns to the system, which takes 30 to 50 us.
-pub const FREED_PER_CALL_MAX: usize = 1 << 20;
 
-/// Freed queues and segments after which the allocator is told to return memory to the system. It
-/// would otherwise keep about 4 KiB for each.
-pub const FREED_PIECES_MAX: u32 = 2_048;
 /// Nanoseconds between two requests to the allocator to return memory, while requests are refused
 /// for lack of memory.
 pub const RELEASE_NS: u64 = 250_000_000;
-
-/// Bytes of the longest message by default. Messages over the limit for payloads are stored as
-/// blobs.
-pub const MESSAGE_BYTES_MAX: u64 = 16 << 20;
-/// Milliseconds after its last chunk for which a blob is kept without a message that refers to it.
-pub const BLOB_MS: u64 = 60_000;
-/// Bytes of refused or interrupted uploads that a shard keeps in case their clients continue: one
-/// upload of the longest kind.
-pub const ABANDONED_BYTES_MAX: u64 = MESSAGE_BYTES_MAX;
-/// Blobs of one shard. Their ids have 24 bits for the slot.
-pub const BLOBS_MAX: usize = 1 << 24;
-/// Bytes of memory of deleted blobs that each shard reuses: enough for two of the longest blobs.
-pub const BLOB_POOL_BYTES_MAX: usize = 32 << 20;
 
 /// The default memory budget of a plane, in percent of the limit on the process's memory. The
 /// kernel's socket buffers count against that limit as well.
@@ -404,23 +292,6 @@ pub const HEARTBEAT_MS: u64 = 15_000;
 /// Milliseconds that a drain may take.
 pub const DRAIN_MS: u64 = 30_000;
 
-/// Sessions whose subscription a partition remembers at least. It forgets the oldest ones when it
-/// has twice as many.
-pub const SESSIONS_MAX: usize = 65_536;
-
-/// Finished jobs that a queue tracks. Beyond that, it forgets the oldest ones early.
-pub const OUTCOMES_MAX: usize = 16 << 20;
-
-/// Bytes of the results, errors and progress of a queue's jobs, beyond which it does the same.
-pub const JOB_NOTES_BYTES_MAX: usize = 256 << 20;
-
-/// Errors that are kept for a job: the last ones.
-pub const JOB_ERRORS_MAX: usize = 10;
-
-/// Schedules of one queue.
-pub const SCHEDULES_PER_QUEUE_MAX: usize = 1_000_000;
-/// Nanoseconds that a message waits for the subscription of its session while that has no credit.
-pub const SESSION_WAIT_NS: u64 = 1_000_000_000;
 /// Reports of worker pools that are kept.
 pub const POOL_REPORTS_MAX: u64 = 10_000;
 /// Milliseconds for which the report of a pool is kept. A pool reports each second.

@@ -1,4 +1,4 @@
-//! All that the queues and the stages of a turn may use of `machine`: the trait [`World`] for
+//! All that the stages of a turn may use of `machine`: the trait [`World`] for
 //! network, disk, clocks and doorbells, and types for memory and timers that do no I/O.
 //!
 //! So the same code runs on Linux and in the simulator, which has its own `World`.
@@ -8,5 +8,4 @@ pub use crate::machine::interface::{
 };
 pub use crate::machine::loan::{Lend, Loan};
 pub use crate::machine::memory::{PinnedSlice, SegmentMemory, prefetch, prefetch_all};
-pub(crate) use crate::machine::pages::prefer_huge_for;
 pub use crate::machine::wheel::{TimerId, Wheel};

@@ -1,4 +1,4 @@
-//! The layers of `shards/src`: a module imports only from the layers below its own.
+//! The layers of the shards and of the queues: a module imports only from those below its own.
 
 use super::source::{File, repository};
 use super::{complain, shows, words};
@@ -18,6 +18,23 @@ const LAYERS: &[&[&str]] = &[
     &["limits"],
 ];
 
+/// Those of the queues. All data structures are below the store.
+const QUEUE_LAYERS: &[&[&str]] = &[
+    &["history", "listing"],
+    &["stores"],
+    &["replay"],
+    &["jobs"],
+    &["operations"],
+    &["store"],
+    &["state"],
+    &["log"],
+    &["containers"],
+    &["limits", "origin", "clock", "partitions"],
+];
+
+const QUEUE: &str = "crates/queue/src/";
+const CRATES: [(&str, &[&[&str]]); 2] = [("shards/src/", LAYERS), (QUEUE, QUEUE_LAYERS)];
+
 /// The module with the public paths of earlier versions. It may name items of any layer. Another
 /// module may only re-export its own old paths from there.
 const OLD_PATHS: &str = "old_paths";
@@ -30,16 +47,26 @@ pub fn layers(file: &File) -> Vec<String> {
         [] | [OLD_PATHS] => return only_reexports(file, &code),
         [own, ..] => (own, module[module.len() - 1]),
     };
-    let Some(own_layer) = layer_of(own) else {
+    let Some(own_layer) = layer_of(file, own) else {
         return vec![format!("{}: '{own}' has no layer: add it to `LAYERS`", file.path)];
     };
     let code = code.replace(&format!("\npub use crate::{OLD_PATHS}::{name}::*;"), "\n");
-    let is_below = |other: &str| layer_of(other).is_some_and(|layer| layer > own_layer);
+    let is_below = |other: &str| layer_of(file, other).is_some_and(|layer| layer > own_layer);
     let upward = imports(&code, module.len()).into_iter();
     upward
         .filter(|(_, other)| *other != own && !is_below(other))
         .map(|(line, other)| format!("{}: '{other}' is not below '{own}' (line {line})", file.path))
         .collect()
+}
+
+/// Finds files, sockets, threads and clocks in the queues.
+pub fn queue_without_io(file: &File) -> Vec<String> {
+    if !file.path.starts_with(QUEUE) {
+        return Vec::new();
+    }
+    let outside = ["fs", "io", "net", "process", "thread", "Instant", "SystemTime"];
+    let reaches = |line: &&str| words(line).any(|word| outside.contains(&word));
+    complain(file, &file.code(), reaches, "does I/O, or reads a clock".to_owned())
 }
 
 /// Finds `impl Shard` outside of the shard's module.
@@ -64,12 +91,13 @@ fn only_reexports(file: &File, code: &str) -> Vec<String> {
 
 /// Returns the module path of a file of the data plane. That of `lib.rs` is empty.
 fn module_of(file: &File) -> Option<Vec<&str>> {
-    let path = file.path.strip_prefix("shards/src/")?.strip_suffix(".rs")?;
+    let path = CRATES.iter().find_map(|it| file.path.strip_prefix(it.0))?.strip_suffix(".rs")?;
     Some(path.split('/').filter(|name| *name != "mod" && path != "lib").collect())
 }
 
-fn layer_of(module: &str) -> Option<usize> {
-    LAYERS.iter().position(|layer| layer.contains(&module))
+fn layer_of(file: &File, module: &str) -> Option<usize> {
+    let (_, layers) = CRATES.iter().find(|it| file.path.starts_with(it.0))?;
+    layers.iter().position(|layer| layer.contains(&module))
 }
 
 /// Returns the names that paths take from the root of the crate, with their lines. `depth` is the
@@ -158,6 +186,14 @@ fn upward_imports_are_found() {
 }
 
 #[test]
+fn a_data_structure_knows_neither_the_store_nor_the_outside() {
+    let path = "crates/queue/src/state/leases.rs";
+    shows(layers, path, "use crate::store::Store;", "use crate::log::Log;");
+    shows(layers, path, "use crate::Store;", "use crate::clock::Now;");
+    shows(queue_without_io, path, "use std::{fs, mem};", "use std::mem;");
+}
+
+#[test]
 fn code_outside_of_the_layers_is_found() {
     assert_eq!(layers(&File::new("shards/src/new.rs", "")).len(), 1);
     assert_eq!(layers(&File::new("shards/src/new/mod.rs", "")).len(), 1);
@@ -180,13 +216,17 @@ fn the_code_map_shows_the_same_layers() {
     let map = files.iter().find(|file| file.path == "ARCHITECTURE.md").expect("the code map");
     let rows: Vec<Vec<&str>> =
         map.text.lines().map(|row| row.split_whitespace().collect()).collect();
-    let is_diagram = |rows: &[Vec<&str>]| {
-        let names = |row: &[&str], layer: &[&str]| row.split(|it| *it == "│").next() == Some(layer);
-        rows.iter().zip(LAYERS).all(|(row, layer)| names(row, layer))
-    };
-    assert!(rows.windows(LAYERS.len()).any(is_diagram), "the diagram differs from `LAYERS`");
-    for name in LAYERS.concat() {
-        let exists = |file| module_of(file).is_some_and(|module| module == [name]);
-        assert!(files.iter().any(exists), "'{name}' is gone: remove it from `LAYERS`");
+    for (root, layers) in CRATES {
+        let is_diagram = |rows: &[Vec<&str>]| {
+            let names =
+                |row: &[&str], layer: &[&str]| row.split(|it| *it == "│").next() == Some(layer);
+            rows.iter().zip(layers).all(|(row, layer)| names(row, layer))
+        };
+        assert!(rows.windows(layers.len()).any(is_diagram), "the diagram of {root} differs");
+        for name in layers.concat() {
+            let exists =
+                |file: &File| file.path.starts_with(root) && module_of(file) == Some(vec![name]);
+            assert!(files.iter().any(exists), "'{name}' is gone: remove it from `LAYERS`");
+        }
     }
 }

@@ -32,7 +32,7 @@ impl File {
 
     /// Whether this belongs to the code that handles messages: the shard, the path or the queue.
     pub fn is_on_the_path(&self) -> bool {
-        let places = ["shards/src/shard", "shards/src/path/", "shards/src/queue/"];
+        let places = ["shards/src/shard", "shards/src/path/"];
         places.iter().any(|place| self.path.starts_with(place))
     }
 

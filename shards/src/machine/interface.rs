@@ -12,22 +12,7 @@ use std::sync::Arc;
 
 use super::memory::PinnedSlice;
 
-/// The two clocks of a turn, read once at its start.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Now {
-    /// Nanoseconds of the monotonic clock.
-    pub ns: u64,
-    /// Milliseconds since 1970-01-01 UTC by the host's clock, which can be set and then jumps.
-    pub wall_ms: u64,
-}
-
-impl Now {
-    /// Returns the monotonic clock in milliseconds.
-    #[inline]
-    pub fn ms(self) -> u64 {
-        self.ns / 1_000_000
-    }
-}
+pub use ringway_queue::Now;
 
 /// Identifies an operation in flight by its purpose, its slot, and the slot's generation.
 ///

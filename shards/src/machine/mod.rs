@@ -17,17 +17,17 @@ pub(crate) mod interface;
 pub mod linux;
 pub mod listeners;
 pub mod loan;
-pub mod memory;
 pub mod memory_use;
 pub mod names;
-pub mod pages;
 mod parked;
 mod plain;
 pub mod probe;
 pub mod ring;
 pub mod sizing;
 mod slices;
-pub mod wheel;
+
+pub use ringway_memory::{self as memory, pages};
+pub use ringway_queue::wheel;
 
 #[cfg(test)]
 mod alone;

@@ -7,7 +7,11 @@ use ringway_shards::plane::PlaneConfig;
 use std::path::Path;
 
 const PAGE: &str = include_str!("../../../docs/limits.md");
-const SOURCE: &str = include_str!("../../src/limits.rs");
+const SOURCE: &str = concat!(
+    include_str!("../../../crates/memory/src/limits.rs"),
+    include_str!("../../../crates/queue/src/limits.rs"),
+    include_str!("../../src/limits.rs")
+);
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 const MS: u64 = 1_000_000;
 

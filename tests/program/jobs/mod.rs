@@ -71,9 +71,7 @@ fn reject_all(client: &Client, queue: &str) {
     let failed = Failed { error: "declined", retry: Retry::Never, ..Failed::default() };
     while let Some(taken) = Some(queue.take(&many).expect("taken")).filter(|it| !it.is_empty()) {
         match taken.all().count {
-            1 => {
-                drop(client.finish(&taken, taken.all(), &Outcome::Failed(failed)).expect("failed"))
-            }
+            1 => _ = client.finish(&taken, taken.all(), &Outcome::Failed(failed)).expect("failed"),
             _ => drop(client.nack_with(&taken, &[taken.all()], Retry::Never).expect("rejected")),
         }
     }

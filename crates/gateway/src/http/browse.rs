@@ -58,7 +58,7 @@ pub fn read_sequence(body: &[u8]) -> Result<u64, Problem> {
     let (text, mut sequence) = (text::decode(body)?, None);
     let object = Object::of(&text, r#"{"sequence": "7"}"#)?;
     let read = object.each(&["sequence"], |_, field| field.number().map(|it| sequence = Some(it)));
-    read.and_then(|()| sequence.ok_or_else(|| object.lacks("the sequence of a message")))
+    read.and_then(|()| sequence.ok_or_else(|| object.missing("the sequence of a message")))
         .map_err(|wrong| wrong.within(&text))
 }
 

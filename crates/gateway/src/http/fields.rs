@@ -120,7 +120,7 @@ impl<'a> Object<'a> {
     }
 
     /// Says that something is missing.
-    pub fn lacks(&self, what: &str) -> Wrong {
+    pub fn missing(&self, what: &str) -> Wrong {
         let address = self.0.first().map(|field| field.json().as_ptr().addr());
         Wrong { sentence: format!("the object lacks {what}"), address }
     }

@@ -102,9 +102,9 @@ impl<'a> Report<'a> {
             }
             Ok(())
         })?;
-        let lease = lease.ok_or_else(|| object.lacks("the lease of a take"))?;
+        let lease = lease.ok_or_else(|| object.missing("the lease of a take"))?;
         let kinds = "an outcome: write done, failed, not_begun or progress";
-        let kind = kind.ok_or_else(|| object.lacks(kinds))?;
+        let kind = kind.ok_or_else(|| object.missing(kinds))?;
         let (messages, bytes, error, traceback) = Default::default();
         let (delay_ms, dead_letter, deliveries_max) = Default::default();
         let mut it = Self {

@@ -186,7 +186,7 @@ fn read_rule(name: String, text: &str) -> Result<Rule, Problem> {
     });
     read.map_err(|wrong| wrong.within(text))?;
     if rule.cron.is_empty() {
-        return Err(object.lacks(r#"the times: write "cron": "0 3 * * *""#).within(text));
+        return Err(object.missing(r#"the times: write "cron": "0 3 * * *""#).within(text));
     }
     (rule.payload, rule.payload_base64) = payload.as_deref().map(fields).unwrap_or_default();
     Ok(rule)

@@ -232,7 +232,7 @@ impl<'a> Input<'a> {
         })?;
         match input.payload {
             Some(_) => Ok(input),
-            None => Err(object.lacks(r#"a payload: write "" for an empty one"#)),
+            None => Err(object.missing(r#"a payload: write "" for an empty one"#)),
         }
     }
 

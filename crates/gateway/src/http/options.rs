@@ -24,7 +24,7 @@ pub fn read_group(body: &[u8]) -> Result<(String, GroupOperation), Problem> {
         }
         Ok(())
     });
-    let name = read.and_then(|()| name.ok_or_else(|| object.lacks("a name")));
+    let name = read.and_then(|()| name.ok_or_else(|| object.missing("a name")));
     let flags = GroupFlags::default();
     let name = name.map_err(|wrong| wrong.within(&text))?;
     Ok((name, GroupOperation::Create { start, flags }))

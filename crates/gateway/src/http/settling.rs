@@ -30,7 +30,7 @@ pub fn read_extension(body: &[u8]) -> Result<(Named, Option<u32>, u32), Problem>
         }
         Ok(())
     });
-    let lease = read.and_then(|()| lease.ok_or_else(|| object.lacks("the lease of a take")));
+    let lease = read.and_then(|()| lease.ok_or_else(|| object.missing("the lease of a take")));
     let lease = lease.map_err(|wrong| wrong.within(&text))?;
     Ok((Named::read(&lease)?, message, lease_ms))
 }
@@ -49,7 +49,7 @@ pub fn read(body: &[u8], is_nack: bool) -> Result<Settling, Problem> {
         }
         Ok(())
     });
-    let lease = read.and_then(|()| lease.ok_or_else(|| object.lacks("the lease of a take")));
+    let lease = read.and_then(|()| lease.ok_or_else(|| object.missing("the lease of a take")));
     let lease = lease.map_err(|wrong| wrong.within(&text))?;
     let lease = Named::read(&lease)?;
     let ranges = lease.ranges(messages)?;

@@ -5,7 +5,7 @@
 //! together or not at all. Otherwise an operation waits until the other shard has committed the
 //! first one.
 
-use ringway_protocol::bytes::{Append, Reader, text};
+use ringway_protocol::bytes::{Reader, text};
 use ringway_protocol::reply::{self, Settlement};
 use ringway_protocol::request::{Finish, Outcome, Put, Range, Ranges, Settle};
 use ringway_protocol::{Code, Kind, LeaseId, Permission, QueueId, Records, Rejection};
@@ -14,6 +14,7 @@ use ringway_workflows::{Inquiry, Stored, Ticket};
 use super::administer::report_options;
 use super::{Asker, Performed, Performer};
 use crate::origin::UserId;
+pub use crate::queue::Post;
 use crate::queue::{AfterFailure, Caller, Condemned, Posting, Report, Store};
 
 /// Milliseconds until the job of a lane runs again if the posting to its caller was refused.
@@ -280,18 +281,6 @@ impl Performer {
     }
 }
 
-/// The kind of the messages in a posting.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[repr(u8)]
-pub enum Post {
-    /// A step of a workflow, or a finished instance. Its queue is created if it does not exist.
-    Step,
-    /// The result or the error of work that has begun. It is accepted while the server drains.
-    Answer,
-    /// The report of a pool.
-    Report,
-}
-
 /// The sender of a posting, which waits until the posting is stored.
 #[derive(Clone, Debug)]
 pub enum Sender {
@@ -322,15 +311,5 @@ impl Sender {
             Self::Workflow(..) | Self::DeadLetter(_) | Self::Lane(_) => Post::Answer,
             Self::Pool => Post::Report,
         }
-    }
-}
-
-impl Posting {
-    /// Appends the body of the request that lets another shard put this posting.
-    pub fn encode(&self, post: Post, out: &mut Vec<u8>) {
-        out.extend([post as u8, self.queue.len() as u8]);
-        out.u32s([self.count]);
-        out.extend_from_slice(self.queue.as_bytes());
-        out.extend_from_slice(&self.records);
     }
 }

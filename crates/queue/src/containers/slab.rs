@@ -1,0 +1,224 @@
+//! Objects in slots that are reused, and lists of such objects.
+//!
+//! The links of a list are part of its objects. So an object can be in several lists, and adding or
+//! removing it neither allocates memory nor depends on the length of the list.
+
+use std::ops::{Index, IndexMut};
+
+/// Means "no slot" in a link.
+pub const NIL: u32 = u32::MAX;
+
+/// Objects of one kind. A free slot keeps its last object, so that the object's memory can be
+/// reused and a stale reference can still be compared with its id.
+#[derive(Debug)]
+pub struct Slab<T> {
+    slots: Vec<T>,
+    free: Vec<u32>,
+}
+
+impl<T> Slab<T> {
+    pub const fn new() -> Self {
+        Self { slots: Vec::new(), free: Vec::new() }
+    }
+
+    /// Returns the number of slots in use.
+    #[inline]
+    pub fn len(&self) -> usize {
+        self.slots.len() - self.free.len()
+    }
+
+    /// Returns true if no slot is in use.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.slots.len() == self.free.len()
+    }
+
+    /// Stores an object in a free slot, and returns the slot.
+    #[inline]
+    pub fn insert(&mut self, object: T) -> u32 {
+        let Some(slot) = self.free.pop() else { return self.grow(object) };
+        self[slot] = object;
+        slot
+    }
+
+    /// Returns a free slot, which still has its last object, or a new slot with the object that
+    /// `create` returns.
+    #[inline(always)]
+    pub fn reuse(&mut self, create: impl FnOnce() -> T) -> u32 {
+        self.free.pop().unwrap_or_else(|| self.grow(create()))
+    }
+
+    #[cold]
+    fn grow(&mut self, object: T) -> u32 {
+        self.slots.push(object);
+        // Reserve room in the free list now, so that freeing a slot never allocates.
+        self.free.reserve(self.slots.len());
+        (self.slots.len() - 1) as u32
+    }
+
+    #[inline]
+    pub fn free(&mut self, slot: u32) {
+        self.free.push(slot);
+    }
+
+    /// Returns the object in a slot, or `None` for [`NIL`].
+    #[inline]
+    pub fn get(&self, slot: u32) -> Option<&T> {
+        self.slots.get(slot as usize)
+    }
+
+    /// Returns the objects of all slots, free ones included.
+    pub fn iter(&self) -> impl Iterator<Item = &T> {
+        self.slots.iter()
+    }
+}
+
+impl<T> Default for Slab<T> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl<T> Index<u32> for Slab<T> {
+    type Output = T;
+
+    #[inline]
+    fn index(&self, slot: u32) -> &T {
+        &self.slots[slot as usize]
+    }
+}
+
+impl<T> IndexMut<u32> for Slab<T> {
+    #[inline]
+    fn index_mut(&mut self, slot: u32) -> &mut T {
+        &mut self.slots[slot as usize]
+    }
+}
+
+/// Lets a type with a slab in its field `slots` be indexed like the slab.
+macro_rules! index_by_slot {
+    ($owner:ty, $object:ty) => {
+        impl std::ops::Index<u32> for $owner {
+            type Output = $object;
+
+            #[inline]
+            fn index(&self, slot: u32) -> &$object {
+                &self.slots[slot]
+            }
+        }
+
+        impl std::ops::IndexMut<u32> for $owner {
+            #[inline]
+            fn index_mut(&mut self, slot: u32) -> &mut $object {
+                &mut self.slots[slot]
+            }
+        }
+    };
+}
+
+pub(crate) use index_by_slot;
+
+/// The neighbours of an object in a list.
+#[derive(Clone, Copy, Debug)]
+pub struct Links {
+    pub previous: u32,
+    pub next: u32,
+}
+
+impl Links {
+    pub const NONE: Self = Self { previous: NIL, next: NIL };
+}
+
+/// A list of slots. Each operation gets a function that returns the links of this list in an
+/// object.
+#[derive(Clone, Copy, Debug)]
+pub struct List {
+    pub first: u32,
+    pub last: u32,
+}
+
+impl List {
+    pub const EMPTY: Self = Self { first: NIL, last: NIL };
+
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.first == NIL
+    }
+
+    /// Returns true if the list contains exactly one object.
+    #[inline]
+    pub fn has_one(&self) -> bool {
+        self.first != NIL && self.first == self.last
+    }
+
+    /// Appends an object, which must not be in the list.
+    #[inline]
+    pub fn append<T>(
+        &mut self,
+        slots: &mut Slab<T>,
+        slot: u32,
+        links: impl Fn(&mut T) -> &mut Links,
+    ) {
+        let last = std::mem::replace(&mut self.last, slot);
+        *links(&mut slots[slot]) = Links { previous: last, next: NIL };
+        match last {
+            NIL => self.first = slot,
+            last => links(&mut slots[last]).next = slot,
+        }
+    }
+
+    /// Removes an object, which must be in the list.
+    #[inline]
+    pub fn unlink<T>(
+        &mut self,
+        slots: &mut Slab<T>,
+        slot: u32,
+        links: impl Fn(&mut T) -> &mut Links,
+    ) {
+        let Links { previous, next } = bypass(slots, slot, links);
+        if previous == NIL {
+            self.first = next;
+        }
+        if next == NIL {
+            self.last = previous;
+        }
+    }
+}
+
+impl Default for List {
+    fn default() -> Self {
+        Self::EMPTY
+    }
+}
+
+/// Adds an object at the front of a list of which only the first slot is stored.
+#[inline(always)]
+pub fn prepend<T>(
+    first: &mut u32,
+    slots: &mut Slab<T>,
+    slot: u32,
+    links: impl Fn(&mut T) -> &mut Links,
+) {
+    let next = std::mem::replace(first, slot);
+    *links(&mut slots[slot]) = Links { previous: NIL, next };
+    if next != NIL {
+        links(&mut slots[next]).previous = slot;
+    }
+}
+
+/// Links the neighbours of an object with each other, and returns them. If there is no previous
+/// one, the caller must update the first slot of the list.
+#[inline(always)]
+pub fn bypass<T>(slots: &mut Slab<T>, slot: u32, links: impl Fn(&mut T) -> &mut Links) -> Links {
+    let Links { previous, next } = *links(&mut slots[slot]);
+    if previous != NIL {
+        links(&mut slots[previous]).next = next;
+    }
+    if next != NIL {
+        links(&mut slots[next]).previous = previous;
+    }
+    Links { previous, next }
+}
+
+#[cfg(test)]
+mod tests;

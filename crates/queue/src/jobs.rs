@@ -1,0 +1,10 @@
+//! What a store does for jobs, schedules, workflows and moves.
+
+pub(crate) mod limits;
+pub(crate) mod moves;
+pub(crate) mod schedules;
+pub(crate) mod single;
+pub(crate) mod sleep;
+pub(crate) mod steps;
+pub(crate) mod tracking;
+pub(crate) mod workflows;

@@ -1,0 +1,196 @@
+//! Applies, stores and restores the limits of a queue, and runs the timer of its job control.
+
+use ringway_jobs::words::{Controls, State, Watched};
+use ringway_protocol::limits::TAKE_MESSAGES_MAX;
+use ringway_protocol::{Code, QueueId, Rejection};
+
+use crate::clock::{Now, deadline_ns};
+use crate::log::changes::job::Job;
+use crate::log::changes::{Change, UNFIT};
+use crate::log::timers::{Timer, arm_earlier};
+use crate::state::control::jobs::TOGETHER_MAX;
+use crate::state::control::limits::Limits;
+use crate::store::Store;
+
+/// The refusal of controls and ids for a spread queue.
+pub const NOT_SPREAD: Rejection = Rejection::new(
+    Code::Unsupported,
+    "a spread queue has no limits, ids, key batches or other queue for its dead letters, because \
+     these need one shard",
+);
+
+impl Store {
+    /// Returns true if a queue knows jobs by their ids, which a spread queue cannot.
+    pub fn has_jobs(&self, id: QueueId) -> Result<bool, Rejection> {
+        Ok(self.catalog.get(id)?.known_jobs().is_some_and(|jobs| !jobs.is_empty()))
+    }
+
+    /// Refuses a name in another partition for a queue with controls, schedules or settings.
+    /// Clients answer `OtherShard` by moving the messages to a new queue, which would lose these.
+    pub fn check_movable(&self, id: QueueId) -> Result<(), Rejection> {
+        let sentence = "the new name belongs to another partition, where limits, tracked jobs, \
+                        schedules and the settings of SQS cannot follow: declare a new queue, and \
+                        move the messages";
+        let queue = self.catalog.get(id)?;
+        let stays = queue.control.as_ref().is_some_and(|it| it.has_schedules());
+        if stays || queue.known_featured().is_some_and(|it| it.is_configured()) {
+            Err(Rejection::new(Code::Conflict, sentence))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Applies new limits to the deliveries of a queue. Visits its leases and tenants.
+    pub(crate) fn change_limits(&mut self, id: QueueId, limits: &Controls, now: Now) {
+        let slot = id.slot() as u32;
+        self.set_limits(slot, limits, now).expect("the rates were checked");
+        self.catalog.at_mut(slot).count_leased(&self.segments, &self.leases);
+        self.watch_control(slot, now);
+        self.announce_watched(id);
+        self.offer_all(id);
+    }
+
+    pub(crate) fn set_limits(
+        &mut self,
+        slot: u32,
+        controls: &Controls,
+        now: Now,
+    ) -> Result<(), String> {
+        let (limits, queue) = (Limits::of(controls)?, self.catalog.at_mut(slot));
+        if controls.track_ms.is_some() || queue.known_jobs().is_some() {
+            queue.jobs().track_ms = controls.track_ms.unwrap_or(0);
+        }
+        let control = queue.control();
+        control.limits = limits;
+        control.limiters.iter_mut().flatten().for_each(|limiter| limiter.change(limits, now.ns));
+        Ok(())
+    }
+
+    /// Tells a consumer which of the leased jobs were cancelled, and whether there are limits.
+    pub fn watch(&self, id: QueueId) -> Result<Watched, Rejection> {
+        let queue = self.catalog.get(id)?;
+        let cancelling = queue.known_jobs().into_iter().flat_map(|jobs| &jobs.cancelling);
+        Ok(Watched {
+            cancelling: cancelling.copied().take(TAKE_MESSAGES_MAX as usize).collect(),
+            limited: queue.control.as_ref().is_some_and(|it| it.limits != Limits::default()),
+        })
+    }
+
+    /// Arms the timer for a group whose waiting consumer has got nothing, if time will change that.
+    #[inline]
+    pub(crate) fn watch_limits(&mut self, slot: u32, group: usize, now: Now) {
+        if let Some(control) = &mut self.catalog.at_mut(slot).control
+            && let Some(at_ns) = control.limiter(group).next_chance_ns(now.ns)
+        {
+            self.wake_control_at(slot, at_ns);
+        }
+    }
+
+    /// Arms the timer for the next schedule, and for the next outcome to forget.
+    pub(crate) fn watch_control(&mut self, slot: u32, now: Now) {
+        let control = self.catalog.at_mut(slot).control();
+        let forgets = control.jobs.as_ref().and_then(|jobs| jobs.next_look_ms(now.wall_ms));
+        if let Some(in_ms) = forgets.into_iter().chain(control.schedules.next_look_ms(now)).min() {
+            self.wake_control_at(slot, deadline_ns(now.ns, in_ms.clamp(1, u32::MAX.into()) as u32));
+        }
+    }
+
+    fn wake_control_at(&mut self, slot: u32, at_ns: u64) {
+        let timer = &mut self.catalog.at_mut(slot).control().timer;
+        arm_earlier(&mut self.wheel, timer, at_ns, Timer::Control(slot));
+    }
+
+    /// Handles the timer of a queue's job control.
+    pub(crate) fn wake_control(&mut self, slot: u32, now: Now) {
+        let queue = self.catalog.at_mut(slot);
+        let (id, control) = (queue.id, queue.control());
+        control.timer = None;
+        if let Some(jobs) = &mut control.jobs {
+            jobs.forget_old(TOGETHER_MAX, now.wall_ms, &mut self.segments.changes);
+        }
+        if control.schedules.wake(now) {
+            self.controlled.due.push_back(id);
+        }
+        self.watch_control(slot, now);
+        self.offer_all(id);
+    }
+
+    /// Ends the job control of a deleted queue.
+    pub(crate) fn discard_control(&mut self, slot: u32) {
+        let Some(control) = self.catalog.at_mut(slot).control.take() else { return };
+        if let Some((_, timer)) = control.timer {
+            self.wheel.disarm(timer);
+        }
+        self.controlled.scheduled.remove(&slot);
+        self.discarded.add(control);
+    }
+
+    /// Follows jobs in the next group, if theirs is about to be deleted. Ends those that the next
+    /// group does not need.
+    pub(crate) fn hand_on_jobs(&mut self, slot: u32, group: usize) {
+        let queue = self.catalog.at_mut(slot);
+        if queue.known_jobs().is_some_and(|it| it.group == group) && !self.segments.changes.follows
+        {
+            let jobs = queue.jobs();
+            let before = Vec::from_iter(jobs.unfinished().map(|slot| jobs[slot]));
+            queue.find_jobs(&self.segments, &self.leases, Some(group));
+            for Job { id, sequence, .. } in before {
+                if queue.jobs().find(id).is_none()
+                    && let Some(one) = queue.message(&self.segments, sequence)
+                {
+                    queue.jobs().add(id, sequence);
+                    queue.end_jobs(&mut self.segments, None, &one, State::Removed);
+                }
+            }
+            queue.jobs().review_notes();
+        }
+    }
+
+    /// Forgets the limits and turns of a deleted group.
+    pub(crate) fn forget_limiter(&mut self, slot: u32, group: usize) {
+        let control = self.catalog.at_mut(slot).control.as_mut();
+        control.and_then(|it| it.limiters.get_mut(group)).map(Option::take);
+    }
+}
+
+/// Stores and restores job control.
+impl Store {
+    /// Applies a change of job control.
+    pub(crate) fn apply_control(
+        &mut self,
+        slot: u32,
+        change: Change<'_>,
+        now: Now,
+    ) -> Result<(), Rejection> {
+        let queue = self.catalog.at_mut(slot);
+        match change {
+            Change::Paced { group, tenant, due_ns, .. } => {
+                queue.groups.get(group.into()).ok_or(UNFIT)?;
+                queue.control().limiter(group.into()).pace_again(tenant, due_ns, now.ns);
+                Ok(())
+            }
+            Change::Scheduled { .. } | Change::ScheduleRan { .. } => {
+                self.controlled.scheduled.insert(slot);
+                queue.control().schedules.apply(change).ok_or(UNFIT)
+            }
+            _ => queue.jobs().apply(change).ok_or(UNFIT),
+        }
+    }
+
+    /// Makes job control usable after its changes were applied. Visits each message of the queues
+    /// that have tenants or ids.
+    pub(crate) fn lead_control(&mut self, now: Now) {
+        let controlled = self.catalog.iter().filter(|queue| queue.control.is_some());
+        for slot in Vec::from_iter(controlled.map(|queue| queue.id.slot() as u32)) {
+            let queue = self.catalog.at_mut(slot);
+            queue.count_leased(&self.segments, &self.leases);
+            queue.control().limiters.iter_mut().flatten().for_each(|it| it.resume(now.ns));
+            queue.list_by_tenant(&mut self.segments, u32::MAX);
+            if queue.known_jobs().is_some() {
+                queue.find_jobs(&self.segments, &self.leases, None);
+            }
+            // The wall clock has moved on since the last change.
+            self.wake_control_at(slot, now.ns);
+        }
+    }
+}

@@ -1,0 +1,313 @@
+//! Schedules, which put a message at the times of a calendar.
+//!
+//! A schedule belongs to its queue. So its message and its next time are in the same entry of the
+//! log, and a time has one run, whenever the server ends.
+
+use std::ops::Bound;
+
+use ringway_jobs::words::{List, Next, Page, Refusal, Rule, Run, Schedule, to_json};
+use ringway_jobs::{Recurrence, time_name};
+use ringway_protocol::limits::FRAME_BYTES_MAX;
+use ringway_protocol::record::{ID, TENANT};
+use ringway_protocol::request::Put;
+use ringway_protocol::{Attribute, Code, QueueId, Records, Rejection, record};
+use ringway_workflows::words::payload;
+use ringway_workflows::{Refused, SUFFIX};
+
+use crate::clock::Now;
+use crate::limits::SCHEDULES_PER_QUEUE_MAX;
+use crate::log::changes::Change;
+use crate::operations::define::invalid;
+use crate::state::control::schedules::{Entry, RUNS_PER_CALL_MAX};
+use crate::state::placements::Stored;
+use crate::state::queue::Queue;
+use crate::store::Store;
+
+/// A name and a time together must fit the id of a workflow's instance.
+const NAME_BYTES_MAX: usize = 100;
+
+/// Milliseconds until a refused run is tried again.
+const REFUSED_MS: u64 = 1_000;
+
+/// A time that is this long ago counts as missed.
+const MISSED_MS: u64 = 60_000;
+
+/// Maximum number of schedules and queues that one page examines.
+const LISTED_MAX: usize = 256;
+
+const NO_SUCH_SCHEDULE: Rejection =
+    Rejection::new(Code::NoSuchSchedule, "the queue has no schedule with this name");
+const TOO_MANY: Rejection =
+    Rejection::new(Code::TooLarge, "a queue has at most 1,000,000 schedules");
+const OVERLAPS: Rejection = Rejection::new(Code::Conflict, "the previous run is not finished");
+const MISSED: Rejection = Rejection::new(Code::Conflict, "its time was missed by over a minute");
+
+/// Returns the first time of a rule after a time of the wall clock.
+fn next_ms(rule: &Rule, after_ms: u64) -> Result<u64, Refused> {
+    let recurrence = Recurrence::new(&rule.cron, rule.zone.as_deref()).map_err(invalid)?;
+    recurrence.next_ms(after_ms).ok_or_else(|| invalid(format!("no day matches {:?}", rule.cron)))
+}
+
+/// Returns the record of a run. A workflow takes the id of its instance from the key.
+fn record_of(rule: &Rule, id: &str, queue: &Queue) -> Result<Vec<u8>, Refused> {
+    let payload =
+        payload(rule.payload.as_deref(), rule.payload_base64.as_deref()).map_err(invalid)?;
+    let tenant = rule.tenant.as_deref().map(str::as_bytes);
+    tenant.map(record::check_label).transpose()?;
+    let is_workflow = queue.name.as_str().ends_with(SUFFIX);
+    if is_workflow && tenant.is_some() {
+        return Err(invalid("the steps of a workflow have no tenant"));
+    }
+
+    let attributes = [
+        Some(Attribute::Header { name: ID, value: id.as_bytes() }),
+        tenant.map(|value| Attribute::Header { name: TENANT, value }),
+        is_workflow.then_some(Attribute::Key(id.as_bytes())),
+    ];
+    let mut bytes = Vec::new();
+    record::write(&mut bytes, &Vec::from_iter(attributes.into_iter().flatten()), &payload);
+    Ok(bytes)
+}
+
+impl Store {
+    /// Creates or replaces a schedule. It stays paused if it was, and keeps its next time unless
+    /// its calendar changes, so a program can set its schedules at each start.
+    pub fn set_schedule(
+        &mut self,
+        id: QueueId,
+        rule: &Rule,
+        now: Now,
+    ) -> Result<Schedule, Refused> {
+        let (queue, slot, name) = (self.catalog.get_mut(id)?, id.slot() as u32, &*rule.name);
+        let is_allowed = |it: char| it.is_alphanumeric() || "._-".contains(it);
+        if name.len() > NAME_BYTES_MAX
+            || !name.starts_with(char::is_alphanumeric)
+            || !name.chars().all(is_allowed)
+        {
+            return Err(invalid(
+                "the name of a schedule is up to 100 bytes of letters, digits, '.', '_' and '-', \
+                 and begins with a letter or digit",
+            ));
+        }
+        let next = next_ms(rule, now.wall_ms)?;
+        Records::parse(&record_of(rule, name, queue)?, 1)?;
+        let schedules = &mut queue.control().schedules;
+        let next = match schedules.all.get(name) {
+            Some(old) if (&old.rule.cron, &old.rule.zone) == (&rule.cron, &rule.zone) => {
+                old.next_ms
+            }
+            Some(old) => old.next_ms.map(|_| next),
+            None if schedules.all.len() >= SCHEDULES_PER_QUEUE_MAX => return Err(TOO_MANY.into()),
+            None => Some(next),
+        };
+        schedules.change(
+            Change::Scheduled { queue: slot, name, rule: &to_json(rule) },
+            &mut self.segments.changes,
+        );
+        self.controlled.scheduled.insert(slot);
+        self.with_schedule(id, name, now, |_, entry| {
+            entry.next_ms = next;
+            Ok(())
+        })
+    }
+
+    /// Deletes a schedule, and returns it.
+    pub fn remove_schedule(
+        &mut self,
+        id: QueueId,
+        name: &str,
+        now: Now,
+    ) -> Result<Schedule, Refused> {
+        let shown = self.with_schedule(id, name, now, |_, _| Ok(()))?;
+        let change = Change::Scheduled { queue: id.slot() as u32, name, rule: "" };
+        self.catalog.get_mut(id)?.control().schedules.change(change, &mut self.segments.changes);
+        Ok(shown)
+    }
+
+    /// Pauses a schedule, or lets it continue with its next time.
+    pub fn pause_schedule(
+        &mut self,
+        id: QueueId,
+        name: &str,
+        pauses: bool,
+        now: Now,
+    ) -> Result<Schedule, Refused> {
+        self.with_schedule(id, name, now, |_, entry| {
+            entry.next_ms = if pauses {
+                None
+            } else {
+                entry.next_ms.or(Some(next_ms(&entry.rule, now.wall_ms)?))
+            };
+            Ok(())
+        })
+    }
+
+    /// Runs a schedule now. Its next time stays.
+    pub fn run_schedule_now(
+        &mut self,
+        id: QueueId,
+        name: &str,
+        now: Now,
+    ) -> Result<Schedule, Refused> {
+        // Regular times are whole seconds, so an odd millisecond gives another id.
+        self.with_schedule(id, name, now, |store, entry| {
+            entry.manual_ms = (entry.manual_ms + 1).max(now.wall_ms) | 1;
+            store.run(id, entry, entry.manual_ms, now)
+        })
+    }
+
+    /// Removes and returns a queue for which [`Store::run_due_schedules`] has to be called.
+    #[inline]
+    pub fn next_due_schedules(&mut self) -> Option<QueueId> {
+        self.controlled.due.pop_front()
+    }
+
+    /// Runs some due schedules of a queue. `may_put` says whether the server accepts messages for
+    /// it. Returns the number of messages.
+    pub fn run_due_schedules(
+        &mut self,
+        id: QueueId,
+        may_put: Result<(), Rejection>,
+        now: Now,
+    ) -> u64 {
+        let mut runs = 0;
+        for _ in 0..RUNS_PER_CALL_MAX {
+            let Ok(queue) = self.catalog.get_mut(id) else { return runs };
+            let schedules = &mut queue.control().schedules;
+            let Some(name) = schedules.first_due(now) else {
+                schedules.is_woken = false;
+                self.watch_control(id.slot() as u32, now);
+                return runs;
+            };
+            let ran = self.with_schedule(id, &name, now, |store, entry| {
+                runs += u64::from(store.run_due(id, entry, may_put, now));
+                Ok(())
+            });
+            debug_assert!(ran.is_ok(), "a schedule that is due exists");
+        }
+        self.controlled.due.push_back(id);
+        runs
+    }
+
+    /// Runs a schedule once for all its times until now. If the message is refused, the schedule
+    /// stays due. Returns true if it has put a message.
+    fn run_due(
+        &mut self,
+        id: QueueId,
+        entry: &mut Entry,
+        may_put: Result<(), Rejection>,
+        now: Now,
+    ) -> bool {
+        let due_ms = entry.next_ms.expect("a paused schedule is not due");
+        let is_missed = entry.rule.skip_missed && now.wall_ms > due_ms + MISSED_MS;
+        let outcome = match is_missed {
+            true => Err(MISSED.into()),
+            false => may_put.map_err(Refused::from).and_then(|()| self.run(id, entry, due_ms, now)),
+        };
+        let mut refusal = outcome.as_ref().err().map(|why| why.sentence.clone());
+        if outcome.as_ref().is_err_and(|why| why.code != Code::Conflict) {
+            entry.retry_ms = now.wall_ms + REFUSED_MS;
+        } else {
+            let after_ms = now.wall_ms - if is_missed { MISSED_MS } else { 0 };
+            // A later version may lack the zone. The schedule is then paused, and says why.
+            entry.next_ms =
+                next_ms(&entry.rule, after_ms).map_err(|why| refusal = Some(why.sentence)).ok();
+        }
+        let is_known = |reason: &String| {
+            entry.refused.as_ref().is_some_and(|it| it.at_ms >= due_ms && it.reason == *reason)
+        };
+        if let Some(reason) = refusal.filter(|reason| !is_known(reason)) {
+            entry.refused = Some(Refusal { at_ms: now.wall_ms, reason });
+        }
+        outcome.is_ok()
+    }
+
+    /// Puts the message of a schedule for a time.
+    fn run(
+        &mut self,
+        queue: QueueId,
+        entry: &mut Entry,
+        time_ms: u64,
+        now: Now,
+    ) -> Result<(), Refused> {
+        if let Some(Run { id, .. }) = entry.last.as_ref().filter(|_| !entry.rule.overlap)
+            && (self.find_job(queue, id).is_ok_and(|(_, job, _)| !job.state.is_finished())
+                || self.has_running_instance(queue, id))
+        {
+            return Err(OVERLAPS.into());
+        }
+        let id = format!("{}-{}", entry.rule.name, time_name(time_ms));
+        let record = record_of(&entry.rule, &id, self.catalog.get(queue)?)?;
+        self.put_at_once(&Put::new(queue, Records::parse(&record, 1)?), now, &mut Stored::new())?;
+        entry.last = Some(Run { at_ms: now.wall_ms, id });
+        Ok(())
+    }
+
+    /// Changes the state of a schedule, records that, and returns the schedule.
+    fn with_schedule(
+        &mut self,
+        id: QueueId,
+        name: &str,
+        now: Now,
+        act: impl FnOnce(&mut Self, &mut Entry) -> Result<(), Refused>,
+    ) -> Result<Schedule, Refused> {
+        let (control, slot) = (self.catalog.get_mut(id)?.control.as_mut(), id.slot() as u32);
+        let mut entry = control.and_then(|it| it.schedules.take(name)).ok_or(NO_SUCH_SCHEDULE)?;
+        let (before, outcome, state) = (entry.state(), act(self, &mut entry), entry.state());
+        if state != before {
+            self.segments.changes.record(|| Change::ScheduleRan {
+                queue: slot,
+                name,
+                state: &state,
+            });
+        }
+        let shown = entry.show(self.catalog.at(slot));
+        self.catalog.at_mut(slot).control().schedules.insert(entry);
+        self.watch_control(slot, now);
+        outcome.map(|()| shown)
+    }
+
+    /// Returns a page of the schedules of a queue, or with `all` of the queues of this partition
+    /// whose names pass `shows`.
+    pub fn schedules(
+        &self,
+        (id, all): (QueueId, bool),
+        list: &List,
+        shows: impl Fn(&str) -> bool,
+    ) -> Result<Page, Refused> {
+        let place = list.after.as_deref().unwrap_or("0/").split_once('/');
+        let place = place.and_then(|(slot, name)| Some((slot.parse::<u32>().ok()?, name)));
+        let (first, after) = place.ok_or_else(|| invalid("'after' is not from an earlier page"))?;
+        let slots = match all {
+            true => first..=u32::MAX,
+            false => self.catalog.get(id).map(|_| id.slot() as u32..=id.slot() as u32)?,
+        };
+        let (mut page, mut bytes) = (Page::default(), 0);
+        let next = |slot, name: &str| Some(Next { queue: id.0, after: format!("{slot}/{name}") });
+        for (looked, slot) in self.controlled.scheduled.range(slots).enumerate() {
+            if looked == LISTED_MAX {
+                return Ok(Page { next: next(slot, ""), ..page });
+            }
+            let queue = self.catalog.at(*slot);
+            let Some(control) = queue.control.as_ref().filter(|_| shows(queue.name.as_str()))
+            else {
+                continue;
+            };
+            let after = if *slot == first { after } else { "" };
+            let names = match list.name.as_deref() {
+                Some(name) if name <= after => continue,
+                Some(name) => (Bound::Included(name), Bound::Included(name)),
+                None => (Bound::Excluded(after), Bound::Unbounded),
+            };
+            for (name, entry) in control.schedules.all.range::<str, _>(names) {
+                let shown = entry.show(queue);
+                bytes += to_json(&shown).len();
+                page.schedules.push(shown);
+                if page.schedules.len() == LISTED_MAX || bytes > FRAME_BYTES_MAX / 4 {
+                    return Ok(Page { next: next(slot, name), ..page });
+                }
+            }
+        }
+        Ok(page)
+    }
+}

@@ -1,0 +1,183 @@
+//! Checks whether the messages that workflows have sent to the queues of their steps still exist,
+//! and withdraws them.
+//!
+//! None of this state is stored on disk. A workflow repeats a withdrawal until its message is gone.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ringway_protocol::record::{CORRELATION, REPLY_TO, RUN};
+use ringway_protocol::{QueueId, Record, record};
+use ringway_workflows::{Stored, Trouble, fingerprint};
+
+use crate::clock::Now;
+use crate::log::logs::priority_of;
+use crate::log::piece::Piece;
+use crate::log::segments::Segments;
+use crate::state::queue::Queue;
+use crate::store::Store;
+
+/// The number of a queue's newest messages that are searched for a message that a workflow repeats.
+const RESENT_AMONG_MAX: usize = 16_384;
+
+impl Store {
+    /// Returns the sequence of a step's message if the queue has had it since before the start. The
+    /// workflow sends it again if the server ended before the workflow knew that it had arrived.
+    pub fn find_resent(&mut self, id: QueueId, record: &[u8], now: Now) -> Option<u64> {
+        self.earlier(id, now)?.get(&fingerprint_of(&record::first(record)?.0)?).copied()
+    }
+
+    /// Finds a step's message from before the start by its fingerprint, so that its workflow can
+    /// withdraw it.
+    pub fn find_earlier(&mut self, name: &str, fingerprint: u64, now: Now) -> Option<Stored> {
+        let queue = self.open(name).ok()?;
+        Some(Stored { queue, sequence: *self.earlier(queue, now)?.get(&fingerprint)? })
+    }
+
+    /// Returns the sequences of the steps that a queue had at the start, by their fingerprints.
+    /// Returns `None` if there were none, or if workflows can no longer repeat them.
+    fn earlier(&mut self, id: QueueId, now: Now) -> Option<&BTreeMap<u64, u64>> {
+        if now.ns >= self.steps.resent_until_ns {
+            self.steps.earlier.clear();
+            return None;
+        }
+        let queue = self.catalog.get(id).ok()?;
+        let earlier = self.steps.earlier.entry(id).or_insert_with(|| queue.steps(&self.segments));
+        Some(&*earlier).filter(|earlier| !earlier.is_empty())
+    }
+
+    /// Answers the questions of a workflow about the queue with this name, and withdraws the
+    /// attempts whose questions ask for that. A message that is leased to a worker stays with the
+    /// worker.
+    pub fn inquire(
+        &mut self,
+        name: &str,
+        questions: &[StepQuestion<'_>],
+        now: Now,
+    ) -> Vec<Option<Trouble>> {
+        let withdrawn = questions.iter().filter(|it| it.withdraws).filter_map(|it| it.message);
+        let withdrawn: Vec<_> = withdrawn.filter(|it| !self.is_condemned(*it)).collect();
+        for messages in withdrawn.chunk_by(|one, other| one.queue == other.queue) {
+            // If the queue is gone, so are the messages.
+            self.remove(messages[0].queue, messages.iter().map(|message| message.sequence)).ok();
+        }
+        let held = self.held(questions.iter().filter_map(|question| question.message));
+        let mut answer = |question: &StepQuestion<'_>| {
+            let message = question.message.map(|message| (message.queue, message.sequence));
+            if let Some(message) = message.filter(|message| held.contains(message)) {
+                if question.withdraws {
+                    self.steps.withdrawn.insert(message);
+                }
+                if question.child.is_some() && self.is_undefined(message.0) {
+                    return Some(Trouble::Undefined);
+                }
+                return self.is_stopped(message.0).then_some(Trouble::Paused);
+            }
+            message.iter().for_each(|message| _ = self.steps.withdrawn.remove(message));
+            match (question.child, self.open(name)) {
+                (Some(id), Ok(flow)) => self.ask_child(flow, id, question.withdraws, now),
+                _ => Some(Trouble::Gone),
+            }
+        };
+        questions.iter().map(&mut answer).collect()
+    }
+
+    /// Returns true if the default group of a queue gets no messages, because of a pause.
+    pub(crate) fn is_stopped(&self, id: QueueId) -> bool {
+        let is_paused = |queue: &Queue| queue.groups.get(0).is_some_and(|group| group.paused);
+        self.catalog.get(id).is_ok_and(|queue| queue.pause.takes || is_paused(queue))
+    }
+
+    /// Returns true if a queue has neither a workflow nor consumers.
+    fn is_undefined(&self, id: QueueId) -> bool {
+        let mut groups = self.catalog.get(id).into_iter().flat_map(|queue| queue.groups.iter());
+        !self.has_workflow(id) && groups.all(|(_, it)| it.leased == 0 && it.waits.is_deserted())
+    }
+
+    /// Returns true if a message only waits to become a dead letter.
+    fn is_condemned(&self, Stored { queue, sequence }: Stored) -> bool {
+        let groups = self.catalog.get(queue).into_iter().flat_map(|queue| queue.groups.iter());
+        let mut delayed = groups.filter_map(|(_, group)| group.delayed.as_deref());
+        delayed.any(|delayed| delayed.dead_letter_reason(sequence).is_some())
+    }
+
+    /// Returns those of the given messages that some group still needs.
+    fn held(&self, messages: impl Iterator<Item = Stored>) -> BTreeSet<(QueueId, u64)> {
+        let mut held: BTreeSet<_> = messages.map(|it| (it.queue, it.sequence)).collect();
+        // The messages are visited in order, so the segments of a log are searched only once.
+        let mut last = None;
+        held.retain(|(id, sequence)| {
+            let of_log = (*id, priority_of(*sequence));
+            let Some(log) = self.catalog.get(*id).ok().and_then(|it| it.logs.get(of_log.1)) else {
+                return false;
+            };
+            let known = last.filter(|(of, _)| *of == of_log).map(|(_, slot)| slot);
+            let Some(slot) = log.find_from(&self.segments, known, *sequence) else { return false };
+            last = Some((of_log, slot));
+            let segment = &self.segments[slot];
+            segment.first_sequence <= *sequence && !segment.is_gone(*sequence)
+        });
+        held
+    }
+
+    /// Ends the withdrawn messages among those that return to a group, and passes the remaining
+    /// messages to `keep`.
+    #[cold]
+    pub(crate) fn end_withdrawn(
+        &mut self,
+        (slot, group): (u32, usize),
+        mut piece: Piece,
+        keep: &mut dyn FnMut(&mut Self, Piece),
+    ) {
+        while piece.count > 0 {
+            let one = piece.split_front(1, self.segments[piece.segment].span(piece.offset, 1));
+            let queue = self.catalog.at_mut(slot);
+            if self.steps.has_withdrawn(queue.id, &one) {
+                queue.groups.at_mut(group).counters.removed += 1;
+                self.let_die((slot, group), &one, true);
+            } else {
+                keep(self, one);
+            }
+        }
+    }
+
+    /// Removes the state of the steps' messages in a queue that is deleted.
+    pub(crate) fn forget_messages(&mut self, id: QueueId) {
+        self.steps.earlier.remove(&id);
+        self.steps.withdrawn.retain(|(queue, _)| *queue != id);
+        self.callers.told.retain(|(queue, ..), _| *queue != id);
+    }
+}
+
+/// A workflow's question about an attempt of a step.
+#[derive(Clone, Copy, Debug)]
+pub struct StepQuestion<'a> {
+    /// The message of the attempt, if it is known.
+    pub message: Option<Stored>,
+    /// The instance that the message starts, if the queue is that of a workflow.
+    pub child: Option<&'a str>,
+    /// Whether the attempt is withdrawn.
+    pub withdraws: bool,
+}
+
+impl Queue {
+    /// Returns the sequences of the newest messages that are steps, by their fingerprints.
+    fn steps(&self, segments: &Segments) -> BTreeMap<u64, u64> {
+        let slots: Vec<u32> = self.logs.first.slots(segments).collect();
+        let newest = slots.iter().rev().flat_map(|slot| {
+            let segment = &segments[*slot];
+            (segment.first_sequence..segment.end()).rev().map(move |sequence| (segment, sequence))
+        });
+        let held = newest.take(RESENT_AMONG_MAX).filter(|(segment, at)| !segment.is_gone(*at));
+        held.filter_map(|(segment, sequence)| {
+            let record = segment.traits_of(segment.index(sequence), segment.offset_of(sequence));
+            Some((fingerprint_of(&record)?, sequence))
+        })
+        .collect()
+    }
+}
+
+/// Returns the fingerprint of a record, if it is that of a step.
+fn fingerprint_of(record: &Record<'_>) -> Option<u64> {
+    let run = record.header(RUN)?;
+    Some(fingerprint([record.header(REPLY_TO)?, record.header(CORRELATION)?, run]))
+}

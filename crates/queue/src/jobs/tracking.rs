@@ -1,0 +1,193 @@
+//! Gives the messages of a put their jobs, and follows the jobs that are leased.
+
+use ringway_jobs::words::State;
+use ringway_protocol::limits::PAYLOAD_BYTES_MAX;
+use ringway_protocol::request::{Finish, Outcome, Put};
+use ringway_protocol::{Records, Rejection, Tags};
+
+use crate::clock::Now;
+use crate::log::dead_letter::shortened;
+use crate::log::piece::Piece;
+use crate::state::control::jobs::{Jobs, noted};
+use crate::state::control::tracking::{Putting, note_error};
+use crate::state::leases::End;
+use crate::state::placements::{Scratch, Stored};
+use crate::store::Store;
+
+/// Errors and progress are shortened to this many bytes.
+const NOTE_BYTES: usize = 1_000;
+
+/// What a worker has reported about a job with an id.
+#[derive(Clone, Debug)]
+pub struct Report {
+    what: u8,
+    number: u64,
+    bytes: Box<[u8]>,
+}
+
+/// Gives the messages of a put their jobs.
+impl Store {
+    /// Like [`Store::put_at_once`], for messages that come from a queue.
+    pub(crate) fn put_as(
+        &mut self,
+        putting: Putting,
+        put: &Put<'_>,
+        now: Now,
+        stored: &mut Stored,
+    ) -> Result<(), Rejection> {
+        self.controlled.putting = putting;
+        let outcome = self.put_at_once(put, now, stored);
+        self.controlled.putting = Putting::New;
+        outcome
+    }
+
+    /// Stores the placed records of a put to a queue with job control: all new ones or none.
+    pub(crate) fn store_jobs(
+        &mut self,
+        put: &Put<'_>,
+        now: Now,
+        scratch: &mut Scratch,
+    ) -> Result<(), Rejection> {
+        self.store_claimed(put, now, scratch)?;
+        // A replay stays ahead of the cursors, where it is reserved for its group.
+        if !matches!(self.controlled.putting, Putting::Replayed(_)) {
+            self.catalog
+                .get_mut(put.queue)?
+                .list_by_tenant(&mut self.segments, put.records.count());
+        }
+        Ok(())
+    }
+
+    fn store_claimed(
+        &mut self,
+        put: &Put<'_>,
+        now: Now,
+        scratch: &mut Scratch,
+    ) -> Result<(), Rejection> {
+        let (slot, putting) = (put.queue.slot() as u32, self.controlled.putting);
+        let queue = self.catalog.at_mut(slot);
+        let next = std::array::from_fn(|log| queue.logs.next_sequence(log));
+        let group = if let Putting::Replayed(group) = putting { Some(group) } else { None };
+        let has_ids = |jobs: &&mut Jobs| jobs.track_ms > 0 || put.records.tags().meets(Tags::ID);
+        let Some(jobs) = queue.jobs_in(group).filter(has_ids).filter(|_| putting != Putting::Dead)
+        else {
+            return self.store_placed(put, now, scratch);
+        };
+        jobs.forget_excess(self.short_of_memory, &mut self.segments.changes);
+        jobs.make_room(put.records.count(), now.wall_ms, &mut self.segments.changes);
+        let mut claims = std::mem::take(&mut scratch.claims);
+        let outcome = claims.claim(jobs, (put.records, putting), next, scratch).and_then(|()| {
+            let records = match claims.records.is_empty() {
+                true => put.records,
+                false => Records::parse(&claims.records, put.records.count())?,
+            };
+            self.store_placed(&Put { records, ..*put }, now, scratch)
+        });
+        let jobs = self.catalog.at_mut(slot).jobs();
+        if outcome.is_ok() {
+            let what = if group.is_some() { noted::REPLAYED } else { noted::FORGOTTEN };
+            for (id, sequence) in &claims.reused {
+                jobs.mark(*id, what, &mut self.segments.changes);
+                jobs.add(*id, *sequence);
+            }
+        } else {
+            claims.added.iter().for_each(|slot| jobs.remove(*slot));
+        }
+        scratch.claims = claims;
+        self.watch_control(slot, now);
+        outcome
+    }
+}
+
+/// Follows jobs that are leased.
+impl Store {
+    /// Returns what a finish says about its job, if the queue keeps that.
+    pub fn report_of(&self, finish: &Finish<'_>, now: Now) -> Option<Report> {
+        let jobs = self.catalog.get(finish.queue).ok()?.known_jobs()?;
+        let is_wanted = jobs.track_ms > 0 || !jobs.awaited.is_empty();
+        let short = |text: &str| shortened(text, NOTE_BYTES).as_bytes().into();
+        let (what, number, bytes) = match finish.outcome {
+            Outcome::Failed(failed) => (noted::ERROR, now.wall_ms, short(failed.error)),
+            Outcome::Progress(it) => (noted::PROGRESS, 0, short(&String::from_utf8_lossy(it))),
+            Outcome::Done(result) if result.is_empty() || !is_wanted => return None,
+            Outcome::Done(result) if result.len() > PAYLOAD_BYTES_MAX => {
+                (noted::DROPPED_RESULT, result.len() as u64, Box::default())
+            }
+            Outcome::Done(result) => (noted::RESULT, 0, result.into()),
+            Outcome::NotBegun => return None,
+        };
+        Some(Report { what, number, bytes })
+    }
+
+    /// Keeps a report about the job that a finish names, if it is still leased.
+    pub fn note_report(&mut self, finish: &Finish<'_>, report: &Report) {
+        if self.catalog.get(finish.queue).is_ok()
+            && let Some((group, one)) = self.leased_piece(finish)
+            && let Some(jobs) = self.catalog.at_mut(finish.queue.slot() as u32).jobs_in(Some(group))
+            && let Some(slot) = jobs.of_message(self.segments.traits_of(&one).id(), one.sequence)
+        {
+            let note = (report.what, one.deliveries, report.number, &*report.bytes);
+            jobs.note(jobs[slot].id, note, &mut self.segments.changes);
+            jobs.forget_excess(self.short_of_memory, &mut self.segments.changes);
+        }
+    }
+
+    /// Ends messages of a queue with job control that have just left their lease. Cancelled jobs
+    /// do not return.
+    #[cold]
+    pub(crate) fn end_controlled(
+        &mut self,
+        (slot, group): (u32, usize),
+        mut piece: Piece,
+        end: End,
+    ) {
+        let queue = self.catalog.at_mut(slot);
+        queue.discharge(&self.segments, group, &piece);
+        if matches!(end, End::Acknowledged | End::Deleted) {
+            return self.end_unleased((slot, group), piece, end);
+        }
+        if let End::Undelivered(now) = end {
+            queue.control().limiter(group).refund(
+                &mut self.segments,
+                (slot, group as u16),
+                &piece,
+                now.ns,
+            );
+        }
+        queue.mark_moving(&self.segments, group, &piece, false);
+        if let (End::Lost(_), Some(jobs)) = (end, queue.jobs_in(Some(group))) {
+            note_error(
+                jobs,
+                &mut self.segments,
+                &piece,
+                "its lease ended, or its consumer went away",
+            );
+        }
+        while let Some(jobs) = self.catalog.at_mut(slot).jobs_in(Some(group))
+            && let Some(sequence) =
+                jobs.cancelling.range(piece.sequence..piece.end()).next().copied()
+        {
+            let before = self.segments.split(&mut piece, sequence);
+            let mut one = self.segments.split(&mut piece, sequence + 1);
+            if before.count > 0 {
+                self.end_unleased((slot, group), before, end);
+            }
+            one.deliveries -= u32::from(matches!(end, End::Undelivered(_)));
+            self.end_cancelled((slot, group), &one);
+            self.let_die((slot, group), &one, true);
+            self.catalog.at_mut(slot).groups.at_mut(group).counters.removed += 1;
+        }
+        if piece.count > 0 {
+            self.end_unleased((slot, group), piece, end);
+        }
+    }
+
+    /// Ends a job as cancelled, and tells its caller. Its message must be ended next.
+    pub(crate) fn end_cancelled(&mut self, (slot, group): (u32, usize), one: &Piece) {
+        let queue = self.catalog.at_mut(slot);
+        queue.end_jobs(&mut self.segments, None, one, State::Cancelled);
+        if self.callers.told.remove(&(queue.id, group, one.sequence)).is_none() {
+            self.send_error((slot, group), one, || "it was cancelled".into());
+        }
+    }
+}

@@ -1,0 +1,426 @@
+//! The workflows of a store. Each belongs to a queue `NAME.flow`, which gets the results of its
+//! steps.
+//!
+//! The workflow itself is in the crate `ringway-workflows`. This module stores its changes with
+//! those of the queues, wakes it when it is due, and lets it wait for the messages of its queue.
+
+use ringway_protocol::request::{Put, Take};
+use ringway_protocol::{Code, FullPolicy, GroupId, QueueId, Record, Rejection};
+use ringway_workflows::words::{Ask, Wait};
+use ringway_workflows::{
+    Change as Part, Inquiry, Now as Clocks, Question, Refused, SUFFIX, Send, Shed, Stored, Ticket,
+    Trouble, Workflow,
+};
+
+use crate::clock::Now;
+use crate::log::cache::{COLD, Key, Load, StoredRun, Want};
+use crate::log::changes::Change;
+use crate::log::timers::{Timer, arm_earlier};
+use crate::operations::put::PAUSED;
+use crate::origin::Origin;
+use crate::state::placements::Stored as Receipt;
+use crate::state::waits::Asks;
+use crate::state::workflows::change;
+use crate::store::Store;
+
+/// Milliseconds until messages that a queue has refused are tried again.
+const REFUSED_MS: u64 = 1_000;
+/// Milliseconds until a paused workflow is checked again.
+const PAUSED_MS: u64 = 100;
+/// Maximum number of instances that one call wakes.
+const INSTANCES_PER_CALL_MAX: usize = 64;
+/// Maximum number of messages that a workflow gets at once.
+const MESSAGES_PER_TAKE: u32 = 256;
+
+const NO_WORKFLOW_NAME: &str = "the name of a workflow's queue ends with .flow";
+
+fn clocks(now: Now) -> Clocks {
+    Clocks { ms: now.ms(), wall_ms: now.wall_ms }
+}
+
+impl Store {
+    /// Returns true if the queue belongs to a workflow.
+    pub fn has_workflow(&self, queue: QueueId) -> bool {
+        self.workflows.all.contains_key(&(queue.slot() as u32)) && self.catalog.get(queue).is_ok()
+    }
+
+    /// Returns true if the workflow of a queue has a running instance with this id.
+    pub(crate) fn has_running_instance(&self, queue: QueueId, id: &str) -> bool {
+        self.workflows.all.get(&(queue.slot() as u32)).is_some_and(|it| it.workflow.is_running(id))
+    }
+
+    /// Lets an instance announce the events of a wait. Returns false if it does not run.
+    pub(crate) fn await_instance(&mut self, queue: QueueId, wait: &Wait) -> bool {
+        let slot = queue.slot() as u32;
+        let name = self.catalog.at(slot).name.as_str().strip_suffix(SUFFIX).unwrap_or_default();
+        let entry = self.workflows.all.get_mut(&slot);
+        entry.is_some_and(|it| it.workflow.await_instance(name, &wait.id, wait.known.is_some()))
+    }
+
+    /// Refuses consumers that would take the results of steps away from a workflow.
+    #[inline]
+    pub fn check_consumer(&self, queue: QueueId, group: GroupId) -> Result<(), Rejection> {
+        if !self.workflows.all.is_empty() && group == GroupId::DEFAULT && self.has_workflow(queue) {
+            let sentence = "the workflow itself takes the messages of this queue: browse them, or \
+                create another group";
+            return Err(Rejection::new(Code::InvalidOption, sentence));
+        }
+        Ok(())
+    }
+
+    /// Carries out a request about a workflow, and returns the reply. The first definition assigns
+    /// the queue to a workflow. After that, [`Store::await_results`] has to be called.
+    pub fn ask_workflow(
+        &mut self,
+        queue: QueueId,
+        ask: &Ask,
+        now: Now,
+    ) -> Result<Vec<u8>, Refused> {
+        let refused = |code, sentence: &str| Refused { code, sentence: sentence.to_owned() };
+        let found = self.catalog.get(queue);
+        let name = found.map_err(|why| refused(why.code, why.sentence))?.name.as_str();
+        let Some(name) = name.strip_suffix(SUFFIX) else {
+            return Err(refused(Code::InvalidName, NO_WORKFLOW_NAME));
+        };
+        let slot = queue.slot() as u32;
+        let is_new = !self.workflows.all.contains_key(&slot);
+        let entry = self.workflows.all.entry(slot).or_default();
+        entry.is_resumed |= is_new;
+        let reply = entry.act(slot, &mut self.segments, |workflow, record| {
+            workflow.ask(name, ask, clocks(now), record)
+        });
+        if is_new && !entry.workflow.is_defined() {
+            self.workflows.all.remove(&slot);
+        }
+        self.watch_workflow(slot, now);
+        reply
+    }
+
+    /// Returns the queues of all workflows.
+    pub fn workflow_queues(&self) -> Vec<QueueId> {
+        let slots = self.workflows.all.keys();
+        slots.filter_map(|slot| self.catalog.find(*slot)).map(|queue| queue.id).collect()
+    }
+
+    /// Registers a waiting take for the workflow of a queue, whose answer goes to `origin`. Does
+    /// nothing if the workflow has one already.
+    pub fn await_results(&mut self, queue: QueueId, origin: Origin) -> Result<(), Rejection> {
+        let slot = queue.slot() as u32;
+        let Some(entry) = self.workflows.all.get_mut(&slot) else { return Ok(()) };
+        if entry.awaits_results {
+            return Ok(());
+        }
+        let take = Take {
+            queue,
+            messages_max: MESSAGES_PER_TAKE,
+            bytes_max: 0,
+            wait_ms: 0,
+            lease_ms: 0,
+            group: GroupId::DEFAULT,
+            acknowledged: true,
+        };
+        let found = self.catalog.get_mut(queue)?;
+        let (group, _) = found.groups.find(GroupId::DEFAULT)?;
+        found.groups.at_mut(group).waits.takes += 1;
+        // This take has no timer, so it waits forever.
+        let wait = self.waits.create(Asks::Take(take), (slot, group), origin);
+        entry.awaits_results = true;
+        self.arrange(wait);
+        Ok(())
+    }
+
+    /// Notes that the waiting take of a workflow was answered.
+    pub fn note_answered(&mut self, queue: QueueId) {
+        if let Some(entry) = self.workflows.all.get_mut(&(queue.slot() as u32)) {
+            entry.awaits_results = false;
+        }
+    }
+
+    /// Passes a message of its queue to a workflow.
+    pub fn pass_to_workflow(
+        &mut self,
+        queue: QueueId,
+        (record, sequence): (&Record<'_>, u64),
+        now: Now,
+    ) {
+        let slot = queue.slot() as u32;
+        if let Some(entry) = self.workflows.all.get_mut(&slot) {
+            entry.act(slot, &mut self.segments, |workflow, changed| {
+                workflow.arrive(record, sequence, clocks(now), changed);
+            });
+        }
+    }
+
+    /// Appends answers to a queue. A workflow gets the results of its steps even while puts to its
+    /// queue are paused, since their work is done. But the results are refused while the workflow
+    /// is stopped, if its queue could drop them meanwhile.
+    pub fn put_answer(
+        &mut self,
+        put: &Put<'_>,
+        now: Now,
+        stored: &mut Receipt,
+    ) -> Result<(), Rejection> {
+        let has_workflow = self.has_workflow(put.queue);
+        let options = &self.catalog.get(put.queue)?.options;
+        let may_drop = options.ttl_ms > 0 || options.full_policy == FullPolicy::DropOldest;
+        if has_workflow && may_drop && self.is_stopped(put.queue) {
+            return Err(PAUSED);
+        }
+        let pause = &mut self.catalog.get_mut(put.queue)?.pause;
+        let is_paused = pause.puts;
+        pause.puts &= !has_workflow;
+        let outcome = self.put_at_once(put, now, stored);
+        self.catalog.get_mut(put.queue)?.pause.puts = is_paused;
+        outcome
+    }
+
+    /// Removes and returns the queue of a workflow that has something to do. The caller passes it
+    /// to [`Store::tend_workflow`], and then to [`Store::due_steps`].
+    pub fn next_woken_workflow(&mut self) -> Option<QueueId> {
+        loop {
+            let slot = self.workflows.woken.pop()?;
+            if let Some(entry) = self.workflows.all.get_mut(&slot) {
+                entry.is_woken = false;
+                return Some(self.catalog.at(slot).id);
+            }
+        }
+    }
+
+    /// Handles the timer of a workflow.
+    pub(crate) fn wake_workflow(&mut self, slot: u32) {
+        let Some(entry) = self.workflows.all.get_mut(&slot) else { return };
+        (entry.timer, entry.is_due) = (None, true);
+        if !std::mem::replace(&mut entry.is_woken, true) {
+            self.workflows.woken.push(slot);
+        }
+    }
+
+    /// Advances the time of a workflow, and passes it the answers to its questions about its
+    /// messages. Returns its next questions.
+    ///
+    /// A step whose result waits in the workflow's queue has neither timed out nor lost its
+    /// message. So timeouts and lost messages are detected only when that queue is empty.
+    pub fn tend_workflow(&mut self, queue: QueueId, now: Now) -> Vec<Inquiry> {
+        let (slot, is_stopped) = (queue.slot() as u32, self.is_stopped(queue));
+        let Some(entry) = self.workflows.all.get_mut(&slot) else { return Vec::new() };
+        let flow = self.catalog.at(slot);
+        let is_behind = is_stopped || flow.groups.get(0).is_some() && flow.logs.ready(0) > 0;
+        entry.rests_until_ms = now.ms() + if is_stopped { PAUSED_MS } else { is_behind.into() };
+        entry.is_resumed |= !is_behind;
+        let (findings, is_due) =
+            (std::mem::take(&mut entry.findings), std::mem::take(&mut entry.is_due));
+        entry.act(slot, &mut self.segments, |workflow, changed| {
+            for (question, trouble) in findings {
+                let trouble = if is_stopped && !question.withdraws {
+                    Some(Trouble::Stopped)
+                } else {
+                    trouble
+                };
+                if !is_behind || question.withdraws || trouble != Some(Trouble::Gone) {
+                    workflow.found(&question, trouble, clocks(now), changed);
+                }
+            }
+            if is_due && !is_behind {
+                workflow.try_again(clocks(now));
+                workflow.wake(INSTANCES_PER_CALL_MAX, clocks(now), changed);
+            }
+            workflow.inspect(flow.name.as_str(), clocks(now))
+        })
+    }
+
+    /// Returns the withdrawals of a workflow, and the messages that it sends to other queues.
+    /// [`Store::note_findings`] and [`Store::note_step`] have to be called for them. If there are
+    /// more, the workflow is woken again.
+    pub fn due_steps(&mut self, queue: QueueId, now: Now) -> (Vec<Inquiry>, Vec<Send>) {
+        let slot = queue.slot() as u32;
+        let Some(entry) = self.workflows.all.get_mut(&slot) else { return Default::default() };
+        let (flow, is_resumed) = (self.catalog.at(slot).name.as_str(), entry.is_resumed);
+        let due = entry.act(slot, &mut self.segments, |workflow, changed| {
+            let sends = is_resumed.then(|| workflow.take_due(flow, clocks(now), changed));
+            (workflow.take_withdrawals(flow, clocks(now)), sends.unwrap_or_default())
+        });
+        self.watch_workflow(slot, now);
+        due
+    }
+
+    /// Tells a workflow the outcome of sending a message: where the message is stored, that its
+    /// caller is gone, or why it was refused.
+    pub fn note_step(
+        &mut self,
+        queue: QueueId,
+        ticket: &Ticket,
+        outcome: Result<Option<Stored>, &str>,
+        now: Now,
+    ) {
+        self.with_workflow(queue, now, |workflow, changed| match outcome {
+            Ok(stored) => workflow.sent(ticket, stored, clocks(now), changed),
+            Err(why) => workflow.refused(ticket, why, clocks(now)),
+        });
+    }
+
+    /// Notes the answers to the questions of a workflow.
+    pub fn note_findings(
+        &mut self,
+        queue: QueueId,
+        findings: impl Iterator<Item = (Question, Option<Trouble>)>,
+        now: Now,
+    ) {
+        let (slot, exists) = (queue.slot() as u32, self.has_workflow(queue));
+        if let Some(entry) = self.workflows.all.get_mut(&slot).filter(|_| exists) {
+            entry.findings.extend(findings);
+            self.watch_workflow(slot, now);
+        }
+    }
+
+    /// Answers the question of a workflow about an instance that one of its steps has started in
+    /// the workflow of this queue.
+    pub(crate) fn ask_child(
+        &mut self,
+        queue: QueueId,
+        id: &str,
+        withdraws: bool,
+        now: Now,
+    ) -> Option<Trouble> {
+        let answer = self.with_workflow(queue, now, |workflow, changed| {
+            workflow.answer_parent(id, withdraws, clocks(now), changed)
+        });
+        answer.unwrap_or(Some(Trouble::Gone))
+    }
+
+    /// Changes the workflow of a queue, unless the queue was deleted meanwhile.
+    fn with_workflow<R>(
+        &mut self,
+        queue: QueueId,
+        now: Now,
+        act: impl FnOnce(&mut Workflow, &mut dyn FnMut(Part<'_>)) -> R,
+    ) -> Option<R> {
+        let slot = self.catalog.get(queue).ok().map(|_| queue.slot() as u32)?;
+        let outcome = self.workflows.all.get_mut(&slot)?.act(slot, &mut self.segments, act);
+        self.watch_workflow(slot, now);
+        Some(outcome)
+    }
+
+    /// Wakes a workflow now if it has work, and arms its timer for the next deadline of an
+    /// instance.
+    fn watch_workflow(&mut self, slot: u32, now: Now) {
+        let Some(entry) = self.workflows.all.get_mut(&slot) else { return };
+        let workflow = &entry.workflow;
+        let has_work = entry.is_resumed && workflow.has_due()
+            || workflow.has_withdrawals()
+            || !entry.findings.is_empty();
+        if has_work && !std::mem::replace(&mut entry.is_woken, true) {
+            self.workflows.woken.push(slot);
+        }
+        let refused = workflow.has_refused().then_some(now.ms() + REFUSED_MS);
+        let times = [workflow.next_wake_ms(clocks(now)), refused, (!entry.is_resumed).then_some(0)];
+        let Some(next_ms) = times.into_iter().flatten().min() else { return };
+        let next_ms = next_ms.max(entry.rests_until_ms);
+        let at_ns = next_ms.saturating_mul(1_000_000);
+        arm_earlier(&mut self.wheel, &mut entry.timer, at_ns, Timer::Workflow(slot));
+    }
+
+    /// Deletes the workflow of a queue that is deleted.
+    pub(crate) fn discard_workflow(&mut self, slot: u32) {
+        let Some(entry) = self.workflows.all.remove(&slot) else { return };
+        if let Some((_, timer)) = entry.timer {
+            self.wheel.disarm(timer);
+        }
+        self.discarded.add(Box::new(entry.workflow));
+    }
+
+    /// Applies a change of a workflow that another store has recorded.
+    pub(crate) fn change_workflow(&mut self, slot: u32, part: Part<'_>) -> Result<(), Rejection> {
+        let applied = &mut self.workflows.applied;
+        if let Part::Part { id, .. } = part
+            && self.segments.keeps_outlines()
+            && applied.last().is_none_or(|last| (last.0, &*last.1) != (slot, id))
+        {
+            applied.push((slot, id.to_owned()));
+        }
+        self.workflows.all.entry(slot).or_default().workflow.apply(part)
+    }
+
+    /// Makes the workflows usable after their changes were applied.
+    pub(crate) fn lead_workflows(&mut self, now: Now) {
+        self.workflows.applied = Vec::new();
+        let slots: Vec<u32> = self.workflows.all.keys().copied().collect();
+        for slot in slots {
+            if let Some(entry) = self.workflows.all.get_mut(&slot)
+                && let Err(why) = entry.workflow.lead()
+            {
+                let name = self.catalog.at(slot).name.as_str();
+                log::error!("the workflow of {name} cannot be used: {why}");
+                self.workflows.all.remove(&slot);
+            }
+            self.watch_workflow(slot, now);
+        }
+    }
+
+    /// Passes the state of a queue's workflow on as changes.
+    pub(crate) fn write_workflow<E>(
+        &self,
+        slot: u32,
+        mut write: impl FnMut(&Change<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        match self.workflows.all.get(&slot) {
+            Some(entry) => {
+                entry.workflow.write(|part| write(&change(self.catalog.at(slot).id, part)))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+/// Finished instances keep their long inputs and results only on the disk.
+impl Store {
+    /// Refuses a request that needs such payloads, and notes that they are wanted.
+    pub fn check_instance(&self, queue: QueueId, ask: &Ask) -> Result<(), Rejection> {
+        let entry = self.workflows.all.get(&(queue.slot() as u32));
+        let Some(id) = entry.and_then(|entry| entry.workflow.needs_payloads(ask)) else {
+            return Ok(());
+        };
+        let want = Want::Instance(queue, id.to_owned());
+        self.segments.cache.iter().for_each(|cache| cache.demand(want.clone()));
+        Err(COLD)
+    }
+
+    /// Drops the payloads of an instance again, after the requests that wanted them.
+    pub fn shed_instance(&mut self, queue: QueueId, id: &str) {
+        let exists = self.has_workflow(queue);
+        let entry = self.workflows.all.get_mut(&(queue.slot() as u32));
+        entry.filter(|_| exists).into_iter().for_each(|entry| entry.workflow.shed(id));
+    }
+
+    pub(crate) fn begin_instance(&self, queue: QueueId, id: &str) -> Option<Load> {
+        let entry = self.workflows.all.get(&(queue.slot() as u32));
+        let shed = entry.filter(|_| self.has_workflow(queue))?.workflow.shed_parts(id);
+        let run =
+            |it: &Shed| StoredRun { key: Key::Part(queue.0, it.hash), first: 0, count: it.length };
+        (!shed.is_empty()).then(|| Load::new(shed.iter().map(run).collect()))
+    }
+
+    /// Gives an instance the payloads that were read. `None` means that they are damaged.
+    pub(crate) fn end_instance(&mut self, (queue, id): (QueueId, &str), load: Option<Load>) {
+        let exists = self.has_workflow(queue);
+        if let Some(entry) = self.workflows.all.get_mut(&(queue.slot() as u32)).filter(|_| exists) {
+            entry.workflow.load(id, load.as_ref().map(|load| load.memory.as_slice()));
+        }
+    }
+
+    /// Drops the payloads of the instances that applied changes have finished. The last one
+    /// waits, because its remaining parts may be in the next part of a checkpoint.
+    pub(crate) fn shed_applied(&mut self) {
+        let complete = self.workflows.applied.len().saturating_sub(1);
+        for (slot, id) in self.workflows.applied.drain(..complete) {
+            self.workflows.all.get_mut(&slot).into_iter().for_each(|it| it.workflow.shed(&id));
+        }
+    }
+
+    /// Calls `visit` for the long parts of a workflow's instances, which are shed now or later.
+    pub(crate) fn visit_parts(&self, queue: QueueId, mut visit: impl FnMut(StoredRun)) {
+        let Some(entry) = self.workflows.all.get(&(queue.slot() as u32)) else { return };
+        entry.workflow.visit_long_parts(|Shed { hash, length: count, .. }| {
+            visit(StoredRun { key: Key::Part(queue.0, hash), first: 0, count });
+        });
+    }
+}

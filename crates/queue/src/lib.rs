@@ -1,0 +1,59 @@
+//! The queues of one partition and their messages. This code does no I/O and reads no clock:
+//! requests and the time go in, outcomes come out.
+//!
+//! The path of a message: `put` appends its record to the last segment of its queue's log, where it
+//! stays. `take` moves the group's cursor past the message and notes its place in a lease. `ack`
+//! marks it as done, and the segment is reused when all of its messages are done. If a lease ends
+//! in another way, its messages are delivered again before new ones, or become dead letters.
+//!
+//! In the steady state nothing is allocated, and the work for a put, take or acknowledgement does
+//! not grow with the number of queues, leases or waiting takes. Purged messages and deleted queues
+//! disappear for clients at once. Their memory is freed over many calls.
+//!
+//! The modules form layers, which `ARCHITECTURE.md` in the repository shows.
+#![forbid(unsafe_code)]
+
+mod clock;
+mod containers;
+pub mod history;
+mod jobs;
+pub mod limits;
+pub mod listing;
+mod log;
+mod operations;
+pub mod origin;
+pub mod partitions;
+mod replay;
+mod state;
+mod store;
+pub mod stores;
+
+pub use self::clock::Now;
+pub use self::containers::figure::Figure;
+pub use self::containers::rate::TokenBucket;
+pub use self::containers::{ids, varint, wheel};
+pub use self::jobs::limits::NOT_SPREAD;
+pub use self::jobs::moves::Round;
+pub use self::jobs::steps::StepQuestion;
+pub use self::jobs::tracking::Report;
+pub use self::log::blobs::NO_SUCH_BLOB;
+pub use self::log::dead_letter::QUEUE_HEADER;
+pub use self::log::events::Sleep;
+pub use self::log::{cache, journal};
+pub use self::operations::answers::{Answer, Asked};
+pub use self::operations::groups::GroupsOfPart;
+pub use self::operations::moving::select::MOVE_LEASE_MS;
+pub use self::operations::moving::{Return, named_queue};
+pub use self::operations::push::TOO_MANY_SUBSCRIPTIONS;
+pub use self::operations::put::atomic::NO_BLOBS;
+pub use self::operations::settle::returning::AfterFailure;
+pub use self::operations::take::{Taken, TakenRun};
+pub use self::replay::payloads::{Payload, Payloads, fill_in};
+pub use self::replay::repartition::Repartition;
+pub use self::state::caller::{Caller, Condemned, Post, Posting};
+pub use self::state::free::Wanted;
+pub use self::state::leases::{Consumer, Late};
+pub use self::state::placements::{Admission, Stored};
+pub use self::state::queue::KnownToPlane;
+pub use self::state::quota::{Quota, Quotas, Scope};
+pub use self::store::{Store, StoreConfig};

@@ -1,0 +1,122 @@
+//! The limits of the queues, each with its unit and reason.
+
+pub use ringway_memory::limits::*;
+use ringway_protocol::limits::BROWSE_MESSAGES_MAX;
+use ringway_protocol::limits::FRAME_BYTES_MAX;
+
+/// Segments after that of a consumer which are loaded before it needs them. The disk reads them
+/// while consumers work, so they have to outnumber those that the consumers take at once.
+pub const READ_AHEAD_SEGMENTS: usize = 16;
+/// Unanswered requests of one connection. At this limit the shard stops reading from it.
+pub const REQUESTS_IN_FLIGHT_MAX: u32 = 1024;
+/// Bytes that a take returns at most if it sets no limit.
+pub const TAKE_BYTES_DEFAULT: usize = 256 << 10;
+/// Runs in one delivery. A take that finds more gaps between its messages returns early.
+pub const RUNS_PER_TAKE_MAX: usize = 64;
+/// Bytes of single puts or takes that are served as one batch, so that they stay in the L1 cache.
+pub const SERIES_BYTES_MAX: u32 = 16 << 10;
+/// Bytes of a record in such a batch. The limit is low because each record is copied once more.
+pub const SERIES_RECORD_BYTES_MAX: u32 = 1 << 10;
+/// Timers of one kind that fire in one call. A turn repeats the call while it has time.
+pub const TIMERS_PER_CALL_MAX: usize = 256;
+/// Messages that become due or expire in one call. Each costs up to 8 us if its queue, segment and
+/// record are not in the cache.
+pub const DUE_PER_CALL_MAX: usize = 64;
+/// Messages that return to their queue in one call because their lease or delay ends. Messages that
+/// return together are not split, so one call can exceed this by one delivery.
+pub const COMING_BACK_PER_CALL_MAX: u32 = 4096;
+/// Leases that end in one call because their subscription ends. Each 64 messages of a lease count
+/// as one more lease.
+pub const ENDINGS_PER_CALL_MAX: u32 = 256;
+/// Dead letters that one call creates when leases end, delays end and messages expire. This takes
+/// about 250 us.
+pub const DEAD_LETTERS_PER_CALL_MAX: u32 = 256;
+/// Messages that end in one call because their queue's time to live is over: up to 300 ns each if
+/// they have keys.
+pub const EXPIRED_PER_CALL_MAX: u32 = 1024;
+/// Messages that purges end in one call: up to 300 ns each if they have keys.
+pub const PURGED_PER_CALL_MAX: u32 = 1024;
+/// Leases, waiting requests, segments and blobs of deleted queues that end in one call: up to
+/// 500 ns each.
+pub const DELETED_PER_CALL_MAX: u32 = 256;
+/// Milliseconds for which a message that may crash its consumer waits for a consumer without other
+/// messages. This gives a supervisor time to restart a crashed worker.
+pub const SUSPECT_WAIT_MS: u32 = 5_000;
+/// Nanoseconds in which a client may continue a wait for a job without missing the job's end.
+pub const PAUSED_WAIT_NS: u64 = 5_000_000_000;
+/// Such waits in one partition.
+pub const PAUSED_WAITS_MAX: usize = 16_384;
+/// Subscriptions of one shard.
+pub const SUBSCRIPTIONS_MAX: usize = 1 << 20;
+/// Subscriptions of one connection on one shard. The same limit applies to the connection's
+/// requests to spread queues that wait for messages.
+pub const SUBSCRIPTIONS_PER_ASKER_MAX: u32 = 4096;
+/// Puts that wait for room on one shard. Each costs about 200 bytes besides its records.
+pub const HELD_PUTS_MAX: usize = 1 << 17;
+/// Bytes of the records of all puts that wait for room on one shard.
+pub const HELD_BYTES_MAX: u64 = 64 << 20;
+/// Bytes of the records of all puts of one connection that wait for room on one shard.
+pub const HELD_BYTES_PER_ASKER_MAX: u64 = 4 << 20;
+/// Bytes of the largest buffer of a waiting put that is reused.
+pub const SPARE_HELD_BYTES_MAX: usize = 4 << 10;
+/// Bytes of records that a browse returns at most if it sets no limit.
+pub const BROWSE_BYTES_DEFAULT: usize = 256 << 10;
+/// Bytes of records that a browse returns at most. With the data before each record they fit into a
+/// frame.
+pub const BROWSE_BYTES_MAX: usize = FRAME_BYTES_MAX - 64 * (BROWSE_MESSAGES_MAX as usize + 1);
+/// Messages with keys that a page of a browse examines. It also examines at most as many messages
+/// before the page, to learn their keys.
+pub const BROWSE_LOOKED_AT_MAX: u32 = 65_536;
+/// Running moves of one queue. Each round records all of them.
+pub const MOVES_MAX: usize = 128;
+/// Ended moves that a queue remembers for clients that ask again, and as many for SQS.
+pub const MOVES_KEPT_MAX: usize = 16;
+/// Messages that one move request, or one round of a move, examines.
+pub const MOVES_LOOKED_AT_MAX: u32 = 16_384;
+/// Milliseconds within which the next move request continues where the last one stopped.
+pub const MOVES_GO_ON_MS: u64 = 10_000;
+/// Quotas of a plane. Each queue has a bit for each of them.
+pub const QUOTAS_MAX: usize = 32;
+/// Producers that a queue remembers. The least recently active one is forgotten first.
+pub const PRODUCERS_MAX: usize = 1 << 16;
+/// Batches of one producer that a queue remembers: as many as a connection may have in flight.
+pub const PRODUCER_BATCHES_MAX: usize = REQUESTS_IN_FLIGHT_MAX as usize;
+/// Bytes of empty segments that a shard keeps for reuse.
+pub const SEGMENT_POOL_BYTES_MAX: usize = 64 << 20;
+/// Bytes that a shard always keeps of each pool, since waking it for less is not worthwhile.
+pub const POOL_KEPT_BYTES: usize = 4 << 20;
+/// Bytes of the buffers of resting stores that a shard keeps for stores that get work. One store
+/// keeps about a quarter of this.
+pub const SPARE_BUFFER_BYTES_MAX: usize = 4 << 20;
+/// Nanoseconds between two checks for unused memory in pools.
+pub const POOL_LOOK_NS: u64 = 1_000_000_000;
+/// Bytes of pooled memory that one call returns to the system, which takes 30 to 50 us.
+pub const FREED_PER_CALL_MAX: usize = 1 << 20;
+/// Freed queues and segments after which the allocator is told to return memory to the system. It
+/// would otherwise keep about 4 KiB for each.
+pub const FREED_PIECES_MAX: u32 = 2_048;
+/// Bytes of the longest message by default. Messages over the limit for payloads are stored as
+/// blobs.
+pub const MESSAGE_BYTES_MAX: u64 = 16 << 20;
+/// Milliseconds after its last chunk for which a blob is kept without a message that refers to it.
+pub const BLOB_MS: u64 = 60_000;
+/// Bytes of refused or interrupted uploads that a shard keeps in case their clients continue: one
+/// upload of the longest kind.
+pub const ABANDONED_BYTES_MAX: u64 = MESSAGE_BYTES_MAX;
+/// Blobs of one shard. Their ids have 24 bits for the slot.
+pub const BLOBS_MAX: usize = 1 << 24;
+/// Bytes of memory of deleted blobs that each shard reuses: enough for two of the longest blobs.
+pub const BLOB_POOL_BYTES_MAX: usize = 32 << 20;
+/// Sessions whose subscription a partition remembers at least. It forgets the oldest ones when it
+/// has twice as many.
+pub const SESSIONS_MAX: usize = 65_536;
+/// Finished jobs that a queue tracks. Beyond that, it forgets the oldest ones early.
+pub const OUTCOMES_MAX: usize = 16 << 20;
+/// Bytes of the results, errors and progress of a queue's jobs, beyond which it does the same.
+pub const JOB_NOTES_BYTES_MAX: usize = 256 << 20;
+/// Errors that are kept for a job: the last ones.
+pub const JOB_ERRORS_MAX: usize = 10;
+/// Schedules of one queue.
+pub const SCHEDULES_PER_QUEUE_MAX: usize = 1_000_000;
+/// Nanoseconds that a message waits for the subscription of its session while that has no credit.
+pub const SESSION_WAIT_NS: u64 = 1_000_000_000;

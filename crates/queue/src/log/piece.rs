@@ -1,0 +1,129 @@
+//! Pieces: adjacent messages in one segment. Leases, returned messages and deliveries consist of
+//! them.
+
+use ringway_protocol::record::record_bytes;
+
+use crate::clock::Now;
+use crate::containers::slab::NIL;
+
+/// Adjacent messages in one segment that have been delivered equally often. `offset` is where their
+/// records were put: see `Segment::locate`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Piece {
+    pub sequence: u64,
+    pub segment: u32,
+    pub offset: u32,
+    pub bytes: u32,
+    pub count: u32,
+    /// How often the messages have been delivered.
+    pub deliveries: u32,
+    /// When the messages were first delivered: see [`short_ms`]. Undefined before the first
+    /// delivery.
+    pub first_ms: u32,
+    /// How often the messages returned because their consumer disappeared or was too slow, up to
+    /// [`SUSPECT`].
+    pub losses: u8,
+}
+
+/// The number of losses that makes a message a suspect. It may crash its consumer, and is delivered
+/// alone.
+pub(crate) const SUSPECT: u8 = 2;
+
+/// Returns the time in the form in which a piece stores it: the low 32 bits of the monotonic
+/// clock's milliseconds.
+#[inline]
+pub(crate) fn short_ms(now: Now) -> u32 {
+    now.ms() as u32
+}
+
+/// A sequence that no message has, because there is no such log.
+const SETTLED: u64 = 15 << 60;
+
+impl Piece {
+    /// Returns true if each of the messages is to be delivered alone.
+    #[inline]
+    pub fn is_suspect(&self) -> bool {
+        self.losses >= SUSPECT
+    }
+
+    /// Creates a piece for messages that were never delivered. Its size in bytes is not set.
+    #[inline]
+    pub const fn unseen((sequence, segment, offset): (u64, u32, u32), count: u32) -> Self {
+        let (bytes, deliveries, first_ms, losses) = (u32::MAX, 0, 0, 0);
+        Self { sequence, segment, offset, bytes, count, deliveries, first_ms, losses }
+    }
+
+    /// Creates a placeholder for settled messages of a lease. It has no location in a segment.
+    pub const fn settled(count: u32) -> Self {
+        Self::unseen((SETTLED, NIL, 0), count)
+    }
+
+    /// Returns true for the result of [`Piece::settled`].
+    pub fn is_settled(&self) -> bool {
+        self.sequence == SETTLED
+    }
+
+    /// Returns the sequence after the last message.
+    pub fn end(&self) -> u64 {
+        self.sequence + u64::from(self.count)
+    }
+
+    /// Cuts off and returns the first messages. `bytes` is the size of their records.
+    #[inline]
+    pub fn split_front(&mut self, count: u32, bytes: u32) -> Piece {
+        let front = Piece { count, bytes, ..*self };
+        self.sequence += u64::from(count);
+        self.offset += bytes;
+        self.bytes -= bytes;
+        self.count -= count;
+        front
+    }
+
+    /// Appends a piece if it follows this one in the same segment and has as many deliveries and
+    /// losses. The result has the earlier time of first delivery. Returns true if the pieces were
+    /// joined.
+    #[inline]
+    pub fn join(&mut self, next: &Piece) -> bool {
+        let continues = self.segment == next.segment
+            && self.sequence + u64::from(self.count) == next.sequence
+            && self.deliveries == next.deliveries
+            && self.losses == next.losses;
+        if continues {
+            self.count += next.count;
+            self.bytes += next.bytes;
+            if (self.first_ms.wrapping_sub(next.first_ms) as i32) > 0 {
+                self.first_ms = next.first_ms;
+            }
+        }
+        continues
+    }
+}
+
+/// Adjacent messages of one segment that no group has under a lease.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FreeRun {
+    pub sequence: u64,
+    pub slot: u32,
+    pub count: u32,
+}
+
+impl FreeRun {
+    /// Returns the sequence after the last message.
+    pub fn end(&self) -> u64 {
+        self.sequence + u64::from(self.count)
+    }
+}
+
+/// Returns how many of the first records are within both limits, and their bytes.
+#[inline]
+pub(crate) fn walk(records: &[u8], messages_max: u32, bytes_max: usize) -> (u32, u32) {
+    let (mut count, mut at) = (0, 0);
+    while count < messages_max && at < records.len() {
+        let next = at + record_bytes(&records[at..]);
+        if next > bytes_max {
+            break;
+        }
+        (count, at) = (count + 1, next);
+    }
+    (count, at as u32)
+}

@@ -1,0 +1,209 @@
+//! A segment whose records are on the disk. It has an [`Outline`], and memory only while its
+//! records are loaded. Without memory it is *cold*.
+
+use ringway_memory::SegmentMemory;
+use ringway_protocol::{Record, record};
+
+use super::Segment;
+use super::marks::Marks;
+use super::moves::{Moved, Moves};
+use super::outline::Outline;
+use crate::clock::Now;
+
+/// Consecutive messages that were scheduled. Their records are stored under the sequences that they
+/// had then, from `sequence` on.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Origin {
+    index: u32,
+    count: u32,
+    sequence: u64,
+}
+
+impl Segment {
+    /// Returns true if the records are not in memory.
+    #[inline]
+    pub fn is_cold(&self) -> bool {
+        self.memory.is_none()
+    }
+
+    /// Returns the outline, if the segment is or was cold.
+    #[inline]
+    pub fn outline(&self) -> Option<&Outline> {
+        self.outline.as_deref()
+    }
+
+    /// Makes a slot without memory a cold segment that counts for this capacity.
+    pub fn begin_cold(&mut self, capacity: usize) {
+        (self.outline, self.is_plain) = (Some(Box::new(Outline::new(capacity as u32))), false);
+    }
+
+    /// Returns a record with at least the attributes by which a message is queued. It needs no
+    /// read, and may lack the payload.
+    #[inline]
+    pub fn traits_of(&self, index: u32, offset: u32) -> Record<'_> {
+        let bytes = match &self.outline {
+            Some(outline) => outline.stub(index).0,
+            None => self.from(offset),
+        };
+        record::first(bytes).expect("a stored record is whole").0
+    }
+
+    /// Appends the outlines of records to a cold segment. Returns false if they do not fit.
+    #[cold]
+    pub(super) fn append_cold(&mut self, records: &[u8], groups: u16, now: Now) -> bool {
+        let outline = self.outline.as_deref_mut().expect("a segment has memory or an outline");
+        let fits = records.len() <= (outline.capacity - outline.len()) as usize;
+        if fits {
+            outline.push_records(records);
+            self.note_outlined(records.len() as u32, groups, now);
+        }
+        fits
+    }
+
+    /// Appends messages with the same length and stub to a cold segment, which must have room.
+    pub fn append_outlined(&mut self, run: (u32, u32), stub: &[u8], groups: u16, now: Now) {
+        self.outline.as_deref_mut().expect("the segment is cold").push(run, stub);
+        self.note_outlined(run.0 * run.1, groups, now);
+    }
+
+    fn note_outlined(&mut self, bytes: u32, groups: u16, now: Now) {
+        let messages = self.outline().map_or(0, Outline::messages);
+        self.stamps.note(self.messages, now);
+        self.live += messages - self.messages;
+        self.live_bytes += bytes;
+        self.messages = messages;
+        self.done.extend(messages, groups);
+    }
+
+    /// Frees memory that only further messages would use.
+    pub fn shrink_outline(&mut self) {
+        if let Some(outline) = &mut self.outline {
+            outline.shrink();
+            self.stamps.shrink();
+            self.keys.shrink_to_fit();
+            self.origins.shrink_to_fit();
+        }
+    }
+
+    /// Notes that the records of the newest messages are stored from this sequence on.
+    pub fn note_origin(&mut self, sequence: u64, count: u32) {
+        let index = self.messages - count;
+        match self.origins.last_mut() {
+            Some(last)
+                if last.index + last.count == index
+                    && last.sequence + u64::from(last.count) == sequence =>
+            {
+                last.count += count;
+            }
+            _ => self.origins.push(Origin { index, count, sequence }),
+        }
+    }
+
+    /// Returns the sequence under which the record of a message is stored, and the index up to
+    /// which the following ones are stored under consecutive sequences.
+    pub fn origin_of(&self, index: u32) -> (u64, u32) {
+        let at = self.origins.partition_point(|origin| origin.index + origin.count <= index);
+        match self.origins.get(at) {
+            Some(it) if it.index <= index => {
+                (it.sequence + u64::from(index - it.index), it.index + it.count)
+            }
+            next => {
+                (self.first_sequence + u64::from(index), next.map_or(self.messages, |it| it.index))
+            }
+        }
+    }
+
+    /// Returns the first index and the length of each run of messages that are needed or kept.
+    pub fn stretches(&self) -> impl Iterator<Item = (u32, u32)> + '_ {
+        let mut index = 0;
+        std::iter::from_fn(move || {
+            let (erased, count) = self.done.next_of_use(index, self.messages);
+            index += erased + count;
+            (count > 0).then_some((index - count, count))
+        })
+    }
+
+    /// Like [`Segment::stretches`], but each run has consecutive origins, and also the first one.
+    pub fn stored_runs(&self) -> impl Iterator<Item = (u32, u32, u64)> + '_ {
+        self.stretches().flat_map(move |(mut index, count)| {
+            let end = index + count;
+            std::iter::from_fn(move || {
+                let (first, (origin, until)) = (index, self.origin_of(index));
+                index = until.min(end);
+                (first < end).then(|| (first, index - first, origin))
+            })
+        })
+    }
+
+    /// Makes the segment cold, and returns its memory.
+    pub fn evict(&mut self) -> Option<SegmentMemory> {
+        if self.outline.is_none() {
+            let mut outline = Outline::new(self.capacity() as u32);
+            if self.moves.is_empty() {
+                outline.push_records(self.bytes());
+            } else {
+                for (index, count) in self.stretches() {
+                    let offset = self.offset_of(self.first_sequence + u64::from(index));
+                    outline.skip_to(index, offset);
+                    outline.push_records(self.records(offset, self.span(offset, count)));
+                }
+                outline.skip_to(self.messages, outline.len());
+            }
+            (self.outline, self.is_plain) = (Some(Box::new(outline)), false);
+            self.shrink_outline();
+        }
+        (self.marks, self.moves) = (Marks::default(), Moves::default());
+        self.memory.take()
+    }
+
+    /// Returns where the records of the stretches will be if they are loaded one after the other.
+    /// The outline may forget some of them before they have been read.
+    pub fn plan_load(&self) -> Moves {
+        let outline = self.outline().expect("the segment is cold");
+        let mut is_at = 0;
+        let moved = self.stretches().map(|(index, count)| {
+            let (was_at, end) = (outline.offset_of(index), outline.offset_of(index + count));
+            is_at += end - was_at;
+            Moved::new(was_at, is_at - (end - was_at), index)
+        });
+        let moves = Moves::new(moved.collect());
+        assert!(is_at == self.bytes_of_use(), "the records have the lengths of their outline");
+        moves
+    }
+
+    /// Gives a cold segment the records that [`Segment::plan_load`] has planned.
+    pub fn load(&mut self, moves: Moves, memory: SegmentMemory) {
+        (self.moves, self.memory) = (moves, Some(memory));
+    }
+
+    /// Returns the bytes of the memory that was loaded, or 0.
+    pub fn loaded_bytes(&self) -> u64 {
+        self.outline.as_ref().and(self.memory.as_ref()).map_or(0, |it| it.capacity() as u64)
+    }
+
+    /// Forgets the erased messages of a segment with an outline, which then counts only for the
+    /// remaining ones. Returns by how many bytes its capacity has decreased.
+    pub(super) fn compact_outline(&mut self) -> u64 {
+        let before = self.outline().expect("the segment has an outline");
+        let mut after = Outline::new(self.bytes_of_use());
+        for (first, count) in self.stretches() {
+            after.skip_to(first, before.offset_of(first));
+            for (mut alike, length) in before.lengths_from(after.len()) {
+                while alike > 0 && after.messages() < first + count {
+                    let (stub, until) = before.stub(after.messages());
+                    let here = alike.min(until.min(first + count) - after.messages());
+                    after.push((here, length), stub);
+                    alike -= here;
+                }
+                if after.messages() == first + count {
+                    break;
+                }
+            }
+        }
+        after.skip_to(self.messages, after.len());
+        after.shrink();
+        let saved = before.capacity - after.capacity;
+        self.outline = Some(Box::new(after));
+        saved.into()
+    }
+}

@@ -1,0 +1,231 @@
+//! What a segment keeps of its messages while their records are only on the disk: the length of
+//! each record, and a *stub* with the attributes that decide how the message is queued.
+//!
+//! With these, messages can be leased, settled, purged, scheduled and restored without a read. Only
+//! delivering, showing and copying a message needs its record.
+
+use ringway_protocol::record::{
+    CORRELATION, ID, PARTS, RECORD_HEADER_BYTES, REPLY_TO, RESTRICTED, RUN, SESSION, TENANT,
+};
+use ringway_protocol::{Attribute, Record, record};
+
+use crate::containers::varint::{read_lengths, write_lengths};
+
+/// The headers that the server itself reads.
+const KEPT_HEADERS: [&str; 8] =
+    [REPLY_TO, CORRELATION, RUN, RESTRICTED, PARTS, SESSION, ID, TENANT];
+/// The stub of a message without such attributes.
+pub const PLAIN: &[u8] = &[0; RECORD_HEADER_BYTES];
+/// Bytes of encoded lengths between two marks.
+const MARK_BYTES: usize = 128;
+/// Bytes of an attribute before its value: a tag and a length.
+const ATTRIBUTE_HEADER_BYTES: usize = 3;
+
+/// A place from which the lengths can be decoded.
+#[derive(Clone, Copy, Default, Debug)]
+struct Mark {
+    index: u32,
+    offset: u32,
+    at: u32,
+}
+
+/// The lengths and stubs of a segment's messages.
+///
+/// Messages that were erased may have any lengths, if their sum is right.
+#[derive(Debug, Default)]
+pub struct Outline {
+    /// The capacity for which the segment counts in its log.
+    pub capacity: u32,
+    /// Runs of equally long records, and the number and length of those in the last run.
+    lengths: Vec<u8>,
+    last: (u32, u32),
+    marks: Vec<Mark>,
+    messages: u32,
+    bytes: u32,
+    /// The stubs, and for each the index from which on the messages have it, and where it begins.
+    stubs: Vec<u8>,
+    stub_starts: Vec<(u32, u32)>,
+}
+
+impl Outline {
+    pub fn new(capacity: u32) -> Self {
+        Self { capacity, ..Self::default() }
+    }
+
+    /// Returns the bytes of all records.
+    pub fn len(&self) -> u32 {
+        self.bytes
+    }
+
+    /// Returns the number of messages.
+    pub fn messages(&self) -> u32 {
+        self.messages
+    }
+
+    /// Adds records with the same length and the same stub.
+    pub fn push(&mut self, (count, length): (u32, u32), stub: &[u8]) {
+        if count == 0 {
+            return;
+        }
+        let last = self.stub_starts.last().map_or(PLAIN, |(_, at)| &self.stubs[*at as usize..]);
+        if stub != last {
+            self.stub_starts.push((self.messages, self.stubs.len() as u32));
+            self.stubs.extend_from_slice(stub);
+        }
+        if length != self.last.1 && self.last.0 > 0 {
+            write_lengths(&mut self.lengths, std::mem::take(&mut self.last));
+            let at = self.lengths.len();
+            if at - self.marks.last().map_or(0, |mark| mark.at as usize) >= MARK_BYTES {
+                self.marks.push(Mark { index: self.messages, offset: self.bytes, at: at as u32 });
+            }
+        }
+        self.last = (self.last.0 + count, length);
+        self.messages += count;
+        self.bytes += count * length;
+    }
+
+    /// Adds whole records.
+    pub fn push_records(&mut self, records: &[u8]) {
+        visit_records(records, |run, stub| self.push(run, stub));
+    }
+
+    /// Adds erased messages, so that the next one has this index and offset.
+    pub fn skip_to(&mut self, index: u32, offset: u32) {
+        if index > self.messages {
+            self.push((1, offset - self.bytes), PLAIN);
+            self.push((index - self.messages, 0), PLAIN);
+        }
+    }
+
+    /// Frees the memory that further messages would use.
+    pub fn shrink(&mut self) {
+        self.lengths.shrink_to_fit();
+        self.marks.shrink_to_fit();
+        self.stubs.shrink_to_fit();
+        self.stub_starts.shrink_to_fit();
+    }
+
+    /// Returns the stub of a message, and the index of the next message that has another one.
+    pub fn stub(&self, index: u32) -> (&[u8], u32) {
+        let after = self.stub_starts.partition_point(|(first, _)| *first <= index);
+        let until = self.stub_starts.get(after).map_or(self.messages, |(first, _)| *first);
+        let Some((_, at)) = self.stub_starts[..after].last() else { return (PLAIN, until) };
+        let rest = &self.stubs[*at as usize..];
+        (&rest[..record::record_bytes(rest)], until)
+    }
+
+    /// Returns the offset of a message, or the end of the last one.
+    pub fn offset_of(&self, index: u32) -> u32 {
+        let after = self.marks.partition_point(|mark| mark.index <= index);
+        let found = self.runs(after).find(|(first, _, (count, _))| index < first + count);
+        found.map_or(self.bytes, |(first, offset, (_, length))| offset + (index - first) * length)
+    }
+
+    /// Returns the numbers and lengths of equally long records, from the one at an offset on.
+    pub fn lengths_from(&self, from: u32) -> impl Iterator<Item = (u32, u32)> + '_ {
+        let after = self.marks.partition_point(|mark| mark.offset <= from);
+        let runs = self.runs(after);
+        let runs = runs.skip_while(move |(_, at, (count, length))| at + count * length <= from);
+        runs.map(move |(_, offset, (count, length))| match from.saturating_sub(offset) {
+            0 => (count, length),
+            before => (count - before / length, length),
+        })
+    }
+
+    /// Returns how many records from an offset on are within both limits, and their bytes.
+    pub fn reach(&self, offset: u32, (messages_max, bytes_max): (u32, u32)) -> (u32, u32) {
+        let (mut messages, mut bytes) = (0, 0);
+        for (count, length) in self.lengths_from(offset) {
+            let fit = (bytes_max - bytes).checked_div(length).unwrap_or(count);
+            let here = count.min(fit).min(messages_max - messages);
+            (messages, bytes) = (messages + here, bytes + here * length);
+            if here < count || messages == messages_max {
+                break;
+            }
+        }
+        (messages, bytes)
+    }
+
+    /// Returns the runs after so many marks, each with the index and offset of its first record.
+    fn runs(&self, marks: usize) -> impl Iterator<Item = (u32, u32, (u32, u32))> + '_ {
+        let Mark { index, offset, at } = self.marks[..marks].last().copied().unwrap_or_default();
+        let mut rest = &self.lengths[at as usize..];
+        let runs = std::iter::from_fn(move || read_lengths(&mut rest)).chain([self.last]);
+        runs.scan((index, offset), |next, (count, length)| {
+            let (index, offset) =
+                std::mem::replace(next, (next.0 + count, next.1 + count * length));
+            Some((index, offset, (count, length)))
+        })
+    }
+}
+
+/// Calls `visit` with the number, the length and the stub of consecutive records that are alike.
+pub fn visit_records(mut records: &[u8], mut visit: impl FnMut((u32, u32), &[u8])) {
+    let mut stub = Vec::new();
+    while let Some((first, rest)) = record::first(records) {
+        let length = records.len() - rest.len();
+        let mut count = 1;
+        if first.has_attributes() {
+            write_stub(&first, &records[RECORD_HEADER_BYTES..], &mut stub);
+            visit((count, length as u32), &stub);
+        } else {
+            let header = records.first_chunk::<RECORD_HEADER_BYTES>();
+            count += rest.chunks_exact(length).take_while(|it| it.first_chunk() == header).count()
+                as u32;
+            visit((count, length as u32), PLAIN);
+        }
+        records = &records[count as usize * length..];
+    }
+}
+
+/// Replaces `stub` by the stub of a record. `encoded` begins with its attributes.
+fn write_stub(record: &Record<'_>, mut encoded: &[u8], stub: &mut Vec<u8>) {
+    stub.clear();
+    stub.extend_from_slice(PLAIN);
+    for attribute in record.attributes() {
+        let length = usize::from(u16::from_le_bytes([encoded[1], encoded[2]]));
+        let (whole, rest) = encoded.split_at(ATTRIBUTE_HEADER_BYTES + length);
+        encoded = rest;
+        match attribute {
+            Attribute::DeduplicationId(_) => {}
+            Attribute::Header { name, .. } if !KEPT_HEADERS.contains(&name) => {}
+            _ => stub.extend_from_slice(whole),
+        }
+    }
+    let length = (stub.len() - RECORD_HEADER_BYTES) as u16;
+    stub[..2].copy_from_slice(&length.to_le_bytes());
+    stub[4..6].copy_from_slice(&length.to_le_bytes());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::piece::walk;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn an_outline_finds_what_a_walk_over_the_records_finds(
+            messages in prop::collection::vec((0..3_usize, 0..3_u8), 1..600),
+            limits in (0..40_u32, 0..4_000_u32),
+        ) {
+            let (mut records, mut offsets, mut outline) = (vec![], vec![], Outline::default());
+            for (size, key) in &messages {
+                offsets.push(records.len() as u32);
+                let (name, key) = ("other", [*key]);
+                let all = [Attribute::Header { name, value: b"v" }, Attribute::Key(&key)];
+                record::write(&mut records, &all[..key[0].into()], &vec![7; 100 * size]);
+            }
+            outline.push_records(&records);
+            prop_assert_eq!(outline.offset_of(messages.len() as u32), records.len() as u32);
+            for (index, (offset, (_, key))) in (0..).zip(offsets.into_iter().zip(messages)) {
+                prop_assert_eq!(outline.offset_of(index), offset);
+                let walked = walk(&records[offset as usize..], limits.0, limits.1 as usize);
+                prop_assert_eq!(outline.reach(offset, limits), walked);
+                let (stub, _) = record::first(outline.stub(index).0).expect("a record");
+                prop_assert_eq!(stub.traits().key, (key == 2).then_some(&[2][..]));
+                prop_assert_eq!((stub.headers().count(), stub.payload), (0, &[][..]));
+            }
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! Checks, applies and records the definition of a queue. Each interface ends here.
+//!
+//! A definition is checked as a whole before anything changes. Its changes are recorded in one
+//! turn, so they are in one entry of the log, and a crash keeps all of them or none.
+
+use ringway_jobs::definition::{Definition, Features, Patch};
+use ringway_jobs::interval_ns;
+use ringway_jobs::words::{Controls, from_json, to_json};
+use ringway_protocol::{Code, Level, QueueId, QueueName, QueueOptions, Rejection};
+use ringway_workflows::{Refused, SUFFIX};
+
+use crate::clock::Now;
+use crate::log::changes::{Change, UNFIT};
+use crate::state::catalog::{OTHER_OPTIONS, defaults_for, fit};
+use crate::state::features::{JSON_BYTES_MAX, TOO_LONG};
+use crate::store::Store;
+
+pub(crate) fn invalid(sentence: impl Into<String>) -> Refused {
+    Refused { code: Code::InvalidOption, sentence: sentence.into() }
+}
+
+impl Store {
+    /// Returns the definition of a queue.
+    pub fn definition_of(&self, id: QueueId) -> Result<Definition, Rejection> {
+        let queue = self.catalog.get(id)?;
+        let mut definition = Definition::plain(queue.options);
+        definition.features = queue.features().cloned().unwrap_or_default();
+        Ok(definition)
+    }
+
+    /// Returns the definition of a new queue with this name, if its declaration has no options.
+    pub fn default_definition(&self, name: &QueueName) -> Definition {
+        Definition::plain(defaults_for(name, self.catalog.defaults()))
+    }
+
+    /// Returns the definition that a queue has after a declaration, without changing anything.
+    pub fn resolve_declaration(
+        &self,
+        name: &QueueName,
+        patch: &Patch,
+    ) -> Result<Definition, Refused> {
+        let defaults = self.default_definition(name);
+        let Ok(id) = self.open(name.as_str()) else { return self.resolve(name, &defaults, patch) };
+        let old = self.definition_of(id)?;
+        let new = self.resolve(name, &old, patch)?;
+        let given = patch.only(|option| !option.is_feature());
+        let leads_to_old = |base: QueueOptions| {
+            let base = Definition::plain(QueueOptions { level: old.options.level, ..base });
+            self.resolve(name, &base, &given).is_ok_and(|it| it.options == old.options)
+        };
+        // Released clients complete a declaration with the defaults of the protocol.
+        let released = QueueOptions { dedup_ms: 0, ..defaults_for(name, QueueOptions::default()) };
+        if given.is_empty() || leads_to_old(defaults.options) || leads_to_old(released) {
+            Ok(new)
+        } else {
+            Err(OTHER_OPTIONS.into())
+        }
+    }
+
+    /// Returns a definition with the values of a patch, if a queue with this name can have it.
+    pub fn resolve(
+        &self,
+        name: &QueueName,
+        old: &Definition,
+        patch: &Patch,
+    ) -> Result<Definition, Refused> {
+        let mut new = old.clone().patched(patch).map_err(invalid)?;
+        for rate in [&mut new.features.rate, &mut new.features.tenant_rate] {
+            if !rate.is_empty() && interval_ns(rate).map_err(invalid)? == 0 {
+                rate.clear();
+            }
+        }
+        let has_no_jobs = name.is_dead_letter() || name.as_str().ends_with(SUFFIX);
+        if has_no_jobs && new.features != old.features {
+            return Err(invalid(
+                "the queues of dead letters and of workflows have no limits or job control: set \
+                 them on the queues in which the jobs run",
+            ));
+        }
+        // Only SQS allows this, since AWS does.
+        let target = new.features.dead_letters.as_deref();
+        if target == Some(name.as_str()) && target != old.features.dead_letters.as_deref() {
+            return Err(invalid("a queue cannot get its own dead letters"));
+        }
+        if new.options.level != old.options.level {
+            new.options = self.catalog.with_level(new.options, old.options.level)?;
+        }
+        if new.features.settings_json() != old.features.settings_json() {
+            new.features.revision += 1;
+        }
+        check(name, &new)?;
+        Ok(new)
+    }
+
+    /// Gives a queue a definition, or changes nothing. Visits the leases and tenants of the queue
+    /// if its limits change.
+    pub fn define(&mut self, id: QueueId, new: Definition, now: Now) -> Result<(), Rejection> {
+        let (old, slot) = (self.definition_of(id)?, id.slot() as u32);
+        check(&self.catalog.at(slot).name, &new)?;
+        if new.options != old.options {
+            // A directory from a cluster keeps a level that this server could not give.
+            let is_same = new.options.level == old.options.level;
+            let level = if is_same { Level::Memory } else { new.options.level };
+            self.alter(id, QueueOptions { level, ..new.options }, now)?;
+        }
+        if new.features == old.features {
+            return Ok(());
+        }
+        let (settings, limits) = (&new.features.settings_json(), new.features.limits());
+        self.catalog.at_mut(slot).featured().features = new.features;
+        if *settings != old.features.settings_json() {
+            self.segments.changes.record(|| Change::Settings { queue: slot, settings });
+            self.watch_moves(slot, now);
+        }
+        if limits != old.features.limits() {
+            let controls = &to_json(&limits);
+            self.segments.changes.record(|| Change::Controlled { queue: slot, controls });
+            self.change_limits(id, &limits, now);
+        }
+        Ok(())
+    }
+
+    /// Returns the controls of a queue.
+    pub fn controls(&self, id: QueueId) -> Result<Controls, Rejection> {
+        Ok(self.catalog.get(id)?.features().map(Features::controls).unwrap_or_default())
+    }
+
+    /// Applies a recorded change of a queue's features.
+    pub(crate) fn apply_features(
+        &mut self,
+        slot: u32,
+        change: Change<'_>,
+        now: Now,
+    ) -> Result<(), Rejection> {
+        let features = &mut self.catalog.at_mut(slot).featured().features;
+        match change {
+            Change::Settings { settings, .. } => {
+                let new: Features = from_json(settings).or(Err(UNFIT))?;
+                *features = new.with_limits(features.limits());
+                Ok(())
+            }
+            Change::Controlled { controls, .. } => {
+                let limits: Controls = from_json(controls).or(Err(UNFIT))?;
+                *features = std::mem::take(features).with_limits(limits.clone());
+                self.set_limits(slot, &limits, now).or(Err(UNFIT))
+            }
+            _ => Err(UNFIT),
+        }
+    }
+}
+
+fn check(name: &QueueName, new: &Definition) -> Result<(), Rejection> {
+    fit(name, new.options)?;
+    new.features.dead_letters.as_deref().map(QueueName::new).transpose()?;
+    (new.features.settings_json().len() <= JSON_BYTES_MAX).then_some(()).ok_or(TOO_LONG)
+}

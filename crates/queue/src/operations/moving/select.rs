@@ -1,0 +1,187 @@
+//! Leases the messages of a move to the operation that carries them to their new queue.
+//!
+//! A move goes once through the sequences that its queue had at its start. It takes each message
+//! that waits for the group, also one behind another of its key, and leaves leased and delayed
+//! ones.
+
+use std::ops::Range;
+
+use ringway_jobs::moves::{DeadJob, Filter, Portion, Spans};
+use ringway_protocol::request::Take;
+use ringway_protocol::{GroupId, QueueId, Record, Rejection, record};
+
+use super::named_queue;
+use super::search::passes;
+use crate::clock::Now;
+use crate::limits::{MOVES_LOOKED_AT_MAX, RUNS_PER_TAKE_MAX};
+use crate::log::cache::COLD;
+use crate::log::dead_letter::{DIED_HEADER, GROUP_HEADER};
+use crate::log::logs::priority_of;
+use crate::log::piece::Piece;
+use crate::log::segment::NO_KEY;
+use crate::log::segments::Segments;
+use crate::operations::take::Taken;
+use crate::state::queue::Queue;
+use crate::store::Store;
+
+/// Milliseconds within which an operation must move the messages that it was given.
+pub const MOVE_LEASE_MS: u32 = 60_000;
+/// A portion ends with the message that reaches so many bytes, counting those of blobs.
+const PORTION_BYTES: u64 = 256 << 10;
+
+impl Store {
+    /// Returns the sequences that a queue has now.
+    pub fn spans(&self, queue: QueueId) -> Result<Spans, Rejection> {
+        let logs = &self.catalog.get(queue)?.logs;
+        let all = logs.urgent_first().map(|priority| logs.at(priority));
+        let mut spans =
+            Spans::from_iter(all.map(|it| it.earliest(&self.segments)..it.next_sequence()));
+        spans.retain(|span| !span.is_empty());
+        spans.reverse();
+        Ok(spans)
+    }
+
+    /// Leases a portion, and removes the examined sequences from its spans. A pause does not
+    /// prevent this. Examines a bounded number of messages.
+    pub fn lease_portion(
+        &mut self,
+        queue: QueueId,
+        portion: &mut Portion,
+        now: Now,
+        taken: &mut Taken,
+    ) -> Result<(), Rejection> {
+        taken.clear();
+        let take = Take {
+            queue,
+            messages_max: portion.limit,
+            bytes_max: 0,
+            wait_ms: 0,
+            lease_ms: MOVE_LEASE_MS,
+            group: GroupId(portion.filter.group),
+            acknowledged: false,
+        };
+        self.check_leases(&take)?;
+        let found = self.catalog.get_mut(queue)?;
+        let (group, _) = found.groups.find(take.group)?;
+        let mut walk =
+            Walk { portion, group, now, pieces: Vec::new(), count: 0, bytes: 0, steps: 0 };
+        while !walk.is_full()
+            && let Some(mut span) = walk.portion.spans.pop()
+        {
+            let is_ready = walk.pass_segment(found, &mut self.segments, &mut span);
+            walk.portion.spans.extend(Some(span).filter(|span| !span.is_empty()));
+            match (is_ready, walk.steps) {
+                (true, _) => walk.steps += 1,
+                (false, 0) => return Err(COLD),
+                (false, _) => break,
+            }
+        }
+        self.lease_to_move(&take, group, walk.pieces, now, taken)
+    }
+}
+
+/// Collects the messages of one portion.
+struct Walk<'a> {
+    portion: &'a mut Portion,
+    group: usize,
+    now: Now,
+    pieces: Vec<Piece>,
+    count: u32,
+    bytes: u64,
+    steps: u32,
+}
+
+impl Walk<'_> {
+    fn is_full(&self) -> bool {
+        self.count >= self.portion.limit
+            || self.bytes >= PORTION_BYTES
+            || self.pieces.len() >= RUNS_PER_TAKE_MAX
+            || self.steps >= MOVES_LOOKED_AT_MAX
+    }
+
+    /// Examines the first segment of a span. Returns false if it has to be loaded.
+    fn pass_segment(
+        &mut self,
+        queue: &mut Queue,
+        segments: &mut Segments,
+        span: &mut Range<u64>,
+    ) -> bool {
+        let log = queue.logs.get(priority_of(span.start));
+        let Some(slot) = log.and_then(|log| log.find(segments, span.start)) else {
+            span.start = span.end;
+            return true;
+        };
+        span.start = span.start.max(segments[slot].first_sequence);
+        let end = span.end.min(segments[slot].end());
+        while span.start < end && !self.is_full() {
+            let segment = &segments[slot];
+            let (first, last) = (segment.index(span.start), (end - segment.first_sequence) as u32);
+            if let gone @ 1.. = segment.done.alike(first, last, true) {
+                span.start += u64::from(gone);
+                continue;
+            }
+            let mut rest = segments.piece(slot, span.start, segment.done.alike(first, last, false));
+            while rest.count > 0 && !self.is_full() {
+                let one = segments.split(&mut rest, span.start + 1);
+                if !self.examine(queue, segments, &one) {
+                    return false;
+                }
+                (span.start, self.steps) = (one.end(), self.steps + 1);
+            }
+        }
+        true
+    }
+
+    /// Takes a message if it passes the filter. Returns false if it has to be loaded.
+    fn examine(&mut self, queue: &mut Queue, segments: &mut Segments, one: &Piece) -> bool {
+        let filter = &self.portion.filter;
+        // The ids of messages stay in memory.
+        let is_other = |job: &DeadJob| segments.traits_of(one).id() != Some(job.id.as_bytes());
+        if filter.job.as_ref().is_some_and(is_other) || queue.has_expired(segments, one, self.now) {
+            return true;
+        }
+        if !segments.is_ready(one.segment) {
+            return false;
+        }
+        let bytes = segments[one.segment].records(one.offset, one.bytes);
+        let (record, _) = record::first(bytes).expect("a stored record is whole");
+        if is_selected(filter, one.sequence, &record) {
+            let bytes = u64::from(one.bytes) + record.blob().map_or(0, |(_, length)| length);
+            let Some(one) = queue.take_out(segments, self.group, one) else {
+                self.portion.has_missed = true;
+                return true;
+            };
+            (self.count, self.bytes) = (self.count + 1, self.bytes + bytes);
+            if !self.pieces.last_mut().is_some_and(|last| last.join(&one)) {
+                self.pieces.push(one);
+            }
+        }
+        true
+    }
+}
+
+impl Queue {
+    /// Takes a message out of a group, if it is ready or waits for its key.
+    fn take_out(&mut self, segments: &mut Segments, group: usize, one: &Piece) -> Option<Piece> {
+        let unseen =
+            one.end().saturating_sub(self.logs.of_mut(one.sequence).cursors.at(group).sequence);
+        self.pass_unseen(segments, (group, priority_of(one.sequence)), unseen);
+        let cursor = self.logs.of_mut(one.sequence).cursors.at_mut(group);
+        cursor.remove_returned(segments, one.sequence).or_else(|| {
+            let key =
+                Some(segments[one.segment].key_of(one.sequence)).filter(|it| *it != NO_KEY)?;
+            self.groups.at_mut(group).keys.take_out_of_turn(key, one.sequence, segments)
+        })
+    }
+}
+
+fn is_selected(filter: &Filter, sequence: u64, record: &Record<'_>) -> bool {
+    // A message with many headers has no room for all those of a dead letter.
+    let agrees = |name, value: &str| record.header(name).is_none_or(|it| it == value.as_bytes());
+    let is_its = |job: &DeadJob| {
+        agrees(GROUP_HEADER, &job.group) && agrees(DIED_HEADER, &job.died_ms.to_string())
+    };
+    passes(filter.header(), sequence, record)
+        && filter.died_in.as_deref().is_none_or(|name| named_queue(record) == Some(name))
+        && filter.job.as_ref().is_none_or(is_its)
+}

@@ -1,0 +1,587 @@
+//! Puts: which messages are accepted, where they are stored, and what a full queue does.
+//!
+//! An ordinary batch needs only [`Store::put`] and its fast path. The remaining code is for queues
+//! and messages that use more features.
+
+pub(crate) mod atomic;
+pub(crate) mod held;
+
+use ringway_protocol::record::record_bytes;
+use ringway_protocol::reply::PutOutcome;
+use ringway_protocol::request::{Producer, Put};
+use ringway_protocol::{Code, QueueId, QueueOptions, Records, Rejection, Tags};
+
+use crate::clock::Now;
+use crate::limits::SEGMENT_BYTES;
+use crate::log::changes;
+use crate::log::changes::{Change, Stretch};
+use crate::log::logs::{LOGS, SCHEDULED};
+use crate::log::piece::walk;
+use crate::log::segment::NO_KEY;
+use crate::log::segments::Segments;
+use crate::log::timers::Timer;
+use crate::origin::Origin;
+use crate::state::dedup::producers::Seen;
+use crate::state::free::{FULL, Wanted, make_room};
+use crate::state::placements::{Admission, Part, Placement, Scratch, Stored};
+use crate::state::queue::Queue;
+use crate::store::Store;
+
+const TOO_LARGE: Rejection =
+    Rejection::new(Code::TooLarge, "the batch is larger than the queue could ever hold");
+pub(crate) const PAUSED: Rejection =
+    Rejection::new(Code::Paused, "puts to the queue are paused: resume it, or try again later");
+
+/// Puts batches, and finds room for them in the queue.
+///
+/// A batch is stored as a whole or not at all. The queue's limits count its messages and the bytes
+/// of their records. Most batches fit the tail segment. Others need new segments, whose size grows
+/// with the memory that the queue holds and with the batch.
+///
+/// If the queue is full, the batch is refused or held, or the oldest ready messages are dropped.
+/// The module `free` chooses these.
+impl Store {
+    /// Appends a batch, all of it or nothing, and writes to `stored` where it went. If the queue is
+    /// full and its policy is to hold puts, the put waits and the answer comes later.
+    #[inline(always)]
+    pub fn put(
+        &mut self,
+        put: &Put<'_>,
+        origin: Origin,
+        now: Now,
+        stored: &mut Stored,
+    ) -> Result<Admission, Rejection> {
+        match self.store(put, false, now, stored) {
+            Ok(()) => Ok(Admission::Stored),
+            Err(why) => self.hold_or_refuse(put, Some(origin), now, why),
+        }
+    }
+
+    /// Appends a batch like [`Store::put`], but refuses it if it would have to wait.
+    #[inline]
+    pub fn put_at_once(
+        &mut self,
+        put: &Put<'_>,
+        now: Now,
+        stored: &mut Stored,
+    ) -> Result<(), Rejection> {
+        let outcome = self.store(put, false, now, stored);
+        outcome.or_else(|why| self.hold_or_refuse(put, None, now, why).map(|_| ()))
+    }
+
+    /// Returns how many more messages without attributes, and how many bytes, fit into a queue now.
+    /// Returns `None` if a put needs more checks than the queue's limits.
+    pub fn room(&self, queue: QueueId) -> Option<Wanted> {
+        let queue = self.catalog.get(queue).ok().filter(|queue| !queue.is_careful())?;
+        Some(Wanted {
+            messages: queue.options.messages_max.saturating_sub(queue.logs.live()),
+            bytes: queue.options.bytes_max.saturating_sub(queue.used_bytes()),
+        })
+    }
+
+    /// Appends a batch, all of it or nothing. `first` is true if the batch does not have to wait
+    /// behind the queue's held puts. Does not count a refusal.
+    fn store(
+        &mut self,
+        put: &Put<'_>,
+        first: bool,
+        now: Now,
+        stored: &mut Stored,
+    ) -> Result<(), Rejection> {
+        let (records, found) = (&put.records, self.catalog.get_mut(put.queue)?);
+        stored.level = found.options.level.promised();
+        // A producer's numbers have no effect unless the queue deduplicates messages.
+        let numbered = put.producer.is_some() && found.options.dedup_ms > 0;
+        if records.tags().meets(Tags::QUEUEING) || numbered || found.is_careful() {
+            return self.put_carefully(put, first, now, stored);
+        }
+        let wanted = Wanted::of(records);
+        let first_sequence = found.logs.first.next_sequence();
+        if !found.has_room(wanted) {
+            make_room(found, &mut self.segments, wanted)?;
+        }
+        found.append(&mut self.segments, 0, records, now);
+        found.counters.puts += wanted.messages;
+        found.puts.add(now.ns, records.count());
+        found.used_ns = now.ns;
+        let changes = &mut self.segments.changes;
+        changes.record(|| Change::stored(put.queue.slot() as u32, first_sequence, records));
+        found.check_some(found.counters.puts, records.count());
+        if !self.waits.slots.is_empty() && found.groups.wait() {
+            self.offer_all(put.queue);
+        }
+        stored.set_whole(first_sequence, records.count());
+        Ok(())
+    }
+}
+
+impl Queue {
+    /// Appends records to a log, without checking the queue's limits.
+    #[inline(always)]
+    pub(crate) fn append(
+        &mut self,
+        segments: &mut Segments,
+        priority: usize,
+        records: &Records<'_>,
+        now: Now,
+    ) {
+        if !self.logs.make(priority).append_batch(segments, records, now) {
+            self.append_to_new(segments, priority, (records.as_bytes(), records.count()), now);
+        }
+    }
+
+    /// Appends a copy of a record that the queue already holds in another log.
+    #[inline]
+    pub(crate) fn append_copy(
+        &mut self,
+        segments: &mut Segments,
+        priority: usize,
+        record: &[u8],
+        now: Now,
+    ) {
+        if !self.logs.make(priority).append(segments, record, 1, now) {
+            self.append_to_new(segments, priority, (record, 1), now);
+        }
+    }
+
+    /// Appends messages whose records are only on the disk: their number and length, their stub,
+    /// and the sequence under which the first one is stored, if that is not its own.
+    pub(crate) fn append_outlined(
+        &mut self,
+        segments: &mut Segments,
+        priority: usize,
+        ((mut left, length), stub, mut origin): ((u32, u32), &[u8], Option<u64>),
+        now: Now,
+    ) {
+        while left > 0 {
+            let wanted = (self.logs.held_bytes() / 4).max(u64::from(left) * u64::from(length));
+            let size = size_for(wanted, self.options.bytes_max);
+            // The largest record fits the middle segment.
+            let size = size.max(usize::from(length as usize > SEGMENT_BYTES[0]));
+            let (slot, log) = (self.id.slot() as u32, self.logs.make(priority));
+            let count = log.append_outlined(segments, (size, slot), ((left, length), stub), now);
+            if let Some(origin) = &mut origin {
+                segments[log.tail].note_origin(*origin, count);
+                *origin += u64::from(count);
+            }
+            left -= count;
+        }
+    }
+
+    /// Appends records that do not fit the tail. Opens new segments for them, and uses the rest of
+    /// the tail if it is large.
+    #[cold]
+    fn append_to_new(
+        &mut self,
+        segments: &mut Segments,
+        priority: usize,
+        (mut bytes, mut left): (&[u8], u32),
+        now: Now,
+    ) {
+        let wanted = (self.logs.held_bytes() / 4).max(2 * bytes.len() as u64);
+        let size = size_for(wanted, self.options.bytes_max);
+        let (slot, log) = (self.id.slot() as u32, self.logs.at_mut(priority));
+        if bytes.len() <= SEGMENT_BYTES[size] && log.tail_room(segments) <= SEGMENT_BYTES[size] / 8
+        {
+            log.open_tail(segments, size, slot);
+        }
+        loop {
+            let room = log.tail_room(segments);
+            let whole = (left, bytes.len() as u32);
+            let (count, length) = if bytes.len() <= room { whole } else { walk(bytes, left, room) };
+            if count > 0 {
+                let (part, rest) = bytes.split_at(length as usize);
+                let appended = log.append(segments, part, count, now);
+                assert!(appended, "a part that was cut to the tail's room fits it");
+                (bytes, left) = (rest, left - count);
+            }
+            if left == 0 {
+                return;
+            }
+            // The largest record fits the middle segment.
+            let is_large = record_bytes(bytes) > SEGMENT_BYTES[size];
+            log.open_tail(segments, if is_large { 1 } else { size }, slot);
+        }
+    }
+
+    /// Returns the bytes that count towards the queue's limit: the records of its messages, also of
+    /// kept ones, the blobs to which they refer, and the blobs that are kept on its behalf. Memory
+    /// that is only waiting for a slow socket does not count, so the result is the same on a
+    /// replica.
+    #[inline(always)]
+    pub fn used_bytes(&self) -> u64 {
+        let waiting = self.known_rare().map_or(0, |rare| rare.waiting_blob_bytes);
+        self.logs.used_bytes() + waiting
+    }
+
+    /// Returns true if a put fits the queue's limits for certain. It may also fit if this returns
+    /// false: see [`find_room`].
+    #[inline]
+    fn has_room(&self, wanted: Wanted) -> bool {
+        self.logs.live() + wanted.messages <= self.options.messages_max
+            && self.used_bytes() + wanted.bytes <= self.options.bytes_max
+    }
+
+    /// Refuses a put that would not fit if the queue were empty.
+    pub(crate) fn could_hold(&self, wanted: Wanted) -> Result<(), Rejection> {
+        let QueueOptions { messages_max, bytes_max, .. } = self.options;
+        let fits = wanted.messages <= messages_max && wanted.bytes <= bytes_max;
+        if fits { Ok(()) } else { Err(TOO_LARGE) }
+    }
+
+    /// Returns true if the producer's batch was stored before, and writes the original result to
+    /// `answer`.
+    fn repeat(
+        &mut self,
+        producer: Producer,
+        count: u32,
+        now: Now,
+        answer: &mut Vec<Stretch>,
+    ) -> Result<bool, Rejection> {
+        if self.options.dedup_ms == 0 {
+            return Ok(false);
+        }
+        let producers = &self.memory().producers;
+        match producers.look(producer.id, producer.sequence, count, now.ms(), answer) {
+            Seen::New => Ok(false),
+            Seen::Repeat => Ok(true),
+            Seen::OutOfWindow => Err(Rejection::new(
+                Code::OutOfWindow,
+                "the producer's sequence is older than what the queue remembers",
+            )),
+            Seen::Overlaps => Err(Rejection::new(
+                Code::Conflict,
+                "the producer has used some of these sequences for another batch: go on after them",
+            )),
+        }
+    }
+
+    /// Writes to `stored` where each record went, and remembers the deduplication ids of the new
+    /// records.
+    fn answer_each(&mut self, scratch: &mut Scratch, stored: &mut Stored, now: Now) {
+        let mut next = scratch.firsts;
+        scratch.sequences.clear();
+        stored.clear();
+        for (index, placement) in scratch.placements.iter().enumerate() {
+            let (sequence, outcome) = match *placement {
+                Placement::Priority(priority) => {
+                    let sequence = next[priority];
+                    next[priority] += 1;
+                    let scheduled = priority == SCHEDULED;
+                    (sequence, if scheduled { PutOutcome::Scheduled } else { PutOutcome::Stored })
+                }
+                Placement::Known(sequence) | Placement::Job(sequence) => {
+                    (sequence, PutOutcome::Duplicate)
+                }
+                Placement::SameAs(first) => (scratch.sequences[first], PutOutcome::Duplicate),
+            };
+            scratch.sequences.push(sequence);
+            stored.add(sequence, outcome);
+            self.counters.duplicates += u64::from(outcome == PutOutcome::Duplicate);
+            if matches!(placement, Placement::Priority(_) | Placement::Job(_))
+                && !scratch.ids.is_empty()
+            {
+                scratch.ids.answer_one(index, &mut self.memory().window, sequence, now.ms());
+            }
+        }
+        stored.finish();
+    }
+
+    /// Releases the references to keys that were added for a refused batch.
+    fn let_keys_go(&mut self, parts: &[Part]) {
+        let slots = parts.iter().flat_map(|part| &part.keys).filter(|slot| **slot != NO_KEY);
+        for slot in slots {
+            self.keys.as_deref_mut().expect("a key was held").let_go(*slot);
+        }
+    }
+
+    /// Returns why a put cannot be stored while earlier puts are held: it is too large for the
+    /// queue, or the queue is full.
+    pub fn refusal_behind_held_puts(&self, put: &Put<'_>) -> Rejection {
+        // With deduplication, it is not known yet how many of the messages are new.
+        let all_new = self.options.dedup_ms == 0;
+        let size = if all_new { self.could_hold(Wanted::of(&put.records)) } else { Ok(()) };
+        size.err().unwrap_or(FULL)
+    }
+
+    /// Returns true if the queue's limits show that a batch does not fit now. Returns false if the
+    /// batch may contain duplicates, which need no room, or if it can never fit, so that the
+    /// attempt to store it finds the reason.
+    fn has_no_room_for(&self, records: &[u8], count: u32) -> bool {
+        let (bytes, count, live) = (records.len() as u64, u64::from(count), self.logs.counted());
+        let QueueOptions { messages_max, bytes_max, dedup_ms, .. } = self.options;
+        let will_fit = count <= messages_max && bytes <= bytes_max;
+        dedup_ms == 0
+            && live > 0
+            && will_fit
+            && (live + count > messages_max || self.used_bytes() + bytes > bytes_max)
+            && !self.has_any_job(records)
+    }
+}
+
+/// Returns the index of the smallest segment size with at least `wanted` bytes, or of the largest
+/// size that a queue with the limit `bytes_max` uses.
+fn size_for(wanted: u64, bytes_max: u64) -> usize {
+    SEGMENT_BYTES[..SEGMENT_BYTES.len() - 1]
+        .iter()
+        .zip(&SEGMENT_BYTES[1..])
+        .take_while(|(size, larger)| (**size as u64) < wanted && **larger as u64 <= bytes_max / 8)
+        .count()
+}
+
+/// Puts that need more than appending a batch to the first log: messages with keys, priorities,
+/// delays, times to live or deduplication ids, and producers that number their messages.
+///
+/// First, each record gets a placement. Then the whole batch is checked against the queue's limits.
+/// Only then is anything stored. The fast path for all other puts is [`Store::store`].
+impl Store {
+    /// Puts a batch for which the fast path in [`Store::store`] is not sufficient. `first` is true
+    /// if the batch does not have to wait behind the queue's held puts.
+    #[cold]
+    fn put_carefully(
+        &mut self,
+        put: &Put<'_>,
+        first: bool,
+        now: Now,
+        stored: &mut Stored,
+    ) -> Result<(), Rejection> {
+        let mut scratch = self.scratch.take().unwrap_or_default();
+        scratch.ids.clear();
+        let outcome = self.admit(put, first, now, &mut scratch, stored);
+        if outcome.is_err()
+            && !scratch.ids.is_empty()
+            && let Ok(queue) = self.catalog.get_mut(put.queue)
+        {
+            queue.memory().window.withdraw();
+        }
+        self.scratch = Some(scratch);
+        outcome
+    }
+
+    fn admit(
+        &mut self,
+        put: &Put<'_>,
+        first: bool,
+        now: Now,
+        scratch: &mut Scratch,
+        stored: &mut Stored,
+    ) -> Result<(), Rejection> {
+        let queue = self.catalog.get_mut(put.queue)?;
+        if queue.pause.puts {
+            return Err(PAUSED);
+        }
+        if let Some(producer) = put.producer
+            && queue.repeat(producer, put.records.count(), now, &mut scratch.answer)?
+        {
+            stored.repeat(&scratch.answer);
+            queue.counters.duplicates += u64::from(put.records.count());
+            return Ok(());
+        }
+        if queue.held_puts.puts > 0 && !first && !queue.has_all_jobs(put.records.as_bytes()) {
+            return Err(queue.refusal_behind_held_puts(put));
+        }
+        queue.rest(&mut self.discarded);
+        queue.decide(put.records, now, scratch);
+        queue.note_tags(put.records.tags());
+        match queue.control {
+            None => self.store_placed(put, now, scratch)?,
+            Some(_) => self.store_jobs(put, now, scratch)?,
+        }
+        self.answer_parts(put, now, scratch, stored)
+    }
+
+    /// Stores the new records of a batch with their blobs: all of them or none.
+    #[inline]
+    pub(crate) fn store_placed(
+        &mut self,
+        put: &Put<'_>,
+        now: Now,
+        scratch: &mut Scratch,
+    ) -> Result<(), Rejection> {
+        let blob_bytes = self.hold_blobs(put, scratch)?;
+        let outcome = self.store_parts(put, blob_bytes, now, scratch);
+        if outcome.is_err() {
+            self.let_blobs_go(scratch);
+        }
+        outcome
+    }
+
+    /// Stores the new records of a batch: all of them or none.
+    fn store_parts(
+        &mut self,
+        put: &Put<'_>,
+        blob_bytes: u64,
+        now: Now,
+        scratch: &mut Scratch,
+    ) -> Result<(), Rejection> {
+        let (id, mut wanted) = (put.queue, [const { None }; LOGS]);
+        let queue = self.catalog.get_mut(id)?;
+        let has_quotas = queue.quotas != 0;
+        queue.gather(put.records, now, scratch, true);
+        let mut needed = Wanted { messages: 0, bytes: blob_bytes };
+        for (part, wanted) in scratch.parts.iter().zip(&mut wanted) {
+            if part.count > 0 {
+                let records = match part.bytes.is_empty() {
+                    true => put.records,
+                    false => Records::parse(&part.bytes, part.count)?,
+                };
+                needed.messages += u64::from(records.count());
+                needed.bytes += records.as_bytes().len() as u64;
+                *wanted = Some(records);
+            }
+        }
+        if needed.messages == 0 {
+            // Duplicates need no room, even if the queue exceeds its limits.
+            return Ok(());
+        }
+        let mut outcome = Ok(());
+        if has_quotas {
+            outcome = self.check_quotas(id, needed.messages, needed.bytes);
+        }
+        let queue = self.catalog.get_mut(id)?;
+        if outcome.is_ok() && !queue.has_room(needed) {
+            outcome = make_room(queue, &mut self.segments, needed);
+        }
+        outcome.inspect_err(|_| queue.let_keys_go(&scratch.parts))?;
+        let added = self.append_parts(id, &wanted, now, &mut scratch.firsts);
+        self.follow_parts(id, added, now, scratch);
+        Ok(())
+    }
+
+    /// Appends records to their logs, and stores the first sequence of each part in `firsts`.
+    /// Returns the number of records.
+    pub(crate) fn append_parts(
+        &mut self,
+        id: QueueId,
+        wanted: &[Option<Records<'_>>; LOGS],
+        now: Now,
+        firsts: &mut [u64; LOGS],
+    ) -> u64 {
+        let slot = id.slot() as u32;
+        let queue = self.catalog.at_mut(slot);
+        let mut added = 0;
+        for (priority, records) in wanted.iter().enumerate() {
+            let Some(records) = records else { continue };
+            added += u64::from(records.count());
+            firsts[priority] = queue.logs.make(priority).next_sequence();
+            queue.append(&mut self.segments, priority, records, now);
+            self.segments.changes.record(|| Change::stored(slot, firsts[priority], records));
+        }
+        added
+    }
+
+    /// Completes a put whose messages have just been appended: updates counters, keys, blobs and
+    /// timers, and offers the messages to waiting consumers.
+    pub(crate) fn follow_parts(
+        &mut self,
+        id: QueueId,
+        added: u64,
+        now: Now,
+        scratch: &mut Scratch,
+    ) {
+        let slot = id.slot() as u32;
+        let queue = self.catalog.at_mut(slot);
+        queue.counters.puts += added;
+        queue.puts.add(now.ns, added as u32);
+        for (priority, part) in scratch.parts.iter().enumerate().filter(|(_, part)| part.count > 0)
+        {
+            self.follow_up(id, priority, part, now);
+        }
+        if !scratch.blobs.is_empty() {
+            self.name_blobs(id, scratch);
+        }
+        self.follow_due(slot, now);
+    }
+
+    /// Stores the keys, due times and expiry times of messages that were just appended.
+    fn follow_up(&mut self, id: QueueId, priority: usize, part: &Part, now: Now) {
+        let Self { catalog, segments, schedule, .. } = self;
+        let Ok(queue) = catalog.get_mut(id) else { return };
+        queue.label(segments, priority, &part.keys);
+        let log = queue.logs.at_mut(priority);
+        if priority == SCHEDULED {
+            let mut due = part.due.iter();
+            log.visit_newest(segments, part.count, |segments, spot| {
+                let (due_ns, at) = due.next().expect("a scheduled message is due some time");
+                schedule.insert(*due_ns, *at, segments.note_entry(spot));
+            });
+        }
+        if !part.mortal.is_empty() {
+            queue.mortal = true;
+            let log = queue.logs.at(priority);
+            let (mut index, mut mortal) = (0, part.mortal.iter().peekable());
+            log.visit_newest(segments, part.count, |segments, spot| {
+                if let Some((_, ttl_ms)) = mortal.next_if(|(at, _)| *at == index) {
+                    let due_ns = now.ns.saturating_add(ttl_ms * 1_000_000);
+                    schedule.insert_expiry(due_ns, segments.note_entry(spot));
+                }
+                index += 1;
+            });
+        }
+    }
+
+    /// Writes to `stored` where each message went, and remembers this for later duplicates.
+    fn answer_parts(
+        &mut self,
+        put: &Put<'_>,
+        now: Now,
+        scratch: &mut Scratch,
+        stored: &mut Stored,
+    ) -> Result<(), Rejection> {
+        let queue = self.catalog.get_mut(put.queue)?;
+        if let Some(priority) = scratch.together.filter(|priority| *priority != SCHEDULED) {
+            let (first, count) = (scratch.firsts[priority], put.records.count());
+            stored.set_whole(first, count);
+            if !scratch.ids.is_empty() {
+                scratch.ids.answer(&mut queue.memory().window, first, now.ms());
+            }
+        } else {
+            queue.answer_each(scratch, stored, now);
+        }
+        if let Some(producer) = put.producer.filter(|_| queue.options.dedup_ms > 0) {
+            scratch.answer.clear();
+            scratch.answer.extend(stored.stretches());
+            let count = put.records.count();
+            let memory = queue.memory();
+            memory.producers.record(
+                producer.id,
+                producer.sequence,
+                count,
+                &scratch.answer,
+                now.ms(),
+            );
+            self.segments.changes.record(|| Change::Numbered {
+                queue: put.queue.slot() as u32,
+                producer: producer.id,
+                number: producer.sequence,
+                count,
+                answer: changes::List::Values(&scratch.answer),
+            });
+        }
+        self.watch_memory(put.queue.slot() as u32);
+        Ok(())
+    }
+
+    /// Arms the timer for the next time at which the queue in `slot` can forget earlier puts,
+    /// unless it is armed.
+    pub(crate) fn watch_memory(&mut self, slot: u32) {
+        let queue = self.catalog.at_mut(slot);
+        if queue.memory.is_none() || queue.rare().memory.is_some() {
+            return;
+        }
+        if let Some(at_ms) = queue.memory.as_ref().and_then(|memory| memory.next_forget_ms()) {
+            let timer = self.wheel.arm(at_ms.saturating_mul(1_000_000), Timer::Memory(slot));
+            queue.rare().memory = Some(timer);
+        }
+    }
+
+    /// Forgets some entries that are too old, and arms the timer for the next check.
+    pub(crate) fn look_at_memory(&mut self, slot: u32, now: Now) {
+        let queue = self.catalog.at_mut(slot);
+        queue.rare().memory = None;
+        if let Some(memory) = &mut queue.memory {
+            memory.forget_old(now.ms());
+        }
+        self.watch_memory(slot);
+    }
+}

@@ -1,0 +1,196 @@
+//! Removes messages one by one. Scheduled messages are cancelled. Ready, blocked and delayed
+//! messages are removed from every group. Leased messages stay.
+//!
+//! All removable messages are found before the first one is removed. Otherwise, removing a message
+//! could make the next message with its key ready, although that message is to be removed as well.
+
+use ringway_jobs::words::State;
+use ringway_protocol::reply::Removal;
+use ringway_protocol::{QueueId, Rejection};
+
+use crate::log::changes::Change;
+use crate::log::logs::{LOGS, SCHEDULED, priority_of};
+use crate::log::piece::{FreeRun, Piece};
+use crate::log::segment::NO_KEY;
+use crate::log::segments::Segments;
+use crate::state::groups::Group;
+use crate::state::queue::Queue;
+use crate::store::Store;
+
+impl Store {
+    /// Removes messages by their sequences. A message counts as missing if it is unknown, gone, or
+    /// leased by some group. Visits segments, and the messages that groups have set aside.
+    pub fn remove(
+        &mut self,
+        id: QueueId,
+        sequences: impl Iterator<Item = u64>,
+    ) -> Result<Removal, Rejection> {
+        let queue = self.catalog.get_mut(id)?;
+        let mut wanted: Vec<u64> = sequences.collect();
+        let named = wanted.len();
+        wanted.sort_unstable();
+        wanted.dedup();
+        let places = queue.removable(&self.segments, &wanted);
+        if !places.is_empty() {
+            queue.remove_all(&mut self.segments, &places, |group: &mut Group, count| {
+                group.counters.removed += u64::from(count);
+            });
+            queue.check();
+            self.stir(id, self.uses.clock_ns);
+            self.offer_all(id);
+        }
+        let removed = places.len() as u32;
+        Ok(Removal { removed, missing: named as u32 - removed })
+    }
+}
+
+impl Queue {
+    /// Returns the locations of the `wanted` messages that can be removed. `wanted` must be in
+    /// ascending order.
+    pub(crate) fn removable(&self, segments: &Segments, wanted: &[u64]) -> Vec<FreeRun> {
+        let aside = self.aside(|piece| {
+            let first = wanted.get(wanted.partition_point(|sequence| *sequence < piece.sequence));
+            first.is_some_and(|sequence| *sequence < piece.end())
+        });
+        let (mut places, mut hint) = (Vec::new(), None);
+        for sequence in wanted.iter().copied() {
+            let priority = priority_of(sequence);
+            let Some(log) = (priority < LOGS).then(|| self.logs.get(priority)).flatten() else {
+                continue;
+            };
+            if sequence >= log.next_sequence() {
+                continue;
+            }
+            let known = hint.filter(|(of, _)| *of == priority).map(|(_, slot)| slot);
+            let Some(slot) = log.find_from(segments, known, sequence) else { continue };
+            hint = Some((priority, slot));
+            let segment = &segments[slot];
+            let there = segment.first_sequence <= sequence && !segment.is_gone(sequence);
+            if there && (priority == SCHEDULED || self.is_free(segment, log, sequence, &aside)) {
+                places.push(FreeRun { sequence, slot, count: 1 });
+            }
+        }
+        places
+    }
+
+    /// Removes the messages at `places`, which must be removable and in ascending order. For each
+    /// group in which some of them were waiting, calls `count` with the group and their number.
+    pub fn remove_all(
+        &mut self,
+        segments: &mut Segments,
+        places: &[FreeRun],
+        count: impl Fn(&mut Group, u32),
+    ) {
+        let named = |piece: &Piece| {
+            let first =
+                places.get(places.partition_point(|place| place.end() <= piece.sequence))?;
+            (first.sequence < piece.end()).then(|| first.sequence..first.end())
+        };
+        for group in self.groups.iter_mut().filter(|group| group.keys.count > 0) {
+            let aside = group.keys.drop_where(named, &*segments);
+            count(group, aside);
+        }
+        for place in places {
+            if self.control.is_some() {
+                let piece = segments.piece(place.slot, place.sequence, place.count);
+                self.end_jobs(segments, None, &piece, State::Removed);
+            }
+            if priority_of(place.sequence) == SCHEDULED {
+                self.counters.removed += u64::from(place.count);
+            } else {
+                self.leave_cursors(segments, place, &count);
+            }
+            self.logs.of_mut(place.sequence).remove_run(segments, place);
+        }
+        if !self.logs.is_single() {
+            self.logs.shrink(segments);
+        }
+    }
+
+    /// Removes messages from the groups in which they are waiting, and releases their keys.
+    fn leave_cursors(
+        &mut self,
+        segments: &Segments,
+        place: &FreeRun,
+        count: &impl Fn(&mut Group, u32),
+    ) {
+        let segment = &segments[place.slot];
+        let slots = segment.keys(segment.index(place.sequence), place.count);
+        let keys = || slots.iter().copied().filter(|key| *key != NO_KEY);
+        for index in 0..self.groups.places() {
+            if self.groups.get(index).is_none() {
+                continue;
+            }
+            let cursor = self.logs.of_mut(place.sequence).cursors.at_mut(index);
+            if !cursor.active || cursor.start > place.sequence {
+                continue;
+            }
+            if cursor.sequence <= place.sequence {
+                if cursor.awaits(place.sequence) {
+                    let group = self.groups.at_mut(index);
+                    count(group, place.count);
+                    keys().for_each(|key| group.keys.finish(key));
+                }
+                continue;
+            }
+            for sequence in place.sequence..place.end() {
+                if self.withdraw(segments, index, (place.slot, sequence)) {
+                    count(self.groups.at_mut(index), 1);
+                }
+            }
+        }
+        if let Some(held) = self.keys.as_deref_mut() {
+            keys().for_each(|key| held.let_go(key));
+        }
+    }
+
+    /// Removes a message that was returned to a group, perhaps with a delay, and releases its key.
+    /// Returns false if the message was not there.
+    fn withdraw(
+        &mut self,
+        segments: &Segments,
+        index: usize,
+        (slot, sequence): (u32, u64),
+    ) -> bool {
+        let cursor = self.logs.of_mut(sequence).cursors.at_mut(index);
+        let returned = cursor.remove_returned(segments, sequence).is_some();
+        let group = self.groups.at_mut(index);
+        let delayed = group.delayed.as_deref_mut();
+        if !returned && delayed.is_none_or(|of| of.remove(segments, sequence).is_none()) {
+            return false;
+        }
+        let key = segments[slot].key_of(sequence);
+        if key != NO_KEY {
+            group.keys.finish(key);
+            if let Some(next) = group.keys.release_one(key, sequence, segments) {
+                self.logs.of_mut(next.sequence).cursors.at_mut(index).give_back(next);
+            }
+        }
+        true
+    }
+
+    /// Marks the newest message of a log as done for all groups but one. It must not have been
+    /// delivered yet.
+    pub(crate) fn leave_to(&mut self, segments: &mut Segments, group: usize, sequence: u64) {
+        let (queue, index) = (self.id.slot() as u32, group as u16);
+        segments.changes.record(|| Change::Reserved { queue, group: index, sequence });
+        let (priority, others) = (priority_of(sequence), self.groups.places());
+        for other in (0..others).filter(|other| *other != group) {
+            if self.groups.get(other).is_none() {
+                continue;
+            }
+            let log = self.logs.at_mut(priority);
+            let slot = log.slot_of_newest(segments);
+            let (offset, cursor) = (segments[slot].offset_of(sequence), log.cursors.at_mut(other));
+            let bytes = segments[slot].span(offset, 1);
+            if (cursor.segment, cursor.sequence) == (slot, sequence) {
+                cursor.offset = offset;
+                cursor.step(1, bytes);
+            } else {
+                cursor.skip(sequence);
+            }
+            let piece = Piece { bytes, ..Piece::unseen((sequence, slot, offset), 1) };
+            self.settle(segments, other, &piece, false);
+        }
+    }
+}

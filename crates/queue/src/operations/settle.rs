@@ -1,0 +1,410 @@
+//! Ends the delivery of leased messages: they are acknowledged here, come back in `returning`, or
+//! become dead letters in `dying`.
+
+pub(crate) mod dying;
+pub(crate) mod returning;
+
+use ringway_protocol::limits::NAME_BYTES_MAX;
+use ringway_protocol::name::DEAD_LETTER_SUFFIX;
+use ringway_protocol::options::LEASE_MS_MAX;
+use ringway_protocol::reply::{RangeVerdict, Settlement, Verdict};
+use ringway_protocol::request::{Range, Settle};
+use ringway_protocol::{Code, LeaseId, QueueId, Rejection};
+
+use crate::clock::{Now, deadline_ns};
+use crate::containers::slab::NIL;
+use crate::log::changes::Change;
+use crate::log::piece::{Piece, SUSPECT};
+use crate::state::leases::{End, Found, Lease};
+use crate::state::queue::Queue;
+use crate::store::Store;
+
+const NO_SUCH_LEASE: Rejection =
+    Rejection::new(Code::NoSuchLease, "the lease has ended, or never was one of this queue");
+
+/// Ends leased messages: they are acknowledged, returned, released or moved to the dead-letter
+/// queue.
+///
+/// A request that names a whole lease without settled messages takes a fast path. Any other request
+/// first marks its ranges in the lease's bits, which yields the verdicts. Then it finds the marked
+/// messages in a single pass over the lease's pieces, whatever the order of the ranges.
+impl Store {
+    /// Acknowledges messages of a lease. Leaves `verdicts` empty if this call settled all named
+    /// messages.
+    pub fn ack(
+        &mut self,
+        settle: &Settle<'_>,
+        now: Now,
+        verdicts: &mut Vec<RangeVerdict>,
+    ) -> Result<Settlement, Rejection> {
+        verdicts.clear();
+        let Self { catalog, leases, segments, uses, .. } = self;
+        let queue = catalog.get_mut(settle.queue)?;
+        if let Some(slot) = leases.ids.slot(settle.lease.0)
+            && let Some(piece) = leases[slot].only_piece(settle)
+            && let group = usize::from(leases[slot].group)
+            && let holder = queue.groups.at_mut(group)
+            && !holder.single_active
+            && queue.control.is_none()
+        {
+            leases.end(slot, &mut holder.leases);
+            holder.leased -= u64::from(piece.count);
+            holder.counters.acks += u64::from(piece.count);
+            let (all, slot) = (holder.counters.acks, settle.queue.slot() as u32);
+            segments.changes.record(|| Change::Acknowledged { queue: slot, lease: settle.lease });
+            queue.settle(segments, group, &piece, true);
+            queue.acks.add(now.ns, piece.count);
+            queue.check_some(all, piece.count);
+            uses.note(queue, now.ns);
+            if queue.keys.is_some() {
+                self.offer(settle.queue, group);
+            }
+            return Ok(Settlement { settled: piece.count, stale: 0, unknown: 0 });
+        }
+        self.ack_any(settle, now, verdicts)
+    }
+
+    /// Acknowledges any part of any lease, without the fast path.
+    #[inline(never)]
+    fn ack_any(
+        &mut self,
+        settle: &Settle<'_>,
+        now: Now,
+        verdicts: &mut Vec<RangeVerdict>,
+    ) -> Result<Settlement, Rejection> {
+        if let Some(slot) = self.leases.whole(settle)
+            && let Lease { subscription, position, first, messages, .. } = self.leases[slot]
+            && subscription != NIL
+            && first.count == messages
+        {
+            // Without its subscription, the lease is like that of a take.
+            self.refund(slot, &[first]);
+            self.detach(slot);
+            self.note_settled(subscription, position, now);
+            return self.ack(settle, now, verdicts);
+        }
+        let (settlement, group) = self.settle(settle, now, verdicts, End::Acknowledged)?;
+        if let Some(group) = group {
+            let queue = self.catalog.at_mut(settle.queue.slot() as u32);
+            queue.count_acks(group, settlement.settled, now);
+            if settlement.settled > 0 {
+                self.uses.note(queue, now.ns);
+            }
+            if queue.keys.is_some() || queue.control.is_some() {
+                self.offer(settle.queue, group);
+            }
+        }
+        Ok(settlement)
+    }
+
+    /// Rejects messages of a lease. They become ready again after the requested delay or the
+    /// queue's back-off, or they become dead letters. Leaves `verdicts` empty if this call settled
+    /// all named messages.
+    pub fn nack(
+        &mut self,
+        settle: &Settle<'_>,
+        now: Now,
+        verdicts: &mut Vec<RangeVerdict>,
+    ) -> Result<Settlement, Rejection> {
+        self.end_unacknowledged(settle, End::Nacked(settle.delay_ms, now), now, verdicts)
+    }
+
+    /// Ends messages of a lease that their consumer does not acknowledge.
+    #[inline]
+    fn end_unacknowledged(
+        &mut self,
+        settle: &Settle<'_>,
+        end: End,
+        now: Now,
+        verdicts: &mut Vec<RangeVerdict>,
+    ) -> Result<Settlement, Rejection> {
+        let (settlement, group) = self.settle(settle, now, verdicts, end)?;
+        let queue = self.catalog.get_mut(settle.queue)?;
+        if let Some(group) = group {
+            if !matches!(end, End::Undelivered(_)) {
+                queue.groups.at_mut(group).counters.nacks += u64::from(settlement.settled);
+            }
+            queue.check();
+            self.stir(settle.queue, now.ns);
+            self.offer(settle.queue, group);
+        }
+        Ok(settlement)
+    }
+
+    /// Reverts a delivery that never reached the consumer: its messages become ready again, before
+    /// new ones, and the delivery does not count. Does nothing if the lease has ended.
+    pub fn release(&mut self, queue: QueueId, lease: LeaseId, now: Now) {
+        if let Found::Live(lease) = self.leases.find(queue.slot() as u32, lease)
+            && self.catalog.get(queue).is_ok()
+        {
+            let group = usize::from(self.leases[lease].group);
+            self.end_lease(lease, End::Undelivered(now));
+            self.offer(queue, group);
+        }
+    }
+
+    /// Settles messages of a lease as specified by `end`. Also returns the index of the lease's
+    /// group, or `None` if there is no such lease.
+    #[inline]
+    fn settle(
+        &mut self,
+        settle: &Settle<'_>,
+        now: Now,
+        verdicts: &mut Vec<RangeVerdict>,
+        end: End,
+    ) -> Result<(Settlement, Option<usize>), Rejection> {
+        verdicts.clear();
+        self.catalog.get(settle.queue)?;
+        let slot = match self.leases.find(settle.queue.slot() as u32, settle.lease) {
+            Found::Live(slot) => slot,
+            Found::Stale => return Ok((refuse_all(settle, verdicts, Verdict::Stale), None)),
+            Found::Unknown => {
+                return Ok((refuse_all(settle, verdicts, Verdict::Unknown), None));
+            }
+        };
+        let Lease { subscription, position, group, messages, .. } = self.leases[slot];
+        let settlement = if self.leases.whole(settle).is_some() {
+            self.end_lease(slot, end);
+            self.note_settled(subscription, position, now);
+            Settlement { settled: messages, stale: 0, unknown: 0 }
+        } else {
+            let settlement = self.settle_ranges(slot, settle, verdicts, end);
+            if let Some((first, _)) = self.claimed.first() {
+                self.note_settled(subscription, position + u64::from(*first), now);
+            }
+            settlement
+        };
+        Ok((settlement, Some(group.into())))
+    }
+
+    /// Settles some messages of a lease, and ends the lease if no unsettled message is left.
+    fn settle_ranges(
+        &mut self,
+        slot: u32,
+        settle: &Settle<'_>,
+        verdicts: &mut Vec<RangeVerdict>,
+        end: End,
+    ) -> Settlement {
+        let mut settlement = Settlement::default();
+        let lease = &mut self.leases[slot];
+        let of_queue = lease.queue;
+        self.claimed.clear();
+        for range in settle.ranges.iter() {
+            let known = range.count.min(lease.messages.saturating_sub(range.first));
+            if known > 0 {
+                lease.claim(range.first, known, |first, count, was_settled| {
+                    let verdict = if was_settled { Verdict::Stale } else { Verdict::Settled };
+                    verdicts.push(RangeVerdict { first, count, verdict });
+                    if was_settled {
+                        settlement.stale = settlement.stale.saturating_add(count);
+                    } else {
+                        settlement.settled += count;
+                        self.claimed.push((first, count));
+                        let change =
+                            Change::Released { queue: of_queue, lease: settle.lease, first, count };
+                        self.segments.changes.record(|| change);
+                    }
+                });
+            }
+            if known < range.count {
+                let (first, count) = (range.first + known, range.count - known);
+                verdicts.push(RangeVerdict { first, count, verdict: Verdict::Unknown });
+                settlement.unknown = settlement.unknown.saturating_add(count);
+            }
+        }
+        if settlement.stale == 0 && settlement.unknown == 0 {
+            verdicts.clear();
+        }
+        self.claimed.sort_unstable();
+        let mut ending = std::mem::take(&mut self.ending);
+        self.leases[slot].pieces_of(&self.segments, &self.claimed, &mut ending);
+        self.refund(slot, &ending);
+        let lease = &self.leases[slot];
+        let (holder, over) = ((lease.queue, usize::from(lease.group)), lease.unsettled == 0);
+        if over {
+            self.close_lease(slot);
+        }
+        for piece in ending.drain(..) {
+            self.end_piece(holder, piece, end);
+        }
+        self.ending = ending;
+        settlement
+    }
+
+    /// Ends a lease, and its unsettled messages as specified by `end`.
+    pub(crate) fn end_lease(&mut self, slot: u32, end: End) {
+        self.end_first(slot, self.leases[slot].messages, end);
+    }
+
+    /// Ends the unsettled messages among the first `count` messages of a lease. Also ends the lease
+    /// if no unsettled message is left.
+    fn end_first(&mut self, slot: u32, count: u32, end: End) {
+        let lease = &mut self.leases[slot];
+        let holder = (lease.queue, usize::from(lease.group));
+        let mut ending = std::mem::take(&mut self.ending);
+        let change = Change::Released { queue: lease.queue, lease: lease.id, first: 0, count };
+        self.segments.changes.record(|| change);
+        if lease.unsettled == lease.messages && count == lease.messages {
+            ending.extend(lease.pieces());
+        } else {
+            self.claimed.clear();
+            lease.claim(0, count, |first, count, was_settled| {
+                if !was_settled {
+                    self.claimed.push((first, count));
+                }
+            });
+            self.leases[slot].pieces_of(&self.segments, &self.claimed, &mut ending);
+        }
+        self.refund(slot, &ending);
+        if count == self.leases[slot].messages || self.leases[slot].unsettled == 0 {
+            self.close_lease(slot);
+        }
+        for piece in ending.drain(..) {
+            self.end_piece(holder, piece, end);
+        }
+        self.ending = ending;
+    }
+
+    pub(crate) fn close_lease(&mut self, slot: u32) {
+        self.detach(slot);
+        if self.leases[slot].first.is_suspect() {
+            self.end_suspect(slot);
+        }
+        let lease = &self.leases[slot];
+        let (queue, group) = (lease.queue, usize::from(lease.group));
+        let holder = self.catalog.at_mut(queue).groups.at_mut(group);
+        self.leases.end(slot, &mut holder.leases);
+        if holder.single_active && holder.leases == NIL {
+            self.leave_activity(queue, group);
+        }
+    }
+
+    /// Ends messages of a group that have just left their lease. Does nothing if the queue is
+    /// deleted, since its messages are gone already.
+    fn end_piece(&mut self, (slot, group): (u32, usize), piece: Piece, end: End) {
+        let holder = (slot, group);
+        let Some(queue) = self.catalog.find_mut(slot) else { return };
+        let owner = queue.groups.at_mut(group);
+        owner.leased -= u64::from(piece.count);
+        if piece.is_suspect() {
+            let passed = &mut owner.waits.suspects_passed;
+            match end {
+                End::Acknowledged => *passed = passed.saturating_add(piece.count),
+                End::Lost(_) => *passed = 0,
+                _ => {}
+            }
+        }
+        match queue.control {
+            None => self.end_unleased(holder, piece, end),
+            Some(_) => self.end_controlled(holder, piece, end),
+        }
+    }
+
+    /// Ends messages of a group that no longer count as leased.
+    #[inline]
+    pub(crate) fn end_unleased(&mut self, holder: (u32, usize), mut piece: Piece, end: End) {
+        match end {
+            End::Acknowledged | End::Deleted => self.finish(holder, &piece, true),
+            End::GivenBack(now) => self.come_back(holder, piece, None, now),
+            End::Lost(now) => {
+                if !self.catalog.at(holder.0).retries_by_timeout() {
+                    piece.losses = piece.losses.saturating_add(1).min(SUSPECT);
+                }
+                self.come_back(holder, piece, None, now);
+            }
+            End::Nacked(delay_ms, now) => self.come_back(holder, piece, Some(delay_ms), now),
+            End::Dead(reason, now) => self.dead_letter(holder, piece, (reason, true), now),
+            End::Undelivered(now) => {
+                piece.deliveries -= 1;
+                self.make_ready(holder, piece, now);
+            }
+        }
+    }
+
+    /// Records that a group is done with messages that are neither leased nor ready. `claimed`
+    /// tells whether they keep their keys busy.
+    pub(crate) fn finish(&mut self, (slot, group): (u32, usize), piece: &Piece, claimed: bool) {
+        self.catalog.at_mut(slot).settle(&mut self.segments, group, piece, claimed);
+        self.record_done((slot, group), piece, true);
+    }
+
+    /// Makes a lease end `lease_ms` milliseconds from now, or after the queue's default duration if
+    /// `lease_ms` is 0. Returns the duration in milliseconds and the number of unsettled messages.
+    pub fn extend(
+        &mut self,
+        queue: QueueId,
+        lease: LeaseId,
+        lease_ms: u32,
+        now: Now,
+    ) -> Result<(u32, u32), Rejection> {
+        let options = &self.catalog.get(queue)?.options;
+        if lease_ms > LEASE_MS_MAX {
+            let sentence = "a lease lasts at most 43,200,000 ms (12 hours)";
+            return Err(Rejection::new(Code::InvalidOption, sentence));
+        }
+        let lease_ms = if lease_ms == 0 { options.lease_ms } else { lease_ms };
+        let Found::Live(slot) = self.leases.find(queue.slot() as u32, lease) else {
+            return Err(NO_SUCH_LEASE);
+        };
+        let ends_ns = deadline_ns(now.ns, lease_ms);
+        self.leases.end_at(slot, ends_ns, &mut self.wheel);
+        let queue = queue.slot() as u32;
+        self.segments.changes.record(|| Change::Extended { queue, lease, ends_ns });
+        self.note_extension(slot, now);
+        Ok((lease_ms, self.leases[slot].unsettled))
+    }
+}
+
+impl Lease {
+    /// Returns the messages if `settle` names all of them and none is settled yet, as most
+    /// acknowledgements do. They must be a single piece without suspects, and belong to no
+    /// subscription.
+    #[inline(always)]
+    pub fn only_piece(&self, settle: &Settle<'_>) -> Option<Piece> {
+        let Piece { count, losses, .. } = self.first;
+        let mut ranges = settle.ranges.iter();
+        let is_whole = ranges.len() == 1
+            && ranges.next() == Some(Range { first: 0, count })
+            && count == self.messages
+            && count == self.unsettled
+            && self.id == settle.lease
+            && self.queue == settle.queue.slot() as u32;
+        (is_whole && self.subscription == NIL && losses < SUSPECT).then_some(self.first)
+    }
+}
+
+impl Queue {
+    /// Counts messages that a group has acknowledged.
+    #[inline(always)]
+    pub fn count_acks(&mut self, group: usize, settled: u32, now: Now) {
+        let acks = &mut self.groups.at_mut(group).counters.acks;
+        *acks += u64::from(settled);
+        let all = *acks;
+        self.acks.add(now.ns, settled);
+        self.check_some(all, settled);
+    }
+
+    /// Returns true if the queue's messages can become dead letters. A dead-letter queue has no
+    /// dead-letter queue of its own, and neither has a queue whose name is too long.
+    pub fn has_dead_letters(&self) -> bool {
+        let bytes = self.name.as_str().len() + DEAD_LETTER_SUFFIX.len();
+        !self.name.is_dead_letter() && bytes <= NAME_BYTES_MAX
+    }
+}
+
+/// Gives all named messages the same verdict, because there is no lease to settle them in.
+fn refuse_all(
+    settle: &Settle<'_>,
+    verdicts: &mut Vec<RangeVerdict>,
+    verdict: Verdict,
+) -> Settlement {
+    let mut count = 0_u32;
+    for range in settle.ranges.iter() {
+        count = count.saturating_add(range.count);
+        verdicts.push(RangeVerdict { first: range.first, count: range.count, verdict });
+    }
+    match verdict {
+        Verdict::Stale => Settlement { stale: count, ..Settlement::default() },
+        _ => Settlement { unknown: count, ..Settlement::default() },
+    }
+}

@@ -1,0 +1,273 @@
+//! Moves messages that could not be delivered successfully to the dead-letter queue of their queue.
+//!
+//! The dead-letter queue is an ordinary queue on the same shard. A dead letter is the original
+//! record with additional headers before its attributes. They tell why the message became a dead
+//! letter, and how often, where and when it was delivered: see [`DeadLetter`]. If the dead-letter
+//! queue refuses a message, this is counted and the message is tried again later, so it is never
+//! lost.
+//!
+//! [`Store::send_dead_letters`] makes every dead letter, whatever its cause.
+
+use ringway_protocol::request::Put;
+use ringway_protocol::{Code, FullPolicy, QueueId, QueueOptions, Records, Rejection};
+
+use super::returning::REFUSED_MS;
+use crate::clock::{Now, deadline_ns};
+use crate::log::dead_letter::{DeadLetter, LastError, Reason};
+use crate::log::piece::Piece;
+use crate::state::caller::{Caller, Condemned, Posting};
+use crate::state::free::FULL;
+use crate::state::placements::Stored;
+use crate::store::Store;
+
+impl Store {
+    /// Removes and returns a part of a spread queue that has created its dead-letter queue without
+    /// the other parts.
+    pub fn next_dead_letters_alone(&mut self) -> Option<QueueId> {
+        self.dead_letters_alone.pop()
+    }
+
+    /// Turns messages of a group into dead letters, one by one. They must be neither leased nor
+    /// ready. `claimed` tells whether they keep their keys busy.
+    ///
+    /// Messages over the limit of this turn follow in the next ones. A message that is too large
+    /// for the dead-letter queue is tried again later. After any other refusal, the remaining
+    /// messages are tried again later together with the refused one.
+    #[cold]
+    pub(crate) fn dead_letter(
+        &mut self,
+        holder: (u32, usize),
+        mut piece: Piece,
+        (reason, claimed): (Reason, bool),
+        now: Now,
+    ) {
+        let (slot, group) = holder;
+        while piece.count > 0 {
+            if self.dead_letters_left == 0 || !self.segments.is_ready(piece.segment) {
+                return self.postpone_dead_letter(holder, piece, (reason, claimed), now);
+            }
+            self.dead_letters_left -= 1;
+            let mut rest = piece;
+            let message = rest.split_front(1, self.segments[piece.segment].span(piece.offset, 1));
+            let key = (self.catalog.at(slot).id, group, message.sequence);
+            let told = self.callers.told.remove(&key);
+            let later_ns = deadline_ns(now.ns, REFUSED_MS);
+            // An expired message becomes a dead letter at once, and its caller is notified
+            // afterwards.
+            if told.is_none()
+                && reason != Reason::Expired
+                && self.tell_caller(holder, &message, reason)
+            {
+                self.delay_dead_letter(holder, message, reason, later_ns);
+                piece = rest;
+                continue;
+            }
+            match self.send_dead_letters(slot, &[group], &message, (reason, told.as_ref()), now) {
+                Err(_) if told.is_some() => {
+                    // The job has ended for its worker or its caller, so it must not run again.
+                    self.callers.told.extend(told.map(|error| (key, error)));
+                    self.delay_dead_letter(holder, message, reason, later_ns);
+                }
+                Ok(()) if reason == Reason::Expired => {
+                    self.catalog.at_mut(slot).groups.at_mut(group).counters.expired += 1;
+                    self.let_die(holder, &message, claimed);
+                }
+                Ok(()) => self.finish(holder, &message, claimed),
+                Err(why) if why.code == Code::TooLarge => {
+                    self.try_again(holder, message, claimed, now);
+                }
+                Err(why) => {
+                    self.count_refused(slot, &[group], rest.count, why);
+                    return self.try_again(holder, piece, claimed, now);
+                }
+            }
+            piece = rest;
+        }
+    }
+
+    /// Puts a copy of a message into the dead-letter queue for each of these groups: all copies or
+    /// none. Counts a refusal.
+    pub(crate) fn send_dead_letters(
+        &mut self,
+        slot: u32,
+        groups: &[usize],
+        message: &Piece,
+        (reason, error): (Reason, Option<&LastError>),
+        now: Now,
+    ) -> Result<(), Rejection> {
+        if self.is_too_full(slot, groups.len() as u64) {
+            self.count_refused(slot, groups, 1, FULL);
+            return Err(FULL);
+        }
+        let mut dead_letters = std::mem::take(&mut self.dead_letter);
+        dead_letters.clear();
+        let segment = &self.segments[message.segment];
+        let record = segment.records(message.offset, message.bytes);
+        let queue = self.catalog.at(slot);
+        for group in groups {
+            let group = queue.groups.at(*group).name();
+            let put_ms = segment.put_at_ms(message.sequence);
+            DeadLetter { reason, queue: queue.name.as_str(), group, message, put_ms, now }.write(
+                record,
+                error,
+                &mut dead_letters,
+            );
+        }
+        let outcome = self.put_dead_letters(slot, (&dead_letters, groups.len() as u32), now);
+        self.dead_letter = dead_letters;
+        let outcome = outcome.map(|first| {
+            self.catalog.at_mut(slot).end_dead_job(
+                &mut self.segments,
+                (groups, first),
+                message,
+                reason,
+            );
+        });
+        if let Some(group) = groups.iter().min().filter(|_| reason == Reason::Expired)
+            && outcome.is_ok()
+        {
+            self.tell_caller((slot, *group), message, reason);
+        }
+        for group in groups {
+            let counters = &mut self.catalog.at_mut(slot).groups.at_mut(*group).counters;
+            match outcome {
+                Ok(()) => counters.dead_lettered += 1,
+                Err(_) => counters.dead_letters_refused += 1,
+            }
+        }
+        outcome
+    }
+
+    /// Returns true if the dead-letter queue of the queue in `slot` is too full for this number of
+    /// dead letters, whatever their size.
+    fn is_too_full(&self, slot: u32, dead_letters: u64) -> bool {
+        let id = self.catalog.at(slot).dead_letters;
+        let queue = id.and_then(|id| self.catalog.get(id).ok());
+        queue.is_some_and(|queue| {
+            let options = &queue.options;
+            !queue.pause.puts
+                && options.full_policy != FullPolicy::DropOldest
+                && queue.logs.counted() + dead_letters > options.messages_max
+        })
+    }
+
+    /// Counts messages as refused without writing their dead letters, because the refusal `why`
+    /// would apply to them as well.
+    fn count_refused(&mut self, slot: u32, groups: &[usize], messages: u32, why: Rejection) {
+        let dead_letters = u64::from(messages) * groups.len() as u64;
+        if matches!(why.code, Code::QueueFull | Code::TooLarge)
+            && let Some(id) = self.catalog.at(slot).dead_letters
+            && let Ok(queue) = self.catalog.get_mut(id)
+        {
+            queue.counters.refused += dead_letters;
+        }
+        for group in groups {
+            let group = self.catalog.at_mut(slot).groups.at_mut(*group);
+            group.counters.dead_letters_refused += u64::from(messages);
+        }
+    }
+
+    /// Puts dead letters into the dead-letter queue of the queue in `slot`, and creates that queue
+    /// if necessary. The dead-letter queue counts a refusal. Returns the first sequence.
+    fn put_dead_letters(
+        &mut self,
+        slot: u32,
+        (dead_letters, count): (&[u8], u32),
+        now: Now,
+    ) -> Result<u64, Rejection> {
+        let queue = self.catalog.at(slot);
+        let id = match queue.dead_letters.filter(|id| self.catalog.get(*id).is_ok()) {
+            Some(id) => id,
+            None => self.declare_dead_letters(slot)?,
+        };
+        let records = Records::parse(dead_letters, count).inspect_err(|_| {
+            debug_assert!(false, "a dead letter is a valid record");
+        })?;
+        let mut stored = Stored::new();
+        self.put_at_once(&Put::new(id, records), now, &mut stored)?;
+        self.watch_moves(slot, now);
+        Ok(stored.first_sequence())
+    }
+
+    /// Returns the options for the dead-letter queue of a queue, or `None` if it exists. It gets
+    /// the level of the queue.
+    pub fn dead_letter_options(&self, id: QueueId) -> Result<Option<QueueOptions>, Rejection> {
+        let queue = self.catalog.get(id)?;
+        let (name, level) = (queue.name.dead_letter(), queue.options.level);
+        Ok(name.and_then(|name| self.catalog.options_for_new(&name, level)))
+    }
+
+    fn declare_dead_letters(&mut self, slot: u32) -> Result<QueueId, Rejection> {
+        let queue = self.catalog.at(slot);
+        let (part, id, name) = (queue.logs.part_number(), queue.id, queue.name.dead_letter());
+        let (options, name) = (self.dead_letter_options(id)?, name.as_ref());
+        let name = name.map_or("", |name| name.as_str());
+        let (dead_letters, made) = self.declare_part(name, options, part)?;
+        if made && part > 0 {
+            // Clients cannot find this part yet, because the name leads to the first part.
+            self.dead_letters_alone.push(id);
+        }
+        self.catalog.at_mut(slot).dead_letters = Some(dead_letters);
+        Ok(dead_letters)
+    }
+}
+
+/// Tells the caller or workflow of a message that the message becomes a dead letter.
+///
+/// The caller is notified first, and the message waits meanwhile. So if the server ends in between,
+/// the caller is notified again.
+impl Store {
+    /// Schedules the notice to the caller of a message that becomes a dead letter. Returns false if
+    /// there is no caller to notify.
+    fn tell_caller(&mut self, holder: (u32, usize), message: &Piece, reason: Reason) -> bool {
+        self.send_error(holder, message, || match reason {
+            Reason::Rejected => "a worker rejected it".to_owned(),
+            Reason::Expired => "no worker had time for it before it expired".to_owned(),
+            Reason::Deliveries => {
+                format!("{} workers got it, and none acknowledged it", message.deliveries)
+            }
+        })
+    }
+
+    /// Schedules an error for the caller of a message. Returns false if there is none.
+    ///
+    /// Groups other than the default group get copies of the message. The end of such a copy does
+    /// not concern the caller, unless the queue has no default group.
+    pub(crate) fn send_error(
+        &mut self,
+        (slot, group): (u32, usize),
+        message: &Piece,
+        error: impl FnOnce() -> String,
+    ) -> bool {
+        let queue = self.catalog.at(slot);
+        if group > 0 && queue.groups.get(0).is_some() {
+            return false;
+        }
+        let caller = Caller::of(&self.segments.traits_of(message)).filter(|it| !it.is_restricted);
+        let Some(posting) = caller.and_then(|it| it.failure(&error())) else { return false };
+        self.callers.notices.push((posting, (queue.id, group, message.sequence)));
+        true
+    }
+
+    /// Removes and returns the errors that must be sent to callers.
+    pub fn take_notices(&mut self) -> Vec<(Posting, Condemned)> {
+        std::mem::take(&mut self.callers.notices)
+    }
+
+    /// Makes a message a dead letter, now that its caller has the error or is gone.
+    pub fn note_told(&mut self, message: Condemned, now: Now) {
+        let (id, group, sequence) = message;
+        let Ok(queue) = self.catalog.get_mut(id) else { return };
+        if queue.groups.get(group).is_none() {
+            return;
+        }
+        let Some(delayed) = queue.groups.at_mut(group).delayed.as_deref_mut() else { return };
+        let Some(reason) = delayed.dead_letter_reason(sequence) else { return };
+        let piece = delayed.remove(&self.segments, sequence).expect("it was found a moment ago");
+        self.callers.told.entry(message).or_default();
+        self.dead_letter((id.slot() as u32, group), piece, (reason, true), now);
+        self.catalog.at(id.slot() as u32).check();
+        self.stir(id, now.ns);
+        self.offer(id, group);
+    }
+}

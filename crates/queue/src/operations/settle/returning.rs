@@ -1,0 +1,512 @@
+//! Brings messages back that were not acknowledged: at once, or after a delay.
+
+use ringway_protocol::reply::{RangeVerdict, Settlement};
+use ringway_protocol::request::{BACK_OFF, DEAD_LETTER, Failed, Finish, Settle};
+use ringway_protocol::{Record, Rejection};
+
+use crate::clock::{Now, deadline_ns};
+use crate::log::changes::Change;
+use crate::log::dead_letter::{LastError, Reason};
+use crate::log::piece::{Piece, SUSPECT};
+use crate::log::timers::{Timer, arm_earlier};
+use crate::state::delayed::{Delayed, DelayedPiece};
+use crate::state::leases::{Consumer, End, Found, Late};
+use crate::state::queue::Queue;
+use crate::store::Store;
+
+/// The first and the longest pause after a failure, if the queue has no back-off. With 16
+/// deliveries, a job survives an outage of five minutes.
+const PAUSE_MS: u32 = 1_000;
+const PAUSE_MS_MAX: u32 = 30_000;
+/// Minimum milliseconds until the next attempt for a message whose dead letter was refused.
+pub(crate) const REFUSED_MS: u32 = 1_000;
+/// Milliseconds until the next attempt to make dead letters that exceeded the limit of one turn:
+/// one tick of the timing wheel.
+const PUT_OFF_MS: u32 = 1;
+/// Milliseconds until the next attempt to make a dead letter whose record is being loaded.
+pub(crate) const LOADED_MS: u32 = 10;
+
+/// Nanoseconds between two reports of late consumers in the log.
+const LATE_NS: u64 = 500_000_000;
+/// Maximum number of messages with their own times to live in one entry of delayed messages. When
+/// one of them expires, all of them are checked.
+const TOGETHER_MAX: u32 = 64;
+
+/// Handles the outcome of a job: a failed job runs again or becomes a dead letter, and a job that
+/// was not begun returns to its queue.
+impl Store {
+    /// Returns the first message that a finish names, or `None` if it is not leased any more. It
+    /// has the attributes that name its caller, but perhaps no others and no payload.
+    pub fn leased(&self, finish: &Finish<'_>) -> Result<Option<Record<'_>>, Rejection> {
+        self.catalog.get(finish.queue)?;
+        Ok(self.leased_piece(finish).map(|(_, piece)| self.segments.traits_of(&piece)))
+    }
+
+    /// Returns the index of the lease's group, and the first message that a finish names.
+    pub(crate) fn leased_piece(&self, finish: &Finish<'_>) -> Option<(usize, Piece)> {
+        let Found::Live(slot) = self.leases.find(finish.queue.slot() as u32, finish.lease) else {
+            return None;
+        };
+        let (lease, mut found) = (&self.leases[slot], Vec::new());
+        if lease.has_unsettled(finish.range.first, 1) {
+            lease.pieces_of(&self.segments, &[(finish.range.first, 1)], &mut found);
+        }
+        Some((lease.group.into(), found.pop()?))
+    }
+
+    /// Decides whether a failed job runs again or becomes a dead letter, and changes nothing.
+    /// Returns `None` if the job is not leased any more.
+    ///
+    /// If a job would expire before its next delivery, this delivery counts as its last one. So its
+    /// caller gets the error instead of a timeout.
+    pub fn after_failure(
+        &mut self,
+        finish: &Finish<'_>,
+        failed: &Failed<'_>,
+        now: Now,
+    ) -> Option<AfterFailure> {
+        let ((_, piece), slot) = (self.leased_piece(finish)?, finish.queue.slot() as u32);
+        let delay_ms = match failed.delay_ms {
+            BACK_OFF | DEAD_LETTER => self.pause_ms(slot, piece.deliveries),
+            delay_ms => delay_ms,
+        };
+        let queue = self.catalog.at(slot);
+        let limits = [queue.options.deliveries_max, failed.deliveries_max];
+        let expires_ms = queue.expires_at_ms(&self.segments, &piece);
+        let is_last = limits.iter().any(|limit| (1..=piece.deliveries).contains(limit))
+            || expires_ms.is_some_and(|at_ms| at_ms <= now.ms() + u64::from(delay_ms));
+        let reason = match failed.delay_ms {
+            DEAD_LETTER => Some(Reason::Rejected),
+            _ => is_last.then_some(Reason::Deliveries),
+        };
+        Some(match reason.filter(|_| queue.has_dead_letters()) {
+            Some(reason) => AfterFailure::Dead(reason, LastError::of(failed)),
+            None => AfterFailure::Retry(delay_ms),
+        })
+    }
+
+    /// Returns the pause in milliseconds before a failed job runs again, which is the queue's
+    /// back-off. If the queue has none, the pause doubles with each delivery, and is up to a
+    /// quarter longer at random, so that jobs that failed together do not return together.
+    fn pause_ms(&mut self, slot: u32, deliveries: u32) -> u32 {
+        if self.catalog.at(slot).options.backoff_ms > 0 {
+            return self.back_off_ms(slot, deliveries).max(1);
+        }
+        let pause_ms = (PAUSE_MS << deliveries.saturating_sub(1).min(16)).min(PAUSE_MS_MAX);
+        pause_ms + (self.random.next() % u64::from(pause_ms / 4)) as u32
+    }
+
+    /// Ends the delivery of a failed job. If it becomes a dead letter, its caller must have been
+    /// notified already. `settle` names the same message as `finish`.
+    pub fn fail(
+        &mut self,
+        (finish, settle): (&Finish<'_>, &Settle<'_>),
+        after_failure: AfterFailure,
+        now: Now,
+        verdicts: &mut Vec<RangeVerdict>,
+    ) -> Result<Settlement, Rejection> {
+        self.catalog.get(settle.queue)?;
+        let end = match after_failure {
+            AfterFailure::Retry(delay_ms) => End::Nacked(delay_ms, now),
+            AfterFailure::Dead(reason, error) => {
+                if let Some((group, piece)) = self.leased_piece(finish) {
+                    self.callers.told.insert((settle.queue, group, piece.sequence), error);
+                }
+                End::Dead(reason, now)
+            }
+        };
+        self.end_unacknowledged(settle, end, now, verdicts)
+    }
+
+    /// Makes messages ready again that their consumer did not begin to process. Their delivery does
+    /// not count.
+    pub fn return_unbegun(
+        &mut self,
+        settle: &Settle<'_>,
+        now: Now,
+        verdicts: &mut Vec<RangeVerdict>,
+    ) -> Result<Settlement, Rejection> {
+        self.end_unacknowledged(settle, End::Undelivered(now), now, verdicts)
+    }
+}
+
+/// The next step for a job that has failed.
+#[derive(Clone, Debug)]
+pub enum AfterFailure {
+    /// The job is ready again after this many milliseconds.
+    Retry(u32),
+    /// The job becomes a dead letter.
+    Dead(Reason, LastError),
+}
+
+/// Decides what happens to messages that their consumer did not acknowledge: they become ready
+/// again, at once or later, or they become dead letters.
+///
+/// | reason for the return | ready again |
+/// |---|---|
+/// | the delivery never reached the consumer | at once, and the delivery does not count |
+/// | the lease ran out, or the subscription ended | at once |
+/// | the consumer rejected the message | after the queue's back-off or the requested delay |
+///
+/// Returned messages are delivered before new ones. A message becomes a dead letter if it has
+/// reached the limit of deliveries or if its consumer asks for it. A message that has expired
+/// meanwhile ends.
+impl Store {
+    /// Returns messages to their group after a delivery that counts. `delay_ms` is the delay that
+    /// the consumer requested, or `None` if it did not return the messages itself.
+    #[inline]
+    pub(crate) fn come_back(
+        &mut self,
+        (slot, group): (u32, usize),
+        mut piece: Piece,
+        delay_ms: Option<u32>,
+        now: Now,
+    ) {
+        let queue = self.catalog.at(slot);
+        let limit = queue.options.deliveries_max;
+        if delay_ms == Some(DEAD_LETTER) && queue.has_dead_letters() {
+            return self.dead_letter((slot, group), piece, (Reason::Rejected, true), now);
+        }
+        if limit > 0 && piece.deliveries >= limit {
+            return self.dead_letter((slot, group), piece, (Reason::Deliveries, true), now);
+        }
+        if piece.losses > 0 && piece.deliveries + 1 == limit {
+            // The next delivery is the last one. Deliver the message alone, so that no other
+            // message can make it fail.
+            piece.losses = SUSPECT;
+        }
+        let delay_ms = match delay_ms {
+            None => 0,
+            Some(BACK_OFF | DEAD_LETTER) => self.back_off_ms(slot, piece.deliveries),
+            Some(delay_ms) => delay_ms,
+        };
+        if delay_ms == 0 {
+            return self.make_ready((slot, group), piece, now);
+        }
+        let due_ns = deadline_ns(now.ns, delay_ms);
+        self.sift_returned((slot, group), piece, now, |store, piece| {
+            store.delay((slot, group), piece, due_ns, true);
+        });
+    }
+
+    /// Returns the queue's back-off in milliseconds for a message with this number of deliveries.
+    fn back_off_ms(&mut self, slot: u32, deliveries: u32) -> u32 {
+        let options = &self.catalog.at(slot).options;
+        if options.backoff_ms == 0 {
+            return 0;
+        }
+        let range = (options.backoff_ms, options.backoff_max_ms);
+        backoff_ms(range, deliveries, self.random.next())
+    }
+
+    /// Makes messages ready again, before new ones. They must not be leased. Messages that have
+    /// expired meanwhile end.
+    #[inline]
+    pub(crate) fn make_ready(&mut self, (slot, group): (u32, usize), piece: Piece, now: Now) {
+        self.sift_returned((slot, group), piece, now, |store, piece| {
+            let Queue { logs, groups, .. } = store.catalog.at_mut(slot);
+            let cursor = logs.of_mut(piece.sequence).cursors.at_mut(group);
+            let keys = &mut groups.at_mut(group).keys;
+            match keys.has_followers() {
+                true => keys.return_followers(&store.segments, piece, |one| cursor.give_back(one)),
+                false => cursor.give_back(piece),
+            }
+            let (queue, of_group) = (slot, group as u16);
+            let change = Change::Ready { queue, group: of_group, messages: piece };
+            store.segments.changes.record(|| change);
+            if piece.is_suspect() {
+                store.note_suspects((slot, group), piece.count, now);
+            }
+        });
+    }
+
+    /// Schedules another attempt for messages whose dead letters were refused. They must be neither
+    /// leased nor ready. `claimed` tells whether they keep their keys busy.
+    #[cold]
+    pub(crate) fn try_again(
+        &mut self,
+        (slot, group): (u32, usize),
+        piece: Piece,
+        claimed: bool,
+        now: Now,
+    ) {
+        let delay_ms = self.back_off_ms(slot, piece.deliveries).max(REFUSED_MS);
+        self.keep_back((slot, group), piece, claimed, deadline_ns(now.ns, delay_ms));
+    }
+
+    /// Postpones dead letters because this turn has reached its limit, or until their records are
+    /// loaded.
+    #[cold]
+    pub(crate) fn postpone_dead_letter(
+        &mut self,
+        holder: (u32, usize),
+        piece: Piece,
+        (reason, claimed): (Reason, bool),
+        now: Now,
+    ) {
+        let is_cold = self.segments[piece.segment].is_cold();
+        let due_ns = deadline_ns(now.ns, if is_cold { LOADED_MS } else { PUT_OFF_MS });
+        if reason == Reason::Expired {
+            // The next check finds that the messages have expired, and tries again.
+            return self.keep_back(holder, piece, claimed, due_ns);
+        }
+        debug_assert!(claimed, "it was leased");
+        self.delay_dead_letter(holder, piece, reason, due_ns);
+    }
+
+    /// Delays messages that are neither leased nor ready. They do not expire meanwhile.
+    pub(crate) fn keep_back(
+        &mut self,
+        (slot, group): (u32, usize),
+        piece: Piece,
+        claimed: bool,
+        due_ns: u64,
+    ) {
+        let queue = self.catalog.at_mut(slot);
+        if claimed || queue.keys.is_none() {
+            return self.delay((slot, group), piece, due_ns, false);
+        }
+        // A message whose key is busy is set aside instead, until the message in flight with that
+        // key ends.
+        let (mut free, states) = (Vec::new(), &mut queue.groups.at_mut(group).keys);
+        Queue::claim_keys(states, &self.segments, piece, |piece| free.push(piece));
+        for piece in free {
+            self.delay((slot, group), piece, due_ns, false);
+        }
+    }
+
+    /// Removes and returns a consumer whose lease has expired recently.
+    pub fn take_late(&mut self) -> Option<Late> {
+        self.leases.late.take()
+    }
+
+    /// Handles the timer of a lease's slot. Returns the number of messages that return to their
+    /// queue.
+    pub(crate) fn run_out(&mut self, lease: u32, now: Now) -> u32 {
+        if !self.leases.is_over(lease) {
+            return 0;
+        }
+        let overdue = self.overdue(lease, now);
+        if overdue == 0 {
+            return 0;
+        }
+        let over = &self.leases[lease];
+        let (slot, group, unsettled) = (over.queue, usize::from(over.group), over.unsettled);
+        let consumer = over.consumer;
+        let mut messages = unsettled;
+        if overdue == over.messages {
+            self.end_lease(lease, End::Lost(now));
+        } else {
+            self.end_first(lease, overdue, End::Lost(now));
+            messages -= self.leases[lease].unsettled;
+        }
+        let Some(queue) = self.catalog.find_mut(slot) else { return messages };
+        queue.groups.at_mut(group).counters.expired_leases += 1;
+        if consumer != Consumer::NONE
+            && self.leases.late_again_ns <= now.ns
+            && !queue.retries_by_timeout()
+        {
+            self.leases.late_again_ns = now.ns + LATE_NS;
+            self.leases.late =
+                Some(Late { consumer, queue: queue.name.as_str().to_owned(), messages });
+        }
+        let id = queue.id;
+        queue.check();
+        self.stir(id, now.ns);
+        self.offer(id, group);
+        messages
+    }
+
+    /// Delays messages of a group until `due_ns`. They must not be leased any more. If `may_expire`
+    /// is true, a message whose time to live ends earlier expires at that time.
+    #[cold]
+    pub(crate) fn delay(
+        &mut self,
+        (slot, group): (u32, usize),
+        mut piece: Piece,
+        due_ns: u64,
+        may_expire: bool,
+    ) {
+        self.segments.changes.record(|| Change::Delayed {
+            queue: slot,
+            group: group as u16,
+            messages: piece,
+            due_ns,
+            may_expire,
+        });
+        let may_expire = may_expire && self.catalog.at(slot).is_mortal();
+        while piece.count > 0 {
+            let queue = self.catalog.at(slot);
+            let (mut wake_ns, mut count) = (due_ns, piece.count);
+            if may_expire && queue.mortal {
+                count = count.min(TOGETHER_MAX);
+            }
+            let bytes = match count == piece.count {
+                true => piece.bytes,
+                false => self.segments[piece.segment].span(piece.offset, count),
+            };
+            let piece = piece.split_front(count, bytes);
+            if may_expire {
+                let expiry_ns = queue.first_expiry_ns(&self.segments, &piece);
+                wake_ns = expiry_ns.map_or(due_ns, |ns| due_ns.min(ns));
+            }
+            let entry = DelayedPiece { piece, due_ns, wake_ns, dead_letter_reason: None };
+            self.delayed_of((slot, group)).insert(entry);
+        }
+        self.arm_delayed((slot, group));
+    }
+
+    /// Delays messages of a group until `due_ns`, when they become dead letters.
+    pub(crate) fn delay_dead_letter(
+        &mut self,
+        holder: (u32, usize),
+        piece: Piece,
+        reason: Reason,
+        due_ns: u64,
+    ) {
+        self.segments.changes.record(|| Change::Condemned {
+            queue: holder.0,
+            group: holder.1 as u16,
+            messages: piece,
+            due_ns,
+            reason: reason as u8,
+        });
+        let entry =
+            DelayedPiece { piece, due_ns, wake_ns: due_ns, dead_letter_reason: Some(reason) };
+        self.delayed_of(holder).insert(entry);
+        self.arm_delayed(holder);
+    }
+
+    /// Arms the group's timer for the earliest check of its delayed messages.
+    fn arm_delayed(&mut self, (slot, group): (u32, usize)) {
+        if let Some(delayed) = &mut self.catalog.at_mut(slot).groups.at_mut(group).delayed
+            && let Some(wake_ns) = delayed.next_wake_ns()
+        {
+            arm_earlier(
+                &mut self.wheel,
+                &mut delayed.timer,
+                wake_ns,
+                Timer::Delayed(slot, group as u16),
+            );
+        }
+    }
+
+    /// Makes messages of a group ready whose delay is over, and ends those that have expired.
+    /// Subtracts the checked messages from `left` and stops at 0; the next call continues.
+    pub(crate) fn wake_delayed(&mut self, (slot, group): (u32, usize), left: &mut u32, now: Now) {
+        self.delayed_of((slot, group)).timer = None;
+        while *left > 0 {
+            let first = self.delayed_of((slot, group)).take_first(now.ns);
+            let Some(DelayedPiece { piece, due_ns, dead_letter_reason, .. }) = first else { break };
+            *left = left.saturating_sub(piece.count);
+            if let Some(reason) = dead_letter_reason {
+                self.dead_letter((slot, group), piece, (reason, true), now);
+            } else if due_ns <= now.ns {
+                self.make_ready((slot, group), piece, now);
+            } else {
+                self.sift_returned((slot, group), piece, now, |store, piece| {
+                    store.delay((slot, group), piece, due_ns, true);
+                });
+            }
+        }
+        self.arm_delayed((slot, group));
+        let queue = self.catalog.at_mut(slot);
+        let id = queue.id;
+        queue.check();
+        self.stir(id, now.ns);
+        self.offer(id, group);
+    }
+
+    /// Returns the delayed messages of a group. Creates the empty table on first use.
+    fn delayed_of(&mut self, (slot, group): (u32, usize)) -> &mut Delayed {
+        self.catalog.at_mut(slot).groups.at_mut(group).delayed.get_or_insert_default()
+    }
+
+    /// Records that a group is done with all of its delayed messages.
+    pub(crate) fn end_delayed(&mut self, (slot, group): (u32, usize)) {
+        let Some(delayed) = self.take_delayed((slot, group)) else { return };
+        for entry in delayed.pieces.into_values() {
+            self.finish((slot, group), &entry.piece, true);
+        }
+    }
+
+    /// Removes and returns the delayed messages of a group, and disarms their timer.
+    pub(crate) fn take_delayed(&mut self, (slot, group): (u32, usize)) -> Option<Box<Delayed>> {
+        let delayed = self.catalog.at_mut(slot).groups.at_mut(group).delayed.take()?;
+        if let Some((_, timer)) = delayed.timer {
+            self.wheel.disarm(timer);
+        }
+        Some(delayed)
+    }
+}
+
+/// Returns how long a message waits before its next delivery, in milliseconds. `random` provides 64
+/// random bits.
+///
+/// Without a base there is no delay. With a base but no maximum, each delay is the base. With both,
+/// the delay doubles with each delivery up to the maximum. Then it varies by a quarter up or down,
+/// so that messages that failed together do not return together. So the result can be 1.25 times
+/// the maximum.
+fn backoff_ms((base_ms, max_ms): (u32, u32), deliveries: u32, random: u64) -> u32 {
+    if base_ms == 0 || max_ms == 0 {
+        return base_ms;
+    }
+    // After 32 doublings a base of at least 1 exceeds every maximum.
+    let doublings = deliveries.saturating_sub(1).min(32);
+    let delay_ms = (u64::from(base_ms) << doublings).min(max_ms.into());
+    let jitter_ms = ((u128::from(random) * u128::from(delay_ms / 2 + 1)) >> 64) as u64;
+    u32::try_from(delay_ms - delay_ms / 4 + jitter_ms).unwrap_or(u32::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::containers::random::Random;
+
+    /// Returns the shortest and the longest delay.
+    fn range(base_ms: u32, max_ms: u32, deliveries: u32) -> (u32, u32) {
+        let delay_ms = |random| backoff_ms((base_ms, max_ms), deliveries, random);
+        (delay_ms(0), delay_ms(u64::MAX))
+    }
+
+    #[test]
+    fn delays_double_up_to_the_maximum_give_or_take_a_quarter() {
+        for (base_ms, max_ms, deliveries, expected) in [
+            (0, 0, 9, (0, 0)),
+            (0, 1_000, 9, (0, 0)),
+            (500, 0, 1, (500, 500)),
+            (500, 0, u32::MAX, (500, 500)),
+            (100, 60_000, 0, (75, 125)),
+            (100, 60_000, 1, (75, 125)),
+            (100, 60_000, 2, (150, 250)),
+            (100, 60_000, 5, (1_200, 2_000)),
+            (100, 60_000, 11, (45_000, 75_000)),
+            (100, 60_000, u32::MAX, (45_000, 75_000)),
+            (1_000, 400, 1, (300, 500)),
+            (1, 8, 1, (1, 1)),
+            (u32::MAX, u32::MAX, 40, (u32::MAX - u32::MAX / 4, u32::MAX)),
+        ] {
+            assert_eq!(range(base_ms, max_ms, deliveries), expected, "{base_ms} {deliveries}");
+        }
+    }
+
+    #[test]
+    fn jitter_is_spread_evenly() {
+        let (mut tenths, mut random) = ([0; 10], Random::new(1));
+        for _ in 0..50_000 {
+            let delay_ms = backoff_ms((1_000, 1_000), 1, random.next());
+            tenths[((delay_ms - 750) / 50).min(9) as usize] += 1;
+        }
+        assert!(tenths.iter().all(|count| (4_600..5_400).contains(count)), "{tenths:?}");
+    }
+
+    /// The expected numbers are the output of the reference implementation for this seed.
+    #[test]
+    fn random_numbers_are_those_of_splitmix64() {
+        let mut random = Random::new(1_234_567);
+        let numbers: Vec<u64> = (0..3).map(|_| random.next()).collect();
+        let expected =
+            [6_457_827_717_110_365_317, 3_203_168_211_198_807_973, 9_817_491_932_198_370_423];
+        assert_eq!(numbers, expected);
+    }
+}

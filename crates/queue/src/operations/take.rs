@@ -1,0 +1,721 @@
+//! Takes: ready messages are delivered as runs, under a lease or acknowledged at once.
+
+pub(crate) mod batches;
+
+use ringway_memory::PinnedSlice;
+use ringway_protocol::options::LEASE_MS_MAX;
+use ringway_protocol::reply::Run;
+use ringway_protocol::request::Take;
+use ringway_protocol::{Code, LeaseId, PriorityOrder, Rejection};
+
+use crate::clock::{Now, deadline_ns};
+use crate::containers::wheel::Wheel;
+use crate::limits::RUNS_PER_TAKE_MAX;
+use crate::log::blobs::Blobs;
+use crate::log::changes::{Change, List};
+use crate::log::logs::SCHEDULED;
+use crate::log::piece::{Piece, short_ms};
+use crate::log::segments::Segments;
+use crate::log::timers::Timer;
+use crate::origin::Origin;
+use crate::state::groups::Group;
+use crate::state::leases::{Consumer, Leases};
+use crate::state::queue::Queue;
+use crate::state::quota::Uses;
+use crate::state::selection::{Selection, limits};
+use crate::store::Store;
+
+/// How often one take may try to collect messages behind those that waiting consumers will get.
+const COLLECTIONS_MAX: usize = 16;
+
+/// Maximum number of messages with keys or times to live that one take examines.
+const SIFTED_PER_TAKE_MAX: u32 = 4_096;
+/// A run of expired messages without keys counts as this many examined messages, whatever its
+/// length.
+const EXPIRED_TOGETHER: u32 = 8;
+
+/// So many adjacent messages of a busy key count as one examined message.
+const PASSED_TOGETHER: u32 = 1_024;
+
+impl Store {
+    /// Takes ready messages for a consumer, the oldest first. If there are none, `taken.count` is
+    /// 0. Leaves as many messages as waiting takes and subscriptions can get. In a group with a
+    /// single active consumer, other consumers get nothing.
+    pub fn take_for(
+        &mut self,
+        take: &Take,
+        origin: Origin,
+        now: Now,
+        taken: &mut Taken,
+    ) -> Result<(), Rejection> {
+        self.take_as(take, Some(&origin), now, taken)
+    }
+
+    /// Takes messages without a consumer identity.
+    pub fn take(&mut self, take: &Take, now: Now, taken: &mut Taken) -> Result<(), Rejection> {
+        self.take_as(take, None, now, taken)
+    }
+
+    /// Serves a take. Most takes get a single run of messages that are new to their group. This
+    /// function is the fast path for them.
+    fn take_as(
+        &mut self,
+        take: &Take,
+        origin: Option<&Origin>,
+        now: Now,
+        taken: &mut Taken,
+    ) -> Result<(), Rejection> {
+        taken.clear();
+        if self.has_suspects() && self.take_suspect(take, origin.copied(), now, taken)? {
+            return Ok(());
+        }
+        let Self { catalog, segments, leases, wheel, uses, .. } = self;
+        let queue = catalog.get_mut(take.queue)?;
+        let (group, holder) = check(take, queue)?;
+        if holder.serves_all()
+            && !queue.pause.takes
+            && !leases.is_full()
+            && let Some(piece) =
+                queue.only_run(group, segments, limits(take, take.messages_max), now)
+        {
+            let consumer = origin.map_or(Consumer::NONE, |origin| Consumer::of(*origin));
+            let delivery = Delivery { take, group, consumer, now };
+            delivery.hand_over(queue, &[piece], (segments, leases, wheel, uses), taken);
+            return Ok(());
+        }
+        self.take_some(take, group, (origin.copied(), now), taken)
+    }
+
+    /// Handles a take for which the fast path in [`Store::take_as`] is not sufficient.
+    #[inline(never)]
+    fn take_some(
+        &mut self,
+        take: &Take,
+        group: usize,
+        (origin, now): (Option<Origin>, Now),
+        taken: &mut Taken,
+    ) -> Result<(), Rejection> {
+        let queue = self.catalog.at_mut(take.queue.slot() as u32);
+        queue.used_ns = now.ns;
+        let holder = queue.groups.at(group);
+        let spare = queue.offered(group).saturating_sub(holder.waits.wanted);
+        if spare == 0 {
+            return self.take_nothing(take, group, origin);
+        }
+        let messages_max = take.messages_max.min(u32::try_from(spare).unwrap_or(u32::MAX));
+        if holder.single_active || holder.waits.wanted > 0 {
+            return self.take_behind(take, group, messages_max, (origin, now), taken);
+        }
+        let consumer = origin.map_or(Consumer::NONE, Consumer::of);
+        self.deliver_to_take(take, (group, messages_max), consumer, now, taken)
+    }
+
+    /// Handles a take that gets no messages. The asker may still become the single active consumer
+    /// of its group.
+    #[inline(never)]
+    pub(crate) fn take_nothing(
+        &mut self,
+        take: &Take,
+        group: usize,
+        origin: Option<Origin>,
+    ) -> Result<(), Rejection> {
+        let slot = take.queue.slot() as u32;
+        if self.catalog.at(slot).groups.at(group).single_active
+            && let Some(origin) = origin
+            && !self.claim((slot, group), origin)
+        {
+            return Ok(());
+        }
+        self.catalog.at_mut(slot).rest(&mut self.discarded);
+        Ok(())
+    }
+
+    /// Handles a take in a group that has a single active consumer or waiting consumers. Waiting
+    /// consumers get the first messages, and this take gets the following ones.
+    #[cold]
+    fn take_behind(
+        &mut self,
+        take: &Take,
+        group: usize,
+        messages_max: u32,
+        (origin, now): (Option<Origin>, Now),
+        taken: &mut Taken,
+    ) -> Result<(), Rejection> {
+        let place = (take.queue.slot() as u32, group);
+        let holder = self.catalog.at(place.0).groups.at(group);
+        let wanted = holder.waits.wanted;
+        if holder.single_active
+            && let Some(origin) = origin
+            && !self.claim(place, origin)
+        {
+            return Ok(());
+        }
+        let consumer = origin.map_or(Consumer::NONE, Consumer::of);
+        // Messages that are set aside would use up the turns of their tenants.
+        if wanted == 0 || self.catalog.at(place.0).control.is_some() {
+            return self.deliver_to_take(take, (group, messages_max), consumer, now, taken);
+        }
+        self.check_leases(take)?;
+        let mut first = std::mem::take(&mut self.selection.first);
+        let is_rest_known = self.set_aside(place, wanted, now, &mut first);
+        let found = is_rest_known && self.collect_unexpired(place, limits(take, messages_max), now);
+        for piece in first.drain(..) {
+            self.make_ready(place, piece, now);
+        }
+        self.selection.first = first;
+        taken.is_cold |= self.selection.is_cold;
+        self.offer(take.queue, group);
+        if found { self.hand_out(take, group, None, consumer, now, taken) } else { Ok(()) }
+    }
+
+    /// Moves a group's next messages to `aside`, up to `messages_max`. Returns false if there may
+    /// be more, because the number of examined messages is limited.
+    fn set_aside(
+        &mut self,
+        place: (u32, usize),
+        messages_max: u64,
+        now: Now,
+        aside: &mut Vec<Piece>,
+    ) -> bool {
+        let mut left = messages_max;
+        for _ in 0..COLLECTIONS_MAX {
+            let limits = (u32::try_from(left).unwrap_or(u32::MAX), u32::MAX);
+            let is_all = self.collect_once(place, limits, now);
+            left -= u64::from(self.selection.count);
+            // The messages have not been delivered yet.
+            let undelivered = |piece: Piece| Piece { deliveries: piece.deliveries - 1, ..piece };
+            aside.extend(self.selection.pieces.drain(..).map(undelivered));
+            if is_all || left == 0 {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Selects the next messages of a group that have not expired. Returns false if there are none.
+    fn collect_unexpired(&mut self, place: (u32, usize), limits: (u32, u32), now: Now) -> bool {
+        for _ in 0..COLLECTIONS_MAX {
+            let is_all = self.collect_once(place, limits, now);
+            if is_all || self.selection.count > 0 {
+                break;
+            }
+        }
+        self.selection.count > 0
+    }
+
+    /// Selects the next messages of a group, and ends those that have expired. Returns true if it
+    /// neither selected nor ended a message.
+    fn collect_once(&mut self, (slot, group): (u32, usize), limits: (u32, u32), now: Now) -> bool {
+        let Self { catalog, segments, selection, .. } = self;
+        catalog.at_mut(slot).collect(group, segments, limits, now, selection);
+        let is_all = selection.count == 0 && selection.expired.is_empty();
+        self.end_culled(slot, group, now);
+        is_all
+    }
+
+    /// Delivers messages to a group that has some ready. The caller must have checked the take's
+    /// parameters.
+    pub(crate) fn deliver(
+        &mut self,
+        take: &Take,
+        group: usize,
+        messages_max: u32,
+        consumer: Consumer,
+        now: Now,
+        taken: &mut Taken,
+    ) -> Result<(), Rejection> {
+        self.check_leases(take)?;
+        let limits = limits(take, messages_max);
+        let Self { catalog, segments, selection, .. } = self;
+        let queue = catalog.get_mut(take.queue)?;
+        if let Some(piece) = queue.only_run(group, segments, limits, now) {
+            return self.hand_out(take, group, Some(piece), consumer, now, taken);
+        }
+        queue.collect(group, segments, limits, now, selection);
+        self.deliver_selection(take, group, limits, consumer, now, taken)
+    }
+
+    /// Delivers the selected messages, and ends those that were found expired.
+    #[inline(never)]
+    fn deliver_selection(
+        &mut self,
+        take: &Take,
+        group: usize,
+        limits: (u32, u32),
+        consumer: Consumer,
+        now: Now,
+        taken: &mut Taken,
+    ) -> Result<(), Rejection> {
+        if !self.selection.expired.is_empty() {
+            self.look_behind_expired(take, group, limits, now)?;
+        }
+        if self.selection.count == 0 {
+            // All ready messages have expired, have busy keys or have to be loaded.
+            taken.is_cold |= self.selection.is_cold;
+            return Ok(());
+        }
+        self.hand_out(take, group, None, consumer, now, taken)
+    }
+
+    /// Ends messages that a take found expired. If the take has no other messages, searches again
+    /// up to a limit, because the next messages with the same keys are ready now.
+    #[cold]
+    pub(crate) fn look_behind_expired(
+        &mut self,
+        take: &Take,
+        group: usize,
+        limits: (u32, u32),
+        now: Now,
+    ) -> Result<(), Rejection> {
+        let mut ended = 0;
+        loop {
+            ended += self.selection.sifted;
+            self.end_culled(take.queue.slot() as u32, group, now);
+            if self.selection.count > 0 || ended >= SIFTED_PER_TAKE_MAX {
+                return Ok(());
+            }
+            let queue = self.catalog.get_mut(take.queue)?;
+            queue.collect(group, &mut self.segments, limits, now, &mut self.selection);
+            if self.selection.expired.is_empty() {
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// Checks the parameters of a take against the queue's options. Returns the group and its index.
+#[inline]
+pub(crate) fn check<'q>(take: &Take, queue: &'q Queue) -> Result<(usize, &'q Group), Rejection> {
+    let invalid = |sentence| Err(Rejection::new(Code::InvalidOption, sentence));
+    if take.lease_ms > LEASE_MS_MAX {
+        return invalid("a lease lasts at most 43,200,000 ms (12 hours)");
+    }
+    if take.wait_ms > queue.options.wait_max_ms {
+        return invalid("the wait is longer than the queue's wait_max_ms");
+    }
+    if take.messages_max == 0 {
+        return invalid("a take asks for at least one message");
+    }
+    queue.groups.find(take.group)
+}
+
+impl Queue {
+    /// Returns the number of messages that may be delivered to a group now. This is 0 while takes
+    /// or the group are paused.
+    #[inline(always)]
+    pub fn offered(&self, group: usize) -> u64 {
+        if self.pause.takes || self.groups.at(group).paused { 0 } else { self.logs.ready(group) }
+    }
+
+    /// Returns a group's next messages if they form a single run that fully serves the take, as is
+    /// the case for most takes. Otherwise returns `None` and changes nothing.
+    #[inline(always)]
+    pub fn only_run(
+        &mut self,
+        group: usize,
+        segments: &mut Segments,
+        limits: (u32, u32),
+        now: Now,
+    ) -> Option<Piece> {
+        if !self.is_taken_in_order() {
+            return None;
+        }
+        let piece = self.logs.first.only_run(segments, group, limits)?;
+        Some(Piece { deliveries: 1, first_ms: short_ms(now), ..piece })
+    }
+
+    /// Returns true if no message needs to be examined before its delivery.
+    #[inline]
+    pub fn is_taken_in_order(&self) -> bool {
+        self.logs.is_single() && self.keys.is_none() && !self.is_mortal() && self.control.is_none()
+    }
+
+    /// Replaces the selection by the next messages for a group.
+    #[inline(never)]
+    pub fn collect(
+        &mut self,
+        group: usize,
+        segments: &mut Segments,
+        limits: (u32, u32),
+        now: Now,
+        selection: &mut Selection,
+    ) {
+        selection.begin(now);
+        if self.is_taken_in_order() {
+            selection.fill(&mut self.logs.first, group, segments, limits);
+        } else {
+            let allowed = if self.control.is_some() {
+                self.begin_turns(segments, group, now)
+            } else {
+                u32::MAX
+            };
+            self.collect_by_priority(
+                group,
+                segments,
+                (limits.0.min(allowed), limits.1),
+                now,
+                selection,
+            );
+        }
+    }
+
+    #[cold]
+    fn collect_by_priority(
+        &mut self,
+        group: usize,
+        segments: &mut Segments,
+        limits: (u32, u32),
+        now: Now,
+        selection: &mut Selection,
+    ) {
+        if self.logs.is_single() || self.options.priority == PriorityOrder::Strict {
+            for priority in self.logs.urgent_first() {
+                self.sift(group, priority, segments, limits, now, selection);
+            }
+            return;
+        }
+        // Take turns between the priorities, starting where the last take stopped. Each priority
+        // delivers as many messages as its share.
+        let mut unserved = 0;
+        while selection.wants_more(limits) && unserved <= SCHEDULED {
+            let (priority, left) = self.groups.at(group).turn;
+            let priority = usize::from(priority);
+            let before = selection.count;
+            if left > 0 && self.logs.get(priority).is_some_and(|log| log.ready(group) > 0) {
+                let messages_max = limits.0.min(selection.count + u32::from(left));
+                self.sift(group, priority, segments, (messages_max, limits.1), now, selection);
+            }
+            let served = (selection.count - before) as u8;
+            let turn = &mut self.groups.at_mut(group).turn;
+            unserved = if served == 0 { unserved + 1 } else { 0 };
+            if served < left && !selection.wants_more(limits) {
+                turn.1 = left - served;
+            } else {
+                let next = if priority == 0 { SCHEDULED - 1 } else { priority - 1 };
+                *turn = (next as u8, share(next));
+            }
+        }
+    }
+
+    /// Adds messages of one priority, except those that have expired or whose keys are busy.
+    fn sift(
+        &mut self,
+        group: usize,
+        priority: usize,
+        segments: &mut Segments,
+        limits: (u32, u32),
+        now: Now,
+        selection: &mut Selection,
+    ) {
+        if self.has_tenants() {
+            return self.sift_in_turn((group, priority), segments, limits, now, selection);
+        }
+        let (keyed, mortal) = (self.keys.is_some(), self.is_mortal());
+        if !keyed && !mortal {
+            return selection.fill(self.logs.at_mut(priority), group, segments, limits);
+        }
+        while selection.wants_more(limits) && selection.sifted < SIFTED_PER_TAKE_MAX {
+            if !keyed && let Some(piece) = self.next_expired(segments, (group, priority), now) {
+                selection.sifted += EXPIRED_TOGETHER;
+                selection.expired.push((piece, false));
+                continue;
+            }
+            let claimed = self.logs.at(priority).cursors.at(group).returned() > 0;
+            let (messages, bytes) = selection.left(limits);
+            // Every second message may be left out, and each of these ends a run. More messages
+            // could exceed the limit on runs.
+            let mut messages =
+                messages.min(2 * (RUNS_PER_TAKE_MAX - selection.pieces.len()) as u32);
+            if keyed && !claimed {
+                // This limit does not apply to returned messages, since the messages that are set
+                // aside wait for them.
+                messages = messages.min(self.room_aside(group));
+                if messages > 0
+                    && let Some(passed) = self.pass_busy_run(segments, group, priority)
+                {
+                    selection.sifted += passed.div_ceil(PASSED_TOGETHER);
+                    continue;
+                }
+            }
+            if messages == 0 {
+                break;
+            }
+            let log = self.logs.at_mut(priority);
+            if log.is_next_cold(segments, group) {
+                selection.is_cold = true;
+                break;
+            }
+            let piece = log.next_piece(segments, group, (messages, bytes), selection.count == 0);
+            let Some(piece) = piece else { break };
+            selection.sifted += piece.count;
+            if mortal {
+                let mut stretches = std::mem::take(&mut selection.stretches);
+                self.cull(segments, piece, now, |piece, expired| stretches.push((piece, expired)));
+                for (piece, expired) in stretches.drain(..) {
+                    if expired {
+                        selection.expired.push((piece, claimed));
+                    } else {
+                        self.pass(group, segments, piece, claimed, selection);
+                    }
+                }
+                selection.stretches = stretches;
+            } else {
+                self.pass(group, segments, piece, claimed, selection);
+            }
+        }
+    }
+
+    /// Like [`Queue::sift`], while tenants take turns. These messages keep their keys busy already.
+    fn sift_in_turn(
+        &mut self,
+        place: (usize, usize),
+        segments: &Segments,
+        limits: (u32, u32),
+        now: Now,
+        selection: &mut Selection,
+    ) {
+        while selection.wants_more(limits) && selection.sifted < SIFTED_PER_TAKE_MAX {
+            let (mut messages, bytes) = selection.left(limits);
+            if self.is_mortal() {
+                messages = messages.min(2 * (RUNS_PER_TAKE_MAX - selection.pieces.len()) as u32);
+            }
+            let left = ((messages, bytes), selection.count == 0);
+            let Some(piece) = self.next_in_turn(segments, place, left, &mut selection.is_cold)
+            else {
+                return;
+            };
+            selection.sifted += piece.count;
+            if self.is_mortal() {
+                self.cull(segments, piece, now, |piece, has_expired| match has_expired {
+                    true => selection.expired.push((piece, true)),
+                    false => selection.add(piece),
+                });
+            } else {
+                selection.add(piece);
+            }
+        }
+    }
+
+    /// Removes and returns the next messages of a group if all of them are new to it and have
+    /// expired by the queue's time to live.
+    fn next_expired(
+        &mut self,
+        segments: &mut Segments,
+        (group, priority): (usize, usize),
+        now: Now,
+    ) -> Option<Piece> {
+        let cursor = self.logs.at(priority).cursors.at(group);
+        if self.options.ttl_ms == 0 || cursor.returned() + cursor.suspects() > 0 {
+            return None;
+        }
+        let (before_ms, needs_records) =
+            (self.oldest_put_ms(now), self.options.dead_letter_expired);
+        let log = self.logs.at_mut(priority);
+        if needs_records && log.is_cold_ahead(segments, group) {
+            return None;
+        }
+        let (_, expired) = log.first_put(segments, group, before_ms)?;
+        log.next_ahead(segments, group, (expired, u32::MAX), true)
+    }
+
+    /// Adds the messages whose keys are free to the selection, and sets the remaining messages
+    /// aside. Returned messages are always added, because they keep their own keys busy.
+    fn pass(
+        &mut self,
+        group: usize,
+        segments: &Segments,
+        piece: Piece,
+        claimed: bool,
+        selection: &mut Selection,
+    ) {
+        if claimed || self.keys.is_none() {
+            return selection.add(piece);
+        }
+        let states = &mut self.groups.at_mut(group).keys;
+        Queue::claim_keys(states, segments, piece, |piece| selection.add(piece));
+    }
+}
+
+/// Delivers selected messages: describes them to the consumer, and leases or acknowledges them.
+impl Store {
+    /// Refuses a take that needs a lease if the partition has no free one.
+    #[inline]
+    pub(crate) fn check_leases(&self, take: &Take) -> Result<(), Rejection> {
+        if !take.acknowledged && self.leases.is_full() {
+            let sentence = "the shard has as many leases as it may have";
+            return Err(Rejection::new(Code::ResourceExhausted, sentence));
+        }
+        Ok(())
+    }
+
+    /// Delivers messages that were taken out of the group's ready messages: the piece `only` if it
+    /// is given, and otherwise the selection.
+    pub(crate) fn hand_out(
+        &mut self,
+        take: &Take,
+        group: usize,
+        only: Option<Piece>,
+        consumer: Consumer,
+        now: Now,
+        taken: &mut Taken,
+    ) -> Result<(), Rejection> {
+        let Self { catalog, selection, segments, leases, wheel, uses, .. } = self;
+        let queue = catalog.get_mut(take.queue)?;
+        let pieces = only.as_ref().map_or(&selection.pieces[..], std::slice::from_ref);
+        let again = pieces.iter().filter(|piece| piece.deliveries > 1);
+        queue.groups.at_mut(group).counters.redeliveries +=
+            again.map(|piece| u64::from(piece.count)).sum::<u64>();
+        if queue.control.is_some() {
+            queue.charge(segments, group, (pieces, !take.acknowledged), now);
+        }
+        let delivery = Delivery { take, group, consumer, now };
+        delivery.hand_over(queue, pieces, (segments, leases, wheel, uses), taken);
+        Ok(())
+    }
+
+    /// Leases the selection to a move, which is no consumer.
+    pub(crate) fn hand_to_move(&mut self, take: &Take, group: usize, now: Now, taken: &mut Taken) {
+        let Self { catalog, selection, segments, leases, wheel, uses, .. } = self;
+        let delivery = Delivery { take, group, consumer: Consumer::NONE, now };
+        let queue = catalog.at_mut(take.queue.slot() as u32);
+        delivery.hand_over(queue, &selection.pieces, (segments, leases, wheel, uses), taken);
+    }
+}
+
+/// The result of a take. One value is reused for many takes.
+#[derive(Debug)]
+pub struct Taken {
+    /// The lease, or [`LeaseId::NONE`] if there are no messages or they were acknowledged at once.
+    pub lease: LeaseId,
+    /// The duration of the lease in milliseconds, or 0 without a lease.
+    pub lease_ms: u32,
+    /// The number of messages.
+    pub count: u32,
+    /// How many messages of the group were dropped to make room since its last delivery.
+    pub dropped: u32,
+    /// The messages, in the order of their indices in the lease.
+    pub runs: Vec<TakenRun>,
+    /// Whether the next messages have to be loaded. If there are none, the take should be repeated
+    /// after that.
+    pub is_cold: bool,
+}
+
+/// Adjacent messages, and their records in wire format.
+#[derive(Debug)]
+pub struct TakenRun {
+    /// The messages' sequences, and how often they have been delivered.
+    pub run: Run,
+    /// The records. Their memory does not change before this is dropped.
+    pub slice: PinnedSlice,
+}
+
+impl Taken {
+    /// Creates an empty result.
+    pub const fn new() -> Self {
+        let runs = Vec::new();
+        Self { lease: LeaseId::NONE, lease_ms: 0, count: 0, dropped: 0, runs, is_cold: false }
+    }
+
+    /// Removes the result, and releases the memory of its records.
+    #[inline]
+    pub fn clear(&mut self) {
+        (self.lease, self.lease_ms) = (LeaseId::NONE, 0);
+        (self.count, self.dropped, self.is_cold) = (0, 0, false);
+        self.runs.clear();
+    }
+}
+
+impl Default for Taken {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+/// A delivery of messages: the request for it, and its consumer.
+#[derive(Clone, Copy, Debug)]
+struct Delivery<'a> {
+    pub take: &'a Take,
+    pub group: usize,
+    pub consumer: Consumer,
+    pub now: Now,
+}
+
+impl Delivery<'_> {
+    /// Delivers messages that were taken out of the group's ready messages, and leases or
+    /// acknowledges them.
+    #[inline(always)]
+    pub fn hand_over(
+        self,
+        queue: &mut Queue,
+        pieces: &[Piece],
+        (segments, leases, wheel, uses): (&mut Segments, &mut Leases, &mut Wheel<Timer>, &mut Uses),
+        taken: &mut Taken,
+    ) {
+        let Self { take, group, consumer, now } = self;
+        let count = pieces.iter().map(|piece| piece.count).sum();
+        pin(segments, pieces, taken);
+        let holder = queue.groups.at_mut(group);
+        holder.counters.takes += u64::from(count);
+        let takes = holder.counters.takes;
+        (taken.count, taken.dropped) = (count, std::mem::take(&mut holder.untold_drops));
+        if take.acknowledged {
+            settle_at_once(queue, group, pieces, (segments, wheel), now);
+        } else {
+            holder.leased += u64::from(count);
+            let slot = take.queue.slot() as u32;
+            let lease_ms = if take.lease_ms == 0 { queue.options.lease_ms } else { take.lease_ms };
+            let ends_ns = deadline_ns(now.ns, lease_ms);
+            let (place, list, ends) = ((slot, group), &mut holder.leases, (ends_ns, wheel));
+            let (lease, _) = leases.grant(place, list, pieces, count, consumer, ends);
+            (taken.lease, taken.lease_ms) = (lease, lease_ms);
+            segments.changes.record(|| Change::Leased {
+                queue: slot,
+                group: group as u16,
+                lease,
+                ends_ns,
+                messages: List::Values(pieces),
+            });
+        }
+        queue.check_some(takes, count);
+        uses.note(queue, now.ns);
+    }
+}
+
+/// Acknowledges messages as they are delivered.
+#[inline(never)]
+pub(crate) fn settle_at_once(
+    queue: &mut Queue,
+    group: usize,
+    pieces: &[Piece],
+    (segments, wheel): (&mut Segments, &mut Wheel<Timer>),
+    now: Now,
+) {
+    let slot = queue.id.slot() as u32;
+    for piece in pieces {
+        queue.groups.at_mut(group).counters.acks += u64::from(piece.count);
+        if segments[piece.segment].names_blobs() {
+            Blobs::outlive(segments, piece, queue, wheel, now);
+        }
+        queue.settle(segments, group, piece, true);
+        let (Piece { sequence, count, .. }, group) = (*piece, group as u16);
+        let change = Change::Done { queue: slot, group, sequence, count, kept: true };
+        segments.changes.record(|| change);
+    }
+}
+
+/// Describes the messages to the consumer. Each piece has a slice of the segment's memory, which
+/// does not change before the slice is dropped.
+#[inline(always)]
+fn pin(segments: &Segments, pieces: &[Piece], taken: &mut Taken) {
+    for piece in pieces {
+        let Piece { sequence: first_sequence, count, deliveries, .. } = *piece;
+        let slice = segments[piece.segment].pin(piece.offset, piece.bytes);
+        taken.runs.push(TakenRun { run: Run { first_sequence, count, deliveries }, slice });
+    }
+}
+
+/// Returns how many messages in a row a priority may deliver if priorities have shares. Priority 0
+/// has 1.
+fn share(priority: usize) -> u8 {
+    priority as u8 + 1
+}

@@ -1,0 +1,8 @@
+//! Records the changes of a store, and applies them to another one.
+
+pub(crate) mod apply;
+pub(crate) mod lead;
+pub(crate) mod payloads;
+pub(crate) mod record;
+pub(crate) mod repartition;
+pub(crate) mod series;

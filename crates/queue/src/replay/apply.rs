@@ -1,0 +1,578 @@
+//! Rebuilds a store from changes: one store records them or writes its whole state, and another one
+//! applies them and takes over.
+
+use ringway_protocol::bytes::Reader;
+use ringway_protocol::request::{GroupFlags, Put, Upload};
+use ringway_protocol::{
+    Code, GroupId, LeaseId, QueueName, Records, Rejection, SpreadOrder, Tags, record,
+};
+use ringway_workflows::Change as Part;
+
+use crate::clock::Now;
+use crate::log::changes::{Change, List, UNFIT};
+use crate::log::dead_letter::Reason;
+use crate::log::logs::{LOGS, SCHEDULED, priority_of};
+use crate::log::piece::{FreeRun, Piece};
+use crate::log::segment::NO_KEY;
+use crate::log::segments::{Segments, Spot};
+use crate::state::keys::KeyStates;
+use crate::state::leases::{Consumer, Leases};
+use crate::state::purges::Going;
+use crate::state::queue::Queue;
+use crate::store::Store;
+
+/// The longest gap between sequences that is filled with empty, removed messages when a checkpoint
+/// is read. After a longer gap, the log continues in a new segment.
+const FILLED_MAX: u64 = 256;
+const NOT_WAITING: Rejection =
+    Rejection::new(Code::Conflict, "a change names a message that does not wait for its group");
+
+/// Applies the changes that another store has recorded.
+impl Store {
+    /// Applies changes that another store has recorded. The first call must begin with the first
+    /// change of that store. Until [`Store::lead`] is called, nothing else may use this store.
+    /// After an error it must not be used any more.
+    pub fn apply(&mut self, changes: &[u8]) -> Result<(), Rejection> {
+        self.segments.changes.follows = true;
+        let mut reader = Reader::new(changes);
+        while !reader.is_empty() {
+            self.apply_one(Change::decode_series(&mut reader)?)?;
+        }
+        self.shed_applied();
+        Ok(())
+    }
+
+    fn apply_one(&mut self, change: Change<'_>) -> Result<(), Rejection> {
+        let now = self.segments.changes.now;
+        if let Some(queue) = change.queue() {
+            self.catalog.find(queue).ok_or(UNFIT)?;
+        }
+        match change {
+            Change::Time { ns, wall_ms } => self.tell_time(Now { ns, wall_ms }),
+            Change::Began { number, ns, slots } => self.catalog.begin_again((number, ns), slots),
+            Change::Declared { queue, part, options, name } => {
+                self.catalog.create_again(queue, QueueName::new(name)?, options, part)?;
+                self.begin_use(queue);
+            }
+            Change::Renamed { queue, name } => self.give_name(queue, QueueName::new(name)?),
+            Change::Altered { queue, options } => {
+                self.set_options(queue, options, now);
+                self.watch_use(queue);
+            }
+            Change::Paused { queue, puts, takes } => {
+                self.pause(self.catalog.at(queue).id, puts, takes)?;
+            }
+            Change::Deleted { queue } => {
+                self.delete(self.catalog.at(queue).id)?;
+                while let Some(slot) = self.catalog.next_deleted() {
+                    self.take_apart(slot);
+                }
+            }
+            Change::Group { queue, group, paused, single_active, last, name } => {
+                let flags = GroupFlags { paused, single_active };
+                self.set_group(queue, (group, flags, name), last);
+            }
+            Change::Joined { queue, group, starts } => {
+                let starts: Vec<u64> = starts.iter().collect();
+                self.join_group_at(self.catalog.at(queue).id, group.into(), &starts, now);
+            }
+            Change::Purged { queue, group, kept } => self.purge_again((queue, group), kept),
+            Change::GroupDeleted { queue, group } => {
+                self.remove_group(self.catalog.at(queue).id, group.into());
+            }
+            Change::Stored { queue, sequence, count, records } => {
+                let records = Records::parse(records, count)?;
+                self.store_again(queue, sequence, records, now)?;
+                self.remember_again(queue, sequence, records, now);
+            }
+            Change::Held { queue, sequence, count, records } => {
+                self.store_again(queue, sequence, Records::parse(records, count)?, now)?;
+            }
+            Change::Identified { queue, sequence, count, records } => {
+                self.remember_again(queue, sequence, Records::parse(records, count)?, now);
+            }
+            Change::Outlined { queue, sequence, rows } => {
+                self.outline_again(queue, sequence, rows)?
+            }
+            Change::OutlinedChunk { queue, blob, offset, total, length } => {
+                let queue = self.catalog.at(queue).id;
+                self.add_again((&Upload { queue, blob, offset, total, bytes: &[] }, length), now)?;
+            }
+            Change::OutlinedPart { queue, id, part, hash, length } => {
+                self.change_workflow(queue.slot() as u32, Part::Shed { id, part, hash, length })?;
+            }
+            Change::Continued { queue, sequence } => self.skip_to(queue, sequence)?,
+            Change::Numbered { queue, producer, number, count, answer } => {
+                let answer: Vec<_> = answer.iter().collect();
+                let memory = self.catalog.at_mut(queue).memory();
+                memory.producers.record(producer, number, count, &answer, now.ms());
+                self.watch_memory(queue);
+            }
+            Change::Forgot { queue, producer, below } => {
+                let memory = self.catalog.at_mut(queue).memory();
+                memory.producers.forget_below(producer, below, now.ms());
+                self.watch_memory(queue);
+            }
+            Change::Remembered { queue, sequence, hashes } => {
+                self.catalog.at_mut(queue).memory().window.remember(hashes, sequence, now.ms());
+                self.watch_memory(queue);
+            }
+            Change::Reserved { queue, group, sequence } => {
+                let queue = self.catalog.at_mut(queue);
+                queue.leave_to(&mut self.segments, group.into(), sequence);
+            }
+            Change::Due { queue, sequence } => self.join_again(queue, sequence, now)?,
+            Change::Leased { queue, group, lease, ends_ns, messages } => {
+                self.lease_again((queue, group.into()), (lease, ends_ns), messages)?;
+            }
+            Change::Pushed { lease, .. } => {
+                let slot = self.leases.slot(lease).ok_or(UNFIT)?;
+                self.leases[slot].is_pushed = true;
+            }
+            Change::Extended { lease, ends_ns, .. } => {
+                let slot = self.leases.slot(lease).ok_or(UNFIT)?;
+                self.leases.end_at(slot, ends_ns, &mut self.wheel);
+            }
+            Change::LeasedEach { queue, group, lease, ends_ns, messages } => {
+                self.lease_each_again((queue, group.into()), (lease, ends_ns), messages)?;
+            }
+            Change::Acknowledged { lease, .. } => self.ack_each_again(lease, 1)?,
+            Change::AcknowledgedEach { lease, count, .. } => self.ack_each_again(lease, count)?,
+            Change::Released { lease, first, count, .. } => {
+                let slot = self.leases.slot(lease).ok_or(UNFIT)?;
+                let holder = (self.leases[slot].queue, usize::from(self.leases[slot].group));
+                for piece in self.release_again(slot, first, count) {
+                    self.give_back_again(holder, piece, now);
+                }
+            }
+            Change::Ready { queue, group, messages } => {
+                for piece in self.take_named((queue, group.into()), messages)? {
+                    self.give_back_again((queue, group.into()), piece, now);
+                }
+            }
+            Change::Delayed { queue, group, messages, due_ns, may_expire } => {
+                for piece in self.take_named((queue, group.into()), messages)? {
+                    self.delay((queue, group.into()), piece, due_ns, may_expire);
+                }
+            }
+            Change::Condemned { queue, group, messages, due_ns, reason } => {
+                let reason = Reason::from_number(reason).ok_or(UNFIT)?;
+                for piece in self.take_named((queue, group.into()), messages)? {
+                    self.delay_dead_letter((queue, group.into()), piece, reason, due_ns);
+                }
+            }
+            Change::Done { queue, group, sequence, count, kept } => {
+                let holder = (queue, group.into());
+                for piece in self.take_waiting(holder, (sequence, count))? {
+                    match kept {
+                        true => self.finish(holder, &piece, false),
+                        false => self.let_die(holder, &piece, false),
+                    }
+                }
+            }
+            Change::Removed { queue, sequence, count } => {
+                self.remove_again(queue, sequence, count);
+            }
+            Change::Forgotten { queue, sequence, end } => {
+                self.forget_again(queue, sequence, end);
+            }
+            Change::Bound { queue, number, pattern } => self.note_bound(queue, number, pattern),
+            Change::Unbound { queue, pattern } => self.note_unbound(queue, pattern),
+            Change::Spread { queue, per_key, parts } => {
+                let order = if per_key { SpreadOrder::PerKey } else { SpreadOrder::Relaxed };
+                self.note_spread(queue, order, parts.iter().collect());
+            }
+            Change::Workflow { queue, version, text } => {
+                self.change_workflow(queue, Part::Defined { version, text })?;
+            }
+            Change::Instance { queue, id, part, bytes } => {
+                self.change_workflow(queue, Part::Part { id, part, bytes })?;
+            }
+            Change::Controlled { queue, .. } | Change::Settings { queue, .. } => {
+                self.apply_features(queue, change, now)?
+            }
+            Change::Paced { queue, .. }
+            | Change::JobsEnded { queue, .. }
+            | Change::JobNoted { queue, .. }
+            | Change::JobsForgotten { queue, .. }
+            | Change::Scheduled { queue, .. }
+            | Change::ScheduleRan { queue, .. } => self.apply_control(queue, change, now)?,
+            Change::Moves { queue, .. } | Change::MoveAdvanced { queue, .. } => {
+                self.apply_moves(queue, change)?
+            }
+            Change::InstanceGone { queue, id } => {
+                self.change_workflow(queue, Part::Removed { id })?;
+            }
+            Change::Chunk { queue, blob, offset, total, bytes } => {
+                let queue = self.catalog.at(queue).id;
+                self.add_again((&Upload { queue, blob, offset, total, bytes }, 0), now)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn set_group(
+        &mut self,
+        slot: u32,
+        (group, flags, name): (GroupId, GroupFlags, &str),
+        last_incarnation: u16,
+    ) {
+        let groups = &mut self.catalog.at_mut(slot).groups;
+        match groups.get(group.index()) {
+            Some(_) => groups.relabel(group, name),
+            None => groups.insert(group, name),
+        }
+        groups.last_incarnation = last_incarnation;
+        groups.at_mut(group.index()).set_flags(flags);
+    }
+
+    fn purge_again(&mut self, (slot, group): (u32, u16), kept: bool) {
+        let queue = self.catalog.at_mut(slot);
+        let mut going = Going::default();
+        queue.take_cursors(&self.segments, group.into(), &mut going);
+        while !queue.end_going(&mut self.segments, &mut going, &mut { u32::MAX }, kept) {}
+    }
+
+    /// Stores records in the log of their first sequence, even if they exceed the queue's limits.
+    fn store_again(
+        &mut self,
+        slot: u32,
+        sequence: u64,
+        records: Records<'_>,
+        now: Now,
+    ) -> Result<(), Rejection> {
+        let priority = priority_of(sequence);
+        let queue = self.catalog.at_mut(slot);
+        if priority >= LOGS || queue.logs.make(priority).next_sequence() != sequence {
+            return Err(UNFIT);
+        }
+        let (id, mut scratch) = (queue.id, self.scratch.take().unwrap_or_default());
+        scratch.placements.clear();
+        scratch.ids.clear();
+        scratch.together = Some(priority);
+        queue.note_tags(records.tags());
+        queue.gather(records, now, &mut scratch, false);
+        if records.tags().meets(Tags::KEY | Tags::SESSION) {
+            self.segments.changes.keyed.insert(slot);
+        }
+        let mut wanted = [const { None }; LOGS];
+        wanted[priority] = Some(records);
+        let held = self.hold_blobs(&Put::new(id, records), &mut scratch);
+        let added = self.append_parts(id, &wanted, now, &mut scratch.firsts);
+        self.follow_parts(id, added, now, &mut scratch);
+        self.scratch = Some(scratch);
+        held.map(|_| ())
+    }
+
+    /// Remembers the deduplication ids of records that were just stored.
+    fn remember_again(&mut self, slot: u32, sequence: u64, records: Records<'_>, now: Now) {
+        let queue = self.catalog.at_mut(slot);
+        if queue.options.dedup_ms == 0 || !records.tags().meets(Tags::DEDUPLICATION) {
+            return;
+        }
+        let (window, mut scratch) = (&mut queue.memory().window, self.scratch.take());
+        let ids = &mut scratch.get_or_insert_default().ids;
+        ids.read(records, window);
+        if ids.note(window, now.ms()) {
+            ids.answer(window, sequence, now.ms());
+        }
+        self.scratch = scratch;
+        self.watch_memory(slot);
+    }
+
+    /// Lets a log continue at a later sequence.
+    fn skip_to(&mut self, slot: u32, sequence: u64) -> Result<(), Rejection> {
+        let (priority, queue) = (priority_of(sequence), self.catalog.at_mut(slot));
+        if priority >= LOGS {
+            return Err(UNFIT);
+        }
+        let log = queue.logs.make(priority);
+        let gap = sequence.saturating_sub(log.next_sequence());
+        if log.order.is_empty() || gap > FILLED_MAX {
+            log.skip_to(&mut self.segments, slot, sequence);
+            return Ok(());
+        }
+        // Fill the short gap with empty messages, which need less memory than a new segment.
+        let mut empty = Vec::new();
+        (0..gap).for_each(|_| record::write(&mut empty, &[], b""));
+        let (first, count) = (log.next_sequence(), gap as u32);
+        if gap > 0 {
+            let (records, now) = (Records::parse(&empty, count)?, self.segments.changes.now);
+            queue.append(&mut self.segments, priority, &records, now);
+            self.remove_again(slot, first, count);
+        }
+        Ok(())
+    }
+
+    /// Moves a scheduled message to the end of its priority's log, because it is due.
+    fn join_again(&mut self, slot: u32, sequence: u64, now: Now) -> Result<(), Rejection> {
+        let log = self.catalog.at(slot).logs.get(SCHEDULED).ok_or(UNFIT)?;
+        let segment = log.find(&self.segments, sequence).ok_or(UNFIT)?;
+        let found = &self.segments[segment];
+        if found.first_sequence > sequence || found.is_gone(sequence) {
+            return Err(UNFIT);
+        }
+        let (index, offset) = (found.index(sequence), found.offset_of(sequence));
+        self.join_priority(Spot { segment, index, offset }, now);
+        self.follow_due(slot, now);
+        Ok(())
+    }
+
+    fn lease_again(
+        &mut self,
+        (slot, group): Holder,
+        (id, ends_ns): (LeaseId, u64),
+        messages: List<'_, Piece>,
+    ) -> Result<(), Rejection> {
+        let (mut count, mut pieces, mut settled) = (0, Vec::new(), Vec::new());
+        for messages in messages.iter() {
+            if messages.is_settled() {
+                settled.push((count, messages.count));
+                pieces.push(messages);
+            } else {
+                pieces.extend(self.take_named((slot, group), messages)?);
+            }
+            count += messages.count;
+        }
+        let left = count - settled.iter().map(|(_, count)| count).sum::<u32>();
+        // The limit for leases does not apply: the other store may have had a higher one.
+        if left == 0 {
+            return Err(UNFIT);
+        }
+        let holder = self.catalog.at_mut(slot).groups.at_mut(group);
+        holder.leased += u64::from(left);
+        let (list, consumer) = (&mut holder.leases, Consumer::NONE);
+        let ends = (ends_ns, &mut self.wheel);
+        let (made, lease) = self.leases.grant((slot, group), list, &pieces, count, consumer, ends);
+        self.leases.rename_last((made, lease), id);
+        let of_lease = &mut self.leases[lease];
+        settled.into_iter().for_each(|(first, count)| of_lease.claim(first, count, |_, _, _| ()));
+        Ok(())
+    }
+
+    /// Takes unsettled messages out of a lease, and ends the lease if none are left.
+    pub(crate) fn release_again(&mut self, slot: u32, first: u32, count: u32) -> Vec<Piece> {
+        let lease = &mut self.leases[slot];
+        let (mut claimed, mut pieces) = (Vec::new(), Vec::new());
+        let known = count.min(lease.messages.saturating_sub(first));
+        if known > 0 {
+            lease.claim(first, known, |first, count, was_settled| {
+                if !was_settled {
+                    claimed.push((first, count));
+                }
+            });
+        }
+        self.leases[slot].pieces_of(&self.segments, &claimed, &mut pieces);
+        let (queue, group) = (self.leases[slot].queue, usize::from(self.leases[slot].group));
+        let holder = self.catalog.at_mut(queue).groups.at_mut(group);
+        holder.leased -= pieces.iter().map(|piece| u64::from(piece.count)).sum::<u64>();
+        if self.leases[slot].unsettled == 0 {
+            self.leases.end(slot, &mut holder.leases);
+        }
+        pieces
+    }
+
+    /// Takes out messages that wait for a group, and gives them the history of deliveries in the
+    /// change.
+    pub(crate) fn take_named(
+        &mut self,
+        holder: Holder,
+        messages: Piece,
+    ) -> Result<Vec<Piece>, Rejection> {
+        let Piece { sequence, count, deliveries, first_ms, losses, .. } = messages;
+        let found = self.take_waiting(holder, (sequence, count))?;
+        Ok(found.into_iter().map(|it| Piece { deliveries, first_ms, losses, ..it }).collect())
+    }
+
+    fn give_back_again(&mut self, (slot, group): Holder, piece: Piece, now: Now) {
+        let logs = &mut self.catalog.at_mut(slot).logs;
+        logs.of_mut(piece.sequence).cursors.at_mut(group).give_back(piece);
+        if piece.is_suspect() {
+            self.note_suspects((slot, group), piece.count, now);
+        }
+    }
+
+    fn remove_again(&mut self, slot: u32, sequence: u64, count: u32) {
+        let queue = self.catalog.at_mut(slot);
+        let (mut places, mut at, end) = (Vec::new(), sequence, sequence + u64::from(count));
+        while at < end
+            && let Some(log) = queue.logs.get(priority_of(at))
+            && let Some(slot) = log.find(&self.segments, at)
+        {
+            let count = (end.min(self.segments[slot].end()) - at) as u32;
+            places.push(FreeRun { sequence: at, slot, count });
+            at += u64::from(count);
+        }
+        queue.remove_all(&mut self.segments, &places, |_, _| ());
+    }
+
+    fn forget_again(&mut self, slot: u32, sequence: u64, end: u64) {
+        let queue = self.catalog.at_mut(slot);
+        if queue.logs.get(priority_of(sequence)).is_none() {
+            return;
+        }
+        let log = queue.logs.of_mut(sequence);
+        let first = log.find(&self.segments, sequence);
+        let slots = first.map(|first| log.slots_from(&self.segments, first).collect::<Vec<_>>());
+        for slot in slots.into_iter().flatten() {
+            let segment = &self.segments[slot];
+            let (from, to) = (segment.first_sequence.max(sequence), segment.end().min(end));
+            if from >= to {
+                break;
+            }
+            let piece = Piece::unseen((from, slot, 0), (to - from) as u32);
+            log.erase(&mut self.segments, &piece);
+        }
+    }
+}
+
+/// The slot of a queue, and the index of one of its groups.
+type Holder = (u32, usize);
+
+/// Finds the waiting messages of a group that a change names. They can be new to the group,
+/// returned, or delayed.
+impl Store {
+    /// Takes `count` consecutive messages out of those that wait for a group. Returns an error if
+    /// one of them does not wait.
+    fn take_waiting(
+        &mut self,
+        (slot, group): (u32, usize),
+        (sequence, count): (u64, u32),
+    ) -> Result<Vec<Piece>, Rejection> {
+        let queue = self.catalog.at_mut(slot);
+        let priority = priority_of(sequence);
+        if priority >= SCHEDULED
+            || queue.logs.get(priority).is_none()
+            || queue.groups.get(group).is_none()
+        {
+            return Err(NOT_WAITING);
+        }
+        let (mut found, mut at, end) = (Vec::new(), sequence, sequence + u64::from(count));
+        while at < end {
+            let piece = queue.waiting_at(&mut self.segments, group, (at, (end - at) as u32));
+            let piece = piece.ok_or(NOT_WAITING)?;
+            at += u64::from(piece.count);
+            found.push(piece);
+        }
+        Ok(found)
+    }
+}
+
+impl Queue {
+    /// Takes out a group's waiting messages from a sequence on, at least one and at most `most`.
+    fn waiting_at(
+        &mut self,
+        segments: &mut Segments,
+        group: usize,
+        (at, most): (u64, u32),
+    ) -> Option<Piece> {
+        let log = self.logs.of_mut(at);
+        if log.cursors.at(group).sequence <= at {
+            return self.unseen_at(segments, group, (at, most));
+        }
+        let returned = log.cursors.at_mut(group).take_returned(segments, at, most);
+        returned.or_else(|| self.groups.at_mut(group).delayed.as_mut()?.remove(segments, at))
+    }
+
+    /// Takes out messages that are new to the group. Earlier new messages stay in the queue: they
+    /// count as returned, and are delivered first.
+    fn unseen_at(
+        &mut self,
+        segments: &mut Segments,
+        group: usize,
+        (at, most): (u64, u32),
+    ) -> Option<Piece> {
+        let log = self.logs.of_mut(at);
+        loop {
+            log.step_over_holes(segments, group)?;
+            let cursor = log.cursors.at(group).sequence;
+            let is_passed = cursor < at;
+            let most =
+                if is_passed { u32::try_from(at - cursor).unwrap_or(u32::MAX) } else { most };
+            let piece = log.next_ahead(segments, group, (most, u32::MAX), true)?;
+            if !is_passed {
+                return (piece.sequence == at).then_some(piece);
+            }
+            log.cursors.at_mut(group).give_back(piece);
+        }
+    }
+
+    /// Notes the key of each message that is neither scheduled nor gone.
+    pub(crate) fn find_keys(&mut self, segments: &mut Segments) {
+        for priority in self.logs.urgent_first() {
+            let slots: Vec<u32> = self.logs.at(priority).slots(segments).collect();
+            for slot in slots {
+                let mut index = 0;
+                while index < segments[slot].messages {
+                    let segment = &segments[slot];
+                    index += segment.done.alike(index, segment.messages, true);
+                    let count = segment.done.alike(index, segment.messages, false);
+                    if count > 0 {
+                        self.find_keys_of(segments, (slot, index, count));
+                    }
+                    index += count;
+                }
+            }
+        }
+    }
+
+    /// Notes the keys of consecutive messages of a segment, none of which is gone.
+    fn find_keys_of(&mut self, segments: &mut Segments, (slot, first, count): (u32, u32, u32)) {
+        let segment = &segments[slot];
+        let mut offset = segment.offset_of(segment.first_sequence + u64::from(first));
+        let mut keys = Vec::new();
+        for index in first..first + count {
+            let record = segment.traits_of(index, offset);
+            if record.ordered_by().is_some() {
+                keys.push((index, self.keys().hold_record(&record)));
+            }
+            // Stubs are found by their index.
+            offset += if segment.outline().is_none() { segment.span(offset, 1) } else { 0 };
+        }
+        keys.into_iter().for_each(|(index, key)| segments[slot].set_key(index, key));
+    }
+
+    /// Finds the keys that messages of a group keep busy.
+    pub(crate) fn find_busy_keys(&mut self, segments: &Segments, leases: &Leases, group: usize) {
+        // Batches can be in flight after their setting was removed, and a move leases any message.
+        let has_batches = self.known_featured().is_some() || self.logs.is_single();
+        let Self { logs, groups, .. } = self;
+        let holder = groups.at_mut(group);
+        let leased = leases.of_group(holder.leases).flat_map(|it| it.unsettled_pieces(segments));
+        let delayed = holder.delayed.iter().flat_map(|it| it.from(0)).map(|(piece, _)| *piece);
+        let mut passed = Vec::from_iter(leased.chain(delayed).map(|piece| (piece, true)));
+        for priority in logs.urgent_first() {
+            let cursor = logs.at_mut(priority).cursors.at_mut(group);
+            while let Some(first) = cursor.first_returned() {
+                passed
+                    .extend(cursor.take_returned(segments, first, u32::MAX).map(|it| (it, false)));
+            }
+        }
+        // A message that was delivered before keeps its key until it is settled. Of a batch, the
+        // oldest one does.
+        passed.sort_by_key(|(piece, is_in_flight)| match priority_of(piece.sequence) {
+            0 if has_batches => (1, piece.sequence),
+            _ if *is_in_flight || piece.deliveries > 0 => (0, 0),
+            _ => (2, 0),
+        });
+        for (piece, is_in_flight) in passed {
+            need_all(&mut holder.keys, segments, &piece);
+            let cursor = logs.of_mut(piece.sequence).cursors.at_mut(group);
+            if is_in_flight {
+                holder.keys.claim_or_follow(segments, &piece);
+            } else {
+                Self::claim_keys(&mut holder.keys, segments, piece, |piece| {
+                    cursor.give_back(piece)
+                });
+            }
+        }
+        self.count_keys(segments, group);
+    }
+}
+
+/// Notes that a group needs consecutive messages.
+fn need_all(states: &mut KeyStates, segments: &Segments, piece: &Piece) {
+    let segment = &segments[piece.segment];
+    let keys = segment.keys(segment.index(piece.sequence), piece.count);
+    keys.iter().filter(|key| **key != NO_KEY).for_each(|key| states.need(*key));
+}

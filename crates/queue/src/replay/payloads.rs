@@ -1,0 +1,408 @@
+//! Changes and their payloads: finds the payloads in encoded changes, and converts between changes
+//! that contain payloads and the *outlined* changes of checkpoints, which only describe them.
+//!
+//! The messages of an outlined change are a list of rows. All numbers are [varints](varint):
+//! ```text
+//!  | messages | ms after the row before | origin | bytes of the stub | stub | lengths ...
+//! ```
+//! The origin is 0 if the records are stored under the sequences of the messages. Otherwise the
+//! messages were scheduled, and it is one more than their position in the log of these.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use ringway_protocol::bytes::Reader;
+use ringway_protocol::record::RECORD_HEADER_BYTES;
+use ringway_protocol::request::Put;
+use ringway_protocol::{Attribute, QueueId, Records, Rejection, Tags, record};
+use ringway_workflows::{SHED_BYTES_MIN, part_hash};
+
+use super::record::{Writer, time_at};
+use crate::containers::varint;
+use crate::containers::varint::{read_lengths, write_lengths};
+use crate::limits::SEGMENT_BYTES;
+use crate::log::cache::{Key, StoredRun};
+use crate::log::changes::{Change, UNFIT};
+use crate::log::logs::{LOGS, SCHEDULED, first_of, priority_of};
+use crate::log::segment::Segment;
+use crate::log::segment::outline::{PLAIN, visit_records};
+use crate::state::queue::Queue;
+use crate::store::Store;
+
+/// Maximum number of messages in a row with attributes. Their stubs are copied to restore them.
+const ROW_MESSAGES_MAX: u32 = 4_096;
+
+/// Payloads in a change.
+#[derive(Clone, Copy, Debug)]
+pub struct Payload<'a> {
+    /// Their name.
+    pub run: StoredRun,
+    /// Their bytes, which are a part of the encoded changes.
+    pub bytes: &'a [u8],
+    /// Whether they are scheduled messages, which are read in any order.
+    pub is_scheduled: bool,
+}
+
+impl<'a> Payload<'a> {
+    /// Describes the bytes of a run.
+    pub fn new(run: StoredRun, bytes: &'a [u8]) -> Self {
+        let is_scheduled = matches!(run.key, Key::Log(_, log) if usize::from(log) == SCHEDULED);
+        Self { run, bytes, is_scheduled }
+    }
+}
+
+/// Finds the payloads in the changes of one partition.
+#[derive(Clone, Debug, Default)]
+pub struct Payloads {
+    /// The ids of the queues, by their slots.
+    queues: BTreeMap<u32, QueueId>,
+}
+
+impl Payloads {
+    /// Continues after changes that have left these queues.
+    pub fn after(queues: &[QueueId]) -> Self {
+        Self { queues: queues.iter().map(|queue| (queue.slot() as u32, *queue)).collect() }
+    }
+
+    /// Returns the queues that the changes so far have left.
+    pub fn queues(&self) -> Vec<QueueId> {
+        self.queues.values().copied().collect()
+    }
+
+    /// Calls `visit` for the payloads of the next changes. Returns true if the changes may end the
+    /// need for earlier payloads.
+    pub fn find<'a>(
+        &mut self,
+        changes: &'a [u8],
+        mut visit: impl FnMut(Payload<'a>),
+    ) -> Result<bool, Rejection> {
+        let (mut reader, mut ends) = (Reader::new(changes), false);
+        while !reader.is_empty() {
+            let change = Change::decode_series(&mut reader)?;
+            self.of(&change)?.into_iter().for_each(&mut visit);
+            ends |= change.may_end_payloads();
+        }
+        Ok(ends)
+    }
+
+    /// Like [`Payloads::find`], and appends the changes to `out` in their outlined form.
+    pub fn outline<'a>(
+        &mut self,
+        changes: &'a [u8],
+        out: &mut Vec<u8>,
+        visit: impl FnMut(Payload<'a>),
+    ) -> Result<bool, Rejection> {
+        self.rewrite((changes, Change::decode), out, visit)
+    }
+
+    /// Like [`Payloads::outline`], and joins series of changes. The result must not be stored.
+    pub fn write_abstract<'a>(
+        &mut self,
+        changes: &'a [u8],
+        out: &mut Vec<u8>,
+        visit: impl FnMut(Payload<'a>),
+    ) -> Result<bool, Rejection> {
+        self.rewrite((changes, Change::decode_series), out, visit)
+    }
+
+    fn rewrite<'a>(
+        &mut self,
+        (changes, decode): (&'a [u8], impl Fn(&mut Reader<'a>) -> Result<Change<'a>, Rejection>),
+        out: &mut Vec<u8>,
+        mut visit: impl FnMut(Payload<'a>),
+    ) -> Result<bool, Rejection> {
+        let (mut reader, mut ends) = (Reader::new(changes), false);
+        while !reader.is_empty() {
+            let (rest, change) = (reader.peek(), decode(&mut reader)?);
+            self.of(&change)?.into_iter().for_each(&mut visit);
+            ends |= change.may_end_payloads();
+            match change {
+                Change::Held { queue, sequence, count, records }
+                | Change::Stored { queue, sequence, count, records } => {
+                    let records = Records::parse(records, count)?;
+                    let head = Change::Outlined { queue: self.id(queue)?, sequence, rows: &[] };
+                    encode_with(&head, out, |out| write_rows(records, out));
+                    let has_ids = records.tags().meets(Tags::DEDUPLICATION);
+                    if has_ids && matches!(change, Change::Stored { .. }) {
+                        let head = Change::Identified { queue, sequence, count, records: &[] };
+                        encode_with(&head, out, |out| write_ids(records, out));
+                    }
+                }
+                Change::Chunk { queue, blob, offset, total, bytes } => {
+                    let length = bytes.len() as u32;
+                    Change::OutlinedChunk { queue, blob, offset, total, length }.encode(out);
+                }
+                Change::LeasedEach { .. } | Change::AcknowledgedEach { .. } => change.encode(out),
+                _ => out.extend_from_slice(&rest[..rest.len() - reader.peek().len()]),
+            }
+        }
+        Ok(ends)
+    }
+
+    fn id(&self, slot: u32) -> Result<QueueId, Rejection> {
+        self.queues.get(&slot).copied().ok_or(UNFIT)
+    }
+
+    #[inline]
+    fn of<'a>(&mut self, change: &Change<'a>) -> Result<Option<Payload<'a>>, Rejection> {
+        let (key, first, count, bytes) = match *change {
+            Change::Declared { queue, .. } => {
+                self.queues.insert(queue.slot() as u32, queue);
+                return Ok(None);
+            }
+            Change::Deleted { queue } => {
+                self.queues.remove(&queue);
+                return Ok(None);
+            }
+            Change::Stored { queue, sequence, count, records }
+            | Change::Held { queue, sequence, count, records } => {
+                (Key::of_record(self.id(queue)?, sequence), sequence, count, records)
+            }
+            Change::Chunk { blob, offset, bytes, .. } if !bytes.is_empty() => {
+                (Key::Blob(blob.0), offset, bytes.len() as u32, bytes)
+            }
+            Change::Instance { queue, id, bytes, .. } if bytes.len() >= SHED_BYTES_MIN => {
+                (Key::Part(self.id(queue)?.0, part_hash(id, bytes)), 0, bytes.len() as u32, bytes)
+            }
+            _ => return Ok(None),
+        };
+        Ok(Some(Payload::new(StoredRun { key, first, count }, bytes)))
+    }
+}
+
+/// Encodes a change whose last field is empty, with the bytes that `write` appends in this field.
+fn encode_with(change: &Change<'_>, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+    change.encode(out);
+    let start = out.len();
+    write(out);
+    let length = (out.len() - start) as u32;
+    out[start - 4..start].copy_from_slice(&length.to_le_bytes());
+}
+
+/// Appends the rows of messages that were put together.
+fn write_rows(records: Records<'_>, out: &mut Vec<u8>) {
+    let is_plain = records.tags() == Tags::NONE;
+    if is_plain && records.count() > 0 {
+        write_row(out, (records.count(), 0, None), PLAIN);
+    }
+    visit_records(records.as_bytes(), |run, stub| {
+        if !is_plain {
+            write_row(out, (run.0, 0, None), stub);
+        }
+        write_lengths(out, run);
+    });
+}
+
+fn write_ids(records: Records<'_>, out: &mut Vec<u8>) {
+    for id in records.iter().map(|record| record.deduplication_id()) {
+        record::write(out, id.map(Attribute::DeduplicationId).as_slice(), &[]);
+    }
+}
+
+impl Change<'_> {
+    fn may_end_payloads(&self) -> bool {
+        matches!(
+            self,
+            Change::Acknowledged { .. }
+                | Change::AcknowledgedEach { .. }
+                | Change::Done { .. }
+                | Change::Purged { .. }
+                | Change::Deleted { .. }
+                | Change::GroupDeleted { .. }
+                | Change::Removed { .. }
+                | Change::Forgotten { .. }
+                | Change::Altered { .. }
+                | Change::InstanceGone { .. }
+                | Change::Chunk { bytes: [], .. }
+        )
+    }
+}
+
+/// Appends the changes of a checkpoint to `out` with their payloads, which `read` appends to its
+/// second argument. Stops when `out` has `bytes_max` bytes or more. Returns how many bytes of
+/// `changes` were used. It does not stop between an outlined change and the time before it.
+pub fn fill_in<E: From<Rejection>>(
+    changes: &[u8],
+    (out, bytes_max): (&mut Vec<u8>, usize),
+    mut read: impl FnMut(StoredRun, &mut Vec<u8>) -> Result<(), E>,
+) -> Result<usize, E> {
+    let (mut reader, mut bytes, mut time_ms) = (Reader::new(changes), Vec::new(), 0);
+    let mut load = |key, first, count, bytes: &mut Vec<u8>| {
+        bytes.clear();
+        read(StoredRun { key, first, count }, bytes)
+    };
+    while !reader.is_empty() && (out.len() < bytes_max || time_ms > 0) {
+        match Change::decode(&mut reader)? {
+            Change::Outlined { queue, mut sequence, mut rows } => {
+                while !rows.is_empty() {
+                    let Row { count, after_ms, origin, .. } = read_row(&mut rows, |_| ())?;
+                    if after_ms > 0 {
+                        time_ms += after_ms;
+                        time_at(time_ms).encode(out);
+                    }
+                    let first = origin.unwrap_or(sequence);
+                    load(Key::of_record(queue, first), first, count, &mut bytes)?;
+                    let queue = queue.slot() as u32;
+                    Change::Held { queue, sequence, count, records: &bytes }.encode(out);
+                    sequence += u64::from(count);
+                }
+                time_ms = 0;
+            }
+            Change::OutlinedChunk { queue, blob, offset, total, length } => {
+                load(Key::Blob(blob.0), offset, length, &mut bytes)?;
+                Change::Chunk { queue, blob, offset, total, bytes: &bytes }.encode(out);
+            }
+            Change::OutlinedPart { queue, id, part, hash, length } => {
+                load(Key::Part(queue.0, hash), 0, length, &mut bytes)?;
+                Change::Instance { queue: queue.slot() as u32, id, part, bytes: &bytes }
+                    .encode(out);
+            }
+            other => {
+                time_ms = if let Change::Time { ns, .. } = other { ns / 1_000_000 } else { 0 };
+                other.encode(out);
+            }
+        }
+    }
+    Ok(changes.len() - reader.peek().len())
+}
+
+/// Consecutive messages that were put in the same millisecond and have the same stub.
+struct Row<'a> {
+    count: u32,
+    after_ms: u64,
+    origin: Option<u64>,
+    stub: &'a [u8],
+    lengths: &'a [u8],
+}
+
+fn write_row(out: &mut Vec<u8>, (count, after_ms, origin): (u32, u64, Option<u64>), stub: &[u8]) {
+    let stub = if stub == PLAIN { &[] } else { stub };
+    let origin = origin.map_or(0, |origin| origin - first_of(SCHEDULED) + 1);
+    for number in [count.into(), after_ms, origin, stub.len() as u64] {
+        varint::write(out, number);
+    }
+    out.extend_from_slice(stub);
+}
+
+/// Removes a row from the front of `rows`. Calls `visit` for each run of equal lengths.
+fn read_row<'a>(
+    rows: &mut &'a [u8],
+    mut visit: impl FnMut((u32, u32)),
+) -> Result<Row<'a>, Rejection> {
+    let mut number = || varint::read(rows).ok_or(UNFIT);
+    let (count, after_ms, origin, stub) = (number()?, number()?, number()?, number()?);
+    let stub = rows.split_off(..stub as usize).ok_or(UNFIT)?;
+    let count = u32::try_from(count).ok().filter(|count| *count > 0).ok_or(UNFIT)?;
+    let (lengths, mut left) = (*rows, count);
+    while left > 0 {
+        let (alike, length) = read_lengths(rows).ok_or(UNFIT)?;
+        if !(RECORD_HEADER_BYTES..=SEGMENT_BYTES[1]).contains(&(length as usize)) {
+            return Err(UNFIT);
+        }
+        left = left.checked_sub(alike).ok_or(UNFIT)?;
+        visit((alike, length));
+    }
+    let origin = origin.checked_sub(1).map(|position| first_of(SCHEDULED) | position);
+    let (stub, lengths) =
+        (if stub.is_empty() { PLAIN } else { stub }, &lengths[..lengths.len() - rows.len()]);
+    Ok(Row { count, after_ms, origin, stub, lengths })
+}
+
+/// Writes consecutive messages of a cold segment as an outlined change.
+pub(crate) fn write_outlined(
+    (queue, segment): (QueueId, &Segment),
+    (first, count): (u32, u32),
+    writer: &mut Writer<'_>,
+) -> io::Result<()> {
+    let outline = segment.outline().expect("the segment is cold");
+    let sequence_of = |index: u32| segment.first_sequence + u64::from(index);
+    let (mut rows, mut index, end) = (Vec::new(), first, first + count);
+    let first_ms = segment.put_at_ms(sequence_of(first));
+    let (mut last_ms, mut lengths) = (first_ms, outline.lengths_from(outline.offset_of(first)));
+    let mut alike = (0, 0);
+    while index < end {
+        let sequence = sequence_of(index);
+        let (put_ms, (stub, until)) = (segment.put_at_ms(sequence), outline.stub(index));
+        let (origin, stored_until) = segment.origin_of(index);
+        let most = until.min(stored_until).min(end) - index;
+        let most = if stub == PLAIN { most } else { most.min(ROW_MESSAGES_MAX) };
+        let mut left = segment.put_before(sequence, most, put_ms + 1);
+        let origin = (origin != sequence).then_some(origin);
+        write_row(&mut rows, (left, put_ms - last_ms, origin), stub);
+        (index, last_ms) = (index + left, put_ms);
+        while left > 0 {
+            if alike.0 == 0 {
+                alike = lengths.next().expect("each message has a length");
+            }
+            let here = alike.0.min(left);
+            write_lengths(&mut rows, (here, alike.1));
+            (alike.0, left) = (alike.0 - here, left - here);
+        }
+    }
+    writer
+        .add_timed(first_ms, &Change::Outlined { queue, sequence: sequence_of(first), rows: &rows })
+}
+
+impl Store {
+    /// Appends the messages of an outlined change to their log.
+    pub(crate) fn outline_again(
+        &mut self,
+        id: QueueId,
+        mut sequence: u64,
+        mut rows: &[u8],
+    ) -> Result<(), Rejection> {
+        let (priority, mut now) = (priority_of(sequence), self.segments.changes.now);
+        let queue = self.catalog.get_mut(id)?;
+        if priority >= LOGS || queue.logs.make(priority).next_sequence() != sequence {
+            return Err(UNFIT);
+        }
+        let (mut scratch, mut stubs) = (self.scratch.take().unwrap_or_default(), Vec::new());
+        scratch.placements.clear();
+        scratch.ids.clear();
+        scratch.together = Some(priority);
+        while !rows.is_empty() {
+            let Row { count, after_ms, origin, stub, mut lengths } = read_row(&mut rows, |_| ())?;
+            now.ns = now.ns.saturating_add(after_ms.saturating_mul(1_000_000));
+            now.wall_ms = now.wall_ms.saturating_add(after_ms);
+            let copies = if stub == PLAIN && priority != SCHEDULED { 1 } else { count };
+            stubs.clear();
+            (0..copies).for_each(|_| stubs.extend_from_slice(stub));
+            let records = Records::parse(&stubs, copies)?;
+            self.catalog.get_mut(id)?.gather(records, now, &mut scratch, false);
+            self.catalog.get_mut(id)?.note_tags(records.tags());
+            scratch.parts[priority].count = count;
+            if records.tags().meets(Tags::KEY | Tags::SESSION) {
+                self.segments.changes.keyed.insert(id.slot() as u32);
+            }
+            self.hold_blobs(&Put::new(id, records), &mut scratch)?;
+            let (queue, mut origin) = (self.catalog.get_mut(id)?, origin);
+            while let Some(run) = read_lengths(&mut lengths) {
+                queue.append_outlined(&mut self.segments, priority, (run, stub, origin), now);
+                origin = origin.map(|origin| origin + u64::from(run.0));
+            }
+            self.follow_parts(id, count.into(), now, &mut scratch);
+            sequence += u64::from(count);
+        }
+        debug_assert_eq!(self.catalog.get(id)?.logs.at(priority).next_sequence(), sequence);
+        self.scratch = Some(scratch);
+        Ok(())
+    }
+
+    /// Returns the ids of all queues.
+    pub fn queue_ids(&self) -> Vec<QueueId> {
+        self.catalog.iter().map(|queue| queue.id).collect()
+    }
+
+    /// Calls `visit` for all stored bytes that the state of the store needs, in any order.
+    pub fn visit_payloads(&self, mut visit: impl FnMut(StoredRun)) {
+        for queue in self.catalog.iter() {
+            let Queue { id, logs, .. } = queue;
+            let slots = logs.iter().flat_map(|log| log.slots(&self.segments));
+            for (_, count, first) in slots.flat_map(|slot| self.segments[slot].stored_runs()) {
+                visit(StoredRun { key: Key::of_record(*id, first), first, count });
+            }
+            self.visit_parts(*id, &mut visit);
+        }
+        self.segments.blobs.visit_payloads(&mut visit);
+    }
+}

@@ -1,0 +1,63 @@
+//! Joins and applies the changes of a series of single takes or acknowledgements.
+
+use ringway_protocol::{LeaseId, Rejection};
+
+use crate::log::changes::UNFIT;
+use crate::log::changes::series::Counted;
+use crate::log::piece::Piece;
+use crate::state::leases::Consumer;
+use crate::store::Store;
+
+impl Store {
+    /// Records each series as one change from now on, which needs format 6.
+    pub fn join_series(&mut self) {
+        self.segments.changes.joins_series = true;
+    }
+
+    /// Applies a `LeasedEach`.
+    pub(crate) fn lease_each_again(
+        &mut self,
+        (slot, group): (u32, usize),
+        (mut id, ends_ns): (LeaseId, u64),
+        messages: Piece,
+    ) -> Result<(), Rejection> {
+        let runs = self.take_named((slot, group), messages)?;
+        let Self { catalog, leases, segments, wheel, .. } = self;
+        let holder = catalog.at_mut(slot).groups.at_mut(group);
+        holder.leased += u64::from(messages.count);
+        for run in runs {
+            segments[run.segment].for_each_message(run, |piece| {
+                let (list, ends) = (&mut holder.leases, (ends_ns, &mut *wheel));
+                let made = leases.grant((slot, group), list, &[piece], 1, Consumer::NONE, ends);
+                leases.rename_last(made, id);
+                id.0 = id.0.wrapping_add(1);
+            });
+        }
+        Ok(())
+    }
+
+    /// Applies an `AcknowledgedEach`.
+    pub(crate) fn ack_each_again(&mut self, first: LeaseId, count: u32) -> Result<(), Rejection> {
+        let mut run: Option<((u32, usize), Piece)> = None;
+        for id in (Counted { first, count }).ids() {
+            let slot = self.leases.slot(id).ok_or(UNFIT)?;
+            let lease = &self.leases[slot];
+            let (holder, piece) = ((lease.queue, usize::from(lease.group)), lease.first);
+            if (lease.messages, lease.unsettled) != (piece.count, piece.count) {
+                let pieces = self.release_again(slot, 0, lease.messages);
+                pieces.iter().for_each(|piece| self.finish(holder, piece, false));
+                continue;
+            }
+            let group = self.catalog.at_mut(holder.0).groups.at_mut(holder.1);
+            group.leased -= u64::from(piece.count);
+            self.leases.end(slot, &mut group.leases);
+            if !run.as_mut().is_some_and(|run| run.0 == holder && run.1.join(&piece))
+                && let Some((holder, piece)) = run.replace((holder, piece))
+            {
+                self.finish(holder, &piece, false);
+            }
+        }
+        run.into_iter().for_each(|(holder, piece)| self.finish(holder, &piece, false));
+        Ok(())
+    }
+}

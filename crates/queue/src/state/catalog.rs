@@ -1,0 +1,423 @@
+//! The queues of a partition by name and by id.
+//!
+//! The id of a queue contains a number like those in `ids`, so it names one queue forever, also
+//! across restarts of the server. The lower 24 bits of the number are the queue's slot. The next
+//! queue in the same slot gets a number that is 2^24 higher. A slot is used again only when the
+//! clock has reached that number, so that a later run of the server does not assign it again.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use ringway_jobs::definition::{FIFO_DEDUP_MS, FIFO_SUFFIX};
+use ringway_memory::prefetch;
+use ringway_protocol::name::DEAD_LETTER_SUFFIX;
+use ringway_protocol::reply::ListEntry;
+use ringway_protocol::{Code, Level, QueueId, QueueName, QueueOptions, Rejection};
+
+use super::queue::Queue;
+use crate::containers::ids::{FIRST_NUMBER, LOWER_BITS, NS_PER_NUMBER, number};
+use crate::containers::tally::Tally;
+use crate::log::changes::Change;
+
+/// Maximum number of slots that one call of [`Catalog::list`] examines.
+const LISTED_PER_CALL_MAX: usize = 4096;
+
+pub(crate) const NO_SUCH_QUEUE: Rejection =
+    Rejection::new(Code::NoSuchQueue, "no queue has that name or id");
+
+pub(crate) const OTHER_OPTIONS: Rejection = Rejection::new(
+    Code::Conflict,
+    "the queue exists with other options: declare it with the same options, or alter it",
+);
+
+/// Number of slots that an id can name.
+const SLOTS: u32 = 1 << LOWER_BITS;
+
+#[derive(Debug)]
+struct Slot {
+    /// The number in the id of its current or last queue.
+    number: u64,
+    queue: Option<Box<Queue>>,
+}
+
+/// All queues of a partition.
+#[derive(Debug)]
+pub(crate) struct Catalog {
+    shard: u8,
+    defaults: QueueOptions,
+    /// The number of queues, and its limit for the shard.
+    pub count: Tally,
+    queues_max: usize,
+    seed: u64,
+    /// The number of the first queue, and the time in nanoseconds that corresponds to this number.
+    first: (u64, u64),
+    /// The slots, ordered by the number that the first queue of each slot gets.
+    slots: Vec<Slot>,
+    /// The indices in `slots` that have no queue, in the order in which they became free.
+    free: VecDeque<u32>,
+    /// A tree instead of a hash table, so that clients gain nothing from names whose hashes
+    /// collide.
+    names: BTreeMap<QueueName, u32>,
+    /// Deleted queues by slot, as long as leases, requests or segments refer to them.
+    deleted: BTreeMap<u32, Box<Queue>>,
+}
+
+impl Catalog {
+    pub fn new(shard: u8, defaults: QueueOptions, queues_max: usize, seed: u64) -> Self {
+        let (count, slots, free, names, deleted) = Default::default();
+        let first = (FIRST_NUMBER, 0);
+        Self { shard, defaults, count, queues_max, seed, first, slots, free, names, deleted }
+    }
+
+    /// Sets the number of the first queue and the current time. No queue may exist yet.
+    pub fn begin_at(&mut self, number: u64, now_ns: u64) {
+        assert!(self.slots.is_empty(), "ids begin before the first queue");
+        self.first = (number, now_ns);
+    }
+
+    /// Returns the index in `slots` of a slot that an id names.
+    #[inline]
+    fn place(&self, slot: u32) -> usize {
+        (slot.wrapping_sub(self.first.0 as u32) % SLOTS) as usize
+    }
+
+    /// Returns the change that lets another catalog continue the queue numbers of this one.
+    pub fn began(&self) -> Change<'static> {
+        Change::Began { number: self.first.0, ns: self.first.1, slots: self.slots.len() as u32 }
+    }
+
+    /// Continues the numbers of another catalog, which has had `slots` slots.
+    pub fn begin_again(&mut self, first: (u64, u64), slots: u32) {
+        if self.slots.is_empty() {
+            self.first = first;
+        }
+        self.add_slots(slots as usize);
+    }
+
+    fn add_slots(&mut self, count: usize) {
+        while self.slots.len() < count {
+            self.slots.push(Slot { number: self.first.0 + self.slots.len() as u64, queue: None });
+        }
+    }
+
+    /// Rebuilds the list of free slots after queues were created with ids of another catalog. An
+    /// earlier queue in a free slot may have had any number up to the current time, so the slot's
+    /// number is advanced accordingly.
+    pub fn find_free(&mut self, now_ns: u64) {
+        let reached = self.reached(now_ns);
+        self.free.clear();
+        for (place, slot) in self.slots.iter_mut().enumerate() {
+            if slot.queue.is_none() {
+                let rounds = reached.saturating_sub(slot.number) / u64::from(SLOTS);
+                slot.number += rounds * u64::from(SLOTS);
+                self.free.push_back(place as u32);
+            }
+        }
+    }
+
+    /// Returns the highest number that a queue can have at this time.
+    fn reached(&self, now_ns: u64) -> u64 {
+        self.first.0 + now_ns.saturating_sub(self.first.1) / NS_PER_NUMBER
+    }
+
+    /// Returns the index in `slots` for a new queue. Adds a slot if none can be used again yet.
+    fn place_for_new(&mut self, now_ns: u64) -> usize {
+        let reached = self.reached(now_ns);
+        if let Some(place) = self.free.front().map(|place| *place as usize)
+            && self.slots[place].number + u64::from(SLOTS) <= reached
+        {
+            self.free.pop_front();
+            self.slots[place].number += u64::from(SLOTS);
+            return place;
+        }
+        let place = self.slots.len();
+        assert!(place < SLOTS as usize, "a shard makes fewer than ten million queues a second");
+        self.slots.push(Slot { number: self.first.0 + place as u64, queue: None });
+        place
+    }
+
+    pub fn len(&self) -> usize {
+        self.names.len()
+    }
+
+    /// Iterates over all queues that are not deleted.
+    pub fn iter(&self) -> impl Iterator<Item = &Queue> {
+        self.slots.iter().filter_map(|slot| slot.queue.as_deref())
+    }
+
+    /// Iterates over the slots from a position on, with the queue of each.
+    pub fn slots_from(&self, position: usize) -> impl Iterator<Item = Option<&Queue>> {
+        self.slots.iter().skip(position).map(|slot| slot.queue.as_deref())
+    }
+
+    pub fn defaults(&self) -> QueueOptions {
+        self.defaults
+    }
+
+    /// Returns the number of the shard.
+    pub fn shard(&self) -> u8 {
+        self.shard
+    }
+
+    /// Iterates over all queues that are not deleted.
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Queue> {
+        self.slots.iter_mut().filter_map(|slot| slot.queue.as_deref_mut())
+    }
+
+    /// Renames a queue. The new name must be valid and unused.
+    pub fn rename(&mut self, slot: u32, name: QueueName) {
+        let queue = self.at_mut(slot);
+        let before = std::mem::replace(&mut queue.name, name.clone());
+        self.names.remove(&before);
+        self.names.insert(name, slot);
+    }
+
+    /// Returns the slot of the queue with this name.
+    pub fn named(&self, name: &QueueName) -> Option<u32> {
+        self.names.get(name).copied()
+    }
+
+    /// Creates a queue, or finds an existing one with the same name and options. Returns its id,
+    /// and true if it was created. Without options, a new queue gets the defaults, and an existing
+    /// queue may have any options.
+    pub fn declare(
+        &mut self,
+        name: &str,
+        options: Option<QueueOptions>,
+        part: u8,
+        now_ns: u64,
+    ) -> Result<(QueueId, bool), Rejection> {
+        let name = QueueName::new(name)?;
+        let known = self.names.get(&name).map(|slot| self.at(*slot));
+        let level = known.map_or(self.defaults.level, |queue| queue.options.level);
+        let options = options.map(|options| self.with_level(fit(&name, options)?, level));
+        let options = options.transpose()?;
+        if let Some(queue) = known {
+            if options.is_some_and(|options| options != queue.options) {
+                return Err(OTHER_OPTIONS);
+            }
+            return Ok((queue.id, false));
+        }
+        let options = options.unwrap_or_else(|| defaults_for(&name, self.defaults));
+        Ok((self.create(name, options, part, now_ns)?, true))
+    }
+
+    /// Returns the default options with another level, or `None` if there is a queue with this
+    /// name.
+    pub fn options_for_new(&self, name: &QueueName, level: Level) -> Option<QueueOptions> {
+        let options = QueueOptions { level, ..defaults_for(name, self.defaults) };
+        self.named(name).is_none().then_some(options)
+    }
+
+    /// Returns the options with the level that the queue gets. The level 0 (`Level::Memory`) stands
+    /// for `usual`. Refuses a level that the server cannot provide.
+    pub fn with_level(
+        &self,
+        options: QueueOptions,
+        usual: Level,
+    ) -> Result<QueueOptions, Rejection> {
+        let has_journal = self.defaults.level != Level::Memory;
+        let unsupported = |sentence| Err(Rejection::new(Code::Unsupported, sentence));
+        let level = match options.level {
+            Level::Memory => usual,
+            Level::OnlyMemory if !has_journal => Level::Memory,
+            Level::Written | Level::Durable if !has_journal => {
+                unsupported("the server keeps messages in memory only: start it with --data")?
+            }
+            Level::Replicated if self.defaults.level != Level::Replicated => {
+                unsupported("the level 'replicated' needs a cluster: see docs/cluster.md")?
+            }
+            level => level,
+        };
+        Ok(QueueOptions { level, ..options })
+    }
+
+    fn create(
+        &mut self,
+        name: QueueName,
+        options: QueueOptions,
+        part: u8,
+        now_ns: u64,
+    ) -> Result<QueueId, Rejection> {
+        if self.count.total() >= self.queues_max {
+            let sentence = "the shard has as many queues as it may have";
+            return Err(Rejection::new(Code::ResourceExhausted, sentence));
+        }
+        let place = self.place_for_new(now_ns);
+        let number = self.slots[place].number;
+        let (upper, lower) = (number >> LOWER_BITS, number as u32 % SLOTS);
+        let id = QueueId::new(upper as u32, self.shard, lower);
+        self.insert((place, id), name, options, part);
+        Ok(id)
+    }
+
+    /// Creates a queue with an id that another catalog has assigned. Both catalogs must have begun
+    /// with the same number: see [`Catalog::begin_again`]. Afterwards, [`Catalog::find_free`] must
+    /// be called before this catalog assigns ids itself.
+    pub fn create_again(
+        &mut self,
+        id: QueueId,
+        name: QueueName,
+        options: QueueOptions,
+        part: u8,
+    ) -> Result<(), Rejection> {
+        let (slot, number) = (id.slot() as u32, number(id.0));
+        let place = self.place(slot);
+        self.add_slots(place + 1);
+        if self.slots[place].queue.is_some() || self.names.contains_key(&name) {
+            return Err(Rejection::new(Code::Conflict, "the queue is there already"));
+        }
+        self.slots[place].number = number;
+        self.insert((place, id), name, options, part);
+        Ok(())
+    }
+
+    fn insert(
+        &mut self,
+        (place, id): (usize, QueueId),
+        name: QueueName,
+        options: QueueOptions,
+        part: u8,
+    ) {
+        let queue = Queue::new(id, name.clone(), options, (self.seed, part));
+        self.slots[place].queue = Some(Box::new(queue));
+        self.names.insert(name, id.slot() as u32);
+        self.count.add(1);
+    }
+
+    pub fn open(&self, name: &str) -> Result<QueueId, Rejection> {
+        let name = QueueName::new(name)?;
+        self.names.get(&name).map(|slot| self.at(*slot).id).ok_or(NO_SUCH_QUEUE)
+    }
+
+    /// Visits up to `limit` queues whose names start with `prefix`, from position `from` on.
+    /// Returns the position where the next call continues, or `None` after the last queue.
+    pub fn list(
+        &self,
+        from: u32,
+        limit: u32,
+        prefix: &str,
+        visit: &mut dyn FnMut(ListEntry<'_>),
+    ) -> Option<u32> {
+        let mut left = limit;
+        let from = from as usize;
+        for (looked, slot) in self.slots.iter().skip(from).enumerate() {
+            if left == 0 || looked == LISTED_PER_CALL_MAX {
+                return Some((from + looked) as u32);
+            }
+            let Some(queue) = slot.queue.as_ref() else { continue };
+            if queue.name.as_str().starts_with(prefix) {
+                let (ready, leased) = (queue.ready(), queue.leased());
+                visit(ListEntry { queue: queue.id, ready, leased, name: queue.name.as_str() });
+                left -= 1;
+            }
+        }
+        None
+    }
+
+    /// Deletes a queue, so that its name and its id are no longer found. [`Catalog::at`] still
+    /// returns it for its slot until [`Catalog::free`] is called.
+    pub fn delete(&mut self, id: QueueId) -> Result<(), Rejection> {
+        self.get(id)?;
+        let slot = id.slot() as u32;
+        let place = self.place(slot);
+        let queue = self.slots[place].queue.take().expect("the id was just found");
+        self.names.remove(&queue.name);
+        self.count.subtract(1);
+        self.deleted.insert(slot, queue);
+        Ok(())
+    }
+
+    /// Returns the slot of a deleted queue that is not free yet.
+    #[inline]
+    pub fn next_deleted(&self) -> Option<u32> {
+        self.deleted.keys().next().copied()
+    }
+
+    /// Frees the slot of a deleted queue, to which nothing may refer any more.
+    pub fn free(&mut self, slot: u32) {
+        self.deleted.remove(&slot);
+        self.free.push_back(self.place(slot) as u32);
+    }
+
+    #[inline]
+    pub fn get(&self, id: QueueId) -> Result<&Queue, Rejection> {
+        let queue = self.find(id.slot() as u32);
+        queue.filter(|queue| queue.id == id).ok_or(NO_SUCH_QUEUE)
+    }
+
+    #[inline]
+    pub fn get_mut(&mut self, id: QueueId) -> Result<&mut Queue, Rejection> {
+        let place = self.place(id.slot() as u32);
+        let queue = self.slots.get_mut(place).and_then(|slot| slot.queue.as_deref_mut());
+        queue.filter(|queue| queue.id == id).ok_or(NO_SUCH_QUEUE)
+    }
+
+    /// Returns the queue in a slot, unless it is deleted.
+    #[inline]
+    pub fn find(&self, slot: u32) -> Option<&Queue> {
+        self.slots.get(self.place(slot))?.queue.as_deref()
+    }
+
+    /// Returns the queue in a slot, unless it is deleted.
+    #[inline]
+    pub fn find_mut(&mut self, slot: u32) -> Option<&mut Queue> {
+        let place = self.place(slot);
+        self.slots.get_mut(place)?.queue.as_deref_mut()
+    }
+
+    /// Prefetches the entry that points to the queue in a slot.
+    #[inline]
+    pub fn prefetch(&self, slot: u32) {
+        prefetch(&self.slots[self.place(slot)]);
+    }
+
+    /// Returns the queue in a slot, deleted or not. Panics if the slot is free.
+    #[inline]
+    pub fn at(&self, slot: u32) -> &Queue {
+        match &self.slots[self.place(slot)].queue {
+            Some(queue) => queue,
+            None => self.deleted.get(&slot).expect("a slot in use has a queue"),
+        }
+    }
+
+    /// Returns the queue in a slot, deleted or not. Panics if the slot is free.
+    #[inline]
+    pub fn at_mut(&mut self, slot: u32) -> &mut Queue {
+        let place = self.place(slot);
+        match &mut self.slots[place].queue {
+            Some(queue) => queue,
+            None => self.deleted.get_mut(&slot).expect("a slot in use has a queue"),
+        }
+    }
+}
+
+/// Returns the options if a queue with this name can have them, or says why it cannot.
+pub(crate) fn fit(name: &QueueName, options: QueueOptions) -> Result<QueueOptions, Rejection> {
+    options.check()?;
+    if options.deliveries_max == 0 {
+        return Ok(options);
+    }
+    if name.is_dead_letter() {
+        return Err(Rejection::new(
+            Code::InvalidOption,
+            "a dead-letter queue has none of its own: deliveries_max must be 0",
+        ));
+    }
+    if name.as_str().len() + DEAD_LETTER_SUFFIX.len() > ringway_protocol::limits::NAME_BYTES_MAX {
+        return Err(Rejection::new(
+            Code::InvalidName,
+            "the name is too long for its dead-letter queue: shorten it or set deliveries_max to 0",
+        ));
+    }
+    Ok(options)
+}
+
+/// Returns the default options for a queue with this name. If the name allows no dead-letter queue,
+/// the number of deliveries is not limited. SQS promises deduplication for each `NAME.fifo`.
+pub(crate) fn defaults_for(name: &QueueName, mut defaults: QueueOptions) -> QueueOptions {
+    if name.as_str().ends_with(FIFO_SUFFIX) {
+        defaults.dedup_ms = defaults.dedup_ms.max(FIFO_DEDUP_MS);
+    }
+    let unlimited = QueueOptions { deliveries_max: 0, ..defaults };
+    if fit(name, defaults).is_ok() { defaults } else { unlimited }
+}

@@ -1,0 +1,474 @@
+//! The jobs of a queue by their ids: where the unfinished ones are, and how the finished ones
+//! ended.
+//!
+//! An id is identified by a hash of 128 bits. Each change of an outcome or a note is a [`Change`],
+//! which [`Jobs::apply`] carries out in the store that leads and in those that follow.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use ringway_jobs::words;
+use ringway_jobs::words::{Failure, State, to_json};
+use ringway_memory::prefetch;
+use ringway_workflows::words::fields;
+
+use crate::containers::index::Index;
+use crate::containers::pages::Table;
+use crate::containers::slab::{Links, List, NIL, Slab};
+use crate::limits::{JOB_ERRORS_MAX, JOB_NOTES_BYTES_MAX, OUTCOMES_MAX};
+use crate::log::changes;
+use crate::log::changes::job::Job;
+use crate::log::changes::{Change, Changes};
+use crate::log::events::{Event, News};
+
+/// Maximum number of outcomes that one call forgets, or that one change of a checkpoint has.
+pub(crate) const TOGETHER_MAX: usize = 4_096;
+/// A put forgets at least so many, when the oldest is overdue by this time.
+const TOGETHER_MIN: usize = 64;
+const OVERDUE_MS: u64 = 50;
+
+/// Outcomes are forgotten up to this much later, so that many share a change.
+const FORGET_MS: u64 = 500;
+
+/// Memory is prefetched so many jobs ahead.
+const PREFETCHED: usize = 16;
+/// While memory is short, the limits on outcomes are divided by this.
+const SHORT_DIVISOR: usize = 64;
+
+/// What [`Change::JobNoted`] does to a job.
+pub(crate) mod noted {
+    pub const ERROR: u8 = 0;
+    pub const PROGRESS: u8 = 1;
+    pub const RESULT: u8 = 2;
+    /// The result was too long. The change has its length in place of a time.
+    pub const DROPPED_RESULT: u8 = 3;
+    pub const CANCELLED: u8 = 4;
+    /// The outcome and the notes are forgotten.
+    pub const FORGOTTEN: u8 = 5;
+    /// The outcome is forgotten, and the errors stay.
+    pub const REPLAYED: u8 = 6;
+}
+
+/// What workers and users have said about a job.
+#[derive(Default, Debug)]
+pub(crate) struct Notes {
+    pub errors: Vec<Failure>,
+    pub progress: Option<Box<[u8]>>,
+    pub result: Option<Box<[u8]>>,
+    pub dropped_result_bytes: u64,
+    pub is_cancelled: bool,
+}
+
+impl Notes {
+    fn bytes(&self) -> usize {
+        let errors = self.errors.iter().map(|it| size_of::<Failure>() + it.error.len());
+        let payloads = self.progress.iter().chain(&self.result).map(|it| it.len());
+        size_of::<(u128, Self)>() + errors.chain(payloads).sum::<usize>()
+    }
+}
+
+/// The jobs of one queue.
+#[derive(Debug)]
+pub(crate) struct Jobs {
+    /// The slot of the queue, and the seed for its ids.
+    queue: u32,
+    seed: u64,
+    /// The index of the group in which jobs are followed: the oldest one.
+    pub group: usize,
+    /// How long outcomes are kept.
+    pub track_ms: u64,
+    index: Index,
+    /// An unfinished job is linked to the one that was added after it, which may be gone by now.
+    slots: Slab<(Job, Links)>,
+    last_added: u32,
+    /// The finished jobs, oldest first.
+    finished: List,
+    finished_count: usize,
+    /// Outcomes that [`Jobs::record_ends`] has not recorded yet.
+    unrecorded: Vec<Job>,
+    notes: BTreeMap<u128, Notes>,
+    notes_bytes: usize,
+    /// The ids of notes without a job, which a purge leaves if a restart interrupts it. A store
+    /// records nothing while it takes over, so they are forgotten before the next put.
+    orphans: Vec<u128>,
+    /// The sequences of unfinished jobs that were cancelled.
+    pub cancelling: BTreeSet<u64>,
+    /// The ids of the unfinished jobs for which a client has waited, by their hashes.
+    pub awaited: BTreeMap<u128, Rc<str>>,
+    /// The ends of such jobs, until the store collects them.
+    pub news: Vec<News>,
+}
+
+impl Jobs {
+    pub fn new(queue: u32, seed: u64, group: usize) -> Self {
+        let (slots, finished, unrecorded, notes, cancelling) = Default::default();
+        let index = Index::default();
+        Self {
+            queue,
+            seed,
+            group,
+            track_ms: 0,
+            last_added: NIL,
+            index,
+            slots,
+            finished,
+            finished_count: 0,
+            unrecorded,
+            notes,
+            notes_bytes: 0,
+            orphans: Vec::new(),
+            cancelling,
+            awaited: BTreeMap::new(),
+            news: Vec::new(),
+        }
+    }
+
+    /// Returns the hash of an id, and prefetches its slot.
+    #[inline(always)]
+    pub fn hash(&self, id: &[u8]) -> u128 {
+        let hash = xxhash_rust::xxh3::xxh3_128_with_seed(id, self.seed);
+        self.index.prefetch_two(hash as u32);
+        hash
+    }
+
+    /// Returns the slot of a job.
+    #[inline(always)]
+    pub fn find(&self, id: u128) -> Option<u32> {
+        self.index.find(id as u32, |slot| self[slot].id == id)
+    }
+
+    /// Returns the slot of the unfinished job whose message this is.
+    #[inline]
+    pub fn of_message(&self, id: Option<&[u8]>, sequence: u64) -> Option<u32> {
+        self.find(self.hash(id?)).filter(|slot| self.is_unfinished(*slot, sequence))
+    }
+
+    /// Returns the job of the message after that of an unfinished job, if it was added next.
+    #[inline]
+    pub fn following(&self, slot: u32) -> Option<u32> {
+        let (job, links) = &self.slots[slot];
+        self.prefetch_slots(slot, links.next);
+        Some(links.next).filter(|next| self.is_unfinished(*next, job.sequence + 1))
+    }
+
+    /// Prefetches a later slot of a list. The jobs of a put mostly have adjacent slots.
+    #[inline(always)]
+    fn prefetch_slots(&self, slot: u32, next: u32) {
+        let later = slot.wrapping_add(next.wrapping_sub(slot).wrapping_mul(PREFETCHED as u32));
+        self.slots.get(later).into_iter().for_each(prefetch);
+    }
+
+    #[inline]
+    fn is_unfinished(&self, slot: u32, sequence: u64) -> bool {
+        self.slots
+            .get(slot)
+            .is_some_and(|(job, _)| job.sequence == sequence && !job.state.is_finished())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.slots.is_empty()
+    }
+
+    /// Describes a job, without the facts that only the message of an unfinished one tells.
+    pub fn describe(&self, id: &str, job: &Job) -> words::Job {
+        let Job { state, attempts, put_ms, .. } = *job;
+        let none = Notes::default();
+        let notes = self.notes.get(&job.id).unwrap_or(&none);
+        let (result, result_base64) = notes.result.as_deref().map(fields).unwrap_or_default();
+        words::Job {
+            id: id.into(),
+            state,
+            attempts,
+            sequence: (state == State::Dead || !state.is_finished()).then_some(job.sequence),
+            put_ms,
+            ended_ms: state.is_finished().then_some(job.ended_ms),
+            errors: notes.errors.clone(),
+            progress: notes.progress.as_deref().map(|it| String::from_utf8_lossy(it).into()),
+            result,
+            result_base64,
+            dropped_result_bytes: Some(notes.dropped_result_bytes).filter(|it| *it > 0),
+            ..Default::default()
+        }
+    }
+
+    /// Adds an unfinished job with a new id.
+    #[inline(always)]
+    pub fn add(&mut self, id: u128, sequence: u64) -> u32 {
+        // `Slab::insert` would copy the job through the stack, which stalls the CPU.
+        let slot = self.slots.reuse(|| (Job::default(), Links::NONE));
+        self.slots[slot] = (Job { id, sequence, ..Job::default() }, Links::NONE);
+        self.index.insert(id as u32, slot);
+        let before = std::mem::replace(&mut self.last_added, slot);
+        if self.is_unfinished(before, sequence.wrapping_sub(1)) {
+            self.slots[before].1.next = slot;
+        }
+        slot
+    }
+
+    /// Removes a job, but not its notes.
+    #[inline(always)]
+    pub fn remove(&mut self, slot: u32) {
+        self.index.remove(self[slot].id as u32, slot);
+        if self[slot].state.is_finished() {
+            self.finished.unlink(&mut self.slots, slot, |it| &mut it.1);
+            self.finished_count -= 1;
+        }
+        self[slot].state = State::Removed;
+        self.slots.free(slot);
+    }
+
+    /// Returns the slots of the unfinished jobs. Visits each job.
+    pub fn unfinished(&self) -> impl Iterator<Item = u32> {
+        self.index.slots().filter(|slot| !self[*slot].state.is_finished())
+    }
+
+    /// Removes the unfinished jobs, but not their notes.
+    pub fn remove_unfinished(&mut self) {
+        Vec::from_iter(self.unfinished()).into_iter().for_each(|slot| self.remove(slot));
+        self.cancelling.clear();
+    }
+
+    /// Marks the cancelled jobs again, and finds the notes without a job.
+    pub fn review_notes(&mut self) {
+        self.orphans.clear();
+        for (id, notes) in &self.notes {
+            match self.find(*id).map(|slot| self[slot]) {
+                None => self.orphans.push(*id),
+                Some(job) if notes.is_cancelled && !job.state.is_finished() => {
+                    self.cancelling.insert(job.sequence);
+                }
+                Some(_) => {}
+            }
+        }
+    }
+
+    /// Gives an unfinished job its outcome. [`Jobs::record_ends`] must follow.
+    #[inline(always)]
+    pub fn end(&mut self, slot: u32, outcome: Job, changes: &mut Changes) {
+        let Job { id, sequence, is_moving, .. } = self[slot];
+        let state = if is_moving { State::Removed } else { outcome.state };
+        let is_cancelled = !self.cancelling.is_empty() && self.cancelling.remove(&sequence);
+        let state = if is_cancelled && state == State::Removed { State::Cancelled } else { state };
+        let outcome = Job { id, state, ..outcome };
+        if !self.awaited.is_empty() {
+            self.announce(outcome);
+        }
+        if self.track_ms > 0 {
+            self.keep(slot, outcome);
+            if changes.are_recorded() {
+                self.unrecorded.push(outcome);
+            }
+        } else if self.notes.contains_key(&outcome.id) {
+            self.mark(outcome.id, noted::FORGOTTEN, changes);
+        } else {
+            self.remove(slot);
+        }
+    }
+
+    #[cold]
+    fn announce(&mut self, outcome: Job) {
+        if let Some(id) = self.awaited.remove(&outcome.id) {
+            let reply = to_json(&self.describe(&id, &outcome)).into();
+            self.news.push(News { topic: (self.queue, Event::JobEnded(id)), reply });
+        }
+    }
+
+    #[inline(always)]
+    fn keep(&mut self, slot: u32, outcome: Job) {
+        self[slot] = outcome;
+        self.finished.append(&mut self.slots, slot, |it| &mut it.1);
+        self.finished_count += 1;
+    }
+
+    /// Records the outcomes since the last call as one change.
+    pub fn record_ends(&mut self, changes: &mut Changes) {
+        if !self.unrecorded.is_empty() {
+            let jobs = changes::List::Values(&self.unrecorded);
+            changes.record(|| Change::JobsEnded { queue: self.queue, jobs });
+            self.unrecorded.clear();
+        }
+    }
+
+    /// Makes and records a note that has no content.
+    pub fn mark(&mut self, id: u128, what: u8, changes: &mut Changes) {
+        self.note(id, (what, 0, 0, &[]), changes);
+    }
+
+    /// Makes and records a note: see [`noted`].
+    pub fn note(
+        &mut self,
+        id: u128,
+        (what, attempt, at_ms, bytes): (u8, u32, u64, &[u8]),
+        changes: &mut Changes,
+    ) {
+        if !changes.has_old_readers() {
+            self.change(
+                Change::JobNoted { queue: self.queue, id, what, attempt, at_ms, bytes },
+                changes,
+            );
+        }
+    }
+
+    fn change(&mut self, change: Change<'_>, changes: &mut Changes) {
+        changes.record(|| change);
+        self.apply(change).expect("this store made the change");
+    }
+
+    fn oldest_first(&self) -> impl Iterator<Item = &Job> {
+        let first = self.slots.get(self.finished.first);
+        std::iter::successors(first, |it| self.slots.get(it.1.next)).map(|it| &it.0)
+    }
+
+    /// Returns the milliseconds until an outcome may have to be forgotten.
+    pub fn next_look_ms(&self, wall_ms: u64) -> Option<u64> {
+        let later = (self.track_ms > 0 && !self.slots.is_empty()).then_some(wall_ms);
+        let ended_ms = self.oldest_first().next().map(|job| job.ended_ms).or(later)?;
+        Some((ended_ms + self.track_ms + FORGET_MS).saturating_sub(wall_ms))
+    }
+
+    /// Forgets at most so many outcomes whose time is over.
+    pub fn forget_old(&mut self, most: usize, wall_ms: u64, changes: &mut Changes) {
+        self.forget(most, |it| it[it.finished.first].ended_ms + it.track_ms <= wall_ms, changes);
+    }
+
+    /// Forgets old outcomes before a put, since the timer alone falls behind a busy queue. The new
+    /// jobs then get slots that are in the cache.
+    pub fn make_room(&mut self, jobs: u32, wall_ms: u64, changes: &mut Changes) {
+        if self.next_look_ms(wall_ms).is_some_and(|in_ms| in_ms < FORGET_MS - OVERDUE_MS) {
+            self.forget_old(TOGETHER_MIN.max(jobs as usize), wall_ms, changes);
+        }
+    }
+
+    /// Forgets notes without a job, and some of the oldest outcomes if there are too many.
+    pub fn forget_excess(&mut self, is_short_of_memory: bool, changes: &mut Changes) {
+        while let Some(id) = self.orphans.pop() {
+            self.mark(id, noted::FORGOTTEN, changes);
+        }
+        let divisor = if is_short_of_memory { SHORT_DIVISOR } else { 1 };
+        let (count_max, bytes_max) = (OUTCOMES_MAX / divisor, JOB_NOTES_BYTES_MAX / divisor);
+        let is_over = |it: &Self| it.finished_count > count_max || it.notes_bytes > bytes_max;
+        self.forget(2 * TOGETHER_MAX, is_over, changes);
+    }
+
+    fn forget(&mut self, most: usize, goes_on: impl Fn(&Self) -> bool, changes: &mut Changes) {
+        if let count @ 1.. = self.remove_oldest(most, goes_on) as u32 {
+            changes.record(|| Change::JobsForgotten { queue: self.queue, count });
+        }
+    }
+
+    /// Removes the oldest outcomes with their notes while `goes_on` holds. Returns their number.
+    fn remove_oldest(&mut self, most: usize, goes_on: impl Fn(&Self) -> bool) -> usize {
+        let (mut ahead, mut count) = (self.finished.first, 0);
+        while count < most && !self.finished.is_empty() && goes_on(self) {
+            for _ in 0..if count == 0 { PREFETCHED.min(most) } else { 1 } {
+                let Some((job, links)) = self.slots.get(ahead) else { break };
+                self.index.prefetch_two(job.id as u32);
+                self.prefetch_slots(ahead, links.next);
+                ahead = links.next;
+            }
+            if !self.notes.is_empty() {
+                self.take_notes(self[self.finished.first].id);
+            }
+            self.remove(self.finished.first);
+            count += 1;
+        }
+        if count > 0 && self.slots.is_empty() {
+            (self.slots, self.index) = Default::default();
+        }
+        count
+    }
+
+    fn take_notes(&mut self, id: u128) -> Notes {
+        self.notes.remove(&id).inspect(|it| self.notes_bytes -= it.bytes()).unwrap_or_default()
+    }
+
+    /// Carries out a change. Returns `None` if it does not fit.
+    pub fn apply(&mut self, change: Change<'_>) -> Option<()> {
+        match change {
+            Change::JobsEnded { jobs, .. } => {
+                jobs.iter().for_each(|job| self.index.prefetch_two(job.id as u32));
+                for job in jobs.iter() {
+                    self.find(job.id).is_none().then_some(())?;
+                    let slot = self.add(job.id, job.sequence);
+                    self.keep(slot, job);
+                }
+            }
+            Change::JobsForgotten { count, .. } => {
+                let removed = self.remove_oldest(count as usize, |_| true);
+                (removed == count as usize).then_some(())?;
+            }
+            Change::JobNoted { id, what, attempt, at_ms, bytes, .. } => {
+                let mut notes = self.take_notes(id);
+                match what {
+                    noted::ERROR => {
+                        let error = String::from_utf8_lossy(bytes).into();
+                        notes.errors.push(Failure { attempt, at_ms, error });
+                        notes.errors.drain(..notes.errors.len().saturating_sub(JOB_ERRORS_MAX));
+                    }
+                    noted::PROGRESS => notes.progress = Some(bytes.into()),
+                    noted::RESULT => notes.result = Some(bytes.into()),
+                    noted::DROPPED_RESULT => notes.dropped_result_bytes = at_ms,
+                    noted::CANCELLED => notes.is_cancelled = true,
+                    noted::FORGOTTEN | noted::REPLAYED => {
+                        self.find(id).into_iter().for_each(|slot| self.remove(slot));
+                        if what == noted::FORGOTTEN {
+                            return Some(());
+                        }
+                        notes = Notes { errors: notes.errors, ..Notes::default() };
+                    }
+                    _ => return None,
+                }
+                self.notes_bytes += notes.bytes();
+                self.notes.insert(id, notes);
+            }
+            _ => return None,
+        }
+        Some(())
+    }
+
+    /// Passes the outcomes and notes on as changes.
+    pub fn write<E>(&self, mut write: impl FnMut(&Change<'_>) -> Result<(), E>) -> Result<(), E> {
+        let (queue, mut rest) = (self.queue, self.oldest_first().copied().peekable());
+        while rest.peek().is_some() {
+            let jobs = Vec::from_iter(rest.by_ref().take(TOGETHER_MAX));
+            write(&Change::JobsEnded { queue, jobs: changes::List::Values(&jobs) })?;
+        }
+        for (id, notes) in &self.notes {
+            let errors = notes.errors.iter();
+            let errors = errors.map(|it| (noted::ERROR, it.attempt, it.at_ms, it.error.as_bytes()));
+            let dropped = notes.dropped_result_bytes;
+            let more = [
+                notes.progress.as_deref().map(|bytes| (noted::PROGRESS, 0, 0, bytes)),
+                notes.result.as_deref().map(|bytes| (noted::RESULT, 0, 0, bytes)),
+                (dropped > 0).then_some((noted::DROPPED_RESULT, 0, dropped, &[])),
+                notes.is_cancelled.then_some((noted::CANCELLED, 0, 0, &[])),
+            ];
+            for (what, attempt, at_ms, bytes) in errors.chain(more.into_iter().flatten()) {
+                write(&Change::JobNoted { queue, id: *id, what, attempt, at_ms, bytes })?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl std::ops::Index<u32> for Jobs {
+    type Output = Job;
+
+    #[inline]
+    fn index(&self, slot: u32) -> &Job {
+        &self.slots[slot].0
+    }
+}
+
+impl std::ops::IndexMut<u32> for Jobs {
+    #[inline]
+    fn index_mut(&mut self, slot: u32) -> &mut Job {
+        &mut self.slots[slot].0
+    }
+}
+
+impl Table for Jobs {
+    fn free_some(&mut self) -> bool {
+        self.notes.free_some()
+    }
+}

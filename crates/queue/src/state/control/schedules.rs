@@ -1,0 +1,138 @@
+//! The schedules of one queue, by their names and their next times.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ringway_jobs::words::{Refusal, Rule, Run, Schedule, from_json, to_json};
+
+use crate::clock::Now;
+use crate::containers::pages::Table;
+use crate::log::changes::{Change, Changes};
+use crate::state::queue::Queue;
+
+/// The longest time until a step of the wall clock is noticed.
+const LOOK_MS: u64 = 10_000;
+
+/// Maximum number of schedules that one call runs.
+pub(crate) const RUNS_PER_CALL_MAX: usize = 16;
+
+#[derive(Default, Debug)]
+pub(crate) struct Entry {
+    pub rule: Rule,
+    /// The next time; `None` while the schedule is paused.
+    pub next_ms: Option<u64>,
+    pub last: Option<Run>,
+    pub refused: Option<Refusal>,
+    /// A refused run is not tried again before this time, which is not stored.
+    pub retry_ms: u64,
+    /// The time in the id of the last run by hand, which is not stored either.
+    pub manual_ms: u64,
+}
+
+impl Entry {
+    fn key(&self) -> Option<(u64, String)> {
+        self.next_ms.map(|ms| (ms.max(self.retry_ms), self.rule.name.clone()))
+    }
+
+    pub(crate) fn state(&self) -> String {
+        to_json(&(self.next_ms, &self.last, &self.refused))
+    }
+
+    pub(crate) fn show(&self, queue: &Queue) -> Schedule {
+        Schedule {
+            queue: queue.name.as_str().into(),
+            rule: self.rule.clone(),
+            paused: self.next_ms.is_none(),
+            next_ms: self.next_ms,
+            last: self.last.clone(),
+            refused: self.refused.clone(),
+        }
+    }
+}
+
+/// The schedules of one queue.
+#[derive(Default, Debug)]
+pub(crate) struct Schedules {
+    pub all: BTreeMap<String, Box<Entry>>,
+    /// The key of each schedule that is not paused.
+    due: BTreeSet<(u64, String)>,
+    /// Whether the queue waits for [`Store::run_due_schedules`].
+    pub is_woken: bool,
+}
+
+impl Schedules {
+    pub fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// Returns the milliseconds until the schedules have to be checked.
+    pub fn next_look_ms(&self, now: Now) -> Option<u64> {
+        let (at_ms, _) = self.due.first().filter(|_| !self.is_woken)?;
+        Some(at_ms.saturating_sub(now.wall_ms).min(LOOK_MS - now.ms() % LOOK_MS))
+    }
+
+    /// Returns true if a schedule is due, and the queue does not wait to run it yet.
+    pub fn wake(&mut self, now: Now) -> bool {
+        self.first_due(now).is_some() && !std::mem::replace(&mut self.is_woken, true)
+    }
+
+    pub(crate) fn first_due(&self, now: Now) -> Option<String> {
+        self.due.first().filter(|first| first.0 <= now.wall_ms).map(|first| first.1.clone())
+    }
+
+    pub(crate) fn take(&mut self, name: &str) -> Option<Box<Entry>> {
+        let entry = self.all.remove(name)?;
+        entry.key().map(|key| self.due.remove(&key));
+        Some(entry)
+    }
+
+    pub(crate) fn insert(&mut self, entry: Box<Entry>) {
+        self.due.extend(entry.key());
+        self.all.insert(entry.rule.name.clone(), entry);
+    }
+
+    pub(crate) fn change(&mut self, change: Change<'_>, changes: &mut Changes) {
+        changes.record(|| change);
+        self.apply(change).expect("this store made the change");
+    }
+
+    /// Carries out a change. Returns `None` if it does not fit.
+    pub fn apply(&mut self, change: Change<'_>) -> Option<()> {
+        match change {
+            Change::Scheduled { name, rule: "", .. } => drop(self.take(name)?),
+            Change::Scheduled { name, rule, .. } => {
+                let mut entry = self.take(name).unwrap_or_default();
+                entry.rule = from_json(rule).ok().filter(|rule: &Rule| rule.name == name)?;
+                self.insert(entry);
+            }
+            Change::ScheduleRan { name, state, .. } => {
+                let mut entry = self.take(name)?;
+                (entry.next_ms, entry.last, entry.refused) = from_json(state).ok()?;
+                self.insert(entry);
+            }
+            _ => return None,
+        }
+        Some(())
+    }
+
+    /// Passes the schedules on as changes of the queue in this slot.
+    pub fn write<E>(
+        &self,
+        queue: u32,
+        mut write: impl FnMut(&Change<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.all.iter().try_for_each(|(name, entry)| {
+            write(&Change::Scheduled { queue, name, rule: &to_json(&entry.rule) })?;
+            write(&Change::ScheduleRan { queue, name, state: &entry.state() })
+        })
+    }
+}
+
+impl Table for Schedules {
+    fn free_some(&mut self) -> bool {
+        for _ in 0..RUNS_PER_CALL_MAX {
+            self.all.pop_first();
+            self.due.pop_first();
+        }
+        !self.is_empty()
+    }
+}

@@ -1,0 +1,336 @@
+//! Follows jobs from their put to their end.
+//!
+//! A job ends when its message is done for the oldest group of the queue. The code that ends
+//! messages reports `Done` or `Removed`. A caller that knows better ends the job before that, and
+//! the second report changes nothing.
+
+use std::collections::BTreeMap;
+
+use ringway_jobs::words::State;
+use ringway_protocol::record::{CHOSEN, ID};
+use ringway_protocol::{Attribute, Code, Record, Records, Rejection, record};
+
+use super::jobs::{Jobs, noted};
+use crate::clock::Now;
+use crate::log::changes::job::Job;
+use crate::log::dead_letter::{Reason, decimal};
+use crate::log::logs::{LOGS, SCHEDULED};
+use crate::log::piece::Piece;
+use crate::log::segments::Segments;
+use crate::state::leases::Leases;
+use crate::state::placements::{Placement, Scratch};
+use crate::state::queue::Queue;
+
+const ID_IN_USE: Rejection =
+    Rejection::new(Code::Conflict, "the queue has an unfinished job with the id of this message");
+
+/// How a put treats ids.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub(crate) enum Putting {
+    /// A message with the id of an unfinished job is a duplicate.
+    #[default]
+    New,
+    /// Such a message is refused, because its original ends after the put.
+    Moved,
+    /// Like `Moved`, for a dead letter that returns to the group with this index.
+    Replayed(usize),
+    /// The message stays a dead letter, of which several can have the same id.
+    Dead,
+}
+
+/// The ids that a put has claimed before it is known whether its messages fit.
+#[derive(Default, Debug)]
+pub(crate) struct Claims {
+    /// The hash of each record's id.
+    hashes: Vec<Option<u128>>,
+    /// The slots of the new jobs.
+    pub added: Vec<u32>,
+    /// The ids of finished jobs that begin again, and their new sequences.
+    pub reused: BTreeMap<u128, u64>,
+    /// The records with the ids that the server has chosen. Empty if it has chosen none.
+    pub records: Vec<u8>,
+}
+
+impl Queue {
+    /// Returns the jobs of the queue, and creates their table if necessary.
+    pub(crate) fn jobs(&mut self) -> &mut Jobs {
+        if self.known_jobs().is_none() {
+            let jobs = Jobs::new(self.id.slot() as u32, self.seed, self.oldest_group(None));
+            self.control().jobs = Some(Box::new(jobs));
+        }
+        self.control().jobs.as_mut().expect("it was created")
+    }
+
+    #[inline]
+    pub(crate) fn known_jobs(&self) -> Option<&Jobs> {
+        self.control.as_ref()?.jobs.as_deref()
+    }
+
+    /// Lets an unfinished job announce its end.
+    pub fn await_job(&mut self, id: &str) {
+        let jobs = self.jobs();
+        jobs.awaited.insert(jobs.hash(id.as_bytes()), id.into());
+    }
+
+    /// Returns the jobs if they are followed in this group. `None` stands for all groups.
+    #[inline]
+    pub(crate) fn jobs_in(&mut self, group: Option<usize>) -> Option<&mut Jobs> {
+        let jobs = self.control.as_mut()?.jobs.as_deref_mut();
+        jobs.filter(|jobs| group.is_none_or(|group| group == jobs.group))
+    }
+
+    /// Returns for each of these records whether it has the id of an unfinished job.
+    fn duplicates(&self, mut records: &[u8]) -> impl Iterator<Item = bool> {
+        std::iter::from_fn(move || {
+            let (jobs, (record, rest)) = (self.known_jobs()?, record::first(records)?);
+            records = rest;
+            let slot = record.own_id().and_then(|id| jobs.find(jobs.hash(id)));
+            Some(slot.is_some_and(|slot| !jobs[slot].state.is_finished()))
+        })
+    }
+
+    /// Returns true if a put would store nothing, and so need not wait for room.
+    pub fn has_all_jobs(&self, records: &[u8]) -> bool {
+        self.known_jobs().is_some() && self.duplicates(records).all(|it| it)
+    }
+
+    /// Returns true if a put needs less room than its records have.
+    pub fn has_any_job(&self, records: &[u8]) -> bool {
+        self.duplicates(records).any(|it| it)
+    }
+
+    fn oldest_group(&self, except: Option<usize>) -> usize {
+        let groups = self.groups.iter().filter(|(index, _)| Some(*index) != except);
+        groups.min_by_key(|(_, group)| group.incarnation).map_or(0, |(index, _)| index)
+    }
+
+    /// Notes the new sequence of a scheduled message that is due.
+    #[inline]
+    pub fn move_job(&mut self, record: &Record<'_>, from: u64, to: u64) {
+        if let Some(jobs) = self.jobs_in(None)
+            && let Some(slot) = jobs.of_message(record.id(), from)
+        {
+            jobs[slot].sequence = to;
+        }
+    }
+
+    /// Ends the jobs of messages that are about to be done for a group, or for all groups.
+    #[inline(always)]
+    pub fn end_jobs(
+        &mut self,
+        segments: &mut Segments,
+        group: Option<usize>,
+        piece: &Piece,
+        state: State,
+    ) {
+        if let Some(jobs) = self.jobs_in(group) {
+            end(jobs, segments, piece, (state, 0));
+        }
+    }
+
+    /// Ends the job of a message for which these groups have made dead letters from `first` on.
+    pub fn end_dead_job(
+        &mut self,
+        segments: &mut Segments,
+        (groups, first): (&[usize], u64),
+        one: &Piece,
+        reason: Reason,
+    ) {
+        let Some(jobs) = self.jobs_in(None) else { return };
+        let Some(at) = groups.iter().position(|group| *group == jobs.group) else { return };
+        if reason == Reason::Expired {
+            note_error(jobs, segments, one, "its time to live has ended");
+        }
+        end(jobs, segments, one, (State::Dead, first + at as u64));
+    }
+
+    /// Notes whether the lease of messages belongs to a move.
+    pub fn mark_moving(
+        &mut self,
+        segments: &Segments,
+        group: usize,
+        piece: &Piece,
+        is_moving: bool,
+    ) {
+        let Some(jobs) = self.jobs_in(Some(group)) else { return };
+        segments[piece.segment].for_each_traits(*piece, |one, traits| {
+            if let Some(slot) = jobs.of_message(traits.id(), one.sequence) {
+                jobs[slot].is_moving = is_moving;
+            }
+        });
+    }
+
+    /// Finds the unfinished jobs in the messages of the oldest group, other than `except`. Visits
+    /// each of these messages.
+    pub(crate) fn find_jobs(
+        &mut self,
+        segments: &Segments,
+        leases: &Leases,
+        except: Option<usize>,
+    ) {
+        let index = self.oldest_group(except);
+        let Some(jobs) = self.control.as_mut().and_then(|it| it.jobs.as_mut()) else { return };
+        jobs.remove_unfinished();
+        jobs.group = index;
+        let mut add = |piece: Piece| {
+            segments[piece.segment].for_each_traits(piece, |one, traits| {
+                let id = traits.id().map(|id| jobs.hash(id));
+                if let Some(id) = id.filter(|id| jobs.find(*id).is_none()) {
+                    jobs.add(id, one.sequence);
+                }
+            });
+        };
+        let group = self.groups.at(index);
+        leases
+            .of_group(group.leases)
+            .flat_map(|it| it.unsettled_pieces(segments))
+            .for_each(&mut add);
+        group.delayed.iter().flat_map(|it| it.from(0)).for_each(|(piece, _)| add(*piece));
+        group.keys.pieces().copied().for_each(&mut add);
+        for log in self.logs.urgent_first().map(|priority| self.logs.at(priority)) {
+            log.cursors.at(index).returned_from(0).copied().for_each(&mut add);
+            for (slot, first, count) in log.ahead(segments, index, 0) {
+                add(segments.piece(slot, segments[slot].first_sequence + u64::from(first), count));
+            }
+        }
+        for slot in self.logs.get(SCHEDULED).into_iter().flat_map(|log| log.slots(segments)) {
+            let sequences = segments[slot].first_sequence..segments[slot].end();
+            let live = sequences.filter(|sequence| !segments[slot].is_gone(*sequence));
+            live.for_each(|sequence| add(segments.piece(slot, sequence, 1)));
+        }
+        jobs.review_notes();
+    }
+}
+
+/// Ends the jobs of messages with a state, and the sequence of a dead letter.
+#[inline(never)]
+pub(crate) fn end(
+    jobs: &mut Jobs,
+    segments: &mut Segments,
+    piece: &Piece,
+    (state, sequence): (State, u64),
+) {
+    if segments.changes.follows {
+        return;
+    }
+    let (segment, now) = (&segments.slots[piece.segment], segments.changes.now());
+    let (first_ms, last_ms) =
+        (segment.put_at_ms(piece.sequence), segment.put_at_ms(piece.end() - 1));
+    let outcome = Job {
+        sequence,
+        ended_ms: now.wall_ms,
+        attempts: piece.deliveries,
+        state,
+        ..Job::default()
+    };
+    let put_ms = |sequence| {
+        wall_ms(if first_ms == last_ms { first_ms } else { segment.put_at_ms(sequence) }, now)
+    };
+    // Jobs that were put together are found without their records.
+    let (mut next, mut message) =
+        (jobs.of_message(segments.traits_of(piece).id(), piece.sequence), piece.sequence);
+    while let Some(slot) = next.filter(|_| message < piece.end()) {
+        next = jobs.following(slot);
+        jobs.end(slot, Job { put_ms: put_ms(message), ..outcome }, &mut segments.changes);
+        message += 1;
+    }
+    if message < piece.end() {
+        segment.for_each_traits(*piece, |one, traits| {
+            if let Some(slot) = jobs.of_message(traits.id(), one.sequence) {
+                jobs.end(
+                    slot,
+                    Job { put_ms: put_ms(one.sequence), ..outcome },
+                    &mut segments.changes,
+                );
+            }
+        });
+    }
+    jobs.record_ends(&mut segments.changes);
+    if !jobs.news.is_empty() {
+        segments.news.append(&mut jobs.news);
+    }
+}
+
+/// Converts milliseconds of the monotonic clock to the wall clock.
+pub(crate) fn wall_ms(ms: u64, now: Now) -> u64 {
+    now.wall_ms.saturating_add(ms).saturating_sub(now.ms())
+}
+
+/// Notes an error that the server has found.
+pub(crate) fn note_error(jobs: &mut Jobs, segments: &mut Segments, piece: &Piece, error: &str) {
+    let note = (noted::ERROR, piece.deliveries, segments.changes.now().wall_ms, error.as_bytes());
+    segments.slots[piece.segment].for_each_traits(*piece, |one, traits| {
+        if let Some(slot) = jobs.of_message(traits.id(), one.sequence) {
+            jobs.note(jobs[slot].id, note, &mut segments.changes);
+        }
+    });
+}
+
+/// Appends a record with another id.
+fn write_with_id(record: &Record<'_>, id: &[u8], out: &mut Vec<u8>) {
+    let header = Attribute::Header { name: ID, value: id };
+    if !record.has_attributes() {
+        return record::write(out, &[header], record.payload);
+    }
+    let kept = record.attributes().filter(|it| !matches!(it, Attribute::Header { name: ID, .. }));
+    record::write(out, &Vec::from_iter(kept.chain([header])), record.payload);
+}
+
+impl Claims {
+    /// Adds a job for each new id, and places the remaining messages as duplicates. `next` has the
+    /// next sequence of each log.
+    #[inline(never)]
+    pub(crate) fn claim(
+        &mut self,
+        jobs: &mut Jobs,
+        (records, putting): (Records<'_>, Putting),
+        mut next: [u64; LOGS],
+        scratch: &mut Scratch,
+    ) -> Result<(), Rejection> {
+        self.hashes.clear();
+        self.added.clear();
+        self.reused.clear();
+        self.records.clear();
+        let is_replay = matches!(putting, Putting::Replayed(_));
+        let ids = records.iter().map(|it| if is_replay { it.id() } else { it.own_id() });
+        self.hashes.extend(ids.map(|id| id.map(|id| jobs.hash(id))));
+        let chooses = jobs.track_ms > 0 && self.hashes.contains(&None);
+        if let Some(log) = scratch.together {
+            scratch.placements.resize(self.hashes.len(), Placement::Priority(log));
+        }
+        let mut rest = records.as_bytes();
+        for (placement, mut id) in scratch.placements.iter_mut().zip(self.hashes.iter().copied()) {
+            if chooses && let Some((record, after)) = record::first(rest) {
+                if let (None, Placement::Priority(log)) = (id, *placement) {
+                    let mut text = [CHOSEN; 21];
+                    let digits = decimal(next[log], text.last_chunk_mut().expect("20 of 21")).len();
+                    id = Some(jobs.hash(&text[20 - digits..]));
+                    write_with_id(&record, &text[20 - digits..], &mut self.records);
+                } else {
+                    self.records.extend_from_slice(&rest[..rest.len() - after.len()]);
+                }
+                rest = after;
+            }
+            let Placement::Priority(log) = *placement else { continue };
+            let sequence = match id.map(|id| (id, jobs.find(id))) {
+                None => next[log],
+                Some((id, None)) => {
+                    self.added.push(jobs.add(id, next[log]));
+                    next[log]
+                }
+                Some((id, Some(slot))) if jobs[slot].state.is_finished() => {
+                    *self.reused.entry(id).or_insert(next[log])
+                }
+                Some((_, Some(slot))) => jobs[slot].sequence,
+            };
+            if sequence == next[log] {
+                next[log] += 1;
+            } else if putting == Putting::New {
+                (*placement, scratch.together) = (Placement::Job(sequence), None);
+            } else {
+                return Err(ID_IN_USE);
+            }
+        }
+        Ok(())
+    }
+}

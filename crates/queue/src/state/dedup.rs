@@ -1,0 +1,188 @@
+//! Detects messages that have been put before, and remembers the answers to them. Messages are
+//! recognized by their deduplication ids ([`Window`]) or by the numbers that a producer gives to
+//! its batches ([`Producers`]).
+//!
+//! Both remember messages for a limited time and up to a limited number. These limits are exact: a
+//! message outside of them is not found, even if its entry is still in memory. Memory is freed in
+//! small steps, with each insertion and by a timer, so that a queue also forgets earlier puts if no
+//! more arrive.
+
+pub(crate) mod index;
+pub(crate) mod producers;
+pub(crate) mod window;
+
+use std::io;
+
+use ringway_protocol::{QueueOptions, Records};
+
+use self::producers::{Producers, ProducersConfig};
+use self::window::{Digest, Window};
+use crate::clock::Now;
+use crate::containers::pages::Table;
+use crate::limits::{PRODUCER_BATCHES_MAX, PRODUCERS_MAX};
+use crate::log::changes::Change;
+
+/// Maximum number of producers and chunks of ids that one check of a queue forgets.
+const FORGOTTEN_PER_LOOK_MAX: usize = 64;
+
+/// A queue's record of earlier puts.
+#[derive(Debug)]
+pub(crate) struct Memory {
+    pub window: Window,
+    pub producers: Producers,
+}
+
+/// Returns the limits for producers of a queue with these options.
+fn producers_config(options: &QueueOptions) -> ProducersConfig {
+    let window_ms = options.dedup_ms.into();
+    ProducersConfig {
+        window_ms,
+        batches_max: PRODUCER_BATCHES_MAX,
+        messages_max: options.dedup_messages().into(),
+        silence_ms: window_ms,
+        producers_max: PRODUCERS_MAX,
+    }
+}
+
+impl Memory {
+    pub fn new(options: &QueueOptions, seed: u64) -> Self {
+        let window = Window::new(seed, options.dedup_ms.into(), options.dedup_messages());
+        Self { window, producers: Producers::new(producers_config(options)) }
+    }
+
+    /// Applies changed options of the queue.
+    pub fn set_limits(&mut self, options: &QueueOptions, now: Now) {
+        self.window.set_limits(options.dedup_ms.into(), options.dedup_messages(), now.ms());
+        self.producers.set_config(producers_config(options), now.ms());
+    }
+
+    /// Calls `add` with a change for each remembered id and batch, and with the time of that change
+    /// in milliseconds.
+    pub fn write(
+        &self,
+        queue: u32,
+        add: &mut dyn FnMut(u64, Change<'_>) -> io::Result<()>,
+    ) -> io::Result<()> {
+        self.window.write(queue, add)?;
+        self.producers.write(queue, add)
+    }
+
+    /// Forgets some entries that are too old. Returns true if there may be more.
+    pub(crate) fn forget_old(&mut self, now_ms: u64) -> bool {
+        let mut budget = FORGOTTEN_PER_LOOK_MAX;
+        self.window.forget_old(now_ms, &mut budget);
+        self.producers.forget_old(now_ms, &mut budget);
+        budget == 0
+    }
+
+    /// Returns when [`Memory::forget_old`] has something to do next.
+    pub(crate) fn next_forget_ms(&self) -> Option<u64> {
+        let times = [self.window.next_forget_ms(), self.producers.next_forget_ms()];
+        times.into_iter().flatten().min()
+    }
+}
+
+impl Table for Memory {
+    fn free_some(&mut self) -> bool {
+        // At the time `u64::MAX`, every entry is outside of its window.
+        self.forget_old(u64::MAX)
+    }
+}
+
+/// Reused memory for the ids of one batch.
+///
+/// Invariant: an entry of `places` is 0, or the index of a record plus one.
+#[derive(Debug, Default)]
+pub struct Batch {
+    digests: Vec<Digest>,
+    /// True if a window has added all of the ids.
+    is_noted: bool,
+    /// A hash table of the records' digests with open addressing. Its size is a power of two and at
+    /// least twice the number of records.
+    places: Vec<u16>,
+}
+
+impl Batch {
+    /// Removes all ids.
+    #[inline]
+    pub fn clear(&mut self) {
+        self.digests.clear();
+    }
+
+    /// Hashes the ids of the records. Prefetches the window's memory for each id while the next
+    /// ones are hashed.
+    pub fn read(&mut self, records: Records<'_>, window: &Window) {
+        self.digests.clear();
+        self.digests.resize(records.count() as usize, Digest::NONE);
+        for (digest, record) in self.digests.iter_mut().zip(records.iter()) {
+            if let Some(id) = record.deduplication_id() {
+                *digest = window.digest(id);
+                window.prefetch(*digest);
+            }
+        }
+    }
+
+    /// Returns true if no ids have been read.
+    pub fn is_empty(&self) -> bool {
+        self.digests.is_empty()
+    }
+
+    /// Returns the digest of a record's id, or `None` if it has no id.
+    #[inline]
+    pub fn digest(&self, index: usize) -> Option<Digest> {
+        self.digests.get(index).copied().filter(|digest| *digest != Digest::NONE)
+    }
+
+    /// Adds the ids to a window if all of them are new. Returns true if it did; then the caller
+    /// must add the answers or withdraw the ids.
+    pub fn note(&mut self, window: &mut Window, now_ms: u64) -> bool {
+        let mut stretches = self.digests.split(|digest| *digest == Digest::NONE);
+        self.is_noted = stretches.all(|digests| window.note(digests, now_ms));
+        if !self.is_noted {
+            window.withdraw();
+            assert!(self.digests.len() < usize::from(u16::MAX), "a place holds an index");
+            self.places.clear();
+            self.places.resize((2 * self.digests.len()).next_power_of_two(), 0);
+        }
+        self.is_noted
+    }
+
+    /// Adds the answers for ids that [`Batch::note`] has added. The messages have consecutive
+    /// sequences from `sequence` on.
+    pub fn answer(&self, window: &mut Window, mut sequence: u64, now_ms: u64) {
+        for digests in self.digests.split(|digest| *digest == Digest::NONE) {
+            window.answer(digests.len(), sequence, now_ms);
+            sequence += digests.len() as u64 + 1;
+        }
+    }
+
+    /// Adds the id of one new record, unless [`Batch::note`] has done so, and the answer for it.
+    /// Records must come in order.
+    pub fn answer_one(&self, index: usize, window: &mut Window, sequence: u64, now_ms: u64) {
+        if let Some(digest) = self.digest(index) {
+            let is_new = self.is_noted || window.note(&[digest], now_ms);
+            debug_assert!(is_new, "an id is noted once");
+            window.answer(1, sequence, now_ms);
+        }
+    }
+
+    /// Returns the index of an earlier record with the same id, if there is one. Must be called
+    /// once for each record with an id, in order, and only if [`Batch::note`] has returned false.
+    pub fn earlier(&mut self, index: usize, digest: Digest) -> Option<usize> {
+        let last = self.places.len() - 1;
+        // The lower bits select the bucket in the window's index, so use the upper bits here.
+        let mut at = (digest.low() >> 32) as usize & last;
+        loop {
+            match self.places[at] {
+                0 => {
+                    self.places[at] = (index + 1) as u16;
+                    return None;
+                }
+                taken if self.digests[usize::from(taken) - 1] == digest => {
+                    return Some(usize::from(taken) - 1);
+                }
+                _ => at = (at + 1) & last,
+            }
+        }
+    }
+}

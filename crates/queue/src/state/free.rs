@@ -1,0 +1,333 @@
+//! Finds messages that no group has under a lease, so that they can be removed, or dropped to make
+//! room.
+//!
+//! A message is free if it is waiting in every group that needs it: the group's cursor has not
+//! reached it, or the group has it as returned, delayed or set aside. Adjacent messages are often
+//! in the same state for every group, so they are examined in stretches.
+//!
+//! The policy `drop-oldest` chooses all messages that it drops before the first one is dropped, so
+//! a put that is refused costs no message. The oldest messages of the least urgent priority are
+//! dropped first, and no more than necessary. Messages that a replay brought back are dropped only
+//! if the other messages do not make enough room, since they count only towards the limit on bytes.
+
+use ringway_protocol::{Code, FullPolicy, Records, Rejection};
+
+use super::groups::Group;
+use super::queue::Queue;
+use crate::containers::slab::NIL;
+use crate::log::Log;
+use crate::log::cursor::Cursor;
+use crate::log::logs::{SCHEDULED, first_of, priority_of};
+use crate::log::piece::{FreeRun, Piece};
+use crate::log::segment::Segment;
+use crate::log::segments::Segments;
+
+pub(crate) const FULL: Rejection = Rejection::new(
+    Code::QueueFull,
+    "the queue is full: messages_max or bytes_max is reached; `ringway queue alter` raises them \
+        with --messages-max and --bytes-max",
+);
+
+/// Maximum number of leased messages and stretches that one put examines.
+const LOOKS_MAX: u32 = 65_536;
+
+/// The messages that each group has set aside because their keys are busy: pieces in ascending
+/// order.
+pub(crate) struct Aside(Vec<(usize, Vec<Piece>)>);
+
+/// The number of bytes that a full queue tries to drop at once when it exceeds its limit on bytes.
+const DROPPED_BYTES: u64 = 64 << 10;
+
+impl Aside {
+    /// Returns the first piece that ends after `sequence` and that the group has set aside.
+    fn from(&self, group: usize, sequence: u64) -> Option<&Piece> {
+        let (_, places) = self.0.iter().find(|(index, _)| *index == group)?;
+        places.get(places.partition_point(|piece| piece.end() <= sequence))
+    }
+}
+
+/// The parameters of a search for free messages.
+struct Search<'a> {
+    pub aside: &'a Aside,
+    /// True if messages that a replay brought back are skipped.
+    pub spares_replays: bool,
+    /// The number of messages and stretches that may still be examined.
+    pub looks: u32,
+}
+
+impl Queue {
+    /// Returns the messages that groups have set aside and for which `named` returns true. Visits
+    /// all messages that are set aside.
+    pub fn aside(&self, named: impl Fn(&Piece) -> bool) -> Aside {
+        let groups = self.groups.iter().filter(|(_, group)| group.keys.count > 0);
+        let places = groups.map(|(index, group)| {
+            let pieces = group.keys.pieces().filter(|piece| named(piece));
+            let mut places: Vec<_> = pieces.copied().collect();
+            places.sort_unstable_by_key(|piece| piece.sequence);
+            (index, places)
+        });
+        Aside(places.collect())
+    }
+
+    /// Returns true if no group that needs a message has it under a lease.
+    pub fn is_free(&self, segment: &Segment, log: &Log, sequence: u64, aside: &Aside) -> bool {
+        let (waiting, _) = self.standing(log, sequence, aside);
+        waiting == log.needing(segment, sequence)
+    }
+
+    /// Returns in how many groups a message is waiting, and the next sequence for which the answer
+    /// may be different.
+    fn standing(&self, log: &Log, sequence: u64, aside: &Aside) -> (u16, u64) {
+        let (mut waiting, mut until) = (0, log.next_sequence());
+        for (index, group) in self.groups.iter() {
+            let cursor = log.cursors.at(index);
+            if !cursor.active || cursor.start > sequence {
+                until = if cursor.active { until.min(cursor.start) } else { until };
+            } else if cursor.sequence <= sequence {
+                let (skipped, end) = cursor.skipped.look(sequence);
+                waiting += u16::from(!skipped);
+                until = until.min(end);
+            } else {
+                until = until.min(cursor.sequence);
+                for (first, count, _) in group.waiting_from(cursor, index, sequence, aside) {
+                    let waits = first <= sequence;
+                    waiting += u16::from(waits);
+                    until = until.min(if waits { first + u64::from(count) } else { first });
+                }
+            }
+        }
+        (waiting, until)
+    }
+
+    /// Returns the first sequence at or after `from` that may be waiting in some group, and a
+    /// segment at or before that message.
+    fn next_waiting(&self, log: &Log, from: u64, aside: &Aside) -> Option<(u64, u32)> {
+        let groups = self.groups.iter().map(|(index, group)| (index, group, log.cursors.at(index)));
+        let firsts =
+            groups.filter(|(.., cursor)| cursor.active).filter_map(|(index, group, cursor)| {
+                let ahead = from.max(cursor.sequence);
+                let fresh = cursor.segment != NIL && ahead < log.next_sequence();
+                let behind = group.waiting_from(cursor, index, from, aside);
+                let behind = behind.map(|(first, _, segment)| (first.max(from), segment));
+                behind.chain(fresh.then_some((ahead, cursor.segment))).min()
+            });
+        firsts.min()
+    }
+
+    /// Returns the next free messages of a priority, starting at the sequence `from`. Returns at
+    /// most `messages_max`.
+    fn next_free(
+        &self,
+        segments: &Segments,
+        (priority, from): (usize, u64),
+        messages_max: u32,
+        search: &mut Search<'_>,
+    ) -> Option<FreeRun> {
+        let log = self.logs.get(priority)?;
+        let (mut at, mut near) = (from, NIL);
+        while search.looks > 0 {
+            let (first, known) = self.next_waiting(log, at, search.aside)?;
+            if near == NIL || segments[near].first_sequence < segments[known].first_sequence {
+                near = known;
+            }
+            near = log.find_from(segments, Some(near), first)?;
+            let segment = &segments[near];
+            at = first.max(segment.first_sequence);
+            let (waiting, until) = self.standing(log, at, search.aside);
+            let end = until.min(segment.end());
+            let stretch = (segment.index(at), segment.index(end));
+            let needing = log.cursors.needing(at);
+            let (passed, count) = free_run(segment, stretch, (waiting, needing), search);
+            search.looks = search.looks.saturating_sub(1 + passed);
+            if count > 0 {
+                let sequence = at + u64::from(passed);
+                return Some(FreeRun { sequence, slot: near, count: count.min(messages_max) });
+            }
+            at = end;
+        }
+        None
+    }
+
+    /// Returns the oldest messages that must be dropped to reduce the queue by `over`. Returns
+    /// `None` if too few messages are free.
+    pub fn oldest_to_drop(&self, segments: &Segments, over: Wanted) -> Option<Vec<FreeRun>> {
+        let aside = self.aside(|_| true);
+        if over.messages == 0 && over.bytes < DROPPED_BYTES {
+            // Drop more than necessary, so that most puts find room that an earlier put has made.
+            let more = Wanted { bytes: DROPPED_BYTES, ..over };
+            if let Some(plan) = self.plan_drops(segments, more, &aside, true) {
+                return Some(plan);
+            }
+        }
+        let plan = self.plan_drops(segments, over, &aside, true);
+        if plan.is_none() && self.logs.counted() < self.logs.live() {
+            return self.plan_drops(segments, over, &aside, false);
+        }
+        plan
+    }
+
+    fn plan_drops(
+        &self,
+        segments: &Segments,
+        mut over: Wanted,
+        aside: &Aside,
+        spares_replays: bool,
+    ) -> Option<Vec<FreeRun>> {
+        let mut search = Search { aside, spares_replays, looks: LOOKS_MAX };
+        let mut places = Vec::new();
+        let names_blobs = self.logs.blob_bytes() > 0;
+        for priority in 0..if self.logs.is_single() { 1 } else { SCHEDULED } {
+            let mut at = first_of(priority);
+            while over.messages > 0 || over.bytes > 0 {
+                // A blob is freed with the last message that refers to it, so these messages are
+                // examined one by one.
+                let most = match over.messages {
+                    0 if names_blobs => 1,
+                    0 => u32::MAX,
+                    messages => u32::try_from(messages).unwrap_or(u32::MAX),
+                };
+                let next = self.next_free(segments, (priority, at), most, &mut search);
+                let Some(mut place) = next else { break };
+                let segment = &segments[place.slot];
+                let offset = segment.offset_of(place.sequence);
+                // Take the records that fit into one byte less than is needed. One more record then
+                // frees enough.
+                let most = if over.messages == 0 { over.bytes - 1 } else { u64::MAX };
+                let most = u32::try_from(most).unwrap_or(u32::MAX);
+                let (mut count, mut bytes) = match segment.is_plain() {
+                    false => segment.reach(offset, (place.count, most)),
+                    // Old records are not in the CPU's cache, so use the marks instead of reading
+                    // each length.
+                    true => segment.within((place.sequence, offset), (place.count, most)),
+                };
+                if count < place.count {
+                    (count, bytes) = (count + 1, bytes + segment.span(offset + bytes, 1));
+                }
+                place.count = count;
+                let freed = segments.blob_bytes(place.slot, (place.sequence, count));
+                over.bytes = over.bytes.saturating_sub(u64::from(bytes) + freed);
+                let counted = count - self.revived(segments, &place);
+                over.messages = over.messages.saturating_sub(counted.into());
+                at = place.end();
+                places.push(place);
+            }
+        }
+        (over.messages == 0 && over.bytes == 0).then_some(places)
+    }
+
+    /// Returns how many of the messages a replay brought back. These do not count towards the limit
+    /// on messages.
+    fn revived(&self, segments: &Segments, place: &FreeRun) -> u32 {
+        let segment = &segments[place.slot];
+        if segment.revived == 0 {
+            return 0;
+        }
+        let first = segment.index(place.sequence);
+        (first..first + place.count).filter(|index| segment.done.is_revived(*index)).count() as u32
+    }
+}
+
+/// Finds the first free messages of a stretch. Returns how many messages precede them, and their
+/// number. `waiting` is the number of groups in which the stretch is waiting. `needing` is the
+/// number of groups that need it, if the segment does not count them for each message.
+fn free_run(
+    segment: &Segment,
+    (from, end): (u32, u32),
+    (waiting, needing): (u16, u16),
+    search: &Search<'_>,
+) -> (u32, u32) {
+    let done = &segment.done;
+    if !done.is_shared() {
+        let gone = done.alike(from, end, true);
+        let free = waiting == needing;
+        return (gone, if free { done.alike(from + gone, end, false) } else { 0 });
+    }
+    let is_free = |index: &u32| {
+        done.left(*index) == waiting
+            && !done.is_gone(*index)
+            && !(search.spares_replays && done.is_revived(*index))
+    };
+    let most = end.min(from.saturating_add(search.looks));
+    let passed = (from..most).take_while(|index| !is_free(index)).count() as u32;
+    (passed, (from + passed..end).take_while(is_free).count() as u32)
+}
+
+impl Group {
+    /// Returns messages that a group has waiting although its cursor has passed them. There is up
+    /// to one item for each of returned, delayed and set-aside messages: the first stretch that
+    /// ends after `sequence`, with its length and segment.
+    fn waiting_from(
+        &self,
+        cursor: &Cursor,
+        index: usize,
+        sequence: u64,
+        aside: &Aside,
+    ) -> impl Iterator<Item = (u64, u32, u32)> + use<> {
+        let place = |piece: &Piece| (piece.sequence, piece.count, piece.segment);
+        let returned = cursor.returned_from(sequence).next().map(place);
+        let delayed = self.delayed.as_ref().and_then(|delayed| delayed.from(sequence).next());
+        let delayed = delayed.map(|(piece, _)| place(piece));
+        let aside = aside.from(index, sequence).map(place);
+        // Delayed and set-aside messages can belong to any priority.
+        let kinds = [returned, delayed, aside].into_iter().flatten();
+        kinds.filter(move |(first, ..)| priority_of(*first) == priority_of(sequence))
+    }
+}
+
+/// Finds room for a put. Returns the messages that must be dropped before it is stored. Drops kept
+/// messages if necessary, but none that a group needs.
+pub(crate) fn find_room(
+    queue: &mut Queue,
+    segments: &mut Segments,
+    wanted: Wanted,
+) -> Result<Vec<FreeRun>, Rejection> {
+    queue.could_hold(wanted)?;
+    let drops = queue.options.full_policy == FullPolicy::DropOldest;
+    let excess = |queue: &Queue| Wanted {
+        messages: (queue.logs.counted() + wanted.messages)
+            .saturating_sub(queue.options.messages_max),
+        bytes: (queue.used_bytes() + wanted.bytes).saturating_sub(queue.options.bytes_max),
+    };
+    let mut over = excess(queue);
+    if over.bytes > 0 && (drops || over.messages == 0 && over.bytes <= queue.logs.kept().bytes) {
+        queue.give_kept_up(segments, wanted.bytes);
+        over = excess(queue);
+    }
+    match (over, drops) {
+        (Wanted { messages: 0, bytes: 0 }, _) => Ok(Vec::new()),
+        (_, true) => queue.oldest_to_drop(segments, over).ok_or(FULL),
+        (_, false) => Err(FULL),
+    }
+}
+
+/// Makes room for a put. If there is not enough, drops no message that a group needs, but possibly
+/// kept ones.
+pub(crate) fn make_room(
+    queue: &mut Queue,
+    segments: &mut Segments,
+    wanted: Wanted,
+) -> Result<(), Rejection> {
+    let oldest = find_room(queue, segments, wanted)?;
+    queue.remove_all(segments, &oldest, |group: &mut Group, count| {
+        group.counters.dropped += u64::from(count);
+        group.untold_drops = group.untold_drops.saturating_add(count);
+    });
+    Ok(())
+}
+
+/// The messages and bytes that a put adds to its queue, which count against the queue's limits.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Wanted {
+    /// The number of messages.
+    pub messages: u64,
+    /// The bytes of the records, and of blobs that do not count for the queue yet.
+    pub bytes: u64,
+}
+
+impl Wanted {
+    /// Describes records that refer to no blobs.
+    #[inline]
+    pub fn of(records: &Records<'_>) -> Self {
+        Self { messages: records.count().into(), bytes: records.as_bytes().len() as u64 }
+    }
+}

@@ -1,0 +1,328 @@
+//! The consumer groups of a queue: their names, flags, leases and counters.
+//!
+//! The position of a group is in the cursors of the queue's logs, at the group's index. The methods
+//! that create, change and delete groups are in `operations::groups`.
+
+use ringway_protocol::request::GroupFlags;
+use ringway_protocol::{Code, GroupId, Rejection};
+
+use super::delayed::Delayed;
+use super::keys::KeyStates;
+use super::waits::Turns;
+use crate::containers::rarely::Rarely;
+use crate::containers::slab::NIL;
+
+/// The name of the group that each new queue has.
+const DEFAULT_GROUP: &str = "default";
+
+const NO_SUCH_GROUP: Rejection =
+    Rejection::new(Code::NoSuchGroup, "the queue has no group of that number or name");
+
+const NO_MORE_NUMBERS: Rejection = Rejection::new(
+    Code::ResourceExhausted,
+    "the queue has made 65,535 groups, as many as it can number: use those that it has",
+);
+
+/// The counters of a group since it was created, in messages unless stated otherwise.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Counters {
+    /// Delivered. A message counts each time.
+    pub takes: u64,
+    /// Acknowledged, on delivery or later.
+    pub acks: u64,
+    /// Returned by their consumer.
+    pub nacks: u64,
+    /// Number of leases that ran out.
+    pub expired_leases: u64,
+    /// Delivered again, each time counted.
+    pub redeliveries: u64,
+    /// Moved to the dead-letter queue.
+    pub dead_lettered: u64,
+    /// Dead letters that their queue refused.
+    pub dead_letters_refused: u64,
+    /// Ended because their time to live was over.
+    pub expired: u64,
+    /// Dropped by the policy `drop-oldest`.
+    pub dropped: u64,
+    /// Dropped by a purge.
+    pub purged: u64,
+    /// Removed one by one, or moved to another queue.
+    pub removed: u64,
+}
+
+impl Counters {
+    /// Adds the counters of a group that was deleted.
+    pub fn add(&mut self, gone: &Self) {
+        self.takes += gone.takes;
+        self.acks += gone.acks;
+        self.nacks += gone.nacks;
+        self.expired_leases += gone.expired_leases;
+        self.redeliveries += gone.redeliveries;
+        self.dead_lettered += gone.dead_lettered;
+        self.dead_letters_refused += gone.dead_letters_refused;
+        self.expired += gone.expired;
+        self.dropped += gone.dropped;
+        self.purged += gone.purged;
+        self.removed += gone.removed;
+    }
+}
+
+/// The suffix of the names of groups that ignore keys. Such a group can have several messages with
+/// the same key in flight.
+const UNKEYED: &str = ".unkeyed";
+
+/// One consumer group.
+#[derive(Debug)]
+pub(crate) struct Group {
+    /// The name, or `None` for [`DEFAULT_GROUP`].
+    pub name: Option<Box<str>>,
+    /// Distinguishes the group from earlier ones with the same index: both are part of its number.
+    pub incarnation: u16,
+    pub paused: bool,
+    pub single_active: bool,
+    /// Number of leased messages.
+    pub leased: u64,
+    /// The slot of the first of its leases, or `NIL`.
+    pub leases: u32,
+    pub waits: Rarely<Turns>,
+    pub keys: Rarely<KeyStates>,
+    /// Messages that were returned with a delay. Created for the first such message.
+    pub delayed: Option<Box<Delayed>>,
+    pub counters: Counters,
+    /// If priorities have shares: the priority that is served now, and the rest of its share.
+    pub turn: (u8, u8),
+    /// Number of dropped messages that no delivery has reported yet.
+    pub untold_drops: u32,
+}
+
+impl Group {
+    /// Returns how many messages were returned with a delay that is not over.
+    #[inline]
+    pub fn delayed(&self) -> u64 {
+        self.delayed.as_ref().map_or(0, |delayed| delayed.messages())
+    }
+
+    /// Returns how many messages the group has that are not ready: leased, delayed, or set aside
+    /// because their key is busy.
+    #[inline]
+    pub fn held(&self) -> u64 {
+        self.leased + self.delayed() + u64::from(self.keys.count)
+    }
+
+    /// Returns true if every consumer can get the next messages: the group is not paused, no
+    /// consumer waits for them, and there is no single active consumer.
+    #[inline]
+    pub fn serves_all(&self) -> bool {
+        !self.paused && !self.single_active && self.waits.wanted == 0
+    }
+
+    /// Creates a group without a name. The caller must set a name unless it is the default group.
+    fn new(incarnation: u16) -> Self {
+        Self {
+            name: None,
+            incarnation,
+            paused: false,
+            single_active: false,
+            leased: 0,
+            leases: NIL,
+            waits: Rarely::new(),
+            keys: Rarely::new(),
+            delayed: None,
+            counters: Counters::default(),
+            turn: (7, 8),
+            untold_drops: 0,
+        }
+    }
+
+    pub fn name(&self) -> &str {
+        self.name.as_deref().unwrap_or(DEFAULT_GROUP)
+    }
+
+    fn set_name(&mut self, name: &str) {
+        self.name = (name != DEFAULT_GROUP).then(|| name.into());
+        self.take_keys();
+    }
+
+    /// Takes out the states of the keys. No message that the group needs may have a key.
+    pub fn take_keys(&mut self) -> Option<Box<KeyStates>> {
+        let states = self.keys.take();
+        if self.name().ends_with(UNKEYED) {
+            self.keys.are_ignored = true;
+        }
+        states
+    }
+}
+
+/// The groups of one queue by index. The index of a deleted group is used again.
+#[derive(Debug)]
+pub(crate) struct Groups {
+    first: Option<Group>,
+    more: Vec<Option<Box<Group>>>,
+    /// The highest incarnation that a group of this queue has had. It is equal in all parts of a
+    /// spread queue, so that later groups get the same numbers.
+    pub last_incarnation: u16,
+}
+
+impl Groups {
+    /// Creates the groups of a new queue: only the default group.
+    pub fn new() -> Self {
+        Self { first: Some(Group::new(0)), more: Vec::new(), last_incarnation: 0 }
+    }
+
+    /// Returns the group with this number and its index.
+    #[inline]
+    pub fn find(&self, group: GroupId) -> Result<(usize, &Group), Rejection> {
+        let index = group.index();
+        let found = self.get(index).filter(|found| found.incarnation == group.incarnation());
+        found.map(|found| (index, found)).ok_or(NO_SUCH_GROUP)
+    }
+
+    /// Returns the index of the group with this name.
+    pub fn named(&self, name: &str) -> Result<usize, Rejection> {
+        let mut groups = self.iter();
+        groups.find(|(_, group)| group.name() == name).map(|(index, _)| index).ok_or(NO_SUCH_GROUP)
+    }
+
+    /// Returns the number of the group at an index.
+    pub fn id(&self, index: usize) -> GroupId {
+        GroupId::new(self.at(index).incarnation, index as u16)
+    }
+
+    #[inline(always)]
+    pub fn get(&self, index: usize) -> Option<&Group> {
+        if index == 0 { self.first.as_ref() } else { self.more.get(index - 1)?.as_deref() }
+    }
+
+    /// Returns a group that must exist.
+    #[inline(always)]
+    pub fn at(&self, index: usize) -> &Group {
+        self.get(index).expect("a group that holds something is there")
+    }
+
+    /// Returns a group that must exist.
+    #[inline(always)]
+    pub fn at_mut(&mut self, index: usize) -> &mut Group {
+        let group = if index == 0 {
+            self.first.as_mut()
+        } else {
+            self.more.get_mut(index - 1).and_then(|group| group.as_deref_mut())
+        };
+        group.expect("a group that holds something is there")
+    }
+
+    /// Iterates over the groups with their indices.
+    #[inline]
+    pub fn iter(&self) -> impl Iterator<Item = (usize, &Group)> {
+        let more = self.more.iter().map(|group| group.as_deref());
+        let all = std::iter::once(self.first.as_ref()).chain(more).enumerate();
+        all.filter_map(|(index, group)| Some((index, group?)))
+    }
+
+    /// Iterates over the groups.
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Group> {
+        let more = self.more.iter_mut().filter_map(|group| group.as_deref_mut());
+        self.first.iter_mut().chain(more)
+    }
+
+    /// Returns the indices of the groups in a vector, so that the caller can change the queue while
+    /// it iterates over them.
+    pub fn indices(&self) -> Vec<usize> {
+        self.iter().map(|(index, _)| index).collect()
+    }
+
+    /// Returns true if a group has a waiting consumer that can be served.
+    #[inline]
+    pub fn wait(&self) -> bool {
+        self.first.as_ref().is_some_and(|group| group.waits.count > 0)
+            || self.more.iter().flatten().any(|group| group.waits.count > 0)
+    }
+
+    /// Returns true if a group has waiting takes or subscriptions.
+    pub fn are_attended(&self) -> bool {
+        let mut groups = self.iter();
+        groups.any(|(_, group)| group.waits.takes + group.waits.subscriptions > 0)
+    }
+
+    /// Returns the number of groups.
+    pub fn len(&self) -> usize {
+        self.iter().count()
+    }
+
+    /// Returns the number of indices, used or not.
+    #[inline]
+    pub fn places(&self) -> usize {
+        1 + self.more.len()
+    }
+
+    /// Adds a group and returns its index. The group gets a number that no earlier group has had.
+    pub fn add(&mut self, name: &str) -> Result<usize, Rejection> {
+        self.last_incarnation = self.last_incarnation.checked_add(1).ok_or(NO_MORE_NUMBERS)?;
+        let free = (0..).find(|index| self.get(*index).is_none());
+        let index = free.expect("the index after the last group is free");
+        self.insert(GroupId::new(self.last_incarnation, index as u16), name);
+        Ok(index)
+    }
+
+    /// Adds a group with the number that it has in another part or store. Its index must be free.
+    pub fn insert(&mut self, id: GroupId, name: &str) {
+        let index = id.index();
+        debug_assert!(self.get(index).is_none(), "the place of a new group is free");
+        let mut group = Group::new(id.incarnation());
+        group.set_name(name);
+        if index == 0 {
+            self.first = Some(group);
+            return;
+        }
+        if self.more.len() < index {
+            self.more.resize_with(index, || None);
+        }
+        self.more[index - 1] = Some(Box::new(group));
+    }
+
+    /// Replaces the number and the name of a group. They must not change once clients use the
+    /// queue.
+    pub fn relabel(&mut self, id: GroupId, name: &str) {
+        let group = self.at_mut(id.index());
+        group.incarnation = id.incarnation();
+        if group.name() != name {
+            group.set_name(name);
+        }
+    }
+
+    /// Removes and returns a group.
+    pub fn remove(&mut self, index: usize) -> Group {
+        let group = if index == 0 {
+            self.first.take()
+        } else {
+            self.more[index - 1].take().map(|group| *group)
+        };
+        group.expect("a group that is removed is there")
+    }
+}
+
+impl Group {
+    pub fn flags(&self) -> GroupFlags {
+        GroupFlags { paused: self.paused, single_active: self.single_active }
+    }
+
+    pub(crate) fn set_flags(&mut self, flags: GroupFlags) {
+        (self.paused, self.single_active) = (flags.paused, flags.single_active);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_number_names_one_group_and_no_other() {
+        let mut groups = Groups::new();
+        for number in 1..=u16::MAX {
+            let index = groups.add("g").expect("there are numbers left");
+            assert_eq!(groups.id(index), GroupId::new(number, 1));
+            groups.remove(index);
+        }
+        assert_eq!(groups.add("g").map_err(|why| why.code), Err(Code::ResourceExhausted));
+        assert_eq!(groups.len(), 1);
+    }
+}

@@ -1,0 +1,171 @@
+//! Keeps the order of a key of which a take or a move has got several messages.
+//!
+//! The oldest of them keeps the key busy, as in any queue. The later ones are its *followers* while
+//! they are leased or delayed. A follower that returns is set aside again, so a message is never
+//! ready while an earlier one of its key is in flight. When the oldest message ends, the next one
+//! takes its place, whether it is a follower or set aside.
+
+use super::{Blocked, KeyStates, RECENT_KEYS};
+use crate::containers::slab::NIL;
+use crate::log::logs::priority_of;
+use crate::log::piece::Piece;
+use crate::log::segment::NO_KEY;
+use crate::log::segments::Segments;
+
+/// Keys that have a hint at a time.
+const HINTS: usize = 1_024;
+
+impl KeyStates {
+    #[inline]
+    pub fn has_followers(&self) -> bool {
+        !self.followers.is_empty()
+    }
+
+    /// Returns how many messages wait behind another one of their key.
+    pub fn blocked(&self) -> u64 {
+        self.blocked_messages - self.followers.len() as u64
+    }
+
+    /// Returns a value that is higher the later a key was served.
+    pub fn recency(&self, key: u32) -> Option<usize> {
+        self.recent.iter().rposition(|recent| *recent == key)
+    }
+
+    /// Notes that the oldest message of a key is delivered. Returns the sequence at which its batch
+    /// has to end, because that message is still in flight.
+    pub fn begin_batch(&mut self, key: u32) -> u64 {
+        if self.recent.len() == RECENT_KEYS {
+            self.recent.pop_front();
+        }
+        self.recent.push_back(key);
+        self.first_follower(key).unwrap_or(u64::MAX)
+    }
+
+    /// Returns the next message for the batch of a key.
+    pub fn next_follower(&self, key: u32, until: u64, segments: &Segments) -> Option<Piece> {
+        let mut piece = self.blocked.get(self.states.get(key).first)?.piece;
+        let sequence = piece.sequence;
+        (sequence < until && priority_of(sequence) == 0)
+            .then(|| segments.split(&mut piece, sequence + 1))
+    }
+
+    /// Makes that message a follower.
+    pub fn take_follower(&mut self, key: u32, sequence: u64, segments: &Segments) {
+        self.remove((key, sequence), 1, segments).expect("it is the first one");
+        self.followers.insert((key, sequence));
+    }
+
+    /// Makes any message that is set aside a follower, and returns it.
+    pub fn take_out_of_turn(
+        &mut self,
+        key: u32,
+        sequence: u64,
+        segments: &Segments,
+    ) -> Option<Piece> {
+        if self.count == 0 {
+            return None;
+        }
+        self.hints.resize(HINTS, NIL);
+        let (before, at) = self.seek(key, sequence);
+        self.blocked.get(at).filter(|it| it.piece.sequence <= sequence)?;
+        self.followers.insert((key, sequence));
+        Some(self.cut((before, at), sequence..sequence + 1, segments))
+    }
+
+    /// Returns the first place of a key that has this message or a later one of its priority, and
+    /// the place before that.
+    fn seek(&mut self, key: u32, sequence: u64) -> (u32, u32) {
+        let is_alike = |it: &Blocked| priority_of(it.piece.sequence) == priority_of(sequence);
+        let hint = self.hints.get(key as usize % HINTS).copied().unwrap_or(NIL);
+        let (mut before, mut at) = match self.blocked.get(hint) {
+            Some(it)
+                if it.key == key
+                    && it.piece.count > 0
+                    && is_alike(it)
+                    && it.piece.end() <= sequence =>
+            {
+                (hint, it.next)
+            }
+            _ => (NIL, self.states.get(key).first),
+        };
+        while let Some(it) = self.blocked.get(at)
+            && (!is_alike(it) || it.piece.end() <= sequence)
+        {
+            (before, at) = (at, it.next);
+        }
+        self.hints.get_mut(key as usize % HINTS).into_iter().for_each(|hint| *hint = before);
+        (before, at)
+    }
+
+    /// Makes messages in flight keep their keys busy, or follow the messages that do.
+    pub fn claim_or_follow(&mut self, segments: &Segments, piece: &Piece) {
+        let segment = &segments[piece.segment];
+        let keys = segment.keys(segment.index(piece.sequence), piece.count);
+        for (sequence, key) in (piece.sequence..).zip(keys) {
+            if *key != NO_KEY && !self.claim(*key) {
+                self.followers.insert((*key, sequence));
+            }
+        }
+    }
+
+    /// Like [`KeyStates::release`], for a message that may be a follower or have some.
+    #[inline]
+    pub fn release_one(&mut self, key: u32, sequence: u64, segments: &Segments) -> Option<Piece> {
+        if self.has_followers() && self.stays_in_flight(key, sequence) {
+            return None;
+        }
+        self.release(key, segments)
+    }
+
+    #[cold]
+    fn stays_in_flight(&mut self, key: u32, ended: u64) -> bool {
+        let is_next = |first: &u64| self.first_blocked(key).is_none_or(|aside| *first < aside);
+        let next = self.first_follower(key).filter(is_next);
+        self.followers.remove(&(key, ended))
+            || next.is_some_and(|next| self.followers.remove(&(key, next)))
+    }
+
+    /// Sets the followers among returning messages aside, and passes the rest to `ready`.
+    #[cold]
+    pub fn return_followers(
+        &mut self,
+        segments: &Segments,
+        mut piece: Piece,
+        mut ready: impl FnMut(Piece),
+    ) {
+        for sequence in piece.sequence..piece.end() {
+            let one = segments.split(&mut piece, sequence + 1);
+            let key = segments[one.segment].key_of(sequence);
+            match self.followers.remove(&(key, sequence)) {
+                true => self.set_aside_in_order(key, Piece { losses: 0, ..one }),
+                false => ready(one),
+            }
+        }
+    }
+
+    fn set_aside_in_order(&mut self, key: u32, piece: Piece) {
+        // A message of a batch was delivered, so it stays before those of higher priorities.
+        let is_first = self
+            .first_blocked(key)
+            .is_none_or(|first| priority_of(piece.sequence) == 0 && piece.sequence < first);
+        let (before, next) = if is_first {
+            (NIL, self.states.get(key).first)
+        } else {
+            self.seek(key, piece.sequence)
+        };
+        let state = self.states.known(key);
+        let place = self.blocked.insert(Blocked { piece, key, next });
+        match before {
+            NIL => state.first = place,
+            before => self.blocked[before].next = place,
+        }
+        if next == NIL {
+            state.last = place;
+        }
+        self.count += 1;
+    }
+
+    fn first_follower(&self, key: u32) -> Option<u64> {
+        self.followers.range((key, 0)..=(key, u64::MAX)).next().map(|(_, sequence)| *sequence)
+    }
+}

@@ -1,0 +1,641 @@
+//! The leases of a partition: which consumer holds which messages, and until when.
+//!
+//! Lease ids ascend (see `ids`). This makes it possible to tell the id of an ended lease from an id
+//! that was never issued, without storing either.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use ringway_protocol::LeaseId;
+use ringway_protocol::request::Settle;
+
+use super::waits::AskerName;
+use crate::clock::Now;
+use crate::containers::bits::{alike, fill, has};
+use crate::containers::ids::Ids;
+use crate::containers::slab::{Links, NIL, Slab, bypass, index_by_slot, prepend};
+use crate::containers::tally::{Tally, Total};
+use crate::containers::wheel::{TimerId, Wheel};
+use crate::log::dead_letter::Reason;
+use crate::log::piece::Piece;
+use crate::log::segments::Segments;
+use crate::log::timers::Timer;
+use crate::origin::Origin;
+
+/// Nanoseconds after which leases end at the latest, if their messages were pushed or being moved
+/// when the other store ended.
+pub(crate) const PUSHED_NS: u64 = 5_000_000_000;
+
+/// Maximum number of empty vectors that are kept for later leases. It applies separately to vectors
+/// of pieces and of bits.
+const SPARES_MAX: usize = 4096;
+/// The number of bits in a consumer's hash.
+const HASH_BITS: u32 = 16;
+
+/// A lease, or a free slot. In a free slot `queue` is `NIL`.
+///
+/// Invariant: `unsettled` is the number of messages whose bit is not set. It is above 0 while the
+/// lease exists.
+#[derive(Debug)]
+pub(crate) struct Lease {
+    /// The lease's id. A free slot keeps the id of its last lease.
+    pub id: LeaseId,
+    /// The slot of the queue, and the index of the group.
+    pub queue: u32,
+    pub group: u16,
+    /// Whether the lease belongs to a subscription or operation that this store does not know,
+    /// because it only applies the changes of another store.
+    pub is_pushed: bool,
+    pub(crate) consumer: Consumer,
+    /// The slot of the subscription that got the messages, or `NIL`.
+    pub subscription: u32,
+    /// When the lease ends, on the monotonic clock.
+    pub ends_ns: u64,
+    /// The timer for the end of the lease. It stays armed when the lease ends early, and the next
+    /// lease in this slot moves it.
+    pub(crate) timer: Option<TimerId>,
+    pub messages: u32,
+    pub unsettled: u32,
+    pub(crate) first: Piece,
+    more: Vec<Piece>,
+    /// One bit for each message, set when the message is settled. Leases of up to 64 messages use
+    /// `settled`, longer ones use `settled_many`.
+    pub(crate) settled: u64,
+    settled_many: Vec<u64>,
+    /// The neighbours in the group's list of leases.
+    pub of_group: Links,
+    /// The neighbours in the subscription's list of leases.
+    pub of_subscription: Links,
+    /// The position of the first message among all messages pushed to the subscription.
+    pub position: u64,
+    /// Settlements of earlier messages extend this lease only if they happen at this time or later.
+    pub progress_from_ns: u64,
+}
+
+impl Lease {
+    /// Cuts the messages of the given ranges out of the pieces and appends them to `found`. The
+    /// ranges must ascend and not overlap.
+    pub fn pieces_of(&self, segments: &Segments, claimed: &[(u32, u32)], found: &mut Vec<Piece>) {
+        debug_assert!(found.is_empty());
+        let mut pieces = self.pieces();
+        let (mut piece, mut base) = (pieces.next().expect("a lease has a piece"), 0);
+        let mut known = (piece.sequence, piece.offset);
+        for (mut first, mut count) in claimed.iter().copied() {
+            while count > 0 {
+                if first >= base + piece.count {
+                    base += piece.count;
+                    piece = pieces.next().expect("the range was checked against the lease");
+                    known = (piece.sequence, piece.offset);
+                    continue;
+                }
+                let segment = &segments[piece.segment];
+                let here = count.min(base + piece.count - first);
+                let sequence = piece.sequence + u64::from(first - base);
+                let (offset, bytes) = if here == piece.count {
+                    (piece.offset, piece.bytes)
+                } else {
+                    let offset = segment.seek(known, sequence);
+                    (offset, segment.span_from((sequence, offset), here))
+                };
+                found.push(Piece { sequence, offset, bytes, count: here, ..*piece });
+                known = (sequence + u64::from(here), offset + bytes);
+                (first, count) = (first + here, count - here);
+            }
+        }
+    }
+
+    /// Creates a free slot.
+    pub(crate) fn new(first: Piece) -> Self {
+        Self {
+            id: LeaseId::NONE,
+            queue: NIL,
+            group: 0,
+            is_pushed: false,
+            consumer: Consumer::NONE,
+            subscription: NIL,
+            ends_ns: 0,
+            timer: None,
+            messages: 0,
+            unsettled: 0,
+            first,
+            more: Vec::new(),
+            settled: 0,
+            settled_many: Vec::new(),
+            of_group: Links::NONE,
+            of_subscription: Links::NONE,
+            position: 0,
+            progress_from_ns: 0,
+        }
+    }
+
+    /// Returns the pieces in the order of delivery. A piece is a run of adjacent messages in one
+    /// segment.
+    #[inline]
+    pub fn pieces(&self) -> impl Iterator<Item = &Piece> {
+        std::iter::once(&self.first).chain(&self.more)
+    }
+
+    /// Returns the messages in their order, with placeholders for settled ones.
+    pub fn pieces_with_gaps(&self, segments: &Segments) -> Vec<Piece> {
+        let (mut pieces, mut found, mut at) = (Vec::new(), Vec::new(), 0);
+        while at < self.messages {
+            let unsettled = self.first_unsettled(at);
+            if unsettled > at {
+                pieces.push(Piece::settled(unsettled - at));
+            }
+            let end = (unsettled..self.messages).find(|index| self.is_settled(*index));
+            let end = end.unwrap_or(self.messages);
+            if unsettled < end {
+                self.pieces_of(segments, &[(unsettled, end - unsettled)], &mut found);
+                pieces.append(&mut found);
+            }
+            at = end;
+        }
+        pieces
+    }
+
+    /// Returns the messages that are not settled.
+    pub fn unsettled_pieces(&self, segments: &Segments) -> impl Iterator<Item = Piece> + use<> {
+        self.pieces_with_gaps(segments).into_iter().filter(|piece| !piece.is_settled())
+    }
+
+    /// Sets when the lease in this slot ends.
+    ///
+    /// Leases that end in the same tick end in the order of their last call of this function. So a
+    /// timer that is still armed for the slot is moved.
+    #[inline(always)]
+    pub(crate) fn end_at(&mut self, slot: u32, ends_ns: u64, wheel: &mut Wheel<Timer>) {
+        self.ends_ns = ends_ns;
+        match self.timer {
+            Some(timer) => wheel.rearm(timer, ends_ns),
+            None => self.timer = Some(wheel.arm(ends_ns, Timer::Lease(slot))),
+        }
+    }
+
+    fn bits(&mut self) -> &mut [u64] {
+        if self.messages <= 64 {
+            std::slice::from_mut(&mut self.settled)
+        } else {
+            &mut self.settled_many
+        }
+    }
+
+    /// Returns true if the message at this index is settled.
+    pub fn is_settled(&self, index: u32) -> bool {
+        let bits = match self.messages <= 64 {
+            true => std::slice::from_ref(&self.settled),
+            false => &self.settled_many,
+        };
+        has(bits, index)
+    }
+
+    /// Returns true if the lease contains all of these messages and none of them is settled.
+    pub fn has_unsettled(&self, first: u32, count: u32) -> bool {
+        first.checked_add(count).is_some_and(|end| end <= self.messages)
+            && (first..first + count).all(|index| !self.is_settled(index))
+    }
+
+    /// Returns the index of the first unsettled message at or after `from`, or `messages` if there
+    /// is none.
+    pub fn first_unsettled(&self, from: u32) -> u32 {
+        (from..self.messages).find(|index| !self.is_settled(*index)).unwrap_or(self.messages)
+    }
+
+    /// Marks a range of messages as settled. Calls `visit(first, count, was_settled)` for each
+    /// stretch of the range, in order.
+    pub fn claim(&mut self, first: u32, count: u32, mut visit: impl FnMut(u32, u32, bool)) {
+        debug_assert!(count > 0 && first + count <= self.messages);
+        let (mut at, end) = (first, first + count);
+        while at < end {
+            let was_settled = self.is_settled(at);
+            let bits = self.bits();
+            let length = alike(bits, at, end, was_settled);
+            if !was_settled {
+                fill(bits, at, length);
+                self.unsettled -= length;
+            }
+            visit(at, length, was_settled);
+            at += length;
+        }
+    }
+}
+
+/// The result of looking up a lease's id.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Found {
+    /// The lease exists and belongs to this queue. It is in this slot.
+    Live(u32),
+    /// The lease has ended, possibly in an earlier run of the server.
+    Stale,
+    /// The id was never issued, or the lease belongs to another queue.
+    Unknown,
+}
+
+/// All leases of a partition.
+#[derive(Debug)]
+pub(crate) struct Leases {
+    pub ids: Ids,
+    pub consumers: Consumers,
+    pub slots: Slab<Lease>,
+    /// The number of leases, and its limit for the shard.
+    count: Tally,
+    active_max: usize,
+    spare_pieces: Vec<Vec<Piece>>,
+    spare_bits: Vec<Vec<u64>>,
+    /// A consumer whose lease has expired recently. It is stored here until the shard reports it.
+    pub late: Option<Late>,
+    /// The earliest time at which the next late consumer is noted.
+    pub(crate) late_again_ns: u64,
+}
+
+impl Leases {
+    pub fn new(shard: u8, active_max: usize) -> Self {
+        let (slots, count, spare_pieces, spare_bits) = Default::default();
+        let (ids, consumers) = (Ids::new(shard), Consumers::new(shard));
+        let (late, late_again_ns) = (None, 0);
+        Self {
+            ids,
+            consumers,
+            slots,
+            count,
+            active_max,
+            spare_pieces,
+            spare_bits,
+            late,
+            late_again_ns,
+        }
+    }
+
+    /// Counts the leases together with those of the other stores of a shard.
+    pub fn join(&mut self, total: &Total, by_consumer: &LeasesByConsumer) {
+        self.count.join(total);
+        self.consumers.leases = by_consumer.clone();
+        for lease in self.slots.iter().filter(|lease| lease.queue != NIL) {
+            self.consumers.add_leases(lease.consumer, 1);
+        }
+    }
+
+    #[inline]
+    pub fn is_full(&self) -> bool {
+        self.count.total() >= self.active_max
+    }
+
+    /// Returns how many more leases the shard may have.
+    pub fn room(&self) -> usize {
+        self.active_max.saturating_sub(self.count.total())
+    }
+
+    /// Creates a lease of at least one piece and inserts it at the front of its group's list.
+    /// Returns its id and slot.
+    #[inline(always)]
+    pub fn grant(
+        &mut self,
+        holder: (u32, usize),
+        list: &mut u32,
+        pieces: &[Piece],
+        messages: u32,
+        consumer: Consumer,
+        ends: (u64, &mut Wheel<Timer>),
+    ) -> (LeaseId, u32) {
+        self.count_granted(consumer, 1);
+        let (id, slot) = self.link(holder, list, (pieces[0], messages), consumer, ends);
+        if messages > 1 {
+            self.note_many(slot, pieces);
+        }
+        (id, slot)
+    }
+
+    /// Counts leases that [`Leases::link`] creates.
+    #[inline(always)]
+    pub fn count_granted(&mut self, consumer: Consumer, leases: u32) {
+        self.consumers.add_leases(consumer, leases);
+        self.count.add(leases as usize);
+    }
+
+    /// The part of [`Leases::grant`] that a series needs for each of its leases.
+    #[inline(always)]
+    pub fn link(
+        &mut self,
+        (queue, group): (u32, usize),
+        list: &mut u32,
+        (first, messages): (Piece, u32),
+        consumer: Consumer,
+        (ends_ns, wheel): (u64, &mut Wheel<Timer>),
+    ) -> (LeaseId, u32) {
+        let slot = self.slots.reuse(|| Lease::new(first));
+        let id = LeaseId(self.ids.make(slot));
+        prepend(list, &mut self.slots, slot, |lease| &mut lease.of_group);
+        let lease = &mut self.slots[slot];
+        lease.id = id;
+        (lease.queue, lease.group, lease.consumer) = (queue, group as u16, consumer);
+        (lease.messages, lease.unsettled) = (messages, messages);
+        lease.first = first;
+        (lease.settled, lease.subscription, lease.is_pushed) = (0, NIL, false);
+        lease.end_at(slot, ends_ns, wheel);
+        (id, slot)
+    }
+
+    /// Gives the lease that was just granted the id that it has in another store.
+    #[inline]
+    pub fn rename_last(&mut self, (made, slot): (LeaseId, u32), id: LeaseId) {
+        if made != id {
+            self.ids.rename_last(made.0, id.0);
+            self[slot].id = id;
+        }
+    }
+
+    /// Stores the additional state of a lease with several messages.
+    fn note_many(&mut self, slot: u32, pieces: &[Piece]) {
+        let lease = &mut self.slots[slot];
+        if pieces.len() > 1 {
+            lease.more = self.spare_pieces.pop().unwrap_or_default();
+            lease.more.extend_from_slice(&pieces[1..]);
+        }
+        if lease.messages > 64 {
+            lease.settled_many = self.spare_bits.pop().unwrap_or_default();
+            lease.settled_many.resize((lease.messages as usize).div_ceil(64), 0);
+        }
+    }
+
+    /// Releases the memory that [`Leases::note_many`] has used.
+    fn forget_many(&mut self, slot: u32) {
+        let lease = &mut self.slots[slot];
+        if !lease.more.is_empty() {
+            keep(&mut self.spare_pieces, std::mem::take(&mut lease.more));
+        }
+        if !lease.settled_many.is_empty() {
+            keep(&mut self.spare_bits, std::mem::take(&mut lease.settled_many));
+        }
+    }
+
+    /// Returns the leases of the group whose list begins at this slot.
+    pub fn of_group(&self, first: u32) -> impl Iterator<Item = &Lease> {
+        std::iter::successors(self.slots.get(first), |lease| self.slots.get(lease.of_group.next))
+    }
+
+    /// Returns the slots from `slot` on, free ones included.
+    pub fn iter_from(&self, slot: u32) -> impl Iterator<Item = (u32, &Lease)> {
+        (slot..).zip(self.slots.iter().skip(slot as usize))
+    }
+
+    /// Looks up the lease that a client names for a queue.
+    #[inline(always)]
+    pub fn find(&self, queue: u32, id: LeaseId) -> Found {
+        match self.slot(id) {
+            Some(slot) if self[slot].queue == queue => Found::Live(slot),
+            None if self.ids.is_past(id.0) => Found::Stale,
+            _ => Found::Unknown,
+        }
+    }
+
+    /// Returns the slot of a lease that has not ended.
+    #[inline]
+    pub fn slot(&self, id: LeaseId) -> Option<u32> {
+        self.ids.slot(id.0).filter(|slot| self[*slot].id == id)
+    }
+
+    /// Returns the slot of a lease if `settle` names all of its messages and none of them is
+    /// settled yet, as most acknowledgements do.
+    #[inline(always)]
+    pub fn whole(&self, settle: &Settle<'_>) -> Option<u32> {
+        let Found::Live(slot) = self.find(settle.queue.slot() as u32, settle.lease) else {
+            return None;
+        };
+        let lease = &self[slot];
+        let named = settle.ranges.len() == 1
+            && settle.ranges.iter().all(|range| (range.first, range.count) == (0, lease.messages));
+        (named && lease.unsettled == lease.messages).then_some(slot)
+    }
+
+    /// Ends a lease. From now on its id is stale.
+    #[inline(always)]
+    pub fn end(&mut self, slot: u32, list: &mut u32) {
+        let Lease { consumer, messages, .. } = self.slots[slot];
+        self.unlink(slot, list);
+        if messages > 1 {
+            self.forget_many(slot);
+        }
+        self.count_ended(consumer, 1);
+    }
+
+    /// Counts leases that [`Leases::unlink`] has ended.
+    #[inline(always)]
+    pub fn count_ended(&mut self, consumer: Consumer, leases: u32) {
+        self.consumers.end_leases(consumer, leases);
+        self.count.subtract(leases as usize);
+    }
+
+    /// The part of [`Leases::end`] that a series needs for each of its leases.
+    #[inline(always)]
+    pub fn unlink(&mut self, slot: u32, list: &mut u32) {
+        let lease = &mut self.slots[slot];
+        lease.queue = NIL;
+        let id = lease.id;
+        let neighbours = bypass(&mut self.slots, slot, |lease| &mut lease.of_group);
+        if neighbours.previous == NIL {
+            *list = neighbours.next;
+        }
+        self.ids.end(id.0);
+        self.slots.free(slot);
+    }
+
+    /// Sets when a lease ends.
+    pub fn end_at(&mut self, slot: u32, ends_ns: u64, wheel: &mut Wheel<Timer>) {
+        self[slot].end_at(slot, ends_ns, wheel);
+    }
+
+    /// Handles the timer of a slot. Returns true if the slot contains a lease, which is over now.
+    /// The slot can be free because a lease that is settled early leaves its timer armed.
+    pub fn is_over(&mut self, slot: u32) -> bool {
+        let lease = &mut self[slot];
+        lease.timer = None;
+        lease.queue != NIL
+    }
+}
+
+/// Keeps the memory of a vector for a later lease, unless there are enough spare vectors.
+fn keep<T>(spares: &mut Vec<Vec<T>>, mut spare: Vec<T>) {
+    if spares.len() < SPARES_MAX {
+        spare.clear();
+        spares.push(spare);
+    }
+}
+
+index_by_slot!(Leases, Lease);
+
+/// The hash of a consumer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Consumer(pub u16);
+
+/// A consumer that has not settled its messages before their lease ended.
+#[derive(Clone, Debug)]
+pub struct Late {
+    /// The consumer.
+    pub consumer: Consumer,
+    /// The name of the queue.
+    pub queue: String,
+    /// The number of messages that return to the queue.
+    pub messages: u32,
+}
+
+impl Consumer {
+    /// Used for leases that belong to no known consumer.
+    pub const NONE: Consumer = Consumer(0);
+
+    /// Returns the hash of the consumer that has made a request.
+    #[inline]
+    pub fn of(origin: Origin) -> Self {
+        Self::of_peer(origin.shard, origin.peer)
+    }
+
+    /// Returns the hash of a connection, by its shard and its id there.
+    #[inline]
+    pub fn of_peer(shard: u8, peer: u64) -> Self {
+        let name = peer ^ u64::from(shard) << 48;
+        Self((name.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (64 - HASH_BITS)) as u16)
+    }
+}
+
+/// Which other messages a consumer may get while it holds a suspect.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Meanwhile {
+    /// No other messages. The consumer held none when it got the suspect.
+    Nothing,
+    /// All messages that are not suspects. The consumer held other messages when it got the
+    /// suspect.
+    Others,
+}
+
+/// The number of leases for each hash of a consumer and a partition. The stores of a shard share
+/// one such table.
+#[derive(Clone, Debug)]
+pub(crate) struct LeasesByConsumer(Rc<RefCell<Vec<u32>>>);
+
+impl Default for LeasesByConsumer {
+    fn default() -> Self {
+        Self(Rc::new(RefCell::new(vec![0; 1 << HASH_BITS])))
+    }
+}
+
+/// The consumers that hold messages of a partition.
+///
+/// A **suspect** is a message that returned twice because its consumer disappeared or was too slow,
+/// so the message itself may crash consumers. From then on it is delivered alone, so that a crash
+/// does not affect other messages (see `waits`). A consumer is a connection, and only the messages
+/// that it holds in this partition count.
+///
+/// Leases are counted by a hash of their consumer, which costs a take almost nothing. If two
+/// consumers have the same hash, each appears busy while the other one holds messages. The only
+/// effect is that a suspect may wait longer than necessary.
+#[derive(Debug)]
+pub(crate) struct Consumers {
+    leases: LeasesByConsumer,
+    /// The hash of the partition.
+    salt: u16,
+    /// True if a consumer's last lease has ended since the waiting suspects were last offered.
+    pub is_any_free: bool,
+    /// The consumers that hold a suspect, and the lease slots of those suspects.
+    holders: BTreeMap<AskerName, Meanwhile>,
+    suspects: BTreeMap<u32, AskerName>,
+}
+
+impl Consumers {
+    pub fn new(partition: u8) -> Self {
+        let (leases, holders, suspects) = Default::default();
+        // The factor is unrelated to that of a consumer's hash, so that the two do not cancel out.
+        let salt = u16::from(partition).wrapping_mul(0x6a09);
+        Self { leases, salt, is_any_free: false, holders, suspects }
+    }
+
+    #[inline]
+    fn index(&self, consumer: Consumer) -> usize {
+        usize::from(consumer.0 ^ self.salt)
+    }
+
+    #[inline(always)]
+    fn add_leases(&mut self, consumer: Consumer, count: u32) {
+        self.leases.0.borrow_mut()[self.index(consumer)] += count;
+    }
+
+    #[inline(always)]
+    fn end_leases(&mut self, consumer: Consumer, count: u32) {
+        let leases = &mut self.leases.0.borrow_mut()[self.index(consumer)];
+        *leases -= count;
+        self.is_any_free |= *leases == 0;
+    }
+
+    /// Returns true if a consumer holds no message.
+    pub fn is_free(&self, origin: Origin) -> bool {
+        self.leases.0.borrow()[self.index(Consumer::of(origin))] == 0
+    }
+
+    /// Returns true if no consumer holds a suspect.
+    #[inline]
+    pub fn hold_no_suspect(&self) -> bool {
+        self.holders.is_empty()
+    }
+
+    /// Returns which other messages a consumer may get, or `None` if it holds no suspect.
+    #[inline]
+    pub fn meanwhile(&self, asker: AskerName) -> Option<Meanwhile> {
+        if self.holders.is_empty() { None } else { self.holders.get(&asker).copied() }
+    }
+
+    /// Records that a consumer holds a suspect under this lease.
+    pub fn hold_suspect(&mut self, lease: u32, asker: AskerName, meanwhile: Meanwhile) {
+        self.holders.insert(asker, meanwhile);
+        self.suspects.insert(lease, asker);
+    }
+
+    /// Records that the lease of a suspect has ended. Returns the consumer that held it.
+    pub fn end_suspect(&mut self, lease: u32) -> Option<AskerName> {
+        let asker = self.suspects.remove(&lease)?;
+        self.holders.remove(&asker);
+        Some(asker)
+    }
+}
+
+/// What happens to messages when their lease, or their part of it, ends.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum End {
+    /// The consumer is done with the messages.
+    Acknowledged,
+    /// The messages become ready again at once, or dead letters after too many deliveries. This
+    /// delivery counts.
+    GivenBack(Now),
+    /// Like `GivenBack`, but the consumer disappeared or was too slow. This counts as a loss,
+    /// because the message may be the cause.
+    Lost(Now),
+    /// Like `GivenBack`, but after the delay that the consumer requested: see [`Settle::delay_ms`].
+    Nacked(u32, Now),
+    /// The messages become dead letters.
+    Dead(Reason, Now),
+    /// The messages become ready again at once, and this delivery does not count.
+    Undelivered(Now),
+    /// The group or the queue was deleted, and its messages with it.
+    Deleted,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn claims_are_settled_once_across_words() {
+        let (mut leases, mut list) = (Leases::new(0, 10), NIL);
+        let piece = Piece::unseen((0, 0, 0), 200);
+        let ends = (0, &mut Wheel::new());
+        let (_, slot) = leases.grant((0, 0), &mut list, &[piece], 200, Consumer::NONE, ends);
+        let mut claim = |first, count| {
+            let mut seen = Vec::new();
+            leases[slot].claim(first, count, |first, count, was| seen.push((first, count, was)));
+            (seen, leases[slot].unsettled)
+        };
+        assert_eq!(claim(60, 10), (vec![(60, 10, false)], 190));
+        assert_eq!(claim(64, 64), (vec![(64, 6, true), (70, 58, false)], 132));
+        let all = vec![(0, 60, false), (60, 68, true), (128, 72, false)];
+        assert_eq!(claim(0, 200), (all, 0));
+        assert_eq!(claim(199, 1), (vec![(199, 1, true)], 0));
+    }
+}

@@ -1,0 +1,106 @@
+//! The purges in progress, whose messages are gone for clients but not freed yet.
+
+use ringway_protocol::QueueId;
+
+use super::queue::Queue;
+use crate::log::cursor::Pieces;
+use crate::log::logs::{SCHEDULED, priority_of};
+use crate::log::piece::Piece;
+use crate::log::segments::Segments;
+
+/// Messages that were taken out of the cursors of their groups, but are not marked as done yet.
+#[derive(Debug, Default)]
+pub(crate) struct Going {
+    /// Messages that the cursors had passed. Each entry has the group, whether the messages keep
+    /// their keys busy, and the pieces by sequence.
+    pub seen: Vec<(usize, bool, Pieces)>,
+    /// Messages that were new to their groups. Each entry has the group, and the sequence at which
+    /// the log ended.
+    unseen: Vec<(usize, u64)>,
+}
+
+/// A purge in progress.
+#[derive(Debug)]
+pub(crate) struct Purge {
+    pub queue: QueueId,
+    pub going: Going,
+    /// For each priority, the sequence at which its log ended when the purge began.
+    pub ends: [u64; SCHEDULED],
+    /// Number of messages that this purge has removed.
+    pub purged: u64,
+    /// The slot of the request that waits for the end of the purge, or `NIL`.
+    pub wait: u32,
+}
+
+impl Queue {
+    /// Takes a group's messages that are ready or set aside out of its cursors.
+    pub fn take_cursors(&mut self, segments: &Segments, group: usize, going: &mut Going) {
+        let waiting = self.logs.ready(group) + self.logs.suspects(group);
+        let messages = waiting + u64::from(self.groups.at(group).keys.count);
+        if messages == 0 {
+            return;
+        }
+        self.rare().purging += messages;
+        if self.groups.at(group).keys.count > 0 {
+            let mut aside = Pieces::default();
+            self.groups.at_mut(group).keys.drain(|piece| aside.insert(piece));
+            going.seen.push((group, false, aside));
+        }
+        for priority in self.logs.urgent_first() {
+            let log = self.logs.at_mut(priority);
+            let returned = log.cursors.at_mut(group).drain_returned();
+            going.seen.extend(returned.map(|pieces| (group, true, pieces)));
+            going.unseen.extend(log.take_unseen(segments, group).map(|end| (group, end)));
+        }
+    }
+
+    /// Ends messages that were taken out of cursors, and subtracts them from `left`, the limit of
+    /// this call. Returns true if none remain. If `kept` is true, the queue may keep them for
+    /// groups that are created later.
+    pub fn end_going(
+        &mut self,
+        segments: &mut Segments,
+        going: &mut Going,
+        left: &mut u32,
+        kept: bool,
+    ) -> bool {
+        while *left > 0 {
+            let Some((group, claimed, piece)) = self.next_going(segments, going, *left) else {
+                return true;
+            };
+            *left -= piece.count;
+            self.rare().purging -= u64::from(piece.count);
+            self.groups.at_mut(group).counters.purged += u64::from(piece.count);
+            match kept {
+                true => self.settle(segments, group, &piece, claimed),
+                false => self.drop_for(segments, group, &piece, claimed),
+            }
+        }
+        false
+    }
+
+    /// Returns the next messages to end: their group, whether they keep their keys busy, and the
+    /// piece.
+    fn next_going(
+        &mut self,
+        segments: &mut Segments,
+        going: &mut Going,
+        messages_max: u32,
+    ) -> Option<(usize, bool, Piece)> {
+        while let Some((group, claimed, pieces)) = going.seen.last_mut() {
+            if let Some(first) = pieces.first() {
+                let piece = pieces.take_out(segments, first, messages_max)?;
+                return Some((*group, *claimed, piece));
+            }
+            going.seen.pop();
+        }
+        while let Some((group, end)) = going.unseen.last().copied() {
+            let log = self.logs.at_mut(priority_of(end));
+            if let Some(piece) = log.next_taken(segments, (group, end), messages_max) {
+                return Some((group, false, piece));
+            }
+            going.unseen.pop();
+        }
+        None
+    }
+}

@@ -1,0 +1,109 @@
+//! The messages that a take has selected.
+
+use ringway_protocol::limits::{FRAME_BYTES_MAX, TAKE_MESSAGES_MAX};
+use ringway_protocol::reply::{DELIVERY_BYTES, RUN_BYTES};
+use ringway_protocol::request::Take;
+
+use crate::clock::Now;
+use crate::limits::{RUNS_PER_TAKE_MAX, TAKE_BYTES_DEFAULT};
+use crate::log::Log;
+use crate::log::piece::{Piece, short_ms};
+use crate::log::segments::Segments;
+
+/// Bytes of records that fit a delivery with the maximum number of runs.
+const RECORD_BYTES_MAX: usize = FRAME_BYTES_MAX - DELIVERY_BYTES - RUNS_PER_TAKE_MAX * RUN_BYTES;
+
+/// Returns the maximum number of messages and bytes for a take. The caller must have checked the
+/// take's parameters.
+#[inline]
+pub(crate) fn limits(take: &Take, messages_max: u32) -> (u32, u32) {
+    let bytes_max = match take.bytes_max as usize {
+        0 => TAKE_BYTES_DEFAULT,
+        bytes_max => bytes_max.min(RECORD_BYTES_MAX),
+    };
+    (messages_max.min(TAKE_MESSAGES_MAX), bytes_max as u32)
+}
+
+/// The messages selected for a take. One value is reused for many takes.
+///
+/// Depending on the queue's options, the most urgent priorities are selected first, or each
+/// priority gets a share. Messages that have expired or whose key is busy are left out.
+///
+/// Queues with a single priority, and without keys and times to live, use a fast path.
+#[derive(Debug, Default)]
+pub(crate) struct Selection {
+    pub pieces: Vec<Piece>,
+    pub count: u32,
+    bytes: u32,
+    /// The time of this delivery, in the form that pieces store.
+    first_ms: u32,
+    /// Expired messages, and whether they keep their keys busy.
+    pub expired: Vec<(Piece, bool)>,
+    /// A reused buffer for the first messages, which are reserved for waiting consumers.
+    pub first: Vec<Piece>,
+    /// A reused buffer for the stretches of a piece, and whether each has expired.
+    pub stretches: Vec<(Piece, bool)>,
+    /// The number of examined messages.
+    pub sifted: u32,
+    /// Whether the selection has ended before messages that have to be loaded.
+    pub is_cold: bool,
+}
+
+impl Selection {
+    #[inline]
+    pub(crate) fn begin(&mut self, now: Now) {
+        self.first_ms = short_ms(now);
+        self.pieces.clear();
+        self.expired.clear();
+        (self.count, self.bytes, self.sifted, self.is_cold) = (0, 0, 0, false);
+    }
+
+    /// Replaces the selection by messages that were found in another way.
+    pub fn fill_with(&mut self, pieces: Vec<Piece>, now: Now) {
+        self.begin(now);
+        pieces.into_iter().for_each(|piece| self.add(piece));
+    }
+
+    /// Adds messages from one log of a queue without keys and times to live.
+    pub(crate) fn fill(
+        &mut self,
+        log: &mut Log,
+        group: usize,
+        segments: &mut Segments,
+        limits: (u32, u32),
+    ) {
+        while self.wants_more(limits) {
+            if log.is_next_cold(segments, group) {
+                self.is_cold = true;
+                break;
+            }
+            let piece = log.next_piece(segments, group, self.left(limits), self.count == 0);
+            let Some(piece) = piece else { break };
+            self.add(piece);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn wants_more(&self, (messages_max, _): (u32, u32)) -> bool {
+        self.count < messages_max && self.pieces.len() < RUNS_PER_TAKE_MAX && !self.is_cold
+    }
+
+    /// Returns the unused part of the limits.
+    #[inline]
+    pub(crate) fn left(&self, (messages_max, bytes_max): (u32, u32)) -> (u32, u32) {
+        (messages_max - self.count, bytes_max.saturating_sub(self.bytes))
+    }
+
+    #[inline]
+    pub(crate) fn add(&mut self, mut piece: Piece) {
+        if piece.deliveries == 0 {
+            piece.first_ms = self.first_ms;
+        }
+        piece.deliveries = piece.deliveries.saturating_add(1);
+        self.count += piece.count;
+        self.bytes += piece.bytes;
+        if !self.pieces.last_mut().is_some_and(|last| last.join(&piece)) {
+            self.pieces.push(piece);
+        }
+    }
+}

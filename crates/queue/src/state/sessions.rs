@@ -1,0 +1,50 @@
+//! Which subscription got the last message of each session, and the messages that wait for it.
+
+use std::collections::BTreeMap;
+
+use ringway_protocol::{QueueId, SubscriptionId};
+
+use crate::limits::SESSIONS_MAX;
+
+/// The sessions of all queues of a store.
+#[derive(Debug, Default)]
+pub(crate) struct Sessions {
+    /// The homes of sessions, by a hash of queue, group and session. When `recent` is full, it
+    /// replaces `older`.
+    pub recent: BTreeMap<u64, Home>,
+    pub older: BTreeMap<u64, Home>,
+    /// Delayed messages by the subscription for which they wait, and their sequence.
+    pub waiting: BTreeMap<(SubscriptionId, u64), Waiting>,
+}
+
+/// The subscription of a session.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Home {
+    pub subscription: SubscriptionId,
+    /// When the session moves to another subscription. It is set while the session's next message
+    /// waits.
+    pub moves_ns: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Waiting {
+    pub queue: QueueId,
+    pub group: usize,
+    pub until_ns: u64,
+}
+
+impl Sessions {
+    /// Returns true if messages wait for their subscriptions.
+    #[inline]
+    pub fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// Returns the home of a session. A new session gets `new`.
+    pub(crate) fn home(&mut self, session: u64, new: Home) -> &mut Home {
+        if self.recent.len() >= SESSIONS_MAX {
+            self.older = std::mem::take(&mut self.recent);
+        }
+        self.recent.entry(session).or_insert_with(|| self.older.remove(&session).unwrap_or(new))
+    }
+}

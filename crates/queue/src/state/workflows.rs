@@ -1,0 +1,122 @@
+//! The workflows of a store, and the messages that they have sent to the queues of their steps.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use ringway_jobs::words::to_json;
+use ringway_protocol::QueueId;
+use ringway_workflows::{Change as Part, Question, Trouble, Workflow};
+
+use crate::clock::Now;
+use crate::containers::pages::{ENTRIES, Table};
+use crate::containers::wheel::TimerId;
+use crate::log::changes::Change;
+use crate::log::events::{Event, News};
+use crate::log::piece::Piece;
+use crate::log::segments::Segments;
+
+/// Nanoseconds after a start during which a workflow may repeat a message that is already in its
+/// queue. A paused workflow repeats it only when it is resumed.
+const RESENT_NS: u64 = 3_600_000_000_000;
+
+/// A workflow, and the events that wake it.
+#[derive(Debug, Default)]
+pub(crate) struct Entry {
+    pub workflow: Workflow,
+    /// The armed timer, and its time.
+    pub timer: Option<(u64, TimerId)>,
+    /// Whether its timer has fired.
+    pub is_due: bool,
+    /// Whether it is in `woken`.
+    pub is_woken: bool,
+    /// Whether it waits for the messages of its queue.
+    pub awaits_results: bool,
+    /// Whether the workflow has received the messages that its queue had at the start. Until then
+    /// it sends nothing, since a step whose result waits in the queue would run again.
+    pub is_resumed: bool,
+    /// The timer does not fire before this time, because results wait in the workflow's queue.
+    pub rests_until_ms: u64,
+    /// Answers to the workflow's questions. They take effect when the workflow has received all
+    /// results that arrived before them.
+    pub findings: Vec<(Question, Option<Trouble>)>,
+}
+
+/// The workflows of a store, by the slots of their queues.
+#[derive(Debug, Default)]
+pub(crate) struct Workflows {
+    pub all: BTreeMap<u32, Box<Entry>>,
+    /// The slots of the workflows that have work to do.
+    pub woken: Vec<u32>,
+    /// The instances that [`Store::apply`] has changed lately, with their slots.
+    pub applied: Vec<(u32, String)>,
+}
+
+impl Table for Workflow {
+    fn free_some(&mut self) -> bool {
+        (0..ENTRIES).for_each(|_| _ = self.discard_one());
+        !self.is_empty()
+    }
+}
+
+/// Wraps a change of a workflow as a change of its store.
+pub(crate) fn change(whole: QueueId, part: Part<'_>) -> Change<'_> {
+    let queue = whole.slot() as u32;
+    match part {
+        Part::Shed { id, part, hash, length } => {
+            Change::OutlinedPart { queue: whole, id, part, hash, length }
+        }
+        Part::Defined { version, text } => Change::Workflow { queue, version, text },
+        Part::Part { id, part, bytes } => Change::Instance { queue, id, part, bytes },
+        Part::Removed { id } => Change::InstanceGone { queue, id },
+    }
+}
+
+impl Entry {
+    /// Calls a function of the workflow that records its changes.
+    pub(crate) fn act<R>(
+        &mut self,
+        slot: u32,
+        segments: &mut Segments,
+        act: impl FnOnce(&mut Workflow, &mut dyn FnMut(Part<'_>)) -> R,
+    ) -> R {
+        self.workflow.sheds = segments.cache.is_some() && segments.changes.is_stored(slot);
+        // Only checkpoints need more of the queue's id than its slot.
+        let queue = QueueId(slot.into());
+        let outcome =
+            act(&mut self.workflow, &mut |part| segments.changes.record(|| change(queue, part)));
+        for state in self.workflow.take_news() {
+            let (id, reply) = (Rc::<str>::from(&*state.id), Rc::<str>::from(to_json(&state)));
+            let ended = (state.state != "running").then(|| Event::InstanceEnded(id.clone()));
+            for event in ended.into_iter().chain([Event::InstanceChanged(id)]) {
+                segments.news.push(News { topic: (slot, event), reply: reply.clone() });
+            }
+        }
+        outcome
+    }
+}
+
+/// The state of the messages of workflow steps in a store.
+#[derive(Debug, Default)]
+pub(crate) struct Steps {
+    /// Messages that were withdrawn while a worker had them. They end if they return.
+    pub withdrawn: BTreeSet<(QueueId, u64)>,
+    /// The time until which workflows may repeat their messages.
+    pub resent_until_ns: u64,
+    /// For each queue that has got a step since the start, the sequences of the steps that it had
+    /// then, by their fingerprints.
+    pub earlier: BTreeMap<QueueId, BTreeMap<u64, u64>>,
+}
+
+impl Steps {
+    /// Notes that the store has taken over from another one, or from its log.
+    pub fn resume(&mut self, now: Now) {
+        self.resent_until_ns = now.ns + RESENT_NS;
+    }
+
+    /// Returns true if one of these messages was withdrawn.
+    #[inline]
+    pub fn has_withdrawn(&self, queue: QueueId, piece: &Piece) -> bool {
+        !self.withdrawn.is_empty()
+            && self.withdrawn.range((queue, piece.sequence)..(queue, piece.end())).next().is_some()
+    }
+}
