@@ -16,7 +16,7 @@ scripts/sandbox.py has-io-uring && [[ ${RINGWAY_DRIVER:-} != epoll ]] ||
 if [[ ${1:-} == others ]]; then
   shift
   PATH+=:/usr/sbin:/sbin kinds=(--lib --test '*')
-  chosen=(--ignored --skip _is_written) # these two only write the samples of a new format
+  chosen+=(--ignored --skip _is_written) # these two only write the samples of a new format
   unshare --map-root-user --net --mount true 2>/dev/null ||
     leave_out "this user may create no namespaces" while_hosts_fail a_peer_that_vanishes \
       starts_before_its_network form_in_namespaces a_disk_that_fills_up sqs::

@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use crate::command::{Server, ringway};
+use crate::waiting::until;
 
 /// Longer than anything here takes on a slow and busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -26,14 +27,6 @@ fn is_ready(socket: &mut TcpStream) -> bool {
 
 fn descriptors(server: &Server) -> usize {
     std::fs::read_dir(format!("/proc/{}/fd", server.pid())).expect("it runs").count()
-}
-
-fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !is_so() {
-        assert!(Instant::now() < deadline, "not in time: {what}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
 }
 
 #[test]
@@ -80,7 +73,7 @@ fn after_a_storm_of_connections_everything_is_as_before() {
         }
     });
     assert!(is_ready(&mut connect(&server)));
-    wait_until("every connection is gone", || descriptors(&server) <= base);
+    until("every connection is gone", || descriptors(&server) <= base);
 }
 
 #[test]
@@ -95,7 +88,7 @@ fn without_descriptors_those_who_are_there_are_served_and_others_later() {
     assert!((10..200).contains(&crowd.len()), "{} were served", crowd.len());
     assert!(crowd.iter_mut().all(is_still_ready), "they stay");
     drop(crowd);
-    wait_until("there is room again", || is_ready(&mut connect(&server)));
+    until("there is room again", || is_ready(&mut connect(&server)));
 }
 
 /// The same on a connection that has had its answer, the rest of which comes first.

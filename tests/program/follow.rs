@@ -2,11 +2,12 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ringway_client::{Client, QueueId};
 
 use crate::command::Server;
+use crate::waiting::until;
 
 /// Longer than anything here takes on a slow and busy machine.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -55,14 +56,6 @@ fn ack(server: &Server, queue: &str, delivery: &str) {
 
 fn figure(client: &Client, queue: QueueId, name: &str) -> u64 {
     client.stat_queue(queue).expect("asked").get(0, name)
-}
-
-fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !is_so() {
-        assert!(Instant::now() < deadline, "{what}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
 }
 
 #[test]

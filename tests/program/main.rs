@@ -45,5 +45,7 @@ mod tune;
 mod unread;
 mod users;
 mod values;
+#[path = "../common/waiting.rs"]
+mod waiting;
 mod wire;
 mod work;

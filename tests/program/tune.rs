@@ -6,12 +6,12 @@ use std::net::TcpListener;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use serde_json::Value;
 
 use crate::command::{Finished, Server, ringway, run, without_settings};
+use crate::waiting::{found, until};
 
 /// A run fails unless a message is finished in its time, which includes a sync on a busy disk.
 const BRIEFLY: [&str; 3] = ["--rounds=1", "--duration=3s", "--warmup=0s"];
@@ -29,17 +29,6 @@ fn finish(command: &mut Command) -> Finished {
 
 fn entries(folder: &Path) -> Vec<PathBuf> {
     fs::read_dir(folder).expect("it exists").flatten().map(|entry| entry.path()).collect()
-}
-
-fn wait_for<T>(look: impl Fn() -> Option<T>) -> T {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "it does not happen");
-        std::thread::sleep(Duration::from_millis(10));
-    }
 }
 
 /// Returns true if a process has this folder among its arguments.
@@ -100,9 +89,9 @@ fn a_signal_of_the_terminal_ends_the_demo_with_its_report() {
         let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
         let child = child.expect("it starts");
         let port = |it: PathBuf| fs::read_to_string(it.join("port")).ok();
-        let address = wait_for(|| entries(folder).into_iter().find_map(port));
+        let address = found("a server listens", || entries(folder).into_iter().find_map(port));
         let queues = || run(&["queue", "--address", address.trim(), "ls"]).well();
-        wait_for(|| queues().contains("load").then_some(()));
+        until("the load runs", || queues().contains("load"));
         kill_process_group(Pid::from_child(&child), signal).expect("it is our child");
         let ended = Finished::new(child.wait_with_output().expect("it ends"));
         assert!(ended.stdout.contains("0 refused, 0 failed"), "{ended:?}");
@@ -118,7 +107,9 @@ fn no_signal_leaves_a_server_behind() {
         let mut command = tune(folder, &["--shards=1", "--rate=10", "--duration=2m", "--json"]);
         let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
         let child = child.expect("it starts");
-        wait_for(|| entries(folder).into_iter().find(|it| it.join("port").exists()));
+        found("a server listens", || {
+            entries(folder).into_iter().find(|it| it.join("port").exists())
+        });
         for signal in signals {
             kill_process(Pid::from_child(&child), *signal).expect("it is our child");
         }
@@ -127,7 +118,7 @@ fn no_signal_leaves_a_server_behind() {
             assert!(ended.stdout.contains("\"interrupted\": true"), "{ended:?}");
             assert_eq!((ended.code, entries(folder), is_in_use(folder)), (Some(1), vec![], false));
         }
-        wait_for(|| (!is_in_use(folder)).then_some(()));
+        until("the server has ended", || !is_in_use(folder));
     }
 }
 

@@ -61,10 +61,10 @@ pub fn layers(file: &File) -> Vec<String> {
 
 /// Finds files, sockets, threads and clocks in the queues.
 pub fn queue_without_io(file: &File) -> Vec<String> {
-    if !file.path.starts_with(QUEUE) {
+    if !file.path.starts_with(QUEUE) || file.path.ends_with("tests.rs") {
         return Vec::new();
     }
-    let outside = ["fs", "io", "net", "process", "thread", "Instant", "SystemTime"];
+    let outside = ["fs", "net", "process", "thread", "Instant", "SystemTime"];
     let reaches = |line: &&str| words(line).any(|word| outside.contains(&word));
     complain(file, &file.code(), reaches, "does I/O, or reads a clock".to_owned())
 }

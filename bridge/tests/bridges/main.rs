@@ -14,3 +14,5 @@ mod refusals;
 mod servers;
 mod streams;
 mod topics;
+#[path = "../../../tests/common/waiting.rs"]
+mod waiting;

@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+pub use crate::waiting::until;
 use ringway_client::{Client, Options};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -15,15 +16,6 @@ use tokio::net::TcpSocket;
 
 /// How long anything may take that a test waits for.
 pub const PATIENCE: Duration = Duration::from_secs(90);
-
-/// Waits until the condition holds.
-pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !holds() {
-        assert!(Instant::now() < deadline, "waited for too long until {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
 
 /// An address that refuses connections until a test starts a server there.
 ///

@@ -2,6 +2,7 @@
 
 use crate::peer::{Peer, encoded, greeting};
 use crate::process;
+use crate::waiting;
 use ringway_protocol::{Reply, Request};
 use ringway_shards::limits::{CLOSED_PER_TURN_MAX, SENDS_PER_TURN_MAX};
 
@@ -34,9 +35,7 @@ fn a_shard_keeps_what_arrives_on_its_own_address() {
     let own = plane.shard_addresses()[2];
     let peers: Vec<_> = (0..10).map(|_| Peer::silent(own)).collect();
     let counts = || plane.stats().iter().map(|stats| stats.connections.get()).collect::<Vec<_>>();
-    process::wait_until("all are on the third shard", process::PATIENCE, || {
-        counts() == [0, 0, peers.len() as u64, 0]
-    });
+    waiting::until("all are on the third shard", || counts() == [0, 0, peers.len() as u64, 0]);
 }
 
 /// More connections than a turn can serve and close: none waits for a request of another.
@@ -52,5 +51,5 @@ fn a_crowd_that_asks_and_goes_at_once_is_answered_and_closed_in_turn() {
         assert!(matches!(peer.next().reply(), Reply::Pong));
     }
     drop(peers);
-    process::wait_until("all are closed", process::PATIENCE, || process::connections(&plane) == 0);
+    waiting::until("all are closed", || process::connections(&plane) == 0);
 }

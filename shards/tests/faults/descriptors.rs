@@ -3,6 +3,7 @@
 
 use crate::peer::{Peer, greeting};
 use crate::process;
+use crate::waiting;
 use ringway_protocol::Reply;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::SocketAddr;
@@ -93,7 +94,7 @@ fn without_descriptors_the_plane_serves_waits_and_goes_on() {
             peer
         })
         .collect();
-    process::wait_until("accepting fails", process::PATIENCE, || accept_errors(&mut neighbour) > 0);
+    waiting::until("accepting fails", || accept_errors(&mut neighbour) > 0);
     watch(&server, &mut neighbour);
     // The first ones were taken on; the others follow as those leave.
     for (number, peer) in peers.iter_mut().enumerate().take(ROOM / 2) {

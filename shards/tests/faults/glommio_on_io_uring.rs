@@ -2,6 +2,7 @@
 //! gone without a trace.
 
 use crate::process;
+use crate::waiting;
 use ringway_shards::machine::doorbell::Doorbell;
 use ringway_shards::machine::executor::{ExecutorError, ParkEvent, spawn, spawn_beside};
 use ringway_shards::machine::{affinity, clock};
@@ -227,6 +228,6 @@ fn executors_leave_nothing_behind() {
         (0..50).for_each(|_| one_life());
         // glommio's thread for blocking calls ends on its own, a moment after its executor.
         let what = format!("descriptors and threads are {before:?} again");
-        process::wait_until(&what, process::PATIENCE, || held() <= before);
+        waiting::until(&what, || held() <= before);
     });
 }

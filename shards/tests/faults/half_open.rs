@@ -5,6 +5,7 @@
 
 use crate::peer::{Peer, take_of};
 use crate::process::{self, Base};
+use crate::waiting;
 use ringway_protocol::Request;
 use socket2::{Domain, Socket, Type};
 use std::net::SocketAddr;
@@ -77,7 +78,7 @@ fn vanish() {
     for [_, _, promised] in queues {
         neighbour.put(promised, &[b"delivered to one who has vanished"]);
     }
-    let found = process::wait_until("closed by the heartbeat", 2 * HEARTBEAT + MARGIN, || {
+    let found = waiting::within("closed by the heartbeat", 2 * HEARTBEAT + MARGIN, || {
         process::connections(&plane) == 1
     });
     println!("four peers that vanished were found after {found:?}");

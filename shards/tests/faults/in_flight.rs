@@ -2,6 +2,7 @@
 
 use crate::peer::{Peer, encoded, take_of};
 use crate::process;
+use crate::waiting;
 use ringway_protocol::request::{Put, Take};
 use ringway_protocol::{Code, QueueId, Records, Reply, Request, record};
 use ringway_shards::plane::Plane;
@@ -170,7 +171,7 @@ fn a_connection_that_puts_too_fast_is_refused_until_its_time_has_come() {
             assert_eq!(fast.drain(queue).len(), 3_000, "what was refused is not stored");
             let mut other = Peer::connect(plane.shard_addresses()[0]);
             assert_eq!(put_many(&mut other, queue, 30), Code::Ok);
-            process::wait_until("the next put is accepted", process::PATIENCE, || {
+            waiting::until("the next put is accepted", || {
                 put_many(&mut other, queue, 1) == Code::Ok
             });
             assert_eq!(other.drain(queue).len(), 31);

@@ -18,3 +18,5 @@ mod redelivery;
 mod slow_reader;
 mod storm;
 mod turned_away;
+#[path = "../../../tests/common/waiting.rs"]
+mod waiting;

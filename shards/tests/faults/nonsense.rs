@@ -3,6 +3,7 @@
 
 use crate::peer::{Peer, greeting, put_of};
 use crate::process::{self, Base};
+use crate::waiting;
 use ringway_protocol::limits::{FRAME_BYTES_MAX, GREETING_BYTES_MAX};
 use ringway_protocol::request::Upload;
 use ringway_protocol::{BlobId, Code, HEADER_BYTES, Header, Kind, QueueId, Request, frame};
@@ -204,7 +205,7 @@ fn nothing_is_allocated_for_a_length_that_is_only_announced() {
             for socket in &mut sockets {
                 socket.write_all(&announcement).expect("the plane reads");
             }
-            process::wait_until("every announcement was read", process::PATIENCE, || {
+            waiting::until("every announcement was read", || {
                 bytes_in() >= heard + count * HEADER_BYTES
             });
             neighbour.is_served();

@@ -1,8 +1,9 @@
 //! A process for one test alone, and what can be counted of it from outside.
 
+use crate::waiting;
 use ringway_shards::plane::{Plane, PlaneConfig};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 pub use crate::peer::PATIENCE;
 
@@ -72,16 +73,6 @@ pub fn resident() -> usize {
     kib.expect("a number") << 10
 }
 
-/// Waits until `so`, and says how long that took.
-pub fn wait_until(what: &str, limit: Duration, mut so: impl FnMut() -> bool) -> Duration {
-    let started = Instant::now();
-    while !so() {
-        assert!(started.elapsed() < limit, "not within {limit:?}: {what}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
-    started.elapsed()
-}
-
 /// What a plane and its process hold while only the neighbours are connected.
 #[derive(Debug)]
 pub struct Base {
@@ -97,7 +88,7 @@ impl Base {
 
     /// Waits until the plane is back where it was.
     pub fn awaited(&self, plane: &Plane, limit: Duration) {
-        wait_until(&format!("back at {self:?}"), limit, || {
+        waiting::within(&format!("back at {self:?}"), limit, || {
             connections(plane) == self.connections && descriptors("self") == self.descriptors
         });
     }

@@ -2,7 +2,8 @@
 //! is lost.
 
 use crate::peer::{Peer, encoded, put_of, take_of};
-use crate::process::{self, PATIENCE};
+use crate::process::{self};
+use crate::waiting;
 use ringway_protocol::request::{Subscribe, Take};
 use ringway_protocol::{GroupId, QueueId, Reply, Request};
 use std::io::Write;
@@ -40,7 +41,7 @@ fn ask_without_reading(
         stats.iter().map(|stats| stats.bytes_in.get() + stats.bytes_out.get()).sum()
     };
     let mut last = moved();
-    process::wait_until("the plane pauses it", PATIENCE, || {
+    waiting::until("the plane pauses it", || {
         std::thread::sleep(Duration::from_millis(200));
         let now = moved();
         now == std::mem::replace(&mut last, now)
@@ -115,7 +116,7 @@ fn who_takes_nothing_for_two_heartbeats_is_closed() {
         let echo = encoded(Request::Echo(&[0xa5; REPLY_BYTES]), 1);
         let sent = (0..REPLIES).try_for_each(|_| peer.socket.write_all(&echo));
         assert!(sent.is_err(), "it is owed 128 MiB and still there");
-        process::wait_until("it is closed", PATIENCE, || process::connections(&plane) == 1);
+        waiting::until("it is closed", || process::connections(&plane) == 1);
         neighbour.is_served();
     });
 }
@@ -154,7 +155,7 @@ fn pushes_that_nobody_reads() {
             assert!(matches!(subscribed.reply(), Reply::Subscribed { .. }), "{subscribed:?}");
             // Its leases run out and nothing is pushed any more.
             let mut last = deliveries(&mut neighbour, queue);
-            process::wait_until("nothing more is pushed", PATIENCE, || {
+            waiting::until("nothing more is pushed", || {
                 std::thread::sleep(Duration::from_millis(500));
                 let now = deliveries(&mut neighbour, queue);
                 let before = std::mem::replace(&mut last, now);

@@ -2,6 +2,7 @@
 
 use crate::peer::{Peer, greeting};
 use crate::process::{self, Base};
+use crate::waiting;
 use socket2::SockRef;
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
@@ -56,7 +57,7 @@ fn after_a_storm_of_connections_everything_is_as_before() {
             assert!(ended.iter().all(Result::is_ok), "a client could not connect");
         });
         let all = (1 + THREADS * EACH) as u64;
-        process::wait_until("the backlog is empty", process::PATIENCE, || accepted() == all);
+        waiting::until("the backlog is empty", || accepted() == all);
         base.awaited(&plane, CALM);
 
         // All open at a time, then closed at a time.
@@ -69,9 +70,7 @@ fn after_a_storm_of_connections_everything_is_as_before() {
                 socket
             })
             .collect();
-        process::wait_until("all are taken on", process::PATIENCE, || {
-            process::connections(&plane) == 1 + count as u64
-        });
+        waiting::until("all are taken on", || process::connections(&plane) == 1 + count as u64);
         drop(peers);
         base.awaited(&plane, CALM);
         neighbour.is_served();

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::peer::Peer;
 use crate::process;
+use crate::waiting;
 use ringway_protocol::Code;
 use ringway_shards::limits::{CONNECTIONS_SPARED, TURNED_AWAY_MAX};
 
@@ -44,8 +45,8 @@ fn an_address_that_connects_too_often_is_turned_away_for_a_while() {
         peer.say(&crate::peer::greeting());
         peer.next().code() == Code::TooManyConnections
     };
-    process::wait_until("one is turned away", process::PATIENCE, refused);
-    process::wait_until("one may come in again", process::PATIENCE, || !refused());
+    waiting::until("one is turned away", refused);
+    waiting::until("one may come in again", || !refused());
     neighbour.is_served();
 }
 
@@ -69,7 +70,7 @@ fn a_crowd_that_is_turned_away_takes_no_places() {
     let crowd: Vec<Peer> = (0..100).map(|_| Peer::silent(plane.address())).collect();
     let accepted =
         || -> u64 { plane.stats().iter().map(|stats| stats.connections_accepted.get()).sum() };
-    process::wait_until("all have been seen", process::PATIENCE, || accepted() == 104);
+    waiting::until("all have been seen", || accepted() == 104);
     // Both shards may have taken the last place at once.
     let most = 4 + 2 * TURNED_AWAY_MAX as u64 + 1;
     assert!(process::connections(&plane) <= most, "{}", process::connections(&plane));

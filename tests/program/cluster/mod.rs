@@ -22,6 +22,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::command::{Finished, Server, reserve, run};
+use crate::waiting::until;
 
 /// Longer than anything here takes on a slow and busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -42,14 +43,6 @@ pub struct Cluster {
 pub fn ask(address: &str, words: &str) -> Finished {
     let words: Vec<_> = words.split_whitespace().collect();
     run(&[&["cluster", "--address", address], &words[..]].concat())
-}
-
-fn until(what: &str, mut is_reached: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !is_reached() {
-        assert!(began.elapsed() < PATIENCE, "it never happens that {what}");
-        thread::sleep(Duration::from_millis(20));
-    }
 }
 
 fn curl(url: &str, arguments: &[&str]) -> String {

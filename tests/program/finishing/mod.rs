@@ -12,18 +12,11 @@ use ringway_client::{
 };
 
 use crate::command::{Server, free_address};
+use crate::waiting::until;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Of the queues with these names, some are on the shard of `jobs` and some on the other one.
 const ANSWERS: [&str; 4] = ["answers-a", "answers-b", "answers-c", "answers-d"];
-
-fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !is_so() {
-        assert!(begun.elapsed() < PATIENCE, "{what}");
-        std::thread::sleep(Duration::from_millis(10));
-    }
-}
 
 /// Waits for a queue and its next message.
 fn take(client: &Client, queue: &str) -> Taken {

@@ -7,9 +7,7 @@ use std::os::unix::ffi::OsStrExt;
 
 use ringway_client::Outcome;
 
-use super::{
-    NO_TEXT, NUMBERS, figure, json, output, printed, reject, served, spawn, take, wait_until,
-};
+use super::{NO_TEXT, NUMBERS, figure, json, output, printed, reject, served, spawn, take, until};
 use crate::command::{Finished, Server, ringway};
 
 const REQUEST: &str = "queue request jobs --deadline 60s";
@@ -49,7 +47,7 @@ fn a_failure_reaches_its_caller_as_plain_text() {
     server.queue_with_input(&finish, b"line 7").well();
     let said = Finished::new(output(caller)).one_line(1);
     assert!(said.contains(r#"no "such" user\u{1b}[2J"#), "{said}");
-    wait_until("it is dead", || {
+    until("it is dead", || {
         server.queue(&["peek", "jobs.dead", "--json"]).stdout.contains("line 7")
     });
 
@@ -66,7 +64,7 @@ fn a_late_outcome_fails_at_each_attempt() {
     let server = served();
     server.queue(&["put", "jobs", "job"]).well();
     let lease = lease(&server, &["--lease", "100ms"]);
-    wait_until("the lease ends", || figure(&server, "jobs", "ready") == 1);
+    until("the lease ends", || figure(&server, "jobs", "ready") == 1);
     for words in ["ack", "finish --done", "finish --failed=no", "finish --not-begun"].repeat(2) {
         let (verb, outcome) = words.split_once(' ').unwrap_or((words, "--json"));
         let late = server.queue(&[verb, "jobs", &lease, "0", outcome]);

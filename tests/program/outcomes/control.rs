@@ -133,7 +133,7 @@ fn the_history_of_a_spread_queue_has_all_its_parts() {
     let batch = Value::from_iter((0..64).map(|key| json!({ "payload": "", "key": key })));
     ask(&server, "POST queues/wide/messages", &batch);
     ask(&server, "POST queues/wide/take?ack=true&wait_ms=30000", &Value::Null);
-    super::wait_until("all messages count", || {
+    super::until("all messages count", || {
         let history = ask(&server, "GET history/wide", &Value::Null);
         let minutes = history["minutes"].as_array().expect("minutes");
         let sum = |name| minutes.iter().filter_map(|it| it[name].as_u64()).sum::<u64>();

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{NO_TEXT, NUMBERS, PATIENCE, curl, figure, json, printed, served, spawn, wait_until};
+use super::{NO_TEXT, NUMBERS, PATIENCE, curl, figure, json, printed, served, spawn, until};
 use crate::command::{Server, run};
 
 /// Takes jobs, and returns the delivery.
@@ -91,7 +91,7 @@ fn an_unclear_or_late_outcome_is_refused_and_settles_nothing() {
 
     server.queue(&["put", "jobs", "c"]).well();
     let taken = take(&server, "", "lease_ms=100");
-    wait_until("the lease ends", || figure(&server, "jobs", "ready") == 1);
+    until("the lease ends", || figure(&server, "jobs", "ready") == 1);
     for outcome in ["done", "failed", "not_begun", "progress"].repeat(2) {
         let (status, said) = finish(&server, "", &taken, &format!(r#""outcome": "{outcome}""#));
         assert!(status == 409 && said.contains("urn:ringway:Stale"), "{outcome}: {said}");

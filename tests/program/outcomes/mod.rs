@@ -17,6 +17,7 @@ use ringway_client::{Client, Failed, Outcome, Retry, TakeOptions, Taken};
 use serde_json::Value;
 
 use crate::command::{Finished, Server, ringway};
+use crate::waiting::until;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Numbers that a floating-point number would change, and a backslash.
@@ -91,14 +92,6 @@ fn ask_as(server: &Server, token: &str, request: &str, body: &Value) -> Value {
 
 fn json(text: &str) -> Value {
     serde_json::from_str(text).expect(text)
-}
-
-fn wait_until(what: &str, is_so: impl Fn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !is_so() {
-        assert!(Instant::now() < deadline, "waited in vain until {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 fn figure(server: &Server, queue: &str, name: &str) -> Value {

@@ -3,7 +3,7 @@
 use ringway_client::Options;
 
 use super::http::with_users;
-use super::{curl, printed, reject, served, spawn, wait_until};
+use super::{curl, printed, reject, served, spawn, until};
 
 /// The report of a pool whose only worker cannot start.
 pub const BROKEN_POOL: &str = r#"{"host": "here", "pid": 7, "waiting": 0, "workers": [{"pid": 0,
@@ -28,11 +28,11 @@ fn failures_are_counted_and_internal_queues_left_out() {
         r#"ringway_queue_dead_letters_total{queue="jobs"} 1"#,
         r#"ringway_pool_workers_running{queue="jobs",host="here",pid="7"} 0"#,
     ] {
-        wait_until(line, || report().is_ok() && metrics().lines().any(|it| it == line));
+        until(line, || report().is_ok() && metrics().lines().any(|it| it == line));
     }
     let top = || String::from_utf8(printed(spawn(&server, "top --once --every", b"100ms")));
     let top = || top().expect("text");
-    wait_until("top shows the pool", || report().is_ok() && top().contains("workers fail"));
+    until("top shows the pool", || report().is_ok() && top().contains("workers fail"));
     assert!(top().contains("no such card"));
     let listed = [&["ls"][..], &["ls", ">"]].map(|words| server.queue(words).well()).concat();
     for shown in [metrics(), top(), listed, curl(&server, "", "/v1/queues", &[]).1] {
@@ -49,7 +49,7 @@ fn a_pool_that_reports_in_parts_is_counted_as_a_whole() {
     let client = server.client();
     let jobs = client.open("jobs").expect("it exists");
     let second = BROKEN_POOL.replacen('{', r#"{"first": 1, "#, 1);
-    wait_until("both workers are counted", || {
+    until("both workers are counted", || {
         for part in [BROKEN_POOL, &second].repeat(2) {
             client.report(jobs, part).expect("reported");
         }
@@ -77,7 +77,7 @@ fn a_user_sees_only_the_pools_of_its_queues() {
         let client = server.client_with(&Options { token: token.clone(), ..Options::default() });
         (client.declare(name, None).expect("made"), client)
     });
-    wait_until("its pool is shown", || {
+    until("its pool is shown", || {
         pools.iter().for_each(|(queue, client)| client.report(*queue, BROKEN_POOL).expect("sent"));
         let (_, metrics) = curl(&server, &tokens[0], "/metrics", &[]);
         let browse = "/v1/queues/ringway-workers/browse";
