@@ -65,7 +65,8 @@ struct Files {
     /// Log files that can be reused, and their lengths. They are named like unfinished files.
     spare: Vec<(PathBuf, u64)>,
     /// The same for the unused log files of the last run, if the start has found the disk full.
-    inherited: Vec<(PathBuf, u64)>,
+    /// Each follows the owner that it had.
+    inherited: Vec<(u16, (PathBuf, u64))>,
 }
 
 /// An open data directory with its files and payloads. All threads share it.
@@ -96,6 +97,17 @@ pub struct Archive {
     budget: OnceLock<(u64, usize)>,
     reported: Mutex<BTreeSet<(PathBuf, u64)>>,
     damages: AtomicU64,
+}
+
+impl Files {
+    /// Takes an unused file of the last run for a log. If they are too few for a start, a log that
+    /// has left none gets none: it was busy, and makes the best use of the larger reserve.
+    fn inherit(&mut self, owner: u16, need: Need) -> Option<(PathBuf, u64)> {
+        let others = if let Need::First { others } = need { others } else { 0 };
+        let own = self.inherited.iter().position(|(earlier, _)| *earlier == owner);
+        let at = own.or((self.inherited.len() > others).then_some(0))?;
+        Some(self.inherited.swap_remove(at).1)
+    }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -433,7 +445,7 @@ impl Archive {
         let (whole, reuses) = (self.sizes().log_bytes, self.needs_whole_file(header.owner));
         self.add_log_file(header.owner, need, |reserve| {
             let mut files = lock(&self.files);
-            let spare = reserve.or_else(|| files.inherited.pop());
+            let spare = reserve.or_else(|| files.inherit(header.owner, need));
             let spare = spare.or_else(|| files.spare.pop_if(|it| reuses && it.1 <= whole));
             drop(files);
             let (spare, bytes) = spare.unzip();
@@ -493,7 +505,7 @@ impl Archive {
         }
         let kept = self.folder.path().join(unfinished(&format!("unused-{}", file_name(header))));
         fs::rename(path, &kept).map_err(StorageError::at(path))?;
-        lock(&self.files).inherited.push((kept, log.length()));
+        lock(&self.files).inherited.push((header.owner, (kept, log.length())));
         Ok(())
     }
 

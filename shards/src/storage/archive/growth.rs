@@ -489,7 +489,9 @@ impl Archive {
         }
         let wanted = (self.bytes() / 4).min(self.sizes().log_bytes);
         let wanted = wanted.min(reserved + room.free_bytes / 2) / SLACK_BYTES * SLACK_BYTES;
-        if reserved < wanted - wanted / 4 || reserved > 2 * wanted + SLACK_BYTES {
+        // Log files become smaller while another program fills the disk. The reserve must not.
+        let is_too_large = reserved > self.bytes() / 2 + SLACK_BYTES;
+        if reserved < wanted - wanted / 4 || is_too_large {
             // The next attempt follows with the next step.
             let _ = reserve_in(&path, wanted.min(reserved + RESIZED_BYTES));
         }
