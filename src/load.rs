@@ -28,7 +28,7 @@ of memory each) or --duration. Exit code 1 says that something was violated.
 
 A scenario is a TOML file of steps with these options and with limits, or one of: ramp, spike, soak,
 fan-out, slow-consumers, mixed-sizes, failing-workers. --show prints such a file, as a beginning for
-your own. Exit code 1 says that a limit was not kept.
+your own. Exit code 1 says that a limit was not kept, or that a signal has ended the scenario.
 
 Examples:
   ringway load --op put --duration 10s
@@ -110,7 +110,7 @@ pub fn run(mut arguments: LoadArguments) -> ExitCode {
     // Before signals are caught, so that Ctrl-C ends the wait.
     let waited = if arguments.show { Ok(()) } else { await_server(&arguments) };
     // Without signals there is a run all the same: Ctrl-C then ends it without its report.
-    let interrupted = signals::interrupted().unwrap_or_else(|error| {
+    let interrupted = signals::interrupted_or_hung_up().unwrap_or_else(|error| {
         eprintln!("ringway load: signals cannot be caught, Ctrl-C gives no report: {error}");
         std::sync::Arc::default()
     });
@@ -174,6 +174,10 @@ fn play(
     for Played { step, load, violations, .. } in &played {
         violations.iter().for_each(|told| eprintln!("ringway load: {step} {load}: {told}"));
     }
+    if interrupted.load(std::sync::atomic::Ordering::Relaxed) {
+        print("", &["a signal has ended the scenario, so its limits are not proven".to_owned()]);
+        return Ok(false);
+    }
     Ok(played.iter().all(|played| played.violations.is_empty()))
 }
 
@@ -206,6 +210,6 @@ fn print(report: &str, warnings: &[String]) {
     // A reader that closed the pipe still gets the exit code.
     let _ = std::io::stdout().write_all(report.as_bytes());
     for warning in warnings {
-        eprintln!("ringway load: warning: {}", terminal::lines(warning));
+        let _ = writeln!(std::io::stderr(), "ringway load: warning: {}", terminal::lines(warning));
     }
 }

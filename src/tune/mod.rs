@@ -126,8 +126,11 @@ fn measure(arguments: &TuneArguments) -> Result<Report, Failure> {
     let host = HostCpus::read()
         .map_err(|error| Failure::unable(format!("cannot ask for CPUs: {error}"), "mount /proc"))?;
     let scratch = arguments.scratch.as_deref();
-    let workload =
-        Workload::read(&arguments.load, arguments.scenario.as_deref(), scratch.is_some())?;
+    let workload = Workload::read(
+        &arguments.load,
+        arguments.scenario.as_deref(),
+        scratch.map(trial::free_bytes),
+    )?;
     let mut candidates = plan(arguments, &host, &workload)?;
     let mut trials = Trials::new(arguments.driver.clone(), scratch)?;
     let rounds = arguments.rounds.unwrap_or(if arguments.scenario.is_some() { 1 } else { ROUNDS });

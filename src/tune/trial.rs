@@ -28,8 +28,8 @@ use crate::signals;
 
 /// How long a server may take to start on a slow host.
 const START_MAX: Duration = Duration::from_secs(60);
-/// How often the main thread looks for a signal.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// How often the main thread looks for a signal, and at the disk.
+const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// How long an interrupted load may take to end and to clear its line on the terminal.
 const END_MAX: Duration = Duration::from_millis(500);
 
@@ -60,6 +60,8 @@ impl Trials {
 
     /// Returns a sample of each step. After a signal, the result means nothing.
     pub fn run(&mut self, division: &Division, steps: &[Step]) -> Result<Vec<Sample>, Failure> {
+        let free_now = || self.scratch.as_deref().map_or(u64::MAX, free_bytes);
+        let left_for_others = free_now() / 4;
         // Dropped after the server.
         let data = self.scratch.as_deref().map(Folder::within).transpose().map_err(cannot_start)?;
         let mut server = self.start(division, data.as_ref())?;
@@ -78,6 +80,12 @@ impl Trials {
         let samples = loop {
             match samples.recv_timeout(LOOK_EVERY) {
                 Err(_) if self.is_interrupted() => break samples.recv_timeout(END_MAX),
+                Err(_) if free_now() < left_for_others => {
+                    return Err(Failure::failed(
+                        "the run was stopped before it fills the disk of --scratch",
+                        "use a disk with more room, or lower --queue-bytes or --rate",
+                    ));
+                }
                 Err(mpsc::RecvTimeoutError::Timeout) => {}
                 ended => break ended,
             }
@@ -114,6 +122,12 @@ impl Trials {
         let failure = if code == Some(78) { Failure::unable } else { Failure::failed };
         Err(failure("the server did not start", format!("its log ends: {}", server.told())))
     }
+}
+
+/// Returns the free room of the disk with this folder, or `u64::MAX` if that is unknown.
+pub fn free_bytes(folder: &Path) -> u64 {
+    let found = rustix::fs::statvfs(folder).ok().filter(|it| it.f_blocks > 0);
+    found.map_or(u64::MAX, |it| it.f_bavail.saturating_mul(it.f_frsize))
 }
 
 fn cannot_start(error: io::Error) -> Failure {

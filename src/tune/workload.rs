@@ -78,11 +78,16 @@ pub struct Workload {
     scenario: Scenario,
     /// The options that were given for each load of each step.
     given: Vec<Vec<Given>>,
-    is_stored: bool,
+    /// The free bytes of the disk, if the queues are stored.
+    free_bytes: Option<u64>,
 }
 
 impl Workload {
-    pub fn read(flags: &LoadFlags, name: Option<&str>, is_stored: bool) -> Result<Self, Failure> {
+    pub fn read(
+        flags: &LoadFlags,
+        name: Option<&str>,
+        free_bytes: Option<u64>,
+    ) -> Result<Self, Failure> {
         if let Some(flag) = OF_OTHER_SERVERS.iter().find(|flag| flags.given.contains(**flag)) {
             let sentence = format!("--{flag}: tune only uses servers that it starts and removes");
             return Err(Failure::usage(sentence, "`ringway load` drives a running server"));
@@ -94,7 +99,9 @@ impl Workload {
         for (at, step) in scenario.steps.iter_mut().enumerate() {
             for (Load { settings, .. }, given) in step.loads.iter_mut().zip(&given[at]) {
                 let level = settings.work.level;
-                if !is_stored && let Some(StorageLevel::Written | StorageLevel::Durable) = level {
+                if free_bytes.is_none()
+                    && let Some(StorageLevel::Written | StorageLevel::Durable) = level
+                {
                     let sentence = "--level: the servers keep their queues in memory";
                     return Err(Failure::usage(sentence, "add --scratch DIR"));
                 }
@@ -103,12 +110,12 @@ impl Workload {
                 }
                 if flags.given.contains("warmup") {
                     settings.warmup = flags.settings.warmup;
-                } else if is_stored && at == 0 && !given.contains("warmup") {
+                } else if free_bytes.is_some() && at == 0 && !given.contains("warmup") {
                     settings.warmup = STORED_WARMUP;
                 }
             }
         }
-        Ok(Self { scenario, given, is_stored })
+        Ok(Self { scenario, given, free_bytes })
     }
 
     /// Describes it in a sentence.
@@ -140,10 +147,20 @@ impl Workload {
                     settings.cpus = own.copied().collect();
                 }
                 // Polling would use up a quota, or delay the server's threads that write files.
-                if settings.wait == WaitMode::Auto && (self.is_stored || division.is_crowded()) {
+                if settings.wait == WaitMode::Auto
+                    && (self.free_bytes.is_some() || division.is_crowded())
+                {
                     settings.wait = WaitMode::Block;
                 }
                 fit(settings, &given[at], division.shards);
+                if let Some(free_bytes) = self.free_bytes
+                    && !given[at].contains("queue-bytes")
+                    && matches!(settings.operation, Operation::Put | Operation::Take)
+                {
+                    // The logs take several times the bytes of the queues.
+                    let share = free_bytes / 16 / (loads * settings.queues) as u64;
+                    settings.queue_bytes = settings.queue_bytes.min(share.max(QUEUE_BYTES_MIN));
+                }
                 settings.check().map_err(|why| Failure::usage(why, "see `ringway tune --help`"))?;
             }
         }

@@ -1,10 +1,13 @@
 //! `ringway load --scenario`: its own scenarios, files, and limits.
 
 use std::fs;
+use std::process::{Child, Command, Stdio};
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::command::{Finished, Server, run};
+use crate::command::{Finished, Server, run, without_settings};
+use crate::waiting::until;
 
 const NAMES: [&str; 7] =
     ["ramp", "spike", "soak", "fan-out", "slow-consumers", "mixed-sizes", "failing-workers"];
@@ -112,4 +115,37 @@ fn a_wrong_scenario_is_refused_with_the_place() {
     }
     let refused = run(&["load", "--scenario", "no-such"]).one_line(2);
     assert!(NAMES.iter().all(|name| refused.contains(name)), "{refused}");
+}
+
+/// Starts a long load, and waits until it puts messages.
+fn begin_load(server: &Server, flag: &str) -> Child {
+    // This undoes `nohup`, under which the tests may run.
+    let mut command = without_settings(Command::new("env"));
+    command.args(["--default-signal=HUP", env!("CARGO_BIN_EXE_ringway")]);
+    command.args(["load", "--address", &server.address, flag]);
+    let load = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("it starts");
+    let client = server.client();
+    until("the load runs", || client.stat_plane().expect("figures").get(0, "puts") > 0);
+    load
+}
+
+#[test]
+fn a_scenario_whose_terminal_closes_fails_and_removes_its_queues() {
+    let server = Server::start(&["--shards", "1"]);
+    let load = begin_load(&server, "--scenario=soak");
+    kill_process(Pid::from_child(&load), Signal::HUP).expect("it runs");
+    let ended = load.wait_with_output().expect("it ends");
+    assert_eq!(ended.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&ended.stderr).contains("a signal has ended the scenario"));
+    assert!(server.client().list("").expect("listed").is_empty());
+}
+
+#[test]
+fn a_load_ends_with_its_server_and_names_its_queues() {
+    let server = Server::start(&["--shards", "1"]);
+    let load = begin_load(&server, "--duration=10m");
+    drop(server);
+    let ended = load.wait_with_output().expect("it ends");
+    assert_eq!(ended.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&ended.stderr).contains("such as load-"), "{ended:?}");
 }

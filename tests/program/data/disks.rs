@@ -315,3 +315,13 @@ fn a_read_only_disk_is_refused() {
         assert!(refused.contains("Read-only file system"), "{refused}");
     }
 }
+
+#[ignore = "needs mkfs, and root for loop devices"]
+#[test]
+fn tune_stops_before_it_fills_the_disk() {
+    let disk = Disk::new("ext4", SMALL_BYTES);
+    let mut tune = disk.command("rw", env!("CARGO_BIN_EXE_ringway"));
+    tune.args(["tune", "--shards=1", "--op=put", "--size=4KiB", "--rate=5000", "--duration=60s"]);
+    let ended = tune.args(["--queue-bytes=1GiB", "--scratch"]).arg(disk.path()).output().unwrap();
+    assert!(String::from_utf8_lossy(&ended.stderr).contains("before it fills"), "{ended:?}");
+}

@@ -1,5 +1,6 @@
 //! The story of a checked run: load, calm, empty the queues, judge.
 
+use std::io::Write;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -67,6 +68,11 @@ pub fn run(
     let listeners = listeners(&settings.address, &welcome.shards)?;
     let mut run = Check::new(settings, seed, listeners);
     run.load(settings.duration, messages_max, interrupted);
+    if interrupted.load(Ordering::Relaxed) {
+        let note = "emptying the queues to judge the run; a second Ctrl-C leaves them behind";
+        // The terminal may be gone.
+        let _ = writeln!(std::io::stderr(), "ringway load: {note}");
+    }
     let seconds = run.sockets.now_ns() as f64 / 1e9;
     let mut report = run.judge(seed, seconds);
     if !settings.keep {

@@ -56,8 +56,10 @@ pub struct Plan {
     pub welcome: Welcome,
     /// The run's queues.
     pub queues: Vec<RunQueue>,
-    /// Those that this run made.
-    pub created: Vec<QueueId>,
+    /// Those that this run made, with their names.
+    pub created: Vec<(QueueId, String)>,
+    /// Why the server cannot be reached any more. A request would wait long for its return.
+    pub unreachable: Option<String>,
     /// Most connections that use one queue.
     pub connections_per_queue: usize,
     /// The connections, dealt out to the threads.
@@ -79,6 +81,7 @@ impl Plan {
             welcome,
             queues: Vec::new(),
             created: Vec::new(),
+            unreachable: None,
             connections_per_queue: 0,
             threads: (0..settings.threads).map(|_| Vec::new()).collect(),
             idle: Vec::new(),
@@ -107,11 +110,18 @@ impl Plan {
             let name = queue_name(&settings.queue_prefix, index, &self.welcome);
             let failed = |error| LoadError::client(format!("declaring the queue {name}"), error);
             let options = Some(settings.queue_options());
-            let (queue, created) = self.client.declare_new(&name, options).map_err(failed)?;
+            let (queue, created) = match self.client.declare_new(&name, options) {
+                Err(error) if error.code() == Some(ringway_client::Code::Conflict) => {
+                    return Err(LoadError::Failed(format!(
+                        "the queue {name} exists with other options: choose another --queue-prefix"
+                    )));
+                }
+                declared => declared.map_err(failed)?,
+            };
             let shard = self.welcome.shard_named(&name);
             self.queues.push(RunQueue { id: queue, shard, groups: vec![GroupId::DEFAULT] });
             if created {
-                self.created.push(queue);
+                self.created.push((queue, name.clone()));
                 if let Some(controls) = settings.work.controls() {
                     self.client.configure(queue, &controls).map_err(failed)?;
                 }
@@ -221,9 +231,14 @@ impl Plan {
     /// Removes the queues that this run made. Returns what went wrong.
     pub fn remove_queues(&mut self) -> Vec<String> {
         let mut sentences = Vec::new();
-        for queue in std::mem::take(&mut self.created) {
+        for (queue, name) in std::mem::take(&mut self.created) {
+            if let Some(why) = &self.unreachable {
+                return vec![format!(
+                    "a server with --data keeps this run's queues, such as {name}: {why}"
+                )];
+            }
             if let Err(error) = self.client.delete(queue) {
-                sentences.push(format!("{queue:?} is left on the server: {error}"));
+                sentences.push(format!("{name} is left on the server: {error}"));
                 if error.ends_connection() {
                     break;
                 }

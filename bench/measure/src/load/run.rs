@@ -9,6 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use ringway_client::{Client, Code, Error, FigureTable};
+
 use crate::live::Live;
 use crate::load::books::{Account, Imbalance};
 use crate::load::control::{Control, Published, Task};
@@ -104,6 +106,7 @@ fn drive(
         Operation::Take => coordinator.fill_and_empty(),
         _ => coordinator.run_for_a_time(),
     }
+    coordinator.check_server();
     Ok(coordinator.report())
 }
 
@@ -191,7 +194,7 @@ impl Coordinator<'_> {
 
     /// The server's figures first: what comes after belongs to the window.
     fn snapshot_before(&mut self) -> Snapshot {
-        let plane = self.plan.client.stat_plane().unwrap_or_default();
+        let plane = self.server_figures().unwrap_or_default();
         let mut before = Snapshot::take(self.control.now(), &self.published);
         before.plane = plane;
         before.processes_cpu_ns = self.processes_cpu_ns();
@@ -201,11 +204,32 @@ impl Coordinator<'_> {
     /// The server's figures last, for the same reason.
     fn close_window(&mut self, before: &Snapshot, mut after: Snapshot) {
         after.processes_cpu_ns = self.processes_cpu_ns();
-        match self.plan.client.stat_plane() {
+        match self.server_figures() {
             Ok(plane) => after.plane = plane,
-            Err(error) => self.hidden = Some(error.to_string()),
+            Err(error) => self.hidden = Some(error),
         }
         self.window.add(before, &after);
+    }
+
+    fn server_figures(&mut self) -> Result<FigureTable, String> {
+        self.check_server();
+        self.plan.unreachable.clone().map_or(Ok(()), Err)?;
+        self.plan.client.stat_plane().map_err(|error| error.to_string())
+    }
+
+    /// Notes whether the server is gone, if connections were lost.
+    fn check_server(&mut self) {
+        if self.has_lost_connections() {
+            let failure =
+                Client::connect(&self.settings.address, &self.settings.client_options()).err();
+            let is_gone = |error: &Error| matches!(error.code(), None | Some(Code::Draining));
+            self.plan.unreachable = failure.filter(is_gone).map(|error| error.to_string());
+        }
+    }
+
+    fn has_lost_connections(&self) -> bool {
+        let alive = self.published.iter().map(|thread| thread.alive.load(Ordering::Relaxed));
+        alive.sum::<usize>() < self.settings.connections
     }
 
     fn processes_cpu_ns(&self) -> Option<u64> {
@@ -297,10 +321,7 @@ impl Coordinator<'_> {
         let mut total = Total::default();
         self.workers.iter().for_each(|worker| total.add(worker));
         let interrupted = self.interrupted.load(Ordering::Relaxed);
-        let lost_connections = (self.published.iter())
-            .map(|thread| thread.alive.load(Ordering::Relaxed))
-            .sum::<usize>()
-            < self.settings.connections;
+        let lost_connections = self.has_lost_connections();
         let mut imbalance = Imbalance::default();
         let checked = match self.settings.operation {
             Operation::PutTake => !lost_connections,

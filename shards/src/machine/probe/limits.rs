@@ -115,7 +115,8 @@ pub fn descriptors(options: &ProbeOptions, host: &Host) -> Finding {
         return Finding { wanted, ..finding }.but(Severity::Fatal, remedy + fewer);
     }
     if limit_max < needed {
-        let remedy = format!("connections beyond it are refused; {remedy}");
+        let fitting = (limit_max - to_start).max(1);
+        let remedy = format!("connections beyond {fitting} are refused; {remedy}");
         return finding.but(Severity::Advice, remedy);
     }
     if limit >= needed {
