@@ -1,7 +1,11 @@
 //! `ringway queue move`, `redrive` and `rename`: messages in other queues, queues with other names.
 
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread;
+use std::time::Duration;
+
 use clap::Args;
-use ringway_client::{Code, HeaderFilter, MoveOptions, MovedAll};
+use ringway_client::{Client, Code, HeaderFilter, MoveOptions, MovedAll};
 use serde_json::json;
 
 use super::message::HeaderText;
@@ -15,8 +19,8 @@ Examples:
   ringway queue move jobs jobs-later --count 100
   ringway queue move jobs mails --header kind=mail     only those with that header
 
-Messages that arrive during the move stay. The server finishes the move also if this command ends, \
-and after a crash. Some messages may then exist twice, but none is lost.";
+Messages that arrive during the move stay. Ctrl-C stops the move. Otherwise the server finishes \
+it, also after a crash. Some messages may then exist twice, but none is lost.";
 
 const REDRIVE_EXAMPLES: &str = "\
 Examples:
@@ -110,7 +114,8 @@ pub fn run(session: &mut Session, arguments: &MoveArguments) -> Outcome {
         filter: filter(arguments.header.as_ref()),
         redrive: false,
     };
-    let moved = session.client.move_messages(from, to, &options).map_err(failure)?;
+    let moved =
+        stoppable(&session.client, |it| it.move_messages(from, to, &options)).map_err(failure)?;
     report(session, moved, &format!("moved from {} to {}", arguments.from, arguments.to))
 }
 
@@ -146,10 +151,10 @@ pub fn redrive(session: &mut Session, arguments: &RedriveArguments) -> Outcome {
                 format!("select it there: ringway queue redrive --from {target} --sequence N"),
             ));
         }
-        (Some(queue), _) => session.client.redrive_into(queue, filter),
+        (Some(queue), _) => stoppable(&session.client, |it| it.redrive_into(queue, filter)),
         (None, _) => {
             let dead = session.open(&name)?;
-            session.client.redrive(dead, filter)
+            stoppable(&session.client, |it| it.redrive(dead, filter))
         }
     };
     let (moved, name) = (moved.map_err(failure)?, target.unwrap_or(name));
@@ -162,6 +167,38 @@ pub fn redrive(session: &mut Session, arguments: &RedriveArguments) -> Outcome {
         ));
     }
     report(session, moved, &format!("brought back from {name}"))
+}
+
+/// Runs a move, which Ctrl-C and SIGTERM stop in the server before they end this program.
+fn stoppable<T>(client: &Client, run: impl FnOnce(&Client) -> T) -> T {
+    let (interrupted, is_over) =
+        (crate::signals::deferred().unwrap_or_default(), AtomicBool::new(false));
+    let watch = || {
+        while !is_over.load(Relaxed) && !interrupted.load(Relaxed) {
+            thread::park_timeout(Duration::from_millis(10));
+        }
+        if is_over.load(Relaxed) {
+            return;
+        }
+        eprintln!("ringway: stopping the move; what has moved stays in its new queue");
+        // The first request can arrive before the move has begun.
+        while let Ok(1..) = client.cancel_moves().inspect_err(|why| {
+            eprintln!(
+                "ringway: the move may continue: {}",
+                crate::terminal::lines(&why.to_string())
+            )
+        }) {
+            thread::park_timeout(Duration::from_millis(10));
+        }
+        std::process::exit(130);
+    };
+    thread::scope(|scope| {
+        let watcher = scope.spawn(watch);
+        let outcome = run(client);
+        is_over.store(true, Relaxed);
+        watcher.thread().unpark();
+        outcome
+    })
 }
 
 /// Says what was moved. What had to stay makes the command fail, after the document.

@@ -1,5 +1,6 @@
 //! The stored state of a move: what it has done, and what is left to do.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use ringway_protocol::request::HeaderFilter;
@@ -77,6 +78,29 @@ pub struct Plan {
     pub patience: u8,
     /// Whether a message has passed the filter, but did not wait for the group.
     pub has_missed: bool,
+    /// The keys of such messages, and of refused ones.
+    pub held: HeldKeys,
+}
+
+/// Hashes of the keys of which a selected message has had to stay. Later ones must not pass it.
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+pub struct HeldKeys(BTreeSet<u32>);
+
+impl HeldKeys {
+    /// Each round stores the set. With so many keys, it stands for all keys.
+    const MAX: usize = 256;
+
+    /// Adds a key.
+    pub fn insert(&mut self, hash: u32) {
+        if self.0.len() < Self::MAX {
+            self.0.insert(hash);
+        }
+    }
+
+    /// Returns true if a key may have been added.
+    pub fn contains(&self, hash: u32) -> bool {
+        self.0.len() == Self::MAX || self.0.contains(&hash)
+    }
 }
 
 /// A queue that loses messages.
@@ -154,4 +178,6 @@ pub struct Portion {
     pub limit: u32,
     /// Set if a message has passed the filter, but does not wait for the group.
     pub has_missed: bool,
+    /// See [`Plan::held`].
+    pub held: HeldKeys,
 }

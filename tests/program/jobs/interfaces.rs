@@ -179,3 +179,16 @@ fn the_cases_through_python() {
     });
     assert!(python.wait().expect("it ends with its input").success());
 }
+
+#[test]
+fn a_released_client_repeats_the_declaration_of_a_new_one() {
+    let server = Server::start(&["--shards=1", "--queue-lease=77s"]);
+    for name in ["jobs", "jobs.fifo"] {
+        server.queue(&["declare", name, "--deliveries-max=3"]).well();
+        let declare = |deliveries_max| {
+            let options = ringway_client::QueueOptions { deliveries_max, ..Default::default() };
+            server.client().declare(name, Some(options))
+        };
+        assert!(declare(3).is_ok() && declare(4).is_err());
+    }
+}

@@ -136,3 +136,62 @@ fn a_move_continues_after_a_failover() {
     // The round that the crash has interrupted can be repeated.
     assert!((expected..=expected + 1_024).contains(&messages(&client, "to")));
 }
+
+#[test]
+fn no_message_passes_one_of_its_key_that_has_to_stay() {
+    // With more leased keys than a move remembers, it is careful with all.
+    for leased in [1, 300] {
+        let server = serve();
+        let client = server.client();
+        let [from, to] = ["from", "to"].map(|name| client.declare(name, None).unwrap());
+        let mut batch = Batch::default();
+        for number in 0..2_000 {
+            batch.add(&NewMessage::new("x").key((number % 400).to_string())).unwrap();
+        }
+        client.put_batch(from, &batch).unwrap();
+        let wanted = TakeOptions { messages_max: leased, ..Default::default() };
+        assert_eq!(client.take(from, &wanted).unwrap().messages().count(), leased as usize);
+        let moved = client.move_messages(from, to, &MoveOptions::default()).unwrap();
+        assert_eq!(moved.moved, 2_000 - 5 * u64::from(leased));
+    }
+}
+
+#[test]
+fn a_refused_job_keeps_the_later_ones_of_its_key() {
+    let server = serve();
+    ["from", "to"].iter().for_each(|name| drop(server.queue(&["declare", name]).well()));
+    for (queue, id, key) in
+        [("to", "0", "k"), ("from", "0", "k"), ("from", "1", "k"), ("from", "2", "l")]
+    {
+        server.queue(&["put", queue, "x", "--id", id, "--key", key]).well();
+    }
+    let client = server.client();
+    let [from, to] = ["from", "to"].map(|name| client.open(name).unwrap());
+    let moved = client.move_messages(from, to, &MoveOptions::default()).unwrap();
+    assert_eq!(moved, MovedAll { moved: 1, refused: 2 });
+}
+
+#[test]
+fn a_cancelled_move_has_ended_when_its_call_returns() {
+    let server = serve();
+    let client = server.client();
+    let [from, to] = ["from", "to"].map(|name| client.declare(name, None).unwrap());
+    (0..500).for_each(|_| drop(client.put(from, &[b"x"; 1_000]).unwrap()));
+    // On a busy host, a move can be complete before the request to cancel it.
+    let mut directions = [[from, to], [to, from]].into_iter().cycle();
+    wait("a move is cancelled", || {
+        let [from, to] = directions.next().unwrap();
+        std::thread::scope(|scope| {
+            let moving = scope.spawn(|| client.move_messages(from, to, &MoveOptions::default()));
+            while !moving.is_finished() {
+                client.cancel_moves().unwrap();
+            }
+            moving
+                .join()
+                .unwrap()
+                .is_err_and(|why| why.code() == Some(ringway_jobs::queues::MOVE_UNFINISHED.code))
+        })
+    });
+    assert_eq!(client.cancel_moves().unwrap(), 0);
+    wait("the last round", || messages(&client, "from") + messages(&client, "to") == 500_000);
+}

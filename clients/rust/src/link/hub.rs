@@ -90,6 +90,14 @@ pub(crate) struct Hub<L: Link> {
     senders: Mutex<Vec<Weak<Batcher<L>>>>,
     /// The first error that a sender could not report before it was dropped.
     unreported_error: Mutex<Option<Error>>,
+    moves: Mutex<Vec<Weak<AwaitedMove>>>,
+}
+
+/// A move of the server for whose end a call waits.
+#[derive(Debug)]
+pub(crate) struct AwaitedMove {
+    pub queue: QueueId,
+    pub id: String,
 }
 
 #[derive(Debug)]
@@ -115,6 +123,7 @@ impl<L: Link> Hub<L> {
             directory: Directory::default(),
             subscribed: Event::new(),
             senders: Mutex::default(),
+            moves: Mutex::default(),
             unreported_error: Mutex::default(),
         });
         if !hub.options.idle_timeout.is_zero() {
@@ -140,6 +149,10 @@ impl<L: Link> Hub<L> {
 
     pub fn reply_queues(&self) -> MutexGuard<'_, ReplyQueues> {
         self.reply_queues.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn moves(&self) -> MutexGuard<'_, Vec<Weak<AwaitedMove>>> {
+        self.moves.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn shards(&self) -> Arc<Shards<L>> {

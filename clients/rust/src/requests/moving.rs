@@ -1,8 +1,10 @@
 //! Moving messages between queues, and returning dead letters.
 
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use ringway_jobs::queues::{MOVE_UNFINISHED, MoveState};
+use ringway_jobs::definition::Value;
+use ringway_jobs::queues::{self, MOVE_UNFINISHED, MoveState};
 use ringway_jobs::words::{self, Ask};
 use ringway_protocol::limits::MOVE_MESSAGES_MAX;
 use ringway_protocol::name::DEAD_LETTER_SUFFIX;
@@ -13,7 +15,7 @@ use ringway_protocol::{Code, GroupId, QueueId, Reply, Request};
 use super::waiting::Waiting;
 use crate::error::Error;
 use crate::link::Link;
-use crate::link::hub::Hub;
+use crate::link::hub::{AwaitedMove, Hub};
 use crate::random;
 
 /// Which messages to move. [`Default`] moves all messages that are ready for the group `default`.
@@ -85,16 +87,21 @@ client_methods! {
     ) -> Result<MovedAll, Error> {
         let options = MoveOptions { filter, redrive: true, ..Default::default() };
         let wanted = words::Move { dead_letters: true, ..task(&options) };
-        if let Some(moved) = self.if_known(self.run_task(queue, wanted)).await? {
-            return Ok(moved);
+        match self.try_task(queue, wanted).await? {
+            Some(moved) => Ok(moved),
+            None => self.redrive_in_steps(queue, &options).await,
         }
-        if self.options_of(queue).await?.get("dead_letters") != Some(&"".into()) {
-            let sentence = "the server is too old to follow dead letters: upgrade it, or redrive \
-                the queue that has them".into();
-            return Err(Error::Refused { code: Code::Unsupported, sentence });
+    }
+
+    /// Stops the moves and redrives for which this client is waiting, and returns their number.
+    /// Their calls then fail. Messages that have moved stay in their new queues.
+    fn cancel_moves(&self) -> Result<usize, Error> {
+        let moves = Vec::from_iter(self.moves().iter().filter_map(Weak::upgrade));
+        for task in &moves {
+            let ask = Ask::Queue(queues::Ask::CancelMove(task.id.clone()));
+            self.control::<Vec<queues::MoveTask>>(task.queue, ask).await?;
         }
-        let dead = self.open(&(self.describe(queue).await?.name + DEAD_LETTER_SUFFIX)).await?;
-        self.move_in_steps(dead, None, &options).await
+        Ok(moves.len())
     }
 
     /// Moves each message to the queue that its header `ringway-queue` names.
@@ -127,10 +134,65 @@ impl<L: Link> Hub<L> {
             wanted.to = Some(self.describe(to).await?.name);
         }
         wanted.group = self.directory.current_group(from, options.group).0;
-        match self.if_known(self.run_task(from, wanted)).await? {
+        match self.try_task(from, wanted).await? {
             Some(moved) => Ok(moved),
             None => self.move_in_steps(from, to, options).await,
         }
+    }
+
+    /// Lets the server move messages. Returns `None` if it is too old, and nothing has begun.
+    async fn try_task(
+        &self,
+        queue: QueueId,
+        wanted: words::Move,
+    ) -> Result<Option<MovedAll>, Error> {
+        let mut awaited = None;
+        let moved = self.if_known(async {
+            let task = awaited.insert(Arc::new(AwaitedMove { queue, id: wanted.id.clone() }));
+            self.moves().retain(|it| it.strong_count() > 0);
+            self.moves().push(Arc::downgrade(task));
+            self.run_task(queue, wanted).await
+        });
+        let moved = moved.await?;
+        if moved.is_none() && awaited.is_some() {
+            let sentence = "a host with an older version has taken over: if the move has begun, it \
+                continues when an upgraded host leads";
+            return Err(Error::Refused { code: Code::Conflict, sentence: sentence.into() });
+        }
+        Ok(moved)
+    }
+
+    /// Returns the dead letters of a queue on a server that is too old to follow them.
+    async fn redrive_in_steps(
+        &self,
+        queue: QueueId,
+        options: &MoveOptions<'_>,
+    ) -> Result<MovedAll, Error> {
+        let name = self.describe(queue).await?.name;
+        let own = format!("{name}{DEAD_LETTER_SUFFIX}");
+        let shared = match self.options_of(queue).await?.get("dead_letters") {
+            Some(Value::Text(target)) if !target.is_empty() && *target != own => {
+                Some(target.clone())
+            }
+            _ => None,
+        };
+        if shared.is_some() && options.filter.is_some() {
+            let sentence = "the server is too old to select dead letters that have moved on".into();
+            return Err(Error::Refused { code: Code::Unsupported, sentence });
+        }
+        let died_here = Some(HeaderFilter { name: "ringway-queue", value: name.as_bytes() });
+        let mut sum = MovedAll::default();
+        for (from, filter) in
+            shared.map(|it| (it, died_here)).into_iter().chain([(own, options.filter)])
+        {
+            let from = match self.open(&from).await {
+                Err(why) if why.code() == Some(Code::NoSuchQueue) => continue,
+                opened => opened?,
+            };
+            let part = self.move_in_steps(from, None, &MoveOptions { filter, ..*options }).await?;
+            (sum.moved, sum.refused) = (sum.moved + part.moved, sum.refused + part.refused);
+        }
+        Ok(sum)
     }
 
     /// Begins a move, and asks for it again until it has ended.

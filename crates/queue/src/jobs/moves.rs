@@ -32,10 +32,8 @@ const RUNNING: Rejection =
     Rejection::new(Code::Conflict, "the queue has a running move: wait for it, or cancel it");
 const TOO_MANY: Rejection =
     Rejection::new(Code::Overloaded, "the queue has as many running moves as it may have");
-const INVALID_ORDER: Rejection = Rejection::new(
-    Code::InvalidOption,
-    "a move needs an id of 1 to 64 bytes, another queue, and a rate above 0",
-);
+const INVALID_ORDER: Rejection =
+    Rejection::new(Code::InvalidOption, "a move needs an id of 1 to 64 bytes, and a rate above 0");
 const FORGOTTEN: Rejection = Rejection::new(Code::Conflict, "the queue has forgotten this move");
 
 /// One step of a move. The operation updates the plan, and counts.
@@ -223,7 +221,10 @@ impl Store {
         let to = order.to.as_deref().map(QueueName::new).transpose()?;
         let is_own = task.plan.iter().flat_map(|it| &it.sources).all(|it| it.name.is_none());
         let is_circle = is_own && to.as_ref() == Some(&queue.name);
-        if is_circle || order.rate == Some(0) || !(1..=64).contains(&order.id.len()) {
+        if is_circle {
+            return Err(Rejection::new(Code::InvalidOption, "a queue is not moved to itself"));
+        }
+        if order.rate == Some(0) || !(1..=64).contains(&order.id.len()) {
             return Err(INVALID_ORDER);
         }
         if to_json(&task).len() > JSON_BYTES_MAX {

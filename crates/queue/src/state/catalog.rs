@@ -192,7 +192,8 @@ impl Catalog {
         let options = options.map(|options| self.with_level(fit(&name, options)?, level));
         let options = options.transpose()?;
         if let Some(queue) = known {
-            if options.is_some_and(|options| options != queue.options) {
+            let defaults = defaults_for(&name, self.defaults);
+            if options.is_some_and(|options| !describes(options, queue.options, defaults)) {
                 return Err(OTHER_OPTIONS);
             }
             return Ok((queue.id, false));
@@ -410,6 +411,30 @@ pub(crate) fn fit(name: &QueueName, options: QueueOptions) -> Result<QueueOption
         ));
     }
     Ok(options)
+}
+
+/// Returns true if a declaration with all options fits an existing queue. Released clients send the
+/// default of the protocol for an option that the user has left out, where a patch has got the
+/// default of the server.
+fn describes(mut sent: QueueOptions, existing: QueueOptions, server: QueueOptions) -> bool {
+    let protocol = QueueOptions::default();
+    macro_rules! complete {
+        ($($field:ident),*) => {$(
+            if sent.$field == protocol.$field && existing.$field == server.$field {
+                sent.$field = server.$field;
+            }
+        )*};
+    }
+    complete!(
+        messages_max,
+        bytes_max,
+        lease_ms,
+        wait_max_ms,
+        deliveries_max,
+        full_policy,
+        dedup_ms
+    );
+    sent == existing
 }
 
 /// Returns the default options for a queue with this name. If the name allows no dead-letter queue,

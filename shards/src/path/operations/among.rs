@@ -365,7 +365,14 @@ fn put_each(performer: &mut Performer, asker: Asker, body: &[u8]) -> Result<Vec<
     let how = Return { redrive, to_origin: reader.u8()? != 0 };
     reader.reserved(6)?;
     let (mut stored, mut rest) = (Vec::new(), reader.rest());
+    let mut refused_keys = std::collections::BTreeSet::new();
     while let Some((record, after)) = record::first(rest) {
+        rest = after;
+        let key = record.traits().key;
+        if key.is_some_and(|key| refused_keys.contains(key)) {
+            stored.push(0);
+            continue;
+        }
         match performer.enqueue_moved(queue, &record, how).map_err(|why| why.code) {
             Err(
                 Code::QueueFull
@@ -378,9 +385,12 @@ fn put_each(performer: &mut Performer, asker: Asker, body: &[u8]) -> Result<Vec<
                 stored.push(LATER);
                 break;
             }
-            outcome => stored.push(outcome.is_ok().into()),
+            Err(_) => {
+                stored.push(0);
+                refused_keys.extend(key);
+            }
+            Ok(()) => stored.push(1),
         }
-        rest = after;
     }
     performer.count_request(asker.origin);
     Ok(stored)

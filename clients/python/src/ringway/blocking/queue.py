@@ -295,11 +295,24 @@ class Queue(Source, Scheduled):
         if header and not header[0]:
             raise InvalidArgument("header has no name: leave it out to move all messages")
         task |= {"id": token_hex(8), "header": header and [header[0], list(header[1])]}
-        waiting = Waiting(None)
+        try:
+            return self._follow_move(task)
+        except (Exception, GeneratorExit):
+            raise
+        except BaseException:  # Ctrl-C, or a cancelled task
+            with suppress(Exception):
+                self.control("queue", {"cancel_move": task["id"]}, 2)
+            raise
+
+    def _follow_move(self, task: dict[str, Any]) -> Moved | None:
+        waiting, has_begun = Waiting(None), False
         while True:
             task["wait_ms"], _ = waiting.next_request()
             limit = self._carrier.engine.deadline(None).left(task["wait_ms"] / 1000)
             reply = self.ask(partial(requests.move_task, task=task), limit)
+            if reply is None and has_begun:
+                raise Conflict(requests.OLDER_HOST)
+            has_begun = True
             if reply is None or reply["state"] == "completed":
                 return Moved(reply["moved"], reply["refused"], False) if reply else None
             if reply["state"] != "running":

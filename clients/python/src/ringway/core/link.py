@@ -19,10 +19,12 @@ from ringway.core.codes import GOODBYE, REPLY, Code, Kind
 from ringway.core.fields import Fields
 from ringway.core.frames import FRAME_BYTES_MAX, HEADER, Frame, FrameReader, frame
 from ringway.core.replies import Cluster, Greeting, read_delivery, read_greeting
+from ringway.core.requests import OLDER_HOST
 from ringway.core.subscription import Subscription
 from ringway.core.ticket import Callback, Ticket
 from ringway.errors import (
     ClientClosed,
+    Conflict,
     ConnectFailed,
     ConnectionLost,
     DeadlineExceeded,
@@ -165,7 +167,10 @@ class Link:
                 continue
             if is_crowded or ticket.request.version > self.greeting.version:
                 if ticket.request.fallback is None:
-                    ticket.answer(None)
+                    if ticket.request.sleeps and ticket.sendings:
+                        ticket.fail(Conflict(OLDER_HOST))
+                    else:
+                        ticket.answer(None)
                     continue
                 ticket.request = ticket.request.fallback
             if ticket.request.wait and self._waits >= waits_max:

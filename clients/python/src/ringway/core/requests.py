@@ -417,6 +417,12 @@ def patch(queue: int, name: str, value: object) -> Request[Any]:
     return replace(control(queue, name, value), version=4)
 
 
+OLDER_HOST = (
+    "a host with an older version has taken over: if the move has begun, it continues when an "
+    "upgraded host leads"
+)
+
+
 def move_task(queue: int, task: object) -> Request[Any]:
     """Begins a move unless it has begun, and waits for its end."""
     return replace(control(queue, "move", task), version=4, sleeps=True)

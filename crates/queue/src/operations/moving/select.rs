@@ -2,8 +2,9 @@
 //!
 //! A move goes once through the sequences that its queue had at its start. It takes each message
 //! that waits for the group, also one behind another of its key, and leaves leased and delayed
-//! ones.
+//! ones. But no message passes a selected one of its key that has had to stay.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use ringway_jobs::moves::{DeadJob, Filter, Portion, Spans};
@@ -63,8 +64,16 @@ impl Store {
         self.check_leases(&take)?;
         let found = self.catalog.get_mut(queue)?;
         let (group, _) = found.groups.find(take.group)?;
-        let mut walk =
-            Walk { portion, group, now, pieces: Vec::new(), count: 0, bytes: 0, steps: 0 };
+        let mut walk = Walk {
+            portion,
+            group,
+            now,
+            pieces: Vec::new(),
+            led: BTreeSet::new(),
+            count: 0,
+            bytes: 0,
+            steps: 0,
+        };
         while !walk.is_full()
             && let Some(mut span) = walk.portion.spans.pop()
         {
@@ -86,6 +95,8 @@ struct Walk<'a> {
     group: usize,
     now: Now,
     pieces: Vec<Piece>,
+    /// The held keys whose oldest message is in this portion after all.
+    led: BTreeSet<u32>,
     count: u32,
     bytes: u64,
     steps: u32,
@@ -147,10 +158,18 @@ impl Walk<'_> {
         let (record, _) = record::first(bytes).expect("a stored record is whole");
         if is_selected(filter, one.sequence, &record) {
             let bytes = u64::from(one.bytes) + record.blob().map_or(0, |(_, length)| length);
-            let Some(one) = queue.take_out(segments, self.group, one) else {
+            let key = hash_of_key(&record);
+            let held = key.filter(|key| self.portion.held.contains(*key));
+            let may_pass = held.is_none_or(|key| self.led.contains(&key));
+            let Some(one) = queue.take_out(segments, self.group, one, may_pass) else {
                 self.portion.has_missed = true;
+                if let Some(key) = key {
+                    self.portion.held.insert(key);
+                    self.led.remove(&key);
+                }
                 return true;
             };
+            self.led.extend(held);
             (self.count, self.bytes) = (self.count + 1, self.bytes + bytes);
             if !self.pieces.last_mut().is_some_and(|last| last.join(&one)) {
                 self.pieces.push(one);
@@ -161,18 +180,29 @@ impl Walk<'_> {
 }
 
 impl Queue {
-    /// Takes a message out of a group, if it is ready or waits for its key.
-    fn take_out(&mut self, segments: &mut Segments, group: usize, one: &Piece) -> Option<Piece> {
+    /// Takes a message out of a group, if it is ready, or waits for its key and `may_pass`.
+    fn take_out(
+        &mut self,
+        segments: &mut Segments,
+        group: usize,
+        one: &Piece,
+        may_pass: bool,
+    ) -> Option<Piece> {
         let unseen =
             one.end().saturating_sub(self.logs.of_mut(one.sequence).cursors.at(group).sequence);
         self.pass_unseen(segments, (group, priority_of(one.sequence)), unseen);
         let cursor = self.logs.of_mut(one.sequence).cursors.at_mut(group);
         cursor.remove_returned(segments, one.sequence).or_else(|| {
-            let key =
-                Some(segments[one.segment].key_of(one.sequence)).filter(|it| *it != NO_KEY)?;
+            let key = Some(segments[one.segment].key_of(one.sequence))
+                .filter(|it| may_pass && *it != NO_KEY)?;
             self.groups.at_mut(group).keys.take_out_of_turn(key, one.sequence, segments)
         })
     }
+}
+
+/// Returns the hash by which a move remembers the key of a message.
+pub fn hash_of_key(record: &Record<'_>) -> Option<u32> {
+    record.traits().key.map(|key| xxhash_rust::xxh3::xxh3_64(key) as u32)
 }
 
 fn is_selected(filter: &Filter, sequence: u64, record: &Record<'_>) -> bool {

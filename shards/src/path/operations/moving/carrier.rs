@@ -1,6 +1,8 @@
 //! Brings leased messages to their new queues, with their blobs, and then settles their lease.
 //! Messages that a queue refuses return as if they had not been taken.
 
+use std::collections::BTreeSet;
+
 use ringway_protocol::limits::CHUNK_BYTES_MAX;
 use ringway_protocol::request::{Download, Range, Upload, encode_settle};
 use ringway_protocol::{
@@ -10,7 +12,7 @@ use ringway_protocol::{
 use crate::origin::UserId;
 use crate::path::operations::among::{EACH, LATER, each};
 use crate::path::operations::{ALONE, Operation};
-use crate::queue::{Return, named_queue};
+use crate::queue::{Return, hash_of_key, named_queue};
 
 /// The targets that one move remembers as closed. After that, it refuses all messages.
 const CLOSED_MAX: usize = 64;
@@ -57,14 +59,16 @@ pub(super) struct Carrier<'a> {
     pub closed: Vec<String>,
     /// Whether a shard was overloaded, and may accept the refused messages soon.
     pub is_put_off: bool,
+    /// Hashes of the keys of which a queue has refused a single message.
+    pub refused_keys: BTreeSet<u32>,
     /// The places of the messages that are in their new queues.
     stored: Vec<u32>,
 }
 
 impl<'a> Carrier<'a> {
     pub fn new(operation: &'a Operation, target: Target<'a>, user: UserId, redrive: bool) -> Self {
-        let (closed, is_put_off, stored) = Default::default();
-        Self { operation, target, user, redrive, closed, is_put_off, stored }
+        let (closed, is_put_off, refused_keys, stored) = Default::default();
+        Self { operation, target, user, redrive, closed, is_put_off, refused_keys, stored }
     }
 
     /// Returns how many messages have moved, and how many stay.
@@ -186,6 +190,10 @@ impl<'a> Carrier<'a> {
 
     /// Puts messages, and waits for the commit. Returns false if the queue accepts no further ones.
     async fn put(&mut self, messages: &[Message<'_>], to: QueueId, how: Return) -> bool {
+        let is_held = |it: &Message<'_>| {
+            hash_of_key(&it.record).is_some_and(|key| self.refused_keys.contains(&key))
+        };
+        let messages = Vec::from_iter(messages.iter().filter(|it| !is_held(it)));
         let (shard, here) = self.operation.with(|runner| (runner.shard_of(to), runner.here()));
         let body = |out: &mut Vec<u8>| {
             each(out, to, how);
@@ -195,6 +203,8 @@ impl<'a> Carrier<'a> {
             self.operation.ask(shard, EACH, body, |_, reply| reply.frame.body.to_vec()).await;
         let stored = messages.iter().zip(&marks).filter(|(_, mark)| **mark == 1);
         self.stored.extend(stored.map(|(message, _)| message.place));
+        let refused = messages.iter().zip(&marks).filter(|(_, mark)| **mark == 0);
+        self.refused_keys.extend(refused.filter_map(|(it, _)| hash_of_key(&it.record)));
         self.is_put_off |= marks.last() == Some(&LATER);
         // Another shard replies only after its commit, but this shard replies at once.
         if shard == here {

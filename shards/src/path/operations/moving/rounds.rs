@@ -60,7 +60,13 @@ async fn run(operation: &Operation, round: &mut Round) {
     };
     let (mut filter, spans) = (plan.filter.clone(), source.parts[at].clone());
     filter.died_in.clone_from(&source.died_in);
-    let wanted = to_json(&Portion { filter, spans, limit: *limit, has_missed: false });
+    let wanted = to_json(&Portion {
+        filter,
+        spans,
+        limit: *limit,
+        has_missed: false,
+        held: plan.held.clone(),
+    });
     let (leased, rest) = match ask(operation, from, &wanted).await {
         Ok(reply) => read_portion(from, &reply).expect("shards speak one protocol"),
         Err(Some(Code::NoSuchQueue | Code::NoSuchGroup)) => return source.parts[at].clear(),
@@ -88,6 +94,8 @@ async fn run(operation: &Operation, round: &mut Round) {
     if !round.is_put_off {
         (source.parts[at], plan.closed, round.refused) = (rest.spans, carrier.closed, refused);
         plan.has_missed |= rest.has_missed;
+        plan.held = rest.held;
+        carrier.refused_keys.into_iter().for_each(|key| plan.held.insert(key));
     }
 }
 
