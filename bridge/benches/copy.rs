@@ -10,6 +10,8 @@ mod nats;
 #[path = "../tests/bridges/servers.rs"]
 #[expect(dead_code, reason = "the tests need more of it")]
 mod servers;
+#[path = "../../tests/common/waiting.rs"]
+mod waiting;
 
 use std::time::{Duration, Instant};
 
