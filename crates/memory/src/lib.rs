@@ -52,13 +52,13 @@ thread_local! {
     static HAS_GROWN: Cell<bool> = const { Cell::new(false) };
 }
 
-/// See [`World::take_growth`](super::interface::World::take_growth).
+/// See `World::take_growth` in `ringway-shards`.
 #[inline]
 pub fn take_growth() -> bool {
     HAS_GROWN.take()
 }
 
-/// See [`World::prepare_pages`](super::interface::World::prepare_pages).
+/// See `World::prepare_pages` in `ringway-shards`.
 pub fn prepare_pages() -> bool {
     let mut next = PREPARED.take().unwrap_or_else(|| SegmentMemory::allocate(PREPARED_BYTES));
     next.populate(next.populated + PAGES_STEP_BYTES);
