@@ -89,7 +89,7 @@ fn append(path: &Path, text: &[u8]) -> io::Result<()> {
     {
         let path = path.display();
         WARNING.call_once(|| {
-            log::warn!("other users can read {path} ({error}): run `chmod o= {path}`")
+            log::warn!("other users can read {path} ({error}): give it to this user with `chown`")
         });
     }
     file.write_all(text)

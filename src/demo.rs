@@ -150,7 +150,9 @@ fn drive(
 /// ends when the pipe to its stdin closes. Signals of the terminal reach only this process, which
 /// ends its load first.
 pub fn serve_command(cpus: &Division, folder: &Folder) -> std::io::Result<Command> {
-    let mut command = ringway(&std::env::current_exe()?);
+    // Without `/proc`, only the name under which this program was started is known.
+    let started_as = |error| std::env::args_os().next().map(Into::into).ok_or(error);
+    let mut command = ringway(&std::env::current_exe().or_else(started_as)?);
     command
         .envs(INHERITED.iter().filter_map(|name| Some((name, std::env::var_os(name)?))))
         .args(["serve", "--listen", "127.0.0.1:0", "--shard-ports", "0", "--until-stdin-ends"])
@@ -164,7 +166,10 @@ pub fn serve_command(cpus: &Division, folder: &Folder) -> std::io::Result<Comman
 
 fn start(cpus: &Division) -> Result<Server, Failure> {
     let failed = |error: std::io::Error| {
-        Failure::failed(format!("cannot start the server: {error}"), "see the error")
+        Failure::failed(
+            format!("cannot start the server: {error}"),
+            "TMPDIR must name a folder that can be written",
+        )
     };
     let folder = Folder::new().map_err(failed)?;
     let child = serve_command(cpus, &folder).and_then(|mut command| command.spawn());

@@ -147,8 +147,9 @@ fn await_server(LoadArguments { settings, patience, .. }: &LoadArguments) -> Res
 
 /// Returns whether everything that was asked for was done.
 fn measure(arguments: &LoadArguments, interrupted: &AtomicBool) -> Result<bool, LoadError> {
+    let driver = driver_of(&arguments.settings);
     let report = run_load(&arguments.settings, interrupted)?;
-    print(&with_driver(arguments, &report, &text::render(&report)), &report.warnings);
+    print(&with_driver(arguments, driver, &report, &text::render(&report)), &report.warnings);
     Ok(report.is_clean())
 }
 
@@ -168,9 +169,10 @@ fn play(
     if !arguments.json {
         print(&format!("{}\n", scenario.about), &[]);
     }
+    let driver = driver_of(&arguments.settings);
     let played = scenario.play(&arguments.settings, interrupted)?;
     let document = serde_json::json!({ "about": scenario.about, "loads": played });
-    print(&with_driver(arguments, document, &scenario::table(&played)), &[]);
+    print(&with_driver(arguments, driver, document, &scenario::table(&played)), &[]);
     for Played { step, load, violations, .. } in &played {
         violations.iter().for_each(|told| eprintln!("ringway load: {step} {load}: {told}"));
     }
@@ -190,15 +192,24 @@ fn judge(arguments: &LoadArguments, interrupted: &AtomicBool) -> Result<bool, Lo
     Ok(report.is_good())
 }
 
+/// Asks for the driver. That comes before the load, which the server may not survive.
+fn driver_of(settings: &Settings) -> Driver {
+    Driver::ask(&settings.address, &settings.client_options())
+}
+
 /// Returns the document or the text of a measurement, with the driver of the server.
-fn with_driver(arguments: &LoadArguments, figures: impl Serialize, text: &str) -> String {
+fn with_driver(
+    arguments: &LoadArguments,
+    driver: Driver,
+    figures: impl Serialize,
+    text: &str,
+) -> String {
     #[derive(Serialize)]
     struct Document<T> {
         #[serde(flatten)]
         figures: T,
         driver: Driver,
     }
-    let driver = Driver::ask(&arguments.settings.address, &arguments.settings.client_options());
     if !arguments.json {
         return format!("{text}driver: {driver}\n");
     }

@@ -36,8 +36,8 @@ Queues, connections and threads grow with the shards, unless flags or the scenar
 connection goes to the shard of its queues, as those of the clients do; --route any measures \
 clients that do not know the shards.
 
-Exit code 1 says that a run has failed, that none has kept the limits, or that a signal has ended \
-the measurement.
+Exit code 1 says that a run has failed, that none has kept the rate and the limits, or that a \
+signal has ended the measurement.
 
 Examples:
   ringway tune
@@ -116,7 +116,9 @@ pub fn run(arguments: &TuneArguments) -> Outcome {
     let sentence = match &report {
         Report { interrupted: true, .. } => "a signal has ended the measurement",
         Report { failures, .. } if !failures.is_empty() => "a run has failed",
-        Report { recommendation: None, .. } => "no run has kept the limits of the load",
+        Report { recommendation: None, .. } => {
+            "no run has kept the rate and the limits of the load"
+        }
         _ => return Ok(()),
     };
     Err(Failure::failed(sentence, "the report has the runs that were finished"))

@@ -164,9 +164,12 @@ impl Run {
     }
 }
 
-/// Chooses among runs with ascending numbers of shards. Returns `None` if none kept the limits.
+/// Chooses among runs with ascending numbers of shards. Returns `None` if none has kept the limits
+/// and the offered rate.
 pub fn recommend(runs: &[Run]) -> Option<Recommendation> {
-    let good: Vec<_> = runs.iter().filter(|run| run.all(|it| it.violations.is_empty())).collect();
+    let is_good =
+        |it: &Sample| it.violations.is_empty() && (it.offered_per_second.is_none() || it.follows());
+    let good: Vec<_> = runs.iter().filter(|run| run.all(is_good)).collect();
     let first = |is_true: fn(&Sample) -> bool| good.iter().find(|run| run.all(is_true));
     let relaxed = first(|it| it.follows() && it.busiest_shard_share <= RELAXED);
     let (run, reason) = if let Some(run) = relaxed {
@@ -176,9 +179,7 @@ pub fn recommend(runs: &[Run]) -> Option<Recommendation> {
     } else {
         let best = good.iter().map(|run| run.share_of_best(&good)).fold(0.0, f64::max);
         let run = good.iter().find(|run| run.share_of_best(&good) >= NEARLY * best)?;
-        if !run.all(|it| it.offered_per_second.is_none() || it.follows()) {
-            (run, "The offered rate was not kept. These are the fewest shards near the best run.")
-        } else if runs.len() == 1 {
+        if runs.len() == 1 {
             (run, "No other number of shards was measured.")
         } else if good.len() == 1 {
             (run, "There is no other run that has kept the limits of the load.")
@@ -265,6 +266,7 @@ mod tests {
             (192, "900 99 99 9 + 10 99 99 9; 900 99 99 9 + 20 99 99 9", Some(("0-1", true))),
             (192, "100 99 99 9; 200 99 99 9 / 210 99 99 9 refused", Some(("0", false))),
             (192, "100 99 99 9 refused", None),
+            (192, "50 99 99 9 paced; 80 99 99 9 paced", None),
         ] {
             let host = HostCpus::new(cpus, cpus, None);
             let run = |(shards, text): (usize, &str)| {

@@ -110,3 +110,15 @@ fn a_disk_that_fills_up_without_messages_is_refused() {
         assert!(refused.code == Some(78) && refused.stderr.contains(cause), "{refused:?}");
     }
 }
+
+#[ignore = "needs namespaces"]
+#[test]
+fn a_disk_that_fills_up_ends_a_load() {
+    let data = Data::new();
+    let server = Server::start_as(on_volume(&data, "size=32m"), &["--shards=1", "--spin=0s"]);
+    let flags = ["--op=put", "--size=16KiB", "--pipeline=1", "--warmup=0s", "--duration=90s"];
+    let ended =
+        crate::command::run(&[&["load", "--address", &server.address], &flags[..]].concat());
+    assert!(ended.code == Some(1) && ended.stderr.contains("has ended early"), "{ended:?}");
+    assert!(server.client().list("").expect("listed").is_empty());
+}

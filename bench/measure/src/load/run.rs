@@ -95,6 +95,7 @@ fn drive(
         published,
         workers,
         hidden: None,
+        is_disk_full: false,
         window: Window::new(shards),
         live: Live::default(),
         shown: Snapshot::default(),
@@ -107,7 +108,14 @@ fn drive(
         _ => coordinator.run_for_a_time(),
     }
     coordinator.check_server();
-    Ok(coordinator.report())
+    let is_disk_full = coordinator.is_disk_full;
+    let mut report = coordinator.report();
+    if is_disk_full {
+        let warning =
+            "the run has ended early, since the server's disk is full: lower --queue-bytes";
+        report.warnings.push(warning.to_owned());
+    }
+    Ok(report)
 }
 
 /// The counts of all threads together.
@@ -140,6 +148,8 @@ struct Coordinator<'a> {
     plan: &'a mut Plan,
     /// Why the server does not show its figures, if it does not.
     hidden: Option<String>,
+    /// A full disk ends the run, since it also refuses the puts of all other clients.
+    is_disk_full: bool,
     window: Window,
     live: Live,
     /// What the live line was last made of.
@@ -246,7 +256,12 @@ impl Coordinator<'_> {
                 return;
             }
             std::thread::sleep(left.min(20 * LOOK));
+            let refused = self.noted.refused;
             self.note_moment();
+            if self.noted.refused > refused {
+                self.is_disk_full =
+                    self.server_figures().is_ok_and(|it| it.get(0, "disk_full") > 0);
+            }
             self.show();
         }
     }
@@ -314,7 +329,9 @@ impl Coordinator<'_> {
     /// Whether the run was interrupted, or no connection is left.
     fn over(&self) -> bool {
         let alive = |thread: &Arc<Published>| thread.alive.load(Ordering::Relaxed) > 0;
-        self.interrupted.load(Ordering::Relaxed) || !self.published.iter().any(alive)
+        self.is_disk_full
+            || self.interrupted.load(Ordering::Relaxed)
+            || !self.published.iter().any(alive)
     }
 
     fn report(&self) -> Report {

@@ -155,9 +155,12 @@ pub struct Folder {
 }
 
 impl Folder {
-    /// Makes the folder.
+    /// Makes the folder. In a container with a read-only root, only `/dev/shm` can be written.
     pub fn new() -> io::Result<Self> {
-        Self::within(&std::env::temp_dir())
+        Self::within(&std::env::temp_dir()).or_else(|error| match error.kind() {
+            io::ErrorKind::ReadOnlyFilesystem => Self::within("/dev/shm".as_ref()).or(Err(error)),
+            _ => Err(error),
+        })
     }
 
     /// Makes the folder in `parent`, under a name that is not in use.
