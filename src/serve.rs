@@ -141,6 +141,7 @@ pub fn run(arguments: &ServeArguments) -> Outcome {
     // When this is dropped, after the drain, the last spans are sent.
     let _exporting = exporter.map(Exporter::begin).transpose().map_err(no_thread)?;
     config.monitor.begin(settings.data.clone(), certificates.clone()).map_err(no_thread)?;
+    watch_memory_limit().map_err(no_thread)?;
     if arguments.until_stdin_ends {
         follow_stdin().map_err(no_thread)?;
     }
@@ -171,6 +172,17 @@ pub fn run(arguments: &ServeArguments) -> Outcome {
     })?;
     drop(announced);
     farewell(&report, settings.data.is_some(), config.strict_drain)
+}
+
+/// Lets the budget follow the limit of a container that is resized.
+fn watch_memory_limit() -> std::io::Result<()> {
+    let watch = || {
+        loop {
+            std::thread::sleep(std::time::Duration::from_secs(2));
+            ringway_shards::plane::follow_memory_limit();
+        }
+    };
+    std::thread::Builder::new().name("memory-limit".to_owned()).spawn(watch).map(drop)
 }
 
 /// The CPUs of the shards, in the order in which shards take them.
@@ -216,9 +228,27 @@ pub fn fit_shards(suited: usize, plane: &PlaneConfig) -> (usize, Option<Finding>
 pub fn check_limits(plane: &PlaneConfig, shards: usize) -> impl Iterator<Item = Finding> {
     let resources = Resources::read(plane.memory_budget());
     let of_files = plane.data.as_ref().and_then(|_| allow_log_files());
-    [resources.check_memory(shards), resources.check_threads(shards), of_files]
-        .into_iter()
-        .flatten()
+    [
+        hidden_memory(plane),
+        resources.check_memory(shards),
+        resources.check_threads(shards),
+        of_files,
+    ]
+    .into_iter()
+    .flatten()
+}
+
+/// Returns a finding if the server cannot keep within its memory, since it does not see it.
+fn hidden_memory(plane: &PlaneConfig) -> Option<Finding> {
+    let (found, remedy) = if memory_use::MemoryUse::open().bytes() == 0 {
+        ("the usage is hidden", "mount /proc: without it, --memory has no effect")
+    } else if plane.memory_bytes.is_none() && cgroup::is_memory_limit_hidden() {
+        ("the control group is hidden", "mount /sys/fs/cgroup, or give --memory")
+    } else {
+        return None;
+    };
+    let [found, wanted, remedy] = [found, "readable", remedy].map(str::to_owned);
+    Some(Finding { check: "memory budget", found, wanted, remedy, severity: Severity::Advice })
 }
 
 /// Raises the limit on the size of files. Returns a finding if log files could not reach their

@@ -119,6 +119,8 @@ pub(crate) struct Shared {
     is_draining: Cell<bool>,
     /// True if every put is refused for lack of memory.
     sheds_puts: Cell<bool>,
+    /// The bytes that unfinished requests may have, once the shard has said so.
+    unfinished_bytes_max: Cell<Option<usize>>,
     /// True if puts to stored queues are refused for lack of room on the disk.
     is_disk_full: Cell<bool>,
     damages: Cell<u64>,
@@ -214,6 +216,11 @@ impl Sessions {
         self.shared.is_draining.set(is_draining);
         self.shared.sheds_puts.set(sheds_puts);
         self.acceptor.as_ref().map(|_| if is_alone { GATEWAY_ALONE_NS } else { GATEWAY_NS })
+    }
+
+    /// Tells the sessions how many bytes their unfinished requests may have together.
+    pub fn limit_unfinished(&self, bytes: usize) {
+        self.shared.unfinished_bytes_max.set(Some(bytes));
     }
 
     /// Tells the sessions whether the disk is full.

@@ -263,6 +263,15 @@ pub const SHED_NS_MIN: u64 = 1_000_000_000;
 /// Connections that a shard accepts however little memory there is, since consumers have to take
 /// messages to free memory.
 pub const CONNECTIONS_SPARED: usize = 16;
+/// Percent of the memory budget that requests may have before they are whole, while memory is short.
+pub const UNFINISHED_PERCENT: u64 = 20;
+/// Bytes that these requests may have on each shard in any case: a few whole frames.
+pub const UNFINISHED_BYTES_MIN: usize = 4 << 20;
+/// Bytes of a request that is received beyond these limits, so that consumers can free memory.
+pub const SMALL_REQUEST_BYTES: usize = 4 << 10;
+/// Connections in a second that a shard tells that memory is short. Each needs memory until it
+/// ends, so further ones are closed without a reason.
+pub const TOLD_OF_MEMORY_MAX: u32 = 100;
 /// Connections over the limit of a shard that are told why they are refused. Further ones are
 /// closed without a reason.
 pub const TURNED_AWAY_MAX: usize = 8;

@@ -3,6 +3,7 @@
 mod config;
 pub mod data;
 mod drive;
+mod memory;
 mod pool;
 mod standby;
 mod waiting;
@@ -19,7 +20,7 @@ use ringway_protocol::{QueueName, QueueOptions, Rejection};
 use rtrb::{Producer, RingBuffer};
 
 use self::data::Data;
-use self::drive::{Refusal, ShardStart, Source};
+use self::drive::{ShardStart, ShardStartError, Source};
 use crate::gateway::{Gateway, GatewayPorts};
 use crate::lane::{Command, Lane, LaneError};
 use crate::machine::affinity;
@@ -43,6 +44,7 @@ use crate::storage::recovery::Progress;
 use crate::users::{Registry, User};
 
 pub use self::config::{PlaneConfig, first_id_number};
+pub use self::memory::follow_memory_limit;
 pub use self::pool::{Job, Pool, Stopper};
 pub use self::standby::{Sections, Standby};
 pub use self::waiting::Waiting;
@@ -298,7 +300,7 @@ impl Plane {
         }
         // All threads exist now, so the address space that they reserve is known.
         starting.budget.set_bytes(config.memory_budget());
-        config::warn_of_less_memory(&config, starting.budget.bytes());
+        memory::warn_of_less_memory(&config, starting.budget.bytes());
         Ok(starting.plane)
     }
 }
@@ -306,7 +308,7 @@ impl Plane {
 /// A plane whose shards do not serve yet.
 struct Starting {
     // Declared first, so that no shard waits to report while the plane joins it.
-    outcomes: Vec<Receiver<Result<Restored, Refusal>>>,
+    outcomes: Vec<Receiver<Result<Restored, ShardStartError>>>,
     pub plane: Plane,
     reception: Reception,
     quotas: Quotas,
@@ -349,7 +351,7 @@ impl Starting {
             users: Arc::new(users.into()),
             data: None,
         };
-        let budget = Arc::new(Budget::new(config.memory_budget()));
+        let budget = memory::new_budget(config);
         Ok(Self { outcomes: Vec::new(), plane, reception, quotas, budget })
     }
 
@@ -425,8 +427,10 @@ impl Starting {
         let await_one = |(shard, outcome): (usize, &Receiver<_>)| loop {
             match outcome.recv_timeout(PROGRESS_PAUSE) {
                 Ok(Ok(restored)) => break Ok(restored),
-                Ok(Err(Refusal::World(source))) => break Err(StartError::World { shard, source }),
-                Ok(Err(Refusal::Data(error))) => break Err(error.into()),
+                Ok(Err(ShardStartError::World(source))) => {
+                    break Err(StartError::World { shard, source });
+                }
+                Ok(Err(ShardStartError::Data(error))) => break Err(error.into()),
                 Err(RecvTimeoutError::Timeout) => {
                     progress.iter().for_each(|progress| log::warn!("{}", progress.sentence()));
                 }

@@ -10,6 +10,7 @@ mod driving;
 mod growth;
 mod handoffs;
 mod loading;
+mod memory;
 mod sessions;
 mod storing;
 mod transport;
@@ -38,7 +39,7 @@ use crate::queue::stores::Stores;
 use crate::queue::{Quotas, Store, StoreConfig};
 use crate::replication::Proposer;
 use crate::reports::Reports;
-use crate::shedding::{Budget, Shed};
+use crate::shedding::Budget;
 use crate::stats::ShardStats;
 use crate::storage::loader::Loader;
 use crate::storage::log::Log;
@@ -141,6 +142,8 @@ pub struct Shard<W: World> {
     /// Spare memory for the inboxes and outboxes of connections, which have none while they are
     /// empty.
     pub(crate) spare_inboxes: Vec<Vec<u8>>,
+    /// When the inboxes may be counted again, while the memory budget is exceeded.
+    count_inboxes_ns: u64,
     /// Reused buffers for the decrypted and the encrypted bytes of one TLS connection at a time.
     pub(crate) decrypted: Vec<u8>,
     pub(crate) encrypted: Vec<u8>,
@@ -207,6 +210,7 @@ impl<W: World> Shard<W> {
             closing: VecDeque::new(),
             stalled: VecDeque::new(),
             spare_inboxes: Vec::new(),
+            count_inboxes_ns: 0,
             decrypted: Vec::new(),
             encrypted: Vec::new(),
             spare_outboxes: Vec::new(),
@@ -350,34 +354,6 @@ impl<W: World> Shard<W> {
                 }
                 _ => {}
             }
-        }
-    }
-
-    /// Checks the memory usage regularly, and applies the current step of load shedding.
-    #[inline]
-    pub(crate) fn watch_memory(&mut self) {
-        let (budget, now_ns) = (&self.config.budget, self.performer.now.ns);
-        if budget.is_due(now_ns) && budget.note(self.world.memory_bytes(), now_ns) {
-            // Wake the other shards, because sleeping shards also have memory to free.
-            let others = self.handoffs.local().enumerate().filter(|it| it.1 != self.config.shard);
-            others.for_each(|(index, _)| self.world.ring_doorbell(index));
-        }
-        let shed = budget.shed();
-        self.stats().memory_bytes.set(budget.used());
-        if shed != self.performer.shed {
-            self.performer.shed = shed;
-            self.performer.budget_bytes = budget.bytes();
-            let is_short = shed > Shed::Nothing;
-            let stores = self.performer.stores.iter_mut();
-            stores.for_each(|store| store.set_short_of_memory(is_short));
-            self.loader.iter().filter(|_| is_short).for_each(|it| it.archive().drop_abstracts());
-        }
-        if shed > Shed::Nothing {
-            self.log.iter_mut().for_each(Log::release_memory);
-        }
-        let is_short = shed > Shed::Nothing && self.config.budget.may_release(now_ns);
-        if self.performer.stores.has_freed_much() || is_short {
-            self.world.release_free_memory();
         }
     }
 }

@@ -112,6 +112,45 @@ fn while_puts_are_refused_long_requests_over_http_are_refused_before_they_are_wh
     assert!(taken.starts_with("HTTP/1.1 200"), "{:.200}", taken);
 }
 
+#[test]
+fn slow_senders_stay_within_the_memory() {
+    use ringway_protocol::{Header, Kind};
+    use std::io::Write;
+    use std::net::TcpStream;
+
+    let http =
+        b"POST /v1/queues/jobs/messages HTTP/1.1\r\nhost: a\r\ncontent-length: 999999\r\n\r\n";
+    let native = Header { length: 999_999, ..Header::request(Kind::Put, 0, 1) }.encode();
+    for head in [&http[..], &native] {
+        let server = Server::start(&[&SERVE[..], &["--memory", "64MiB"]].concat());
+        let client = server.client();
+        let queue = client.declare("jobs", None).expect("declared");
+        client.put(queue, &["x"]).expect("stored");
+        let connect = |_| -> Box<dyn Write> {
+            if head == http {
+                return Box::new(TcpStream::connect(&server.address).expect("connected"));
+            }
+            let greeted = ringway_measure::load::idle::greeted(&server.address, "", 1);
+            Box::new(greeted.expect("connected").remove(0))
+        };
+        let (mut peers, most) =
+            (Vec::from_iter((0..300).map(connect)), [head, &[7; 900_000]].concat());
+        for peer in &mut peers {
+            // The server may end the connection.
+            let _ = peer.write_all(&most);
+            client.ping().expect("others are served");
+        }
+        empty(&client, queue, 1);
+        let status = fs::read_to_string(format!("/proc/{}/status", server.pid())).expect("it runs");
+        let kib = |name| {
+            let line = status.lines().find_map(|line| line.strip_prefix(name)).expect("a line");
+            line.trim_end_matches("kB").trim().parse::<u64>().expect("a number")
+        };
+        // The peers have sent 257 MiB.
+        assert!(kib("VmHWM:") - kib("RssFile:") < 100 << 10, "{status}");
+    }
+}
+
 /// A directory for control groups, the file of a limit, and the limit.
 type Limit = (&'static str, &'static str, &'static str);
 
@@ -129,8 +168,8 @@ struct Group(Vec<PathBuf>);
 
 impl Group {
     /// `None` where this process may not make one.
-    fn small() -> Option<Self> {
-        let name = format!("ringway-test-{}", std::process::id());
+    fn small(name: &str) -> Option<Self> {
+        let name = format!("ringway-test-{name}-{}", std::process::id());
         SMALL.into_iter().find_map(|limits| {
             let mut group = Self(Vec::new());
             for (parent, file, limit) in limits {
@@ -179,7 +218,7 @@ impl Drop for Group {
 #[ignore = "needs root for control groups"]
 #[test]
 fn a_server_in_a_small_control_group_refuses_before_the_kernel_kills_it() {
-    let group = Group::small().expect("this user may create control groups");
+    let group = Group::small("fixed").expect("this user may create control groups");
     let server = Server::start_as(group.ringway(), &SERVE);
     let client = server.client();
     let queue = client.declare("jobs", None).expect("declared");
@@ -194,6 +233,18 @@ fn a_server_in_a_small_control_group_refuses_before_the_kernel_kills_it() {
     empty(&client, queue, messages);
     until_there_is_memory(|| client.put(queue, &[PAYLOAD; BATCH]));
     assert!(group.throttled() > 0, "it had all the CPU time that it wanted");
+}
+
+#[ignore = "needs root for control groups"]
+#[test]
+fn a_server_in_a_small_control_group_follows_a_lower_limit() {
+    let group = Group::small("resized").expect("this user may create control groups");
+    let mut server = Server::start_as(group.ringway(), &SERVE);
+    assert!(SMALL.iter().any(|[(_, file, _), _]| fs::write(group.0[0].join(file), "80M").is_ok()));
+    server.next_line_with("the control group now leaves 80 MiB");
+    let client = server.client();
+    let messages = fill(&client, client.declare("jobs", None).expect("declared"), 200);
+    assert!(messages * PAYLOAD.len() < 56 << 20, "{messages}");
 }
 
 /// The program with a limit on itself, such as `--as=600000000` for 600 MB of addresses.

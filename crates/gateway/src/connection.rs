@@ -50,6 +50,8 @@ pub struct Shared {
     pub monitor: Monitor,
     pub known: Known,
     pub followed: Followed,
+    /// Bytes of the bodies that are being received or served.
+    pub incoming_bytes: Rc<Cell<usize>>,
     pub sqs: sqs::State,
 }
 
@@ -86,10 +88,19 @@ impl Server {
             .max_header_list_size(HEADER_BYTES_MAX as u32)
             .max_pending_accept_reset_streams(RESETS_MAX)
             .max_local_error_reset_streams(RESETS_MAX);
-        let (known, followed) = Default::default();
+        let (known, followed, incoming_bytes) = Default::default();
         let sqs = sqs::State::new(keys);
         Self {
-            shared: Rc::new(Shared { config, cluster, spans, monitor, known, followed, sqs }),
+            shared: Rc::new(Shared {
+                config,
+                cluster,
+                spans,
+                monitor,
+                known,
+                followed,
+                incoming_bytes,
+                sqs,
+            }),
             http1,
             http2,
         }

@@ -179,7 +179,8 @@ impl Deref for Queues {
 
 impl Queues {
     pub fn new(session: Session, shard: Rc<Shared>) -> Self {
-        let (incoming, outgoing, accepted, signer) = Default::default();
+        let incoming = Rc::new(Budget::within(&shard.incoming_bytes));
+        let (outgoing, accepted, signer) = Default::default();
         let connection = Connection { shard, incoming, outgoing, accepted, signer };
         Self { session, connection: Rc::new(connection), trace: None }
     }

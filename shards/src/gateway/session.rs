@@ -19,6 +19,9 @@ use crate::stats::ShardStats;
 use crate::users::{Credentials, Seat, is_same};
 use crate::world::{Lend, Loan};
 
+/// Bytes of the largest buffer that a session keeps while it waits for its peer.
+const KEPT_BYTES_MAX: usize = 16 << 10;
+
 /// Whose connection it is, as far as that is known before its first request.
 #[derive(Debug, Default)]
 pub(crate) struct Visitor {
@@ -205,6 +208,11 @@ impl Session {
         self.state.shared.sheds_puts.get()
     }
 
+    /// Returns how many bytes the unfinished requests of all sessions of the shard may have now.
+    pub fn unfinished_bytes_max(&self) -> usize {
+        self.state.shared.unfinished_bytes_max.get().unwrap_or(usize::MAX)
+    }
+
     /// Returns true if puts to stored queues are refused because the disk is full.
     pub fn is_disk_full(&self) -> bool {
         self.state.shared.is_disk_full.get()
@@ -244,6 +252,10 @@ impl Session {
         if bytes.read == bytes.received.len() {
             if bytes.ended || bytes.cut {
                 return Poll::Ready(());
+            }
+            // The peer may be silent for long, and there may be thousands like it.
+            if bytes.received.capacity() > KEPT_BYTES_MAX {
+                (bytes.read, bytes.received) = (0, Vec::new());
             }
             bytes.reader = Some(context.waker().clone());
             return Poll::Pending;

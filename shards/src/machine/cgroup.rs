@@ -17,6 +17,11 @@ pub fn memory_limit() -> Option<u64> {
     Groups::of_this_process(read).memory_limit()
 }
 
+/// Returns true if this process is in a group whose files it cannot read.
+pub fn is_memory_limit_hidden() -> bool {
+    Groups::of_this_process(read).is_memory_limit_hidden()
+}
+
 /// Returns the most threads that the group of this process may have; `None` without a limit.
 pub(super) fn threads_max() -> Option<u64> {
     Groups::of_this_process(read).threads_max()
@@ -79,6 +84,13 @@ impl<R: Fn(&Path) -> Option<String>> Groups<R> {
         });
         let limits = v2.chain(self.memory_limit_v1());
         limits.filter(|limit| *limit < MEMORY_UNLIMITED).min()
+    }
+
+    fn is_memory_limit_hidden(&self) -> bool {
+        let controller = self.group(Some("memory")).map(|_| "memory");
+        let is_hidden = |group: &PathBuf| (self.read)(&group.join("cgroup.procs")).is_none();
+        self.group(controller).is_some_and(|path| path != "/")
+            && self.directories(controller).iter().all(is_hidden)
     }
 
     /// Returns the smallest limit of a v1 group and its ancestors, including those that a container
@@ -261,6 +273,16 @@ mod tests {
             None,
             None,
         );
+    }
+
+    #[test]
+    fn a_group_without_its_files_is_hidden() {
+        let mounted = "
+            /proc/self/cgroup = 0::/a
+            /proc/self/mountinfo = 30 23 0:26 / /c rw - cgroup2 cgroup2 rw";
+        assert!(groups(mounted).is_memory_limit_hidden());
+        assert!(!groups(&format!("{mounted}\n/c/a/cgroup.procs = 7")).is_memory_limit_hidden());
+        assert!(!groups("/proc/self/cgroup = 0::/").is_memory_limit_hidden());
     }
 
     #[test]

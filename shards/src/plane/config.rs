@@ -12,7 +12,6 @@ use crate::gateway::{Gateway, GatewayPorts};
 use crate::limits;
 use crate::machine::capabilities::Capabilities;
 use crate::machine::linux::LinuxConfig;
-use crate::machine::memory_use::{self, LimitedBy, MemoryUse};
 use crate::machine::{affinity, clock, probe};
 use crate::path::dispatch::{Proxy, Reception};
 use crate::queue::ids::{FIRST_NUMBER, NS_PER_NUMBER};
@@ -146,16 +145,7 @@ impl PlaneConfig {
     /// The memory budget of the plane. It is computed at the start, and again when all threads
     /// exist, because each of them reserves address space.
     pub fn memory_budget(&self) -> u64 {
-        let Some(limit) = memory_use::limit(MemoryUse::open().usage()) else {
-            return self.memory_bytes.unwrap_or(u64::MAX);
-        };
-        // These limits count addresses, and freed memory may keep its addresses.
-        let is_of_addresses = matches!(limit.by, LimitedBy::AddressSpace | LimitedBy::Data);
-        let usable = if is_of_addresses { limits::ADDRESSES_PERCENT } else { 100 };
-        let percent = |percent| limit.bytes / 100 * usable / 100 * percent;
-        self.memory_bytes.map_or(percent(limits::MEMORY_PERCENT), |told| {
-            told.min(percent(limits::MEMORY_PERCENT_MAX))
-        })
+        super::memory::budget_bytes(self.memory_bytes)
     }
 
     /// Which shard runs which partition.
@@ -168,22 +158,6 @@ impl PlaneConfig {
 /// it is larger than all numbers of earlier planes.
 pub fn first_id_number() -> u64 {
     (clock::wall_ns() / NS_PER_NUMBER).max(FIRST_NUMBER)
-}
-
-/// Logs a warning if the budget is smaller than the configured one.
-pub(super) fn warn_of_less_memory(config: &PlaneConfig, budget_bytes: u64) {
-    let limit = memory_use::limit(MemoryUse::open().usage());
-    if let (Some(told), Some(limit)) = (config.memory_bytes, limit)
-        && told > budget_bytes
-    {
-        log::warn!(
-            "memory: {} MiB were asked for, and {} leaves {} MiB: using {} MiB",
-            told >> 20,
-            limit.by,
-            limit.bytes >> 20,
-            budget_bytes >> 20,
-        );
-    }
 }
 
 /// The number of connections that file descriptors allow. Some descriptors are reserved for

@@ -44,7 +44,7 @@ pub enum Source {
 }
 
 /// Why a shard did not start.
-pub enum Refusal {
+pub enum ShardStartError {
     World(StartError),
     Data(StorageError),
 }
@@ -62,7 +62,7 @@ const DEAF: &str = "a shard that cannot hear its doorbell must end";
 pub async fn drive(
     start: ShardStart<<LinuxWorld as World>::Socket>,
     commands: Consumer<Command>,
-    ready: SyncSender<Result<Restored, Refusal>>,
+    ready: SyncSender<Result<Restored, ShardStartError>>,
 ) -> Vec<(String, u64)> {
     let number = start.config.shard;
     let doorbell = start.doorbells[number].clone();
@@ -70,9 +70,9 @@ pub async fn drive(
     start.capabilities.iter().for_each(|capabilities| capabilities.keep());
     let (world, event) = match (world, ParkEvent::new(&doorbell)) {
         (Ok(world), Ok(event)) => (world, event),
-        (Err(error), _) => return refuse(&ready, Refusal::World(error)),
+        (Err(error), _) => return refuse(&ready, ShardStartError::World(error)),
         (_, Err(error)) => {
-            return refuse(&ready, Refusal::World(StartError::Doorbell(error)));
+            return refuse(&ready, ShardStartError::World(StartError::Doorbell(error)));
         }
     };
     let mut shard = Shard::new(start.config, world, start.handoffs, start.stats);
@@ -107,13 +107,13 @@ fn restore(
     mut shard: Shard<LinuxWorld>,
     source: Source,
     gateway: Option<&dyn Gateway>,
-    ready: &SyncSender<Result<Restored, Refusal>>,
+    ready: &SyncSender<Result<Restored, ShardStartError>>,
 ) -> Option<Shard<LinuxWorld>> {
     match source {
         Source::Nothing => ready.send(Ok(Restored::default())).ok()?,
         Source::Data(data) => {
             let restored = shard.restore(&data.archive, &data.progress);
-            ready.send(restored.map_err(Refusal::Data)).ok()?;
+            ready.send(restored.map_err(ShardStartError::Data)).ok()?;
             let (begin, waiting) = data.begin.recv().ok()?;
             shard.begin_to_serve(begin);
             waiting.into_iter().for_each(|connection| shard.take_on(connection));
@@ -137,7 +137,10 @@ fn restore(
     Some(shard)
 }
 
-fn refuse(ready: &SyncSender<Result<Restored, Refusal>>, why: Refusal) -> Vec<(String, u64)> {
+fn refuse(
+    ready: &SyncSender<Result<Restored, ShardStartError>>,
+    why: ShardStartError,
+) -> Vec<(String, u64)> {
     let _ = ready.send(Err(why));
     Vec::new()
 }

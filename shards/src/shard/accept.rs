@@ -14,7 +14,7 @@ use ringway_protocol::{Code, Rejection};
 
 use super::{Life, Shard};
 use crate::gateway::TOO_FAST;
-use crate::limits::{ACCEPT_BACKOFF_NS, CONNECTIONS_SPARED, TURNED_AWAY_MAX};
+use crate::limits::{ACCEPT_BACKOFF_NS, CONNECTIONS_SPARED, TOLD_OF_MEMORY_MAX, TURNED_AWAY_MAX};
 use crate::path::connection::{Connection, ConnectionTimer, Watch};
 use crate::path::handoff::Handoff;
 use crate::path::perform::DRAINING;
@@ -35,6 +35,7 @@ pub struct Listeners {
     /// The shard that gets the next connection of the shared address.
     next_shard: usize,
     arrivals: Arrivals,
+    told_of_memory: TokenBucket,
 }
 
 #[derive(Debug)]
@@ -57,7 +58,9 @@ impl Listeners {
             Listener { listener: *listener, armed: false, retry_at: None, pace }
         };
         let listeners = listeners.iter().map(idle).collect();
-        Self { listeners, next_shard: 0, arrivals: Arrivals::new(address_connects_max) }
+        let arrivals = Arrivals::new(address_connects_max);
+        let told_of_memory = TokenBucket::new(TOLD_OF_MEMORY_MAX, 0);
+        Self { listeners, next_shard: 0, arrivals, told_of_memory }
     }
 
     /// Returns when the next paused listener accepts again, in nanoseconds of the monotonic clock.
@@ -171,7 +174,9 @@ impl<W: World> Shard<W> {
     /// since each needs a descriptor until it ends.
     fn refuse_socket(&mut self, socket: W::Socket, why: Rejection) {
         self.performer.stats().refused.add(why.code, 1);
-        if self.mean_connections() < self.config.connections_max + TURNED_AWAY_MAX {
+        let has_memory = self.performer.shed < Shed::Connections
+            || self.listeners.told_of_memory.try_take(1, self.performer.now.ns);
+        if has_memory && self.mean_connections() < self.config.connections_max + TURNED_AWAY_MAX {
             let slot = self.begin(socket);
             self.turn_away(slot, why);
         } else {

@@ -104,6 +104,7 @@ impl<W: World> Shard<W> {
     fn run_woken_futures(&mut self) {
         let (now, is_draining) = (self.performer.now, self.life > Life::Serving);
         let time_ns = self.sessions.begin_turn(now, is_draining, self.performer.shed >= Shed::Puts);
+        self.sessions.limit_unfinished(self.unfinished_bytes_max());
         self.sessions.note_disk(self.is_disk_full());
         self.sessions.note_damages(self.loader.as_ref().map_or(0, |it| it.archive().damages()));
         self.executor.begin_turn(now, time_ns);

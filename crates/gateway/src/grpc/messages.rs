@@ -168,7 +168,7 @@ impl Messages {
         let piece = piece.unwrap_or_default();
         match self.is_stream {
             // Each message of a stream is refused by itself.
-            true => self.share.grow(piece.len())?,
+            true => self.share.grow_received(piece.len(), session)?,
             false => self.share.grow_whole(piece.len(), session)?,
         }
         Poll::Ready(Ok(Some(piece)))

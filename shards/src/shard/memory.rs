@@ -1,0 +1,79 @@
+//! Applies the steps of load shedding to a shard.
+
+use ringway_protocol::{Code, Rejection};
+
+use super::Shard;
+use crate::limits::{
+    MEMORY_LOOK_NS, SMALL_REQUEST_BYTES, UNFINISHED_BYTES_MIN, UNFINISHED_PERCENT,
+};
+use crate::shedding::Shed;
+use crate::storage::log::Log;
+use crate::world::World;
+
+const UNFINISHED: Rejection = Rejection::new(
+    Code::Overloaded,
+    "the server is short of memory and cannot wait for the rest of a long request",
+);
+
+impl<W: World> Shard<W> {
+    /// Checks the memory usage regularly, and applies the current step of load shedding.
+    #[inline]
+    pub(crate) fn watch_memory(&mut self) {
+        let (budget, now_ns) = (&self.config.budget, self.performer.now.ns);
+        if budget.is_due(now_ns) && budget.note(self.world.memory_bytes(), now_ns) {
+            // Wake the other shards, because sleeping shards also have memory to free.
+            let others = self.handoffs.local().enumerate().filter(|it| it.1 != self.config.shard);
+            others.for_each(|(index, _)| self.world.ring_doorbell(index));
+        }
+        let shed = budget.shed();
+        self.stats().memory_bytes.set(budget.used());
+        if shed != self.performer.shed {
+            self.performer.shed = shed;
+            self.performer.budget_bytes = budget.bytes();
+            let is_short = shed > Shed::Nothing;
+            let stores = self.performer.stores.iter_mut();
+            stores.for_each(|store| store.set_short_of_memory(is_short));
+            self.loader.iter().filter(|_| is_short).for_each(|it| it.archive().drop_abstracts());
+        }
+        if shed > Shed::Nothing {
+            self.log.iter_mut().for_each(Log::release_memory);
+            if budget.used() > budget.bytes() && now_ns >= self.count_inboxes_ns {
+                self.count_inboxes_ns = now_ns + MEMORY_LOOK_NS;
+                self.shed_unfinished_frames();
+            }
+        }
+        let is_short = shed > Shed::Nothing && self.config.budget.may_release(now_ns);
+        if self.performer.stores.has_freed_much() || is_short {
+            self.world.release_free_memory();
+        }
+    }
+
+    /// Returns the bytes that unfinished requests may have on this shard. There is no limit while
+    /// half of the budget is free.
+    pub(super) fn unfinished_bytes_max(&self) -> usize {
+        let budget = &self.config.budget;
+        if budget.used() < budget.bytes() / 2 {
+            return usize::MAX;
+        }
+        let of_all = (budget.bytes() / 100 * UNFINISHED_PERCENT) as usize;
+        (of_all / self.handoffs.local().len()).max(UNFINISHED_BYTES_MIN)
+    }
+
+    /// Ends the connections whose unfinished frames exceed that limit. A frame cannot be refused
+    /// before it is whole.
+    #[cold]
+    fn shed_unfinished_frames(&mut self) {
+        let mut room = self.unfinished_bytes_max();
+        for slot in Vec::from_iter(self.connections.slots()) {
+            let receiving = self.connections.at(slot).filter(|it| it.stall.is_none());
+            let bytes = receiving.map_or(0, |connection| connection.inbox.len());
+            if bytes > room.max(SMALL_REQUEST_BYTES) {
+                let why = self.performer.count_shed(UNFINISHED);
+                self.end_service(slot, Some(why));
+            } else {
+                room = room.saturating_sub(bytes);
+            }
+        }
+        self.spare_inboxes.clear();
+    }
+}
