@@ -24,7 +24,7 @@ use ringway_shards::machine::linux::ReceiveMode;
 use ringway_shards::plane::PlaneConfig;
 use ringway_shards::queue::{Quota, Quotas};
 
-use addresses::{address, gateway_ports, http_names, lacks, shard_listen};
+use addresses::{address, gateway_ports, http_names, missing_protection, shard_listen};
 
 use crate::connect::first_line;
 use crate::failure::Failure;
@@ -121,7 +121,7 @@ impl Config {
         let monitor = gateway.monitor();
         let cluster = cluster::check(settings, &plane, gateway)?;
         let is_open = cluster.as_ref().is_some_and(|host| cluster::is_exposed(host, settings));
-        let is_exposed = is_open || (is_reached && lacks(settings).is_some());
+        let is_exposed = is_open || (is_reached && missing_protection(settings).is_some());
         Ok(Self {
             cluster,
             monitor,

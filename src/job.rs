@@ -155,7 +155,11 @@ impl Named {
     fn fail(&self, session: &Session, job: &Job, code: &str, detail: &str) -> Outcome {
         let Self { queue, id } = self;
         let sentence = terminal::line(&format!("job {id} is {}{detail}", job.state.as_str()));
-        let remedy = format!("see `ringway job show {queue} {id}`");
+        let remedy = match job.state {
+            JobState::Dead => format!("`ringway queue redrive {queue}` runs dead jobs again"),
+            state if state.is_finished() => "put it again if it should run once more".to_owned(),
+            _ => format!("see `ringway job show {queue} {id}`"),
+        };
         let failure = Failure::failed(sentence, remedy).named(code);
         if session.json {
             let mut document = self.document(job);

@@ -19,11 +19,11 @@ pub fn address(name: &str, text: &str, settings: &Settings) -> Result<SocketAddr
     let complete =
         complete_address(text).map_err(|_| wrong(format!("'{text}' is not an address")))?;
     let address = resolve(name, &complete)?;
-    if let Some(lacks) =
-        lacks(settings).filter(|_| !address.ip().is_loopback() && !settings.insecure)
+    if let Some(missing) =
+        missing_protection(settings).filter(|_| !address.ip().is_loopback() && !settings.insecure)
     {
         return Err(Failure::usage(
-            format!("{name}: {address} can be reached from other hosts, and {lacks}"),
+            format!("{name}: {address} can be reached from other hosts, and {missing}"),
             "see docs/security.md, listen on 127.0.0.1, or accept that with --insecure",
         ));
     }
@@ -44,7 +44,7 @@ pub fn resolve(setting: &str, address: &str) -> Result<SocketAddr, Failure> {
 }
 
 /// What a plane lacks that other hosts can reach.
-pub fn lacks(settings: &Settings) -> Option<&'static str> {
+pub fn missing_protection(settings: &Settings) -> Option<&'static str> {
     let has_token = settings.token.is_some() || settings.token_file.is_some();
     let has_token = has_token || settings.users.is_some();
     match (&settings.cert, &settings.client_ca) {

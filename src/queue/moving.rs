@@ -20,7 +20,7 @@ Examples:
   ringway queue move jobs mails --header kind=mail     only those with that header
 
 Messages that arrive during the move stay. Ctrl-C stops the move. Otherwise the server finishes \
-it, also after a crash. Some messages may then exist twice, but none is lost.";
+it, also after a crash. Between two shards, some messages may then exist twice. None is lost.";
 
 const REDRIVE_EXAMPLES: &str = "\
 Examples:

@@ -27,6 +27,7 @@ Examples:
 pub const REMOVE_EXAMPLES: &str = "\
 Examples:
   ringway queue rm jobs              with its messages, groups and bindings
+  ringway queue rm jobs.dead         its dead letters, which are a queue of their own
   ringway queue remove jobs 17       removes one message instead";
 
 #[derive(Args)]
@@ -62,7 +63,15 @@ pub fn purge(session: &mut Session, arguments: &NameArguments) -> Outcome {
 pub fn remove(session: &mut Session, arguments: &NameArguments) -> Outcome {
     let queue = session.open(&arguments.name)?;
     let removed = session.client.delete(queue).map_err(failure)?;
-    report_removed(session, &arguments.name, removed, "removed with")
+    report_removed(session, &arguments.name, removed, "removed with")?;
+    // Opening could declare the queue. The deletion has succeeded, also if this request fails.
+    let name = format!("{}.dead", arguments.name);
+    let listed = session.client.list(&name).unwrap_or_default();
+    if let Some(dead) = listed.iter().find(|it| it.name == name && it.ready + it.leased > 0) {
+        let letters = counted(dead.ready + dead.leased);
+        eprintln!("{name} stays, with {letters}: `ringway queue rm {name}` removes it");
+    }
+    Ok(())
 }
 
 fn report_removed(session: &Session, name: &str, removed: u64, how: &str) -> Outcome {

@@ -74,7 +74,7 @@ impl Users {
 }
 
 /// The reason for a refusal that names a permission.
-fn lacks<T: std::fmt::Debug>(outcome: Result<T, Error>) -> String {
+fn forbidden<T: std::fmt::Debug>(outcome: Result<T, Error>) -> String {
     let error = outcome.expect_err("it must be refused");
     assert_eq!(error.code(), Some(Code::Forbidden), "{error}");
     error.to_string()
@@ -93,15 +93,15 @@ fn each_user_does_what_it_may_and_sees_nothing_else() {
         other.declare(&format!("secret.{number}"), None).expect("made");
         assert_eq!(shop.declare(&name, None).expect("found"), queue);
         shop.put(queue, &[b"one"]).expect("put");
-        let reason = lacks(shop.take(queue, &TakeOptions::default()));
+        let reason = forbidden(shop.take(queue, &TakeOptions::default()));
         assert!(reason.contains("'take'"), "{reason}");
-        assert!(lacks(worker.put(queue, &[b"two"])).contains("'put'"));
-        assert!(lacks(shop.delete(queue)).contains("'administer'"));
+        assert!(forbidden(worker.put(queue, &[b"two"])).contains("'put'"));
+        assert!(forbidden(shop.delete(queue)).contains("'administer'"));
         let taken = worker.take(queue, &TakeOptions::default()).expect("taken");
         assert_eq!(taken.messages().count(), 1);
     }
-    assert!(lacks(shop.declare("orders.new", None)).contains("'administer'"));
-    assert!(lacks(shop.open("secret.1")).contains("no permission"));
+    assert!(forbidden(shop.declare("orders.new", None)).contains("'administer'"));
+    assert!(forbidden(shop.open("secret.1")).contains("no permission"));
     let secret = other.open("secret.1").expect("it is there");
     let hidden = shop.put(secret, &[b"one"]).expect_err("its id alone is not enough");
     assert_eq!(hidden.code(), Some(Code::NoSuchQueue));
@@ -110,12 +110,12 @@ fn each_user_does_what_it_may_and_sees_nothing_else() {
     assert!(shop.list("secret").expect("listed").is_empty());
     // A binding needs the permission for the names, and a publish for the name.
     let queue = worker.open("orders.1").expect("it is there");
-    assert!(lacks(worker.bind(queue, "secret.>")).contains("'administer'"));
+    assert!(forbidden(worker.bind(queue, "secret.>")).contains("'administer'"));
     worker.bind(queue, "orders.eu.*").expect("its own names");
     let batch = Batch::of(&["three"]).expect("a batch");
     let published = shop.publish("orders.eu.1", &batch).expect("published");
     assert_eq!(published.matched, 1);
-    assert!(lacks(shop.publish("secret.1", &batch)).contains("'put'"));
+    assert!(forbidden(shop.publish("secret.1", &batch)).contains("'put'"));
 }
 
 #[ignore = "needs curl"]
@@ -307,7 +307,7 @@ fn the_audit_log_tells_who_did_what() {
     let server = users.serve(&[]);
     let worker = users.client(&server, "worker");
     let queue = worker.declare("orders", None).expect("made");
-    lacks(worker.put(queue, &[b"one"]));
+    forbidden(worker.put(queue, &[b"one"]));
     worker.purge(queue).expect("emptied");
     let wrong = Options { token: "a secret".to_owned(), ..Options::default() };
     Client::connect(&server.address, &wrong).expect_err("the token is wrong");
@@ -340,11 +340,11 @@ fn workflows_need_permissions_for_their_queue_and_those_of_their_steps() {
     let client = |name: &str| users.client(&server, name);
     let (planner, shop, worker) = (client("planner"), client("shop"), client("worker"));
     let definition = |queue: &str| format!("[pack]\nqueue = '{queue}'\n");
-    lacks(planner.workflow("orders").define(&definition("mails")));
+    forbidden(planner.workflow("orders").define(&definition("mails")));
     planner.workflow("orders").define(&definition("orders/pack")).expect("defined");
     shop.workflow("orders").start("4711", b"").expect("started");
-    lacks(shop.workflow("orders").state("4711"));
-    lacks(worker.workflow("orders").cancel("4711"));
+    forbidden(shop.workflow("orders").state("4711"));
+    forbidden(worker.workflow("orders").cancel("4711"));
     assert_eq!(worker.workflow("orders").state("4711").expect("shown").id, "4711");
     planner.workflow("orders").cancel("4711").expect("cancelled");
     let lines = users.audited(|line| line["event"] == "refused" && line["user"] == "worker");
@@ -375,7 +375,7 @@ fn a_certificate_identifies_a_user() {
         name: None,
     };
     let client = server.client_with(&Options { tls: Some(tls.clone()), ..Options::default() });
-    assert!(lacks(client.open("other")).contains("no permission"));
+    assert!(forbidden(client.open("other")).contains("no permission"));
     assert_eq!(client.open("orders").expect_err("not made").code(), Some(Code::NoSuchQueue));
     let worker = server.client_with(&Options { tls: Some(tls), ..users.options("worker") });
     worker.declare("orders", None).expect("a token comes first");

@@ -6,8 +6,8 @@ use std::ops::Range;
 use ringway_protocol::request::HeaderFilter;
 use serde::{Deserialize, Serialize};
 
-use crate::queues::{MoveState, MoveTask};
-use crate::words::Moved;
+use crate::queues::{MoveState, MoveTask, Order};
+use crate::words::{Moved, from_json, to_json};
 
 /// A move.
 ///
@@ -30,6 +30,13 @@ pub struct Task {
 }
 
 impl Task {
+    /// Returns a running task that SQS has not begun.
+    pub fn unlisted(order: Order, plan: Plan, started_ms: u64) -> Self {
+        let listed =
+            MoveTask { order, started_ms, total: 0, moved: 0, state: MoveState::Cancelled };
+        Self { listed, own_state: Some(MoveState::Running), refused: 0, plan: Some(plan) }
+    }
+
     /// Returns its id, which is unique in its queue.
     pub fn id(&self) -> &str {
         &self.listed.order.id
@@ -52,6 +59,56 @@ impl Task {
         self.listed.order.origins.clear();
         self.plan.take()
     }
+}
+
+/// The facts by which commands find the dead letters that have left a queue. Each list has its
+/// newest entry first.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Trail {
+    /// The earlier values of the option `dead_letters`.
+    pub former_targets: Vec<String>,
+    /// The queues to which clients have moved dead letters from this one.
+    pub moved_to: Vec<String>,
+    /// The earlier names of the queue, which its older dead letters have in their headers.
+    pub former_names: Vec<FormerName>,
+}
+
+/// A name that a queue had.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct FormerName {
+    /// The name.
+    pub name: String,
+    /// When the queue was renamed. Later dead letters with this name are those of another queue.
+    pub until_ms: u64,
+}
+
+/// An entry of the change `Moves`. The trail is stored with an ended task of its own, since earlier
+/// versions of this format accept nothing but tasks there.
+#[derive(Serialize, Deserialize)]
+struct Entry<T> {
+    #[serde(flatten)]
+    task: T,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    trail: Option<Trail>,
+}
+
+/// Returns the JSON that the change `Moves` stores.
+pub fn encode(tasks: &[Task], trail: &Trail) -> String {
+    let mut holder = Task::unlisted(Order::default(), Plan::default(), 0);
+    holder.end(MoveState::Cancelled);
+    let mut entries = Vec::from_iter(tasks.iter().map(|task| Entry { task, trail: None }));
+    if *trail != Trail::default() {
+        entries.push(Entry { task: &holder, trail: Some(trail.clone()) });
+    }
+    to_json(&entries)
+}
+
+/// Reads the result of [`encode`].
+pub fn decode(json: &str) -> Option<(Vec<Task>, Trail)> {
+    let mut entries: Vec<Entry<Task>> = from_json(json).ok()?;
+    let trail = entries.last_mut().and_then(|last| last.trail.take());
+    let tasks = entries.into_iter().map(|it| it.task).filter(|task| !task.id().is_empty());
+    Some((tasks.collect(), trail.unwrap_or_default()))
 }
 
 /// The rest of a move. It knows queues by their names, since repartitioning changes ids.
@@ -90,6 +147,11 @@ impl HeldKeys {
     /// Each round stores the set. With so many keys, it stands for all keys.
     const MAX: usize = 256;
 
+    /// Returns the set of all keys.
+    pub fn all() -> Self {
+        Self((0..Self::MAX as u32).collect())
+    }
+
     /// Adds a key.
     pub fn insert(&mut self, hash: u32) {
         if self.0.len() < Self::MAX {
@@ -115,6 +177,21 @@ pub struct Source {
 }
 
 impl Plan {
+    /// Returns a plan for all messages of the queue that has the task.
+    pub fn of_own_messages() -> Self {
+        Self { sources: vec![Source::default()], ..Self::default() }
+    }
+
+    /// Adds the queues that may have dead letters of `origin`, unless they are sources already.
+    pub fn add_places(&mut self, origin: &str, names: &[String]) {
+        for name in names {
+            if name != origin && self.sources.iter().all(|it| it.name.as_ref() != Some(name)) {
+                let (name, died_in) = (Some(name.clone()), Some(origin.to_owned()));
+                self.sources.push(Source { name, died_in, parts: Vec::new() });
+            }
+        }
+    }
+
     /// Drops the sources that are exhausted. Returns true if nothing is left to do.
     pub fn is_complete(&mut self) -> bool {
         if self.is_surveyed {
@@ -127,8 +204,17 @@ impl Plan {
 /// Ranges of sequences, one for each priority. The last one is next.
 pub type Spans = Vec<Range<u64>>;
 
-/// The conditions for the messages of a move.
+/// The state of a source at the start of a move.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
+pub struct Survey {
+    /// Its sequences.
+    pub spans: Spans,
+    /// See [`Trail::moved_to`].
+    pub moved_to: Vec<String>,
+}
+
+/// The conditions for the messages of a move.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Filter {
     /// The number of the group for which they wait.
     pub group: u32,
@@ -136,12 +222,15 @@ pub struct Filter {
     pub header: Option<(String, Vec<u8>)>,
     /// The queue in which they have died.
     pub died_in: Option<String>,
-    /// The job whose dead letter is wanted.
+    /// The earlier names of that queue.
+    #[serde(default)]
+    pub former_names: Vec<FormerName>,
+    /// The job whose dead letter is wanted, for whichever group it waits.
     pub job: Option<DeadJob>,
 }
 
 /// Tells the dead letter of a job from those of other groups, and of earlier jobs with its id.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct DeadJob {
     /// The id of the job.
     pub id: String,
@@ -168,7 +257,7 @@ impl Filter {
 }
 
 /// The next messages of a move.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub struct Portion {
     /// Their conditions.
     pub filter: Filter,
@@ -180,4 +269,25 @@ pub struct Portion {
     pub has_missed: bool,
     /// See [`Plan::held`].
     pub held: HeldKeys,
+    /// Set to the sequence of the job's dead letter, if no group has leased it.
+    pub found: Option<u64>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn earlier_versions_read_a_trail_as_a_task_that_has_ended() {
+        let order = Order { id: "one".into(), ..Order::default() };
+        let plan = Plan { messages_left: Some(u64::MAX), ..Plan::default() };
+        let trail = Trail { former_targets: vec!["failed".into()], ..Trail::default() };
+        let running = [Task::unlisted(order, plan, 7)];
+        let json = encode(&running, &trail);
+        let (tasks, read) = decode(&json).unwrap();
+        assert_eq!((to_json(&tasks), read), (to_json(&running), trail));
+        let earlier: Vec<MoveTask> = from_json(&json).unwrap();
+        assert!(earlier.iter().all(|task| task.state == MoveState::Cancelled));
+        assert_eq!(decode(&to_json(&earlier)).unwrap().0.len(), 1);
+    }
 }

@@ -42,7 +42,7 @@ pub use self::log::events::Sleep;
 pub use self::log::{cache, journal};
 pub use self::operations::answers::{Answer, Asked};
 pub use self::operations::groups::GroupsOfPart;
-pub use self::operations::moving::select::{MOVE_LEASE_MS, hash_of_key};
+pub use self::operations::moving::select::hash_of_key;
 pub use self::operations::moving::{Return, named_queue};
 pub use self::operations::push::TOO_MANY_SUBSCRIPTIONS;
 pub use self::operations::put::atomic::NO_BLOBS;

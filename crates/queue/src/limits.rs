@@ -71,7 +71,10 @@ pub const BROWSE_LOOKED_AT_MAX: u32 = 65_536;
 pub const MOVES_MAX: usize = 128;
 /// Ended moves that a queue remembers for clients that ask again, and as many for SQS.
 pub const MOVES_KEPT_MAX: usize = 16;
-/// Messages that one move request, or one round of a move, examines.
+/// Earlier names that a queue remembers to find its dead letters. It remembers as many earlier
+/// queues for dead letters, and as many to which clients have moved some.
+pub const TRAIL_NAMES_MAX: usize = 32;
+/// Messages that one round of a move examines.
 pub const MOVES_LOOKED_AT_MAX: u32 = 16_384;
 /// Milliseconds within which the next move request continues where the last one stopped.
 pub const MOVES_GO_ON_MS: u64 = 10_000;

@@ -359,9 +359,9 @@ fn is_with_its_queue(kind: Kind) -> bool {
 
 /// Returns where a request about several queues must be served.
 ///
-/// A transfer is served by one shard if both queues are there, and a move if both queues are in the
-/// same partition. A change of bindings concerns every shard. The shard of the queue makes the
-/// change and tells the other shards, so these pass the request on to it.
+/// A transfer is served by one shard if both queues are there. A change of bindings concerns every
+/// shard. The shard of the queue makes the change and tells the other shards, so these pass the
+/// request on to it. A move is always an operation.
 #[cold]
 fn owners(
     kind: Kind,
@@ -376,10 +376,6 @@ fn owners(
     let (one, other) = match kind {
         Kind::Transfer => transfer_queues(body),
         Kind::Bind | Kind::Unbind => (id_at(0), id_at(0)),
-        Kind::Move if id_at(8) == Some(QueueId(0)) => {
-            let known = id_at(0).is_none_or(|from| partitions.has(from.partition()));
-            return if known { Ok(Owner::Several) } else { Err(NO_SUCH_SHARD) };
-        }
         Kind::Move => (id_at(0), id_at(8)),
         _ => return Ok(Owner::Several),
     };
@@ -391,7 +387,7 @@ fn owners(
     let shard = partitions.shard_of(one);
     let is_of_one = match kind {
         Kind::Transfer => shard == partitions.shard_of(other),
-        Kind::Move => one.partition() == other.partition(),
+        Kind::Move => false,
         _ => shard == here,
     };
     Ok(if is_of_one { Owner::Shard(shard) } else { Owner::Several })
@@ -546,7 +542,7 @@ mod tests {
             let pattern = Pattern::new("a.>").expect("a valid pattern");
             Binding { queue: queue(shard), pattern }
         };
-        check(moving(3, Some(QueueId::new(2, 3, 8))), Ok(3));
+        check(moving(3, Some(QueueId::new(2, 3, 8))), Ok(99));
         check(moving(3, Some(queue(2))), Ok(99));
         check(moving(3, Some(queue(4))), Err(Code::NoSuchQueue));
         check(moving(3, None), Ok(99));

@@ -61,6 +61,11 @@ fn known() -> Vec<(&'static str, u64)> {
     known.extend([
         ("BLOB_MS", limits::BLOB_MS * MS),
         ("IDLE_CHECKPOINT_MS", limits::IDLE_CHECKPOINT_MS * MS),
+        ("TRAIL_NAMES_MAX", limits::TRAIL_NAMES_MAX as u64),
+        ("UNFINISHED_PERCENT", limits::UNFINISHED_PERCENT),
+        ("UNFINISHED_BYTES_MIN", limits::UNFINISHED_BYTES_MIN as u64),
+        ("SMALL_REQUEST_BYTES", limits::SMALL_REQUEST_BYTES as u64),
+        ("TOLD_OF_MEMORY_MAX", limits::TOLD_OF_MEMORY_MAX.into()),
         ("MOVES_GO_ON_MS", limits::MOVES_GO_ON_MS * MS),
         ("SUSPECT_WAIT_MS", u64::from(limits::SUSPECT_WAIT_MS) * MS),
         ("--connections-max", plane.connections_max as u64),

@@ -117,8 +117,8 @@ fn messages_move_between_spread_queues() {
             break;
         }
     }
-    // A request moves what one part can give: of one key a message at a time.
-    assert_eq!((count, requests), (12, 6));
+    // A request moves what one part can give.
+    assert_eq!((count, requests), (12, 3));
     let got = drain_keyed(&mut peers[1], to);
     let numbers = |key: &str| got[key.as_bytes()].clone();
     for pair in numbers("a").chunks(2) {

@@ -5,6 +5,7 @@ use ringway_protocol::request::Move;
 use ringway_protocol::{Attribute, GroupId, QueueId, QueueOptions};
 
 use crate::leases::stage::Stage;
+use crate::support::moving::move_within;
 
 /// The maximum number of messages that a group sets aside because their keys are blocked.
 const SET_ASIDE_MAX: u64 = 65_536;
@@ -62,7 +63,7 @@ fn a_group_that_has_set_aside_the_maximum_still_delivers_the_next_message_of_a_k
 }
 
 #[test]
-fn a_move_sets_aside_no_more_than_the_maximum_and_ends() {
+fn a_move_leaves_the_many_messages_behind_a_leased_one_and_ends() {
     let mut stage = Stage::new();
     let queue = stage.declare("q", unlimited());
     let to = stage.declare("other", unlimited());
@@ -71,10 +72,10 @@ fn a_move_sets_aside_no_more_than_the_maximum_and_ends() {
     let (from, group) = (queue, GroupId::DEFAULT);
     let all = Move { from, to: Some(to), group, limit: 4_096, redrive: false, filter: None };
     let moves = |stage: &mut Stage| {
-        (0..200).find(|_| !stage.store.move_messages(&all, stage.now).unwrap().more)
+        (0..200).find(|_| !move_within(&mut stage.store, &all, stage.now).unwrap().more)
     };
     assert!(moves(&mut stage).is_some(), "a move reports when it has ended");
-    assert_eq!(set_aside(&stage, queue), SET_ASIDE_MAX);
+    assert_eq!(stage.figure(to, "messages"), 0);
     assert_eq!(stage.ack(queue, lease, &[(0, 1)]).settled, 1);
     assert!(moves(&mut stage).is_some());
     assert_eq!(stage.figures(queue, ["messages", "blocked"]), [0, 0]);

@@ -1,6 +1,7 @@
 //! Job control from outside: ids, limits and schedules, with commands, pools, users and failures.
 
 mod commands;
+mod dead_letters;
 mod grpc;
 mod interfaces;
 mod limits;

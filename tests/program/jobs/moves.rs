@@ -89,6 +89,8 @@ fn a_full_queue_refuses_the_rest_which_keeps_its_order_and_its_rate() {
     fill(&client, from, 5_000, 9);
     let moved = client.move_messages(from, to, &MoveOptions::default()).unwrap();
     assert_eq!(moved, MovedAll { moved: 1_024, refused: 3_976 });
+    let figures = client.stat_queue(from).unwrap();
+    assert_eq!(["moved_out", "takes", "acks"].map(|it| figures.get(0, it)), [1_024, 0, 0]);
     let first = emptied(&client, from);
     assert_eq!(first.len(), 1);
     client.alter_with(from, &QueuePatch::new().with("rate", "0")).unwrap();
@@ -135,6 +137,25 @@ fn a_move_continues_after_a_failover() {
     assert_eq!(messages(&client, "from"), count - expected);
     // The round that the crash has interrupted can be repeated.
     assert!((expected..=expected + 1_024).contains(&messages(&client, "to")));
+}
+
+#[test]
+fn a_crash_repeats_no_message_of_a_move_within_one_shard() {
+    let (data, count) = (tempfile::tempdir().expect("a temporary folder"), 60_000);
+    let serve = || Server::start(&["--shards=1", &format!("--data={}", data.path().display())]);
+    let server = serve();
+    let client = server.client();
+    let [from, _] = ["from", "to"].map(|name| client.declare(name, None).unwrap());
+    fill(&client, from, count, 200);
+    let line = ["queue", "move", "from", "to", "--address", &server.address];
+    let mut moving = crate::command::ringway().args(line).spawn().unwrap();
+    wait("the move has begun", || messages(&client, "to") > 0);
+    drop(server);
+    moving.kill().and_then(|()| moving.wait()).unwrap();
+    let server = serve();
+    let client = server.client();
+    wait("the move has ended", || messages(&client, "from") == 0);
+    assert_eq!(messages(&client, "to"), count);
 }
 
 #[test]

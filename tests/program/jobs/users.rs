@@ -50,6 +50,8 @@ fn requests_and_pools_obey_permissions() {
     assert_eq!(allowed(&admin), "configure show cancel retry delete set pause run rm");
     let elsewhere = Controls { dead_letters: Some("other".into()), ..Controls::default() };
     assert_eq!(code(admin.configure(queue, &elsewhere)), Some(Code::Forbidden));
+    let refused = admin.redrive_into(queue, None).expect_err("it may only administer `jobs`");
+    assert!(refused.to_string().contains("jobs.dead: "), "{refused}");
     let extend = |it: &Client| code(it.extend_one_of(queue, (ringway_client::LeaseId(1), 0), HOUR));
     assert_eq!([&producer, &worker].map(extend), [Code::Forbidden, Code::NoSuchLease].map(Some));
     let rest = [&producer, &worker, &stranger];

@@ -5,9 +5,12 @@
 //! If the definition names another queue, the same rounds forward it from there. So it is not lost
 //! if that queue is full or missing.
 
-use ringway_jobs::moves::{DeadJob, Filter, Plan, Source, Task};
+mod dead_letters;
+mod released;
+
+use ringway_jobs::moves::{self, Plan, Source, Task};
 use ringway_jobs::queues::{MoveState, MoveTask, Order};
-use ringway_jobs::words::{Move, from_json, to_json};
+use ringway_jobs::words::{Move, to_json};
 use ringway_protocol::limits::MOVE_MESSAGES_MAX;
 use ringway_protocol::options::WAIT_MS_MAX;
 use ringway_protocol::{Code, GroupId, QueueId, QueueName, Rejection};
@@ -52,10 +55,19 @@ pub struct Round {
     pub moved: u32,
     /// The messages that stay.
     pub refused: u32,
+    /// Whether dead letters may be among the moved messages.
+    pub has_dead_letters: bool,
     /// Whether the server could not try it now.
     pub is_put_off: bool,
     /// Whether the move cannot continue.
     pub has_failed: bool,
+}
+
+impl Round {
+    fn new(owner: QueueId, order: Order, plan: Plan, limit: u32) -> Self {
+        let (moved, refused, has_dead_letters, is_put_off, has_failed) = Default::default();
+        Self { owner, order, plan, limit, moved, refused, has_dead_letters, is_put_off, has_failed }
+    }
 }
 
 /// Begins and ends tasks.
@@ -104,14 +116,14 @@ impl Store {
         let queue = self.catalog.get_mut(id)?;
         let known = queue.featured().moves.find(&task).map(|it| it.result().state);
         if known.is_none() {
-            let sources = match dead_letters {
-                true => self.places_of_dead_letters(id),
-                false => queue.groups.find(GroupId(group)).map(|_| vec![Source::default()])?,
+            let mut plan = match dead_letters {
+                true => self.plan_for_dead_letters(id),
+                false => queue.groups.find(GroupId(group)).map(|_| Plan::of_own_messages())?,
             };
-            let (filter, messages_left) =
-                (Filter { group, header, ..Filter::default() }, messages_max);
-            let plan = Plan { sources, filter, redrive, user, messages_left, ..Plan::default() };
-            self.add_unlisted(id, Order { id: task.clone(), to, ..Order::default() }, plan, now)?;
+            (plan.filter.group, plan.filter.header) = (group, header);
+            let plan = Plan { redrive, user, messages_left: messages_max, ..plan };
+            let order = Order { id: task.clone(), to, ..Order::default() };
+            self.add_task(id, Task::unlisted(order, plan, now.wall_ms), now)?;
         }
         let event = Event::MoveEnded(task.as_str().into());
         // The move runs, so a lack of room for the wait must not look like a refusal.
@@ -119,30 +131,6 @@ impl Store {
             && known.is_none_or(|state| state == MoveState::Running)
             && self.sleep(id, event, wait_ms.min(WAIT_MS_MAX), origin, now).is_ok();
         if sleeps { Ok(None) } else { self.describe_move(id.slot() as u32, &task).map(Some) }
-    }
-
-    /// Begins to retry or delete the dead letter of a job. The answer to `origin` follows.
-    pub(crate) fn reach_letter(
-        &mut self,
-        id: QueueId,
-        job: DeadJob,
-        deletes: bool,
-        origin: Origin,
-        now: Now,
-    ) -> Result<(), Rejection> {
-        let Origin { shard, peer, stream, request, .. } = origin;
-        let task = format!("{:x}-{shard:x}-{peer:x}-{stream:x}-{request:x}", now.ns);
-        let plan = Plan {
-            sources: self.places_of_dead_letters(id),
-            filter: Filter { job: Some(job), ..Filter::default() },
-            redrive: true,
-            deletes,
-            messages_left: Some(1),
-            ..Plan::default()
-        };
-        let to = Some(self.name(id)?.to_owned());
-        self.add_unlisted(id, Order { id: task.clone(), to, ..Order::default() }, plan, now)?;
-        self.sleep(id, Event::DeadLetterHandled(task.into()), WAIT_MS_MAX, origin, now)
     }
 
     /// Ends a task if it is running. A round that has begun is completed.
@@ -167,9 +155,9 @@ impl Store {
         let anew = self.plan_of_sqs(queue.id).ok();
         let moves = &mut self.catalog.at_mut(slot).featured().moves;
         // Earlier versions store no plan.
-        let lacks_plan =
+        let has_no_plan =
             |it: &&mut Task| it.plan.is_none() && it.listed.state == MoveState::Running;
-        for task in moves.tasks.iter_mut().filter(lacks_plan) {
+        for task in moves.tasks.iter_mut().filter(has_no_plan) {
             let messages_left = Some(task.listed.total.saturating_sub(task.listed.moved));
             task.plan = anew.clone().map(|plan| Plan { messages_left, ..plan });
         }
@@ -182,7 +170,7 @@ impl Store {
     }
 
     fn plan_of_sqs(&self, id: QueueId) -> Result<Plan, Rejection> {
-        let sources = vec![Source { parts: vec![self.spans(id)?], ..Source::default() }];
+        let sources = vec![Source { parts: vec![self.survey(id)?.spans], ..Source::default() }];
         Ok(Plan {
             sources,
             is_surveyed: true,
@@ -190,30 +178,6 @@ impl Store {
             redrive: true,
             ..Plan::default()
         })
-    }
-
-    /// Returns `NAME.dead`, and then the queue to which its older letters were forwarded.
-    fn places_of_dead_letters(&self, id: QueueId) -> Vec<Source> {
-        let queue = self.catalog.at(id.slot() as u32);
-        let own = queue.name.dead_letter().map(|name| name.as_str().to_owned());
-        let shared = queue.features().and_then(|it| it.dead_letters.clone());
-        let shared = shared.filter(|name| Some(name) != own.as_ref());
-        let places = [(own, None), (shared, Some(queue.name.as_str().to_owned()))];
-        let named = places.into_iter().filter(|(name, _)| name.is_some());
-        named.map(|(name, died_in)| Source { name, died_in, parts: Vec::new() }).collect()
-    }
-
-    fn add_unlisted(
-        &mut self,
-        id: QueueId,
-        order: Order,
-        plan: Plan,
-        now: Now,
-    ) -> Result<(), Rejection> {
-        let state = MoveState::Cancelled;
-        let listed = MoveTask { order, started_ms: now.wall_ms, total: 0, moved: 0, state };
-        let own_state = Some(MoveState::Running);
-        self.add_task(id, Task { listed, own_state, refused: 0, plan: Some(plan) }, now)
     }
 
     fn add_task(&mut self, id: QueueId, task: Task, now: Now) -> Result<(), Rejection> {
@@ -271,7 +235,7 @@ impl Store {
         });
         // While members cannot read this change, a move ends with its leader.
         if !self.segments.changes.has_old_readers() {
-            let tasks = &to_json(tasks);
+            let tasks = &self.catalog.at_mut(slot).featured().moves.to_json();
             self.segments.changes.record(|| Change::Moves { queue: slot, tasks });
         }
     }
@@ -307,20 +271,14 @@ impl Store {
         featured.moves.is_in_round = true;
         let most = order.rate.map_or(u32::MAX, |rate| rate / 10).clamp(1, MOVE_MESSAGES_MAX);
         let limit = plan.messages_left.unwrap_or(u64::MAX).min(most.into()) as u32;
-        Round {
-            owner,
-            order,
-            plan,
-            limit,
-            moved: 0,
-            refused: 0,
-            is_put_off: false,
-            has_failed: false,
-        }
+        Round::new(owner, order, plan, limit)
     }
 
     /// Stores the result of a round.
     pub fn end_round(&mut self, round: Round, now: Now) {
+        if !round.order.id.is_empty() {
+            self.note_moved_letters(&round);
+        }
         let Round { owner, order, mut plan, moved, refused, is_put_off, has_failed, .. } = round;
         let Ok(queue) = self.catalog.get_mut(owner) else { return };
         let (slot, moves) = (owner.slot() as u32, &mut queue.featured().moves);
@@ -386,7 +344,7 @@ impl Store {
         let mut sources = moves.running().flat_map(|it| &it.plan).flat_map(|it| &it.sources);
         let may_forward = sources.all(|source| source.name.is_none());
         let forward = featured.features.dead_letters.as_ref().and_then(|to| {
-            let dead = self.catalog.at(self.catalog.named(&queue.name.dead_letter()?)?);
+            let dead = self.dead_letter_queue(queue)?;
             let has_work = may_forward && dead.logs.live() > 0 && dead.name.as_str() != to;
             has_work.then_some((moves.forward_ns, None))
         });
@@ -410,7 +368,7 @@ impl Store {
         let featured = self.catalog.at_mut(slot).featured();
         match change {
             Change::Moves { tasks, .. } => {
-                featured.moves.tasks = from_json(tasks).or(Err(UNFIT))?
+                (featured.moves.tasks, featured.moves.trail) = moves::decode(tasks).ok_or(UNFIT)?;
             }
             Change::MoveAdvanced { moved, .. } => {
                 featured.moves.tasks.first_mut().ok_or(UNFIT)?.listed.moved = moved;

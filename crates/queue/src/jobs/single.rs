@@ -35,7 +35,7 @@ const ELSEWHERE: Rejection = Rejection::new(
 );
 const NO_MESSAGE: Rejection = Rejection::new(
     Code::Conflict,
-    "the job has ended without a dead letter, or that was deleted, consumed or moved by hand",
+    "the job has ended without a dead letter, or that was deleted or consumed",
 );
 const LETTER_REFUSED: Rejection = Rejection::new(
     Code::Conflict,
@@ -180,7 +180,7 @@ impl Store {
         Ok(shown)
     }
 
-    /// Begins to retry or delete a dead job whose letter may have been forwarded. Returns false if
+    /// Begins to retry or delete a dead job whose letter may have been moved. Returns false if
     /// there is no such job. Otherwise the answer to `origin` follows.
     pub fn follow_letter(
         &mut self,
@@ -191,7 +191,8 @@ impl Store {
         now: Now,
     ) -> Result<bool, Rejection> {
         let (found, job, group) = self.find_job(queue, id)?;
-        if job.state != State::Dead || found.features().is_none_or(|it| it.dead_letters.is_none()) {
+        let is_near = || matches!(self.dead_letter_of(found, &job, id), Ok(Some(_)));
+        if job.state != State::Dead || !self.has_distant_letters(found) || is_near() {
             return Ok(false);
         }
         let group = found.groups.at(group).name().to_owned();
@@ -244,9 +245,8 @@ impl Store {
         job: &Job,
         id: &str,
     ) -> Result<Option<(QueueId, Piece)>, Rejection> {
-        let name = queue.name.dead_letter().filter(|_| job.state == State::Dead);
-        let Some(slot) = name.and_then(|name| self.catalog.named(&name)) else { return Ok(None) };
-        let dead_letters = self.catalog.at(slot);
+        let dead_letters = self.dead_letter_queue(queue).filter(|_| job.state == State::Dead);
+        let Some(dead_letters) = dead_letters else { return Ok(None) };
         // The dead-letter queue may have been replaced, and its sequences with it.
         let is_it = |one: &Piece| self.segments.traits_of(one).id() == Some(id.as_bytes());
         let one = dead_letters.message(&self.segments, job.sequence).filter(is_it);

@@ -29,9 +29,7 @@ use super::put::PAUSED;
 use crate::clock::Now;
 use crate::containers::wheel::Wheel;
 use crate::limits::{ABANDONED_BYTES_MAX, SEGMENT_BYTES};
-use crate::log::blobs::{
-    Blobs, NO_SUCH_BLOB, Naming, OTHER_TOTAL, WRONG_OFFSET, Wait, counted, until_ns,
-};
+use crate::log::blobs::{Blobs, Naming, OTHER_TOTAL, WRONG_OFFSET, Wait, counted, until_ns};
 use crate::log::changes::Change;
 use crate::log::logs::LOGS;
 use crate::log::piece::Piece;
@@ -455,7 +453,7 @@ impl Blobs {
             let blob = match self.find(id) {
                 // Earlier versions have let stored messages refer to blobs of queues in memory.
                 // That must cost only this payload, and not the whole directory.
-                Err(why) if follows && why == NO_SUCH_BLOB => {
+                Err(why) if follows && why.code == Code::NoSuchBlob => {
                     self.begin_again(id).inspect(|slot| self[*slot].is_damaged = true)?
                 }
                 found => found?,

@@ -222,6 +222,7 @@ impl Store {
             let sentence = "the name that its dead-letter queue would get is too long, or taken";
             return Err(Rejection::new(Code::Conflict, sentence));
         }
+        self.note_former_name(slot);
         self.give_name(slot, name);
         if let (Some(dead_letters), Some(name)) = (dead_letters, dead_letters_name) {
             self.give_name(dead_letters, name);

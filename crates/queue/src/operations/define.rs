@@ -107,6 +107,11 @@ impl Store {
             return Ok(());
         }
         let (settings, limits) = (&new.features.settings_json(), new.features.limits());
+        if let Some(former) = &old.features.dead_letters
+            && new.features.dead_letters.as_ref() != Some(former)
+        {
+            self.note_former_target(slot, former.clone());
+        }
         self.catalog.at_mut(slot).featured().features = new.features;
         if *settings != old.features.settings_json() {
             self.segments.changes.record(|| Change::Settings { queue: slot, settings });

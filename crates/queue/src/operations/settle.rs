@@ -97,6 +97,19 @@ impl Store {
         Ok(settlement)
     }
 
+    /// Ends the lease of a move. The named messages are in their new queue, and the rest return.
+    pub fn settle_moved(&mut self, moved: &Settle<'_>, now: Now) {
+        let outcome = self.settle(moved, now, &mut Vec::new(), End::Acknowledged);
+        let Ok((Settlement { settled, .. }, Some(group))) = outcome else { return };
+        let queue = self.catalog.at_mut(moved.queue.slot() as u32);
+        queue.counters.moved_out += u64::from(settled);
+        queue.groups.at_mut(group).counters.removed += u64::from(settled);
+        queue.check();
+        self.release(moved.queue, moved.lease, now);
+        self.stir(moved.queue, now.ns);
+        self.offer(moved.queue, group);
+    }
+
     /// Rejects messages of a lease. They become ready again after the requested delay or the
     /// queue's back-off, or they become dead letters. Leaves `verdicts` empty if this call settled
     /// all named messages.

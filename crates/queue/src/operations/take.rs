@@ -579,6 +579,10 @@ impl Store {
         let delivery = Delivery { take, group, consumer: Consumer::NONE, now };
         let queue = catalog.at_mut(take.queue.slot() as u32);
         delivery.hand_over(queue, &selection.pieces, (segments, leases, wheel, uses), taken);
+        // No consumer has got anything.
+        let group = queue.groups.at_mut(group);
+        group.counters.takes -= u64::from(taken.count);
+        group.untold_drops = std::mem::take(&mut taken.dropped);
     }
 }
 

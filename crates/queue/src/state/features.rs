@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ringway_jobs::definition::Features;
-use ringway_jobs::moves::{Plan, Task};
+use ringway_jobs::moves::{self, Plan, Task, Trail};
 use ringway_jobs::words::{Controls, to_json};
 use ringway_protocol::{Code, LeaseId, Rejection};
 
@@ -47,7 +47,7 @@ impl Featured {
             write(&Change::Controlled { queue, controls: &to_json(&limits) })?;
         }
         write(&Change::Settings { queue, settings: &self.features.settings_json() })?;
-        write(&Change::Moves { queue, tasks: &to_json(&self.moves.tasks) })
+        write(&Change::Moves { queue, tasks: &self.moves.to_json() })
     }
 }
 
@@ -68,6 +68,10 @@ impl Queue {
         self.known_featured().map(|it| &it.features)
     }
 
+    pub fn trail(&self) -> Option<&Trail> {
+        self.known_featured().map(|it| &it.moves.trail)
+    }
+
     /// Returns true if a take can get several messages of one key.
     #[inline]
     pub fn has_key_batches(&self) -> bool {
@@ -85,6 +89,7 @@ impl Queue {
 pub(crate) struct Moves {
     /// Newest first.
     pub(crate) tasks: Vec<Task>,
+    pub trail: Trail,
     /// The pass over `NAME.dead` that forwards dead letters. A start begins a new one.
     pub forwarding: Option<Plan>,
     /// When the next rounds may begin: of that pass, of the task of SQS, and of the other tasks.
@@ -99,6 +104,11 @@ pub(crate) struct Moves {
 }
 
 impl Moves {
+    /// Returns the part that is stored.
+    pub(crate) fn to_json(&self) -> String {
+        moves::encode(&self.tasks, &self.trail)
+    }
+
     pub(crate) fn running(&self) -> impl Iterator<Item = &Task> + Clone {
         self.tasks.iter().filter(|task| task.plan.is_some())
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ringway_jobs::moves::{Filter, HeldKeys};
 use ringway_protocol::reply::{GROUP_COLUMNS, QUEUE_COLUMNS};
 use ringway_protocol::{QueueId, QueueName, QueueOptions, SpreadOrder};
 
@@ -84,7 +85,7 @@ pub(crate) struct Rare {
     /// The timer that makes the queue forget earlier puts.
     pub memory: Option<TimerId>,
     /// Where the last request to move messages stopped, if there were more to examine.
-    pub moves: Option<Progress>,
+    pub stopped_move: Option<Box<StoppedMove>>,
     /// The counters of all deleted groups together.
     pub gone_groups: GroupCounters,
     /// Bytes of blobs that are kept for a limited time and count for this queue: see `blobs`.
@@ -359,13 +360,13 @@ impl Queue {
 }
 
 /// Where the last move request stopped.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Progress {
-    pub group: usize,
-    /// The hash of its filter.
-    pub filter: u64,
-    /// The sequence from which the next request continues.
+#[derive(Debug)]
+pub(crate) struct StoppedMove {
+    pub filter: Filter,
+    /// The part of the queue and the sequence from which the next request continues.
+    pub part: usize,
     pub at: u64,
+    pub held: HeldKeys,
     /// The time until which the next request may continue at `at`, in milliseconds of the monotonic
     /// clock.
     pub until_ms: u64,

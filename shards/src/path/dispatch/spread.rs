@@ -48,11 +48,11 @@ impl<S> Dispatcher<'_, S> {
             let bytes = frame.body.get(at..)?.first_chunk()?;
             Some(u64::from_le_bytes(*bytes))
         };
-        if matches!(kind, Kind::Transfer | Kind::Move) {
-            let (from, to) = match kind {
-                Kind::Transfer => transfer_queues(frame.body),
-                _ => (number(0).map(QueueId), number(8).map(QueueId)),
-            };
+        if kind == Kind::Move {
+            return None;
+        }
+        if kind == Kind::Transfer {
+            let (from, to) = transfer_queues(frame.body);
             // An id whose partition does not exist is refused by the ordinary dispatch.
             let partitions = self.performer.stores.partitions();
             if [from, to].into_iter().flatten().any(|it| !partitions.has(it.partition())) {

@@ -5,8 +5,10 @@
 //!                reply: empty
 //!  scatter       | queues u32 | count u32 | queues x u64 | records ... |
 //!                reply: that of a publish
-//!  give          | the body of a move |
-//!                reply: | the body of a delivery | more u8 | are blocked u8 | 6 x 0 | base u64 |
+//!  moved         | the body of an acknowledgement |
+//!                reply: empty
+//!  find          | name |
+//!                reply: | queue u64, or 0 |
 //!  each          | queue u64 | redrive u8 | to origin u8 | 6 x 0 | records as they were ... |
 //!                reply: | stored (1) or refused (0) u8 for each record |
 //!  part          | number u8 | partition u8 | 0 0 | traits length u32 | options | traits | name |
@@ -17,9 +19,9 @@
 //!                reply: empty
 //!  by name       | kind u8 | name length u8 | count u32 | name | records ... |
 //!                reply: | queue u64 | first sequence u64 |
-//!  portion       | queue u64 | a `Portion` in JSON, or nothing to ask for the spans of the queue |
+//!  portion       | queue u64 | a `Portion` in JSON, or nothing to ask for a `Survey` |
 //!                reply: | lease u64 | base u64 | length u64 | its rest in JSON | records ... |
-//!                       or the spans in JSON
+//!                       or the survey in JSON
 //!  inquire       | name length u8 | name | questions ... |
 //!                question: | queue u64 | sequence u64 | withdraws u8 | length u8 | child's id |
 //!                          without a queue, a fingerprint stands for the sequence
@@ -37,10 +39,9 @@ use crate::world::Outgoing;
 use ringway_protocol::bytes::{Reader, text};
 use ringway_protocol::options::OPTIONS_BYTES;
 use ringway_protocol::record;
-use ringway_protocol::reply::{self, Delivery, Published};
+use ringway_protocol::reply::{self, Published};
 use ringway_protocol::{
-    Code, Frame, Header, Kind, Level, QueueId, QueueOptions, Records, Rejection, Reply,
-    SpreadOrder, frame,
+    Code, Frame, Header, Kind, Level, QueueId, QueueOptions, Records, Rejection, SpreadOrder, frame,
 };
 
 /// Tells a shard about a change of the tables that every shard keeps.
@@ -49,10 +50,11 @@ pub const TELL: u8 = 0x70;
 pub const SCATTER: u8 = 0x71;
 
 /// Leases messages of a queue to an operation, which moves them to another queue.
-pub const GIVE: u8 = 0x72;
-
-/// Like [`GIVE`], for a round of a move that the server carries out.
 pub const PORTION: u8 = 0x7c;
+/// Ends that lease, and names the messages that have moved.
+pub const MOVED: u8 = 0x72;
+/// Opens a queue, and never declares it.
+pub const FIND: u8 = 0x7d;
 
 /// Puts records into one queue. Each of them is stored or refused individually.
 pub const EACH: u8 = 0x74;
@@ -249,7 +251,11 @@ pub fn perform(
         INQUIRE => performer.answer_inquiry(frame.body).map(|findings| {
             answer(out, frame.header, |out| out.extend_from_slice(&findings));
         }),
-        GIVE => return performer.give(asker, frame, out),
+        MOVED => performer.settle_moved(frame).map(|()| answer(out, frame.header, |_| ())),
+        FIND => text(frame.body).map(|name| {
+            let queue = performer.stores.open(name).map_or(0, |queue| queue.0);
+            answer(out, frame.header, |out| out.extend_from_slice(&queue.to_le_bytes()));
+        }),
         PORTION => return performer.serve_move(asker, frame, out),
         BY_NAME => return put_by_name(performer, asker, frame, out),
         PUT_NOW => return performer.put_now(asker, frame, out),
@@ -317,36 +323,6 @@ fn store_scattered(
     }
     performer.count_request(asker.origin);
     Ok(published)
-}
-
-/// The reply to a [`GIVE`] request.
-#[derive(Clone, Copy, Debug)]
-pub struct Given<'a> {
-    /// The leased messages.
-    pub delivery: Delivery<'a>,
-    /// Whether there may be more messages to move.
-    pub more: bool,
-    /// Whether all of those wait for the keys of other messages.
-    pub are_blocked: bool,
-    /// The queue whose dead letters these are.
-    pub base: Option<QueueId>,
-}
-
-/// Decodes the reply to a [`GIVE`] request.
-pub fn given(frame: Frame<'_>) -> Result<Given<'_>, Rejection> {
-    let malformed = Rejection::malformed("a shard gives less than a delivery");
-    let (rest, base) = frame.body.split_last_chunk::<8>().ok_or(malformed)?;
-    let (body, more) = rest.split_last_chunk::<8>().ok_or(malformed)?;
-    let (more, are_blocked, base) =
-        (more[0] != 0, more[1] != 0, QueueId(u64::from_le_bytes(*base)));
-    let header = Header { kind: Kind::Take as u8 | frame::REPLY, ..frame.header };
-    let header = Header { length: body.len() as u32, ..header };
-    match Reply::decode(Frame { header, body })? {
-        Reply::Delivery(delivery) => {
-            Ok(Given { delivery, more, are_blocked, base: Some(base).filter(|base| base.0 != 0) })
-        }
-        _ => Err(malformed),
-    }
 }
 
 /// Appends the body of an [`EACH`] request, except for the records. The caller appends them as they

@@ -427,7 +427,10 @@ impl Runner<'_> {
             Request::Transfer(transfer) => self.transfer(origin, &transfer, frame.body),
             Request::Finish(finish) => self.finish(origin, &finish),
             Request::Publish(publish) => self.publish(origin, &publish),
-            Request::Move(wanted) => self.move_messages(origin, &wanted, frame.body),
+            Request::Move(wanted) if self.shard_of(wanted.from) != self.here() => {
+                self.relay((origin, Kind::Move), wanted.from, frame)
+            }
+            Request::Move(wanted) => self.move_one_step(origin, &wanted),
             Request::Bind(binding) | Request::Unbind(binding)
                 if self.shard_of(binding.queue) != self.here() =>
             {
@@ -531,7 +534,7 @@ fn concerns_others(performer: &Performer, frame: Frame<'_>) -> bool {
     }
     let (spreads, partitions) = (&performer.spreads, performer.stores.partitions());
     match Request::decode(frame) {
-        Ok(Request::Bind(_) | Request::Unbind(_)) => true,
+        Ok(Request::Bind(_) | Request::Unbind(_) | Request::Move(_)) => true,
         Ok(Request::Delete { queue }) => performer.bindings.has(queue) || spreads.has(queue),
         Ok(Request::Declare { options: Some(options), .. }) => {
             spread_over(&options, partitions) > 1

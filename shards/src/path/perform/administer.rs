@@ -9,12 +9,10 @@ use ringway_protocol::pattern::Pattern;
 use ringway_protocol::reply::{
     self, GROUP_COLUMNS, ListEntry, QUEUE_COLUMNS, SHARD_COLUMNS, browse_entry,
 };
-use ringway_protocol::request::{
-    Binding, Browse, ChangeGroup, GroupOperation, Move, Sequences, Take,
-};
+use ringway_protocol::request::{Binding, Browse, ChangeGroup, GroupOperation, Sequences};
 use ringway_protocol::{
-    Attribute, Code, Frame, FullPolicy, HEADER_BYTES, Header, Kind, Level, Permission, QueueId,
-    QueueOptions, Record, Rejection, Request, copy, frame, record,
+    Attribute, Code, FullPolicy, Header, Kind, Level, Permission, QueueId, QueueOptions, Rejection,
+    Request, copy, frame, record,
 };
 use ringway_workflows::words::with_field;
 
@@ -23,8 +21,7 @@ use super::{Asker, Performed, Performer};
 use crate::limits::{POOL_REPORT_MS, POOL_REPORTS_MAX};
 use crate::origin::{Origin, UserId};
 use crate::path::operations::spread::spread_over;
-use crate::path::reply as write;
-use crate::queue::{MOVE_LEASE_MS, Posting, QUEUE_HEADER, Return, listing, named_queue};
+use crate::queue::{Posting, QUEUE_HEADER, listing, named_queue};
 use crate::world::Outgoing;
 
 const SECOND_GREETING: Rejection =
@@ -103,7 +100,6 @@ impl Performer {
             Request::Groups { queue } => self.list_groups(ids, queue, out)?,
             Request::Browse(browse) => self.browse(asker, &browse, out)?,
             Request::Remove { queue, sequences } => self.remove(ids, queue, sequences, out)?,
-            Request::Move(wanted) => self.move_messages(ids, &wanted, out)?,
             Request::Alter { queue, options } => {
                 self.stores.of(queue).alter(queue, options, self.now)?;
                 reply::done(out, kind, ids);
@@ -132,7 +128,7 @@ impl Performer {
                 self.report(queue, json)?;
                 reply::done(out, kind, ids);
             }
-            Request::Publish(_) | Request::Bind(_) | Request::Unbind(_) => {
+            Request::Publish(_) | Request::Move(_) | Request::Bind(_) | Request::Unbind(_) => {
                 let sentence = "what concerns several shards is carried out where it arrives";
                 return Err(Rejection::new(Code::Unsupported, sentence));
             }
@@ -373,92 +369,6 @@ impl Performer {
         let removal = self.stores.of(queue).remove(queue, sequences.iter())?;
         reply::pair(out, Kind::Remove, ids, (removal.removed, removal.missing));
         Ok(())
-    }
-}
-
-/// Moves messages between two queues of one partition, or gives them to a cross-shard operation
-/// that moves them elsewhere.
-impl Performer {
-    /// Moves messages between two queues of one partition, and writes the reply.
-    fn move_messages(
-        &mut self,
-        ids: (u32, u32),
-        wanted: &Move<'_>,
-        out: &mut Vec<u8>,
-    ) -> Result<(), Rejection> {
-        self.may_put()?;
-        let moved = self.stores.of(wanted.from).move_messages(wanted, self.now)?;
-        reply::moved(out, ids, moved);
-        Ok(())
-    }
-
-    /// Adds a message that has left another queue to a queue of this shard.
-    pub fn enqueue_moved(
-        &mut self,
-        queue: QueueId,
-        record: &Record<'_>,
-        how: Return,
-    ) -> Result<(), Rejection> {
-        self.may_add_to(queue)?;
-        self.stores.of(queue).put_moved(queue, record, how, self.now)?;
-        self.stats().puts.add(1);
-        Ok(())
-    }
-
-    /// Leases messages to an operation that moves them, at most as many as the request allows. The
-    /// reply is a delivery, followed by whether there may be more messages, and the queue whose
-    /// dead letters they are.
-    pub fn give(&mut self, asker: Asker, frame: Frame<'_>, out: &mut Outgoing) -> Performed {
-        let header = Header { kind: Kind::Move as u8, ..frame.header };
-        let given = match Request::decode(Frame { header, ..frame }) {
-            Ok(Request::Move(wanted)) => self.give_what_is_ready(asker, &wanted, frame.header, out),
-            Ok(_) => unreachable!("the kind was set"),
-            Err(why) => Err(why),
-        };
-        given
-            .unwrap_or_else(|why| self.park_or_refuse((asker, frame), (Some(Kind::Move), why), out))
-    }
-
-    /// Returns the queue whose dead letters this queue receives. If that is a part of a spread
-    /// queue, returns the id of the whole queue.
-    pub(super) fn base_of(&self, dead_letters: QueueId) -> Option<QueueId> {
-        let base = self.stores.get(dead_letters).base_of(dead_letters).ok()?;
-        Some(self.spreads.whole(base).unwrap_or(base))
-    }
-
-    fn give_what_is_ready(
-        &mut self,
-        asker: Asker,
-        wanted: &Move<'_>,
-        asked: Header,
-        out: &mut Outgoing,
-    ) -> Result<Performed, Rejection> {
-        let take = Take {
-            queue: wanted.from,
-            messages_max: wanted.limit,
-            bytes_max: 0,
-            wait_ms: 0,
-            lease_ms: MOVE_LEASE_MS,
-            group: wanted.group,
-            acknowledged: false,
-        };
-        let more = self.stores.of(take.queue).take_matching(
-            &take,
-            wanted.filter,
-            self.now,
-            &mut self.taken,
-        )?;
-        let (start, leased) = (out.bytes.len(), self.taken.count > 0);
-        write::delivery(out, asker.ids(), &mut self.taken, false);
-        let are_blocked = more && !self.stores.get(take.queue).has_unsearched(take.queue);
-        out.bytes.extend_from_slice(&[more.into(), are_blocked.into(), 0, 0, 0, 0, 0, 0]);
-        let base = self.base_of(wanted.from);
-        out.bytes.extend_from_slice(&base.map_or(0, |base| base.0).to_le_bytes());
-        let length = out.bytes.len() - start - HEADER_BYTES;
-        let kind = asked.kind | frame::REPLY;
-        let header = Header { length: length as u32, kind, ..asked };
-        out.bytes[start..start + HEADER_BYTES].copy_from_slice(&header.encode());
-        Ok(if leased { Performed::Delivered(wanted.from) } else { Performed::Answered })
     }
 }
 

@@ -39,7 +39,7 @@ impl Performer {
         let reply = match ask {
             Ask::Wait(wait) => Ok(store.wait_for_job(queue, &wait, origin, now)?),
             Ask::WaitWatch(wait) => Ok(store.wait_for_watch(queue, &wait, origin, now)?),
-            Ask::Move(wanted) => Ok(self.begin_move(origin, queue, wanted)?),
+            Ask::Move(wanted) => self.begin_move(origin, queue, wanted),
             Ask::Retry(id) if store.follow_letter(queue, &id, false, origin, now)? => Ok(None),
             Ask::Delete(id) if store.follow_letter(queue, &id, true, origin, now)? => Ok(None),
             // The caller parks this request if the dead letter is only on the disk.

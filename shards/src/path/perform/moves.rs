@@ -5,11 +5,15 @@ use ringway_jobs::words::{Move, from_json, to_json};
 use ringway_protocol::bytes::{Reader, text};
 use ringway_protocol::limits::ATTRIBUTE_VALUE_BYTES_MAX;
 use ringway_protocol::name::DEAD_LETTER_SUFFIX;
-use ringway_protocol::{Code, Frame, Kind, Permission, QueueId, Rejection};
+use ringway_protocol::{
+    Code, Frame, Header, Kind, Permission, QueueId, Record, Rejection, Request,
+};
+use ringway_workflows::Refused;
 
 use super::{Asker, Performed, Performer};
 use crate::origin::Origin;
 use crate::path::operations::among::answer;
+use crate::queue::Return;
 use crate::world::Outgoing;
 
 const NO_HEADER: Rejection =
@@ -23,24 +27,29 @@ impl Performer {
         origin: Origin,
         queue: QueueId,
         wanted: Move,
-    ) -> Result<Option<String>, Rejection> {
+    ) -> Result<Option<String>, Refused> {
         let (user, store) = (origin.identity.user, self.stores.get(queue));
         if let Some((name, value)) = &wanted.header
             && (name.is_empty() || name.len() + value.len() >= ATTRIBUTE_VALUE_BYTES_MAX)
         {
-            return Err(NO_HEADER);
+            return Err(NO_HEADER.into());
         }
         let mut names = Vec::from_iter(wanted.to.clone());
         if wanted.dead_letters {
             names.push([store.name(queue)?, DEAD_LETTER_SUFFIX].concat());
             names.extend(store.controls(queue)?.dead_letters);
         }
-        names.iter().try_for_each(|it| self.gate.check(user, Some(Permission::Administer), it))?;
+        for name in names {
+            self.gate.check(user, Some(Permission::Administer), &name).map_err(|why| Refused {
+                code: why.code,
+                sentence: format!("{name:.255}: {}", why.sentence),
+            })?;
+        }
         if !store.has_move(queue, &wanted.id) {
             self.may_put()?;
         }
         let user = self.gate.name_of(user);
-        self.stores.of(queue).move_and_wait(queue, wanted, user, origin, self.now)
+        Ok(self.stores.of(queue).move_and_wait(queue, wanted, user, origin, self.now)?)
     }
 
     /// Answers the request `PORTION` of an operation.
@@ -55,12 +64,42 @@ impl Performer {
             .unwrap_or_else(|why| self.park_or_refuse((asker, frame), (Some(Kind::Move), why), out))
     }
 
+    /// Carries out the request `MOVED` of an operation.
+    pub(crate) fn settle_moved(&mut self, frame: Frame<'_>) -> Result<(), Rejection> {
+        let header = Header { kind: Kind::Ack as u8, ..frame.header };
+        let Request::Ack(moved) = Request::decode(Frame { header, ..frame })? else {
+            unreachable!("the kind was set")
+        };
+        self.stores.of(moved.queue).settle_moved(&moved, self.now);
+        Ok(())
+    }
+
+    /// Adds a message that has left another queue to a queue of this shard.
+    pub fn enqueue_moved(
+        &mut self,
+        queue: QueueId,
+        record: &Record<'_>,
+        how: Return,
+    ) -> Result<(), Rejection> {
+        self.may_add_to(queue)?;
+        self.stores.of(queue).put_moved(queue, record, how, self.now)?;
+        self.stats().puts.add(1);
+        Ok(())
+    }
+
+    /// Returns the queue whose dead letters this queue receives. If that is a part of a spread
+    /// queue, returns the id of the whole queue.
+    fn base_of(&self, dead_letters: QueueId) -> Option<QueueId> {
+        let base = self.stores.get(dead_letters).base_of(dead_letters).ok()?;
+        Some(self.spreads.whole(base).unwrap_or(base))
+    }
+
     fn write_portion(&mut self, frame: Frame<'_>, out: &mut Outgoing) -> Result<(), Rejection> {
         let mut reader = Reader::new(frame.body);
         let queue = QueueId(reader.u64()?);
         if reader.is_empty() {
-            let spans = to_json(&self.stores.get(queue).spans(queue)?);
-            answer(out, frame.header, |out| out.extend_from_slice(spans.as_bytes()));
+            let survey = to_json(&self.stores.get(queue).survey(queue)?);
+            answer(out, frame.header, |out| out.extend_from_slice(survey.as_bytes()));
             return Ok(());
         }
         let mut portion: Portion =

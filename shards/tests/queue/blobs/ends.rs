@@ -8,6 +8,7 @@ use super::stage::{
     SECOND, ack, advance_to, blob_exists, content, declare, held_bytes, put_with_blob, read,
     record_with_blob, store, take, upload,
 };
+use crate::support::moving::move_within;
 use crate::support::{at, purge, settle_with};
 
 #[test]
@@ -106,7 +107,7 @@ fn dead_letters_and_moved_messages_keep_their_blobs() {
     let group = GroupId::DEFAULT;
     let wanted =
         Move { from: dead_letters, to: Some(target), group, limit: 9, redrive: true, filter };
-    let moved = store.move_messages(&wanted, at(0)).expect("both are here");
+    let moved = move_within(&mut store, &wanted, at(0)).expect("both are here");
     assert_eq!((moved.moved, moved.refused), (1, 0));
     store.delete(dead_letters).expect("it is there");
     assert!(blob_exists(&mut store, blob));

@@ -13,6 +13,7 @@ use ringway_protocol::{
 };
 
 use super::{Shop, id, tenant};
+use crate::support::moving::move_within;
 use crate::support::purge;
 
 const NAMES: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
@@ -157,7 +158,7 @@ impl Run {
                     redrive: true,
                     filter: None,
                 };
-                shop.stage.store.move_messages(&back, now).unwrap();
+                move_within(&mut shop.stage.store, &back, now).unwrap();
             }
             30 | 31 => {
                 let own =

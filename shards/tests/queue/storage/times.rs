@@ -1,7 +1,6 @@
 //! When messages come after a restart.
 
-use ringway_protocol::request::Take;
-use ringway_protocol::{Attribute, GroupId, Records, record};
+use ringway_protocol::{Attribute, Records, record};
 use ringway_shards::queue::Taken;
 
 use super::stage::{TestPlane, name_in, put_in};
@@ -44,10 +43,9 @@ fn messages_that_were_being_moved_come_back_soon() {
         put_in(stores, 0, b"a job", now);
         let store = stores.at(0);
         let queue = store.open(&name_in(0)).expect("it was declared");
-        let (group, lease_ms, mut taken) = (GroupId::DEFAULT, 60_000, Taken::new());
-        let (messages_max, bytes_max, wait_ms, acknowledged) = (1, 0, 0, false);
-        let take = Take { queue, messages_max, bytes_max, wait_ms, lease_ms, group, acknowledged };
-        store.take_matching(&take, None, now, &mut taken).expect("the queue is there");
+        let (spans, mut taken) = (store.survey(queue).expect("it is there").spans, Taken::new());
+        let mut portion = ringway_jobs::moves::Portion { spans, limit: 1, ..Default::default() };
+        store.lease_portion(queue, &mut portion, now, &mut taken).expect("the queue is there");
         assert_eq!(taken.count, 1);
     });
     drop(plane);

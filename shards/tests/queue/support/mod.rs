@@ -3,6 +3,7 @@
 
 pub mod clock;
 pub mod model;
+pub mod moving;
 pub mod options;
 pub mod outcome;
 pub mod pair;

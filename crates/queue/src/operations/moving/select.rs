@@ -7,39 +7,40 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use ringway_jobs::moves::{DeadJob, Filter, Portion, Spans};
-use ringway_protocol::request::Take;
+use ringway_jobs::moves::{DeadJob, Filter, FormerName, Portion, Spans, Survey};
+use ringway_protocol::request::{HeaderFilter, Take};
 use ringway_protocol::{GroupId, QueueId, Record, Rejection, record};
 
-use super::named_queue;
-use super::search::passes;
+use super::{header, named_queue};
 use crate::clock::Now;
 use crate::limits::{MOVES_LOOKED_AT_MAX, RUNS_PER_TAKE_MAX};
 use crate::log::cache::COLD;
+use crate::log::changes::Change;
 use crate::log::dead_letter::{DIED_HEADER, GROUP_HEADER};
 use crate::log::logs::priority_of;
 use crate::log::piece::Piece;
 use crate::log::segment::NO_KEY;
 use crate::log::segments::Segments;
 use crate::operations::take::Taken;
+use crate::state::leases::Leases;
 use crate::state::queue::Queue;
 use crate::store::Store;
 
 /// Milliseconds within which an operation must move the messages that it was given.
-pub const MOVE_LEASE_MS: u32 = 60_000;
+const MOVE_LEASE_MS: u32 = 60_000;
 /// A portion ends with the message that reaches so many bytes, counting those of blobs.
 const PORTION_BYTES: u64 = 256 << 10;
 
 impl Store {
-    /// Returns the sequences that a queue has now.
-    pub fn spans(&self, queue: QueueId) -> Result<Spans, Rejection> {
-        let logs = &self.catalog.get(queue)?.logs;
+    /// Returns the sequences that a queue has now, and where dead letters were moved from it.
+    pub fn survey(&self, queue: QueueId) -> Result<Survey, Rejection> {
+        let queue @ Queue { logs, .. } = self.catalog.get(queue)?;
         let all = logs.urgent_first().map(|priority| logs.at(priority));
         let mut spans =
             Spans::from_iter(all.map(|it| it.earliest(&self.segments)..it.next_sequence()));
         spans.retain(|span| !span.is_empty());
         spans.reverse();
-        Ok(spans)
+        Ok(Survey { spans, moved_to: queue.trail().map_or(Vec::new(), |it| it.moved_to.clone()) })
     }
 
     /// Leases a portion, and removes the examined sequences from its spans. A pause does not
@@ -63,10 +64,12 @@ impl Store {
         };
         self.check_leases(&take)?;
         let found = self.catalog.get_mut(queue)?;
-        let (group, _) = found.groups.find(take.group)?;
+        let group = if portion.filter.job.is_some() { 0 } else { found.groups.find(take.group)?.0 };
         let mut walk = Walk {
             portion,
             group,
+            leases: &self.leases,
+            leased: None,
             now,
             pieces: Vec::new(),
             led: BTreeSet::new(),
@@ -85,7 +88,21 @@ impl Store {
                 (false, _) => break,
             }
         }
-        self.lease_to_move(&take, group, walk.pieces, now, taken)
+        let Walk { group, pieces, .. } = walk;
+        if pieces.is_empty() {
+            return Ok(());
+        }
+        // They do not count against the rates of the group.
+        for piece in &pieces {
+            found.mark_moving(&self.segments, group, piece, true);
+            found.count_as_leased(&self.segments, group, piece);
+        }
+        self.selection.fill_with(pieces, now);
+        self.hand_to_move(&take, group, now, taken);
+        // After a crash, the messages of a pushed lease return before its full time is over.
+        let change = Change::Pushed { queue: queue.slot() as u32, lease: taken.lease };
+        self.segments.changes.record(|| change);
+        Ok(())
     }
 }
 
@@ -93,6 +110,9 @@ impl Store {
 struct Walk<'a> {
     portion: &'a mut Portion,
     group: usize,
+    leases: &'a Leases,
+    /// The sequences that the group has leased in ascending order, once they are needed.
+    leased: Option<Vec<Range<u64>>>,
     now: Now,
     pieces: Vec<Piece>,
     /// The held keys whose oldest message is in this portion after all.
@@ -161,9 +181,13 @@ impl Walk<'_> {
             let key = hash_of_key(&record);
             let held = key.filter(|key| self.portion.held.contains(*key));
             let may_pass = held.is_none_or(|key| self.led.contains(&key));
-            let Some(one) = queue.take_out(segments, self.group, one, may_pass) else {
+            let taken = match filter.job {
+                Some(_) => self.take_from_any_group(queue, segments, one),
+                None => queue.take_out(segments, self.group, one, may_pass),
+            };
+            let Some(one) = taken else {
                 self.portion.has_missed = true;
-                if let Some(key) = key {
+                if let Some(key) = key.filter(|_| self.is_in_flight(queue, segments, one)) {
                     self.portion.held.insert(key);
                     self.led.remove(&key);
                 }
@@ -176,6 +200,37 @@ impl Walk<'_> {
             }
         }
         true
+    }
+
+    /// Takes the dead letter of a job, unless the consumer of some group has it.
+    fn take_from_any_group(
+        &mut self,
+        queue: &mut Queue,
+        segments: &mut Segments,
+        one: &Piece,
+    ) -> Option<Piece> {
+        self.portion.found = Some(queue.removable(segments, &[one.sequence]).first()?.sequence);
+        queue.groups.indices().into_iter().find_map(|group| {
+            self.group = group;
+            queue.take_out(segments, group, one, true)
+        })
+    }
+
+    /// Returns true if the group has leased or delayed a message. If it is done with the message,
+    /// which other groups may still need, later ones of its key are free to move.
+    fn is_in_flight(&mut self, queue: &Queue, segments: &Segments, one: &Piece) -> bool {
+        let Some(group) = queue.groups.get(self.group) else { return false };
+        let leased = self.leased.get_or_insert_with(|| {
+            let leases = self.leases.of_group(group.leases);
+            let pieces = leases.flat_map(|lease| lease.unsettled_pieces(segments));
+            let mut leased = Vec::from_iter(pieces.map(|piece| piece.sequence..piece.end()));
+            leased.sort_unstable_by_key(|range| range.start);
+            leased
+        });
+        let next = leased.get(leased.partition_point(|range| range.end <= one.sequence));
+        let delayed = group.delayed.as_ref().and_then(|it| it.from(one.sequence).next());
+        next.is_some_and(|range| range.contains(&one.sequence))
+            || delayed.is_some_and(|(it, _)| (it.sequence..it.end()).contains(&one.sequence))
     }
 }
 
@@ -211,7 +266,19 @@ fn is_selected(filter: &Filter, sequence: u64, record: &Record<'_>) -> bool {
     let is_its = |job: &DeadJob| {
         agrees(GROUP_HEADER, &job.group) && agrees(DIED_HEADER, &job.died_ms.to_string())
     };
-    passes(filter.header(), sequence, record)
-        && filter.died_in.as_deref().is_none_or(|name| named_queue(record) == Some(name))
+    let has_header = |HeaderFilter { name, value }| match name {
+        HeaderFilter::OWN_SEQUENCE => {
+            str::from_utf8(value).is_ok_and(|it| it.parse() == Ok(sequence))
+        }
+        _ => record.headers().any(|header| header == (name, value)),
+    };
+    let died_under = |former: &FormerName| {
+        let died_ms = header(record, DIED_HEADER).and_then(|it| it.parse().ok());
+        named_queue(record) == Some(&former.name) && died_ms <= Some(former.until_ms)
+    };
+    let died_in =
+        |name| named_queue(record) == Some(name) || filter.former_names.iter().any(died_under);
+    filter.header().is_none_or(has_header)
+        && filter.died_in.as_deref().is_none_or(died_in)
         && filter.job.as_ref().is_none_or(is_its)
 }

@@ -4,14 +4,15 @@
 use std::collections::BTreeSet;
 
 use ringway_protocol::limits::CHUNK_BYTES_MAX;
-use ringway_protocol::request::{Download, Range, Upload, encode_settle};
+use ringway_protocol::request::{Download, Range, Upload, encode_remove, encode_settle};
 use ringway_protocol::{
-    Attribute, BlobId, Kind, LeaseId, Permission, QueueId, Record, Reply, Request, record,
+    Attribute, BlobId, HEADER_BYTES, Kind, LeaseId, Permission, QueueId, Record, Reply, Request,
+    record,
 };
 
 use crate::origin::UserId;
-use crate::path::operations::among::{EACH, LATER, each};
-use crate::path::operations::{ALONE, Operation};
+use crate::path::operations::among::{EACH, FIND, LATER, MOVED, each};
+use crate::path::operations::{ALONE, Operation, Runner, ShardReply};
 use crate::queue::{Return, hash_of_key, named_queue};
 
 /// The targets that one move remembers as closed. After that, it refuses all messages.
@@ -24,6 +25,14 @@ pub(super) struct Leased {
     pub records: Vec<u8>,
     /// The queue whose dead letters these are.
     pub base: Option<QueueId>,
+    /// Its name, if that replaces the names in their headers.
+    pub died_in: Option<String>,
+}
+
+impl Leased {
+    pub fn has_dead_letters(&self) -> bool {
+        messages(&self.records).iter().any(|it| named_queue(&it.record).is_some())
+    }
 }
 
 /// Where messages go.
@@ -76,7 +85,9 @@ impl<'a> Carrier<'a> {
         let (mut left, target) = (messages(&leased.records), self.target);
         let count = left.len() as u32;
         let name_of = |message: &Message<'_>| match target {
-            Target::Origins(_) => named_queue(&message.record).unwrap_or_default().to_owned(),
+            Target::Origins(_) => {
+                leased.died_in.as_deref().or(named_queue(&message.record)).unwrap_or("").to_owned()
+            }
             _ => String::new(),
         };
         while let Some(name) = left.first().map(name_of).filter(|_| !self.is_put_off) {
@@ -94,12 +105,17 @@ impl<'a> Carrier<'a> {
         let ranges = Vec::from_iter(runs.map(|it| Range { first: it[0], count: it.len() as u32 }));
         let (from, lease, moved) = (leased.from, leased.lease, self.stored.len() as u32);
         if moved > 0 {
-            let ack =
-                |out: &mut _| encode_settle(Kind::Ack, (from, lease), &ranges, (ALONE, 0), out);
-            self.operation.with(|runner| runner.ask_frame(runner.shard_of(from), ack));
-            self.operation.replies(|_, _| ()).await;
-        }
-        if moved < count {
+            let mut ack = Vec::new();
+            encode_settle(Kind::Ack, (from, lease), &ranges, (ALONE, 0), &mut ack);
+            let (shard, here) = self.operation.with(|it| (it.shard_of(from), it.here()));
+            // Other shards have committed their puts before they replied, but this one has not.
+            // Its own log has the puts before the end of the lease.
+            if shard != here {
+                self.operation.committed().await;
+            }
+            let body = |out: &mut Vec<u8>| out.extend_from_slice(&ack[HEADER_BYTES..]);
+            self.operation.ask(shard, MOVED, body, |_, _| ()).await;
+        } else if count > 0 {
             self.operation.with(|runner| runner.give_back(from, lease));
         }
         (moved, count - moved)
@@ -188,13 +204,13 @@ impl<'a> Carrier<'a> {
         true
     }
 
-    /// Puts messages, and waits for the commit. Returns false if the queue accepts no further ones.
+    /// Puts messages. Returns false if the queue accepts no further ones.
     async fn put(&mut self, messages: &[Message<'_>], to: QueueId, how: Return) -> bool {
         let is_held = |it: &Message<'_>| {
             hash_of_key(&it.record).is_some_and(|key| self.refused_keys.contains(&key))
         };
         let messages = Vec::from_iter(messages.iter().filter(|it| !is_held(it)));
-        let (shard, here) = self.operation.with(|runner| (runner.shard_of(to), runner.here()));
+        let shard = self.operation.with(|runner| runner.shard_of(to));
         let body = |out: &mut Vec<u8>| {
             each(out, to, how);
             messages.iter().for_each(|message| out.extend_from_slice(message.bytes));
@@ -206,10 +222,6 @@ impl<'a> Carrier<'a> {
         let refused = messages.iter().zip(&marks).filter(|(_, mark)| **mark == 0);
         self.refused_keys.extend(refused.filter_map(|(it, _)| hash_of_key(&it.record)));
         self.is_put_off |= marks.last() == Some(&LATER);
-        // Another shard replies only after its commit, but this shard replies at once.
-        if shard == here {
-            self.operation.committed().await;
-        }
         marks.len() == messages.len() && !self.is_put_off
     }
 }
@@ -225,6 +237,36 @@ fn messages(mut records: &[u8]) -> Vec<Message<'_>> {
 }
 
 /// Returns the queue with this name, if it exists.
+pub(super) async fn find(operation: &Operation, name: &str) -> Option<QueueId> {
+    let shard = operation.with(|runner| runner.shard_of(runner.partitions().id_named(name)));
+    let body = |out: &mut Vec<u8>| out.extend_from_slice(name.as_bytes());
+    let id = operation.ask(shard, FIND, body, |_, reply| reply.frame.body.try_into().ok()).await;
+    id.map(u64::from_le_bytes).filter(|id| *id != 0).map(QueueId)
+}
+
+pub(super) async fn name_of(operation: &Operation, queue: QueueId) -> Option<String> {
+    let name = |reply: Reply<'_>| match reply {
+        Reply::Described(description) => Some(description.name.to_owned()),
+        _ => None,
+    };
+    ask(operation, queue, Request::Describe { queue }, name).await
+}
+
+/// Removes a message of a queue or part for all groups. Returns 1 if it was there.
+pub(super) async fn remove(operation: &Operation, queue: QueueId, sequence: u64) -> u32 {
+    let request = |out: &mut _| encode_remove(queue, &[sequence], (ALONE, 0), out);
+    operation.with(|runner| runner.ask_frame(runner.shard_of(queue), request));
+    let mut removed = 0;
+    let count = |_: &mut Runner<'_>, reply: ShardReply<'_>| {
+        if let Ok(Reply::Removal(removal)) = Reply::decode(reply.frame) {
+            removed = removal.removed;
+        }
+    };
+    operation.replies(count).await;
+    removed
+}
+
+/// Like [`find`], but a server that declares queues automatically does so.
 pub(super) async fn open(operation: &Operation, name: &str) -> Option<QueueId> {
     let partition = operation.with(|runner| runner.partitions().id_named(name));
     let opened =

@@ -1,107 +1,105 @@
-//! Carries out the rounds of the moves that queues store as tasks.
+//! Carries out one round of a move: finds its sources, and leases the next portion.
 
-use ringway_jobs::moves::{Portion, Spans};
+use ringway_jobs::moves::{Filter, Portion, Source, Survey};
 use ringway_jobs::words::{from_json, to_json};
 use ringway_protocol::bytes::{Reader, text};
-use ringway_protocol::{Code, Kind, LeaseId, Permission, QueueId};
+use ringway_protocol::{Code, LeaseId, Permission, QueueId};
 
-use super::carrier::{Carrier, Leased, Target, open};
+use super::carrier::{Carrier, Leased, Target, find, open, remove};
+use crate::limits::TRAIL_NAMES_MAX;
+use crate::origin::UserId;
+use crate::path::operations::Operation;
 use crate::path::operations::among::PORTION;
-use crate::path::operations::{Operation, Runner};
 use crate::queue::Round;
 
-impl Runner<'_> {
-    /// Starts an operation for a round, which reports the result to the round's queue.
-    pub fn move_round(&mut self, mut round: Round) {
-        // On a full disk the round runs, so that its task ends with refusals, or deletes.
-        let is_busy = self.performer.may_put().is_err_and(|it| it.code != Code::ResourceExhausted);
-        if is_busy || self.check_room(false).is_err() {
-            round.is_put_off = true;
-            return self.end_round(round);
-        }
-        self.spawn((self.no_origin(), Kind::Move), None, |operation| async move {
-            if !round.plan.is_surveyed {
-                survey(&operation, &mut round).await;
-            }
-            if !round.plan.is_complete() {
-                run(&operation, &mut round).await;
-            }
-            operation.with(|runner| runner.end_round(round));
-        });
-    }
-
-    fn end_round(&mut self, round: Round) {
-        self.performer.stores.of(round.owner).end_round(round, self.performer.now);
-    }
-}
-
-/// Notes which sequences all sources have now. Later messages do not move.
-async fn survey(operation: &Operation, round: &mut Round) {
-    for source in &mut round.plan.sources {
-        for part in parts(operation, round.owner, source.name.as_deref()).await {
+/// Notes which sequences all sources have now. Later messages do not move. The search for the dead
+/// letter of a job gets further sources where clients have moved dead letters.
+pub(super) async fn survey(operation: &Operation, round: &mut Round) {
+    let (Round { owner, order, plan, .. }, mut at) = (round, 0);
+    let follows_until =
+        if plan.filter.job.is_some() { plan.sources.len() + TRAIL_NAMES_MAX } else { 0 };
+    while let Some(source) = plan.sources.get(at) {
+        for part in parts(operation, *owner, source.name.as_deref()).await {
             let reply = ask(operation, part, "").await.unwrap_or_default();
-            let mut spans: Spans = from_json(&String::from_utf8_lossy(&reply)).unwrap_or_default();
-            round.plan.filter.narrow(&mut spans);
-            source.parts.push(spans);
+            let Survey { mut spans, moved_to } =
+                from_json(&String::from_utf8_lossy(&reply)).unwrap_or_default();
+            plan.filter.narrow(&mut spans);
+            plan.sources[at].parts.push(spans);
+            if let Some(origin) = order.to.as_ref().filter(|_| plan.sources.len() < follows_until) {
+                plan.add_places(origin, &moved_to);
+            }
         }
+        at += 1;
     }
-    round.plan.is_surveyed = true;
+    plan.is_surveyed = true;
 }
 
 /// Moves the next portion of a plan that is not complete.
-async fn run(operation: &Operation, round: &mut Round) {
+pub(super) async fn run(operation: &Operation, round: &mut Round) {
     let Round { owner, order, plan, limit, .. } = round;
     // Otherwise a crash could undo a dead letter that its next queue has already.
     operation.committed().await;
-    let source = plan.sources.last_mut().expect("the plan is not complete");
-    let at = source.parts.iter().position(|it| !it.is_empty()).expect("nor is this source");
-    let Some(from) = parts(operation, *owner, source.name.as_deref()).await.get(at).copied() else {
-        return source.parts[at].clear();
+    let Source { name, died_in, parts: left } =
+        plan.sources.last_mut().expect("the plan is not complete");
+    let at = left.iter().position(|it| !it.is_empty()).expect("nor is this source");
+    let Some(from) = parts(operation, *owner, name.as_deref()).await.get(at).copied() else {
+        return left[at].clear();
     };
-    let (mut filter, spans) = (plan.filter.clone(), source.parts[at].clone());
-    filter.died_in.clone_from(&source.died_in);
     let wanted = to_json(&Portion {
-        filter,
-        spans,
+        filter: Filter { died_in: died_in.clone(), ..plan.filter.clone() },
+        spans: left[at].clone(),
         limit: *limit,
-        has_missed: false,
         held: plan.held.clone(),
+        ..Portion::default()
     });
-    let (leased, rest) = match ask(operation, from, &wanted).await {
+    let (mut leased, rest) = match ask(operation, from, &wanted).await {
         Ok(reply) => read_portion(from, &reply).expect("shards speak one protocol"),
-        Err(Some(Code::NoSuchQueue | Code::NoSuchGroup)) => return source.parts[at].clear(),
+        Err(Some(Code::NoSuchQueue | Code::NoSuchGroup)) => return left[at].clear(),
         Err(_) => {
             // The shard has no free lease, or cannot read the messages. They stay.
             round.has_failed = true;
             return;
         }
     };
-    let gate = operation.with(|runner| runner.performer.gate.clone());
-    let user = gate.user_named(plan.user.as_deref());
+    if died_in.is_some() {
+        (leased.base, leased.died_in) = (Some(*owner), died_in.clone());
+    }
+    let user = operation.with(|runner| runner.performer.gate.user_named(plan.user.as_deref()));
     let target = match &order.to {
         _ if plan.deletes => Target::Nowhere,
-        Some(to) if !gate.may(user, Permission::Administer, to) => Target::Missing,
+        to if !name.iter().chain(to).all(|it| may_administer(operation, user, it)) => {
+            Target::Missing
+        }
         Some(to) => open(operation, to).await.map_or(Target::Missing, Target::Queue),
         None => Target::Origins(&order.origins),
     };
     let mut carrier = Carrier::new(operation, target, user, plan.redrive);
     carrier.closed.clone_from(&plan.closed);
-    let (moved, refused) = carrier.carry(&leased).await;
+    let (mut moved, refused) = carrier.carry(&leased).await;
+    if let Some(sequence) = rest.found.filter(|_| moved > 0 || plan.deletes) {
+        // The dead letter of a job leaves the other groups as well.
+        moved = moved.max(remove(operation, from, sequence).await);
+    }
     let waits = plan.patience > 0 && carrier.closed != plan.closed;
     plan.patience -= u8::from(waits);
     (round.moved, round.is_put_off) = (moved, waits || carrier.is_put_off);
+    round.has_dead_letters = moved > 0 && !plan.redrive && leased.has_dead_letters();
     // Otherwise the next round finds the remaining messages again.
     if !round.is_put_off {
-        (source.parts[at], plan.closed, round.refused) = (rest.spans, carrier.closed, refused);
+        (left[at], plan.closed, round.refused) = (rest.spans, carrier.closed, refused);
         plan.has_missed |= rest.has_missed;
         plan.held = rest.held;
         carrier.refused_keys.into_iter().for_each(|key| plan.held.insert(key));
     }
 }
 
+fn may_administer(operation: &Operation, user: UserId, name: &str) -> bool {
+    operation.with(|runner| runner.performer.gate.may(user, Permission::Administer, name))
+}
+
 /// Returns the parts of the queue with this name, or without one of the `owner`.
 async fn parts(operation: &Operation, owner: QueueId, name: Option<&str>) -> Vec<QueueId> {
-    let queue = if let Some(name) = name { open(operation, name).await } else { Some(owner) };
+    let queue = if let Some(name) = name { find(operation, name).await } else { Some(owner) };
     queue.map_or(Vec::new(), |it| operation.with(|runner| runner.performer.spreads.parts(it)))
 }
 
@@ -120,5 +118,5 @@ fn read_portion(from: QueueId, reply: &[u8]) -> Option<(Leased, Portion)> {
     let (lease, base, length) = (reader.u64().ok()?, reader.u64().ok()?, reader.u64().ok()?);
     let rest = from_json(reader.bytes(length as usize).and_then(text).ok()?).ok()?;
     let (lease, base) = (LeaseId(lease), (base != 0).then_some(QueueId(base)));
-    Some((Leased { from, lease, records: reader.rest().to_vec(), base }, rest))
+    Some((Leased { from, lease, records: reader.rest().to_vec(), base, died_in: None }, rest))
 }

@@ -40,7 +40,6 @@ use std::rc::Rc;
 use ringway_protocol::request::Put;
 use ringway_protocol::{Code, LeaseId, QueueId, Record, Rejection, SpreadOrder, Tags};
 
-use crate::limits::MOVES_GO_ON_MS;
 use crate::queue::NOT_SPREAD;
 use crate::queue::partitions::Partitions;
 
@@ -57,18 +56,8 @@ pub struct Spreads {
     queues: BTreeMap<QueueId, Rc<Spread>>,
     /// The id of the spread queue for each part except the first.
     wholes: BTreeMap<QueueId, QueueId>,
-    /// Where the last move of a queue's messages has stopped, if another request may continue it.
-    moves: BTreeMap<QueueId, Stop>,
     /// A counter for choosing the parts in turn.
     turn: usize,
-}
-
-/// Where a move of a queue's messages has stopped.
-#[derive(Clone, Copy, Debug)]
-struct Stop {
-    part: usize,
-    digest: u64,
-    until_ms: u64,
 }
 
 /// The parts of a spread queue.
@@ -93,8 +82,8 @@ pub enum Placing {
 impl Spreads {
     /// Creates a table without spread queues.
     pub fn new(partitions: Partitions) -> Self {
-        let (queues, wholes, moves, turn) = Default::default();
-        Self { partitions, queues, wholes, moves, turn }
+        let (queues, wholes, turn) = Default::default();
+        Self { partitions, queues, wholes, turn }
     }
 
     /// Returns the index of the part of a queue that is on this shard, or `None` if there is none.
@@ -146,7 +135,6 @@ impl Spreads {
 
     /// Removes a queue that was deleted.
     pub fn remove(&mut self, queue: QueueId) {
-        self.moves.remove(&queue);
         if let Some(spread) = self.queues.remove(&queue) {
             spread.parts[1..].iter().for_each(|part| {
                 self.wholes.remove(part);
@@ -174,25 +162,6 @@ impl Spreads {
         let spread = self.queues.get(&put.queue)?.clone();
         let default = self.on(&spread, here).unwrap_or_else(|| self.turn() % spread.parts.len());
         Some(spread.place(put, default))
-    }
-
-    /// Returns the index of the part where a move begins. This is where the last move of the same
-    /// messages (`digest`) has stopped, if that was not long ago.
-    pub fn move_goes_on_at(&self, queue: QueueId, digest: u64, now_ms: u64) -> usize {
-        let stop = self.moves.get(&queue);
-        let same = stop.filter(|stop| stop.digest == digest && now_ms < stop.until_ms);
-        same.map_or(0, |stop| stop.part)
-    }
-
-    /// Notes the part where a move has stopped, or `None` if it has reached the end of the queue.
-    pub fn note_move(&mut self, queue: QueueId, stopped: Option<(usize, u64)>, now_ms: u64) {
-        match stopped.filter(|_| self.has(queue)) {
-            Some((part, digest)) => {
-                let until_ms = now_ms + MOVES_GO_ON_MS;
-                self.moves.insert(queue, Stop { part, digest, until_ms });
-            }
-            None => drop(self.moves.remove(&queue)),
-        }
     }
 
     /// Returns the next number of a counter, for choosing parts in turn.

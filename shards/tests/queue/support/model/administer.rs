@@ -9,9 +9,6 @@ use crate::support::outcome::Outcome;
 use crate::support::spec::is_of_dead_letter;
 use crate::support::words::{Words, sequence_of};
 
-/// Time within which the next request for a move continues where the last one stopped.
-const MOVES_GO_ON_NS: u64 = 10_000_000_000;
-
 /// The position of a message in the order of delivery: by priority, then by sequence.
 fn urgency(sequence: u64) -> (usize, u64) {
     (SCHEDULED - priority_of(sequence), sequence)
@@ -151,54 +148,30 @@ impl Model {
         if words.word(2) != "origin" {
             self.queue_number(words.word(2))?;
         }
-        let key = (group.clone(), words.get("filter").map(String::from));
-        let now_ns = self.clock.ns;
-        let known = self.queue_mut(number).moves.take();
-        let known = known.filter(|(of, _, until_ns)| *of == key && now_ns < *until_ns);
-        let from = known.map(|(_, at, _)| at);
-        let (mut moved, mut refused, mut left_behind) = (0, 0, from.is_some());
-        // When a message has moved, the next one of its key is moved in another round.
-        let mut tried = BTreeSet::new();
-        let (mut stopped_at, mut more) = (None, false);
-        loop {
-            let (before, first_round) = (moved, tried.is_empty());
-            let chosen =
-                self.queue(number).choose_with((true, &[]), &group, (u64::MAX, u64::MAX), None);
-            for sequence in chosen {
-                let passed_before = from.is_some_and(|from| urgency(sequence) < urgency(from));
-                if first_round && passed_before || tried.contains(&sequence) {
-                    tried.insert(sequence);
-                    continue;
-                }
-                if moved + refused == limit {
-                    more = true;
-                    break;
-                }
-                tried.insert(sequence);
-                if !self.passes(number, sequence, words) {
-                    left_behind = true;
-                } else if self.move_one(number, &group, sequence, words) {
-                    moved += 1;
-                } else {
-                    refused += 1;
-                    left_behind = true;
-                }
-                if first_round {
-                    stopped_at = Some(sequence + 1);
-                }
-            }
-            if moved == before || more {
+        let mut selected = Vec::from_iter(self.queue(number).group(&group).pending.clone());
+        selected.retain(|(sequence, it)| !it.keeps_place && self.passes(number, *sequence, words));
+        selected.sort_by_key(|(sequence, _)| urgency(*sequence));
+        let (mut moved, mut refused) = (0, 0);
+        // No message passes a selected one of its key that is in flight, or that was refused.
+        let (mut in_flight, mut refused_keys) = (BTreeSet::new(), BTreeSet::new());
+        for (sequence, pending) in selected {
+            let key = self.queue(number).messages[&sequence].spec.key.clone();
+            let is_among = |keys: &BTreeSet<_>| key.as_ref().is_some_and(|it| keys.contains(it));
+            if moved + refused == limit {
                 break;
+            } else if !pending.waits() || is_among(&in_flight) {
+                in_flight.extend(key);
+            } else if !is_among(&refused_keys) && self.move_one(number, &group, sequence, words) {
+                moved += 1;
+            } else {
+                refused += 1;
+                refused_keys.extend(key);
             }
         }
-        // The store also reports more messages if it has not examined those that are blocked by
-        // keys.
+        // The store reports more messages if it has not examined all sequences.
         let says_more = real.is_some_and(|real| real.to_string().ends_with(", more"));
-        more |= says_more && moved + refused == limit;
-        if more && left_behind {
-            let until_ns = now_ns + MOVES_GO_ON_NS;
-            self.queue_mut(number).moves = stopped_at.map(|at| (key, at, until_ns));
-        }
+        let has_more = || !self.queue(number).group(&group).pending.is_empty();
+        let more = moved + refused == limit && (says_more || real.is_none() && has_more());
         let more = if more { ", more" } else { "" };
         Ok(Outcome::text(format!("{moved} moved, {refused} refused{more}")))
     }

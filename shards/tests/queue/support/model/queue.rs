@@ -179,9 +179,6 @@ pub struct Queue {
     pub unnoticed: BTreeMap<String, u64>,
     pub pauses_puts: bool,
     pub pauses_takes: bool,
-    /// Where an incomplete move has stopped: its group and filter, the next sequence, and the time
-    /// until which the store remembers it.
-    pub moves: Option<((String, Option<String>), u64, u64)>,
     /// The time at which the queue was last in use.
     pub used_ns: u64,
     pub counts: Counts,
@@ -202,7 +199,6 @@ impl Queue {
             unnoticed: BTreeMap::new(),
             pauses_puts: false,
             pauses_takes: false,
-            moves: None,
             used_ns: now_ns,
             counts: Counts::default(),
         }

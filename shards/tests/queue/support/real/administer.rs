@@ -7,6 +7,7 @@ use ringway_protocol::request::{Browse, HeaderFilter, MessageState, Move};
 
 use super::{Real, Result};
 use crate::support::clock::Clock;
+use crate::support::moving::move_within;
 use crate::support::options::Options;
 use crate::support::outcome::Outcome;
 use crate::support::spec::record_text;
@@ -67,7 +68,8 @@ impl Real {
             redrive: words.has("redrive"),
             filter,
         };
-        let moved = self.store.move_messages(&wanted, self.now())?;
+        let now = self.now();
+        let moved = move_within(&mut self.store, &wanted, now)?;
         let more = if moved.more { ", more" } else { "" };
         Ok(Outcome::text(format!("{} moved, {} refused{more}", moved.moved, moved.refused)))
     }

@@ -1,0 +1,106 @@
+//! Remembers where the dead letters of a queue have gone, and plans the moves that fetch them.
+//!
+//! A redrive searches the queues to which the server has forwarded them. The commands for one job
+//! also follow the moves of clients. A redrive does not, since such a move sets letters aside.
+
+use ringway_jobs::moves::{DeadJob, FormerName, Plan, Source, Task, Trail};
+use ringway_jobs::queues::Order;
+use ringway_protocol::options::WAIT_MS_MAX;
+use ringway_protocol::{QueueId, Rejection};
+
+use super::Round;
+use crate::clock::Now;
+use crate::limits::TRAIL_NAMES_MAX;
+use crate::log::events::Event;
+use crate::origin::Origin;
+use crate::state::queue::Queue;
+use crate::store::Store;
+
+impl Store {
+    /// Begins to retry or delete the dead letter of a job. The answer to `origin` follows.
+    pub(crate) fn reach_letter(
+        &mut self,
+        id: QueueId,
+        job: DeadJob,
+        deletes: bool,
+        origin: Origin,
+        now: Now,
+    ) -> Result<(), Rejection> {
+        let Origin { shard, peer, stream, request, .. } = origin;
+        let task = format!("{:x}-{shard:x}-{peer:x}-{stream:x}-{request:x}", now.ns);
+        let (name, mut plan) = (self.name(id)?.to_owned(), self.plan_for_dead_letters(id));
+        plan.add_places(&name, &self.survey(id)?.moved_to);
+        plan.filter.job = Some(job);
+        let plan = Plan { redrive: true, deletes, messages_left: Some(1), ..plan };
+        let order = Order { id: task.clone(), to: Some(name), ..Order::default() };
+        self.add_task(id, Task::unlisted(order, plan, now.wall_ms), now)?;
+        self.sleep(id, Event::DeadLetterHandled(task.into()), WAIT_MS_MAX, origin, now)
+    }
+
+    /// Returns a plan that fetches the dead letters of a queue, those of the oldest place first.
+    pub(super) fn plan_for_dead_letters(&self, id: QueueId) -> Plan {
+        let (queue, mut plan) = (self.catalog.at(id.slot() as u32), Plan::default());
+        let own = queue.name.dead_letter().map(|name| name.as_str().to_owned());
+        plan.sources.extend(own.map(|name| Source { name: Some(name), ..Source::default() }));
+        if let Some(featured) = queue.known_featured() {
+            let (name, trail) = (queue.name.as_str(), &featured.moves.trail);
+            plan.add_places(name, featured.features.dead_letters.as_slice());
+            plan.add_places(name, &trail.former_targets);
+            plan.filter.former_names.clone_from(&trail.former_names);
+        }
+        plan
+    }
+
+    /// Returns true if dead letters of a queue may be elsewhere than in `NAME.dead`.
+    pub(crate) fn has_distant_letters(&self, queue: &Queue) -> bool {
+        let leads_away = |it: &Trail| !it.former_targets.is_empty() || !it.moved_to.is_empty();
+        queue.features().is_some_and(|it| it.dead_letters.is_some())
+            || queue.trail().is_some_and(leads_away)
+            || self.dead_letter_queue(queue).and_then(Queue::trail).is_some_and(leads_away)
+    }
+
+    /// Returns `NAME.dead`, if it exists.
+    pub(crate) fn dead_letter_queue(&self, queue: &Queue) -> Option<&Queue> {
+        Some(self.catalog.at(self.catalog.named(&queue.name.dead_letter()?)?))
+    }
+
+    /// Notes that dead letters no longer go to this queue.
+    pub(crate) fn note_former_target(&mut self, slot: u32, name: String) {
+        self.add_to_trail(slot, |trail| &mut trail.former_targets, name);
+    }
+
+    /// Notes the name of a queue that is about to get another one.
+    pub(crate) fn note_former_name(&mut self, slot: u32) {
+        let queue = self.catalog.at(slot);
+        if self.has_distant_letters(queue) || self.dead_letter_queue(queue).is_some() {
+            let until_ms = self.segments.changes.now().wall_ms;
+            let name = FormerName { name: queue.name.as_str().to_owned(), until_ms };
+            self.add_to_trail(slot, |trail| &mut trail.former_names, name);
+        }
+    }
+
+    /// Notes the target of a client's move, if it has got dead letters.
+    pub(super) fn note_moved_letters(&mut self, round: &Round) {
+        if let Some(to) = &round.order.to
+            && round.has_dead_letters
+            && self.catalog.get(round.owner).is_ok()
+        {
+            self.add_to_trail(round.owner.slot() as u32, |trail| &mut trail.moved_to, to.clone());
+        }
+    }
+
+    fn add_to_trail<T: PartialEq>(
+        &mut self,
+        slot: u32,
+        list: fn(&mut Trail) -> &mut Vec<T>,
+        new: T,
+    ) {
+        let list = list(&mut self.catalog.at_mut(slot).featured().moves.trail);
+        if list.first() != Some(&new) {
+            list.retain(|old| *old != new);
+            list.insert(0, new);
+            list.truncate(TRAIL_NAMES_MAX);
+            self.record_tasks(slot);
+        }
+    }
+}

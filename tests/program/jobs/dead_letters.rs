@@ -1,0 +1,88 @@
+//! Commands reach the dead letters that have left `NAME.dead`.
+
+use super::*;
+
+/// Runs `ringway queue` with each of the lines, which `;` separates.
+fn run_all(server: &Server, lines: &str) {
+    lines.split_terminator(';').for_each(|it| drop(command(server, &format!("queue {it}")).well()));
+}
+
+/// Lets jobs of one key die, and waits until `failed` has them.
+fn let_die(server: &Server, queue: &str, ids: &[&str]) {
+    let client = server.client();
+    let before = messages(&client, "failed");
+    for id in ids {
+        client.queue(queue).put_job(&NewMessage::new(*id).id(*id).key("k")).expect("put");
+    }
+    wait("they are forwarded", || {
+        reject_all(&client, queue);
+        messages(&client, "failed") == before + ids.len() as u64
+            && messages(&client, &format!("{queue}.dead")) == 0
+    });
+}
+
+#[test]
+fn commands_reach_a_dead_letter_wherever_it_has_gone() {
+    // What happens after the deaths, where the letters are then, and whether a redrive looks there.
+    for (changes, place, is_redriven) in [
+        ("alter jobs --dead-letters other", "failed", true),
+        ("alter jobs --dead-letters other;alter jobs --dead-letters=;rm other", "failed", true),
+        ("group create failed audit --start earliest", "failed", true),
+        ("group create failed audit --start earliest;group rm failed default", "failed", false),
+        ("move failed other;declare far --spread 2;move other far", "far", false),
+    ] {
+        let data = tempfile::tempdir().expect("a temporary folder");
+        let serve = || Server::start(&["--shards=3", &format!("--data={}", data.path().display())]);
+        let server = serve();
+        run_all(
+            &server,
+            "declare failed;declare other;declare jobs --track 1h --dead-letters failed",
+        );
+        let_die(&server, "jobs", &["left", "deleted", "retried"]);
+        run_all(&server, changes);
+        drop(server);
+        let server = serve();
+        let client = server.client();
+        command(&server, "job delete jobs deleted").well();
+        command(&server, "job retry jobs retried").well();
+        assert_eq!([place, "jobs"].map(|it| messages(&client, it)), [1, 1], "{changes}");
+        let moved = document(&server, "queue redrive jobs", 0);
+        assert_eq!(moved["moved"], u64::from(is_redriven), "{changes}");
+        assert_eq!(id_of(&take(&client.queue("jobs"))), "retried");
+    }
+}
+
+#[test]
+fn a_renamed_queue_finds_its_letters_and_not_those_of_its_successor() {
+    let server = Server::start(&["--shards=1"]);
+    run_all(&server, "declare failed;declare jobs --track 1h --dead-letters failed");
+    let_die(&server, "jobs", &["one", "two"]);
+    run_all(&server, "rename jobs tasks;declare jobs --dead-letters failed");
+    let_die(&server, "jobs", &["three"]);
+    command(&server, "job retry tasks two").well();
+    assert_eq!(document(&server, "queue redrive tasks", 0)["moved"], 1);
+    assert_eq!(["tasks", "jobs", "failed"].map(|it| messages(&server.client(), it)), [2, 0, 1]);
+}
+
+#[test]
+fn a_letter_that_only_another_group_has_holds_no_key() {
+    let server = serve();
+    run_all(&server, "declare failed;group create failed audit");
+    run_all(&server, "declare a --dead-letters failed;declare b --dead-letters failed");
+    for id in ["one", "two"] {
+        let_die(&server, "b", &[id]);
+        let_die(&server, "a", &[id]);
+        assert_eq!(document(&server, "queue redrive a", 0)["moved"], 1);
+        run_all(&server, "purge a");
+    }
+}
+
+#[test]
+fn a_deletion_names_the_letters_that_stay_and_a_search_declares_nothing() {
+    let server = Server::start(&["--shards=2", "--auto-declare"]);
+    run_all(&server, "declare jobs --dead-letters gone;alter jobs --dead-letters=;redrive jobs");
+    assert_eq!(server.client().list("").unwrap().len(), 1);
+    run_all(&server, "put jobs x y");
+    reject_all(&server.client(), "jobs");
+    says(&server, "queue rm jobs", 0, "jobs.dead stays, with 2 messages");
+}
