@@ -15,34 +15,29 @@
 pub(crate) mod blobs;
 pub mod cache;
 pub(crate) mod changes;
+mod compaction;
 pub(crate) mod cursor;
 pub(crate) mod dead_letter;
 pub(crate) mod events;
 pub mod journal;
+mod kept;
 pub(crate) mod logs;
 pub(crate) mod piece;
 pub(crate) mod segment;
 pub(crate) mod segments;
 pub(crate) mod timers;
 
-use std::collections::{BTreeMap, VecDeque};
-
-use ringway_protocol::{Record, Records};
+use ringway_protocol::Records;
 
 use self::changes::Change;
 use self::cursor::{Cursor, Cursors};
-use self::logs::{Logs, SCHEDULED, priority_of};
-use self::piece::{FreeRun, Piece};
-use self::segment::{Amount, Place, Revival, Segment};
+use self::kept::Kept;
+use self::piece::{Alike, FreeRun, Piece};
+use self::segment::{Place, Segment};
 use self::segments::{Segments, Spot};
 use crate::clock::Now;
 use crate::containers::slab::{List, NIL};
 use crate::limits::SEGMENT_BYTES;
-
-/// Maximum number of segments that one call compacts.
-const COMPACTIONS_PER_CALL_MAX: usize = 8;
-/// Maximum number of segments in the list `pending_free` that one call checks.
-const REAPED_PER_CALL_MAX: usize = 4;
 
 /// A log with its segments and cursors.
 ///
@@ -171,8 +166,9 @@ impl Log {
     pub fn append_outlined(
         &mut self,
         segments: &mut Segments,
-        (size, queue): (usize, u32),
-        ((count, length), stub): ((u32, u32), &[u8]),
+        size: usize,
+        queue: u32,
+        Alike { count, length, stub }: Alike<'_>,
         now: Now,
     ) -> u32 {
         if self.tail_room(segments) < length as usize || !segments[self.tail].is_cold() {
@@ -180,7 +176,7 @@ impl Log {
             self.continue_in(segments, slot, size);
         }
         let count = count.min(self.tail_room(segments) as u32 / length);
-        segments[self.tail].append_outlined((count, length), stub, self.cursors.active, now);
+        segments[self.tail].append_outlined(count, length, stub, self.cursors.active, now);
         self.note_appended(segments, count, (count * length) as usize);
         count
     }
@@ -236,7 +232,7 @@ impl Log {
         }
         segment.settle(piece.sequence, piece.count, piece.bytes);
         if segment.names_blobs() {
-            self.let_blobs_go(segments, piece.segment, (piece.sequence, piece.count));
+            self.let_blobs_go(segments, piece.segment, piece.sequence, piece.count);
         }
         self.gone(segments, piece.segment, piece.count, piece.bytes);
     }
@@ -245,10 +241,9 @@ impl Log {
     fn settle_shared(&mut self, segments: &mut Segments, piece: &Piece) {
         let segment = &mut segments[piece.segment];
         self.count_groups(segment);
-        let from = (piece.sequence, piece.offset);
-        let (count, bytes) = segment.finish(from, piece.count, piece.bytes);
+        let (count, bytes) = segment.finish(piece.sequence, piece.offset, piece.count, piece.bytes);
         if count > 0 {
-            self.let_blobs_go(segments, piece.segment, (piece.sequence, piece.count));
+            self.let_blobs_go(segments, piece.segment, piece.sequence, piece.count);
             self.gone(segments, piece.segment, count, bytes);
         }
     }
@@ -270,10 +265,10 @@ impl Log {
         &mut self,
         segments: &mut Segments,
         slot: u32,
-        (sequence, count): (u64, u32),
+        sequence: u64,
+        count: u32,
     ) {
-        let stretch = (segments[slot].index(sequence), count);
-        self.blob_bytes -= segments.let_blobs_go(slot, stretch);
+        self.blob_bytes -= segments.let_blobs_go(slot, segments[slot].index(sequence), count);
     }
 
     /// Updates the log after messages of a segment have gone. The segment must have recorded it
@@ -347,11 +342,11 @@ impl Log {
         }
         let segment = &mut segments[slot];
         let offset = segment.offset_of(sequence);
-        let bytes = segment.span_from((sequence, offset), count);
+        let bytes = segment.span_from(sequence, offset, count);
         segment.settle(sequence, count, bytes);
-        self.let_blobs_go(segments, slot, (sequence, count));
+        self.let_blobs_go(segments, slot, sequence, count);
         self.gone(segments, slot, count, bytes);
-        let piece = Piece { bytes, ..Piece::unseen((sequence, slot, offset), count) };
+        let piece = Piece { bytes, ..Piece::unseen(sequence, slot, offset, count) };
         self.erase(segments, &piece);
         self.release_dead_tail(segments);
     }
@@ -620,374 +615,5 @@ impl Log {
         cursor.segment = NIL;
         self.cursors.active -= 1;
         self.release_dead_tail(segments);
-    }
-}
-
-/// Limits the memory that a log holds: returns dead segments to the pool, keeps those that a send
-/// still uses, and compacts sparse ones.
-///
-/// Dead bytes stay within half of the bytes in use, which are those that a group needs or that are
-/// kept. They may always amount to three segments: the one under the cursor, the tail, and one that
-/// is being settled. With several priorities, the free room in the tail of each log may be added to
-/// this.
-///
-/// A call compacts a few segments anywhere in the log, but none that a send refers to. The tail is
-/// compacted last, and only if at least a quarter of it is dead.
-impl Log {
-    /// Removes a segment without needed or kept messages from the log. Returns it to the pool, or
-    /// keeps it as pending free while sends refer to it. Cursors in it move to the next segment,
-    /// since all messages ahead of them in this one were holes.
-    pub fn retire(&mut self, segments: &mut Segments, slot: u32) {
-        let after = segments[slot].order.next;
-        let first = if after == NIL { self.next_sequence } else { segments[after].first_sequence };
-        self.cursors.for_each_cursor(|cursor| {
-            if cursor.segment == slot {
-                cursor.holes -= first - cursor.sequence;
-                (cursor.segment, cursor.offset, cursor.sequence) = (after, 0, first);
-            }
-        });
-        if segments[slot].place == Place::Sparse {
-            self.sparse.unlink(&mut segments.slots, slot, Segment::links);
-        }
-        self.unlink(segments, slot);
-        self.free(segments, slot);
-    }
-
-    /// Frees a segment without needed or kept messages.
-    #[inline(never)]
-    fn free_dead(&mut self, segments: &mut Segments, slot: u32) {
-        if slot == self.tail {
-            self.release_dead_tail(segments);
-        } else {
-            self.retire(segments, slot);
-        }
-    }
-
-    /// Registers the log as one that keeps dead segments.
-    #[cold]
-    fn begin_to_linger(&mut self, segments: &mut Segments, queue: u32) {
-        self.is_lingering = true;
-        segments.lingering.new.push((queue, priority_of(self.next_sequence)));
-    }
-
-    /// Returns a segment that is in no list to the pool, or keeps it as pending free while sends
-    /// refer to it.
-    fn free(&mut self, segments: &mut Segments, slot: u32) {
-        if segments[slot].is_pinned() {
-            segments[slot].place = Place::PendingFree;
-            self.pending_free.append(&mut segments.slots, slot, Segment::links);
-        } else {
-            self.held_bytes -= segments[slot].capacity();
-            segments.give_back(slot);
-        }
-    }
-
-    /// Returns segments to the pool whose sends have ended. Checks a few segments; the next call
-    /// starts with the remaining ones.
-    #[cold]
-    pub fn reap(&mut self, segments: &mut Segments) {
-        for _ in 0..REAPED_PER_CALL_MAX {
-            let slot = self.pending_free.first;
-            if slot == NIL {
-                break;
-            }
-            self.pending_free.unlink(&mut segments.slots, slot, Segment::links);
-            self.free(segments, slot);
-        }
-    }
-
-    /// Returns true if the log keeps dead segments, because a send referred to them or because the
-    /// dead tail stays until the end of the turn.
-    #[inline]
-    pub fn lingers(&self) -> bool {
-        !self.pending_free.is_empty() || self.keeps_dead_tail()
-    }
-
-    /// Returns true if no message is left but the log still has its tail.
-    #[inline]
-    pub fn keeps_dead_tail(&self) -> bool {
-        self.live == 0 && self.tail != NIL && self.kept.is_none()
-    }
-
-    /// Returns true if the log holds more memory than the limits for dead bytes allow. Three
-    /// segments are always allowed.
-    #[inline]
-    pub fn is_wasteful(&self) -> bool {
-        self.held_bytes > 3 * self.last_capacity && self.has_much_dead()
-    }
-
-    #[cold]
-    fn has_much_dead(&self) -> bool {
-        let kept = self.kept.as_ref().map_or(0, |kept| kept.amount.bytes);
-        wastes(self.held_bytes, self.live_bytes + kept, self.last_capacity)
-    }
-
-    /// Compacts some sparse segments.
-    #[cold]
-    pub fn shrink(&mut self, segments: &mut Segments) {
-        self.reap(segments);
-        for _ in 0..COMPACTIONS_PER_CALL_MAX {
-            if !self.is_wasteful() || !(self.compact_one(segments) || self.close_tail(segments)) {
-                break;
-            }
-        }
-    }
-
-    /// Closes the tail, so that it can be compacted like any other segment. Returns false if too
-    /// little of it is dead, or a send refers to it.
-    fn close_tail(&mut self, segments: &mut Segments) -> bool {
-        let tail = self.tail;
-        if tail == NIL || segments[tail].is_pinned() || !segments[tail].is_worth_closing() {
-            return false;
-        }
-        self.close_if_tail(segments, tail);
-        true
-    }
-
-    /// Compacts the first sparse segment, or moves it to the end of the list if a send refers to
-    /// it. Returns false if there is no sparse segment.
-    fn compact_one(&mut self, segments: &mut Segments) -> bool {
-        let slot = self.sparse.first;
-        if slot == NIL {
-            return false;
-        }
-        self.sparse.unlink(&mut segments.slots, slot, Segment::links);
-        if segments[slot].is_pinned() {
-            self.sparse.append(&mut segments.slots, slot, Segment::links);
-        } else {
-            segments[slot].place = Place::Open;
-            self.held_bytes -= segments[slot].compact();
-            if segments[slot].cached_bytes > 0 && segments[slot].outline().is_none() {
-                segments.count_cached(slot, segments[slot].capacity());
-            }
-        }
-        true
-    }
-}
-
-/// Returns true if `held` bytes are too many for `of_use` bytes in use. `segment` is the size of a
-/// segment in bytes.
-#[inline]
-fn wastes(held: u64, of_use: u64, segment: u64) -> bool {
-    2 * (held - of_use) > of_use.max(6 * segment)
-}
-
-impl Logs {
-    /// Compacts sparse segments of a queue that wastes memory in total, although none of its logs
-    /// does.
-    pub fn shrink(&mut self, segments: &mut Segments) {
-        let of_use = self.live_bytes() + self.kept().bytes;
-        let segment = self.iter().map(|log| log.last_capacity).max().unwrap_or(0);
-        let mut left = COMPACTIONS_PER_CALL_MAX;
-        while left > 0 && wastes(self.held_bytes(), of_use, segment) {
-            let before = left;
-            for log in self.iter_mut() {
-                left -= usize::from(left > 0 && log.compact_one(segments));
-            }
-            if left == before && !self.iter_mut().any(|log| log.close_tail(segments)) {
-                break;
-            }
-        }
-    }
-
-    /// Returns how much all logs keep together.
-    pub fn kept(&self) -> Amount {
-        let kept = self.iter().filter_map(|log| log.kept.as_deref());
-        kept.fold(Amount::default(), |sum, kept| Amount {
-            messages: sum.messages + kept.amount.messages,
-            bytes: sum.bytes + kept.amount.bytes,
-        })
-    }
-
-    /// Starts or stops keeping messages.
-    pub fn keep(&mut self, segments: &mut Segments, keeps: bool) {
-        for (_, log) in self.numbered_mut().filter(|(priority, _)| *priority != SCHEDULED) {
-            log.keep(segments, keeps);
-        }
-    }
-
-    /// Returns the oldest segment of all logs in which all messages are done: when its newest
-    /// message was put, its slot, and the number of its log.
-    pub(crate) fn oldest_done(
-        &self,
-        segments: &Segments,
-        or_tail: bool,
-    ) -> Option<(u64, u32, usize)> {
-        let logs = (0..SCHEDULED).filter_map(|priority| Some((priority, self.get(priority)?)));
-        let oldest = logs.filter_map(|(priority, log)| {
-            log.oldest_done(segments, or_tail).map(|(put_ms, slot)| (put_ms, slot, priority))
-        });
-        oldest.min()
-    }
-}
-
-/// The logs that keep dead segments, each identified by the slot of its queue and its own number.
-/// `new` has the logs that were added since the last check, and `old` has the logs whose sends had
-/// not ended by then.
-#[derive(Debug, Default)]
-pub(crate) struct Lingering {
-    pub(crate) new: Vec<(u32, usize)>,
-    pub(crate) old: VecDeque<(u32, usize)>,
-}
-
-impl Lingering {
-    #[inline]
-    pub fn is_empty(&self) -> bool {
-        self.new.is_empty() && self.old.is_empty()
-    }
-}
-
-/// Keeps messages after all groups are done with them, so that groups that are created later can
-/// get them.
-///
-/// Kept messages are dropped when one of the queue's limits for them is exceeded, or when the limit
-/// on bytes requires it. They are dropped by whole segments, the oldest first, and only from
-/// segments in which all messages are done. The tail is the newest segment, so it is dropped only
-/// because of its age or to make room.
-///
-/// The alternative is a hidden consumer group that never takes its messages. But purged and removed
-/// messages must not come back, so each message would still need its own state, and every message
-/// would be counted for two groups.
-impl Log {
-    /// Starts or stops keeping messages. Visits each segment.
-    pub fn keep(&mut self, segments: &mut Segments, keeps: bool) {
-        if keeps == self.kept.is_some() {
-            return;
-        }
-        self.kept = keeps.then(Box::default);
-        let slots: Vec<u32> = self.slots(segments).collect();
-        for slot in slots {
-            if keeps {
-                segments[slot].begin_keeping();
-            } else {
-                segments[slot].stop_keeping();
-                self.let_all_blobs_go(segments, slot);
-                self.look_at(segments, slot);
-            }
-        }
-        if self.is_wasteful() {
-            self.shrink(segments);
-        }
-    }
-
-    /// Erases the messages of a piece that are gone for all groups, instead of keeping them. The
-    /// piece must just have been settled.
-    pub fn erase(&mut self, segments: &mut Segments, piece: &Piece) {
-        let Some(kept) = &mut self.kept else { return };
-        kept.subtract(segments[piece.segment].erase(piece.sequence, piece.count));
-        self.let_blobs_go(segments, piece.segment, (piece.sequence, piece.count));
-        self.look_at_kept(segments, piece.segment);
-    }
-
-    /// Brings back kept messages, starting at the sequence `start`. For each message, `look` gets
-    /// its time of arrival and its record, and decides whether it comes back. No group needs the
-    /// messages yet. Visits segments.
-    pub fn revive(
-        &mut self,
-        segments: &mut Segments,
-        start: u64,
-        mut look: impl FnMut(u64, Record<'_>) -> Revival,
-    ) {
-        let Some(first) = self.find(segments, start).filter(|_| self.kept.is_some()) else {
-            return;
-        };
-        let slots: Vec<u32> = self.slots_from(segments, first).collect();
-        for slot in slots {
-            let segment = &mut segments[slot];
-            if segment.kept == 0 {
-                continue;
-            }
-            // Count the groups of each message from now on: a group that began before a revived
-            // message is done with it already, and must not get it again.
-            self.count_groups(segment);
-            let first_sequence = segment.first_sequence;
-            let from = segment.index(start.max(first_sequence));
-            let (back, erased) = segment.revive(from, &mut look);
-            self.live += back.messages;
-            segments.live += back.messages;
-            self.live_bytes += back.bytes;
-            self.revived += back.messages;
-            let kept = self.kept.as_mut().expect("the log keeps something");
-            kept.subtract(back);
-            kept.subtract(erased);
-            if back.messages > 0 {
-                kept.done.remove(&first_sequence);
-            }
-            self.let_all_blobs_go(segments, slot);
-            self.look_at_kept(segments, slot);
-        }
-    }
-
-    /// Returns the oldest segment in which all messages are done, and when its newest message was
-    /// put, in milliseconds of the monotonic clock. Considers the tail only if `or_tail` is true
-    /// and there is no other such segment.
-    fn oldest_done(&self, segments: &Segments, or_tail: bool) -> Option<(u64, u32)> {
-        let first = self.kept.as_ref()?.done.first_key_value();
-        let tail = (or_tail && self.tail != NIL).then_some(self.tail);
-        let slot = first.map(|(_, slot)| *slot).or(tail)?;
-        let segment = &segments[slot];
-        let done = segment.live == 0 && segment.kept > 0;
-        done.then(|| (segment.put_at_ms(segment.end() - 1), slot))
-    }
-
-    /// Drops all kept messages of a segment.
-    pub(crate) fn give_up(&mut self, segments: &mut Segments, slot: u32) {
-        let Segment { queue, first_sequence: sequence, .. } = segments[slot];
-        let end = segments[slot].end();
-        segments.changes.record(|| Change::Forgotten { queue, sequence, end });
-        let amount = segments[slot].erase_kept();
-        self.kept.as_mut().expect("the log keeps something").subtract(amount);
-        self.let_all_blobs_go(segments, slot);
-        self.look_at_kept(segments, slot);
-    }
-
-    /// Releases the blobs of all messages of a segment that are neither needed nor kept.
-    fn let_all_blobs_go(&mut self, segments: &mut Segments, slot: u32) {
-        let all = (segments[slot].first_sequence, segments[slot].messages);
-        self.let_blobs_go(segments, slot, all);
-    }
-
-    /// Updates the log after kept messages of a segment were erased or brought back.
-    fn look_at_kept(&mut self, segments: &mut Segments, slot: u32) {
-        let segment = &segments[slot];
-        let first_sequence = segment.first_sequence;
-        if segment.live + segment.kept == 0
-            && let Some(kept) = &mut self.kept
-        {
-            kept.done.remove(&first_sequence);
-        }
-        self.look_at(segments, slot);
-        if self.is_wasteful() {
-            self.shrink(segments);
-        }
-    }
-}
-
-/// The messages that a log keeps.
-///
-/// Invariant: `amount` is the sum over the log's segments; `done` contains the segments in which
-/// all messages are done, except the tail.
-#[derive(Debug, Default)]
-pub(crate) struct Kept {
-    pub amount: Amount,
-    /// The slots of the segments by their first sequence.
-    done: BTreeMap<u64, u32>,
-}
-
-impl Kept {
-    #[inline]
-    pub fn add(&mut self, messages: u32, bytes: u32) {
-        self.amount.messages += u64::from(messages);
-        self.amount.bytes += u64::from(bytes);
-    }
-
-    fn subtract(&mut self, amount: Amount) {
-        self.amount.messages -= amount.messages;
-        self.amount.bytes -= amount.bytes;
-    }
-
-    /// Records that all messages of a segment are done. It must not be the tail.
-    pub fn note_done(&mut self, first_sequence: u64, slot: u32) {
-        self.done.insert(first_sequence, slot);
     }
 }

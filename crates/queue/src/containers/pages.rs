@@ -81,14 +81,14 @@ impl<T> Pages<T> {
     /// Returns the place of a hash in a hash table of this size.
     #[inline]
     pub fn place_of(&self, hash: u64) -> usize {
-        place_of(hash, (self.len, self.round))
+        place_of(hash, self.len, self.round)
     }
 }
 
 /// Returns the place of a hash in a table with `places` places. `round` is `places`, rounded up to
 /// a power of two.
 #[inline]
-pub fn place_of(hash: u64, (places, round): (usize, usize)) -> usize {
+pub fn place_of(hash: u64, places: usize, round: usize) -> usize {
     let place = hash as usize & (round - 1);
     if place < places { place } else { place - round / 2 }
 }

@@ -19,6 +19,7 @@ use crate::operations::moving::Return;
 use crate::origin::Origin;
 use crate::state::control::jobs::noted;
 use crate::state::control::tracking::wall_ms;
+use crate::state::groups::GroupSlot;
 use crate::state::queue::Queue;
 use crate::store::Store;
 
@@ -95,31 +96,31 @@ impl Store {
         let is_blocked = found.groups.len() == 1
             && found.groups.at(group).keys.count > 0
             && shown.state != State::Scheduled;
-        self.end_cancelled((slot, group), &one);
+        self.end_cancelled(GroupSlot { slot, group }, &one);
         if is_blocked || self.remove(queue, [one.sequence].into_iter())?.removed == 0 {
-            self.remove_for((slot, group), one.sequence, now);
+            self.remove_for(GroupSlot { slot, group }, one.sequence, now);
         }
         let (state, ended_ms) = (State::Cancelled, Some(now.wall_ms));
         Ok(words::Job { state, ended_ms, sequence: None, due_ms: None, ..shown })
     }
 
     /// Removes a message for one group. Does nothing if a purge has the message.
-    fn remove_for(&mut self, (slot, group): (u32, usize), sequence: u64, now: Now) {
+    fn remove_for(&mut self, GroupSlot { slot, group }: GroupSlot, sequence: u64, now: Now) {
         let queue = self.catalog.at_mut(slot);
         let Some(one) = queue.message(&self.segments, sequence) else { return };
         let unseen =
             (sequence + 1).saturating_sub(queue.logs.of_mut(sequence).cursors.at(group).sequence);
-        queue.pass_unseen(&mut self.segments, (group, priority_of(sequence)), unseen);
+        queue.pass_unseen(&mut self.segments, group, priority_of(sequence), unseen);
         let (id, holder, segments) = (queue.id, queue.groups.at_mut(group), &self.segments);
         let returned =
             queue.logs.of_mut(sequence).cursors.at_mut(group).remove_returned(segments, sequence);
         let claimed = returned.or_else(|| holder.delayed.as_mut()?.remove(segments, sequence));
         let key = segments[one.segment].key_of(sequence);
         if let Some(one) =
-            claimed.or_else(|| holder.keys.remove((key, sequence), usize::MAX, segments))
+            claimed.or_else(|| holder.keys.remove(key, sequence, usize::MAX, segments))
         {
             holder.counters.removed += 1;
-            self.let_die((slot, group), &one, claimed.is_some());
+            self.let_die(GroupSlot { slot, group }, &one, claimed.is_some());
             self.stir(id, now.ns);
             self.offer(id, group);
         }
@@ -152,7 +153,7 @@ impl Store {
             && delayed.dead_letter_reason(one.sequence).is_none()
             && let Some(one) = delayed.remove(&self.segments, one.sequence)
         {
-            self.make_ready((slot, group), one, now);
+            self.make_ready(GroupSlot { slot, group }, one, now);
         }
         self.follow_due(slot, now);
         self.job(queue, id, now)

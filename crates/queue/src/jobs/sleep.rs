@@ -14,6 +14,7 @@ use crate::log::events::{Event, News, Sleep};
 use crate::log::timers::{Timer, arm_earlier};
 use crate::origin::Origin;
 use crate::state::catalog::NO_SUCH_QUEUE;
+use crate::state::groups::GroupSlot;
 use crate::state::waits::Asks;
 use crate::store::Store;
 
@@ -114,7 +115,11 @@ impl Store {
         // Earlier events must not reach this request.
         self.wake_sleepers();
         let place = queue.slot() as u32;
-        let slot = self.waits.create(Asks::Event(Sleep::until(queue, &event)), (place, 0), origin);
+        let slot = self.waits.create(
+            Asks::Event(Sleep::until(queue, &event)),
+            GroupSlot { slot: place, group: 0 },
+            origin,
+        );
         let timer = self.wheel.arm(deadline_ns(now.ns, wait_ms), Timer::Wait(slot));
         self.waits[slot].timer = Some(timer);
         self.sleepers.add(slot, (place, event));

@@ -13,6 +13,7 @@ use crate::clock::Now;
 use crate::log::logs::priority_of;
 use crate::log::piece::Piece;
 use crate::log::segments::Segments;
+use crate::state::groups::GroupSlot;
 use crate::state::queue::Queue;
 use crate::store::Store;
 
@@ -124,7 +125,7 @@ impl Store {
     #[cold]
     pub(crate) fn end_withdrawn(
         &mut self,
-        (slot, group): (u32, usize),
+        GroupSlot { slot, group }: GroupSlot,
         mut piece: Piece,
         keep: &mut dyn FnMut(&mut Self, Piece),
     ) {
@@ -133,7 +134,7 @@ impl Store {
             let queue = self.catalog.at_mut(slot);
             if self.steps.has_withdrawn(queue.id, &one) {
                 queue.groups.at_mut(group).counters.removed += 1;
-                self.let_die((slot, group), &one, true);
+                self.let_die(GroupSlot { slot, group }, &one, true);
             } else {
                 keep(self, one);
             }

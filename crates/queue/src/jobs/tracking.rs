@@ -10,6 +10,7 @@ use crate::log::dead_letter::shortened;
 use crate::log::piece::Piece;
 use crate::state::control::jobs::{Jobs, noted};
 use crate::state::control::tracking::{Putting, note_error};
+use crate::state::groups::GroupSlot;
 use crate::state::leases::End;
 use crate::state::placements::{Scratch, Stored};
 use crate::store::Store;
@@ -76,7 +77,7 @@ impl Store {
         jobs.forget_excess(self.short_of_memory, &mut self.segments.changes);
         jobs.make_room(put.records.count(), now.wall_ms, &mut self.segments.changes);
         let mut claims = std::mem::take(&mut scratch.claims);
-        let outcome = claims.claim(jobs, (put.records, putting), next, scratch).and_then(|()| {
+        let outcome = claims.claim(jobs, put.records, putting, next, scratch).and_then(|()| {
             let records = match claims.records.is_empty() {
                 true => put.records,
                 false => Records::parse(&claims.records, put.records.count())?,
@@ -126,8 +127,14 @@ impl Store {
             && let Some(jobs) = self.catalog.at_mut(finish.queue.slot() as u32).jobs_in(Some(group))
             && let Some(slot) = jobs.of_message(self.segments.traits_of(&one).id(), one.sequence)
         {
-            let note = (report.what, one.deliveries, report.number, &*report.bytes);
-            jobs.note(jobs[slot].id, note, &mut self.segments.changes);
+            jobs.note(
+                jobs[slot].id,
+                report.what,
+                one.deliveries,
+                report.number,
+                &report.bytes,
+                &mut self.segments.changes,
+            );
             jobs.forget_excess(self.short_of_memory, &mut self.segments.changes);
         }
     }
@@ -137,19 +144,19 @@ impl Store {
     #[cold]
     pub(crate) fn end_controlled(
         &mut self,
-        (slot, group): (u32, usize),
+        GroupSlot { slot, group }: GroupSlot,
         mut piece: Piece,
         end: End,
     ) {
         let queue = self.catalog.at_mut(slot);
         queue.discharge(&self.segments, group, &piece);
         if matches!(end, End::Acknowledged | End::Deleted) {
-            return self.end_unleased((slot, group), piece, end);
+            return self.end_unleased(GroupSlot { slot, group }, piece, end);
         }
         if let End::Undelivered(now) = end {
             queue.control().limiter(group).refund(
                 &mut self.segments,
-                (slot, group as u16),
+                GroupSlot { slot, group },
                 &piece,
                 now.ns,
             );
@@ -170,24 +177,24 @@ impl Store {
             let before = self.segments.split(&mut piece, sequence);
             let mut one = self.segments.split(&mut piece, sequence + 1);
             if before.count > 0 {
-                self.end_unleased((slot, group), before, end);
+                self.end_unleased(GroupSlot { slot, group }, before, end);
             }
             one.deliveries -= u32::from(matches!(end, End::Undelivered(_)));
-            self.end_cancelled((slot, group), &one);
-            self.let_die((slot, group), &one, true);
+            self.end_cancelled(GroupSlot { slot, group }, &one);
+            self.let_die(GroupSlot { slot, group }, &one, true);
             self.catalog.at_mut(slot).groups.at_mut(group).counters.removed += 1;
         }
         if piece.count > 0 {
-            self.end_unleased((slot, group), piece, end);
+            self.end_unleased(GroupSlot { slot, group }, piece, end);
         }
     }
 
     /// Ends a job as cancelled, and tells its caller. Its message must be ended next.
-    pub(crate) fn end_cancelled(&mut self, (slot, group): (u32, usize), one: &Piece) {
+    pub(crate) fn end_cancelled(&mut self, GroupSlot { slot, group }: GroupSlot, one: &Piece) {
         let queue = self.catalog.at_mut(slot);
         queue.end_jobs(&mut self.segments, None, one, State::Cancelled);
         if self.callers.told.remove(&(queue.id, group, one.sequence)).is_none() {
-            self.send_error((slot, group), one, || "it was cancelled".into());
+            self.send_error(GroupSlot { slot, group }, one, || "it was cancelled".into());
         }
     }
 }

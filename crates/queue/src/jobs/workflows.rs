@@ -18,6 +18,7 @@ use crate::log::changes::Change;
 use crate::log::timers::{Timer, arm_earlier};
 use crate::operations::put::PAUSED;
 use crate::origin::Origin;
+use crate::state::groups::GroupSlot;
 use crate::state::placements::Stored as Receipt;
 use crate::state::waits::Asks;
 use crate::state::workflows::change;
@@ -123,7 +124,7 @@ impl Store {
         let (group, _) = found.groups.find(GroupId::DEFAULT)?;
         found.groups.at_mut(group).waits.takes += 1;
         // This take has no timer, so it waits forever.
-        let wait = self.waits.create(Asks::Take(take), (slot, group), origin);
+        let wait = self.waits.create(Asks::Take(take), GroupSlot { slot, group }, origin);
         entry.awaits_results = true;
         self.arrange(wait);
         Ok(())
@@ -140,7 +141,8 @@ impl Store {
     pub fn pass_to_workflow(
         &mut self,
         queue: QueueId,
-        (record, sequence): (&Record<'_>, u64),
+        record: &Record<'_>,
+        sequence: u64,
         now: Now,
     ) {
         let slot = queue.slot() as u32;
@@ -400,7 +402,7 @@ impl Store {
     }
 
     /// Gives an instance the payloads that were read. `None` means that they are damaged.
-    pub(crate) fn end_instance(&mut self, (queue, id): (QueueId, &str), load: Option<Load>) {
+    pub(crate) fn end_instance(&mut self, queue: QueueId, id: &str, load: Option<Load>) {
         let exists = self.has_workflow(queue);
         if let Some(entry) = self.workflows.all.get_mut(&(queue.slot() as u32)).filter(|_| exists) {
             entry.workflow.load(id, load.as_ref().map(|load| load.memory.as_slice()));

@@ -263,7 +263,7 @@ impl Blobs {
     }
 
     /// Returns what has to be read for a part of a blob, unless the blob is gone.
-    pub fn begin_load(&self, id: BlobId, (first, end): (u64, u64)) -> Option<Load> {
+    pub fn begin_load(&self, id: BlobId, first: u64, end: u64) -> Option<Load> {
         let run = StoredRun { key: Key::Blob(id.0), first, count: (end - first) as u32 };
         self.find(id).ok().map(|_| Load::new(vec![run]))
     }

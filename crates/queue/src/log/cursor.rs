@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use super::Log;
-use super::piece::Piece;
+use super::piece::{Budget, Piece};
 use super::segment::Segment;
 use super::segments::Segments;
 use crate::containers::pages::Table;
@@ -68,7 +68,7 @@ impl Cursor {
     fn next_in(
         &mut self,
         segment: &Segment,
-        (messages_max, bytes_max): (u32, u32),
+        Budget { messages_max, bytes_max }: Budget,
         one: bool,
     ) -> Option<Piece> {
         let messages = (segment.end() - self.sequence) as u32;
@@ -76,7 +76,7 @@ impl Cursor {
         let (count, bytes) = if messages <= messages_max && bytes <= bytes_max {
             (messages, bytes)
         } else {
-            match segment.within((self.sequence, self.offset), (messages_max, bytes_max)) {
+            match segment.within(self.sequence, self.offset, Budget { messages_max, bytes_max }) {
                 (0, _) if one && messages_max > 0 => (1, segment.span(self.offset, 1)),
                 some => some,
             }
@@ -87,8 +87,8 @@ impl Cursor {
     /// Moves the cursor over adjacent messages in its segment, and returns them as a piece.
     #[inline]
     pub fn step(&mut self, count: u32, bytes: u32) -> Piece {
-        let place = (self.sequence, self.segment, self.offset);
-        let piece = Piece { bytes, ..Piece::unseen(place, count) };
+        let piece =
+            Piece { bytes, ..Piece::unseen(self.sequence, self.segment, self.offset, count) };
         self.sequence += u64::from(count);
         self.offset += bytes;
         piece
@@ -217,7 +217,7 @@ impl Log {
         &mut self,
         segments: &mut Segments,
         group: usize,
-        limits: (u32, u32),
+        limits: Budget,
         one: bool,
     ) -> Option<Piece> {
         let cursor = self.cursors.at_mut(group);
@@ -241,7 +241,8 @@ impl Log {
             return cursor.next_suspect(segments).map(|piece| (piece, true));
         }
         let returned = cursor.returned() > 0;
-        let piece = self.next_piece(segments, group, (messages_max, u32::MAX), true)?;
+        let piece =
+            self.next_piece(segments, group, Budget { messages_max, bytes_max: u32::MAX }, true)?;
         Some((piece, returned))
     }
 
@@ -252,7 +253,7 @@ impl Log {
         &mut self,
         segments: &mut Segments,
         group: usize,
-        limits: (u32, u32),
+        limits: Budget,
         one: bool,
     ) -> Option<Piece> {
         let cursor = self.cursors.at_mut(group);
@@ -287,7 +288,7 @@ impl Log {
         &mut self,
         segments: &mut Segments,
         group: usize,
-        limits: (u32, u32),
+        limits: Budget,
     ) -> Option<Piece> {
         let cursor = self.cursors.at_mut(group);
         if cursor.returned() > 0 || cursor.holes > 0 || cursor.segment == NIL {
@@ -296,7 +297,7 @@ impl Log {
         let segment = &segments[cursor.segment];
         let goes_on = segment.order.next != NIL;
         let messages = segment.end() - cursor.sequence;
-        if !segment.is_plain() || goes_on && messages < u64::from(limits.0) {
+        if !segment.is_plain() || goes_on && messages < u64::from(limits.messages_max) {
             return None;
         }
         let piece = cursor.next_in(segment, limits, true)?;
@@ -328,7 +329,8 @@ impl Log {
     pub fn next_taken(
         &mut self,
         segments: &mut Segments,
-        (group, end): (usize, u64),
+        group: usize,
+        end: u64,
         messages_max: u32,
     ) -> Option<Piece> {
         let mut taken = self.cursors.taken.iter();
@@ -341,7 +343,12 @@ impl Log {
             taken.cursor.holes += u64::from(u32::MAX);
         }
         self.cursors.at_mut(group).swap_cursor(&mut taken.cursor);
-        let piece = self.next_ahead(segments, group, (most, u32::MAX), true);
+        let piece = self.next_ahead(
+            segments,
+            group,
+            Budget { messages_max: most, bytes_max: u32::MAX },
+            true,
+        );
         self.cursors.at_mut(group).swap_cursor(&mut taken.cursor);
         let piece = piece.expect("what was taken is there until it is ended");
         taken.left -= u64::from(piece.count);
@@ -381,7 +388,7 @@ impl Log {
         &mut self,
         segments: &mut Segments,
         group: usize,
-        (messages_max, bytes_max): (u32, u32),
+        Budget { messages_max, bytes_max }: Budget,
         one: bool,
     ) -> Option<Piece> {
         self.step_over_holes(segments, group)?;
@@ -389,7 +396,8 @@ impl Log {
         let segment = &segments[cursor.segment];
         let (index, end) = (segment.index(cursor.sequence), segment.messages);
         let live = cursor.run_from(segment, index);
-        let (count, bytes) = match segment.reach(cursor.offset, (messages_max.min(live), bytes_max))
+        let (count, bytes) = match segment
+            .reach(cursor.offset, Budget { messages_max: messages_max.min(live), bytes_max })
         {
             (0, _) if one && messages_max > 0 => (1, segment.span(cursor.offset, 1)),
             (0, _) => return None,
@@ -515,7 +523,7 @@ impl Cursor {
     pub fn next_returned(
         &mut self,
         segments: &Segments,
-        (messages_max, bytes_max): (u32, u32),
+        Budget { messages_max, bytes_max }: Budget,
         one: bool,
     ) -> Option<Piece> {
         let (_, piece) = self.returned.pieces.first_key_value()?;
@@ -523,7 +531,10 @@ impl Cursor {
             (piece.count, piece.bytes)
         } else {
             let segment = &segments[piece.segment];
-            match segment.reach(piece.offset, (messages_max.min(piece.count), bytes_max)) {
+            match segment.reach(
+                piece.offset,
+                Budget { messages_max: messages_max.min(piece.count), bytes_max },
+            ) {
                 (0, _) if one && messages_max > 0 => (1, segment.span(piece.offset, 1)),
                 some => some,
             }

@@ -248,7 +248,7 @@ mod tests {
     }
 
     fn piece(deliveries: u32, first_ms: u32) -> Piece {
-        Piece { deliveries, first_ms, ..Piece::unseen((42, 0, 0), 1) }
+        Piece { deliveries, first_ms, ..Piece::unseen(42, 0, 0, 1) }
     }
 
     /// Returns the headers of a dead letter and the number of its other attributes.

@@ -48,14 +48,14 @@ impl Piece {
 
     /// Creates a piece for messages that were never delivered. Its size in bytes is not set.
     #[inline]
-    pub const fn unseen((sequence, segment, offset): (u64, u32, u32), count: u32) -> Self {
+    pub const fn unseen(sequence: u64, segment: u32, offset: u32, count: u32) -> Self {
         let (bytes, deliveries, first_ms, losses) = (u32::MAX, 0, 0, 0);
         Self { sequence, segment, offset, bytes, count, deliveries, first_ms, losses }
     }
 
     /// Creates a placeholder for settled messages of a lease. It has no location in a segment.
     pub const fn settled(count: u32) -> Self {
-        Self::unseen((SETTLED, NIL, 0), count)
+        Self::unseen(SETTLED, NIL, 0, count)
     }
 
     /// Returns true for the result of [`Piece::settled`].
@@ -97,6 +97,12 @@ impl Piece {
         }
         continues
     }
+
+    /// Returns the position of its first message.
+    #[inline]
+    pub fn position(&self) -> Position {
+        Position { sequence: self.sequence, offset: self.offset }
+    }
 }
 
 /// Adjacent messages of one segment that no group has under a lease.
@@ -126,4 +132,27 @@ pub(crate) fn walk(records: &[u8], messages_max: u32, bytes_max: usize) -> (u32,
         (count, at) = (count + 1, next);
     }
     (count, at as u32)
+}
+
+/// How much a take may still select.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Budget {
+    pub messages_max: u32,
+    pub bytes_max: u32,
+}
+
+/// A message, and where its record begins in its segment.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Position {
+    pub sequence: u64,
+    pub offset: u32,
+}
+
+/// Messages without their records, all of one length and with one stub.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Alike<'a> {
+    pub count: u32,
+    /// The bytes of each record.
+    pub length: u32,
+    pub stub: &'a [u8],
 }

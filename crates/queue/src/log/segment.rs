@@ -24,7 +24,7 @@ use self::moves::{Moved, Moves};
 use self::named::Named;
 use self::outline::Outline;
 use self::stamps::Stamps;
-use super::piece::{Piece, walk};
+use super::piece::{Budget, Piece, Position, walk};
 use crate::clock::Now;
 use crate::containers::slab::{Links, NIL};
 
@@ -312,17 +312,17 @@ impl Segment {
 
     /// Records that one of several groups is done with adjacent live messages. Messages that no
     /// other group needs are gone. Returns their number and bytes.
-    pub fn finish(&mut self, (sequence, offset): (u64, u32), count: u32, bytes: u32) -> (u32, u32) {
+    pub fn finish(&mut self, sequence: u64, offset: u32, count: u32, bytes: u32) -> (u32, u32) {
         let first = self.index(sequence);
         let mut stretches = std::mem::take(&mut self.finished);
         self.done.finish(first, count, |first, count| stretches.push((first, count)));
         let (mut gone, mut gone_bytes) = (0, 0);
-        let mut known = (sequence, offset);
+        let mut known = Position { sequence, offset };
         for (index, here) in stretches.drain(..) {
             let at = self.first_sequence + u64::from(index);
             let offset = self.seek(known, at);
-            let length = if here == count { bytes } else { self.span_from((at, offset), here) };
-            known = (at, offset);
+            let length = if here == count { bytes } else { self.span_from(at, offset, here) };
+            known = Position { sequence: at, offset };
             self.settle(at, here, length);
             (gone, gone_bytes) = (gone + here, gone_bytes + length);
         }
@@ -395,21 +395,22 @@ impl Segment {
     #[inline]
     pub fn within(
         &self,
-        (sequence, offset): (u64, u32),
-        (messages_max, bytes_max): (u32, u32),
+        sequence: u64,
+        offset: u32,
+        Budget { messages_max, bytes_max }: Budget,
     ) -> (u32, u32) {
-        let from = (self.index(sequence), offset);
-        let (count, bytes) = self.marks.reach(from, (messages_max, bytes_max));
+        let (count, bytes) =
+            self.marks.reach(self.index(sequence), offset, Budget { messages_max, bytes_max });
         let rest = &self.bytes()[(offset + bytes) as usize..];
         let more = walk(rest, messages_max - count, (bytes_max - bytes) as usize);
         (count + more.0, bytes + more.1)
     }
 
     /// Like [`Segment::within`] for any segment. The first `messages_max` messages must be live.
-    pub fn reach(&self, offset: u32, (messages_max, bytes_max): (u32, u32)) -> (u32, u32) {
+    pub fn reach(&self, offset: u32, Budget { messages_max, bytes_max }: Budget) -> (u32, u32) {
         match &self.outline {
             None => walk(self.from(offset), messages_max, bytes_max as usize),
-            Some(outline) => outline.reach(offset, (messages_max, bytes_max)),
+            Some(outline) => outline.reach(offset, Budget { messages_max, bytes_max }),
         }
     }
 
@@ -480,7 +481,7 @@ impl Segment {
 
     /// Returns the offset of the live message `to`. Searches from an earlier message, which may be
     /// gone.
-    pub fn seek(&self, (sequence, offset): (u64, u32), to: u64) -> u32 {
+    pub fn seek(&self, Position { sequence, offset }: Position, to: u64) -> u32 {
         let target = (to - self.first_sequence) as u32;
         if let Some(outline) = &self.outline {
             return outline.offset_of(target);
@@ -501,10 +502,10 @@ impl Segment {
 
     /// Returns the bytes of `count` adjacent live messages, starting with the given one.
     #[inline]
-    pub fn span_from(&self, (sequence, offset): (u64, u32), count: u32) -> u32 {
+    pub fn span_from(&self, sequence: u64, offset: u32, count: u32) -> u32 {
         let to = sequence + u64::from(count);
         if self.is_plain {
-            self.seek((sequence, offset), to) - offset
+            self.seek(Position { sequence, offset }, to) - offset
         } else {
             self.span(offset, count)
         }
@@ -545,7 +546,7 @@ impl Segment {
         if count == 0 {
             return 0;
         }
-        self.reach(offset, (count, u32::MAX)).1
+        self.reach(offset, Budget { messages_max: count, bytes_max: u32::MAX }).1
     }
 
     /// Returns the offset at which a message was put. In a compacted segment, the message must be
@@ -660,7 +661,7 @@ impl Segment {
                 Some(known) => self.seek(known, sequence),
                 None => self.offset_of(sequence),
             };
-            known = Some((sequence, offset));
+            known = Some(Position { sequence, offset });
             visit(self, index, offset);
         }
     }

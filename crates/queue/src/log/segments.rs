@@ -17,13 +17,14 @@ use ringway_memory::SegmentMemory;
 use ringway_protocol::Record;
 use ringway_protocol::record::RECORD_HEADER_BYTES;
 
+use super::Log;
 use super::blobs::Blobs;
 use super::cache::Cache;
 use super::changes::Changes;
+use super::compaction::Lingering;
 use super::events::News;
 use super::piece::Piece;
 use super::segment::Segment;
-use super::{Lingering, Log};
 use crate::containers::slab::{NIL, Slab, index_by_slot};
 use crate::containers::surplus::Surplus;
 use crate::limits::{SEGMENT_BYTES, SEGMENT_POOL_BYTES_MAX};
@@ -149,8 +150,8 @@ impl Segments {
     /// Returns adjacent live messages of a segment, without their history of deliveries.
     pub fn piece(&self, slot: u32, sequence: u64, count: u32) -> Piece {
         let offset = self[slot].offset_of(sequence);
-        let bytes = self[slot].span_from((sequence, offset), count);
-        Piece { bytes, ..Piece::unseen((sequence, slot, offset), count) }
+        let bytes = self[slot].span_from(sequence, offset, count);
+        Piece { bytes, ..Piece::unseen(sequence, slot, offset, count) }
     }
 
     /// Cuts off and returns the messages of a piece before a sequence.
@@ -161,7 +162,7 @@ impl Segments {
             0 => 0,
             _ if count == piece.count => piece.bytes,
             1 => self[piece.segment].span(piece.offset, 1),
-            _ => self[piece.segment].seek((piece.sequence, piece.offset), sequence) - piece.offset,
+            _ => self[piece.segment].seek(piece.position(), sequence) - piece.offset,
         };
         piece.split_front(count, bytes)
     }
@@ -339,16 +340,16 @@ impl Segments {
     /// Returns the bytes that these blobs counted towards the queue's limit. `stretch` is the index
     /// of the first message and the number of messages.
     #[cold]
-    pub fn let_blobs_go(&mut self, slot: u32, stretch: (u32, u32)) -> u64 {
+    pub fn let_blobs_go(&mut self, slot: u32, first: u32, count: u32) -> u64 {
         let Self { slots, blobs, .. } = self;
         let Segment { named, done, .. } = &mut slots[slot];
         let mut counted = 0;
-        named.let_go(stretch, |at| done.is_erased(at), |blob| counted += blobs.let_go(blob));
+        named.let_go(first, count, |at| done.is_erased(at), |blob| counted += blobs.let_go(blob));
         counted
     }
 
     /// Returns the bytes that the blobs of these messages count towards the queue's limit.
-    pub fn blob_bytes(&self, slot: u32, (sequence, count): (u64, u32)) -> u64 {
+    pub fn blob_bytes(&self, slot: u32, sequence: u64, count: u32) -> u64 {
         let named = self[slot].blobs_of(sequence, count);
         named.map(|blob| self.blobs.counted(blob)).sum()
     }

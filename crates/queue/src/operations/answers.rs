@@ -8,6 +8,7 @@ use super::take::Taken;
 use crate::clock::Now;
 use crate::log::events::Sleep;
 use crate::origin::Origin;
+use crate::state::groups::GroupSlot;
 use crate::state::leases::{Consumer, End};
 use crate::state::placements::Stored;
 use crate::state::waits::{AskerName, Asks, Place, Wait};
@@ -114,7 +115,7 @@ impl Store {
                 Asks::Take(take) => {
                     let consumer = Consumer::of(origin);
                     let outcome =
-                        self.deliver_to_take(&take, (turn.group, turn.share), consumer, now, taken);
+                        self.deliver_to_take(&take, turn.group, turn.share, consumer, now, taken);
                     if outcome.is_ok() && taken.count == 0 {
                         self.look_further(turn, now);
                         continue;
@@ -155,7 +156,7 @@ impl Store {
                 }
                 Asks::Activity => {
                     self.forget_activity(queue, group.into());
-                    active.push((queue, group.into()));
+                    active.push(GroupSlot { slot: queue, group: group.into() });
                 }
                 Asks::Take(_) | Asks::Ended(_) => {
                     self.leave_group(slot);

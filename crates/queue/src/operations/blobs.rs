@@ -73,7 +73,7 @@ impl Store {
             return Ok(0);
         }
         let follows = self.segments.changes.follows;
-        let held = self.segments.blobs.hold_all((put.queue, put.records), follows, scratch);
+        let held = self.segments.blobs.hold_all(put.queue, put.records, follows, scratch);
         let bytes = held.inspect_err(|_| scratch.blobs.clear())?;
         let is_stored = self.segments.changes.is_stored(put.queue.slot() as u32);
         if is_stored && !scratch.blobs.iter().all(|naming| self.is_in_log(naming.blob)) {
@@ -190,7 +190,7 @@ impl Store {
         if let Some(total) = wanted {
             let Blobs { slots, pool, .. } = blobs;
             slots[slot].append(chunk, total, pool);
-            blobs.wait((slot, counted(total)), queue, wheel, now);
+            blobs.wait(slot, counted(total), queue, wheel, now);
             let blob = blobs.id(slot);
             if segments.changes.is_stored(chunk.queue.slot() as u32) {
                 blobs[slot].is_upload = true;
@@ -213,7 +213,8 @@ impl Store {
     /// disk.
     pub(crate) fn add_again(
         &mut self,
-        (chunk, cold): (&Upload<'_>, u32),
+        chunk: &Upload<'_>,
+        cold: u32,
         now: Now,
     ) -> Result<(), Rejection> {
         let is_empty = chunk.bytes.is_empty() && cold == 0;
@@ -237,7 +238,7 @@ impl Store {
         } else {
             blob.append(chunk, total, pool);
         }
-        blobs.wait((slot, counted(total)), catalog.get_mut(chunk.queue)?, wheel, now);
+        blobs.wait(slot, counted(total), catalog.get_mut(chunk.queue)?, wheel, now);
         Ok(())
     }
 
@@ -435,7 +436,8 @@ impl Blobs {
     #[cold]
     fn hold_all(
         &mut self,
-        (queue, records): (QueueId, Records<'_>),
+        queue: QueueId,
+        records: Records<'_>,
         follows: bool,
         scratch: &mut Scratch,
     ) -> Result<u64, Rejection> {
@@ -476,7 +478,8 @@ impl Blobs {
     /// kept, extends the time, and updates the bytes if the blob has grown.
     pub fn wait(
         &mut self,
-        (slot, counted): (u32, u64),
+        slot: u32,
+        counted: u64,
         queue: &mut Queue,
         wheel: &mut Wheel<Timer>,
         now: Now,
@@ -526,7 +529,7 @@ impl Blobs {
             segments[piece.segment].blobs_of(piece.sequence, piece.count).collect();
         for slot in named {
             let counted = segments.blobs.counted(slot);
-            segments.blobs.wait((slot, counted), queue, wheel, now);
+            segments.blobs.wait(slot, counted, queue, wheel, now);
             // For the log, the blob ends with its message.
             segments.blobs.pin(slot);
         }

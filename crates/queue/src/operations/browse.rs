@@ -23,7 +23,7 @@ use crate::limits::{BROWSE_BYTES_DEFAULT, BROWSE_BYTES_MAX, BROWSE_LOOKED_AT_MAX
 use crate::log::Log;
 use crate::log::cache::COLD;
 use crate::log::logs::{SCHEDULED, priority_of, turned};
-use crate::log::piece::Piece;
+use crate::log::piece::{Piece, Position};
 use crate::log::segment::NO_KEY;
 use crate::log::segments::Segments;
 use crate::state::groups::Group;
@@ -203,7 +203,7 @@ impl Log {
         for (slot, index, count) in self.ahead(segments, group, from) {
             let sequence = segments[slot].first_sequence + u64::from(index);
             let offset = segments[slot].offset_of(sequence);
-            page.add(Piece::unseen((sequence, slot, offset), count), sequence, None)?;
+            page.add(Piece::unseen(sequence, slot, offset, count), sequence, None)?;
         }
         Ok(())
     }
@@ -226,7 +226,7 @@ impl Log {
                 }
                 let sequence = segment.first_sequence + u64::from(index);
                 let offset = segment.offset_of(sequence);
-                page.add(Piece::unseen((sequence, slot, offset), count), sequence, None)?;
+                page.add(Piece::unseen(sequence, slot, offset, count), sequence, None)?;
                 index += count;
             }
         }
@@ -309,8 +309,8 @@ impl<'a> UnseenKeys<'a> {
                         Some(before) => segment.seek(before, sequence),
                         None => segment.offset_of(sequence),
                     };
-                    known = Some((sequence, offset));
-                    page.add(Piece::unseen((sequence, slot, offset), 1), sequence, None)?;
+                    known = Some(Position { sequence, offset });
+                    page.add(Piece::unseen(sequence, slot, offset, 1), sequence, None)?;
                 }
             }
         }

@@ -6,6 +6,7 @@ use ringway_protocol::{QueueId, QueueOptions, Rejection};
 
 use crate::clock::Now;
 use crate::log::logs::SCHEDULED;
+use crate::state::groups::GroupSlot;
 use crate::state::leases::End;
 use crate::store::Store;
 
@@ -22,7 +23,7 @@ impl Store {
         let mut left = CLEARED_PER_CALL_MAX - self.remove(id, scheduled.into_iter())?.removed;
         for group in groups {
             while left > 0
-                && let Some(count) = self.clear_next((slot, group))
+                && let Some(count) = self.clear_next(GroupSlot { slot, group })
             {
                 self.catalog.at_mut(slot).groups.at_mut(group).counters.purged += u64::from(count);
                 left = left.saturating_sub(count);
@@ -63,7 +64,7 @@ impl Store {
     }
 
     /// Ends the messages of a lease, or some delayed ones. Returns their number.
-    fn clear_next(&mut self, (slot, group): (u32, usize)) -> Option<u32> {
+    fn clear_next(&mut self, GroupSlot { slot, group }: GroupSlot) -> Option<u32> {
         let queue = self.catalog.at_mut(slot);
         let first = queue.groups.at(group).leases;
         if let Some(lease) = self.leases.slots.get(first) {
@@ -78,7 +79,7 @@ impl Store {
         for sequence in piece.sequence..piece.end() {
             self.callers.told.remove(&(queue.id, group, sequence));
         }
-        self.let_die((slot, group), &piece, true);
+        self.let_die(GroupSlot { slot, group }, &piece, true);
         Some(piece.count)
     }
 }

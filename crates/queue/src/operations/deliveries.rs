@@ -14,7 +14,8 @@ use crate::containers::slab::NIL;
 use crate::log::changes::{Change, List};
 use crate::log::logs::{SCHEDULED, priority_of};
 use crate::log::piece::{Piece, short_ms};
-use crate::state::leases::{Consumer, End, Lease};
+use crate::state::groups::GroupSlot;
+use crate::state::leases::{Consumer, End, Lease, Terms};
 use crate::store::Store;
 
 /// The index of the default group.
@@ -83,7 +84,7 @@ impl Store {
             first_ms: now.wall_ms.saturating_sub(short_ms(now).wrapping_sub(one.first_ms).into()),
         };
         if let Step::Extend(lease_ms) = wanted.step {
-            self.extend_found(id, (held, index, one), lease_ms, now)?;
+            self.extend_found(id, held, index, one, lease_ms, now)?;
         }
         Ok((done, leased.filter(|_| wanted.step == Step::Ack)))
     }
@@ -107,7 +108,7 @@ impl Store {
         }
         // A time that will be refused must leave the lease whole.
         if self.leases[held].messages > 1 && lease_ms <= LEASE_MS_MAX {
-            held = self.split_lease((held, index, self.leased_one(held, index)), now)?;
+            held = self.split_lease(held, index, self.leased_one(held, index), now)?;
         }
         let lease = self.leases[held].id;
         Ok(OwnLease { lease: lease.0, lease_ms: self.extend(id, lease, lease_ms, now)?.0 })
@@ -122,14 +123,17 @@ impl Store {
     /// Moves a message of a lease to a new one, and returns the slot of that.
     fn split_lease(
         &mut self,
-        (held, first, one): (u32, u32, Piece),
+        held: u32,
+        first: u32,
+        one: Piece,
         now: Now,
     ) -> Result<u32, Rejection> {
         self.check_lease_room()?;
         let Lease { id: lease, queue, group, consumer, .. } = self.leases[held];
         self.leases[held].claim(first, 1, |_, _, _| ());
         self.segments.changes.record(|| Change::Released { queue, lease, first, count: 1 });
-        let own = self.lease_alone((queue, group.into()), consumer, one, now);
+        let own =
+            self.lease_alone(GroupSlot { slot: queue, group: group.into() }, consumer, one, now);
         if self.leases[held].unsettled == 0 {
             self.close_lease(held);
         }
@@ -139,13 +143,15 @@ impl Store {
     fn extend_found(
         &mut self,
         id: QueueId,
-        (mut held, index, one): (u32, u32, Piece),
+        mut held: u32,
+        index: u32,
+        one: Piece,
         lease_ms: u32,
         now: Now,
     ) -> Result<(), Rejection> {
         let Lease { queue, unsettled, .. } = self.leases[held];
         if unsettled > 1 {
-            held = self.split_lease((held, index, one), now)?;
+            held = self.split_lease(held, index, one, now)?;
             self.note_own_lease(held);
         }
         if lease_ms > 0 {
@@ -189,9 +195,9 @@ impl Store {
         if was_delivered && let Some(one) = cursor.remove_returned(&self.segments, sequence) {
             queue.groups.at_mut(GROUP).leased += 1;
             if queue.control.is_some() {
-                queue.charge(&mut self.segments, GROUP, (&[one], true), now);
+                queue.charge(&mut self.segments, GROUP, &[one], true, now);
             }
-            let held = self.lease_alone((slot, GROUP), Consumer::NONE, one, now);
+            let held = self.lease_alone(GroupSlot { slot, group: GROUP }, Consumer::NONE, one, now);
             self.note_own_lease(held);
             return Ok(Some((self.leases[held].id, 0)));
         }
@@ -206,15 +212,16 @@ impl Store {
     /// Creates a lease for a message that counts as leased already, and returns its slot.
     fn lease_alone(
         &mut self,
-        (slot, group): (u32, usize),
+        GroupSlot { slot, group }: GroupSlot,
         consumer: Consumer,
         one: Piece,
         now: Now,
     ) -> u32 {
         let (queue, pieces) = (self.catalog.at_mut(slot), [Piece { losses: 0, ..one }]);
         let ends_ns = deadline_ns(now.ns, queue.options.lease_ms);
-        let (list, ends) = (&mut queue.groups.at_mut(group).leases, (ends_ns, &mut self.wheel));
-        let (lease, held) = self.leases.grant((slot, group), list, &pieces, 1, consumer, ends);
+        let terms = Terms { slot, group, consumer, ends_ns };
+        let list = &mut queue.groups.at_mut(group).leases;
+        let (lease, held) = self.leases.grant(terms, list, &pieces, 1, &mut self.wheel);
         let (group, messages) = (group as u16, List::Values(&pieces));
         self.segments.changes.record(|| Change::Leased {
             queue: slot,

@@ -5,6 +5,7 @@ use crate::limits::{
     COMING_BACK_PER_CALL_MAX, DEAD_LETTERS_PER_CALL_MAX, EXPIRED_PER_CALL_MAX, TIMERS_PER_CALL_MAX,
 };
 use crate::log::timers::Timer;
+use crate::state::groups::GroupSlot;
 use crate::store::Store;
 
 impl Store {
@@ -56,7 +57,7 @@ impl Store {
                 Timer::Suspects => self.look_at_suspects(now),
                 Timer::Lease(slot) => left = left.saturating_sub(self.run_out(slot, now)),
                 Timer::Delayed(slot, group) => {
-                    self.wake_delayed((slot, group.into()), &mut left, now);
+                    self.wake_delayed(GroupSlot { slot, group: group.into() }, &mut left, now);
                 }
             }
         }

@@ -10,6 +10,7 @@ use crate::log::changes::{Change, List};
 use crate::log::logs::{SCHEDULED, priority_of};
 use crate::log::segment::{NO_KEY, Revival};
 use crate::log::segments::Segments;
+use crate::state::groups::GroupSlot;
 use crate::state::keys::Keys;
 use crate::state::purges::Going;
 use crate::state::queue::{Queue, lifetime_ms};
@@ -53,7 +54,7 @@ impl Store {
     pub(crate) fn join_group(&mut self, id: QueueId, index: usize, start: Start, now: Now) {
         let purged = self.purged_until(id);
         let queue = self.catalog.at_mut(id.slot() as u32);
-        let starts = queue.starts(&self.segments, (start, purged), now);
+        let starts = queue.starts(&self.segments, start, purged, now);
         self.join_group_at(id, index, &starts, now);
     }
 
@@ -157,9 +158,9 @@ impl Store {
         let mut going = Going::default();
         queue.take_cursors(&self.segments, index, &mut going);
         while !queue.end_going(&mut self.segments, &mut going, &mut { u32::MAX }, true) {}
-        self.end_leases((slot, index), &mut { u32::MAX });
-        self.end_delayed((slot, index));
-        self.refuse_waits((slot, index), GROUP_GONE, &mut { u32::MAX });
+        self.end_leases(GroupSlot { slot, group: index }, &mut { u32::MAX });
+        self.end_delayed(GroupSlot { slot, group: index });
+        self.refuse_waits(GroupSlot { slot, group: index }, GROUP_GONE, &mut { u32::MAX });
         self.forget_limiter(slot, index);
         let queue = self.catalog.at_mut(slot);
         queue.logs.leave(&mut self.segments, index);
@@ -176,7 +177,8 @@ impl Queue {
     fn starts(
         &mut self,
         segments: &Segments,
-        (start, purged): (Start, [u64; SCHEDULED]),
+        start: Start,
+        purged: [u64; SCHEDULED],
         now: Now,
     ) -> Vec<u64> {
         let logs = self.logs.numbered_mut().filter(|(priority, _)| *priority != SCHEDULED);

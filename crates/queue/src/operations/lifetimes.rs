@@ -18,6 +18,7 @@ use crate::log::logs::{SCHEDULED, priority_of};
 use crate::log::piece::Piece;
 use crate::log::segment::NO_KEY;
 use crate::log::timers::Timer;
+use crate::state::groups::GroupSlot;
 use crate::store::Store;
 
 /// Milliseconds between two checks of a queue whose expired messages are all leased.
@@ -43,7 +44,7 @@ impl Store {
         }
         let (bytes, key) = (segment.span(spot.offset, 1), segment.key_of(sequence));
         let put_ms = segment.put_at_ms(sequence);
-        let piece = Piece { bytes, ..Piece::unseen((sequence, spot.segment, spot.offset), 1) };
+        let piece = Piece { bytes, ..Piece::unseen(sequence, spot.segment, spot.offset, 1) };
         for group in 0..self.catalog.at(slot).groups.places() {
             let queue = self.catalog.at_mut(slot);
             let cursors = &mut queue.logs.of_mut(sequence).cursors;
@@ -51,13 +52,14 @@ impl Store {
                 continue;
             }
             if let Some(piece) = cursors.at_mut(group).remove_returned(&self.segments, sequence) {
-                self.end_expired((slot, group), piece, true, now);
+                self.end_expired(GroupSlot { slot, group }, piece, true, now);
             } else if let Some(piece) = queue.groups.at_mut(group).keys.remove(
-                (key, sequence),
+                key,
+                sequence,
                 ASIDE_LOOKS_MAX,
                 &self.segments,
             ) {
-                self.end_expired((slot, group), piece, false, now);
+                self.end_expired(GroupSlot { slot, group }, piece, false, now);
             }
         }
         if self.segments.spot(place).is_none() {
@@ -71,7 +73,7 @@ impl Store {
         let log = self.catalog.at(slot).logs.at(priority_of(sequence));
         let needing = log.needing(&self.segments[piece.segment], sequence);
         if unseen.len() == usize::from(needing)
-            && self.expire_unseen((slot, &unseen), piece, now).is_ok()
+            && self.expire_unseen(slot, &unseen, piece, now).is_ok()
         {
             return self.segments.entry_ended(place);
         }
@@ -98,13 +100,14 @@ impl Store {
     /// if the message must become dead letters but these are refused.
     fn expire_unseen(
         &mut self,
-        (slot, groups): (u32, &[usize]),
+        slot: u32,
+        groups: &[usize],
         piece: Piece,
         now: Now,
     ) -> Result<(), Rejection> {
         let queue = self.catalog.at_mut(slot);
         if queue.keeps_expired() {
-            self.send_dead_letters(slot, groups, &piece, (Reason::Expired, None), now)?;
+            self.send_dead_letters(slot, groups, &piece, Reason::Expired, None, now)?;
         }
         let queue = self.catalog.at_mut(slot);
         queue.end_jobs(&mut self.segments, None, &piece, State::Expired);
@@ -132,7 +135,7 @@ impl Store {
     pub(crate) fn end_culled(&mut self, slot: u32, group: usize, now: Now) {
         let mut expired = std::mem::take(&mut self.selection.expired);
         for (piece, claimed) in expired.drain(..) {
-            self.end_expired((slot, group), piece, claimed, now);
+            self.end_expired(GroupSlot { slot, group }, piece, claimed, now);
         }
         self.selection.expired = expired;
     }
@@ -141,7 +144,7 @@ impl Store {
     /// they keep their keys busy.
     pub(crate) fn end_expired(
         &mut self,
-        (slot, group): (u32, usize),
+        GroupSlot { slot, group }: GroupSlot,
         piece: Piece,
         claimed: bool,
         now: Now,
@@ -149,11 +152,11 @@ impl Store {
         let queue = self.catalog.at_mut(slot);
         let (id, keyed) = (queue.id, queue.keys.is_some());
         if queue.keeps_expired() {
-            self.dead_letter((slot, group), piece, (Reason::Expired, claimed), now);
+            self.dead_letter(GroupSlot { slot, group }, piece, Reason::Expired, claimed, now);
         } else {
             queue.groups.at_mut(group).counters.expired += u64::from(piece.count);
             queue.end_jobs(&mut self.segments, Some(group), &piece, State::Expired);
-            self.let_die((slot, group), &piece, claimed);
+            self.let_die(GroupSlot { slot, group }, &piece, claimed);
         }
         self.stir(id, now.ns);
         if keyed && claimed {
@@ -164,9 +167,14 @@ impl Store {
 
     /// Records that a group is done with messages, and does not keep them for groups that are
     /// created later. `claimed` tells whether they keep their keys busy.
-    pub(crate) fn let_die(&mut self, (slot, group): (u32, usize), piece: &Piece, claimed: bool) {
+    pub(crate) fn let_die(
+        &mut self,
+        GroupSlot { slot, group }: GroupSlot,
+        piece: &Piece,
+        claimed: bool,
+    ) {
         self.catalog.at_mut(slot).drop_for(&mut self.segments, group, piece, claimed);
-        self.record_done((slot, group), piece, false);
+        self.record_done(GroupSlot { slot, group }, piece, false);
     }
 
     /// Ends those messages of a group that have expired or were withdrawn, and passes the remaining
@@ -174,7 +182,7 @@ impl Store {
     #[inline]
     pub(crate) fn sift_returned(
         &mut self,
-        (slot, group): (u32, usize),
+        GroupSlot { slot, group }: GroupSlot,
         piece: Piece,
         now: Now,
         mut keep: impl FnMut(&mut Self, Piece),
@@ -182,7 +190,7 @@ impl Store {
         let queue = self.catalog.at(slot);
         if self.steps.has_withdrawn(queue.id, &piece) {
             // The remaining messages are checked for expiry when they are taken.
-            return self.end_withdrawn((slot, group), piece, &mut keep);
+            return self.end_withdrawn(GroupSlot { slot, group }, piece, &mut keep);
         }
         if !queue.is_mortal() {
             return keep(self, piece);
@@ -191,7 +199,7 @@ impl Store {
         queue.cull(&self.segments, piece, now, |piece, expired| stretches.push((piece, expired)));
         for (piece, expired) in stretches.drain(..) {
             if expired {
-                self.end_expired((slot, group), piece, true, now);
+                self.end_expired(GroupSlot { slot, group }, piece, true, now);
             } else {
                 self.watch_returned(slot, &piece);
                 keep(self, piece);
@@ -234,7 +242,7 @@ impl Store {
         }
         let mut next_ms = now.ms() + LOOK_AGAIN_MS.min(ttl_ms);
         for group in queue.groups.indices() {
-            let oldest = self.end_oldest((slot, group), left, now);
+            let oldest = self.end_oldest(GroupSlot { slot, group }, left, now);
             next_ms = oldest.map_or(next_ms, |at_ms| next_ms.min(at_ms + ttl_ms));
         }
         let queue = self.catalog.at_mut(slot);
@@ -247,7 +255,7 @@ impl Store {
 
     /// Ends a group's ready messages that have expired by the queue's time to live. Returns when
     /// the oldest remaining one was put, in milliseconds of the monotonic clock.
-    fn end_oldest(&mut self, holder: (u32, usize), left: &mut u32, now: Now) -> Option<u64> {
+    fn end_oldest(&mut self, holder: GroupSlot, left: &mut u32, now: Now) -> Option<u64> {
         loop {
             let before = *left;
             let logs =
@@ -265,7 +273,7 @@ impl Store {
     /// remaining one was put, in milliseconds of the monotonic clock.
     fn end_oldest_of(
         &mut self,
-        (slot, group): (u32, usize),
+        GroupSlot { slot, group }: GroupSlot,
         priority: usize,
         left: &mut u32,
         now: Now,
@@ -282,7 +290,7 @@ impl Store {
             }
             let (piece, claimed) = log.next_of_all(&mut self.segments, group, count)?;
             *left -= piece.count;
-            self.end_expired((slot, group), piece, claimed, now);
+            self.end_expired(GroupSlot { slot, group }, piece, claimed, now);
         }
     }
 
@@ -329,16 +337,17 @@ impl Store {
     #[cold]
     pub(crate) fn give_memory_back(&mut self) {
         for _ in 0..LINGERING_PER_CALL_MAX {
-            let Some(log) = self.segments.lingering.old.pop_front() else { break };
-            self.give_back(log);
+            let Some((slot, priority)) = self.segments.lingering.old.pop_front() else { break };
+            self.give_back(slot, priority);
         }
         for index in 0..self.segments.lingering.new.len() {
-            self.give_back(self.segments.lingering.new[index]);
+            let (slot, priority) = self.segments.lingering.new[index];
+            self.give_back(slot, priority);
         }
         self.segments.lingering.new.clear();
     }
 
-    fn give_back(&mut self, (slot, priority): (u32, usize)) {
+    fn give_back(&mut self, slot: u32, priority: usize) {
         let Some(queue) = self.catalog.find_mut(slot) else { return };
         if queue.logs.get(priority).is_none_or(|log| !log.is_lingering) {
             // The log belonged to an earlier queue in this slot.

@@ -65,7 +65,7 @@ impl Store {
     pub fn begin_load(&mut self, want: &Want) -> Option<Load> {
         match want {
             Want::Segment(_, slot) => self.begin_segment(*slot),
-            Want::Blob(id, from, to) => self.segments.blobs.begin_load(BlobId(*id), (*from, *to)),
+            Want::Blob(id, from, to) => self.segments.blobs.begin_load(BlobId(*id), *from, *to),
             Want::Instance(queue, id) => self.begin_instance(*queue, id),
         }
     }
@@ -112,7 +112,7 @@ impl Store {
                 return Vec::new();
             }
             Want::Instance(queue, id) => {
-                self.end_instance((*queue, id), lost.is_empty().then_some(load));
+                self.end_instance(*queue, id, lost.is_empty().then_some(load));
                 return Vec::new();
             }
         };
@@ -172,7 +172,7 @@ impl Store {
                     sequence,
                     end: sequence + 1,
                 });
-                log.erase(segments, &Piece::unseen((sequence, slot, 0), 1));
+                log.erase(segments, &Piece::unseen(sequence, slot, 0, 1));
             }
         }
         self.catalog.at(queue).check();

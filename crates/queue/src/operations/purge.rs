@@ -18,6 +18,7 @@ use crate::log::changes::Change;
 use crate::log::logs::SCHEDULED;
 use crate::origin::Origin;
 use crate::state::catalog::NO_SUCH_QUEUE;
+use crate::state::groups::GroupSlot;
 use crate::state::leases::End;
 use crate::state::purges::{Going, Purge};
 use crate::state::waits::Asks;
@@ -43,7 +44,11 @@ impl Store {
         if self.purge_some(&mut purge)? {
             return Ok(Some(purge.purged));
         }
-        purge.wait = self.waits.create(Asks::Purge(0), (id.slot() as u32, 0), origin);
+        purge.wait = self.waits.create(
+            Asks::Purge(0),
+            GroupSlot { slot: id.slot() as u32, group: 0 },
+            origin,
+        );
         self.purges.push_back(purge);
         Ok(None)
     }
@@ -126,7 +131,7 @@ impl Store {
             }
         }
         for group in queue.groups.indices() {
-            if let Some(delayed) = self.take_delayed((slot, group)) {
+            if let Some(delayed) = self.take_delayed(GroupSlot { slot, group }) {
                 self.discarded.add(delayed);
             }
         }
@@ -144,8 +149,8 @@ impl Store {
         self.refuse_held_puts(slot, NO_SUCH_QUEUE, &mut left);
         self.refuse_sleepers(slot, &mut left);
         for group in self.catalog.at(slot).groups.indices() {
-            self.refuse_waits((slot, group), NO_SUCH_QUEUE, &mut left);
-            self.end_leases((slot, group), &mut left);
+            self.refuse_waits(GroupSlot { slot, group }, NO_SUCH_QUEUE, &mut left);
+            self.end_leases(GroupSlot { slot, group }, &mut left);
         }
         for log in self.catalog.at_mut(slot).logs.iter_mut() {
             log.discard(&mut self.segments, &mut left);
@@ -159,7 +164,7 @@ impl Store {
 
     /// Ends leases of a group without returning their messages, at most `left` of them in this
     /// call.
-    pub(crate) fn end_leases(&mut self, (slot, group): (u32, usize), left: &mut u32) {
+    pub(crate) fn end_leases(&mut self, GroupSlot { slot, group }: GroupSlot, left: &mut u32) {
         while *left > 0 {
             let lease = self.catalog.at(slot).groups.at(group).leases;
             if lease == NIL {

@@ -28,6 +28,7 @@ use crate::log::changes::Change;
 use crate::log::piece::Piece;
 use crate::log::timers::Timer;
 use crate::origin::Origin;
+use crate::state::groups::GroupSlot;
 use crate::state::leases::{Consumer, End};
 use crate::state::waits::Asks;
 use crate::store::Store;
@@ -69,7 +70,7 @@ impl Store {
         };
         let holder = queue.groups.at_mut(group);
         holder.waits.subscriptions += 1;
-        let place = (subscribe.queue.slot() as u32, group);
+        let place = GroupSlot { slot: subscribe.queue.slot() as u32, group };
         if holder.single_active {
             self.claim(place, origin);
         }
@@ -189,7 +190,7 @@ impl Store {
         let consumer = Consumer::of(self.waits[turn.slot].origin);
         let keys = self.catalog.at(turn.id.slot() as u32).keys.as_deref();
         let outcome = if keys.is_some_and(|keys| keys.has_sessions) {
-            self.deliver_by_session(&take, (turn, index, consumer), now, taken)
+            self.deliver_by_session(&take, turn, index, consumer, now, taken)
         } else {
             self.deliver(&take, turn.group, take.messages_max, consumer, now, taken)
         };
@@ -305,7 +306,7 @@ impl Store {
     pub fn dismiss(&mut self, id: QueueId, why: Rejection) {
         let Ok(queue) = self.catalog.get(id) else { return };
         for group in queue.groups.indices() {
-            self.refuse_waits((id.slot() as u32, group), why, &mut { u32::MAX });
+            self.refuse_waits(GroupSlot { slot: id.slot() as u32, group }, why, &mut { u32::MAX });
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::limits::SEGMENT_BYTES;
 use crate::log::changes;
 use crate::log::changes::{Change, Stretch};
 use crate::log::logs::{LOGS, SCHEDULED};
-use crate::log::piece::walk;
+use crate::log::piece::{Alike, walk};
 use crate::log::segment::NO_KEY;
 use crate::log::segments::Segments;
 use crate::log::timers::Timer;
@@ -126,7 +126,7 @@ impl Queue {
         now: Now,
     ) {
         if !self.logs.make(priority).append_batch(segments, records, now) {
-            self.append_to_new(segments, priority, (records.as_bytes(), records.count()), now);
+            self.append_to_new(segments, priority, records.as_bytes(), records.count(), now);
         }
     }
 
@@ -140,7 +140,7 @@ impl Queue {
         now: Now,
     ) {
         if !self.logs.make(priority).append(segments, record, 1, now) {
-            self.append_to_new(segments, priority, (record, 1), now);
+            self.append_to_new(segments, priority, record, 1, now);
         }
     }
 
@@ -150,7 +150,8 @@ impl Queue {
         &mut self,
         segments: &mut Segments,
         priority: usize,
-        ((mut left, length), stub, mut origin): ((u32, u32), &[u8], Option<u64>),
+        Alike { count: mut left, length, stub }: Alike<'_>,
+        mut origin: Option<u64>,
         now: Now,
     ) {
         while left > 0 {
@@ -159,7 +160,8 @@ impl Queue {
             // The largest record fits the middle segment.
             let size = size.max(usize::from(length as usize > SEGMENT_BYTES[0]));
             let (slot, log) = (self.id.slot() as u32, self.logs.make(priority));
-            let count = log.append_outlined(segments, (size, slot), ((left, length), stub), now);
+            let count =
+                log.append_outlined(segments, size, slot, Alike { count: left, length, stub }, now);
             if let Some(origin) = &mut origin {
                 segments[log.tail].note_origin(*origin, count);
                 *origin += u64::from(count);
@@ -175,7 +177,8 @@ impl Queue {
         &mut self,
         segments: &mut Segments,
         priority: usize,
-        (mut bytes, mut left): (&[u8], u32),
+        mut bytes: &[u8],
+        mut left: u32,
         now: Now,
     ) {
         let wanted = (self.logs.held_bytes() / 4).max(2 * bytes.len() as u64);

@@ -134,7 +134,7 @@ impl Queue {
                 continue;
             }
             for sequence in place.sequence..place.end() {
-                if self.withdraw(segments, index, (place.slot, sequence)) {
+                if self.withdraw(segments, index, place.slot, sequence) {
                     count(self.groups.at_mut(index), 1);
                 }
             }
@@ -146,12 +146,7 @@ impl Queue {
 
     /// Removes a message that was returned to a group, perhaps with a delay, and releases its key.
     /// Returns false if the message was not there.
-    fn withdraw(
-        &mut self,
-        segments: &Segments,
-        index: usize,
-        (slot, sequence): (u32, u64),
-    ) -> bool {
+    fn withdraw(&mut self, segments: &Segments, index: usize, slot: u32, sequence: u64) -> bool {
         let cursor = self.logs.of_mut(sequence).cursors.at_mut(index);
         let returned = cursor.remove_returned(segments, sequence).is_some();
         let group = self.groups.at_mut(index);
@@ -189,7 +184,7 @@ impl Queue {
             } else {
                 cursor.skip(sequence);
             }
-            let piece = Piece { bytes, ..Piece::unseen((sequence, slot, offset), 1) };
+            let piece = Piece { bytes, ..Piece::unseen(sequence, slot, offset, 1) };
             self.settle(segments, other, &piece, false);
         }
     }

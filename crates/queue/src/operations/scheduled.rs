@@ -9,7 +9,7 @@ use crate::containers::slab::NIL;
 use crate::limits::{DUE_PER_CALL_MAX, TIMERS_PER_CALL_MAX};
 use crate::log::changes::Change;
 use crate::log::logs::SCHEDULED;
-use crate::log::piece::Piece;
+use crate::log::piece::{Alike, Piece};
 use crate::log::segment::NO_KEY;
 use crate::log::segments::{Segments, Spot};
 use crate::state::catalog::Catalog;
@@ -146,7 +146,7 @@ impl Store {
         let (slot, is_cold) = (segment.queue, cold.is_some());
         let bytes = if is_cold { segment.span(spot.offset, 1) } else { copy.len() as u32 };
         let sequence = segment.first_sequence + u64::from(spot.index);
-        let piece = Piece { bytes, ..Piece::unseen((sequence, spot.segment, spot.offset), 1) };
+        let piece = Piece { bytes, ..Piece::unseen(sequence, spot.segment, spot.offset, 1) };
         let queue = self.catalog.at_mut(slot);
         let blob = segment.blobs_of(sequence, 1).next();
         if let Some(blob) = blob {
@@ -161,8 +161,8 @@ impl Store {
             queue.move_job(&record, sequence, queue.logs.next_sequence(priority));
         }
         if is_cold {
-            let row = ((1, bytes), &copy[..], Some(sequence));
-            queue.append_outlined(&mut self.segments, priority, row, now);
+            let one = Alike { count: 1, length: bytes, stub: &copy };
+            queue.append_outlined(&mut self.segments, priority, one, Some(sequence), now);
         } else {
             queue.append_copy(&mut self.segments, priority, &copy, now);
             if self.segments.cache.is_some() {

@@ -12,9 +12,9 @@ use crate::clock::{Now, deadline_ns};
 use crate::containers::slab::NIL;
 use crate::limits::{SERIES_BYTES_MAX, SERIES_RECORD_BYTES_MAX};
 use crate::log::changes::series::Counted;
-use crate::log::piece::Piece;
+use crate::log::piece::{Budget, Piece};
 use crate::origin::Origin;
-use crate::state::leases::{Consumer, Lease, Leases};
+use crate::state::leases::{Consumer, Lease, Leases, Terms};
 use crate::store::Store;
 
 /// How far ahead a series of acknowledgements fetches its leases, which have left the cache.
@@ -36,7 +36,12 @@ impl Store {
         let Self { catalog, segments, leases, wheel, uses, .. } = self;
         let (slot, wanted) = (take.queue.slot() as u32, requests.clone().take(most).count() as u32);
         let queue = catalog.at_mut(slot);
-        let Some(run) = queue.only_run(group, segments, (wanted, SERIES_BYTES_MAX), now) else {
+        let Some(run) = queue.only_run(
+            group,
+            segments,
+            Budget { messages_max: wanted, bytes_max: SERIES_BYTES_MAX },
+            now,
+        ) else {
             return 0;
         };
         let lease_ms = if take.lease_ms == 0 { queue.options.lease_ms } else { take.lease_ms };
@@ -45,13 +50,12 @@ impl Store {
         let (mut records, changes) =
             (segment.records(run.offset, run.bytes), &mut segments.changes);
         let (mut counted, mut unrecorded, mut list) = (Counted::NONE, run, holder.leases);
-        let mut log =
-            |it| changes.record_leased((slot, group as u16, ends_ns), it, &mut unrecorded);
+        let mut log = |it| changes.record_leased(slot, group as u16, ends_ns, it, &mut unrecorded);
         segment.for_each_message(run, |piece| {
             let mut held = (LeaseId::NONE, 0);
             if !take.acknowledged {
-                let (messages, ends) = ((piece, 1), (ends_ns, &mut *wheel));
-                let (lease, _) = leases.link((slot, group), &mut list, messages, consumer, ends);
+                let terms = Terms { slot, group, consumer, ends_ns };
+                let (lease, _) = leases.link(terms, &mut list, piece, 1, wheel);
                 counted.add(lease).into_iter().for_each(&mut log);
                 held = (lease, lease_ms);
             }
@@ -63,7 +67,7 @@ impl Store {
         holder.counters.takes += u64::from(run.count);
         let takes = holder.counters.takes;
         if take.acknowledged {
-            settle_at_once(queue, group, &[run], (segments, wheel), now);
+            settle_at_once(queue, group, &[run], segments, wheel, now);
         } else {
             holder.leased += u64::from(run.count);
             leases.count_granted(consumer, run.count);

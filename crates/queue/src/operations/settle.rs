@@ -15,6 +15,7 @@ use crate::clock::{Now, deadline_ns};
 use crate::containers::slab::NIL;
 use crate::log::changes::Change;
 use crate::log::piece::{Piece, SUSPECT};
+use crate::state::groups::GroupSlot;
 use crate::state::leases::{End, Found, Lease};
 use crate::state::queue::Queue;
 use crate::store::Store;
@@ -233,7 +234,7 @@ impl Store {
         self.leases[slot].pieces_of(&self.segments, &self.claimed, &mut ending);
         self.refund(slot, &ending);
         let lease = &self.leases[slot];
-        let (holder, over) = ((lease.queue, usize::from(lease.group)), lease.unsettled == 0);
+        let (holder, over) = (lease.holder(), lease.unsettled == 0);
         if over {
             self.close_lease(slot);
         }
@@ -253,7 +254,7 @@ impl Store {
     /// if no unsettled message is left.
     fn end_first(&mut self, slot: u32, count: u32, end: End) {
         let lease = &mut self.leases[slot];
-        let holder = (lease.queue, usize::from(lease.group));
+        let holder = lease.holder();
         let mut ending = std::mem::take(&mut self.ending);
         let change = Change::Released { queue: lease.queue, lease: lease.id, first: 0, count };
         self.segments.changes.record(|| change);
@@ -294,8 +295,8 @@ impl Store {
 
     /// Ends messages of a group that have just left their lease. Does nothing if the queue is
     /// deleted, since its messages are gone already.
-    fn end_piece(&mut self, (slot, group): (u32, usize), piece: Piece, end: End) {
-        let holder = (slot, group);
+    fn end_piece(&mut self, GroupSlot { slot, group }: GroupSlot, piece: Piece, end: End) {
+        let holder = GroupSlot { slot, group };
         let Some(queue) = self.catalog.find_mut(slot) else { return };
         let owner = queue.groups.at_mut(group);
         owner.leased -= u64::from(piece.count);
@@ -315,18 +316,18 @@ impl Store {
 
     /// Ends messages of a group that no longer count as leased.
     #[inline]
-    pub(crate) fn end_unleased(&mut self, holder: (u32, usize), mut piece: Piece, end: End) {
+    pub(crate) fn end_unleased(&mut self, holder: GroupSlot, mut piece: Piece, end: End) {
         match end {
             End::Acknowledged | End::Deleted => self.finish(holder, &piece, true),
             End::GivenBack(now) => self.come_back(holder, piece, None, now),
             End::Lost(now) => {
-                if !self.catalog.at(holder.0).retries_by_timeout() {
+                if !self.catalog.at(holder.slot).retries_by_timeout() {
                     piece.losses = piece.losses.saturating_add(1).min(SUSPECT);
                 }
                 self.come_back(holder, piece, None, now);
             }
             End::Nacked(delay_ms, now) => self.come_back(holder, piece, Some(delay_ms), now),
-            End::Dead(reason, now) => self.dead_letter(holder, piece, (reason, true), now),
+            End::Dead(reason, now) => self.dead_letter(holder, piece, reason, true, now),
             End::Undelivered(now) => {
                 piece.deliveries -= 1;
                 self.make_ready(holder, piece, now);
@@ -336,9 +337,14 @@ impl Store {
 
     /// Records that a group is done with messages that are neither leased nor ready. `claimed`
     /// tells whether they keep their keys busy.
-    pub(crate) fn finish(&mut self, (slot, group): (u32, usize), piece: &Piece, claimed: bool) {
+    pub(crate) fn finish(
+        &mut self,
+        GroupSlot { slot, group }: GroupSlot,
+        piece: &Piece,
+        claimed: bool,
+    ) {
         self.catalog.at_mut(slot).settle(&mut self.segments, group, piece, claimed);
-        self.record_done((slot, group), piece, true);
+        self.record_done(GroupSlot { slot, group }, piece, true);
     }
 
     /// Makes a lease end `lease_ms` milliseconds from now, or after the queue's default duration if

@@ -23,10 +23,11 @@ use super::take::{Taken, check};
 use super::turns::Turn;
 use crate::clock::{Now, deadline_ns};
 use crate::limits::SUSPECT_WAIT_MS;
-use crate::log::piece::Piece;
+use crate::log::piece::{Budget, Piece};
 use crate::log::segments::Segments;
 use crate::log::timers::{Timer, arm_earlier};
 use crate::origin::Origin;
+use crate::state::groups::GroupSlot;
 use crate::state::leases::{Consumer, Meanwhile};
 use crate::state::queue::Queue;
 use crate::state::selection::limits;
@@ -55,7 +56,12 @@ impl Store {
 
     /// Registers a group after `count` of its messages have become ready suspects.
     #[cold]
-    pub(crate) fn note_suspects(&mut self, (slot, group): (u32, usize), count: u32, now: Now) {
+    pub(crate) fn note_suspects(
+        &mut self,
+        GroupSlot { slot, group }: GroupSlot,
+        count: u32,
+        now: Now,
+    ) {
         let queue = self.catalog.at_mut(slot);
         let (id, ready) = (queue.id, queue.logs.suspects(group));
         let turns = &mut queue.groups.at_mut(group).waits;
@@ -114,15 +120,19 @@ impl Store {
     }
 
     /// Returns when the suspects of a group may go to busy consumers.
-    fn overdue_ns(&self, (slot, group): (u32, usize)) -> u64 {
+    fn overdue_ns(&self, GroupSlot { slot, group }: GroupSlot) -> u64 {
         let since_ns = self.catalog.at(slot).groups.at(group).waits.suspects_since_ns;
         deadline_ns(since_ns, SUSPECT_WAIT_MS)
     }
 
     /// Returns the waiting request that gets the next suspect of a group: the first one of a free
     /// consumer. If the suspects have waited for too long, any other consumer is accepted as well.
-    fn next_for_suspect(&self, (slot, group): (u32, usize), now: Now) -> Option<(u32, Meanwhile)> {
-        let is_overdue = now.ns >= self.overdue_ns((slot, group));
+    fn next_for_suspect(
+        &self,
+        GroupSlot { slot, group }: GroupSlot,
+        now: Now,
+    ) -> Option<(u32, Meanwhile)> {
+        let is_overdue = now.ns >= self.overdue_ns(GroupSlot { slot, group });
         let turn = self.catalog.at(slot).groups.at(group).waits.turn;
         let mut busy = None;
         for wait in self.waits.slots_of(turn).take(WAITS_LOOKED_AT_MAX) {
@@ -145,7 +155,7 @@ impl Store {
         if self.leases.is_full() {
             return None;
         }
-        let place = (turn.id.slot() as u32, turn.group);
+        let place = GroupSlot { slot: turn.id.slot() as u32, group: turn.group };
         let Some((slot, meanwhile)) = self.next_for_suspect(place, now) else {
             let overdue_ns = self.overdue_ns(place);
             if overdue_ns > now.ns {
@@ -160,8 +170,7 @@ impl Store {
             Asks::Subscription(index) => (self.next_push(turn, index, now)?, Asked::Push(turn.id)),
             _ => unreachable!("nothing else waits at a group"),
         };
-        let outcome =
-            self.deliver_suspect(&take, turn.group, (Some(origin), meanwhile), now, taken);
+        let outcome = self.deliver_suspect(&take, turn.group, Some(origin), meanwhile, now, taken);
         if outcome.is_ok() && taken.count == 0 {
             return None;
         }
@@ -186,7 +195,7 @@ impl Store {
         let queue = self.catalog.get_mut(take.queue)?;
         let (group, _) = check(take, queue)?;
         queue.used_ns = now.ns;
-        let place = (take.queue.slot() as u32, group);
+        let place = GroupSlot { slot: take.queue.slot() as u32, group };
         let (offers, single_active) =
             (queue.offers_suspects(group), queue.groups.at(group).single_active);
         let asker = origin.map(|origin| origin.asker());
@@ -208,7 +217,7 @@ impl Store {
         if single_active && !origin.is_some_and(|origin| self.claim(place, origin)) {
             return Ok(false);
         }
-        self.deliver_suspect(take, group, (origin, meanwhile), now, taken)?;
+        self.deliver_suspect(take, group, origin, meanwhile, now, taken)?;
         if let Some(asker) = asker {
             self.arrange_all(asker);
         }
@@ -221,7 +230,8 @@ impl Store {
         &mut self,
         take: &Take,
         group: usize,
-        (origin, meanwhile): (Option<Origin>, Meanwhile),
+        origin: Option<Origin>,
+        meanwhile: Meanwhile,
         now: Now,
         taken: &mut Taken,
     ) -> Result<(), Rejection> {
@@ -229,13 +239,14 @@ impl Store {
         let slot = take.queue.slot() as u32;
         let passed = self.catalog.at(slot).groups.at(group).waits.suspects_passed;
         let together = (passed / PASSED_PER_MORE).clamp(1, TOGETHER_MAX);
-        let (messages_max, mut bytes_left) = limits(take, together.min(take.messages_max));
+        let Budget { messages_max, bytes_max: mut bytes_left } =
+            limits(take, together.min(take.messages_max));
         let mut pieces: Vec<Piece> = Vec::new();
         while pieces.len() < messages_max.max(1) as usize {
             let queue = self.catalog.at_mut(slot);
             let Some(piece) = queue.next_suspect(&self.segments, group) else { break };
             if queue.is_mortal() && queue.has_expired(&self.segments, &piece, now) {
-                self.end_expired((slot, group), piece, true, now);
+                self.end_expired(GroupSlot { slot, group }, piece, true, now);
                 continue;
             }
             taken.is_cold = !self.segments.is_ready(piece.segment);

@@ -14,12 +14,12 @@ use crate::limits::RUNS_PER_TAKE_MAX;
 use crate::log::blobs::Blobs;
 use crate::log::changes::{Change, List};
 use crate::log::logs::SCHEDULED;
-use crate::log::piece::{Piece, short_ms};
+use crate::log::piece::{Budget, Piece, short_ms};
 use crate::log::segments::Segments;
 use crate::log::timers::Timer;
 use crate::origin::Origin;
-use crate::state::groups::Group;
-use crate::state::leases::{Consumer, Leases};
+use crate::state::groups::{Group, GroupSlot};
+use crate::state::leases::{Consumer, Leases, Terms};
 use crate::state::queue::Queue;
 use crate::state::quota::Uses;
 use crate::state::selection::{Selection, limits};
@@ -80,10 +80,10 @@ impl Store {
         {
             let consumer = origin.map_or(Consumer::NONE, |origin| Consumer::of(*origin));
             let delivery = Delivery { take, group, consumer, now };
-            delivery.hand_over(queue, &[piece], (segments, leases, wheel, uses), taken);
+            delivery.hand_over(queue, &[piece], Tables { segments, leases, wheel, uses }, taken);
             return Ok(());
         }
-        self.take_some(take, group, (origin.copied(), now), taken)
+        self.take_some(take, group, origin.copied(), now, taken)
     }
 
     /// Handles a take for which the fast path in [`Store::take_as`] is not sufficient.
@@ -92,7 +92,8 @@ impl Store {
         &mut self,
         take: &Take,
         group: usize,
-        (origin, now): (Option<Origin>, Now),
+        origin: Option<Origin>,
+        now: Now,
         taken: &mut Taken,
     ) -> Result<(), Rejection> {
         let queue = self.catalog.at_mut(take.queue.slot() as u32);
@@ -104,10 +105,10 @@ impl Store {
         }
         let messages_max = take.messages_max.min(u32::try_from(spare).unwrap_or(u32::MAX));
         if holder.single_active || holder.waits.wanted > 0 {
-            return self.take_behind(take, group, messages_max, (origin, now), taken);
+            return self.take_behind(take, group, messages_max, origin, now, taken);
         }
         let consumer = origin.map_or(Consumer::NONE, Consumer::of);
-        self.deliver_to_take(take, (group, messages_max), consumer, now, taken)
+        self.deliver_to_take(take, group, messages_max, consumer, now, taken)
     }
 
     /// Handles a take that gets no messages. The asker may still become the single active consumer
@@ -122,7 +123,7 @@ impl Store {
         let slot = take.queue.slot() as u32;
         if self.catalog.at(slot).groups.at(group).single_active
             && let Some(origin) = origin
-            && !self.claim((slot, group), origin)
+            && !self.claim(GroupSlot { slot, group }, origin)
         {
             return Ok(());
         }
@@ -138,11 +139,12 @@ impl Store {
         take: &Take,
         group: usize,
         messages_max: u32,
-        (origin, now): (Option<Origin>, Now),
+        origin: Option<Origin>,
+        now: Now,
         taken: &mut Taken,
     ) -> Result<(), Rejection> {
-        let place = (take.queue.slot() as u32, group);
-        let holder = self.catalog.at(place.0).groups.at(group);
+        let place = GroupSlot { slot: take.queue.slot() as u32, group };
+        let holder = self.catalog.at(place.slot).groups.at(group);
         let wanted = holder.waits.wanted;
         if holder.single_active
             && let Some(origin) = origin
@@ -152,8 +154,8 @@ impl Store {
         }
         let consumer = origin.map_or(Consumer::NONE, Consumer::of);
         // Messages that are set aside would use up the turns of their tenants.
-        if wanted == 0 || self.catalog.at(place.0).control.is_some() {
-            return self.deliver_to_take(take, (group, messages_max), consumer, now, taken);
+        if wanted == 0 || self.catalog.at(place.slot).control.is_some() {
+            return self.deliver_to_take(take, group, messages_max, consumer, now, taken);
         }
         self.check_leases(take)?;
         let mut first = std::mem::take(&mut self.selection.first);
@@ -172,14 +174,17 @@ impl Store {
     /// be more, because the number of examined messages is limited.
     fn set_aside(
         &mut self,
-        place: (u32, usize),
+        place: GroupSlot,
         messages_max: u64,
         now: Now,
         aside: &mut Vec<Piece>,
     ) -> bool {
         let mut left = messages_max;
         for _ in 0..COLLECTIONS_MAX {
-            let limits = (u32::try_from(left).unwrap_or(u32::MAX), u32::MAX);
+            let limits = Budget {
+                messages_max: u32::try_from(left).unwrap_or(u32::MAX),
+                bytes_max: u32::MAX,
+            };
             let is_all = self.collect_once(place, limits, now);
             left -= u64::from(self.selection.count);
             // The messages have not been delivered yet.
@@ -193,7 +198,7 @@ impl Store {
     }
 
     /// Selects the next messages of a group that have not expired. Returns false if there are none.
-    fn collect_unexpired(&mut self, place: (u32, usize), limits: (u32, u32), now: Now) -> bool {
+    fn collect_unexpired(&mut self, place: GroupSlot, limits: Budget, now: Now) -> bool {
         for _ in 0..COLLECTIONS_MAX {
             let is_all = self.collect_once(place, limits, now);
             if is_all || self.selection.count > 0 {
@@ -205,7 +210,12 @@ impl Store {
 
     /// Selects the next messages of a group, and ends those that have expired. Returns true if it
     /// neither selected nor ended a message.
-    fn collect_once(&mut self, (slot, group): (u32, usize), limits: (u32, u32), now: Now) -> bool {
+    fn collect_once(
+        &mut self,
+        GroupSlot { slot, group }: GroupSlot,
+        limits: Budget,
+        now: Now,
+    ) -> bool {
         let Self { catalog, segments, selection, .. } = self;
         catalog.at_mut(slot).collect(group, segments, limits, now, selection);
         let is_all = selection.count == 0 && selection.expired.is_empty();
@@ -241,7 +251,7 @@ impl Store {
         &mut self,
         take: &Take,
         group: usize,
-        limits: (u32, u32),
+        limits: Budget,
         consumer: Consumer,
         now: Now,
         taken: &mut Taken,
@@ -264,7 +274,7 @@ impl Store {
         &mut self,
         take: &Take,
         group: usize,
-        limits: (u32, u32),
+        limits: Budget,
         now: Now,
     ) -> Result<(), Rejection> {
         let mut ended = 0;
@@ -314,7 +324,7 @@ impl Queue {
         &mut self,
         group: usize,
         segments: &mut Segments,
-        limits: (u32, u32),
+        limits: Budget,
         now: Now,
     ) -> Option<Piece> {
         if !self.is_taken_in_order() {
@@ -336,7 +346,7 @@ impl Queue {
         &mut self,
         group: usize,
         segments: &mut Segments,
-        limits: (u32, u32),
+        limits: Budget,
         now: Now,
         selection: &mut Selection,
     ) {
@@ -352,7 +362,7 @@ impl Queue {
             self.collect_by_priority(
                 group,
                 segments,
-                (limits.0.min(allowed), limits.1),
+                Budget { messages_max: limits.messages_max.min(allowed), ..limits },
                 now,
                 selection,
             );
@@ -364,7 +374,7 @@ impl Queue {
         &mut self,
         group: usize,
         segments: &mut Segments,
-        limits: (u32, u32),
+        limits: Budget,
         now: Now,
         selection: &mut Selection,
     ) {
@@ -382,8 +392,15 @@ impl Queue {
             let priority = usize::from(priority);
             let before = selection.count;
             if left > 0 && self.logs.get(priority).is_some_and(|log| log.ready(group) > 0) {
-                let messages_max = limits.0.min(selection.count + u32::from(left));
-                self.sift(group, priority, segments, (messages_max, limits.1), now, selection);
+                let messages_max = limits.messages_max.min(selection.count + u32::from(left));
+                self.sift(
+                    group,
+                    priority,
+                    segments,
+                    Budget { messages_max, ..limits },
+                    now,
+                    selection,
+                );
             }
             let served = (selection.count - before) as u8;
             let turn = &mut self.groups.at_mut(group).turn;
@@ -403,25 +420,25 @@ impl Queue {
         group: usize,
         priority: usize,
         segments: &mut Segments,
-        limits: (u32, u32),
+        limits: Budget,
         now: Now,
         selection: &mut Selection,
     ) {
         if self.has_tenants() {
-            return self.sift_in_turn((group, priority), segments, limits, now, selection);
+            return self.sift_in_turn(group, priority, segments, limits, now, selection);
         }
         let (keyed, mortal) = (self.keys.is_some(), self.is_mortal());
         if !keyed && !mortal {
             return selection.fill(self.logs.at_mut(priority), group, segments, limits);
         }
         while selection.wants_more(limits) && selection.sifted < SIFTED_PER_TAKE_MAX {
-            if !keyed && let Some(piece) = self.next_expired(segments, (group, priority), now) {
+            if !keyed && let Some(piece) = self.next_expired(segments, group, priority, now) {
                 selection.sifted += EXPIRED_TOGETHER;
                 selection.expired.push((piece, false));
                 continue;
             }
             let claimed = self.logs.at(priority).cursors.at(group).returned() > 0;
-            let (messages, bytes) = selection.left(limits);
+            let Budget { messages_max: messages, bytes_max: bytes } = selection.left(limits);
             // Every second message may be left out, and each of these ends a run. More messages
             // could exceed the limit on runs.
             let mut messages =
@@ -445,7 +462,12 @@ impl Queue {
                 selection.is_cold = true;
                 break;
             }
-            let piece = log.next_piece(segments, group, (messages, bytes), selection.count == 0);
+            let piece = log.next_piece(
+                segments,
+                group,
+                Budget { messages_max: messages, bytes_max: bytes },
+                selection.count == 0,
+            );
             let Some(piece) = piece else { break };
             selection.sifted += piece.count;
             if mortal {
@@ -468,20 +490,20 @@ impl Queue {
     /// Like [`Queue::sift`], while tenants take turns. These messages keep their keys busy already.
     fn sift_in_turn(
         &mut self,
-        place: (usize, usize),
+        group: usize,
+        priority: usize,
         segments: &Segments,
-        limits: (u32, u32),
+        limits: Budget,
         now: Now,
         selection: &mut Selection,
     ) {
         while selection.wants_more(limits) && selection.sifted < SIFTED_PER_TAKE_MAX {
-            let (mut messages, bytes) = selection.left(limits);
+            let mut left = selection.left(limits);
             if self.is_mortal() {
-                messages = messages.min(2 * (RUNS_PER_TAKE_MAX - selection.pieces.len()) as u32);
+                let most = 2 * (RUNS_PER_TAKE_MAX - selection.pieces.len()) as u32;
+                left.messages_max = left.messages_max.min(most);
             }
-            let left = ((messages, bytes), selection.count == 0);
-            let Some(piece) = self.next_in_turn(segments, place, left, &mut selection.is_cold)
-            else {
+            let Some(piece) = self.next_in_turn(segments, group, priority, left, selection) else {
                 return;
             };
             selection.sifted += piece.count;
@@ -501,7 +523,8 @@ impl Queue {
     fn next_expired(
         &mut self,
         segments: &mut Segments,
-        (group, priority): (usize, usize),
+        group: usize,
+        priority: usize,
         now: Now,
     ) -> Option<Piece> {
         let cursor = self.logs.at(priority).cursors.at(group);
@@ -515,7 +538,7 @@ impl Queue {
             return None;
         }
         let (_, expired) = log.first_put(segments, group, before_ms)?;
-        log.next_ahead(segments, group, (expired, u32::MAX), true)
+        log.next_ahead(segments, group, Budget { messages_max: expired, bytes_max: u32::MAX }, true)
     }
 
     /// Adds the messages whose keys are free to the selection, and sets the remaining messages
@@ -566,10 +589,10 @@ impl Store {
         queue.groups.at_mut(group).counters.redeliveries +=
             again.map(|piece| u64::from(piece.count)).sum::<u64>();
         if queue.control.is_some() {
-            queue.charge(segments, group, (pieces, !take.acknowledged), now);
+            queue.charge(segments, group, pieces, !take.acknowledged, now);
         }
         let delivery = Delivery { take, group, consumer, now };
-        delivery.hand_over(queue, pieces, (segments, leases, wheel, uses), taken);
+        delivery.hand_over(queue, pieces, Tables { segments, leases, wheel, uses }, taken);
         Ok(())
     }
 
@@ -578,7 +601,12 @@ impl Store {
         let Self { catalog, selection, segments, leases, wheel, uses, .. } = self;
         let delivery = Delivery { take, group, consumer: Consumer::NONE, now };
         let queue = catalog.at_mut(take.queue.slot() as u32);
-        delivery.hand_over(queue, &selection.pieces, (segments, leases, wheel, uses), taken);
+        delivery.hand_over(
+            queue,
+            &selection.pieces,
+            Tables { segments, leases, wheel, uses },
+            taken,
+        );
         // No consumer has got anything.
         let group = queue.groups.at_mut(group);
         group.counters.takes -= u64::from(taken.count);
@@ -644,6 +672,14 @@ struct Delivery<'a> {
     pub now: Now,
 }
 
+/// The tables of a store that a delivery changes, beside its queue.
+struct Tables<'a> {
+    segments: &'a mut Segments,
+    leases: &'a mut Leases,
+    wheel: &'a mut Wheel<Timer>,
+    uses: &'a mut Uses,
+}
+
 impl Delivery<'_> {
     /// Delivers messages that were taken out of the group's ready messages, and leases or
     /// acknowledges them.
@@ -652,7 +688,7 @@ impl Delivery<'_> {
         self,
         queue: &mut Queue,
         pieces: &[Piece],
-        (segments, leases, wheel, uses): (&mut Segments, &mut Leases, &mut Wheel<Timer>, &mut Uses),
+        Tables { segments, leases, wheel, uses }: Tables<'_>,
         taken: &mut Taken,
     ) {
         let Self { take, group, consumer, now } = self;
@@ -663,14 +699,14 @@ impl Delivery<'_> {
         let takes = holder.counters.takes;
         (taken.count, taken.dropped) = (count, std::mem::take(&mut holder.untold_drops));
         if take.acknowledged {
-            settle_at_once(queue, group, pieces, (segments, wheel), now);
+            settle_at_once(queue, group, pieces, segments, wheel, now);
         } else {
             holder.leased += u64::from(count);
             let slot = take.queue.slot() as u32;
             let lease_ms = if take.lease_ms == 0 { queue.options.lease_ms } else { take.lease_ms };
             let ends_ns = deadline_ns(now.ns, lease_ms);
-            let (place, list, ends) = ((slot, group), &mut holder.leases, (ends_ns, wheel));
-            let (lease, _) = leases.grant(place, list, pieces, count, consumer, ends);
+            let terms = Terms { slot, group, consumer, ends_ns };
+            let (lease, _) = leases.grant(terms, &mut holder.leases, pieces, count, wheel);
             (taken.lease, taken.lease_ms) = (lease, lease_ms);
             segments.changes.record(|| Change::Leased {
                 queue: slot,
@@ -691,7 +727,8 @@ pub(crate) fn settle_at_once(
     queue: &mut Queue,
     group: usize,
     pieces: &[Piece],
-    (segments, wheel): (&mut Segments, &mut Wheel<Timer>),
+    segments: &mut Segments,
+    wheel: &mut Wheel<Timer>,
     now: Now,
 ) {
     let slot = queue.id.slot() as u32;

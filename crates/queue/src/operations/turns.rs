@@ -23,6 +23,7 @@ use crate::containers::slab::NIL;
 use crate::log::timers::Timer;
 use crate::origin::Origin;
 use crate::state::catalog::NO_SUCH_QUEUE;
+use crate::state::groups::GroupSlot;
 use crate::state::leases::Meanwhile;
 use crate::state::waits::{Asks, Place, Turns, Wait};
 use crate::store::Store;
@@ -38,8 +39,8 @@ impl Store {
         }
         let holder = queue.groups.at_mut(group);
         holder.waits.takes += 1;
-        let (place, single_active) = ((take.queue.slot() as u32, group), holder.single_active);
-        if single_active {
+        let place = GroupSlot { slot: take.queue.slot() as u32, group };
+        if holder.single_active {
             self.claim(place, origin);
         }
         let slot = self.waits.create(Asks::Take(*take), place, origin);
@@ -57,28 +58,29 @@ impl Store {
         let (queue, group) = (catalog.at_mut(queue), usize::from(group));
         let (id, holder) = (queue.id, queue.groups.at_mut(group));
         let active = holder.waits.active;
-        let belongs = if active != NIL && waits[active].origin.asker() != origin.asker() {
-            (Place::Standby, 0)
-        } else if leases.consumers.meanwhile(origin.asker()) == Some(Meanwhile::Nothing) {
-            (Place::Idle, 0)
-        } else {
-            match asks {
-                Asks::Take(take) => (Place::Turn, take.messages_max.min(TAKE_MESSAGES_MAX)),
-                Asks::Subscription(index) => match subscriptions[index].wants() {
-                    wants if wants > 0 && timer.is_none() => (Place::Turn, wants),
-                    _ => (Place::Idle, 0),
-                },
-                _ => unreachable!("nothing else waits at a group"),
-            }
-        };
-        if belongs.0 != place {
+        let (new_place, new_wanted) =
+            if active != NIL && waits[active].origin.asker() != origin.asker() {
+                (Place::Standby, 0)
+            } else if leases.consumers.meanwhile(origin.asker()) == Some(Meanwhile::Nothing) {
+                (Place::Idle, 0)
+            } else {
+                match asks {
+                    Asks::Take(take) => (Place::Turn, take.messages_max.min(TAKE_MESSAGES_MAX)),
+                    Asks::Subscription(index) => match subscriptions[index].wants() {
+                        wants if wants > 0 && timer.is_none() => (Place::Turn, wants),
+                        _ => (Place::Idle, 0),
+                    },
+                    _ => unreachable!("nothing else waits at a group"),
+                }
+            };
+        if new_place != place {
             if place != Place::Nowhere {
                 holder.waits.leave(waits, slot);
             }
-            holder.waits.enter(waits, slot, belongs);
-        } else if belongs.1 != wanted {
-            waits[slot].wanted = belongs.1;
-            holder.waits.wanted = holder.waits.wanted - u64::from(wanted) + u64::from(belongs.1);
+            holder.waits.enter(waits, slot, new_place, new_wanted);
+        } else if new_wanted != wanted {
+            waits[slot].wanted = new_wanted;
+            holder.waits.wanted = holder.waits.wanted - u64::from(wanted) + u64::from(new_wanted);
         }
         self.offer(id, group);
     }
@@ -134,7 +136,7 @@ impl Store {
             let first = turns.turn.first;
             let wanted = self.waits[first].wanted;
             turns.leave(&mut self.waits, first);
-            turns.enter(&mut self.waits, first, (Place::Turn, wanted));
+            turns.enter(&mut self.waits, first, Place::Turn, wanted);
         }
         self.offer(turn.id, turn.group);
     }
@@ -219,7 +221,7 @@ impl Store {
     /// them from `left`, and stops at 0.
     pub(crate) fn refuse_waits(
         &mut self,
-        (queue, group): (u32, usize),
+        GroupSlot { slot: queue, group }: GroupSlot,
         why: Rejection,
         left: &mut u32,
     ) {
@@ -233,7 +235,7 @@ impl Store {
             self.leave_group(slot);
             if let Asks::Subscription(index) = self.waits[slot].asks {
                 let (_, promised) = self.subscriptions.leave(index);
-                self.leave_pushed((queue, group), index);
+                self.leave_pushed(GroupSlot { slot: queue, group }, index);
                 self.waits[slot].asks = Asks::Ended(promised);
             }
             self.waits.give_answer(slot, Err(why));

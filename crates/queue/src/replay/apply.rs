@@ -12,11 +12,12 @@ use crate::clock::Now;
 use crate::log::changes::{Change, List, UNFIT};
 use crate::log::dead_letter::Reason;
 use crate::log::logs::{LOGS, SCHEDULED, priority_of};
-use crate::log::piece::{FreeRun, Piece};
+use crate::log::piece::{Budget, FreeRun, Piece};
 use crate::log::segment::NO_KEY;
 use crate::log::segments::{Segments, Spot};
+use crate::state::groups::GroupSlot;
 use crate::state::keys::KeyStates;
-use crate::state::leases::{Consumer, Leases};
+use crate::state::leases::{Consumer, Leases, Terms};
 use crate::state::purges::Going;
 use crate::state::queue::Queue;
 use crate::store::Store;
@@ -70,13 +71,13 @@ impl Store {
             }
             Change::Group { queue, group, paused, single_active, last, name } => {
                 let flags = GroupFlags { paused, single_active };
-                self.set_group(queue, (group, flags, name), last);
+                self.set_group(queue, group, flags, name, last);
             }
             Change::Joined { queue, group, starts } => {
                 let starts: Vec<u64> = starts.iter().collect();
                 self.join_group_at(self.catalog.at(queue).id, group.into(), &starts, now);
             }
-            Change::Purged { queue, group, kept } => self.purge_again((queue, group), kept),
+            Change::Purged { queue, group, kept } => self.purge_again(queue, group, kept),
             Change::GroupDeleted { queue, group } => {
                 self.remove_group(self.catalog.at(queue).id, group.into());
             }
@@ -96,7 +97,7 @@ impl Store {
             }
             Change::OutlinedChunk { queue, blob, offset, total, length } => {
                 let queue = self.catalog.at(queue).id;
-                self.add_again((&Upload { queue, blob, offset, total, bytes: &[] }, length), now)?;
+                self.add_again(&Upload { queue, blob, offset, total, bytes: &[] }, length, now)?;
             }
             Change::OutlinedPart { queue, id, part, hash, length } => {
                 self.change_workflow(queue.slot() as u32, Part::Shed { id, part, hash, length })?;
@@ -123,7 +124,12 @@ impl Store {
             }
             Change::Due { queue, sequence } => self.join_again(queue, sequence, now)?,
             Change::Leased { queue, group, lease, ends_ns, messages } => {
-                self.lease_again((queue, group.into()), (lease, ends_ns), messages)?;
+                self.lease_again(
+                    GroupSlot { slot: queue, group: group.into() },
+                    lease,
+                    ends_ns,
+                    messages,
+                )?;
             }
             Change::Pushed { lease, .. } => {
                 let slot = self.leases.slot(lease).ok_or(UNFIT)?;
@@ -134,36 +140,64 @@ impl Store {
                 self.leases.end_at(slot, ends_ns, &mut self.wheel);
             }
             Change::LeasedEach { queue, group, lease, ends_ns, messages } => {
-                self.lease_each_again((queue, group.into()), (lease, ends_ns), messages)?;
+                self.lease_each_again(
+                    GroupSlot { slot: queue, group: group.into() },
+                    lease,
+                    ends_ns,
+                    messages,
+                )?;
             }
             Change::Acknowledged { lease, .. } => self.ack_each_again(lease, 1)?,
             Change::AcknowledgedEach { lease, count, .. } => self.ack_each_again(lease, count)?,
             Change::Released { lease, first, count, .. } => {
                 let slot = self.leases.slot(lease).ok_or(UNFIT)?;
-                let holder = (self.leases[slot].queue, usize::from(self.leases[slot].group));
+                let holder = GroupSlot {
+                    slot: self.leases[slot].queue,
+                    group: usize::from(self.leases[slot].group),
+                };
                 for piece in self.release_again(slot, first, count) {
                     self.give_back_again(holder, piece, now);
                 }
             }
             Change::Ready { queue, group, messages } => {
-                for piece in self.take_named((queue, group.into()), messages)? {
-                    self.give_back_again((queue, group.into()), piece, now);
+                for piece in
+                    self.take_named(GroupSlot { slot: queue, group: group.into() }, messages)?
+                {
+                    self.give_back_again(
+                        GroupSlot { slot: queue, group: group.into() },
+                        piece,
+                        now,
+                    );
                 }
             }
             Change::Delayed { queue, group, messages, due_ns, may_expire } => {
-                for piece in self.take_named((queue, group.into()), messages)? {
-                    self.delay((queue, group.into()), piece, due_ns, may_expire);
+                for piece in
+                    self.take_named(GroupSlot { slot: queue, group: group.into() }, messages)?
+                {
+                    self.delay(
+                        GroupSlot { slot: queue, group: group.into() },
+                        piece,
+                        due_ns,
+                        may_expire,
+                    );
                 }
             }
             Change::Condemned { queue, group, messages, due_ns, reason } => {
                 let reason = Reason::from_number(reason).ok_or(UNFIT)?;
-                for piece in self.take_named((queue, group.into()), messages)? {
-                    self.delay_dead_letter((queue, group.into()), piece, reason, due_ns);
+                for piece in
+                    self.take_named(GroupSlot { slot: queue, group: group.into() }, messages)?
+                {
+                    self.delay_dead_letter(
+                        GroupSlot { slot: queue, group: group.into() },
+                        piece,
+                        reason,
+                        due_ns,
+                    );
                 }
             }
             Change::Done { queue, group, sequence, count, kept } => {
-                let holder = (queue, group.into());
-                for piece in self.take_waiting(holder, (sequence, count))? {
+                let holder = GroupSlot { slot: queue, group: group.into() };
+                for piece in self.take_waiting(holder, sequence, count)? {
                     match kept {
                         true => self.finish(holder, &piece, false),
                         false => self.let_die(holder, &piece, false),
@@ -205,7 +239,7 @@ impl Store {
             }
             Change::Chunk { queue, blob, offset, total, bytes } => {
                 let queue = self.catalog.at(queue).id;
-                self.add_again((&Upload { queue, blob, offset, total, bytes }, 0), now)?;
+                self.add_again(&Upload { queue, blob, offset, total, bytes }, 0, now)?;
             }
         }
         Ok(())
@@ -214,7 +248,9 @@ impl Store {
     fn set_group(
         &mut self,
         slot: u32,
-        (group, flags, name): (GroupId, GroupFlags, &str),
+        group: GroupId,
+        flags: GroupFlags,
+        name: &str,
         last_incarnation: u16,
     ) {
         let groups = &mut self.catalog.at_mut(slot).groups;
@@ -226,7 +262,7 @@ impl Store {
         groups.at_mut(group.index()).set_flags(flags);
     }
 
-    fn purge_again(&mut self, (slot, group): (u32, u16), kept: bool) {
+    fn purge_again(&mut self, slot: u32, group: u16, kept: bool) {
         let queue = self.catalog.at_mut(slot);
         let mut going = Going::default();
         queue.take_cursors(&self.segments, group.into(), &mut going);
@@ -320,8 +356,9 @@ impl Store {
 
     fn lease_again(
         &mut self,
-        (slot, group): Holder,
-        (id, ends_ns): (LeaseId, u64),
+        GroupSlot { slot, group }: GroupSlot,
+        id: LeaseId,
+        ends_ns: u64,
         messages: List<'_, Piece>,
     ) -> Result<(), Rejection> {
         let (mut count, mut pieces, mut settled) = (0, Vec::new(), Vec::new());
@@ -330,7 +367,7 @@ impl Store {
                 settled.push((count, messages.count));
                 pieces.push(messages);
             } else {
-                pieces.extend(self.take_named((slot, group), messages)?);
+                pieces.extend(self.take_named(GroupSlot { slot, group }, messages)?);
             }
             count += messages.count;
         }
@@ -342,9 +379,9 @@ impl Store {
         let holder = self.catalog.at_mut(slot).groups.at_mut(group);
         holder.leased += u64::from(left);
         let (list, consumer) = (&mut holder.leases, Consumer::NONE);
-        let ends = (ends_ns, &mut self.wheel);
-        let (made, lease) = self.leases.grant((slot, group), list, &pieces, count, consumer, ends);
-        self.leases.rename_last((made, lease), id);
+        let terms = Terms { slot, group, consumer, ends_ns };
+        let (made, lease) = self.leases.grant(terms, list, &pieces, count, &mut self.wheel);
+        self.leases.rename_last(made, lease, id);
         let of_lease = &mut self.leases[lease];
         settled.into_iter().for_each(|(first, count)| of_lease.claim(first, count, |_, _, _| ()));
         Ok(())
@@ -376,19 +413,19 @@ impl Store {
     /// change.
     pub(crate) fn take_named(
         &mut self,
-        holder: Holder,
+        holder: GroupSlot,
         messages: Piece,
     ) -> Result<Vec<Piece>, Rejection> {
         let Piece { sequence, count, deliveries, first_ms, losses, .. } = messages;
-        let found = self.take_waiting(holder, (sequence, count))?;
+        let found = self.take_waiting(holder, sequence, count)?;
         Ok(found.into_iter().map(|it| Piece { deliveries, first_ms, losses, ..it }).collect())
     }
 
-    fn give_back_again(&mut self, (slot, group): Holder, piece: Piece, now: Now) {
+    fn give_back_again(&mut self, GroupSlot { slot, group }: GroupSlot, piece: Piece, now: Now) {
         let logs = &mut self.catalog.at_mut(slot).logs;
         logs.of_mut(piece.sequence).cursors.at_mut(group).give_back(piece);
         if piece.is_suspect() {
-            self.note_suspects((slot, group), piece.count, now);
+            self.note_suspects(GroupSlot { slot, group }, piece.count, now);
         }
     }
 
@@ -420,14 +457,11 @@ impl Store {
             if from >= to {
                 break;
             }
-            let piece = Piece::unseen((from, slot, 0), (to - from) as u32);
+            let piece = Piece::unseen(from, slot, 0, (to - from) as u32);
             log.erase(&mut self.segments, &piece);
         }
     }
 }
-
-/// The slot of a queue, and the index of one of its groups.
-type Holder = (u32, usize);
 
 /// Finds the waiting messages of a group that a change names. They can be new to the group,
 /// returned, or delayed.
@@ -436,8 +470,9 @@ impl Store {
     /// one of them does not wait.
     fn take_waiting(
         &mut self,
-        (slot, group): (u32, usize),
-        (sequence, count): (u64, u32),
+        GroupSlot { slot, group }: GroupSlot,
+        sequence: u64,
+        count: u32,
     ) -> Result<Vec<Piece>, Rejection> {
         let queue = self.catalog.at_mut(slot);
         let priority = priority_of(sequence);
@@ -449,7 +484,7 @@ impl Store {
         }
         let (mut found, mut at, end) = (Vec::new(), sequence, sequence + u64::from(count));
         while at < end {
-            let piece = queue.waiting_at(&mut self.segments, group, (at, (end - at) as u32));
+            let piece = queue.waiting_at(&mut self.segments, group, at, (end - at) as u32);
             let piece = piece.ok_or(NOT_WAITING)?;
             at += u64::from(piece.count);
             found.push(piece);
@@ -464,11 +499,12 @@ impl Queue {
         &mut self,
         segments: &mut Segments,
         group: usize,
-        (at, most): (u64, u32),
+        at: u64,
+        most: u32,
     ) -> Option<Piece> {
         let log = self.logs.of_mut(at);
         if log.cursors.at(group).sequence <= at {
-            return self.unseen_at(segments, group, (at, most));
+            return self.unseen_at(segments, group, at, most);
         }
         let returned = log.cursors.at_mut(group).take_returned(segments, at, most);
         returned.or_else(|| self.groups.at_mut(group).delayed.as_mut()?.remove(segments, at))
@@ -480,7 +516,8 @@ impl Queue {
         &mut self,
         segments: &mut Segments,
         group: usize,
-        (at, most): (u64, u32),
+        at: u64,
+        most: u32,
     ) -> Option<Piece> {
         let log = self.logs.of_mut(at);
         loop {
@@ -489,7 +526,12 @@ impl Queue {
             let is_passed = cursor < at;
             let most =
                 if is_passed { u32::try_from(at - cursor).unwrap_or(u32::MAX) } else { most };
-            let piece = log.next_ahead(segments, group, (most, u32::MAX), true)?;
+            let piece = log.next_ahead(
+                segments,
+                group,
+                Budget { messages_max: most, bytes_max: u32::MAX },
+                true,
+            )?;
             if !is_passed {
                 return (piece.sequence == at).then_some(piece);
             }
@@ -508,7 +550,7 @@ impl Queue {
                     index += segment.done.alike(index, segment.messages, true);
                     let count = segment.done.alike(index, segment.messages, false);
                     if count > 0 {
-                        self.find_keys_of(segments, (slot, index, count));
+                        self.find_keys_of(segments, slot, index, count);
                     }
                     index += count;
                 }
@@ -517,7 +559,7 @@ impl Queue {
     }
 
     /// Notes the keys of consecutive messages of a segment, none of which is gone.
-    fn find_keys_of(&mut self, segments: &mut Segments, (slot, first, count): (u32, u32, u32)) {
+    fn find_keys_of(&mut self, segments: &mut Segments, slot: u32, first: u32, count: u32) {
         let segment = &segments[slot];
         let mut offset = segment.offset_of(segment.first_sequence + u64::from(first));
         let mut keys = Vec::new();

@@ -24,6 +24,7 @@ use crate::limits::SEGMENT_BYTES;
 use crate::log::cache::{Key, StoredRun};
 use crate::log::changes::{Change, UNFIT};
 use crate::log::logs::{LOGS, SCHEDULED, first_of, priority_of};
+use crate::log::piece::Alike;
 use crate::log::segment::Segment;
 use crate::log::segment::outline::{PLAIN, visit_records};
 use crate::state::queue::Queue;
@@ -92,7 +93,7 @@ impl Payloads {
         out: &mut Vec<u8>,
         visit: impl FnMut(Payload<'a>),
     ) -> Result<bool, Rejection> {
-        self.rewrite((changes, Change::decode), out, visit)
+        self.rewrite(changes, Change::decode, out, visit)
     }
 
     /// Like [`Payloads::outline`], and joins series of changes. The result must not be stored.
@@ -102,12 +103,13 @@ impl Payloads {
         out: &mut Vec<u8>,
         visit: impl FnMut(Payload<'a>),
     ) -> Result<bool, Rejection> {
-        self.rewrite((changes, Change::decode_series), out, visit)
+        self.rewrite(changes, Change::decode_series, out, visit)
     }
 
     fn rewrite<'a>(
         &mut self,
-        (changes, decode): (&'a [u8], impl Fn(&mut Reader<'a>) -> Result<Change<'a>, Rejection>),
+        changes: &'a [u8],
+        decode: impl Fn(&mut Reader<'a>) -> Result<Change<'a>, Rejection>,
         out: &mut Vec<u8>,
         mut visit: impl FnMut(Payload<'a>),
     ) -> Result<bool, Rejection> {
@@ -183,11 +185,11 @@ fn encode_with(change: &Change<'_>, out: &mut Vec<u8>, write: impl FnOnce(&mut V
 fn write_rows(records: Records<'_>, out: &mut Vec<u8>) {
     let is_plain = records.tags() == Tags::NONE;
     if is_plain && records.count() > 0 {
-        write_row(out, (records.count(), 0, None), PLAIN);
+        write_row(out, records.count(), 0, None, PLAIN);
     }
     visit_records(records.as_bytes(), |run, stub| {
         if !is_plain {
-            write_row(out, (run.0, 0, None), stub);
+            write_row(out, run.0, 0, None, stub);
         }
         write_lengths(out, run);
     });
@@ -275,7 +277,7 @@ struct Row<'a> {
     lengths: &'a [u8],
 }
 
-fn write_row(out: &mut Vec<u8>, (count, after_ms, origin): (u32, u64, Option<u64>), stub: &[u8]) {
+fn write_row(out: &mut Vec<u8>, count: u32, after_ms: u64, origin: Option<u64>, stub: &[u8]) {
     let stub = if stub == PLAIN { &[] } else { stub };
     let origin = origin.map_or(0, |origin| origin - first_of(SCHEDULED) + 1);
     for number in [count.into(), after_ms, origin, stub.len() as u64] {
@@ -310,8 +312,10 @@ fn read_row<'a>(
 
 /// Writes consecutive messages of a cold segment as an outlined change.
 pub(crate) fn write_outlined(
-    (queue, segment): (QueueId, &Segment),
-    (first, count): (u32, u32),
+    queue: QueueId,
+    segment: &Segment,
+    first: u32,
+    count: u32,
     writer: &mut Writer<'_>,
 ) -> io::Result<()> {
     let outline = segment.outline().expect("the segment is cold");
@@ -328,7 +332,7 @@ pub(crate) fn write_outlined(
         let most = if stub == PLAIN { most } else { most.min(ROW_MESSAGES_MAX) };
         let mut left = segment.put_before(sequence, most, put_ms + 1);
         let origin = (origin != sequence).then_some(origin);
-        write_row(&mut rows, (left, put_ms - last_ms, origin), stub);
+        write_row(&mut rows, left, put_ms - last_ms, origin, stub);
         (index, last_ms) = (index + left, put_ms);
         while left > 0 {
             if alike.0 == 0 {
@@ -377,7 +381,8 @@ impl Store {
             self.hold_blobs(&Put::new(id, records), &mut scratch)?;
             let (queue, mut origin) = (self.catalog.get_mut(id)?, origin);
             while let Some(run) = read_lengths(&mut lengths) {
-                queue.append_outlined(&mut self.segments, priority, (run, stub, origin), now);
+                let alike = Alike { count: run.0, length: run.1, stub };
+                queue.append_outlined(&mut self.segments, priority, alike, origin, now);
                 origin = origin.map(|origin| origin + u64::from(run.0));
             }
             self.follow_parts(id, count.into(), now, &mut scratch);

@@ -15,6 +15,7 @@ use crate::log::journal::Journal;
 use crate::log::logs::{SCHEDULED, priority_of};
 use crate::log::piece::{Piece, walk};
 use crate::log::segment::Segment;
+use crate::state::groups::GroupSlot;
 use crate::state::queue::{Pause, Queue};
 use crate::store::Store;
 
@@ -67,7 +68,12 @@ impl Store {
 
     /// Records that messages are done for a group. If `kept`, the queue may keep them for later
     /// groups.
-    pub(crate) fn record_done(&mut self, (queue, group): (u32, usize), piece: &Piece, kept: bool) {
+    pub(crate) fn record_done(
+        &mut self,
+        GroupSlot { slot: queue, group }: GroupSlot,
+        piece: &Piece,
+        kept: bool,
+    ) {
         let (Piece { sequence, count, .. }, group) = (*piece, group as u16);
         self.segments.changes.record(|| Change::Done { queue, group, sequence, count, kept });
     }
@@ -184,7 +190,7 @@ impl Store {
                 if segment.is_cold() && left > 0 {
                     let sequence = segment.first_sequence + u64::from(index);
                     skip(writer, sequence, sequence + u64::from(left))?;
-                    write_outlined((queue.id, segment), (index, left), writer)?;
+                    write_outlined(queue.id, segment, index, left, writer)?;
                     index += std::mem::take(&mut left);
                 }
                 while left > 0 {
@@ -227,7 +233,7 @@ impl Store {
             let mut held: Vec<(u64, u64)> =
                 held.chain(&returned).map(|piece| (piece.sequence, piece.end())).collect();
             held.sort_unstable();
-            self.write_done((queue, group), log, &held, writer)?;
+            self.write_done(queue, group, log, &held, writer)?;
             for messages in returned {
                 writer.add(&Change::Ready { queue: slot, group: group_number, messages })?;
             }
@@ -261,7 +267,8 @@ impl Store {
     /// `held` has the ranges of sequences that the group was given and has not settled, in order.
     fn write_done(
         &self,
-        (queue, group): (&Queue, usize),
+        queue: &Queue,
+        group: usize,
         log: &Log,
         held: &[(u64, u64)],
         writer: &mut Writer<'_>,

@@ -165,7 +165,7 @@ impl Repartition {
                     let slot = change.queue().ok_or(NOT_STATE)?;
                     let queue = self.turn_to((partition, slot), now, &mut output)?;
                     let encoded = &before[..before.len() - reader.peek().len()];
-                    self.convert_change((change, encoded), queue, &mut output.bytes)?;
+                    self.convert_change(change, encoded, queue, &mut output.bytes)?;
                 }
             }
         }
@@ -292,7 +292,8 @@ impl Repartition {
     /// Appends what a change becomes for its queue, which has this new id.
     fn convert_change(
         &self,
-        (change, encoded): (Change<'_>, &[u8]),
+        change: Change<'_>,
+        encoded: &[u8],
         id: QueueId,
         out: &mut Vec<u8>,
     ) -> Result<(), Rejection> {

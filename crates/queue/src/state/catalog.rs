@@ -247,7 +247,7 @@ impl Catalog {
         let number = self.slots[place].number;
         let (upper, lower) = (number >> LOWER_BITS, number as u32 % SLOTS);
         let id = QueueId::new(upper as u32, self.shard, lower);
-        self.insert((place, id), name, options, part);
+        self.insert(place, id, name, options, part);
         Ok(id)
     }
 
@@ -268,18 +268,19 @@ impl Catalog {
             return Err(Rejection::new(Code::Conflict, "the queue is there already"));
         }
         self.slots[place].number = number;
-        self.insert((place, id), name, options, part);
+        self.insert(place, id, name, options, part);
         Ok(())
     }
 
     fn insert(
         &mut self,
-        (place, id): (usize, QueueId),
+        place: usize,
+        id: QueueId,
         name: QueueName,
         options: QueueOptions,
         part: u8,
     ) {
-        let queue = Queue::new(id, name.clone(), options, (self.seed, part));
+        let queue = Queue::new(id, name.clone(), options, self.seed, part);
         self.slots[place].queue = Some(Box::new(queue));
         self.names.insert(name, id.slot() as u32);
         self.count.add(1);

@@ -26,8 +26,10 @@ use crate::clock::Now;
 use crate::containers::pages::Table;
 use crate::containers::wheel::TimerId;
 use crate::log::changes::Change;
-use crate::log::piece::Piece;
+use crate::log::piece::{Budget, Piece};
 use crate::log::segments::Segments;
+use crate::state::groups::GroupSlot;
+use crate::state::selection::Selection;
 
 /// Maximum number of messages that one take sorts into subqueues. A put sorts its own number more.
 const LISTED_PER_CALL_MAX: u32 = 16_384;
@@ -157,7 +159,7 @@ impl Queue {
 
     fn list_group(&mut self, segments: &mut Segments, group: usize, most: u32) {
         for priority in self.logs.urgent_first() {
-            self.pass_unseen(segments, (group, priority), most.into());
+            self.pass_unseen(segments, group, priority, most.into());
             let Some(control) = &mut self.control else { return };
             let (log, subqueues) =
                 (self.logs.at_mut(priority), &mut control.limiter(group).subqueues);
@@ -172,12 +174,18 @@ impl Queue {
     pub fn pass_unseen(
         &mut self,
         segments: &mut Segments,
-        (group, priority): (usize, usize),
+        group: usize,
+        priority: usize,
         mut most: u64,
     ) {
         let log = self.logs.at_mut(priority);
         while let count @ 1.. = u32::try_from(most).unwrap_or(u32::MAX)
-            && let Some(piece) = log.next_ahead(segments, group, (count, u32::MAX), true)
+            && let Some(piece) = log.next_ahead(
+                segments,
+                group,
+                Budget { messages_max: count, bytes_max: u32::MAX },
+                true,
+            )
         {
             most -= u64::from(piece.count);
             let cursor = log.cursors.at_mut(group);
@@ -199,18 +207,19 @@ impl Queue {
         self.allowance(group, now)
     }
 
-    /// Takes the messages of the next tenants, as far as they are adjacent. If `one` is true, the
-    /// first message may exceed the limit on bytes. Sets `is_cold` if they have to be loaded.
+    /// Takes the messages of the next tenants, as far as they are adjacent. The first message of a
+    /// selection may exceed the limit on bytes. Marks it as cold if they have to be loaded.
     pub fn next_in_turn(
         &mut self,
         segments: &Segments,
-        (group, priority): (usize, usize),
-        (limits, one): ((u32, u32), bool),
-        is_cold: &mut bool,
+        group: usize,
+        priority: usize,
+        limits: Budget,
+        selection: &mut Selection,
     ) -> Option<Piece> {
         let Limiter { subqueues, tenants, .. } = self.control.as_mut()?.limiter(group);
         let cursor = self.logs.at_mut(priority).cursors.at_mut(group);
-        subqueues.next_run((priority, cursor), (segments, tenants), (limits, one), is_cold)
+        subqueues.next_run(priority, cursor, segments, tenants, limits, selection)
     }
 
     /// Gives the turn back to the tenant of a message that was selected and left to another
@@ -228,11 +237,12 @@ impl Queue {
         &mut self,
         segments: &mut Segments,
         group: usize,
-        (pieces, is_leased): (&[Piece], bool),
+        pieces: &[Piece],
+        is_leased: bool,
         now: Now,
     ) {
-        let place = (self.id.slot() as u32, group as u16);
-        self.control().limiter(group).charge(segments, place, (pieces, is_leased), now.ns);
+        let place = GroupSlot { slot: self.id.slot() as u32, group };
+        self.control().limiter(group).charge(segments, place, pieces, is_leased, now.ns);
     }
 
     /// Counts messages against the concurrency of their tenants, but not against the rates.

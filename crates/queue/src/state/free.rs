@@ -18,7 +18,7 @@ use crate::containers::slab::NIL;
 use crate::log::Log;
 use crate::log::cursor::Cursor;
 use crate::log::logs::{SCHEDULED, first_of, priority_of};
-use crate::log::piece::{FreeRun, Piece};
+use crate::log::piece::{Budget, FreeRun, Piece};
 use crate::log::segment::Segment;
 use crate::log::segments::Segments;
 
@@ -119,7 +119,8 @@ impl Queue {
     fn next_free(
         &self,
         segments: &Segments,
-        (priority, from): (usize, u64),
+        priority: usize,
+        from: u64,
         messages_max: u32,
         search: &mut Search<'_>,
     ) -> Option<FreeRun> {
@@ -135,9 +136,9 @@ impl Queue {
             at = first.max(segment.first_sequence);
             let (waiting, until) = self.standing(log, at, search.aside);
             let end = until.min(segment.end());
-            let stretch = (segment.index(at), segment.index(end));
             let needing = log.cursors.needing(at);
-            let (passed, count) = free_run(segment, stretch, (waiting, needing), search);
+            let (passed, count) =
+                free_run(segment, segment.index(at), segment.index(end), waiting, needing, search);
             search.looks = search.looks.saturating_sub(1 + passed);
             if count > 0 {
                 let sequence = at + u64::from(passed);
@@ -186,7 +187,7 @@ impl Queue {
                     0 => u32::MAX,
                     messages => u32::try_from(messages).unwrap_or(u32::MAX),
                 };
-                let next = self.next_free(segments, (priority, at), most, &mut search);
+                let next = self.next_free(segments, priority, at, most, &mut search);
                 let Some(mut place) = next else { break };
                 let segment = &segments[place.slot];
                 let offset = segment.offset_of(place.sequence);
@@ -195,16 +196,22 @@ impl Queue {
                 let most = if over.messages == 0 { over.bytes - 1 } else { u64::MAX };
                 let most = u32::try_from(most).unwrap_or(u32::MAX);
                 let (mut count, mut bytes) = match segment.is_plain() {
-                    false => segment.reach(offset, (place.count, most)),
+                    false => {
+                        segment.reach(offset, Budget { messages_max: place.count, bytes_max: most })
+                    }
                     // Old records are not in the CPU's cache, so use the marks instead of reading
                     // each length.
-                    true => segment.within((place.sequence, offset), (place.count, most)),
+                    true => segment.within(
+                        place.sequence,
+                        offset,
+                        Budget { messages_max: place.count, bytes_max: most },
+                    ),
                 };
                 if count < place.count {
                     (count, bytes) = (count + 1, bytes + segment.span(offset + bytes, 1));
                 }
                 place.count = count;
-                let freed = segments.blob_bytes(place.slot, (place.sequence, count));
+                let freed = segments.blob_bytes(place.slot, place.sequence, count);
                 over.bytes = over.bytes.saturating_sub(u64::from(bytes) + freed);
                 let counted = count - self.revived(segments, &place);
                 over.messages = over.messages.saturating_sub(counted.into());
@@ -232,8 +239,10 @@ impl Queue {
 /// number of groups that need it, if the segment does not count them for each message.
 fn free_run(
     segment: &Segment,
-    (from, end): (u32, u32),
-    (waiting, needing): (u16, u16),
+    from: u32,
+    end: u32,
+    waiting: u16,
+    needing: u16,
     search: &Search<'_>,
 ) -> (u32, u32) {
     let done = &segment.done;

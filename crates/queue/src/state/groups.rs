@@ -12,6 +12,15 @@ use super::waits::Turns;
 use crate::containers::rarely::Rarely;
 use crate::containers::slab::NIL;
 
+/// Names a group within its store.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct GroupSlot {
+    /// The slot of its queue in the catalog.
+    pub slot: u32,
+    /// Its index among the groups of that queue.
+    pub group: usize,
+}
+
 /// The name of the group that each new queue has.
 const DEFAULT_GROUP: &str = "default";
 

@@ -28,7 +28,7 @@ use super::queue::Queue;
 use crate::containers::pages::{Discarded, PAGE, Pages, Table, whole_of};
 use crate::containers::rarely::Nothing;
 use crate::containers::slab::{NIL, Slab};
-use crate::log::piece::Piece;
+use crate::log::piece::{Budget, Piece};
 use crate::log::segment::NO_KEY;
 use crate::log::segments::Segments;
 
@@ -338,8 +338,9 @@ impl Queue {
         let keys = segments[slot].keys(index, count);
         let key = *keys.first().filter(|key| states.is_busy(**key))?;
         let run = keys.iter().take_while(|other| **other == key).count() as u32;
-        let piece = (run >= BUSY_RUN_MIN)
-            .then(|| log.next_ahead(segments, group, (run, u32::MAX), true))??;
+        let piece = (run >= BUSY_RUN_MIN).then(|| {
+            log.next_ahead(segments, group, Budget { messages_max: run, bytes_max: u32::MAX }, true)
+        })??;
         states.set_aside(key, piece);
         Some(piece.count)
     }
@@ -522,7 +523,7 @@ impl KeyStates {
 
     /// Takes the messages in a range out of the place `at`, which follows the place `before`.
     #[inline]
-    fn cut(&mut self, (before, at): (u32, u32), range: Range<u64>, records: &impl Split) -> Piece {
+    fn cut(&mut self, before: u32, at: u32, range: Range<u64>, records: &impl Split) -> Piece {
         let Blocked { piece: mut rest, key, mut next } = self.blocked[at];
         let (front, found) =
             (records.split(&mut rest, range.start), records.split(&mut rest, range.end));
@@ -561,7 +562,7 @@ impl KeyStates {
             return None;
         }
         let sequence = self.blocked[first].piece.sequence;
-        Some(self.cut((NIL, first), sequence..sequence + 1, records))
+        Some(self.cut(NIL, first, sequence..sequence + 1, records))
     }
 
     /// Drops messages that are set aside and that the group does not need any more. `drops` returns
@@ -592,7 +593,7 @@ impl KeyStates {
             if piece.count == 0 {
                 at = next;
             } else if let Some(range) = drops(&piece) {
-                let dropped = self.cut((before, at), range, records).count;
+                let dropped = self.cut(before, at, range, records).count;
                 self.states.known(key).needed -= dropped;
                 self.blocked_messages -= u64::from(dropped);
             } else {
@@ -604,7 +605,8 @@ impl KeyStates {
     /// Takes out a message that is set aside for a key, if it is in its first `looks` places.
     pub fn remove(
         &mut self,
-        (slot, sequence): (u32, u64),
+        slot: u32,
+        sequence: u64,
         looks: usize,
         records: &impl Split,
     ) -> Option<Piece> {
@@ -612,7 +614,7 @@ impl KeyStates {
         for _ in 0..looks {
             let Blocked { piece, next, .. } = *self.blocked.get(at)?;
             if (piece.sequence..piece.end()).contains(&sequence) {
-                return Some(self.cut((before, at), sequence..sequence + 1, records));
+                return Some(self.cut(before, at, sequence..sequence + 1, records));
             }
             (before, at) = (at, next);
         }

@@ -18,10 +18,11 @@ use crate::containers::slab::{Links, NIL, Slab, bypass, index_by_slot, prepend};
 use crate::containers::tally::{Tally, Total};
 use crate::containers::wheel::{TimerId, Wheel};
 use crate::log::dead_letter::Reason;
-use crate::log::piece::Piece;
+use crate::log::piece::{Piece, Position};
 use crate::log::segments::Segments;
 use crate::log::timers::Timer;
 use crate::origin::Origin;
+use crate::state::groups::GroupSlot;
 
 /// Nanoseconds after which leases end at the latest, if their messages were pushed or being moved
 /// when the other store ended.
@@ -73,20 +74,35 @@ pub(crate) struct Lease {
     pub progress_from_ns: u64,
 }
 
+/// Who gets a new lease, and until when.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Terms {
+    /// The slot of the queue, and the index of the group.
+    pub slot: u32,
+    pub group: usize,
+    pub consumer: Consumer,
+    pub ends_ns: u64,
+}
+
 impl Lease {
+    #[inline]
+    pub fn holder(&self) -> GroupSlot {
+        GroupSlot { slot: self.queue, group: self.group.into() }
+    }
+
     /// Cuts the messages of the given ranges out of the pieces and appends them to `found`. The
     /// ranges must ascend and not overlap.
     pub fn pieces_of(&self, segments: &Segments, claimed: &[(u32, u32)], found: &mut Vec<Piece>) {
         debug_assert!(found.is_empty());
         let mut pieces = self.pieces();
         let (mut piece, mut base) = (pieces.next().expect("a lease has a piece"), 0);
-        let mut known = (piece.sequence, piece.offset);
+        let mut known = piece.position();
         for (mut first, mut count) in claimed.iter().copied() {
             while count > 0 {
                 if first >= base + piece.count {
                     base += piece.count;
                     piece = pieces.next().expect("the range was checked against the lease");
-                    known = (piece.sequence, piece.offset);
+                    known = piece.position();
                     continue;
                 }
                 let segment = &segments[piece.segment];
@@ -96,10 +112,10 @@ impl Lease {
                     (piece.offset, piece.bytes)
                 } else {
                     let offset = segment.seek(known, sequence);
-                    (offset, segment.span_from((sequence, offset), here))
+                    (offset, segment.span_from(sequence, offset, here))
                 };
                 found.push(Piece { sequence, offset, bytes, count: here, ..*piece });
-                known = (sequence + u64::from(here), offset + bytes);
+                known = Position { sequence: sequence + u64::from(here), offset: offset + bytes };
                 (first, count) = (first + here, count - here);
             }
         }
@@ -291,15 +307,14 @@ impl Leases {
     #[inline(always)]
     pub fn grant(
         &mut self,
-        holder: (u32, usize),
+        terms: Terms,
         list: &mut u32,
         pieces: &[Piece],
         messages: u32,
-        consumer: Consumer,
-        ends: (u64, &mut Wheel<Timer>),
+        wheel: &mut Wheel<Timer>,
     ) -> (LeaseId, u32) {
-        self.count_granted(consumer, 1);
-        let (id, slot) = self.link(holder, list, (pieces[0], messages), consumer, ends);
+        self.count_granted(terms.consumer, 1);
+        let (id, slot) = self.link(terms, list, pieces[0], messages, wheel);
         if messages > 1 {
             self.note_many(slot, pieces);
         }
@@ -317,12 +332,13 @@ impl Leases {
     #[inline(always)]
     pub fn link(
         &mut self,
-        (queue, group): (u32, usize),
+        terms: Terms,
         list: &mut u32,
-        (first, messages): (Piece, u32),
-        consumer: Consumer,
-        (ends_ns, wheel): (u64, &mut Wheel<Timer>),
+        first: Piece,
+        messages: u32,
+        wheel: &mut Wheel<Timer>,
     ) -> (LeaseId, u32) {
+        let Terms { slot: queue, group, consumer, ends_ns } = terms;
         let slot = self.slots.reuse(|| Lease::new(first));
         let id = LeaseId(self.ids.make(slot));
         prepend(list, &mut self.slots, slot, |lease| &mut lease.of_group);
@@ -338,7 +354,7 @@ impl Leases {
 
     /// Gives the lease that was just granted the id that it has in another store.
     #[inline]
-    pub fn rename_last(&mut self, (made, slot): (LeaseId, u32), id: LeaseId) {
+    pub fn rename_last(&mut self, made: LeaseId, slot: u32, id: LeaseId) {
         if made != id {
             self.ids.rename_last(made.0, id.0);
             self[slot].id = id;
@@ -624,9 +640,9 @@ mod tests {
     #[test]
     fn claims_are_settled_once_across_words() {
         let (mut leases, mut list) = (Leases::new(0, 10), NIL);
-        let piece = Piece::unseen((0, 0, 0), 200);
-        let ends = (0, &mut Wheel::new());
-        let (_, slot) = leases.grant((0, 0), &mut list, &[piece], 200, Consumer::NONE, ends);
+        let piece = Piece::unseen(0, 0, 0, 200);
+        let terms = Terms { slot: 0, group: 0, consumer: Consumer::NONE, ends_ns: 0 };
+        let (_, slot) = leases.grant(terms, &mut list, &[piece], 200, &mut Wheel::new());
         let mut claim = |first, count| {
             let mut seen = Vec::new();
             leases[slot].claim(first, count, |first, count, was| seen.push((first, count, was)));

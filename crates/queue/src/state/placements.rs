@@ -144,7 +144,7 @@ impl Queue {
     /// Gathers the records for each log. Ignores their keys unless `keyed` is true.
     pub fn gather(&mut self, records: Records<'_>, now: Now, scratch: &mut Scratch, keyed: bool) {
         scratch.parts.iter_mut().filter(|part| part.count > 0).for_each(Part::clear);
-        let keyed = (keyed, keyed && records.tags().meets(Tags::SESSION));
+        let has_sessions = keyed && records.tags().meets(Tags::SESSION);
         if let Some(priority) = scratch.together {
             let part = &mut scratch.parts[priority];
             // The part uses the bytes of the put itself.
@@ -153,7 +153,7 @@ impl Queue {
                 part.due.extend(records.iter().map(|record| due(&record, now)));
             } else if records.tags().meets(Tags::KEY | Tags::SESSION | Tags::TIME_TO_LIVE) {
                 for (index, record) in records.iter().enumerate() {
-                    self.note_traits(part, index as u32, record, keyed);
+                    self.note_traits(part, index as u32, record, keyed, has_sessions);
                 }
             }
             return;
@@ -168,7 +168,7 @@ impl Queue {
             if *priority == SCHEDULED {
                 part.due.push(due(&record, now));
             } else {
-                self.note_traits(part, part.count, record, keyed);
+                self.note_traits(part, part.count, record, keyed, has_sessions);
             }
             part.count += 1;
         }
@@ -181,7 +181,8 @@ impl Queue {
         part: &mut Part,
         index: u32,
         record: Record<'_>,
-        (keys, sessions): (bool, bool),
+        keys: bool,
+        sessions: bool,
     ) {
         let traits = record.traits();
         if sessions && record.session().is_some() {

@@ -96,7 +96,7 @@ impl Queue {
         }
         while let Some((group, end)) = going.unseen.last().copied() {
             let log = self.logs.at_mut(priority_of(end));
-            if let Some(piece) = log.next_taken(segments, (group, end), messages_max) {
+            if let Some(piece) = log.next_taken(segments, group, end, messages_max) {
                 return Some((group, false, piece));
             }
             going.unseen.pop();

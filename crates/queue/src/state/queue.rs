@@ -133,12 +133,7 @@ pub(crate) struct Counters {
 
 impl Queue {
     /// Creates an empty queue.
-    pub fn new(
-        id: QueueId,
-        name: QueueName,
-        options: QueueOptions,
-        (seed, part): (u64, u8),
-    ) -> Self {
+    pub fn new(id: QueueId, name: QueueName, options: QueueOptions, seed: u64, part: u8) -> Self {
         let mut queue = Self {
             id,
             name,

@@ -7,7 +7,7 @@ use ringway_protocol::request::Take;
 use crate::clock::Now;
 use crate::limits::{RUNS_PER_TAKE_MAX, TAKE_BYTES_DEFAULT};
 use crate::log::Log;
-use crate::log::piece::{Piece, short_ms};
+use crate::log::piece::{Budget, Piece, short_ms};
 use crate::log::segments::Segments;
 
 /// Bytes of records that fit a delivery with the maximum number of runs.
@@ -16,12 +16,12 @@ const RECORD_BYTES_MAX: usize = FRAME_BYTES_MAX - DELIVERY_BYTES - RUNS_PER_TAKE
 /// Returns the maximum number of messages and bytes for a take. The caller must have checked the
 /// take's parameters.
 #[inline]
-pub(crate) fn limits(take: &Take, messages_max: u32) -> (u32, u32) {
+pub(crate) fn limits(take: &Take, messages_max: u32) -> Budget {
     let bytes_max = match take.bytes_max as usize {
         0 => TAKE_BYTES_DEFAULT,
         bytes_max => bytes_max.min(RECORD_BYTES_MAX),
     };
-    (messages_max.min(TAKE_MESSAGES_MAX), bytes_max as u32)
+    Budget { messages_max: messages_max.min(TAKE_MESSAGES_MAX), bytes_max: bytes_max as u32 }
 }
 
 /// The messages selected for a take. One value is reused for many takes.
@@ -70,7 +70,7 @@ impl Selection {
         log: &mut Log,
         group: usize,
         segments: &mut Segments,
-        limits: (u32, u32),
+        limits: Budget,
     ) {
         while self.wants_more(limits) {
             if log.is_next_cold(segments, group) {
@@ -84,14 +84,17 @@ impl Selection {
     }
 
     #[inline]
-    pub(crate) fn wants_more(&self, (messages_max, _): (u32, u32)) -> bool {
+    pub(crate) fn wants_more(&self, Budget { messages_max, .. }: Budget) -> bool {
         self.count < messages_max && self.pieces.len() < RUNS_PER_TAKE_MAX && !self.is_cold
     }
 
     /// Returns the unused part of the limits.
     #[inline]
-    pub(crate) fn left(&self, (messages_max, bytes_max): (u32, u32)) -> (u32, u32) {
-        (messages_max - self.count, bytes_max.saturating_sub(self.bytes))
+    pub(crate) fn left(&self, Budget { messages_max, bytes_max }: Budget) -> Budget {
+        Budget {
+            messages_max: messages_max - self.count,
+            bytes_max: bytes_max.saturating_sub(self.bytes),
+        }
     }
 
     #[inline]

@@ -22,6 +22,7 @@ use crate::containers::tally::{Tally, Total};
 use crate::containers::wheel::TimerId;
 use crate::log::events::Sleep;
 use crate::origin::Origin;
+use crate::state::groups::GroupSlot;
 
 /// The kind of a waiting request, with its arguments.
 #[derive(Clone, Copy, Debug)]
@@ -142,7 +143,12 @@ impl Waits {
     }
 
     /// Creates a waiting request. The caller adds it to the lists of its queue.
-    pub fn create(&mut self, asks: Asks, (queue, group): (u32, usize), origin: Origin) -> u32 {
+    pub fn create(
+        &mut self,
+        asks: Asks,
+        GroupSlot { slot: queue, group }: GroupSlot,
+        origin: Origin,
+    ) -> u32 {
         let slot = self.slots.insert(Wait {
             asks,
             place: Place::Nowhere,
@@ -346,7 +352,7 @@ impl Turns {
     }
 
     #[inline]
-    pub(crate) fn enter(&mut self, waits: &mut Waits, slot: u32, (place, wanted): (Place, u32)) {
+    pub(crate) fn enter(&mut self, waits: &mut Waits, slot: u32, place: Place, wanted: u32) {
         let wait = &mut waits[slot];
         (wait.place, wait.wanted) = (place, wanted);
         self.wanted += u64::from(wanted);

@@ -45,7 +45,9 @@ impl Changes {
     /// Records leases of one message each, and removes their messages from the front of `run`.
     pub fn record_leased(
         &mut self,
-        (queue, group, ends_ns): (u32, u16, u64),
+        queue: u32,
+        group: u16,
+        ends_ns: u64,
         leases: Counted,
         run: &mut Piece,
     ) {
@@ -129,7 +131,7 @@ mod tests {
     fn lengths(leases: &[(u64, u64, u64)]) -> Vec<u32> {
         let (mut bytes, mut acks) = (Vec::new(), Vec::new());
         for &(id, sequence, ends_ns) in leases {
-            let pieces = [Piece { deliveries: 1, ..Piece::unseen((sequence, 0, 0), 1) }];
+            let pieces = [Piece { deliveries: 1, ..Piece::unseen(sequence, 0, 0, 1) }];
             let (lease, messages) = (LeaseId(id), List::Values(&pieces));
             Change::Leased { queue: 3, group: 1, lease, ends_ns, messages }.encode(&mut bytes);
             Change::Acknowledged { queue: 3, lease }.encode(&mut acks);

@@ -61,9 +61,9 @@ impl Segment {
     }
 
     /// Appends messages with the same length and stub to a cold segment, which must have room.
-    pub fn append_outlined(&mut self, run: (u32, u32), stub: &[u8], groups: u16, now: Now) {
-        self.outline.as_deref_mut().expect("the segment is cold").push(run, stub);
-        self.note_outlined(run.0 * run.1, groups, now);
+    pub fn append_outlined(&mut self, count: u32, length: u32, stub: &[u8], groups: u16, now: Now) {
+        self.outline.as_deref_mut().expect("the segment is cold").push(count, length, stub);
+        self.note_outlined(count * length, groups, now);
     }
 
     fn note_outlined(&mut self, bytes: u32, groups: u16, now: Now) {
@@ -192,7 +192,7 @@ impl Segment {
                 while alike > 0 && after.messages() < first + count {
                     let (stub, until) = before.stub(after.messages());
                     let here = alike.min(until.min(first + count) - after.messages());
-                    after.push((here, length), stub);
+                    after.push(here, length, stub);
                     alike -= here;
                 }
                 if after.messages() == first + count {

@@ -1,5 +1,6 @@
 //! Finds where a message of a segment begins, without reading the records before it.
 
+use crate::log::piece::Budget;
 /// Minimum number of messages between two marks, unless a batch provides its own marks.
 const MARK_MESSAGES: u32 = 32;
 /// Up to this number of messages, reading their lengths is faster than searching for a mark.
@@ -59,8 +60,9 @@ impl Marks {
     #[inline]
     pub fn reach(
         &self,
-        (index, offset): (u32, u32),
-        (messages_max, bytes_max): (u32, u32),
+        index: u32,
+        offset: u32,
+        Budget { messages_max, bytes_max }: Budget,
     ) -> (u32, u32) {
         if messages_max <= READ_MESSAGES_MAX {
             return (0, 0);

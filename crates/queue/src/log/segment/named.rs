@@ -56,7 +56,8 @@ impl Named {
     /// each released blob.
     pub fn let_go(
         &mut self,
-        (first, count): (u32, u32),
+        first: u32,
+        count: u32,
         is_gone: impl Fn(u32) -> bool,
         mut visit: impl FnMut(u32),
     ) {
@@ -87,11 +88,11 @@ mod tests {
         assert_eq!(named.of(3, 5).collect::<Vec<_>>(), [30, 70]);
         assert_eq!(named.of(9, 100).count() + named.of(4, 3).count(), 0);
         let mut gone = Vec::new();
-        named.let_go((2, 6), |index| index != 3, |blob| gone.push(blob));
-        named.let_go((2, 6), |index| index != 3, |blob| gone.push(blob));
+        named.let_go(2, 6, |index| index != 3, |blob| gone.push(blob));
+        named.let_go(2, 6, |index| index != 3, |blob| gone.push(blob));
         assert_eq!((&gone[..], named.is_empty()), (&[20, 70][..], false));
         assert_eq!(named.of(0, 100).collect::<Vec<_>>(), [30, 20]);
-        named.let_go((0, u32::MAX), |_| true, |blob| gone.push(blob));
+        named.let_go(0, u32::MAX, |_| true, |blob| gone.push(blob));
         assert_eq!((gone, named.is_empty()), (vec![20, 70, 30, 20], true));
         named.clear();
     }

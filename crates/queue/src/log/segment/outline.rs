@@ -10,6 +10,7 @@ use ringway_protocol::record::{
 use ringway_protocol::{Attribute, Record, record};
 
 use crate::containers::varint::{read_lengths, write_lengths};
+use crate::log::piece::Budget;
 
 /// The headers that the server itself reads.
 const KEPT_HEADERS: [&str; 8] =
@@ -63,7 +64,7 @@ impl Outline {
     }
 
     /// Adds records with the same length and the same stub.
-    pub fn push(&mut self, (count, length): (u32, u32), stub: &[u8]) {
+    pub fn push(&mut self, count: u32, length: u32, stub: &[u8]) {
         if count == 0 {
             return;
         }
@@ -86,14 +87,14 @@ impl Outline {
 
     /// Adds whole records.
     pub fn push_records(&mut self, records: &[u8]) {
-        visit_records(records, |run, stub| self.push(run, stub));
+        visit_records(records, |(count, length), stub| self.push(count, length, stub));
     }
 
     /// Adds erased messages, so that the next one has this index and offset.
     pub fn skip_to(&mut self, index: u32, offset: u32) {
         if index > self.messages {
-            self.push((1, offset - self.bytes), PLAIN);
-            self.push((index - self.messages, 0), PLAIN);
+            self.push(1, offset - self.bytes, PLAIN);
+            self.push(index - self.messages, 0, PLAIN);
         }
     }
 
@@ -133,7 +134,7 @@ impl Outline {
     }
 
     /// Returns how many records from an offset on are within both limits, and their bytes.
-    pub fn reach(&self, offset: u32, (messages_max, bytes_max): (u32, u32)) -> (u32, u32) {
+    pub fn reach(&self, offset: u32, Budget { messages_max, bytes_max }: Budget) -> (u32, u32) {
         let (mut messages, mut bytes) = (0, 0);
         for (count, length) in self.lengths_from(offset) {
             let fit = (bytes_max - bytes).checked_div(length).unwrap_or(count);
@@ -221,7 +222,7 @@ mod tests {
             for (index, (offset, (_, key))) in (0..).zip(offsets.into_iter().zip(messages)) {
                 prop_assert_eq!(outline.offset_of(index), offset);
                 let walked = walk(&records[offset as usize..], limits.0, limits.1 as usize);
-                prop_assert_eq!(outline.reach(offset, limits), walked);
+                prop_assert_eq!(outline.reach(offset, Budget { messages_max: limits.0, bytes_max: limits.1 }), walked);
                 let (stub, _) = record::first(outline.stub(index).0).expect("a record");
                 prop_assert_eq!(stub.traits().key, (key == 2).then_some(&[2][..]));
                 prop_assert_eq!((stub.headers().count(), stub.payload), (0, &[][..]));

@@ -245,7 +245,7 @@ impl Queue {
     ) -> Option<Piece> {
         let unseen =
             one.end().saturating_sub(self.logs.of_mut(one.sequence).cursors.at(group).sequence);
-        self.pass_unseen(segments, (group, priority_of(one.sequence)), unseen);
+        self.pass_unseen(segments, group, priority_of(one.sequence), unseen);
         let cursor = self.logs.of_mut(one.sequence).cursors.at_mut(group);
         cursor.remove_returned(segments, one.sequence).or_else(|| {
             let key = Some(segments[one.segment].key_of(one.sequence))

@@ -20,6 +20,7 @@ use crate::clock::Now;
 use crate::containers::slab::NIL;
 use crate::limits::ENDINGS_PER_CALL_MAX;
 use crate::origin::Origin;
+use crate::state::groups::GroupSlot;
 use crate::state::leases::End;
 use crate::state::subscriptions::Leaving;
 use crate::state::waits::{Asks, Place, Wait};
@@ -64,7 +65,7 @@ impl Store {
 
     /// Ends a subscription whose group or queue is deleted. If it has leases, they end in later
     /// turns.
-    pub(crate) fn leave_pushed(&mut self, (queue, group): (u32, usize), index: u32) {
+    pub(crate) fn leave_pushed(&mut self, GroupSlot { slot: queue, group }: GroupSlot, index: u32) {
         if self.subscriptions[index].leases == NIL {
             return self.subscriptions.free(index);
         }
@@ -125,9 +126,10 @@ impl Store {
 
     /// Replaces the active consumer of a group after its connection has ended. The next consumer
     /// becomes active when all messages pushed to the previous one have returned.
-    pub(crate) fn succeed(&mut self, (queue, group): (u32, usize)) {
+    pub(crate) fn succeed(&mut self, GroupSlot { slot: queue, group }: GroupSlot) {
         if self.comes_back(self.catalog.at(queue).id, group) {
-            let active = self.waits.create(Asks::Activity, (queue, group), PLACEHOLDER);
+            let active =
+                self.waits.create(Asks::Activity, GroupSlot { slot: queue, group }, PLACEHOLDER);
             self.catalog.at_mut(queue).groups.at_mut(group).waits.active = active;
         } else {
             self.appoint(queue, group);
@@ -145,10 +147,15 @@ impl Store {
     /// Returns true if a consumer may get messages of a group with a single active consumer. If the
     /// group has no active consumer yet, this one becomes it.
     #[cold]
-    pub(crate) fn claim(&mut self, (queue, group): (u32, usize), origin: Origin) -> bool {
+    pub(crate) fn claim(
+        &mut self,
+        GroupSlot { slot: queue, group }: GroupSlot,
+        origin: Origin,
+    ) -> bool {
         let turns = &mut self.catalog.at_mut(queue).groups.at_mut(group).waits;
         if turns.active == NIL {
-            turns.active = self.waits.create(Asks::Activity, (queue, group), origin);
+            turns.active =
+                self.waits.create(Asks::Activity, GroupSlot { slot: queue, group }, origin);
         }
         let active = turns.active;
         let is_active = self.is_active(active, origin);
@@ -195,7 +202,7 @@ impl Store {
             return;
         }
         let origin = self.waits[next].origin;
-        self.claim((queue, group), origin);
+        self.claim(GroupSlot { slot: queue, group }, origin);
         let of_group = |slot: &u32| {
             let wait = &self.waits[*slot];
             wait.place == Place::Standby && (wait.queue, wait.group) == (queue, group as u16)
@@ -219,7 +226,7 @@ impl Store {
         let slots: Vec<u32> = lists.iter().flat_map(|list| self.waits.slots_of(*list)).collect();
         if let Some(first) = slots.first().filter(|_| single_active) {
             let origin = self.waits[*first].origin;
-            self.claim((queue, group), origin);
+            self.claim(GroupSlot { slot: queue, group }, origin);
         }
         slots.into_iter().for_each(|slot| self.arrange(slot));
     }

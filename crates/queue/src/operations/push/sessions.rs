@@ -17,6 +17,7 @@ use crate::log::changes::Change;
 use crate::log::piece::Piece;
 use crate::operations::take::Taken;
 use crate::operations::turns::Turn;
+use crate::state::groups::GroupSlot;
 use crate::state::leases::Consumer;
 use crate::state::selection::limits;
 use crate::state::sessions::{Home, Waiting};
@@ -29,7 +30,9 @@ impl Store {
     pub(crate) fn deliver_by_session(
         &mut self,
         take: &Take,
-        (turn, index, consumer): (Turn, u32, Consumer),
+        turn: Turn,
+        index: u32,
+        consumer: Consumer,
         now: Now,
         taken: &mut Taken,
     ) -> Result<(), Rejection> {
@@ -47,8 +50,9 @@ impl Store {
                 let one = rest.split_front(1, self.segments[rest.segment].span(rest.offset, 1));
                 match self.other_home(turn, index, &one, now) {
                     None => own.push(one),
-                    Some(home) => {
-                        next = next.or(self.leave_for(home, turn, one).map(|slot| (slot, one)))
+                    Some((home, until_ns)) => {
+                        next = next
+                            .or(self.leave_for(home, until_ns, turn, one).map(|slot| (slot, one)))
                     }
                 }
             }
@@ -94,8 +98,9 @@ impl Store {
 
     /// Gives a selected message back to its group, so that the subscription `index` gets it.
     /// Returns the slot of that subscription's waiting request if it can be served now.
-    fn leave_for(&mut self, (index, until_ns): (u32, u64), turn: Turn, one: Piece) -> Option<u32> {
-        let (slot, holder) = (self.subscriptions[index].wait, (turn.id.slot() as u32, turn.group));
+    fn leave_for(&mut self, index: u32, until_ns: u64, turn: Turn, one: Piece) -> Option<u32> {
+        let slot = self.subscriptions[index].wait;
+        let holder = GroupSlot { slot: turn.id.slot() as u32, group: turn.group };
         if self.waits[slot].place == Place::Turn {
             self.put_back(holder, one);
             return Some(slot);
@@ -107,7 +112,7 @@ impl Store {
     }
 
     /// Makes a message ready again. Its key stays busy.
-    fn put_back(&mut self, (slot, group): (u32, usize), one: Piece) {
+    fn put_back(&mut self, GroupSlot { slot, group }: GroupSlot, one: Piece) {
         self.catalog.at_mut(slot).logs.of_mut(one.sequence).cursors.at_mut(group).give_back(one);
         let change = Change::Ready { queue: slot, group: group as u16, messages: one };
         self.segments.changes.record(|| change);
@@ -149,7 +154,7 @@ impl Store {
         let Some(one) = delayed.and_then(|delayed| delayed.remove(&self.segments, key.1)) else {
             return false;
         };
-        self.put_back((id.slot() as u32, group), one);
+        self.put_back(GroupSlot { slot: id.slot() as u32, group }, one);
         self.offer(id, group);
         true
     }

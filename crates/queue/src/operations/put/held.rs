@@ -14,6 +14,7 @@ use crate::log::timers::Timer;
 use crate::operations::answers::{Answer, Asked};
 use crate::origin::Origin;
 use crate::state::free::FULL;
+use crate::state::groups::GroupSlot;
 use crate::state::placements::{Admission, Stored};
 use crate::state::waits::{Asks, Place, Wait};
 use crate::store::Store;
@@ -60,7 +61,7 @@ impl Store {
     fn hold(&mut self, put: &Put<'_>, origin: Origin, now: Now) {
         let held = self.held_puts.keep(put);
         let queue = put.queue.slot() as u32;
-        let slot = self.waits.create(Asks::Put(held), (queue, 0), origin);
+        let slot = self.waits.create(Asks::Put(held), GroupSlot { slot: queue, group: 0 }, origin);
         let bytes = put.records.as_bytes().len() as u64;
         self.waits.hold_bytes(origin, bytes as i64);
         let queue = self.catalog.at_mut(queue);
@@ -150,7 +151,7 @@ impl Store {
             let Wait { asks: Asks::Put(held), origin, .. } = self.waits[slot] else {
                 unreachable!("only puts are in line");
             };
-            let outcome = self.try_held((id, held), now, stored);
+            let outcome = self.try_held(id, held, now, stored);
             let full = |why: &Rejection| matches!(why.code, Code::QueueFull | Code::Paused);
             if outcome.as_ref().is_err_and(full) {
                 self.segments.room.retain(|other| *other != queue);
@@ -168,7 +169,8 @@ impl Store {
     /// Tries to store the first held put of a queue.
     fn try_held(
         &mut self,
-        (queue, held): (QueueId, u32),
+        queue: QueueId,
+        held: u32,
         now: Now,
         stored: &mut Stored,
     ) -> Result<(), Rejection> {

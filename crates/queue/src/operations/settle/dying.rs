@@ -17,6 +17,7 @@ use crate::log::dead_letter::{DeadLetter, LastError, Reason};
 use crate::log::piece::Piece;
 use crate::state::caller::{Caller, Condemned, Posting};
 use crate::state::free::FULL;
+use crate::state::groups::GroupSlot;
 use crate::state::placements::Stored;
 use crate::store::Store;
 
@@ -36,15 +37,16 @@ impl Store {
     #[cold]
     pub(crate) fn dead_letter(
         &mut self,
-        holder: (u32, usize),
+        holder: GroupSlot,
         mut piece: Piece,
-        (reason, claimed): (Reason, bool),
+        reason: Reason,
+        claimed: bool,
         now: Now,
     ) {
-        let (slot, group) = holder;
+        let GroupSlot { slot, group } = holder;
         while piece.count > 0 {
             if self.dead_letters_left == 0 || !self.segments.is_ready(piece.segment) {
-                return self.postpone_dead_letter(holder, piece, (reason, claimed), now);
+                return self.postpone_dead_letter(holder, piece, reason, claimed, now);
             }
             self.dead_letters_left -= 1;
             let mut rest = piece;
@@ -62,7 +64,7 @@ impl Store {
                 piece = rest;
                 continue;
             }
-            match self.send_dead_letters(slot, &[group], &message, (reason, told.as_ref()), now) {
+            match self.send_dead_letters(slot, &[group], &message, reason, told.as_ref(), now) {
                 Err(_) if told.is_some() => {
                     // The job has ended for its worker or its caller, so it must not run again.
                     self.callers.told.extend(told.map(|error| (key, error)));
@@ -92,7 +94,8 @@ impl Store {
         slot: u32,
         groups: &[usize],
         message: &Piece,
-        (reason, error): (Reason, Option<&LastError>),
+        reason: Reason,
+        error: Option<&LastError>,
         now: Now,
     ) -> Result<(), Rejection> {
         if self.is_too_full(slot, groups.len() as u64) {
@@ -113,12 +116,13 @@ impl Store {
                 &mut dead_letters,
             );
         }
-        let outcome = self.put_dead_letters(slot, (&dead_letters, groups.len() as u32), now);
+        let outcome = self.put_dead_letters(slot, &dead_letters, groups.len() as u32, now);
         self.dead_letter = dead_letters;
         let outcome = outcome.map(|first| {
             self.catalog.at_mut(slot).end_dead_job(
                 &mut self.segments,
-                (groups, first),
+                groups,
+                first,
                 message,
                 reason,
             );
@@ -126,7 +130,7 @@ impl Store {
         if let Some(group) = groups.iter().min().filter(|_| reason == Reason::Expired)
             && outcome.is_ok()
         {
-            self.tell_caller((slot, *group), message, reason);
+            self.tell_caller(GroupSlot { slot, group: *group }, message, reason);
         }
         for group in groups {
             let counters = &mut self.catalog.at_mut(slot).groups.at_mut(*group).counters;
@@ -172,7 +176,8 @@ impl Store {
     fn put_dead_letters(
         &mut self,
         slot: u32,
-        (dead_letters, count): (&[u8], u32),
+        dead_letters: &[u8],
+        count: u32,
         now: Now,
     ) -> Result<u64, Rejection> {
         let queue = self.catalog.at(slot);
@@ -219,7 +224,7 @@ impl Store {
 impl Store {
     /// Schedules the notice to the caller of a message that becomes a dead letter. Returns false if
     /// there is no caller to notify.
-    fn tell_caller(&mut self, holder: (u32, usize), message: &Piece, reason: Reason) -> bool {
+    fn tell_caller(&mut self, holder: GroupSlot, message: &Piece, reason: Reason) -> bool {
         self.send_error(holder, message, || match reason {
             Reason::Rejected => "a worker rejected it".to_owned(),
             Reason::Expired => "no worker had time for it before it expired".to_owned(),
@@ -235,7 +240,7 @@ impl Store {
     /// not concern the caller, unless the queue has no default group.
     pub(crate) fn send_error(
         &mut self,
-        (slot, group): (u32, usize),
+        GroupSlot { slot, group }: GroupSlot,
         message: &Piece,
         error: impl FnOnce() -> String,
     ) -> bool {
@@ -265,7 +270,7 @@ impl Store {
         let Some(reason) = delayed.dead_letter_reason(sequence) else { return };
         let piece = delayed.remove(&self.segments, sequence).expect("it was found a moment ago");
         self.callers.told.entry(message).or_default();
-        self.dead_letter((id.slot() as u32, group), piece, (reason, true), now);
+        self.dead_letter(GroupSlot { slot: id.slot() as u32, group }, piece, reason, true, now);
         self.catalog.at(id.slot() as u32).check();
         self.stir(id, now.ns);
         self.offer(id, group);

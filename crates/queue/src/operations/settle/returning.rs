@@ -10,6 +10,7 @@ use crate::log::dead_letter::{LastError, Reason};
 use crate::log::piece::{Piece, SUSPECT};
 use crate::log::timers::{Timer, arm_earlier};
 use crate::state::delayed::{Delayed, DelayedPiece};
+use crate::state::groups::GroupSlot;
 use crate::state::leases::{Consumer, End, Found, Late};
 use crate::state::queue::Queue;
 use crate::store::Store;
@@ -157,7 +158,7 @@ impl Store {
     #[inline]
     pub(crate) fn come_back(
         &mut self,
-        (slot, group): (u32, usize),
+        GroupSlot { slot, group }: GroupSlot,
         mut piece: Piece,
         delay_ms: Option<u32>,
         now: Now,
@@ -165,10 +166,16 @@ impl Store {
         let queue = self.catalog.at(slot);
         let limit = queue.options.deliveries_max;
         if delay_ms == Some(DEAD_LETTER) && queue.has_dead_letters() {
-            return self.dead_letter((slot, group), piece, (Reason::Rejected, true), now);
+            return self.dead_letter(GroupSlot { slot, group }, piece, Reason::Rejected, true, now);
         }
         if limit > 0 && piece.deliveries >= limit {
-            return self.dead_letter((slot, group), piece, (Reason::Deliveries, true), now);
+            return self.dead_letter(
+                GroupSlot { slot, group },
+                piece,
+                Reason::Deliveries,
+                true,
+                now,
+            );
         }
         if piece.losses > 0 && piece.deliveries + 1 == limit {
             // The next delivery is the last one. Deliver the message alone, so that no other
@@ -181,11 +188,11 @@ impl Store {
             Some(delay_ms) => delay_ms,
         };
         if delay_ms == 0 {
-            return self.make_ready((slot, group), piece, now);
+            return self.make_ready(GroupSlot { slot, group }, piece, now);
         }
         let due_ns = deadline_ns(now.ns, delay_ms);
-        self.sift_returned((slot, group), piece, now, |store, piece| {
-            store.delay((slot, group), piece, due_ns, true);
+        self.sift_returned(GroupSlot { slot, group }, piece, now, |store, piece| {
+            store.delay(GroupSlot { slot, group }, piece, due_ns, true);
         });
     }
 
@@ -195,15 +202,19 @@ impl Store {
         if options.backoff_ms == 0 {
             return 0;
         }
-        let range = (options.backoff_ms, options.backoff_max_ms);
-        backoff_ms(range, deliveries, self.random.next())
+        backoff_ms(options.backoff_ms, options.backoff_max_ms, deliveries, self.random.next())
     }
 
     /// Makes messages ready again, before new ones. They must not be leased. Messages that have
     /// expired meanwhile end.
     #[inline]
-    pub(crate) fn make_ready(&mut self, (slot, group): (u32, usize), piece: Piece, now: Now) {
-        self.sift_returned((slot, group), piece, now, |store, piece| {
+    pub(crate) fn make_ready(
+        &mut self,
+        GroupSlot { slot, group }: GroupSlot,
+        piece: Piece,
+        now: Now,
+    ) {
+        self.sift_returned(GroupSlot { slot, group }, piece, now, |store, piece| {
             let Queue { logs, groups, .. } = store.catalog.at_mut(slot);
             let cursor = logs.of_mut(piece.sequence).cursors.at_mut(group);
             let keys = &mut groups.at_mut(group).keys;
@@ -215,7 +226,7 @@ impl Store {
             let change = Change::Ready { queue, group: of_group, messages: piece };
             store.segments.changes.record(|| change);
             if piece.is_suspect() {
-                store.note_suspects((slot, group), piece.count, now);
+                store.note_suspects(GroupSlot { slot, group }, piece.count, now);
             }
         });
     }
@@ -225,13 +236,13 @@ impl Store {
     #[cold]
     pub(crate) fn try_again(
         &mut self,
-        (slot, group): (u32, usize),
+        GroupSlot { slot, group }: GroupSlot,
         piece: Piece,
         claimed: bool,
         now: Now,
     ) {
         let delay_ms = self.back_off_ms(slot, piece.deliveries).max(REFUSED_MS);
-        self.keep_back((slot, group), piece, claimed, deadline_ns(now.ns, delay_ms));
+        self.keep_back(GroupSlot { slot, group }, piece, claimed, deadline_ns(now.ns, delay_ms));
     }
 
     /// Postpones dead letters because this turn has reached its limit, or until their records are
@@ -239,9 +250,10 @@ impl Store {
     #[cold]
     pub(crate) fn postpone_dead_letter(
         &mut self,
-        holder: (u32, usize),
+        holder: GroupSlot,
         piece: Piece,
-        (reason, claimed): (Reason, bool),
+        reason: Reason,
+        claimed: bool,
         now: Now,
     ) {
         let is_cold = self.segments[piece.segment].is_cold();
@@ -257,21 +269,21 @@ impl Store {
     /// Delays messages that are neither leased nor ready. They do not expire meanwhile.
     pub(crate) fn keep_back(
         &mut self,
-        (slot, group): (u32, usize),
+        GroupSlot { slot, group }: GroupSlot,
         piece: Piece,
         claimed: bool,
         due_ns: u64,
     ) {
         let queue = self.catalog.at_mut(slot);
         if claimed || queue.keys.is_none() {
-            return self.delay((slot, group), piece, due_ns, false);
+            return self.delay(GroupSlot { slot, group }, piece, due_ns, false);
         }
         // A message whose key is busy is set aside instead, until the message in flight with that
         // key ends.
         let (mut free, states) = (Vec::new(), &mut queue.groups.at_mut(group).keys);
         Queue::claim_keys(states, &self.segments, piece, |piece| free.push(piece));
         for piece in free {
-            self.delay((slot, group), piece, due_ns, false);
+            self.delay(GroupSlot { slot, group }, piece, due_ns, false);
         }
     }
 
@@ -322,7 +334,7 @@ impl Store {
     #[cold]
     pub(crate) fn delay(
         &mut self,
-        (slot, group): (u32, usize),
+        GroupSlot { slot, group }: GroupSlot,
         mut piece: Piece,
         due_ns: u64,
         may_expire: bool,
@@ -351,22 +363,22 @@ impl Store {
                 wake_ns = expiry_ns.map_or(due_ns, |ns| due_ns.min(ns));
             }
             let entry = DelayedPiece { piece, due_ns, wake_ns, dead_letter_reason: None };
-            self.delayed_of((slot, group)).insert(entry);
+            self.delayed_of(GroupSlot { slot, group }).insert(entry);
         }
-        self.arm_delayed((slot, group));
+        self.arm_delayed(GroupSlot { slot, group });
     }
 
     /// Delays messages of a group until `due_ns`, when they become dead letters.
     pub(crate) fn delay_dead_letter(
         &mut self,
-        holder: (u32, usize),
+        holder: GroupSlot,
         piece: Piece,
         reason: Reason,
         due_ns: u64,
     ) {
         self.segments.changes.record(|| Change::Condemned {
-            queue: holder.0,
-            group: holder.1 as u16,
+            queue: holder.slot,
+            group: holder.group as u16,
             messages: piece,
             due_ns,
             reason: reason as u8,
@@ -378,7 +390,7 @@ impl Store {
     }
 
     /// Arms the group's timer for the earliest check of its delayed messages.
-    fn arm_delayed(&mut self, (slot, group): (u32, usize)) {
+    fn arm_delayed(&mut self, GroupSlot { slot, group }: GroupSlot) {
         if let Some(delayed) = &mut self.catalog.at_mut(slot).groups.at_mut(group).delayed
             && let Some(wake_ns) = delayed.next_wake_ns()
         {
@@ -393,23 +405,28 @@ impl Store {
 
     /// Makes messages of a group ready whose delay is over, and ends those that have expired.
     /// Subtracts the checked messages from `left` and stops at 0; the next call continues.
-    pub(crate) fn wake_delayed(&mut self, (slot, group): (u32, usize), left: &mut u32, now: Now) {
-        self.delayed_of((slot, group)).timer = None;
+    pub(crate) fn wake_delayed(
+        &mut self,
+        GroupSlot { slot, group }: GroupSlot,
+        left: &mut u32,
+        now: Now,
+    ) {
+        self.delayed_of(GroupSlot { slot, group }).timer = None;
         while *left > 0 {
-            let first = self.delayed_of((slot, group)).take_first(now.ns);
+            let first = self.delayed_of(GroupSlot { slot, group }).take_first(now.ns);
             let Some(DelayedPiece { piece, due_ns, dead_letter_reason, .. }) = first else { break };
             *left = left.saturating_sub(piece.count);
             if let Some(reason) = dead_letter_reason {
-                self.dead_letter((slot, group), piece, (reason, true), now);
+                self.dead_letter(GroupSlot { slot, group }, piece, reason, true, now);
             } else if due_ns <= now.ns {
-                self.make_ready((slot, group), piece, now);
+                self.make_ready(GroupSlot { slot, group }, piece, now);
             } else {
-                self.sift_returned((slot, group), piece, now, |store, piece| {
-                    store.delay((slot, group), piece, due_ns, true);
+                self.sift_returned(GroupSlot { slot, group }, piece, now, |store, piece| {
+                    store.delay(GroupSlot { slot, group }, piece, due_ns, true);
                 });
             }
         }
-        self.arm_delayed((slot, group));
+        self.arm_delayed(GroupSlot { slot, group });
         let queue = self.catalog.at_mut(slot);
         let id = queue.id;
         queue.check();
@@ -418,20 +435,23 @@ impl Store {
     }
 
     /// Returns the delayed messages of a group. Creates the empty table on first use.
-    fn delayed_of(&mut self, (slot, group): (u32, usize)) -> &mut Delayed {
+    fn delayed_of(&mut self, GroupSlot { slot, group }: GroupSlot) -> &mut Delayed {
         self.catalog.at_mut(slot).groups.at_mut(group).delayed.get_or_insert_default()
     }
 
     /// Records that a group is done with all of its delayed messages.
-    pub(crate) fn end_delayed(&mut self, (slot, group): (u32, usize)) {
-        let Some(delayed) = self.take_delayed((slot, group)) else { return };
+    pub(crate) fn end_delayed(&mut self, GroupSlot { slot, group }: GroupSlot) {
+        let Some(delayed) = self.take_delayed(GroupSlot { slot, group }) else { return };
         for entry in delayed.pieces.into_values() {
-            self.finish((slot, group), &entry.piece, true);
+            self.finish(GroupSlot { slot, group }, &entry.piece, true);
         }
     }
 
     /// Removes and returns the delayed messages of a group, and disarms their timer.
-    pub(crate) fn take_delayed(&mut self, (slot, group): (u32, usize)) -> Option<Box<Delayed>> {
+    pub(crate) fn take_delayed(
+        &mut self,
+        GroupSlot { slot, group }: GroupSlot,
+    ) -> Option<Box<Delayed>> {
         let delayed = self.catalog.at_mut(slot).groups.at_mut(group).delayed.take()?;
         if let Some((_, timer)) = delayed.timer {
             self.wheel.disarm(timer);
@@ -447,7 +467,7 @@ impl Store {
 /// the delay doubles with each delivery up to the maximum. Then it varies by a quarter up or down,
 /// so that messages that failed together do not return together. So the result can be 1.25 times
 /// the maximum.
-fn backoff_ms((base_ms, max_ms): (u32, u32), deliveries: u32, random: u64) -> u32 {
+fn backoff_ms(base_ms: u32, max_ms: u32, deliveries: u32, random: u64) -> u32 {
     if base_ms == 0 || max_ms == 0 {
         return base_ms;
     }
@@ -465,7 +485,7 @@ mod tests {
 
     /// Returns the shortest and the longest delay.
     fn range(base_ms: u32, max_ms: u32, deliveries: u32) -> (u32, u32) {
-        let delay_ms = |random| backoff_ms((base_ms, max_ms), deliveries, random);
+        let delay_ms = |random| backoff_ms(base_ms, max_ms, deliveries, random);
         (delay_ms(0), delay_ms(u64::MAX))
     }
 
@@ -494,7 +514,7 @@ mod tests {
     fn jitter_is_spread_evenly() {
         let (mut tenths, mut random) = ([0; 10], Random::new(1));
         for _ in 0..50_000 {
-            let delay_ms = backoff_ms((1_000, 1_000), 1, random.next());
+            let delay_ms = backoff_ms(1_000, 1_000, 1, random.next());
             tenths[((delay_ms - 750) / 50).min(9) as usize] += 1;
         }
         assert!(tenths.iter().all(|count| (4_600..5_400).contains(count)), "{tenths:?}");

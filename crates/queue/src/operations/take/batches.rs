@@ -29,7 +29,8 @@ impl Store {
     pub(crate) fn deliver_to_take(
         &mut self,
         take: &Take,
-        (group, share): (usize, u32),
+        group: usize,
+        share: u32,
         consumer: Consumer,
         now: Now,
         taken: &mut Taken,
@@ -38,7 +39,7 @@ impl Store {
         let queue = catalog.get_mut(take.queue)?;
         if queue.has_key_batches() && !leases.is_full() {
             selection.begin(now);
-            queue.collect_batches(take, (group, share), segments, now, selection);
+            queue.collect_batches(take, group, share, segments, now, selection);
             if selection.count > 0 {
                 return self.hand_out(take, group, None, consumer, now, taken);
             }
@@ -54,7 +55,8 @@ impl Queue {
     fn collect_batches(
         &mut self,
         take: &Take,
-        (group, keys_max): (usize, u32),
+        group: usize,
+        keys_max: u32,
         segments: &mut Segments,
         now: Now,
         selection: &mut Selection,
@@ -65,12 +67,12 @@ impl Queue {
         let limits = limits(take, take.messages_max.min(self.allowance(group, now)));
         if self.logs.first.cursors.at(group).returned() < READY_MAX {
             let most = PASSED_PER_TAKE.min(self.room_aside(group));
-            self.pass_unseen(segments, (group, 0), most.into());
+            self.pass_unseen(segments, group, 0, most.into());
         }
         let segments = &*segments;
         let fits = |queue: &Self, selection: &Selection, one: &Piece| {
             selection.wants_more(limits)
-                && (selection.count == 0 || one.bytes <= selection.left(limits).1)
+                && (selection.count == 0 || one.bytes <= selection.left(limits).bytes_max)
                 && segments.is_ready(one.segment)
                 && !queue.has_expired(segments, one, now)
         };

@@ -291,14 +291,17 @@ impl Jobs {
 
     /// Makes and records a note that has no content.
     pub fn mark(&mut self, id: u128, what: u8, changes: &mut Changes) {
-        self.note(id, (what, 0, 0, &[]), changes);
+        self.note(id, what, 0, 0, &[], changes);
     }
 
     /// Makes and records a note: see [`noted`].
     pub fn note(
         &mut self,
         id: u128,
-        (what, attempt, at_ms, bytes): (u8, u32, u64, &[u8]),
+        what: u8,
+        attempt: u32,
+        at_ms: u64,
+        bytes: &[u8],
         changes: &mut Changes,
     ) {
         if !changes.has_old_readers() {

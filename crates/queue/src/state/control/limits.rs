@@ -14,6 +14,7 @@ use super::subqueues::Subqueues;
 use crate::log::changes::{Change, Changes};
 use crate::log::piece::Piece;
 use crate::log::segments::Segments;
+use crate::state::groups::GroupSlot;
 
 /// Unused time counts up to this much, so that a late timer or consumer does not lower the rate.
 const BURST_NS: u64 = 50_000_000;
@@ -68,7 +69,8 @@ impl Limit {
     }
 
     /// Records the time of a slow rate.
-    fn record(self, changes: &mut Changes, (queue, group): (u32, u16), tenant: u64, due_ns: u64) {
+    fn record(self, changes: &mut Changes, place: GroupSlot, tenant: u64, due_ns: u64) {
+        let (queue, group) = (place.slot, place.group as u16);
         if self.interval_ns > RECORDED_NS {
             changes.record(|| Change::Paced { queue, group, tenant, due_ns });
         }
@@ -234,8 +236,9 @@ impl Limiter {
     pub fn charge(
         &mut self,
         segments: &mut Segments,
-        place: (u32, u16),
-        (pieces, is_leased): (&[Piece], bool),
+        place: GroupSlot,
+        pieces: &[Piece],
+        is_leased: bool,
         now_ns: u64,
     ) {
         for piece in pieces.iter().filter(|_| is_leased) {
@@ -269,7 +272,7 @@ impl Limiter {
     pub fn refund(
         &mut self,
         segments: &mut Segments,
-        place: (u32, u16),
+        place: GroupSlot,
         piece: &Piece,
         now_ns: u64,
     ) {

@@ -14,8 +14,9 @@ use super::names::Names;
 use crate::containers::slab::{NIL, Slab};
 use crate::log::cursor::Cursor;
 use crate::log::logs::priority_of;
-use crate::log::piece::Piece;
+use crate::log::piece::{Budget, Piece};
 use crate::log::segments::Segments;
+use crate::state::selection::Selection;
 
 /// Maximum number of entries and subqueues that one selection skips.
 const SKIPPED_PER_CALL_MAX: u32 = 16_384;
@@ -170,7 +171,7 @@ impl Subqueues {
         priority: usize,
         segments: &Segments,
         piece: Piece,
-        add: impl Fn(&mut Priority, u32, (u64, u32)),
+        add: impl Fn(&mut Priority, u32, u64, u32),
     ) {
         let Self { names, arrived, priorities, .. } = self;
         arrived.clear();
@@ -183,7 +184,7 @@ impl Subqueues {
         for (sequence, (hash, bytes)) in (piece.sequence..).zip(arrived) {
             let slot = names.slot(*hash);
             of_priority.prepare(slot);
-            add(of_priority, slot, (sequence, *bytes));
+            add(of_priority, slot, sequence, *bytes);
         }
     }
 
@@ -191,10 +192,12 @@ impl Subqueues {
     /// adjacent.
     pub fn next_run(
         &mut self,
-        (priority, cursor): (usize, &mut Cursor),
-        (segments, tenants): (&Segments, &mut Tenants),
-        ((messages_max, mut bytes_left), one): ((u32, u32), bool),
-        is_cold: &mut bool,
+        priority: usize,
+        cursor: &mut Cursor,
+        segments: &Segments,
+        tenants: &mut Tenants,
+        Budget { messages_max, bytes_max: mut bytes_left }: Budget,
+        selection: &mut Selection,
     ) -> Option<Piece> {
         let (of_priority, skipped) = (&mut self.priorities[priority], &mut self.skipped);
         let (first, piece) = loop {
@@ -202,17 +205,17 @@ impl Subqueues {
             self.is_behind |= *skipped >= SKIPPED_PER_CALL_MAX;
             let (sequence, bytes) = of_priority.first(slot?);
             if let Some(piece) = cursor.ready_at(sequence) {
-                bytes_left = bytes_left.max(if one { bytes } else { 0 });
+                bytes_left = bytes_left.max(if selection.count == 0 { bytes } else { 0 });
                 break (sequence, piece);
             }
             *skipped += 1;
             of_priority.pop(slot?, sequence, VecDeque::push_front);
         };
-        *is_cold = !segments.is_ready(piece.segment);
+        selection.is_cold = !segments.is_ready(piece.segment);
         if !segments[piece.segment].is_plain() {
             segments.read_ahead(piece.segment);
         }
-        if *is_cold {
+        if selection.is_cold {
             return None;
         }
         let sequences = first..piece.end().min(first + u64::from(messages_max));
@@ -354,7 +357,7 @@ impl Priority {
 
     /// Adds a message that is newer than all listed ones.
     #[inline(always)]
-    fn append(&mut self, slot: u32, (sequence, bytes): (u64, u32)) {
+    fn append(&mut self, slot: u32, sequence: u64, bytes: u32) {
         self.appended += 1;
         let (subqueue, entry) =
             (&mut self.subqueues[slot as usize], Entry { sequence, bytes, next: NIL });
@@ -371,7 +374,7 @@ impl Priority {
     }
 
     /// Adds any message.
-    fn insert(&mut self, slot: u32, (sequence, bytes): (u64, u32)) {
+    fn insert(&mut self, slot: u32, sequence: u64, bytes: u32) {
         let is_new = self.returned.insert((slot, sequence), bytes).is_none();
         self.subqueues[slot as usize].returned += u32::from(is_new);
     }

@@ -124,7 +124,7 @@ impl Queue {
         state: State,
     ) {
         if let Some(jobs) = self.jobs_in(group) {
-            end(jobs, segments, piece, (state, 0));
+            end(jobs, segments, piece, state, 0);
         }
     }
 
@@ -132,7 +132,8 @@ impl Queue {
     pub fn end_dead_job(
         &mut self,
         segments: &mut Segments,
-        (groups, first): (&[usize], u64),
+        groups: &[usize],
+        first: u64,
         one: &Piece,
         reason: Reason,
     ) {
@@ -141,7 +142,7 @@ impl Queue {
         if reason == Reason::Expired {
             note_error(jobs, segments, one, "its time to live has ended");
         }
-        end(jobs, segments, one, (State::Dead, first + at as u64));
+        end(jobs, segments, one, State::Dead, first + at as u64);
     }
 
     /// Notes whether the lease of messages belongs to a move.
@@ -208,7 +209,8 @@ pub(crate) fn end(
     jobs: &mut Jobs,
     segments: &mut Segments,
     piece: &Piece,
-    (state, sequence): (State, u64),
+    state: State,
+    sequence: u64,
 ) {
     if segments.changes.follows {
         return;
@@ -258,10 +260,17 @@ pub(crate) fn wall_ms(ms: u64, now: Now) -> u64 {
 
 /// Notes an error that the server has found.
 pub(crate) fn note_error(jobs: &mut Jobs, segments: &mut Segments, piece: &Piece, error: &str) {
-    let note = (noted::ERROR, piece.deliveries, segments.changes.now().wall_ms, error.as_bytes());
+    let (attempt, at_ms) = (piece.deliveries, segments.changes.now().wall_ms);
     segments.slots[piece.segment].for_each_traits(*piece, |one, traits| {
         if let Some(slot) = jobs.of_message(traits.id(), one.sequence) {
-            jobs.note(jobs[slot].id, note, &mut segments.changes);
+            jobs.note(
+                jobs[slot].id,
+                noted::ERROR,
+                attempt,
+                at_ms,
+                error.as_bytes(),
+                &mut segments.changes,
+            );
         }
     });
 }
@@ -283,7 +292,8 @@ impl Claims {
     pub(crate) fn claim(
         &mut self,
         jobs: &mut Jobs,
-        (records, putting): (Records<'_>, Putting),
+        records: Records<'_>,
+        putting: Putting,
         mut next: [u64; LOGS],
         scratch: &mut Scratch,
     ) -> Result<(), Rejection> {

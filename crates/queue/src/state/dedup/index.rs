@@ -170,7 +170,7 @@ impl Index {
             self.gather(whole_of(buckets), span);
             self.place_gathered(span, |slot| {
                 let number = span.number(slot).expect("what was gathered is remembered");
-                place_of(digest_of(number).low(), (buckets, round))
+                place_of(digest_of(number).low(), buckets, round)
             });
         }
     }

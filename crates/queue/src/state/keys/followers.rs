@@ -51,7 +51,7 @@ impl KeyStates {
 
     /// Makes that message a follower.
     pub fn take_follower(&mut self, key: u32, sequence: u64, segments: &Segments) {
-        self.remove((key, sequence), 1, segments).expect("it is the first one");
+        self.remove(key, sequence, 1, segments).expect("it is the first one");
         self.followers.insert((key, sequence));
     }
 
@@ -69,7 +69,7 @@ impl KeyStates {
         let (before, at) = self.seek(key, sequence);
         self.blocked.get(at).filter(|it| it.piece.sequence <= sequence)?;
         self.followers.insert((key, sequence));
-        Some(self.cut((before, at), sequence..sequence + 1, segments))
+        Some(self.cut(before, at, sequence..sequence + 1, segments))
     }
 
     /// Returns the first place of a key that has this message or a later one of its priority, and

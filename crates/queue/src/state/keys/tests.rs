@@ -3,7 +3,7 @@
 use super::*;
 
 fn piece(sequence: u64) -> Piece {
-    Piece { bytes: 0, ..Piece::unseen((sequence, 0, 0), 1) }
+    Piece { bytes: 0, ..Piece::unseen(sequence, 0, 0, 1) }
 }
 
 /// Records without bytes.
@@ -65,11 +65,10 @@ fn one_message_set_aside_leaves_wherever_it_is() {
         assert!(states.claim(3));
         [5, 6, 7].into_iter().for_each(|sequence| states.set_aside(3, piece(sequence)));
         assert!(
-            states.remove((3, 4), 9, &Empty).is_none()
-                && states.remove((9, gone), 9, &Empty).is_none()
+            states.remove(3, 4, 9, &Empty).is_none() && states.remove(9, gone, 9, &Empty).is_none()
         );
-        assert_eq!(states.remove((3, gone), 9, &Empty).map(|piece| piece.sequence), Some(gone));
-        assert!(states.remove((3, gone), 9, &Empty).is_none());
+        assert_eq!(states.remove(3, gone, 9, &Empty).map(|piece| piece.sequence), Some(gone));
+        assert!(states.remove(3, gone, 9, &Empty).is_none());
         states.set_aside(3, piece(8));
         let next: Vec<_> = (0..3).map(|_| states.release(3, &Empty).unwrap().sequence).collect();
         assert_eq!(next, [rest[0], rest[1], 8]);

@@ -60,7 +60,7 @@ fn freed_slots(index: &Index) -> usize {
 #[test]
 fn chains_hold_what_buckets_cannot() {
     let alike: Vec<u64> =
-        (0..4_000).filter(|id| place_of(digest_of(*id).low(), (16, 16)) % 8 == 3).collect();
+        (0..4_000).filter(|id| place_of(digest_of(*id).low(), 16, 16) % 8 == 3).collect();
     let digest_of = |number: u64| digest_of(alike[number as usize % alike.len()]);
     let mut random = Random::new(1);
     let (mut index, mut span, mut longest) = (Index::default(), Span { next: 0, len: 0 }, 0);
