@@ -9,6 +9,8 @@ mod language;
 mod layers;
 #[path = "tidy/links.rs"]
 mod links;
+#[path = "tidy/polling.rs"]
+mod polling;
 #[path = "tidy/source.rs"]
 mod source;
 #[path = "tidy/way.rs"]
@@ -16,6 +18,7 @@ mod way;
 
 use language::language;
 use layers::{layers, queue_without_io, shard_methods};
+use polling::polling;
 use source::{File, code_of, repository};
 
 /// Columns of a line of code.
@@ -149,6 +152,7 @@ const RULES: &[Rule] = &[
     layers,
     shard_methods,
     queue_without_io,
+    polling,
 ];
 
 #[test]
@@ -190,6 +194,9 @@ fn each_rule_can_fail() {
     for path in ["shards/src/shard/a.rs", "shards/src/path/a.rs"] {
         shows(seam, path, "use crate::machine::ring;", "use crate::world::World;");
     }
+    let polls = "while !done() {\n    sleep(PAUSE);\n}";
+    shows(polling, "tests/a.rs", polls, "while !done() {\n    work();\n}\nsleep(PAUSE);");
+    shows(polling, "src/tests.rs", "let a = loop {\n\n    sleep(PAUSE);\n};", "sleep(PAUSE);");
     let manifest = "[package]\nname = 'x'\n[dependencies]\n";
     let with = |name: &str| format!("{manifest}{name}.workspace = true\n");
     shows(planes, "shards/Cargo.toml", &with("serde"), &with("rtrb"));

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use crate::command::{Finished, Server, run};
 use crate::flow::start_stuck;
 use crate::outcomes::{BROKEN_POOL, ask, reject};
+use crate::waiting::succeeds;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -72,12 +73,10 @@ impl Browser {
 
     /// Waits until an expression is true.
     fn wait(&self, expression: &str) {
-        let deadline = Instant::now() + PATIENCE;
-        while self.value(expression) != true {
-            let text = || self.value("document.body.innerText");
-            assert!(Instant::now() < deadline, "{expression}\n{}", text());
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        succeeds(expression, PATIENCE, || {
+            let holds = self.value(expression) == true;
+            if holds { Ok(()) } else { Err(self.value("document.body.innerText")) }
+        });
     }
 
     /// Clicks the first button or link with this text.

@@ -6,10 +6,16 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener};
 use std::path::PathBuf;
 use std::process::{Child, ChildStderr, Command, ExitStatus, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ringway_client::{Client, Options};
 use tempfile::TempDir;
+
+use waiting::{succeeds, within};
+
+// It is declared here because `tests/released` includes this file too.
+#[path = "../common/waiting.rs"]
+pub mod waiting;
 
 /// Longer than anything here takes on a slow and busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -134,16 +140,14 @@ impl Server {
         let mut child = command.spawn().expect("the program starts");
         let stderr = BufReader::new(child.stderr.take().expect("stderr is piped"));
         let mut server = Self { child, stderr, folder, address: String::new() };
-        let deadline = Instant::now() + PATIENCE;
-        while server.address.is_empty() {
+        within("the server starts", PATIENCE, || {
             if let Ok(text) = std::fs::read_to_string(server.port_file()) {
                 server.address = text.trim().to_owned();
             } else if let Some(status) = server.child.try_wait().expect("a child can be asked") {
                 panic!("the server ended with {status} and said: {}", server.said());
             }
-            assert!(Instant::now() < deadline, "the server does not start");
-            std::thread::sleep(Duration::from_millis(5));
-        }
+            !server.address.is_empty()
+        });
         server
     }
 
@@ -190,26 +194,20 @@ impl Server {
             let status = std::fs::read_to_string(thread.path().join("status"));
             status.is_ok_and(|status| !status.contains("State:\tT"))
         };
-        let deadline = Instant::now() + PATIENCE;
         let threads = format!("/proc/{}/task", self.pid());
-        while std::fs::read_dir(&threads).expect("it exists").flatten().any(runs) {
-            assert!(Instant::now() < deadline, "the server does not stop");
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        within("the server stops", PATIENCE, || {
+            !std::fs::read_dir(&threads).expect("it exists").flatten().any(runs)
+        });
     }
 
     /// Waits for the end: its status, and what it said on stderr.
     pub fn ended(mut self) -> (ExitStatus, String) {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            if let Some(status) = self.child.try_wait().expect("a child can be asked") {
-                let said = self.said();
-                assert!(!self.port_file().exists() || !status.success(), "the port file is left");
-                return (status, said);
-            }
-            assert!(Instant::now() < deadline, "the server does not end");
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        let status = succeeds("the server ends", PATIENCE, || {
+            self.child.try_wait().expect("a child can be asked").ok_or("it runs")
+        });
+        let said = self.said();
+        assert!(!self.port_file().exists() || !status.success(), "the port file is left");
+        (status, said)
     }
 
     /// Waits for the next line on stderr that has this text.

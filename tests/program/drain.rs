@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use ringway_client::{Client, Code, Error, Options, QueueId, TakeOptions};
 
 use crate::command::{Server, setting};
+use crate::waiting::within;
 
 /// Longer than a signal or the start of a load takes on a busy host.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -92,10 +93,7 @@ fn consumers_that_connect_after_the_signal_are_served() {
     }
     server.signal("TERM");
     let ready = || crate::http::get(&server.address, "/readyz");
-    let until = Instant::now() + PATIENCE;
-    while ready().starts_with("HTTP/1.1 200") {
-        assert!(Instant::now() < until, "the signal does not arrive");
-    }
+    within("the signal arrives", PATIENCE, || !ready().starts_with("HTTP/1.1 200"));
     assert!(ready().starts_with("HTTP/1.1 503"), "a probe has a connection of its own");
     assert!(crate::http::get(&server.address, "/healthz").starts_with("HTTP/1.1 200"));
     for (address, protocol, queue) in &consumers {
@@ -137,16 +135,16 @@ fn what_may_be_lost_is_said_while_it_can_still_be_taken() {
 
 /// Until the signal has arrived puts are accepted, so many; then each is refused with its own code.
 fn until_draining(client: &mut Client, queue: QueueId) -> u32 {
-    let until = Instant::now() + PATIENCE;
-    for accepted in 0.. {
-        assert!(Instant::now() < until, "the signal does not arrive");
-        match client.put(queue, &["late"]) {
-            Ok(_) => std::thread::sleep(Duration::from_millis(1)),
-            Err(Error::Refused { code: Code::Draining, .. }) => return accepted,
-            Err(error) => panic!("{error:?}"),
+    let mut accepted = 0;
+    within("the signal arrives", PATIENCE, || match client.put(queue, &["late"]) {
+        Ok(_) => {
+            accepted += 1;
+            false
         }
-    }
-    unreachable!("the time is over before")
+        Err(Error::Refused { code: Code::Draining, .. }) => true,
+        Err(error) => panic!("{error:?}"),
+    });
+    accepted
 }
 
 /// A message is one however many groups have it.
@@ -210,11 +208,9 @@ fn drain_under_load(has_data: bool) {
             workers.push(scope.spawn(move || produce(producer, name, put)));
             workers.push(scope.spawn(move || consume(consumer, name, settled)));
         }
-        let until = Instant::now() + PATIENCE;
-        while put.load(Ordering::Relaxed) < 10_000 || settled.load(Ordering::Relaxed) == 0 {
-            assert!(Instant::now() < until, "the load does not start");
-            std::thread::sleep(Duration::from_millis(1));
-        }
+        within("the load starts", PATIENCE, || {
+            put.load(Ordering::Relaxed) >= 10_000 && settled.load(Ordering::Relaxed) > 0
+        });
         server.signal("TERM");
         for worker in workers {
             let error = worker.join().expect("no panic");

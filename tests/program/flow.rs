@@ -9,6 +9,7 @@ use ringway_client::{
 };
 
 use crate::command::Server;
+use crate::waiting::{found, until};
 
 const PAGE: &str = include_str!("../../docs/workflows.md");
 
@@ -126,12 +127,8 @@ fn the_result_of_a_workflow_is_that_of_a_step() {
     child.define("[a]\nsignal = true\n").expect("defined");
     parent.define("[b]\nqueue = 'child.flow'\n").expect("defined");
     parent.start("1", b"").expect("started");
-    let id = loop {
-        match child.instances(&WorkflowList::default()).expect("a page").instances.pop() {
-            Some(instance) => break instance.id,
-            None => std::thread::sleep(Duration::from_millis(5)),
-        }
-    };
+    let instances = || child.instances(&WorkflowList::default()).expect("a page").instances;
+    let id = found("the child starts", || instances().pop()).id;
     assert!(id.starts_with("parent:1/b/1/0@"), "{id}");
     child.signal(&id, "a", b"done").expect("it waits");
     let state = parent.wait("1", Duration::from_secs(30)).expect("it ends");
@@ -146,9 +143,7 @@ fn answers(client: &Client, to: &str) -> usize {
     batch.push(&call, b"").expect("a valid message");
     client.put_batch(client.open("order.flow").expect("found"), &batch).expect("put");
     let order = client.workflow("order");
-    while order.state("1").is_err() {
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    until("the instance starts", || order.state("1").is_ok());
     order.complete("1", "a", b"done").expect("it has not ended");
     let Ok(queue) = client.open(to) else { return 0 };
     let wait = Duration::from_millis(200);

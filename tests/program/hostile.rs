@@ -9,6 +9,7 @@ use crate::http2::{
     ACK, CONTINUATION, DATA, END_HEADERS, END_STREAM, GOAWAY, HEADERS, PATIENCE, PING, RST_STREAM,
     Raw, SETTINGS, WINDOW_UPDATE, call, frame, header, post,
 };
+use crate::waiting::succeeds;
 
 /// What a neighbour may wait for a reply while it is done, on a slow and busy machine.
 const PUNCTUAL: Duration = Duration::from_secs(5);
@@ -226,11 +227,9 @@ fn a_long_message_that_breaks_off_leaves_nothing_in_its_queue() {
         raw.send(&frame(DATA, 0, 1, &begin));
         raw.send(&frame(DATA, 0, 1, &[7; 16_000]).repeat(2));
         let wait_for = |is_done: &dyn Fn() -> bool| {
-            let deadline = Instant::now() + PATIENCE;
-            while !is_done() {
-                assert!(Instant::now() < deadline, "{name} holds {} bytes", held());
-                std::thread::sleep(Duration::from_millis(1));
-            }
+            succeeds(&format!("the bytes that {name} holds"), PATIENCE, || {
+                if is_done() { Ok(()) } else { Err(held()) }
+            });
         };
         wait_for(&|| held() >= 48_000);
         assert!(held() < 100_000, "what has not come does not count");

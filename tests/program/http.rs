@@ -9,6 +9,7 @@ use ringway_client::TakeOptions;
 
 use crate::command::Server;
 use crate::documented;
+use crate::waiting::within;
 
 /// Longer than anything here takes on a slow and busy machine.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -265,10 +266,7 @@ fn a_drain_serves_takes_and_tells_the_rest() {
     };
     assert!(ask("GET /readyz").contains("\"ready\""));
     server.signal("TERM");
-    let deadline = Instant::now() + PATIENCE;
-    while ask("GET /readyz").contains("200 OK") {
-        assert!(Instant::now() < deadline, "it does not drain");
-    }
+    within("the server drains", PATIENCE, || !ask("GET /readyz").contains("200 OK"));
     assert!(ask("POST /v1/queues/jobs/messages").contains("503 Service Unavailable"));
     assert!(ask("POST /v1/queues/jobs/take?ack=true").contains("\"payload\":\"hello\""));
     let (status, said) = server.ended();

@@ -45,7 +45,7 @@ mod tune;
 mod unread;
 mod users;
 mod values;
-#[path = "../common/waiting.rs"]
-mod waiting;
 mod wire;
 mod work;
+
+use command::waiting;

@@ -9,6 +9,7 @@ use ringway_client::{Client, Code, Error, Options, QueueId, TakeOptions};
 
 use crate::command::{Server, ringway};
 use crate::http::exchange;
+use crate::waiting::succeeds;
 
 const SERVE: [&str; 2] = ["--shards", "1"];
 /// Long enough for memory to be given back and looked at on a busy host.
@@ -42,17 +43,12 @@ fn empty(client: &Client, queue: QueueId, mut messages: usize) {
 
 /// Asks until the answer is no refusal for want of memory.
 fn until_there_is_memory<T>(mut ask: impl FnMut() -> Result<T, Error>) -> T {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        match ask() {
-            Ok(answer) => return answer,
-            Err(error) if error.code() == Some(Code::Overloaded) => {
-                assert!(Instant::now() < deadline, "the memory does not come back: {error}");
-                std::thread::sleep(error.retry_after().expect("it is refused only for now") / 10);
-            }
-            Err(error) => panic!("{error}"),
-        }
-    }
+    succeeds("the memory comes back", PATIENCE, || {
+        ask().inspect_err(|error| {
+            assert_eq!(error.code(), Some(Code::Overloaded), "{error}");
+            assert!(error.retry_after().is_some(), "it is refused only for now");
+        })
+    })
 }
 
 #[test]

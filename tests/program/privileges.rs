@@ -2,11 +2,12 @@
 
 use std::fs;
 use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ringway_client::Options;
 
 use crate::command::{Server, ringway};
+use crate::waiting::within;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -51,10 +52,6 @@ fn tokens_do_not_stay_in_the_list_of_processes() {
     let mut take = ringway();
     take.args(["queue", "--address", &address, "take", "jobs", "--wait", "1m"]);
     let mut child = take.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it starts");
-    let deadline = Instant::now() + PATIENCE;
-    while shown(child.id()).contains("sesame") {
-        assert!(Instant::now() < deadline, "the token is shown");
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    within("the token is hidden", PATIENCE, || !shown(child.id()).contains("sesame"));
     child.kill().and_then(|()| child.wait()).expect("it ends");
 }

@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use rcgen::ExtendedKeyUsagePurpose::ClientAuth;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
@@ -13,6 +13,7 @@ use ringway_client::{Client, Error, NewMessage, Options, TakeOptions, Tls};
 use tempfile::TempDir;
 
 use crate::command::{Finished, Server, run};
+use crate::waiting::succeeds;
 
 /// Longer than anything here takes on a slow and busy machine.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -397,8 +398,7 @@ fn a_handshake_that_does_not_end_is_ended() {
         assert!(answer.len() < 200, "{answer:?}");
     }
     // On a busy host, a proper handshake can also take longer than this server waits.
-    let deadline = Instant::now() + PATIENCE;
-    while let Err(error) = Client::connect(&server.address, &files.options()) {
-        assert!(Instant::now() < deadline, "others are not served: {error}");
-    }
+    succeeds("another client is served", PATIENCE, || {
+        Client::connect(&server.address, &files.options())
+    });
 }

@@ -2,7 +2,7 @@
 
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ringway_client::{Paused, QueueOptions, Retry, TakeOptions};
 use serde_json::Value;
@@ -10,6 +10,7 @@ use tempfile::TempDir;
 
 use crate::command::{Finished, Server, run, without_settings};
 use crate::flow::start_stuck;
+use crate::waiting::{succeeds, within};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -36,15 +37,10 @@ impl Terminal {
         if !keys.is_empty() {
             self.tmux(&[&["send-keys"], keys].concat()).well();
         }
-        let deadline = Instant::now() + PATIENCE;
-        loop {
+        succeeds(&format!("the screen shows {text:?}"), PATIENCE, || {
             let screen = self.tmux(&["capture-pane", "-p"]).well();
-            if screen.contains(text) {
-                return screen;
-            }
-            assert!(Instant::now() < deadline, "no {text:?} in\n{screen}");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+            if screen.contains(text) { Ok(screen) } else { Err(screen) }
+        })
     }
 }
 
@@ -78,11 +74,7 @@ fn a_terminal_shows_queues_shards_and_workers() {
         terminal.shows(&["3"], "restarts");
         terminal.shows(&["Space"], "PAUSED");
         terminal.tmux(&["send-keys", "q"]).well();
-        let deadline = Instant::now() + PATIENCE;
-        while terminal.tmux(&["list-sessions"]).code == Some(0) {
-            assert!(Instant::now() < deadline, "the program has not ended");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        within("the program ends", PATIENCE, || terminal.tmux(&["list-sessions"]).code != Some(0));
     }
 }
 

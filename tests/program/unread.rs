@@ -2,12 +2,13 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::command::Server;
 use crate::http2::{
     END_HEADERS, END_STREAM, HEADERS, PATIENCE, Raw, WINDOW_UPDATE, call, frame, post,
 };
+use crate::waiting::reaches;
 
 /// The longest message that there is.
 const BYTES: usize = 16 << 20;
@@ -72,13 +73,7 @@ fn who_does_not_read_long_messages_takes_little_memory_and_gives_them_back() {
     let server = Server::start(&["--shards", "2"]);
     server.client().declare("jobs", None).expect("declared");
     (0..PEERS).for_each(|number| put(&server, "jobs", [b'x', 0xff][number % 2]));
-    let wait_for = |count: u64| {
-        let deadline = Instant::now() + PATIENCE;
-        while leased(&server) != count {
-            assert!(Instant::now() < deadline, "{} are leased, not {count}", leased(&server));
-            std::thread::sleep(Duration::from_millis(10));
-        }
-    };
+    let wait_for = |count: u64| reaches("the leased messages", PATIENCE, count, || leased(&server));
     for ask in [by_http1 as Ask, by_http2, by_grpc] {
         let before = memory_of(&server);
         let peers: Vec<_> = (0..PEERS).map(|_| ask(&server)).collect();

@@ -10,6 +10,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::command::{Finished, Server, run};
+use crate::waiting::{found, succeeds, until};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Asks for messages as they come.
@@ -58,18 +59,13 @@ impl Users {
 
     /// The lines of the audit log, once one of them fits.
     fn audited(&self, fits: impl Fn(&Value) -> bool) -> Vec<Value> {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
+        succeeds("the audit log has the line", PATIENCE, || {
             let text = fs::read_to_string(self.path("audit.json")).unwrap_or_default();
             let whole = text.rfind('\n').map_or("", |end| &text[..end]);
             let lines = whole.lines().map(|line| serde_json::from_str(line).expect("JSON"));
             let lines: Vec<Value> = lines.collect();
-            if lines.iter().any(&fits) {
-                return lines;
-            }
-            assert!(Instant::now() < deadline, "{text}");
-            std::thread::sleep(Duration::from_millis(10));
-        }
+            if lines.iter().any(&fits) { Ok(lines) } else { Err(text) }
+        })
     }
 }
 
@@ -230,9 +226,7 @@ fn a_stream_over_http_ends_with_its_user() {
             }
         });
         let leased = || worker.stat_queue(queue).expect("its figures").get(0, "leased");
-        while leased() == 0 {
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        until("a message is leased", || leased() > 0);
         users.token(&["revoke", "reader"]).well();
         streaming.join().expect("it does not panic")
     });
@@ -264,9 +258,8 @@ fn users_have_limits() {
     };
     assert_eq!(full.code(), Some(Code::QuotaExceeded));
     owner.purge(queue).expect("emptied");
-    while let Err(error) = small.put(queue, &[b"one"]) {
-        assert!(Instant::now() < deadline, "{error}");
-    }
+    let left = deadline.saturating_duration_since(Instant::now());
+    succeeds("the quota has room again", left, || small.put(queue, &[b"one"]));
 }
 
 #[test]
@@ -386,12 +379,9 @@ fn a_certificate_identifies_a_user() {
     let put = Finished::new(curl.output().expect("curl is there")).well();
     assert!(put.contains("first_sequence"), "{put}");
     users.token(&["revoke", "client"]).well();
-    let stranger = loop {
-        match client.open("orders") {
-            Err(error) if error.code() == Some(Code::Unauthorized) => break error,
-            _ => std::thread::sleep(Duration::from_millis(20)),
-        }
-    };
+    let stranger = found("the token is refused", || {
+        client.open("orders").err().filter(|error| error.code() == Some(Code::Unauthorized))
+    });
     assert!(!stranger.to_string().is_empty());
 }
 

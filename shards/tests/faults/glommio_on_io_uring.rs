@@ -64,15 +64,12 @@ fn a_doorbell_wakes_a_parked_executor_that_uses_no_cpu() {
     });
     let handle = handle.expect("it starts");
     for wake in 0..5 {
-        let rung = Instant::now();
-        while !doorbell.ring_if_parked() {
-            assert!(rung.elapsed() < Duration::from_secs(20), "it never parked");
-            std::thread::sleep(Duration::from_millis(1));
-        }
-        while wakes.load(Ordering::Acquire) == wake {
-            assert!(rung.elapsed() < Duration::from_secs(20), "it never woke");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        let limit = Duration::from_secs(20);
+        let took = waiting::within("it parks", limit, || doorbell.ring_if_parked());
+        let is_awake = || wakes.load(Ordering::Acquire) != wake;
+        waiting::within("it wakes", limit.saturating_sub(took), is_awake);
+        // An executor that spun instead of parking would use CPU time now.
+        std::thread::sleep(Duration::from_millis(20));
     }
     let cpu_ns = handle.join().expect("it returns");
     assert!(cpu_ns < 20_000_000, "parking five times cost {cpu_ns} ns of CPU");

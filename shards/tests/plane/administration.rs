@@ -3,6 +3,7 @@
 use crate::bindings::{bind, publish};
 use crate::peer::{Peer, name_on, plane, take};
 use crate::spread::{declare, figure, keyed, peers};
+use crate::waiting::within;
 use ringway_protocol::name::partition_of;
 use ringway_protocol::reply::Removal;
 use ringway_protocol::request::{Browse, MessageState, Put, Take, encode_remove};
@@ -156,15 +157,12 @@ fn a_queue_that_goes_by_itself_takes_its_bindings_with_it() {
         let started = Instant::now();
         for peer in &mut peers {
             // A publish would use the queue: the list of bindings does not.
-            loop {
+            let left = Duration::from_secs(10).saturating_sub(started.elapsed());
+            within("the idle queue is deleted", left, || {
                 let received = peer.ask(Request::Bindings { cursor: 0, limit: 9 });
                 let Reply::Bindings(page) = received.reply() else { panic!("{received:?}") };
-                if page.count() == 0 {
-                    break;
-                }
-                assert!(started.elapsed() < Duration::from_secs(10), "the queue stays");
-                std::thread::sleep(Duration::from_millis(5));
-            }
+                page.count() == 0
+            });
             assert_eq!(publish(peer, "idle.name", b"nowhere"), (0, 0, 0));
         }
         assert_eq!(peers[0].ask(Request::Open { name: &name }).code(), Code::NoSuchQueue);

@@ -3,12 +3,13 @@
 
 use crate::peer::{Peer, Received, name_on, plane, take};
 use crate::spread::figure;
+use crate::waiting::reaches;
 use ringway_protocol::request::{Download, Move, Publish, Put, Range, Upload, encode_nack};
 use ringway_protocol::{
     Attribute, BlobId, Code, GroupId, LeaseId, QueueId, QueueOptions, Records, Reply, Request,
     record,
 };
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const CHUNK: usize = 64 << 10;
 
@@ -114,11 +115,8 @@ fn five_mebibytes_go_through_a_queue_and_leave_nothing() {
         assert!(download(&mut reader, queue, named, length) == content, "every byte came back");
         assert_eq!(reader.ack(queue, lease, 1), (1, 0, 0));
         assert!(!is_there(&mut reader, queue, blob));
-        let until = Instant::now() + Duration::from_secs(10);
-        while held(&mut peer, queue) != before && Instant::now() < until {
-            std::thread::sleep(Duration::from_millis(5));
-        }
-        assert_eq!(held(&mut peer, queue), before, "from {from} to {to}");
+        let what = format!("the blob from {from} to {to} is freed");
+        reaches(&what, Duration::from_secs(10), before, || held(&mut peer, queue));
     }
 }
 

@@ -1,6 +1,7 @@
 //! The plane as an embedding program sees it: real threads, real sockets, lanes.
 
 use crate::peer::{PATIENCE, Peer, name_on, plane, take};
+use crate::waiting::reaches;
 use ringway_protocol::request::{Put, Take};
 use ringway_protocol::{Attribute, Code, QueueId, QueueOptions, Records, Reply, Request, record};
 use ringway_shards::lane::LaneError;
@@ -9,7 +10,7 @@ use ringway_shards::origin::Interface;
 use ringway_shards::plane::{Job, Plane, PlaneConfig, Pool};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// A queue of each shard.
 fn queues(peer: &mut Peer, shards: usize) -> Vec<QueueId> {
@@ -200,10 +201,10 @@ fn a_pool_that_stops_returns_what_it_has_not_begun() {
     });
     run.expect("the plane runs");
     let mut returned = Vec::new();
-    let until = Instant::now() + PATIENCE;
-    while returned.len() < 2 && Instant::now() < until {
+    reaches("the messages return", PATIENCE, 2, || {
         returned.extend(producer.dequeue().expect("the plane runs").map(<[u8]>::to_vec));
-    }
+        returned.len()
+    });
     assert_eq!(returned, [b"2", b"3"]);
 }
 

@@ -2,6 +2,7 @@
 
 use crate::peer::{Peer, batch, name_on, plane, subscribe, take};
 use crate::spread::{declare, figure, keyed, peers};
+use crate::waiting::{until, within};
 use ringway_protocol::record::{self, Attribute};
 use ringway_protocol::reply::Moved;
 use ringway_protocol::request::{
@@ -12,7 +13,7 @@ use ringway_protocol::{
     Code, GroupId, LeaseId, QueueId, QueueOptions, Records, Reply, Request, SpreadOrder,
     SubscriptionId,
 };
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 fn spread(peer: &mut Peer, queue: QueueId, spread: u16) -> Code {
     let options = QueueOptions { spread, ..options(peer, queue) };
@@ -146,9 +147,7 @@ fn who_waited_is_told_to_ask_again() {
             peers[2].put(queue, &[b"pushed"]);
             assert_eq!(peer.next().delivered().payloads, [b"pushed".to_vec()]);
             peer.send(Request::Take(Take { wait_ms: 60_000, ..take(queue, 1) }));
-            while figure(&mut peers[2], queue, "waiting_takes") == 0 {
-                std::thread::sleep(Duration::from_millis(1));
-            }
+            until("the take waits", || figure(&mut peers[2], queue, "waiting_takes") > 0);
             assert_eq!(spread(&mut peers[waiter], queue, parts), Code::Ok);
             let ended = [peer.next(), peer.next()];
             assert!(ended.iter().all(|ended| ended.code() == Code::NoSuchLease), "{ended:?}");
@@ -267,17 +266,11 @@ fn dead_letters_that_were_deleted_are_made_again_where_everybody_finds_them() {
         peers[shard].put(queue, &[b"poison"]);
         let lease = peers[shard].take(queue, 1).lease;
         nack(&mut peers[shard], (queue, lease), 1);
-        let started = Instant::now();
-        loop {
+        within(&format!("a dead letter of shard {shard}"), Duration::from_secs(15), || {
             let opened = peers[0].ask(Request::Open { name: &dead_letters });
-            if let Reply::Opened { queue: dead } = opened.reply()
-                && figure(&mut peers[1], dead, "ready") == 1
-            {
-                break;
-            }
-            assert!(started.elapsed() < Duration::from_secs(15), "no letter of shard {shard}");
-            std::thread::sleep(Duration::from_millis(5));
-        }
+            let Reply::Opened { queue: dead } = opened.reply() else { return false };
+            figure(&mut peers[1], dead, "ready") == 1
+        });
     }
 }
 

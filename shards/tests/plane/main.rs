@@ -33,4 +33,6 @@ mod spread_opening;
 mod spread_push;
 mod together;
 mod transfer;
+#[path = "../../../tests/common/waiting.rs"]
+mod waiting;
 mod workflows;

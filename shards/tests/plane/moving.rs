@@ -1,6 +1,7 @@
 //! Messages that are moved from queue to queue, wherever the queues live.
 
 use crate::peer::{Peer, name_on, plane, take};
+use crate::waiting::reaches;
 use ringway_protocol::record::{self, Attribute};
 use ringway_protocol::reply::Moved;
 use ringway_protocol::request::{HeaderFilter, Move, Put};
@@ -176,14 +177,10 @@ fn a_connection_that_is_gone_loses_nothing_that_it_moved() {
         peer.send(Request::Move(wanted(from, Some(to))));
         drop(peer);
         let mut all = 0;
-        for _ in 0..500 {
+        reaches(&format!("the messages of round {round}"), Duration::from_secs(10), 3, || {
             all += watcher.drain(from).len() + watcher.drain(to).len();
-            if all == 3 {
-                break;
-            }
-            std::thread::sleep(Duration::from_millis(5));
-        }
-        assert_eq!(all, 3, "round {round}");
+            all
+        });
     }
     std::thread::sleep(Duration::from_millis(50));
     assert_eq!(watcher.drain(from).len() + watcher.drain(to).len(), 0, "none was there twice");

@@ -1,6 +1,7 @@
 //! Queues that are spread over several shards.
 
 use crate::peer::{Delivered, Peer, batch, name_on, plane, take};
+use crate::waiting::{until, within};
 use ringway_protocol::record::{self, Attribute};
 use ringway_protocol::request::{Put, Take};
 use ringway_protocol::{Code, QueueId, QueueOptions, Records, Reply, Request, SpreadOrder};
@@ -195,15 +196,11 @@ fn a_connection_that_is_gone_waits_on_no_part() {
     for round in 0..10 {
         let mut peer = Peer::connect(plane.shard_addresses()[round % 2]);
         peer.send(Request::Take(Take { wait_ms: 60_000, ..take(queue, 5) }));
-        while figure(&mut watcher, queue, "waiting_takes") < 2 {
-            std::thread::sleep(Duration::from_millis(1));
-        }
+        until("the take waits on both parts", || figure(&mut watcher, queue, "waiting_takes") >= 2);
         drop(peer);
-        let started = Instant::now();
-        while figure(&mut watcher, queue, "waiting_takes") > 0 {
-            assert!(started.elapsed() < Duration::from_secs(20), "round {round}");
-            std::thread::sleep(Duration::from_millis(1));
-        }
+        within(&format!("no take waits in round {round}"), Duration::from_secs(20), || {
+            figure(&mut watcher, queue, "waiting_takes") == 0
+        });
     }
     for address in plane.shard_addresses() {
         Peer::connect(*address).put(queue, &[b"kept"]);

@@ -2,11 +2,12 @@
 
 use crate::peer::{Peer, Received, plane, subscribe};
 use crate::spread::{declare, figure, peers};
+use crate::waiting::{until, within};
 use ringway_protocol::frame::REPLY;
 use ringway_protocol::request::{Credit, Subscribe};
 use ringway_protocol::{Code, Kind, Reply, Request, SpreadOrder, SubscriptionId};
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Subscribes, and returns the subscription and the number of the request.
 fn subscribed(peer: &mut Peer, subscribe: Subscribe) -> (SubscriptionId, u32) {
@@ -111,11 +112,9 @@ fn a_subscription_ends_with_its_connection_and_with_its_queue() {
         gone.next();
         gone.next();
         drop(gone);
-        let started = Instant::now();
-        while figure(&mut peers[0], queue, "ready") < 2 {
-            assert!(started.elapsed() < Duration::from_secs(20), "what it held comes back");
-            std::thread::sleep(Duration::from_millis(1));
-        }
+        within("its messages come back", Duration::from_secs(20), || {
+            figure(&mut peers[0], queue, "ready") >= 2
+        });
         assert_eq!(figure(&mut peers[0], queue, "subscriptions"), 0);
         for peer in &mut peers {
             assert_eq!(peer.drain(queue).len(), 1);
@@ -190,9 +189,7 @@ fn many_subscriptions_share_what_comes() {
             .collect();
         producers.into_iter().for_each(|it| it.join().expect("no panic"));
         let mut watcher = Peer::connect(addresses[0]);
-        while figure(&mut watcher, queue, "messages") > 0 {
-            std::thread::sleep(Duration::from_millis(1));
-        }
+        until("the queue is empty", || figure(&mut watcher, queue, "messages") == 0);
         // Each consumer must get an end: those that have ended leave the rest to the others.
         let mut left = consumers;
         let mut seen = Vec::new();

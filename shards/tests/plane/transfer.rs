@@ -2,6 +2,7 @@
 
 use crate::bindings::{bind, publish};
 use crate::peer::{Peer, batch, name_on, plane, take};
+use crate::waiting::reaches;
 use ringway_protocol::request::{Put, Range, encode_transfer};
 use ringway_protocol::{Code, FullPolicy, LeaseId, QueueId, QueueOptions, Records, Reply, Request};
 use std::time::Duration;
@@ -145,7 +146,7 @@ fn a_connection_that_is_gone_ends_no_transfer() {
         drop(peer);
     }
     let mut left = ROUNDS as u64 + 1;
-    for _ in 0..200 {
+    reaches("the sum of jobs and results", Duration::from_secs(10), ROUNDS as u64, || {
         // A transfer that was never read leaves its job under the lease, and no result.
         let held =
             |peer: &mut Peer, queue| match peer.ask(Request::Stat { queue: Some(queue) }).reply() {
@@ -156,11 +157,8 @@ fn a_connection_that_is_gone_ends_no_transfer() {
                 other => panic!("{other:?}"),
             };
         left = held(&mut watcher, jobs);
-        if left + held(&mut watcher, results) == ROUNDS as u64 {
-            break;
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    }
+        left + held(&mut watcher, results)
+    });
     let done = watcher.drain(results).len() as u64;
     assert_eq!(left + done, ROUNDS as u64, "each is a job or a result, none is both");
 }

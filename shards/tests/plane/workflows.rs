@@ -1,6 +1,7 @@
 //! Workflows on any number of shards: steps, results, dead letters, full and deleted queues.
 
 use crate::peer::{Peer, batch, name_on, plane, take};
+use crate::waiting::succeeds;
 use ringway_protocol::request::{DEAD_LETTER, Put, Range, encode_transfer};
 use ringway_protocol::{Attribute, Code, QueueId, Records, Reply, Request, record};
 use std::thread::sleep;
@@ -16,28 +17,23 @@ fn ask(peer: &mut Peer, queue: QueueId, ask: &str) -> Result<String, (Code, Stri
 
 /// Waits until the state of an instance contains a text.
 fn wait_for(peer: &mut Peer, queue: QueueId, id: &str, text: &str) -> String {
-    for _ in 0..500 {
+    succeeds(&format!("the state has '{text}'"), Duration::from_secs(10), || {
         let state = ask(peer, queue, &format!("{{\"show\":\"{id}\"}}")).expect("it is there");
-        if state.contains(text) {
-            return state;
-        }
-        sleep(Duration::from_millis(10));
-    }
-    panic!("'{text}' is not in {:?}", ask(peer, queue, &format!("{{\"show\":\"{id}\"}}")));
+        if state.contains(text) { Ok(state) } else { Err(state) }
+    })
 }
 
 /// Takes the next message of a step, and returns its result to the workflow.
 fn work(peer: &mut Peer, queue: QueueId, flow: QueueId, result: &[u8]) {
-    let (lease, correlation) = (0..500)
-        .find_map(|_| {
-            let reply = peer.ask(Request::Take(take(queue, 1)));
-            let Reply::Delivery(delivery) = reply.reply() else { panic!("{reply:?}") };
-            sleep(Duration::from_millis(if delivery.records.is_none() { 10 } else { 0 }));
-            let record = delivery.records?.iter().next()?;
-            let correlation = record.headers().find(|(name, _)| *name == "ringway-correlation");
-            Some((delivery.lease, correlation.expect("a step has a correlation").1.to_vec()))
-        })
-        .expect("a message of the step");
+    let (lease, correlation) = succeeds("a message of the step", Duration::from_secs(10), || {
+        let reply = peer.ask(Request::Take(take(queue, 1)));
+        let Reply::Delivery(delivery) = reply.reply() else { panic!("{reply:?}") };
+        let Some(record) = delivery.records.and_then(|records| records.iter().next()) else {
+            return Err("an empty queue");
+        };
+        let correlation = record.headers().find(|(name, _)| *name == "ringway-correlation");
+        Ok((delivery.lease, correlation.expect("a step has a correlation").1.to_vec()))
+    });
     let mut answer = Vec::new();
     let header = Attribute::Header { name: "ringway-correlation", value: &correlation };
     record::write(&mut answer, &[header], result);

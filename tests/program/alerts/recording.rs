@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use crate::command::Finished;
+use crate::waiting::succeeds;
 
 pub const RULES: &str = include_str!("../../../deploy/alerts.yml");
 /// Longer than anything here takes on a slow and busy machine.
@@ -39,15 +40,10 @@ impl Scrape {
 
     /// Scrapes until the samples are as they should be.
     pub fn when(addresses: &[&str], mut is_reached: impl FnMut(&Self) -> bool) -> Self {
-        let began = Instant::now();
-        loop {
+        succeeds("the state is reached", PATIENCE, || {
             let scrape = Self::of(addresses);
-            if is_reached(&scrape) {
-                return scrape;
-            }
-            assert!(began.elapsed() < PATIENCE, "the state is not reached: {scrape:?}");
-            std::thread::sleep(Duration::from_millis(100));
-        }
+            if is_reached(&scrape) { Ok(scrape) } else { Err(format!("{scrape:?}")) }
+        })
     }
 
     /// `page` is `None` if the target has not answered with 200.

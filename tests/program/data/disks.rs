@@ -5,13 +5,14 @@ use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ringway_client::{Code, Error, Level, Options, QueueOptions, TakeOptions};
 use tempfile::TempDir;
 
 use super::drain;
 use crate::command::{Finished, Server, without_settings};
+use crate::waiting::{succeeds, within};
 
 /// Longer than a server takes to notice that its disk has room again.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -136,11 +137,9 @@ fn fill(disk: Disk) {
     }
     let client = server.client();
     assert_eq!(drain(&client, queue, Duration::ZERO).len(), stored);
-    let until = Instant::now() + PATIENCE;
-    while let Err(error) = client.put(queue, &["next"]) {
-        assert!(is_full(&error) && Instant::now() < until, "{error:?}");
-        thread::sleep(Duration::from_millis(20));
-    }
+    succeeds("there is room again", PATIENCE, || {
+        client.put(queue, &["next"]).inspect_err(|error| assert!(is_full(error), "{error:?}"))
+    });
     drop(server);
     assert_eq!(drain(&disk.serve().client(), queue, Duration::ZERO), ["next"]);
 }
@@ -169,11 +168,7 @@ fn files_are_freed_after_a_restart_on_a_disk_that_another_program_keeps_full() {
     take_all_room(&server);
     let client = server.client();
     assert_eq!(drain(&client, queue, Duration::ZERO).len(), stored);
-    let until = Instant::now() + PATIENCE;
-    while let Err(error) = client.put(queue, &["next"]) {
-        assert!(Instant::now() < until, "{error:?}");
-        thread::sleep(Duration::from_millis(20));
-    }
+    succeeds("there is room again", PATIENCE, || client.put(queue, &["next"]));
 }
 
 #[ignore = "needs mkfs, and root for loop devices"]
@@ -199,12 +194,10 @@ fn an_ordinary_user_restarts_and_consumes_on_a_disk_that_root_has_filled() {
         let payloads = vec![vec![b'x'; 2_000]; 500];
         (0..20).for_each(|_| _ = client.put(queue, &payloads).expect("there is room"));
         let inside = format!("/proc/{}/root{}", server.pid(), disk.path().display());
-        let until = Instant::now() + PATIENCE;
         let reserve = PathBuf::from(&inside).join("queues/reserve-logs.new");
-        while !reserve.metadata().is_ok_and(|it| it.len() >= 2 << 20) {
-            assert!(Instant::now() < until, "the server keeps no reserve");
-            thread::sleep(Duration::from_millis(20));
-        }
+        within("the server keeps a reserve", PATIENCE, || {
+            reserve.metadata().is_ok_and(|it| it.len() >= 2 << 20)
+        });
         let mut shell = Command::new("sh");
         let filled = shell.args(["-c", "cat /dev/zero >other"]).current_dir(inside).output();
         assert!(!filled.expect("a shell").status.success());

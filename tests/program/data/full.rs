@@ -1,12 +1,13 @@
 //! The disk is full: puts are refused, consumers go on, and puts are accepted when there is room.
 
 use std::fs;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ringway_client::{Code, Error, TakeOptions};
 
 use super::{Data, logs};
 use crate::command::run;
+use crate::waiting::{succeeds, within};
 
 /// Longer than the server takes to notice a change of the disk.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -20,11 +21,7 @@ fn a_full_disk_refuses_puts_and_serves_consumers() {
     let server = data.serve(&["--shards", "1"]);
     let client = server.client();
     let queue = client.declare("jobs", None).expect("declared");
-    let until = Instant::now() + PATIENCE;
-    while logs(data.path()).len() < 2 {
-        assert!(Instant::now() < until, "the second log file is not created");
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    within("the second log file is created", PATIENCE, || logs(data.path()).len() >= 2);
     // The third log file cannot be created as long as this directory has its name.
     let third = data.path().join("log-0000000003-0.ringway.new");
     fs::create_dir(&third).expect("there is room");
@@ -49,10 +46,8 @@ fn a_full_disk_refuses_puts_and_serves_consumers() {
         assert!(!taken.is_empty() && settled.settled == taken.count(), "{settled:?}");
     }
     fs::remove_dir(&third).expect("it is empty");
-    let until = Instant::now() + PATIENCE;
-    while let Err(error) = client.put(queue, &["small"]) {
-        assert!(is_full(&error) && Instant::now() < until, "{error:?}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    succeeds("there is room again", PATIENCE, || {
+        client.put(queue, &["small"]).inspect_err(|error| assert!(is_full(error), "{error:?}"))
+    });
     assert!(top().starts_with("Queues\n"));
 }

@@ -1,11 +1,12 @@
 //! Each level of acknowledgement keeps what it promises, and says so.
 
 use std::io::Read;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ringway_client::{Client, Code, Error, Level, NewMessage, QueueOptions, TakeOptions};
 
 use super::{Data, drain, logs};
+use crate::waiting::within;
 
 /// The levels in the options of queues, and what puts are acknowledged with.
 const LEVELS: [(&str, Level, Level); 4] = [
@@ -87,11 +88,7 @@ fn a_long_message_moves_to_a_queue_in_memory_but_not_back() {
     (0..150).for_each(|_| drop(client.put(stored, &batch).expect("put")));
     let second_log = logs(data.path()).remove(1);
     client.purge(stored).expect("purged");
-    let began = Instant::now();
-    while second_log.exists() {
-        assert!(began.elapsed() < Duration::from_secs(120), "no checkpoint has freed the file");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    within("a checkpoint frees the file", Duration::from_secs(120), || !second_log.exists());
     let (taken, mut read) = (client.take(in_memory, &TakeOptions::default()), Vec::new());
     let taken = taken.expect("taken");
     let message = taken.messages().next().expect("it has stayed");

@@ -29,6 +29,7 @@ use ringway_shards::storage::recovery::{Progress, recover};
 use tempfile::TempDir;
 
 use crate::command::{Server, run};
+use crate::waiting::within;
 
 /// Bytes that are examined at once.
 const BLOCK: usize = 64 << 10;
@@ -149,12 +150,10 @@ fn batch_of(message: &NewMessage<'_>) -> Batch {
 
 /// Waits until a queue exists and has a message.
 fn wait_for_message(client: &Client, name: &str) {
-    let until = Instant::now() + Duration::from_secs(10);
     let shown = || client.open(name).and_then(|queue| client.peek(queue, 1));
-    while !shown().is_ok_and(|shown| !shown.is_empty()) {
-        assert!(Instant::now() < until, "{name} stays empty");
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    within(&format!("{name} has a message"), Duration::from_secs(10), || {
+        shown().is_ok_and(|shown| !shown.is_empty())
+    });
 }
 
 #[test]

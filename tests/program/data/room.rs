@@ -12,6 +12,7 @@ use ringway_client::{Client, Code, Error, NewMessage, QueueId};
 use super::{Data, drain};
 use crate::cluster::ask;
 use crate::command::{Finished, Server, free_address, without_settings};
+use crate::waiting::within;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -86,11 +87,7 @@ fn a_disk_that_fills_up_is_mostly_used_for_messages() {
         let take = |queue: &QueueId| drain(&client, *queue, Duration::ZERO).len();
         assert_eq!(queues.iter().map(take).sum::<usize>(), 8 * puts);
         for queue in queues.iter().cycle().take(2 * puts) {
-            let began = Instant::now();
-            while !put(&client, *queue) {
-                assert!(began.elapsed() < PATIENCE, "{shards}: the disk stays full");
-                sleep(Duration::from_millis(20));
-            }
+            within(&format!("{shards}: the disk has room"), PATIENCE, || put(&client, *queue));
             assert_eq!(take(queue), 8);
         }
     }

@@ -11,13 +11,13 @@ pub use watching::BROKEN_POOL;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::process::{Child, Command, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ringway_client::{Client, Failed, Outcome, Retry, TakeOptions, Taken};
 use serde_json::Value;
 
 use crate::command::{Finished, Server, ringway};
-use crate::waiting::until;
+use crate::waiting::{reaches, until};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Numbers that a floating-point number would change, and a backslash.
@@ -100,10 +100,6 @@ fn figure(server: &Server, queue: &str, name: &str) -> Value {
 
 /// Waits until a queue exists and has so many ready messages.
 pub fn wait_for_ready(client: &Client, name: &str, messages: u64) {
-    let deadline = Instant::now() + PATIENCE;
     let ready = || Some(client.stat_queue(client.open(name).ok()?).ok()?.get(0, "ready"));
-    while ready() != Some(messages) {
-        assert!(Instant::now() < deadline, "{name} has {:?} messages", ready());
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    reaches(&format!("the ready messages of {name}"), PATIENCE, Some(messages), ready);
 }

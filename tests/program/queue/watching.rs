@@ -4,6 +4,7 @@ use std::process::Stdio;
 
 use super::{json, served, text};
 use crate::command::{Finished, Server, ringway};
+use crate::waiting::until;
 
 #[test]
 fn what_is_pushed_is_printed_and_acknowledged() {
@@ -27,13 +28,11 @@ fn ctrl_c_ends_a_subscription_well() {
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
     let subscribed =
         || json(&server.queue(&["stat", "jobs", "--json"]).well())["subscriptions"] == 1;
-    while !subscribed() {
-        std::thread::sleep(std::time::Duration::from_millis(10));
-    }
+    until("it has subscribed", subscribed);
     server.queue(&["put", "jobs", "x"]).well();
-    while json(&server.queue(&["stat", "jobs", "--json"]).well())["acks"] == 0 {
-        std::thread::sleep(std::time::Duration::from_millis(10));
-    }
+    until("it acknowledges", || {
+        json(&server.queue(&["stat", "jobs", "--json"]).well())["acks"] != 0
+    });
     let line = format!("kill -INT {}", child.id());
     let status = std::process::Command::new("sh").args(["-c", &line]).status().expect("a shell");
     assert!(status.success());

@@ -1,20 +1,19 @@
 //! Which spans are sent again, which are lost, and how an operator learns of it.
 
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use super::collector::{CLOSE, Collector, SILENCE};
 use super::{PATIENCE, put_traced, serve};
 use crate::command::{Server, free_address};
+use crate::waiting::within;
 
 /// So long that no test reaches it, in milliseconds.
 const NEVER: &str = "600000";
 
 fn await_metric(server: &Server, sample: &str) {
-    let deadline = Instant::now() + PATIENCE;
-    while !crate::http::get(&server.address, "/metrics").contains(&format!("\n{sample}\n")) {
-        assert!(Instant::now() < deadline, "/metrics never has {sample}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    within(&format!("/metrics has {sample}"), PATIENCE, || {
+        crate::http::get(&server.address, "/metrics").contains(&format!("\n{sample}\n"))
+    });
 }
 
 #[test]

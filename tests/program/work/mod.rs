@@ -14,13 +14,13 @@ mod waiting;
 use std::fs::{self, File};
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus};
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::command::{Server, ringway, run};
+use crate::waiting::within;
 
 /// Longer than anything here takes on a slow and busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(60);
@@ -141,12 +141,9 @@ impl Drop for Pool {
     }
 }
 
-pub fn wait(what: &str, mut is_so: impl FnMut() -> bool) {
-    let until = Instant::now() + PATIENCE;
-    while !is_so() {
-        assert!(Instant::now() < until, "not in time: {what}");
-        sleep(Duration::from_millis(20));
-    }
+#[track_caller]
+pub fn wait(what: &str, is_so: impl FnMut() -> bool) {
+    within(what, PATIENCE, is_so);
 }
 
 fn signal(pid: u32, name: &str) {

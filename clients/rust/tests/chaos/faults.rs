@@ -12,6 +12,7 @@ use ringway_shards::plane::{Plane, PlaneConfig};
 
 use crate::proxy::{End, HOST, Proxy, Treatment};
 use crate::runtime;
+use crate::waiting::{until, within};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 /// Bytes of a greeting and its answer, at least.
@@ -71,9 +72,7 @@ fn a_result_stays_unknown_when_no_server_is_left() {
     proxy.strike(End::Silence);
     thread::scope(|scope| {
         let ack = scope.spawn(|| client.ack(&taken, &[taken.all()]));
-        while direct.stat_queue(queue).unwrap().get(0, "leased") > 0 {
-            thread::sleep(Duration::from_millis(1));
-        }
+        until("the ack has arrived", || direct.stat_queue(queue).unwrap().get(0, "leased") == 0);
         drop(proxy);
         let error = ack.join().unwrap().expect_err("no server answers");
         assert!(error.fate_unknown(), "{error}");
@@ -290,9 +289,8 @@ fn a_late_reply_is_an_error_and_the_client_recovers() {
         "after {:?}",
         began.elapsed()
     );
-    while client.ping().is_err() {
-        assert!(began.elapsed() < Duration::from_secs(30), "it looks for another connection");
-    }
+    let left = Duration::from_secs(30).saturating_sub(began.elapsed());
+    within("it finds another connection", left, || client.ping().is_ok());
 }
 
 /// A shard's own address cannot be reached, as behind a firewall. After a second its queues are

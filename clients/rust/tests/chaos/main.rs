@@ -5,6 +5,8 @@
 //! sockets still differs from run to run.
 
 mod faults;
+#[path = "../../../../tests/common/waiting.rs"]
+mod waiting;
 
 use std::str::FromStr;
 use std::thread;

@@ -16,6 +16,8 @@ mod restarts;
 mod sharing;
 mod subscriptions;
 mod support;
+mod timeouts;
+#[path = "../../../../tests/common/waiting.rs"]
 mod waiting;
 
 use std::time::Duration;

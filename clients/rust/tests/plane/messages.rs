@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use ringway_client::{Batch, Code, FullPolicy, NewMessage, PutOutcome, QueueOptions, TakeOptions};
 
+use crate::waiting::until;
 use crate::{connect, refusal, served, take, take_within, texts};
 
 const SOON: Duration = Duration::from_millis(400);
@@ -96,10 +97,11 @@ fn a_put_waits_for_room_where_the_queue_holds_it() {
     client.put(queue, &["first"]).unwrap();
     let producer = connect(&plane);
     let held = thread::spawn(move || producer.put(queue, &["second"]).map(|_| producer));
-    while client.stat_queue(queue).unwrap().get(0, "held_puts") == 0 {
-        assert!(!held.is_finished(), "it found no room, and did not wait");
-        thread::sleep(Duration::from_millis(1));
-    }
+    until("the put is held", || {
+        let is_held = client.stat_queue(queue).unwrap().get(0, "held_puts") > 0;
+        assert!(is_held || !held.is_finished(), "it found no room, and did not wait");
+        is_held
+    });
     let taken = take(&client, queue);
     client.ack(&taken, &[taken.all()]).unwrap();
     let producer = held.join().unwrap().expect("there is room now");

@@ -9,6 +9,7 @@ use ringway_client::{
 };
 use ringway_shards::plane::{Plane, PlaneConfig};
 
+use crate::waiting::succeeds;
 use crate::{refusal, take, texts};
 
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -131,14 +132,9 @@ fn a_program_that_looks_without_waiting_goes_on_after_a_restart() {
     let plane = restart(plane);
     let producer = connect(&plane);
     producer.put(producer.declare("jobs", None).unwrap(), &["job"]).unwrap();
-    let began = Instant::now();
-    let delivery = loop {
-        if let Some(delivery) = subscription.next(Duration::ZERO).expect("the server is there") {
-            break delivery;
-        }
-        assert!(began.elapsed() < PATIENCE);
-        std::thread::sleep(Duration::from_millis(1));
-    };
+    let delivery = succeeds("the job is delivered", PATIENCE, || {
+        subscription.next(Duration::ZERO).expect("the server is there").ok_or("no delivery")
+    });
     assert_eq!(texts(&delivery), ["job"]);
 }
 

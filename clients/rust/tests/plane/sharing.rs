@@ -13,6 +13,7 @@ use ringway_client::{
 use ringway_shards::plane::{Plane, PlaneConfig};
 
 use crate::producers::lossy;
+use crate::waiting::within;
 use crate::{connect, refusal, served, take, texts};
 
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -245,10 +246,8 @@ fn an_idle_connection_is_closed_and_opened_again() {
     let options = Options { idle_timeout: Duration::from_millis(100), ..Options::default() };
     let client = Client::connect(&plane.address().to_string(), &options).unwrap();
     let connections = || watcher.stat_plane().unwrap().sum("connections");
-    let (before, began) = (connections(), Instant::now());
-    while connections() >= before && began.elapsed() < PATIENCE {
-        thread::sleep(Duration::from_millis(20));
-    }
+    let before = connections();
+    within("a connection is closed", PATIENCE, || connections() < before);
     assert_eq!(connections(), before - 1, "the idle one is gone");
     client.ping().expect("it connects again");
 }

@@ -1,5 +1,6 @@
 //! Clients over HTTP that make little room for what they follow, or wait before they send.
 
+use crate::waiting::succeeds;
 use crate::{PATIENCE, start};
 use ringway_gateway::GatewayConfig;
 use ringway_shards::origin::Interface;
@@ -9,7 +10,7 @@ use serde_json::Value;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Bytes that a stream of HTTP/2 may bring before its client has made more room.
 const WINDOW_BYTES: usize = 65_535;
@@ -81,15 +82,12 @@ fn what_a_follower_has_no_room_for_goes_back_to_the_queue() {
         // Long enough for a server that would acknowledge more to do it.
         std::thread::sleep(Duration::from_millis(300));
         drop(socket);
-        let deadline = Instant::now() + PATIENCE;
-        let left = loop {
+        let left = succeeds("no message is leased", PATIENCE, || {
             let queue = curl(&plane, &[], &format!("/v1/queues/{queue}"));
             let queue: Value = serde_json::from_str(&queue).expect("JSON");
-            if queue["figures"]["leased"] == 0 {
-                break queue["figures"]["ready"].as_u64().expect("a number");
-            }
-            assert!(Instant::now() < deadline, "{queue}");
-        };
+            let ready = queue["figures"]["ready"].as_u64().expect("a number");
+            if queue["figures"]["leased"] == 0 { Ok(ready) } else { Err(queue) }
+        });
         assert_eq!(left + seen as u64, MESSAGES, "{queue}: {seen} were delivered whole");
     }
 }

@@ -3,6 +3,8 @@
 mod grpc;
 mod http;
 mod turned_away;
+#[path = "../../../../tests/common/waiting.rs"]
+mod waiting;
 
 use ringway_gateway::{Gateway, GatewayConfig};
 use ringway_shards::plane::{Plane, PlaneConfig};

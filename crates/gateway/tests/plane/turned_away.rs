@@ -1,6 +1,7 @@
 //! Clients that a full server turns away, and consumers that come while it drains, over HTTP and
 //! gRPC.
 
+use crate::waiting::until_async;
 use crate::{PATIENCE, channel, start, within};
 use ringway_gateway::GatewayConfig;
 use ringway_gateway::proto::queue_service_client::QueueServiceClient;
@@ -68,7 +69,8 @@ fn a_grpc_consumer_that_comes_while_the_server_drains_is_served() {
     drop(lane);
     let drain = std::thread::spawn(move || plane.drain(PATIENCE, || false));
     within(async {
-        while serving_status(&address).await == ServingStatus::Serving {}
+        let drains = async || serving_status(&address).await != ServingStatus::Serving;
+        until_async("the plane drains", tokio::time::sleep, drains).await;
         let mut queues = QueueServiceClient::new(channel(&address).await);
         let request =
             TakeRequest { queue: "jobs".to_owned(), messages_max: 1, ..TakeRequest::default() };

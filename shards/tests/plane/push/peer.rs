@@ -3,6 +3,7 @@
 pub use crate::peer::{PATIENCE, subscribe};
 
 use crate::peer::{self, Received, batch, name_on, plane, take};
+use crate::waiting::reaches;
 use ringway_protocol::request::{
     ChangeGroup, GroupFlags, GroupOperation, Put, Range, Start, Subscribe, Take, encode_settle,
 };
@@ -13,7 +14,7 @@ use ringway_shards::plane::Plane;
 use socket2::SockRef;
 use std::collections::VecDeque;
 use std::io::ErrorKind;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// How long nothing must come for "nothing comes".
 const QUIET: Duration = Duration::from_millis(60);
@@ -192,11 +193,7 @@ impl Peer {
 
     /// Waits until a figure of a queue has a value.
     pub fn until(&mut self, queue: QueueId, column: &str, value: u64) {
-        let until = Instant::now() + PATIENCE;
-        while self.figure(queue, column) != value {
-            assert!(Instant::now() < until, "{column} is {}", self.figure(queue, column));
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        reaches(column, PATIENCE, value, || self.figure(queue, column));
     }
 
     /// Ends the connection with a reset.

@@ -1,9 +1,9 @@
 //! `Call`, answered by workers that use gRPC as well.
 
 use std::collections::HashMap;
-use std::time::Duration;
 
 use super::{Ingest, Queues, declare, wanted, with_plane};
+use crate::waiting::until_async;
 use futures_util::future::join;
 use ringway_gateway::proto::finish_request::Outcome;
 use ringway_gateway::proto::workflow_service_client::WorkflowServiceClient;
@@ -79,9 +79,10 @@ fn a_call_brings_the_progress_and_the_result_of_a_job() {
 /// Waits until there is no reply queue.
 async fn replies_are_deleted(queues: &mut Queues) {
     let replies = ListRequest { prefix: "ringway-replies/".into(), ..ListRequest::default() };
-    while !queues.list(replies.clone()).await.expect("a list").into_inner().queues.is_empty() {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    until_async("the reply queues are deleted", tokio::time::sleep, async || {
+        queues.list(replies.clone()).await.expect("a list").into_inner().queues.is_empty()
+    })
+    .await;
 }
 
 /// Takes one job and reports these outcomes; returns the last request.
