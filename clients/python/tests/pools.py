@@ -6,14 +6,13 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
-from server import PROGRAM
+from server import PROGRAM, until
 
 import ringway
 
@@ -74,10 +73,7 @@ class Pool:
 
     def wait(self, condition: Callable[[], object]) -> None:
         """Waits until a condition holds."""
-        end = time.monotonic() + PATIENCE
-        while not condition():
-            assert time.monotonic() < end, self.log()
-            time.sleep(0.02)
+        until(condition, PATIENCE, self.log, pause=0.02)
 
     def send(self, number: signal.Signals, to_all: bool = False) -> None:
         """Sends a signal to the pool, or to each of its processes."""

@@ -28,12 +28,17 @@ def free_port() -> int:
     raise AssertionError("loopback has free ports")
 
 
-def until(is_reached: Callable[[], object]) -> None:
-    """Waits for a condition."""
-    deadline = time.monotonic() + 30
+def until(
+    is_reached: Callable[[], object],
+    seconds: float = 30,
+    explain: Callable[[], str] = lambda: "the condition was not reached",
+    pause: float = 0.01,
+) -> None:
+    """Waits for a condition. After `seconds` it fails with the text of `explain`."""
+    deadline = time.monotonic() + seconds
     while not is_reached():
-        assert time.monotonic() < deadline, "the condition was not reached"
-        time.sleep(0.01)
+        assert time.monotonic() < deadline, explain()
+        time.sleep(pause)
 
 
 @contextmanager
@@ -52,11 +57,8 @@ def serving(
     process = subprocess.Popen(command)
     started(process.pid)
     try:
-        deadline = time.monotonic() + 30
-        while not port_file.exists():
-            assert process.poll() is None, "the server ended at once"
-            assert time.monotonic() < deadline, "the server does not come up"
-            time.sleep(0.01)
+        until(lambda: port_file.exists() or process.poll() is not None)
+        assert port_file.exists(), "the server ended at once"
         yield port_file.read_text().strip()
     finally:
         process.kill()

@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 
 import pytest
-from server import Proxy, serving
+from server import Proxy, serving, until
 
 import ringway
 
@@ -31,8 +31,7 @@ def test_nothing_is_lost_and_nothing_is_there_twice(proxy: Proxy, one_port: str,
         for worker in workers:
             worker.start()
         for progress in range(0, 400, 40):
-            while len(acknowledged) < progress:
-                time.sleep(0.001)
+            until(lambda: len(acknowledged) >= progress, pause=0.001)  # noqa: B023
             proxy.drop_replies = True
             time.sleep(0.02)
             proxy.drop_replies = False

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from server import free_port, serving
+from server import free_port, serving, until
 from strangers import of_another_version, reads_lines, stranger
 
 import ringway
@@ -172,13 +172,13 @@ def test_a_real_redis(tmp_path: Path) -> None:
     port = free_port()
     command = ["redis-server", "--port", str(port), "--dir", str(tmp_path), "--save", ""]
     server = subprocess.Popen(command, stdout=subprocess.DEVNULL)
+
+    def listens() -> bool:
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", port)) == 0
+
     try:
-        while True:
-            try:
-                socket.create_connection(("127.0.0.1", port)).close()
-                break
-            except ConnectionRefusedError:
-                time.sleep(0.02)
+        until(listens)
         check(f"127.0.0.1:{port}", ringway.NotRingway, "says nothing, as Redis does")
     finally:
         server.kill()

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from server import Proxy, serving
+from server import Proxy, serving, until
 
 import ringway
 
@@ -158,8 +158,7 @@ def test_a_loop_outlives_a_short_absence(tmp_path: Path) -> None:
             target=lambda: found.extend(message.payload for message in queue.consume(idle=3))
         )
         worker.start()
-        while not found:
-            time.sleep(0.01)
+        until(lambda: found)
     time.sleep(0.5)
     with serving(tmp_path, port=int(address.split(":")[1])):
         time.sleep(0.5)

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from server import serving
+from server import serving, until
 
 import ringway
 
@@ -241,9 +241,7 @@ def test_a_subscription_keeps_its_credit(server: Server) -> None:
         server.restart()
         queue.put_many([b"x"] * 5)
         next(pushed)
-        deadline = time.monotonic() + 5
-        while queue.stat()["leased"] < 3 and time.monotonic() < deadline:
-            time.sleep(0.01)
+        until(lambda: queue.stat()["leased"] >= 3, 5)
         assert queue.stat()["leased"] == 3
 
 
@@ -290,17 +288,13 @@ def test_threads_share_a_subscription_over_a_restart(server: Server) -> None:
 
 def disconnected(client: ringway.Client) -> None:
     """Waits until an unused connection was closed, while the server continues."""
-    deadline = time.monotonic() + 10
-    while client.state is not ringway.State.IDLE:
-        assert time.monotonic() < deadline
-        time.sleep(0.01)
+    until(lambda: client.state is ringway.State.IDLE, 10)
 
 
 def test_a_deleted_queue_stays_deleted(address: str, name: str) -> None:
     """A new connection does not mean that the server was restarted."""
     with ringway.connect(address, idle=0.2) as client, ringway.connect(address) as admin:
-        while admin.stat()[0]["uptime_ms"] < 1000:
-            time.sleep(0.1)
+        until(lambda: admin.stat()[0]["uptime_ms"] >= 1000, pause=0.1)
         queue = client.declare(name)
         own = client.declare(f"{name}-own")
         admin.open(name).delete()

@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Iterator
 
 import pytest
-from server import Proxy
+from server import Proxy, until
 
 import ringway
 
@@ -75,14 +75,10 @@ def test_a_subscription_that_was_dropped(address: str, name: str) -> None:
         queue.put_many([b"x"] * 20)
         message = next(iter(queue.subscribe()))
         deadline = time.monotonic() + 10
-        while queue.stat()["leased"] > 1:
-            assert time.monotonic() < deadline
-            time.sleep(0.01)
+        until(lambda: queue.stat()["leased"] <= 1, 10)
         message.ack()
         assert queue.stat()["acks"] == 1
-        while queue.stat()["subscriptions"]:
-            assert time.monotonic() < deadline
-            time.sleep(0.05)
+        until(lambda: not queue.stat()["subscriptions"], deadline - time.monotonic())
 
 
 def test_what_a_broken_connection_took_back_is_not_handed_out(proxy: Proxy, name: str) -> None:

@@ -5,14 +5,13 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from types import ModuleType
 
 import pytest
-from server import PROGRAM, ROOT
+from server import PROGRAM, ROOT, until
 from test_page import examples
 
 import ringway
@@ -100,12 +99,14 @@ import threading, time
 threading.Thread(target=time.sleep, args=[50]).start()
 raise ValueError("no database")
 """
-    said, end = "", time.monotonic() + 40
+    pieces: list[str] = []
+
+    def said() -> str:
+        pieces.append(capfd.readouterr().err)
+        return "".join(pieces)
+
     with working(address, name, tmp_path, code, "--python", "tasks:handle"):
-        while "ValueError: no database" not in said:
-            assert time.monotonic() < end, said
-            time.sleep(0.05)
-            said += capfd.readouterr().err
+        until(lambda: "ValueError: no database" in said(), 40, said, pause=0.05)
 
 
 def test_files_near_the_interpreter_are_reloaded(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,13 +8,13 @@ import shutil
 import signal
 import subprocess
 import tempfile
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 from pools import MEET, PATIENCE, Pool, pool_fixture  # noqa: F401
+from server import until
 
 
 def test_aiohttp_keeps_its_session_between_jobs(pool: Pool, address: str) -> None:
@@ -55,10 +55,13 @@ def database() -> Iterator[str]:
         where = f"host={folder} port=5432 user=test dbname=postgres"
         with subprocess.Popen(serve, **how) as server:
             try:
-                end = time.monotonic() + PATIENCE
-                while subprocess.run([programs / "pg_isready", "-q", "-d", where]).returncode:
-                    assert server.poll() is None and time.monotonic() < end
-                    time.sleep(0.05)
+                ask = [str(programs / "pg_isready"), "-q", "-d", where]
+                until(
+                    lambda: server.poll() is not None or subprocess.call(ask) == 0,
+                    PATIENCE,
+                    pause=0.05,
+                )
+                assert server.poll() is None, "the database server has ended"
                 yield where
             finally:
                 server.send_signal(signal.SIGQUIT)
