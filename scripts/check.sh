@@ -3,6 +3,7 @@
 # Tests wait for most of their time, so the steps that only compute use the idle CPUs meanwhile.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+export ALL_TESTS=yes # see scripts/tests.sh
 times=$(mktemp) failed=
 trap 'echo "check: step, seconds, CPU seconds"; cat "$times"; rm "$times"' EXIT
 

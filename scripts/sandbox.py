@@ -3,12 +3,13 @@
 
 sandbox.py no-io-uring COMMAND...    io_uring is forbidden, as in a default container
 sandbox.py no-iowait-flag COMMAND... io_uring does not know NO_IOWAIT, as before Linux 6.15
-sandbox.py has-io-uring              exits with 0 if this host allows the ring of a shard
+sandbox.py has-io-uring              exits with 0 if the host allows a shard's ring, 77 if not
 """
 
 import ctypes
 import errno
 import os
+import re
 import struct
 import sys
 
@@ -35,7 +36,16 @@ FILTERS = {
 libc = ctypes.CDLL(None, use_errno=True)
 if sys.argv[1:] == ["has-io-uring"]:
     parameters = (ctypes.c_uint32 * 30)(0, 0, SINGLE_ISSUER | DEFER_TASKRUN)
-    sys.exit(int(libc.syscall(SETUP, 1, parameters) < 0))
+    if libc.syscall(SETUP, 1, parameters) >= 0:
+        sys.exit(0)
+    refusals = [errno.EPERM, errno.EACCES, errno.ENOSYS]
+    if [int(part) for part in re.findall(r"\d+", os.uname().release)] < [6, 1]:
+        refusals.append(errno.EINVAL)  # these kernels do not know the flags
+    reason = f"io_uring_setup: {os.strerror(ctypes.get_errno())}"
+    if ctypes.get_errno() not in refusals:
+        sys.exit(reason)
+    sys.stdout.write(f"{reason}\n")
+    sys.exit(77)
 if not sys.argv[2:] or sys.argv[1] not in FILTERS:
     sys.exit(__doc__)
 rules = [(LOAD, 0, 0, NUMBER), *FILTERS[sys.argv[1]], (RETURN, 0, 0, ALLOW)]

@@ -23,6 +23,7 @@ mod http;
 mod http2;
 mod idle;
 mod jobs;
+mod left_out;
 mod levels;
 mod memory;
 mod metrics;
