@@ -130,9 +130,10 @@ api: ## whether the Rust and Python APIs still serve programs of the last releas
 	@scripts/api.sh $(ARGS)
 
 .PHONY: options
-options: ## write what derives from the tables of options and operations, after a change of one
+options: ## write openapi.json, and what derives from the tables of options and operations
 	WRITE_DERIVED=yes cargo test --quiet --package ringway-jobs --test derived
 	@$(MAKE) proto
+	WRITE_DERIVED=yes cargo test --quiet --package ringway-gateway --lib http::openapi
 
 proto: ## make Rust code of the .proto files again, after a change of one
 	cargo run --quiet --locked --manifest-path proto/generate/Cargo.toml \

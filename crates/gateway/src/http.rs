@@ -44,7 +44,7 @@ const FINISH_BODY_BYTES_MAX: u64 = 7 << 20;
 /// Bytes of the body of a schedule, whose payload of 64 KiB may be escaped in the same way.
 const SCHEDULE_BODY_BYTES_MAX: u64 = 7 << 16;
 
-/// Every request, as OpenAPI describes it.
+/// Every request, as OpenAPI describes it. `make options` generates the file from `http/openapi/`.
 const DESCRIPTION: &str = include_str!("http/openapi.json");
 
 /// Answers one request, whatever becomes of it.
@@ -308,3 +308,6 @@ fn misplaced(name: &str) -> Problem {
     );
     Problem::new(StatusCode::METHOD_NOT_ALLOWED, sentence).allow(methods)
 }
+
+#[cfg(test)]
+mod openapi;

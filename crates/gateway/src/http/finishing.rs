@@ -17,7 +17,7 @@ const EXAMPLE: &str = r#"{"lease": "...", "outcome": "done", "result": "..."}"#;
 
 /// Which outcome a body reports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Kind {
+pub enum Kind {
     Done,
     Failed,
     NotBegun,
@@ -25,9 +25,9 @@ enum Kind {
 }
 
 impl Kind {
-    const ALL: [Kind; 4] = [Kind::Done, Kind::Failed, Kind::NotBegun, Kind::Progress];
+    pub const ALL: [Kind; 4] = [Kind::Done, Kind::Failed, Kind::NotBegun, Kind::Progress];
 
-    fn name(&self) -> &'static str {
+    pub fn name(&self) -> &'static str {
         match self {
             Kind::Done => "done",
             Kind::Failed => "failed",

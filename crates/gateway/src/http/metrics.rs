@@ -31,8 +31,8 @@ pub use host::while_restoring;
 
 pub const TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// Queues with figures of their own, unless the request says another number, and at most.
-const QUEUES_DEFAULT: u64 = 1_000;
-const QUEUES_MAX: u64 = 10_000;
+pub const QUEUES_DEFAULT: u64 = 1_000;
+pub const QUEUES_MAX: u64 = 10_000;
 /// Queues that are asked at the same time. Others wait, so that no turn of a shard gets longer.
 const AT_ONCE: usize = 16;
 /// Nanoseconds to wait for a reply. Replies wait for the disk, and Prometheus gives up after 10 s.

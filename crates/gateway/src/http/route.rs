@@ -199,25 +199,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_description_has_every_path_and_no_other() {
-        let document: serde_json::Value =
-            serde_json::from_str(super::super::DESCRIPTION).expect("JSON");
-        let paths = document["paths"].as_object().expect("paths");
-        let mut described = 0;
-        for (path, operations) in paths {
-            for method in operations.as_object().expect("operations").keys() {
-                let method = method.to_uppercase().parse().expect("a method");
-                let path = path.replace("{queue}", "a/b");
-                assert!(Route::of(&method, &path).is_ok(), "{method} {path}");
-                described += 1;
-            }
-        }
-        // The page, two for health, metrics, the list, one to declare, and the actions; not the
-        // description itself. Then those of workflows, clusters and job control.
-        assert_eq!(described, 1 + 2 + 1 + 1 + 1 + 16 + 12 + 7 + 15);
-    }
-
-    #[test]
     fn a_path_names_a_queue_and_what_is_done_to_it() {
         let of = |method, path| Route::of(&method, path).map_err(|problem| problem.status());
         let act = |name: &str, action| Ok(Route::Act(name.to_owned(), action));

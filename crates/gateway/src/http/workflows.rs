@@ -11,6 +11,9 @@ use ringway_workflows::words::{Ask, Cancel, Defined, List, Page, Retry, Start, S
 use ringway_workflows::{Definition, SUFFIX};
 use serde::Serialize;
 
+/// Instances on one page of a list.
+pub const INSTANCES_MAX: u64 = 1000;
+
 /// What is done to a workflow or to one of its instances.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Action {
@@ -157,8 +160,8 @@ fn wanted(query: &str) -> Result<List, Problem> {
                 wanted.stuck = ringway_values::switch(&value).map_err(Problem::wrong)?
             }
             ("limit", _) => match ringway_values::count(&value) {
-                Ok(limit @ 1..=1000) => wanted.limit = limit as u32,
-                _ => return Err(Problem::wrong("'limit' is 1 to 1000")),
+                Ok(limit @ 1..=INSTANCES_MAX) => wanted.limit = limit as u32,
+                _ => return Err(Problem::wrong(format!("'limit' is 1 to {INSTANCES_MAX}"))),
             },
             _ => {
                 let sentence = format!("'{name}' is unknown: the options are after, limit, stuck");

@@ -1,5 +1,6 @@
 //! HTTP and gRPC as clients speak them, against a plane in this process.
 
+mod description;
 mod grpc;
 mod http;
 mod turned_away;
