@@ -263,7 +263,7 @@ pub const SHED_NS_MIN: u64 = 1_000_000_000;
 /// Connections that a shard accepts however little memory there is, since consumers have to take
 /// messages to free memory.
 pub const CONNECTIONS_SPARED: usize = 16;
-/// Percent of the memory budget that requests may have before they are whole, while memory is short.
+/// Percent of the memory budget for requests that are not whole yet, while memory is short.
 pub const UNFINISHED_PERCENT: u64 = 20;
 /// Bytes that these requests may have on each shard in any case: a few whole frames.
 pub const UNFINISHED_BYTES_MIN: usize = 4 << 20;

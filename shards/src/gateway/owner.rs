@@ -9,6 +9,7 @@ use ringway_protocol::{Rejection, copy};
 
 use super::requests::{ENDED, Frames, Requests};
 use super::session::{Session, State};
+use crate::limits::SMALL_REQUEST_BYTES;
 use crate::origin::UserId;
 use crate::world::Outgoing;
 
@@ -70,6 +71,22 @@ impl SessionOwner {
     /// Returns true if so many bytes are unread that the shard must not receive more.
     pub(crate) fn is_full(&self) -> bool {
         self.0.bytes.borrow().is_full()
+    }
+
+    /// Returns the memory of the bytes that the future has not read yet.
+    pub(crate) fn unread_bytes(&self) -> usize {
+        let bytes = self.0.bytes.borrow();
+        if bytes.received.len() - bytes.read > SMALL_REQUEST_BYTES {
+            bytes.received.capacity()
+        } else {
+            0
+        }
+    }
+
+    /// Drops those bytes, for a connection that is closed.
+    pub(crate) fn drop_unread(&self) {
+        let mut bytes = self.0.bytes.borrow_mut();
+        (bytes.read, bytes.received) = (0, Vec::new());
     }
 
     /// Tells the future that no more bytes will arrive.

@@ -39,7 +39,7 @@ impl<W: World> Shard<W> {
             self.log.iter_mut().for_each(Log::release_memory);
             if budget.used() > budget.bytes() && now_ns >= self.count_inboxes_ns {
                 self.count_inboxes_ns = now_ns + MEMORY_LOOK_NS;
-                self.shed_unfinished_frames();
+                self.shed_unfinished();
             }
         }
         let is_short = shed > Shed::Nothing && self.config.budget.may_release(now_ns);
@@ -59,19 +59,28 @@ impl<W: World> Shard<W> {
         (of_all / self.handoffs.local().len()).max(UNFINISHED_BYTES_MIN)
     }
 
-    /// Ends the connections whose unfinished frames exceed that limit. A frame cannot be refused
-    /// before it is whole.
+    /// Ends the connections whose received bytes exceed that limit. A frame cannot be refused
+    /// before it is whole, and the gateway cannot refuse a request that it has not read yet.
     #[cold]
-    fn shed_unfinished_frames(&mut self) {
+    fn shed_unfinished(&mut self) {
         let mut room = self.unfinished_bytes_max();
         for slot in Vec::from_iter(self.connections.slots()) {
-            let receiving = self.connections.at(slot).filter(|it| it.stall.is_none());
-            let bytes = receiving.map_or(0, |connection| connection.inbox.len());
-            if bytes > room.max(SMALL_REQUEST_BYTES) {
-                let why = self.performer.count_shed(UNFINISHED);
-                self.end_service(slot, Some(why));
-            } else {
+            let Some(connection) = self.connections.at(slot) else { continue };
+            let bytes = match &connection.session {
+                Some(session) => session.unread_bytes(),
+                None if connection.stall.is_none() => connection.inbox.len(),
+                None => 0,
+            };
+            if bytes <= room.max(SMALL_REQUEST_BYTES) {
                 room = room.saturating_sub(bytes);
+                continue;
+            }
+            let why = self.performer.count_shed(UNFINISHED);
+            if let Some(session) = &connection.session {
+                session.drop_unread();
+                self.close(slot);
+            } else {
+                self.end_service(slot, Some(why));
             }
         }
         self.spare_inboxes.clear();
