@@ -157,6 +157,8 @@ impl Named {
         let sentence = terminal::line(&format!("job {id} is {}{detail}", job.state.as_str()));
         let remedy = match job.state {
             JobState::Dead => format!("`ringway queue redrive {queue}` runs dead jobs again"),
+            JobState::Done => "let the job store a long result elsewhere".to_owned(),
+            JobState::Removed => "if it was moved, wait for it in its new queue".to_owned(),
             state if state.is_finished() => "put it again if it should run once more".to_owned(),
             _ => format!("see `ringway job show {queue} {id}`"),
         };

@@ -114,8 +114,13 @@ pub fn run(session: &mut Session, arguments: &MoveArguments) -> Outcome {
         filter: filter(arguments.header.as_ref()),
         redrive: false,
     };
+    let dropped = || session.client.stat_queue(to).map(|it| it.get(0, "dropped")).ok();
+    let before = dropped();
     let moved =
         stoppable(&session.client, |it| it.move_messages(from, to, &options)).map_err(failure)?;
+    if let Some(count @ 1..) = dropped().zip(before).map(|(now, then)| now.saturating_sub(then)) {
+        eprintln!("{} was full, and has dropped {}", arguments.to, counted(count));
+    }
     report(session, moved, &format!("moved from {} to {}", arguments.from, arguments.to))
 }
 
@@ -153,10 +158,20 @@ pub fn redrive(session: &mut Session, arguments: &RedriveArguments) -> Outcome {
         }
         (Some(queue), _) => stoppable(&session.client, |it| it.redrive_into(queue, filter)),
         (None, _) => {
-            let dead = session.open(&name)?;
+            // If both are missing, the error names the queue that was given.
+            let dead = session.open(&name).map_err(|why| match arguments.from {
+                Some(_) => why,
+                None => session.open(given).err().unwrap_or(why),
+            })?;
             stoppable(&session.client, |it| it.redrive(dead, filter))
         }
     };
+    if let Some(target) = &target
+        && session.client.list(target).is_ok_and(|all| all.iter().all(|it| it.name != *target))
+        && moved.is_ok()
+    {
+        eprintln!("{target} does not exist: if it was renamed, alter --dead-letters of {given}");
+    }
     let (moved, name) = (moved.map_err(failure)?, target.unwrap_or(name));
     if let Some(sequence) = sequence
         && (moved.moved, moved.refused) == (0, 0)
@@ -208,7 +223,8 @@ fn report(session: &Session, moved: MovedAll, how: &str) -> Outcome {
     if moved.refused > 0 {
         return Err(Failure::failed(
             format!("{} had to stay", counted(moved.refused)),
-            "their queue is full or paused, or it or their group is gone: see `ringway queue stat` \
+            "their queue is full or paused, it or their group is gone, or an earlier message of \
+             their key is leased or delayed: see `ringway queue stat` \
              and `ringway queue group ls`; a user needs permission for both queues, and no \
              unfinished job there may have the same id; a redrive \
              leaves messages that are no dead letters",

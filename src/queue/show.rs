@@ -62,8 +62,12 @@ pub fn purge(session: &mut Session, arguments: &NameArguments) -> Outcome {
 
 pub fn remove(session: &mut Session, arguments: &NameArguments) -> Outcome {
     let queue = session.open(&arguments.name)?;
+    let target = session.client.controls(queue).ok().and_then(|it| it.dead_letters);
     let removed = session.client.delete(queue).map_err(failure)?;
     report_removed(session, &arguments.name, removed, "removed with")?;
+    if let Some(target) = target {
+        eprintln!("its dead letters in {target} stay, and a redrive can still return them");
+    }
     // Opening could declare the queue. The deletion has succeeded, also if this request fails.
     let name = format!("{}.dead", arguments.name);
     let listed = session.client.list(&name).unwrap_or_default();

@@ -67,8 +67,10 @@ impl Task {
 pub struct Trail {
     /// The earlier values of the option `dead_letters`.
     pub former_targets: Vec<String>,
-    /// The queues to which clients have moved dead letters from this one.
-    pub moved_to: Vec<String>,
+    /// Whether clients have moved some of them to other queues.
+    pub is_scattered: bool,
+    /// The other queues whose dead letters this one has got. A full list stands for all queues.
+    pub origins: Vec<String>,
     /// The earlier names of the queue, which its older dead letters have in their headers.
     pub former_names: Vec<FormerName>,
 }
@@ -137,6 +139,12 @@ pub struct Plan {
     pub has_missed: bool,
     /// The keys of such messages, and of refused ones.
     pub held: HeldKeys,
+    /// The selected messages that wait behind those, and so have stayed.
+    #[serde(default)]
+    pub held_back: u64,
+    /// The sources at the start, if the move begins again until no message is held back.
+    #[serde(default)]
+    pub again: Vec<Source>,
 }
 
 /// Hashes of the keys of which a selected message has had to stay. Later ones must not pass it.
@@ -192,6 +200,16 @@ impl Plan {
         }
     }
 
+    /// Begins another pass if the move waits for messages that were held back, and says so.
+    pub fn begin_again(&mut self) -> bool {
+        let waits = self.held_back > 0 && !self.again.is_empty() && self.messages_left != Some(0);
+        if waits {
+            (self.sources, self.held, self.held_back) =
+                (self.again.clone(), HeldKeys::default(), 0);
+        }
+        waits
+    }
+
     /// Drops the sources that are exhausted. Returns true if nothing is left to do.
     pub fn is_complete(&mut self) -> bool {
         if self.is_surveyed {
@@ -203,15 +221,6 @@ impl Plan {
 
 /// Ranges of sequences, one for each priority. The last one is next.
 pub type Spans = Vec<Range<u64>>;
-
-/// The state of a source at the start of a move.
-#[derive(Clone, Default, Debug, Serialize, Deserialize)]
-pub struct Survey {
-    /// Its sequences.
-    pub spans: Spans,
-    /// See [`Trail::moved_to`].
-    pub moved_to: Vec<String>,
-}
 
 /// The conditions for the messages of a move.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
@@ -269,6 +278,8 @@ pub struct Portion {
     pub has_missed: bool,
     /// See [`Plan::held`].
     pub held: HeldKeys,
+    /// See [`Plan::held_back`].
+    pub held_back: u64,
     /// Set to the sequence of the job's dead letter, if no group has leased it.
     pub found: Option<u64>,
 }

@@ -72,7 +72,7 @@ pub const MOVES_MAX: usize = 128;
 /// Ended moves that a queue remembers for clients that ask again, and as many for SQS.
 pub const MOVES_KEPT_MAX: usize = 16;
 /// Earlier names that a queue remembers to find its dead letters. It remembers as many earlier
-/// queues for dead letters, and as many to which clients have moved some.
+/// queues for dead letters, and as many queues whose dead letters it has got.
 pub const TRAIL_NAMES_MAX: usize = 32;
 /// Messages that one round of a move examines.
 pub const MOVES_LOOKED_AT_MAX: u32 = 16_384;

@@ -29,7 +29,9 @@ fn commands_reach_a_dead_letter_wherever_it_has_gone() {
         ("alter jobs --dead-letters other;alter jobs --dead-letters=;rm other", "failed", true),
         ("group create failed audit --start earliest", "failed", true),
         ("group create failed audit --start earliest;group rm failed default", "failed", false),
-        ("move failed other;declare far --spread 2;move other far", "far", false),
+        ("move failed other;declare far --spread 2;move other far;rm other", "far", false),
+        ("rename failed old", "old", false),
+        ("rename failed old;alter jobs --dead-letters old", "old", true),
     ] {
         let data = tempfile::tempdir().expect("a temporary folder");
         let serve = || Server::start(&["--shards=3", &format!("--data={}", data.path().display())]);
@@ -85,4 +87,26 @@ fn a_deletion_names_the_letters_that_stay_and_a_search_declares_nothing() {
     run_all(&server, "put jobs x y");
     reject_all(&server.client(), "jobs");
     says(&server, "queue rm jobs", 0, "jobs.dead stays, with 2 messages");
+}
+
+#[test]
+fn a_job_finds_its_letter_without_the_queue_in_which_that_was_made() {
+    for changes in ["declare aside;move jobs.dead aside;rm jobs.dead", "rename jobs.dead aside"] {
+        let server = Server::start(&["--shards=1"]);
+        put(&tracked(&server, ""), "one");
+        reject_all(&server.client(), "jobs");
+        run_all(&server, changes);
+        command(&server, "job retry jobs one").well();
+        assert_eq!(["jobs", "aside"].map(|it| messages(&server.client(), it)), [1, 0], "{changes}");
+    }
+}
+
+#[test]
+fn a_redrive_drops_nothing_and_a_move_says_what_it_has_dropped() {
+    let server = serve();
+    run_all(&server, "declare jobs;put jobs a b c");
+    reject_all(&server.client(), "jobs");
+    run_all(&server, "alter jobs --messages-max 1 --when-full drop-oldest");
+    says(&server, "queue redrive jobs", 1, "2 messages had to stay");
+    says(&server, "queue move jobs.dead jobs", 0, "has dropped 2 messages");
 }

@@ -173,7 +173,8 @@ fn no_message_passes_one_of_its_key_that_has_to_stay() {
         let wanted = TakeOptions { messages_max: leased, ..Default::default() };
         assert_eq!(client.take(from, &wanted).unwrap().messages().count(), leased as usize);
         let moved = client.move_messages(from, to, &MoveOptions::default()).unwrap();
-        assert_eq!(moved.moved, 2_000 - 5 * u64::from(leased));
+        let leased = u64::from(leased);
+        assert_eq!(moved, MovedAll { moved: 2_000 - 5 * leased, refused: 4 * leased });
     }
 }
 

@@ -61,7 +61,7 @@ fn a_redrive_fetches_only_its_own_dead_letters_of_any_size() {
         let taken = take(&queue);
         command(&server, &format!("queue nack {name} {} 0 --reject", taken.lease.0)).well();
         let dead = server.client().queue(&format!("{name}.dead"));
-        wait("it has moved on", || figure(&dead, "acks") == 1);
+        wait("it has moved on", || figure(&dead, "moved_out") == 1);
     }
     says(&server, "queue redrive d --reason rejected", 0, "1 message brought");
     command(&server, "queue rm b.dead").well();

@@ -50,8 +50,6 @@ fn requests_and_pools_obey_permissions() {
     assert_eq!(allowed(&admin), "configure show cancel retry delete set pause run rm");
     let elsewhere = Controls { dead_letters: Some("other".into()), ..Controls::default() };
     assert_eq!(code(admin.configure(queue, &elsewhere)), Some(Code::Forbidden));
-    let refused = admin.redrive_into(queue, None).expect_err("it may only administer `jobs`");
-    assert!(refused.to_string().contains("jobs.dead: "), "{refused}");
     let extend = |it: &Client| code(it.extend_one_of(queue, (ringway_client::LeaseId(1), 0), HOUR));
     assert_eq!([&producer, &worker].map(extend), [Code::Forbidden, Code::NoSuchLease].map(Some));
     let rest = [&producer, &worker, &stranger];
@@ -69,4 +67,26 @@ fn requests_and_pools_obey_permissions() {
     assert_eq!(ended(&jobs, "wait").state, JobState::Cancelled);
     let id = command(&server, &format!("queue put jobs x --token={}", tokens[1])).well();
     assert_eq!(ended(&jobs, id.trim()).errors, []);
+}
+
+#[test]
+fn a_redrive_needs_the_permission_for_each_place_of_dead_letters() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let file = format!("--users={}", folder.path().join("users.toml").display());
+    let [all, own] = [("all", "*"), ("own", "jobs")].map(|(name, queues)| {
+        let flags = ["--administer", queues, "--put", queues, "--take", queues];
+        run(&[&["token", "create", &file, name], &flags[..]].concat()).well().trim().to_owned()
+    });
+    let server = Server::start(&["--shards", "2", &file]);
+    let as_all = |line| command(&server, &format!("queue {line} --token={all}")).well();
+    for line in ["declare failed", "declare jobs --dead-letters failed", "put jobs x"] {
+        as_all(line);
+    }
+    let client = server.client_with(&Options { token: all.clone(), ..Options::default() });
+    reject_all(&client, "jobs");
+    wait("it is forwarded", || messages(&client, "failed") == 1);
+    let redrive = format!("queue redrive jobs --token={own}");
+    says(&server, &redrive, 1, "failed: the user lacks the permission 'administer'");
+    as_all("alter jobs --dead-letters=");
+    says(&server, &redrive, 1, "1 message had to stay");
 }

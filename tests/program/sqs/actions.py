@@ -199,3 +199,24 @@ class Actions(Case):
         self.ringway("queue put stray.fifo a b --key g")
         self.sqs.start_message_move_task(SourceArn=arn("stray.fifo"))
         until(lambda: self.task("stray.fifo")["Status"] == "FAILED")
+
+    def test_a_move_task_waits_for_the_messages_behind_one_in_flight(self):
+        dead = self.create("held.fifo")
+        target = self.create("home.fifo", RedrivePolicy=redrive("held.fifo", 9))
+        self.ringway("queue put held.fifo a b c --key g")
+        self.ringway("queue put held.fifo d --key h")
+        [got] = self.receive(dead, 1, VisibilityTimeout=600)
+        self.sqs.start_message_move_task(
+            SourceArn=arn("held.fifo"), DestinationArn=arn("home.fifo")
+        )
+        until(lambda: self.counts(target) == [1, 0, 0])
+        self.assertEqual(self.task("held.fifo")["Status"], "RUNNING")
+        self.sqs.delete_message(QueueUrl=dead, ReceiptHandle=got["ReceiptHandle"])
+        until(lambda: self.task("held.fifo")["Status"] == "COMPLETED")
+        self.assertEqual(self.counts(target), [3, 0, 0])
+
+    def test_a_deleted_queue_takes_its_hidden_dead_letters_along(self):
+        for line in "declare native", "declare native.dead", "put native.dead x":
+            self.ringway(f"queue {line}")
+        self.sqs.delete_queue(QueueUrl=self.sqs.get_queue_url(QueueName="native")["QueueUrl"])
+        self.assertFalse(self.ringway("queue ls native"))

@@ -207,7 +207,7 @@ impl<L: Link> Hub<L> {
                 MoveState::Running => self.keep_waiting(&mut waiting, None).await?,
                 MoveState::Completed => return Ok(MovedAll { moved, refused }),
                 MoveState::Cancelled | MoveState::Failed => {
-                    let sentence = MOVE_UNFINISHED.sentence.to_owned();
+                    let sentence = format!("{} ({moved} have moved)", MOVE_UNFINISHED.sentence);
                     return Err(Error::Refused { code: MOVE_UNFINISHED.code, sentence });
                 }
             }

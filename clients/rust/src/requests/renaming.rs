@@ -23,9 +23,8 @@ pub struct Renamed {
 }
 
 /// State that cannot move to another shard, by the figure that shows it.
-const STAYS: [(&str, &str); 6] = [
+const STAYS: [(&str, &str); 5] = [
     ("leased", "messages of it are leased: settle them first"),
-    ("blocked", "messages of it wait for others of their key: settle those first"),
     ("delayed", "messages of it wait for their back-off: rename it when they are settled"),
     ("scheduled", "messages of it are scheduled: rename it when they are due, or remove them"),
     ("held_puts", "puts to it wait for room: take messages first"),

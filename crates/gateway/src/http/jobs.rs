@@ -161,7 +161,7 @@ fn required(name: &str, value: Option<String>) -> Result<String, Problem> {
 }
 
 fn read_controls(text: &str) -> Result<Controls, Problem> {
-    let patch = super::options::patch(text, QueueOption::is_feature, None)?;
+    let patch = super::options::patch(text, QueueOption::is_control, None)?;
     from_json(&to_json(&patch)).map_err(Problem::wrong)
 }
 

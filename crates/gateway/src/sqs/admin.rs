@@ -131,16 +131,12 @@ impl<'a> Call<'a> {
         Ok(())
     }
 
-    /// Also deletes `NAME.dead` if dead letters only pass through it. Those that wait there for
-    /// their queue are hidden from SQS, and would reappear with a new queue of this name.
+    /// Also deletes `NAME.dead`. It is hidden from SQS, and its letters would reappear with a new
+    /// queue of this name.
     pub(super) async fn delete_queue(&self) -> Result<(), Fault> {
         let queue = self.look_up(self.queue_name()?).await?;
         self.queues.delete(queue.id).await?;
-        if queue.dead_letters() != Some([queue.name, DEAD_LETTER_SUFFIX].concat())
-            && (queue.definition.settings.dead_letters.is_some()
-                || queue.definition.settings.retries_by_timeout)
-            && let Some(dead) = self.find(&[queue.name, DEAD_LETTER_SUFFIX].concat()).await?
-        {
+        if let Some(dead) = self.find(&[queue.name, DEAD_LETTER_SUFFIX].concat()).await? {
             self.queues.delete(dead.id).await?;
         }
         Ok(())

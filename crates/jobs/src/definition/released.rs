@@ -2,13 +2,20 @@
 
 use serde_json::Value as Json;
 
-use super::{Definition, Features, Patch};
+use super::{Definition, Features, Patch, QueueOption};
 use crate::queues::{Definition as OfSqs, Settings};
 use crate::words::{Controls, from_json, to_json};
 
 impl From<&Controls> for Patch {
     fn from(controls: &Controls) -> Self {
         from_json(&to_json(controls)).expect("controls are numbers, switches and texts")
+    }
+}
+
+impl QueueOption {
+    /// Returns true if [`Controls`] has this option. It gets no new ones.
+    pub fn is_control(&self) -> bool {
+        from_json::<Controls>(&format!(r#"{{"{}":null}}"#, self.name)).is_ok()
     }
 }
 

@@ -152,6 +152,8 @@ impl Store {
         if queue.known_featured().is_none() {
             return;
         }
+        let is_settled =
+            queue.leased() == 0 && queue.options.spread <= 1 && !queue.name.is_dead_letter();
         let anew = self.plan_of_sqs(queue.id).ok();
         let moves = &mut self.catalog.at_mut(slot).featured().moves;
         // Earlier versions store no plan.
@@ -161,7 +163,9 @@ impl Store {
             let messages_left = Some(task.listed.total.saturating_sub(task.listed.moved));
             task.plan = anew.clone().map(|plan| Plan { messages_left, ..plan });
         }
-        if moves.running().next().is_some() {
+        // Only the leases of this very queue are known here. A queue of dead letters may be spread.
+        let sources = moves.running().flat_map(|it| &it.plan).flat_map(|it| &it.sources);
+        if sources.into_iter().any(|source| !is_settled || source.name.is_some()) {
             // By then, the messages of an interrupted round have returned from their lease.
             moves.tasks_ns = now.ns + PUSHED_NS + SECOND_NS;
             moves.sqs_ns = moves.tasks_ns;
@@ -170,8 +174,9 @@ impl Store {
     }
 
     fn plan_of_sqs(&self, id: QueueId) -> Result<Plan, Rejection> {
-        let sources = vec![Source { parts: vec![self.survey(id)?.spans], ..Source::default() }];
+        let sources = vec![Source { parts: vec![self.spans(id)?], ..Source::default() }];
         Ok(Plan {
+            again: sources.clone(),
             sources,
             is_surveyed: true,
             patience: SQS_PATIENCE,
@@ -285,11 +290,16 @@ impl Store {
         moves.is_in_round = false;
         plan.messages_left =
             plan.messages_left.map(|it| it.saturating_sub((moved + refused).into()));
+        let has_refused = refused > 0 || moves.find(&order.id).is_some_and(|it| it.refused > 0);
+        let waits = plan.is_complete() && !has_refused && plan.begin_again();
         let is_complete = plan.is_complete() || has_failed;
-        let next_ns = now.ns + if is_put_off { SECOND_NS } else { pause_ns(&order, moved) };
+        let next_ns =
+            now.ns + if is_put_off || waits { SECOND_NS } else { pause_ns(&order, moved) };
         if let Some(task) = moves.find(&order.id) {
             task.listed.moved += u64::from(moved);
-            task.refused += u64::from(refused);
+            task.listed.total = task.listed.total.max(task.listed.moved);
+            let held_back = plan.held_back.min(plan.messages_left.unwrap_or(u64::MAX));
+            task.refused += u64::from(refused) + if is_complete { held_back } else { 0 };
             if moved > 0 && task.is_of_sqs() {
                 plan.patience = SQS_PATIENCE;
             }
@@ -306,7 +316,7 @@ impl Store {
             if is_complete {
                 self.end_task(owner, &order.id, state, now);
             }
-            if !is_put_off || moved > 0 {
+            if !(is_put_off || waits) || moved > 0 {
                 self.record_tasks(slot);
             }
         } else if order.id.is_empty() {

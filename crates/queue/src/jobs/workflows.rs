@@ -141,8 +141,7 @@ impl Store {
     pub fn pass_to_workflow(
         &mut self,
         queue: QueueId,
-        record: &Record<'_>,
-        sequence: u64,
+        (record, sequence): (&Record<'_>, u64),
         now: Now,
     ) {
         let slot = queue.slot() as u32;

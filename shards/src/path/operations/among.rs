@@ -9,6 +9,8 @@
 //!                reply: empty
 //!  find          | name |
 //!                reply: | queue u64, or 0 |
+//!  holders       | names in JSON |
+//!                reply: | names in JSON |
 //!  each          | queue u64 | redrive u8 | to origin u8 | 6 x 0 | records as they were ... |
 //!                reply: | stored (1) or refused (0) u8 for each record |
 //!  part          | number u8 | partition u8 | 0 0 | traits length u32 | options | traits | name |
@@ -19,9 +21,9 @@
 //!                reply: empty
 //!  by name       | kind u8 | name length u8 | count u32 | name | records ... |
 //!                reply: | queue u64 | first sequence u64 |
-//!  portion       | queue u64 | a `Portion` in JSON, or nothing to ask for a `Survey` |
+//!  portion       | queue u64 | a `Portion` in JSON, or nothing to ask for the spans of the queue |
 //!                reply: | lease u64 | base u64 | length u64 | its rest in JSON | records ... |
-//!                       or the survey in JSON
+//!                       or the spans in JSON
 //!  inquire       | name length u8 | name | questions ... |
 //!                question: | queue u64 | sequence u64 | withdraws u8 | length u8 | child's id |
 //!                          without a queue, a fingerprint stands for the sequence
@@ -55,6 +57,8 @@ pub const PORTION: u8 = 0x7c;
 pub const MOVED: u8 = 0x72;
 /// Opens a queue, and never declares it.
 pub const FIND: u8 = 0x7d;
+/// Asks which queues of a shard may have dead letters of the named ones.
+pub const HOLDERS: u8 = 0x7e;
 
 /// Puts records into one queue. Each of them is stored or refused individually.
 pub const EACH: u8 = 0x74;
@@ -252,6 +256,10 @@ pub fn perform(
             answer(out, frame.header, |out| out.extend_from_slice(&findings));
         }),
         MOVED => performer.settle_moved(frame).map(|()| answer(out, frame.header, |_| ())),
+        HOLDERS => text(frame.body).map(|origins| {
+            let names = performer.holders_of_letters(origins);
+            answer(out, frame.header, |out| out.extend_from_slice(names.as_bytes()));
+        }),
         FIND => text(frame.body).map(|name| {
             let queue = performer.stores.open(name).map_or(0, |queue| queue.0);
             answer(out, frame.header, |out| out.extend_from_slice(&queue.to_le_bytes()));

@@ -16,6 +16,9 @@ use crate::path::operations::among::answer;
 use crate::queue::Return;
 use crate::world::Outgoing;
 
+/// Queues of one shard in which a dead letter is searched. Their names fit into one frame.
+const HOLDERS_MAX: usize = 1_024;
+
 const NO_HEADER: Rejection =
     Rejection::new(Code::InvalidOption, "no header has such a name and value");
 
@@ -74,6 +77,13 @@ impl Performer {
         Ok(())
     }
 
+    /// Returns the reply to the request `HOLDERS` of an operation.
+    pub(crate) fn holders_of_letters(&self, origins: &str) -> String {
+        let origins: Vec<String> = from_json(origins).expect("shards speak one protocol");
+        let all = self.stores.iter().flat_map(|store| store.holders_of_letters(&origins));
+        to_json(&Vec::from_iter(all.take(HOLDERS_MAX)))
+    }
+
     /// Adds a message that has left another queue to a queue of this shard.
     pub fn enqueue_moved(
         &mut self,
@@ -98,8 +108,8 @@ impl Performer {
         let mut reader = Reader::new(frame.body);
         let queue = QueueId(reader.u64()?);
         if reader.is_empty() {
-            let survey = to_json(&self.stores.get(queue).survey(queue)?);
-            answer(out, frame.header, |out| out.extend_from_slice(survey.as_bytes()));
+            let spans = to_json(&self.stores.get(queue).spans(queue)?);
+            answer(out, frame.header, |out| out.extend_from_slice(spans.as_bytes()));
             return Ok(());
         }
         let mut portion: Portion =

@@ -14,7 +14,7 @@ use super::{records_in, settle};
 /// Moves up to the limit of messages, beginning with the first one.
 pub fn move_within(store: &mut Store, wanted: &Move<'_>, now: Now) -> Result<Moved, Rejection> {
     let (from, round) = (wanted.from, store.begin_move_step(wanted)?);
-    let (filter, spans) = (round.plan.filter.clone(), store.survey(from)?.spans);
+    let (filter, spans) = (round.plan.filter.clone(), store.spans(from)?);
     let mut portion = Portion { filter, spans, limit: wanted.limit, ..Portion::default() };
     let (mut sum, base, mut taken) = (Moved::default(), store.base_of(from).ok(), Taken::new());
     while portion.limit > 0 && !portion.spans.is_empty() {

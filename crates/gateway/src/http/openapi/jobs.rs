@@ -79,7 +79,7 @@ pub fn schedule_endpoints() -> Vec<Endpoint> {
 pub fn components(components: ComponentsBuilder) -> ComponentsBuilder {
     let id = label().about("The id of the job.");
     let name = name(100).about("The name of the schedule.");
-    let controls = options(QueueOption::is_feature)
+    let controls = options(QueueOption::is_control)
         .about("In a request, a control that is left out stays. 0, false or \"\" removes one.");
     let page =
         object().field("schedules", array(named("Schedule"))).field("next_cursor", next_cursor());

@@ -1,7 +1,8 @@
 //! Remembers where the dead letters of a queue have gone, and plans the moves that fetch them.
 //!
 //! A redrive searches the queues to which the server has forwarded them. The commands for one job
-//! also follow the moves of clients. A redrive does not, since such a move sets letters aside.
+//! also search each queue that has got some in any other way, which that queue remembers. A redrive
+//! does not, since clients move letters in order to set them aside.
 
 use ringway_jobs::moves::{DeadJob, FormerName, Plan, Source, Task, Trail};
 use ringway_jobs::queues::Order;
@@ -29,7 +30,6 @@ impl Store {
         let Origin { shard, peer, stream, request, .. } = origin;
         let task = format!("{:x}-{shard:x}-{peer:x}-{stream:x}-{request:x}", now.ns);
         let (name, mut plan) = (self.name(id)?.to_owned(), self.plan_for_dead_letters(id));
-        plan.add_places(&name, &self.survey(id)?.moved_to);
         plan.filter.job = Some(job);
         let plan = Plan { redrive: true, deletes, messages_left: Some(1), ..plan };
         let order = Order { id: task.clone(), to: Some(name), ..Order::default() };
@@ -53,10 +53,9 @@ impl Store {
 
     /// Returns true if dead letters of a queue may be elsewhere than in `NAME.dead`.
     pub(crate) fn has_distant_letters(&self, queue: &Queue) -> bool {
-        let leads_away = |it: &Trail| !it.former_targets.is_empty() || !it.moved_to.is_empty();
+        let leads_away = |it: &Trail| !it.former_targets.is_empty() || it.is_scattered;
         queue.features().is_some_and(|it| it.dead_letters.is_some())
             || queue.trail().is_some_and(leads_away)
-            || self.dead_letter_queue(queue).and_then(Queue::trail).is_some_and(leads_away)
     }
 
     /// Returns `NAME.dead`, if it exists.
@@ -71,6 +70,11 @@ impl Store {
 
     /// Notes the name of a queue that is about to get another one.
     pub(crate) fn note_former_name(&mut self, slot: u32) {
+        if let Ok(base) = self.base_of(self.catalog.at(slot).id) {
+            let origin = self.catalog.at(base.slot() as u32).name.clone();
+            self.note_origin(slot, origin.as_str());
+            self.note_scattered(base);
+        }
         let queue = self.catalog.at(slot);
         if self.has_distant_letters(queue) || self.dead_letter_queue(queue).is_some() {
             let until_ms = self.segments.changes.now().wall_ms;
@@ -79,13 +83,32 @@ impl Store {
         }
     }
 
-    /// Notes the target of a client's move, if it has got dead letters.
+    /// Notes that a queue has got a dead letter of `origin`.
+    pub(crate) fn note_origin(&mut self, slot: u32, origin: &str) {
+        if !self.catalog.at(slot).may_have_letters_of(origin) {
+            self.add_to_trail(slot, |trail| &mut trail.origins, origin.to_owned());
+        }
+    }
+
+    /// Returns the names of the queues that may have dead letters of these. Visits every queue.
+    pub fn holders_of_letters(&self, origins: &[String]) -> impl Iterator<Item = &str> {
+        let holds = |queue: &&Queue| origins.iter().any(|it| queue.may_have_letters_of(it));
+        self.catalog.iter().filter(|it| it.logs.live() > 0).filter(holds).map(|it| it.name.as_str())
+    }
+
+    /// Notes whether the move of a client has taken dead letters away from their queue.
     pub(super) fn note_moved_letters(&mut self, round: &Round) {
-        if let Some(to) = &round.order.to
-            && round.has_dead_letters
-            && self.catalog.get(round.owner).is_ok()
+        if round.has_dead_letters {
+            self.note_scattered(self.base_of(round.owner).unwrap_or(round.owner));
+        }
+    }
+
+    fn note_scattered(&mut self, id: QueueId) {
+        if let Ok(queue) = self.catalog.get_mut(id)
+            && queue.known_jobs().is_some()
+            && !std::mem::replace(&mut queue.featured().moves.trail.is_scattered, true)
         {
-            self.add_to_trail(round.owner.slot() as u32, |trail| &mut trail.moved_to, to.clone());
+            self.record_tasks(id.slot() as u32);
         }
     }
 
@@ -102,5 +125,12 @@ impl Store {
             list.truncate(TRAIL_NAMES_MAX);
             self.record_tasks(slot);
         }
+    }
+}
+
+impl Queue {
+    fn may_have_letters_of(&self, origin: &str) -> bool {
+        let origins = self.trail().map_or(&[][..], |trail| &trail.origins);
+        origins.len() == TRAIL_NAMES_MAX || origins.iter().any(|it| it == origin)
     }
 }

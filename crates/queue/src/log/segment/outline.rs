@@ -222,7 +222,8 @@ mod tests {
             for (index, (offset, (_, key))) in (0..).zip(offsets.into_iter().zip(messages)) {
                 prop_assert_eq!(outline.offset_of(index), offset);
                 let walked = walk(&records[offset as usize..], limits.0, limits.1 as usize);
-                prop_assert_eq!(outline.reach(offset, Budget { messages_max: limits.0, bytes_max: limits.1 }), walked);
+                let budget = Budget { messages_max: limits.0, bytes_max: limits.1 };
+                prop_assert_eq!(outline.reach(offset, budget), walked);
                 let (stub, _) = record::first(outline.stub(index).0).expect("a record");
                 prop_assert_eq!(stub.traits().key, (key == 2).then_some(&[2][..]));
                 prop_assert_eq!((stub.headers().count(), stub.payload), (0, &[][..]));

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use ringway_jobs::moves::{DeadJob, Filter, FormerName, Portion, Spans, Survey};
+use ringway_jobs::moves::{DeadJob, Filter, FormerName, Portion, Spans};
 use ringway_protocol::request::{HeaderFilter, Take};
 use ringway_protocol::{GroupId, QueueId, Record, Rejection, record};
 
@@ -32,15 +32,15 @@ const MOVE_LEASE_MS: u32 = 60_000;
 const PORTION_BYTES: u64 = 256 << 10;
 
 impl Store {
-    /// Returns the sequences that a queue has now, and where dead letters were moved from it.
-    pub fn survey(&self, queue: QueueId) -> Result<Survey, Rejection> {
-        let queue @ Queue { logs, .. } = self.catalog.get(queue)?;
+    /// Returns the sequences that a queue has now.
+    pub fn spans(&self, queue: QueueId) -> Result<Spans, Rejection> {
+        let logs = &self.catalog.get(queue)?.logs;
         let all = logs.urgent_first().map(|priority| logs.at(priority));
         let mut spans =
             Spans::from_iter(all.map(|it| it.earliest(&self.segments)..it.next_sequence()));
         spans.retain(|span| !span.is_empty());
         spans.reverse();
-        Ok(Survey { spans, moved_to: queue.trail().map_or(Vec::new(), |it| it.moved_to.clone()) })
+        Ok(spans)
     }
 
     /// Leases a portion, and removes the examined sequences from its spans. A pause does not
@@ -187,6 +187,12 @@ impl Walk<'_> {
             };
             let Some(one) = taken else {
                 self.portion.has_missed = true;
+                if !may_pass && self.portion.filter.job.is_none() {
+                    let key = segments[one.segment].key_of(one.sequence);
+                    let keys = &mut queue.groups.at_mut(self.group).keys;
+                    self.portion.held_back +=
+                        u64::from(keys.find_aside(key, one.sequence).is_some());
+                }
                 if let Some(key) = key.filter(|_| self.is_in_flight(queue, segments, one)) {
                     self.portion.held.insert(key);
                     self.led.remove(&key);

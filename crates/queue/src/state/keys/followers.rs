@@ -62,14 +62,19 @@ impl KeyStates {
         sequence: u64,
         segments: &Segments,
     ) -> Option<Piece> {
-        if self.count == 0 {
+        let (before, at) = self.find_aside(key, sequence)?;
+        self.followers.insert((key, sequence));
+        Some(self.cut(before, at, sequence..sequence + 1, segments))
+    }
+
+    /// Returns the place before that of a message and its own, if it is set aside.
+    pub fn find_aside(&mut self, key: u32, sequence: u64) -> Option<(u32, u32)> {
+        if self.count == 0 || key == NO_KEY {
             return None;
         }
         self.hints.resize(HINTS, NIL);
         let (before, at) = self.seek(key, sequence);
-        self.blocked.get(at).filter(|it| it.piece.sequence <= sequence)?;
-        self.followers.insert((key, sequence));
-        Some(self.cut(before, at, sequence..sequence + 1, segments))
+        self.blocked.get(at).filter(|it| it.piece.sequence <= sequence).map(|_| (before, at))
     }
 
     /// Returns the first place of a key that has this message or a later one of its priority, and

@@ -1,37 +1,48 @@
 //! Carries out one round of a move: finds its sources, and leases the next portion.
 
-use ringway_jobs::moves::{Filter, Portion, Source, Survey};
+use ringway_jobs::moves::{Filter, Plan, Portion, Source, Spans};
 use ringway_jobs::words::{from_json, to_json};
 use ringway_protocol::bytes::{Reader, text};
 use ringway_protocol::{Code, LeaseId, Permission, QueueId};
 
 use super::carrier::{Carrier, Leased, Target, find, open, remove};
-use crate::limits::TRAIL_NAMES_MAX;
 use crate::origin::UserId;
 use crate::path::operations::Operation;
-use crate::path::operations::among::PORTION;
+use crate::path::operations::among::{HOLDERS, PORTION};
 use crate::queue::Round;
 
-/// Notes which sequences all sources have now. Later messages do not move. The search for the dead
-/// letter of a job gets further sources where clients have moved dead letters.
+/// Notes which sequences all sources have now. Later messages do not move.
 pub(super) async fn survey(operation: &Operation, round: &mut Round) {
-    let (Round { owner, order, plan, .. }, mut at) = (round, 0);
-    let follows_until =
-        if plan.filter.job.is_some() { plan.sources.len() + TRAIL_NAMES_MAX } else { 0 };
-    while let Some(source) = plan.sources.get(at) {
+    let Round { owner, order, plan, .. } = round;
+    if let Some(origin) = order.to.as_ref().filter(|_| plan.filter.job.is_some()) {
+        add_holders(operation, origin, plan).await;
+    }
+    for source in &mut plan.sources {
         for part in parts(operation, *owner, source.name.as_deref()).await {
             let reply = ask(operation, part, "").await.unwrap_or_default();
-            let Survey { mut spans, moved_to } =
-                from_json(&String::from_utf8_lossy(&reply)).unwrap_or_default();
+            let mut spans: Spans = from_json(&String::from_utf8_lossy(&reply)).unwrap_or_default();
             plan.filter.narrow(&mut spans);
-            plan.sources[at].parts.push(spans);
-            if let Some(origin) = order.to.as_ref().filter(|_| plan.sources.len() < follows_until) {
-                plan.add_places(origin, &moved_to);
-            }
+            source.parts.push(spans);
         }
-        at += 1;
     }
     plan.is_surveyed = true;
+}
+
+/// Adds each queue that has got dead letters of `origin`, to be searched after the usual places.
+async fn add_holders(operation: &Operation, origin: &String, plan: &mut Plan) {
+    let former = plan.filter.former_names.iter().map(|it| &it.name);
+    let (names, usual) = (to_json(&Vec::from_iter(former.chain([origin]))), plan.sources.len());
+    operation.with(|runner| {
+        for shard in 0..runner.partitions().shards() {
+            runner.ask((shard, 0), HOLDERS, |out| out.extend_from_slice(names.as_bytes()));
+        }
+    });
+    let replies = operation.replies(|_, reply| {
+        let holders = from_json::<Vec<String>>(&String::from_utf8_lossy(reply.frame.body));
+        plan.add_places(origin, &holders.unwrap_or_default());
+    });
+    replies.await;
+    plan.sources.rotate_left(usual);
 }
 
 /// Moves the next portion of a plan that is not complete.
@@ -88,7 +99,7 @@ pub(super) async fn run(operation: &Operation, round: &mut Round) {
     if !round.is_put_off {
         (left[at], plan.closed, round.refused) = (rest.spans, carrier.closed, refused);
         plan.has_missed |= rest.has_missed;
-        plan.held = rest.held;
+        (plan.held, plan.held_back) = (rest.held, plan.held_back + rest.held_back);
         carrier.refused_keys.into_iter().for_each(|key| plan.held.insert(key));
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::deliver::Terms;
 use super::queue::{SCHEDULED, priority_of};
 use super::{Model, Result};
+use crate::support::options::Policy;
 use crate::support::outcome::Outcome;
 use crate::support::spec::is_of_dead_letter;
 use crate::support::words::{Words, sequence_of};
@@ -211,7 +212,13 @@ impl Model {
         if only.as_ref().is_some_and(|only| !self.queue(target).groups.contains_key(only)) {
             return false;
         }
-        let stored = match self.put_at_once(target, &[spec], None) {
+        let policy = self.queue(target).options.policy;
+        if words.has("redrive") && policy == Policy::DropOldest {
+            self.queue_mut(target).options.policy = Policy::Reject;
+        }
+        let outcome = self.put_at_once(target, &[spec], None);
+        self.queue_mut(target).options.policy = policy;
+        let stored = match outcome {
             Ok(runs) => runs[0].first,
             Err(code) => {
                 let full = u64::from(["QueueFull", "TooLarge"].contains(&code));
