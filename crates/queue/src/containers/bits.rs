@@ -47,11 +47,16 @@ fn set_many(bits: &mut Vec<u64>, first: u32, count: u32) {
 /// Sets adjacent bits that are not set yet. All words must exist.
 pub fn fill(bits: &mut [u64], first: u32, count: u32) {
     let (first, end) = (first as usize, (first + count) as usize);
-    for (word, bits) in bits.iter_mut().enumerate().take(end.div_ceil(64)).skip(first / 64) {
-        let from = first.max(word * 64) % 64;
-        let mask = ones(end.min((word + 1) * 64) - word * 64) & !ones(from);
-        debug_assert_eq!(*bits & mask, 0, "a bit is set once");
-        *bits |= mask;
+    let add = |word: &mut u64, mask: u64| {
+        debug_assert_eq!(*word & mask, 0, "a bit is set once");
+        *word |= mask;
+    };
+    let mut mask = !ones(first % 64);
+    for word in &mut bits[first / 64..end / 64] {
+        add(word, std::mem::replace(&mut mask, u64::MAX));
+    }
+    if end % 64 > 0 {
+        add(&mut bits[end / 64], mask & ones(end % 64));
     }
 }
 

@@ -1,6 +1,7 @@
 //! Finds where a message of a segment begins, without reading the records before it.
 
 use crate::log::piece::Budget;
+
 /// Minimum number of messages between two marks, unless a batch provides its own marks.
 const MARK_MESSAGES: u32 = 32;
 /// Up to this number of messages, reading their lengths is faster than searching for a mark.
