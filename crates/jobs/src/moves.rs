@@ -66,7 +66,7 @@ impl Task {
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Trail {
     /// The earlier values of the option `dead_letters`.
-    pub former_targets: Vec<String>,
+    pub former_targets: Vec<FormerName>,
     /// Whether clients have moved some of them to other queues.
     pub is_scattered: bool,
     /// The other queues whose dead letters this one has got. A full list stands for all queues.
@@ -75,12 +75,12 @@ pub struct Trail {
     pub former_names: Vec<FormerName>,
 }
 
-/// A name that a queue had.
+/// A name that a queue had, or to which its dead letters went.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct FormerName {
     /// The name.
     pub name: String,
-    /// When the queue was renamed. Later dead letters with this name are those of another queue.
+    /// When that ended.
     pub until_ms: u64,
 }
 
@@ -180,6 +180,9 @@ pub struct Source {
     pub name: Option<String>,
     /// If other queues can share it for their dead letters, the one whose letters move.
     pub died_in: Option<String>,
+    /// If it is a source several times, the times of death that belong to this one.
+    #[serde(default)]
+    pub died_ms: Option<Range<u64>>,
     /// The sequences that are left in each of its parts.
     pub parts: Vec<Spans>,
 }
@@ -195,9 +198,22 @@ impl Plan {
         for name in names {
             if name != origin && self.sources.iter().all(|it| it.name.as_ref() != Some(name)) {
                 let (name, died_in) = (Some(name.clone()), Some(origin.to_owned()));
-                self.sources.push(Source { name, died_in, parts: Vec::new() });
+                self.sources.push(Source { name, died_in, ..Source::default() });
             }
         }
+    }
+
+    /// Adds an earlier target of the dead letters of `origin`. If it was a target again later, each
+    /// of these periods is a source, so that the letters return in the order of their deaths.
+    pub fn add_former_place(&mut self, origin: &str, FormerName { name, until_ms }: &FormerName) {
+        let Some(later) = self.sources.iter_mut().rfind(|it| it.name.as_ref() == Some(name)) else {
+            return self.add_places(origin, std::slice::from_ref(name));
+        };
+        let end_ms = later.died_ms.as_ref().map_or(u64::MAX, |it| it.end);
+        let border_ms = (until_ms + 1).min(end_ms);
+        later.died_ms = Some(border_ms..end_ms);
+        let earlier = Source { died_ms: Some(0..border_ms), ..later.clone() };
+        self.sources.push(earlier);
     }
 
     /// Begins another pass if the move waits for messages that were held back, and says so.
@@ -231,6 +247,9 @@ pub struct Filter {
     pub header: Option<(String, Vec<u8>)>,
     /// The queue in which they have died.
     pub died_in: Option<String>,
+    /// When they have died.
+    #[serde(default)]
+    pub died_ms: Option<Range<u64>>,
     /// The earlier names of that queue.
     #[serde(default)]
     pub former_names: Vec<FormerName>,
@@ -292,7 +311,7 @@ mod tests {
     fn earlier_versions_read_a_trail_as_a_task_that_has_ended() {
         let order = Order { id: "one".into(), ..Order::default() };
         let plan = Plan { messages_left: Some(u64::MAX), ..Plan::default() };
-        let trail = Trail { former_targets: vec!["failed".into()], ..Trail::default() };
+        let trail = Trail { origins: vec!["jobs".into()], ..Trail::default() };
         let running = [Task::unlisted(order, plan, 7)];
         let json = encode(&running, &trail);
         let (tasks, read) = decode(&json).unwrap();

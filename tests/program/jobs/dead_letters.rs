@@ -110,3 +110,17 @@ fn a_redrive_drops_nothing_and_a_move_says_what_it_has_dropped() {
     says(&server, "queue redrive jobs", 1, "2 messages had to stay");
     says(&server, "queue move jobs.dead jobs", 0, "has dropped 2 messages");
 }
+
+#[test]
+fn letters_return_in_order_from_a_target_that_was_left_and_chosen_again() {
+    let server = serve();
+    run_all(&server, "declare jobs;declare a;declare b");
+    let client = server.client();
+    for (number, target) in (1..).zip(["a", "b", "a", "b", "a"]) {
+        run_all(&server, &format!("alter jobs --dead-letters {target};put jobs {number}"));
+        reject_all(&client, "jobs");
+        wait("it is forwarded", || messages(&client, "a") + messages(&client, "b") == number);
+    }
+    run_all(&server, "redrive jobs");
+    assert_eq!(command(&server, "queue take jobs --count 9").well(), "1\n2\n3\n4\n5\n");
+}

@@ -110,7 +110,7 @@ impl Store {
         if let Some(former) = &old.features.dead_letters
             && new.features.dead_letters.as_ref() != Some(former)
         {
-            self.note_former_target(slot, former.clone());
+            self.note_former_target(slot, former.clone(), now);
         }
         self.catalog.at_mut(slot).featured().features = new.features;
         if *settings != old.features.settings_json() {

@@ -45,7 +45,7 @@ impl Store {
         if let Some(featured) = queue.known_featured() {
             let (name, trail) = (queue.name.as_str(), &featured.moves.trail);
             plan.add_places(name, featured.features.dead_letters.as_slice());
-            plan.add_places(name, &trail.former_targets);
+            trail.former_targets.iter().for_each(|target| plan.add_former_place(name, target));
             plan.filter.former_names.clone_from(&trail.former_names);
         }
         plan
@@ -64,8 +64,9 @@ impl Store {
     }
 
     /// Notes that dead letters no longer go to this queue.
-    pub(crate) fn note_former_target(&mut self, slot: u32, name: String) {
-        self.add_to_trail(slot, |trail| &mut trail.former_targets, name);
+    pub(crate) fn note_former_target(&mut self, slot: u32, name: String, now: Now) {
+        let former = FormerName { name, until_ms: now.wall_ms };
+        self.add_to_trail(slot, |trail| &mut trail.former_targets, former);
     }
 
     /// Notes the name of a queue that is about to get another one.
@@ -112,19 +113,11 @@ impl Store {
         }
     }
 
-    fn add_to_trail<T: PartialEq>(
-        &mut self,
-        slot: u32,
-        list: fn(&mut Trail) -> &mut Vec<T>,
-        new: T,
-    ) {
+    fn add_to_trail<T>(&mut self, slot: u32, list: fn(&mut Trail) -> &mut Vec<T>, new: T) {
         let list = list(&mut self.catalog.at_mut(slot).featured().moves.trail);
-        if list.first() != Some(&new) {
-            list.retain(|old| *old != new);
-            list.insert(0, new);
-            list.truncate(TRAIL_NAMES_MAX);
-            self.record_tasks(slot);
-        }
+        list.insert(0, new);
+        list.truncate(TRAIL_NAMES_MAX);
+        self.record_tasks(slot);
     }
 }
 

@@ -278,13 +278,15 @@ fn is_selected(filter: &Filter, sequence: u64, record: &Record<'_>) -> bool {
         }
         _ => record.headers().any(|header| header == (name, value)),
     };
+    let died_ms = || header(record, DIED_HEADER).and_then(|it| it.parse().ok()).unwrap_or(0);
+    // Later letters with such a name are those of another queue.
     let died_under = |former: &FormerName| {
-        let died_ms = header(record, DIED_HEADER).and_then(|it| it.parse().ok());
-        named_queue(record) == Some(&former.name) && died_ms <= Some(former.until_ms)
+        named_queue(record) == Some(&former.name) && died_ms() <= former.until_ms
     };
     let died_in =
         |name| named_queue(record) == Some(name) || filter.former_names.iter().any(died_under);
     filter.header().is_none_or(has_header)
         && filter.died_in.as_deref().is_none_or(died_in)
+        && filter.died_ms.as_ref().is_none_or(|times| times.contains(&died_ms()))
         && filter.job.as_ref().is_none_or(is_its)
 }

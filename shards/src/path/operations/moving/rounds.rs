@@ -50,14 +50,18 @@ pub(super) async fn run(operation: &Operation, round: &mut Round) {
     let Round { owner, order, plan, limit, .. } = round;
     // Otherwise a crash could undo a dead letter that its next queue has already.
     operation.committed().await;
-    let Source { name, died_in, parts: left } =
+    let Source { name, died_in, died_ms, parts: left } =
         plan.sources.last_mut().expect("the plan is not complete");
     let at = left.iter().position(|it| !it.is_empty()).expect("nor is this source");
     let Some(from) = parts(operation, *owner, name.as_deref()).await.get(at).copied() else {
         return left[at].clear();
     };
     let wanted = to_json(&Portion {
-        filter: Filter { died_in: died_in.clone(), ..plan.filter.clone() },
+        filter: Filter {
+            died_in: died_in.clone(),
+            died_ms: died_ms.clone(),
+            ..plan.filter.clone()
+        },
         spans: left[at].clone(),
         limit: *limit,
         held: plan.held.clone(),
