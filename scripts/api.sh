@@ -33,7 +33,7 @@ findings() {
   "$@" &>"$work/log" && return
   awk '/^--- / { lint = $3 } /^$/ { on = 0 } on { print lint $0 } /^Failed in:/ { on = 1 }
     /^[^ ]+\.py:[0-9]+: /' "$work/log" |
-    sed -E 's/^[^ ]+\.py:[0-9]+: //; s/,? (previously )?(in|at) (file )?[^ ]+:[0-9]+//; s/ +/ /g' |
+    sed -E 's/^[^ ]+\.py:[0-9]+: //; s/,? (previously )?(in|at) (file )?[^ ]+:[0-9]+//g; s/ +/ /g' |
     grep . || { cat "$work/log" >&2; return 1; }
 }
 for crate in ringway_client ringway_protocol ringway_shards; do

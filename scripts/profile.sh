@@ -2,6 +2,7 @@
 # Makes a flame graph for each shard of a running server: where it uses CPU time, where it gets new
 # memory, and where it waits. Says what this host cannot record.
 #   scripts/profile.sh [SECONDS [PID]]        10 s, and the only `ringway serve` that runs
+# A server that was built with CARGO_PROFILE_RELEASE_DEBUG=1 also shows its inlined functions.
 set -euo pipefail
 seconds=${1:-10}
 pid=${2:-$(pgrep -x ringway || true)}
