@@ -79,11 +79,11 @@ impl Target {
                         verdicts[index] = verdict(outcome);
                     }
                 }
-                Err(error) if is_refused_for_good(&error) && run.len() > 1 => {
+                Err(error) if is_refused_for_good(&error, &batch[run.clone()]) && run.len() > 1 => {
                     let middle = run.start + run.len() / 2;
                     runs.extend([middle..run.end, run.start..middle]);
                 }
-                Err(error) if is_refused_for_good(&error) => {
+                Err(error) if is_refused_for_good(&error, &batch[run.clone()]) => {
                     verdicts[run.start] = self.reject(&batch[run.start], &error).await?;
                 }
                 Err(error) => return Err(trouble(error)),
@@ -97,7 +97,9 @@ impl Target {
         let new = new_message(message, b"");
         match self.client.put_long(self.queue, &new, &message.payload).await {
             Ok(placed) => Ok(placed.messages().next().map_or(Verdict::Written, |it| verdict(it.1))),
-            Err(error) if is_refused_for_good(&error) => self.reject(message, &error).await,
+            Err(error) if is_refused_for_good(&error, std::slice::from_ref(message)) => {
+                self.reject(message, &error).await
+            }
             Err(error) => Err(trouble(error)),
         }
     }
@@ -116,7 +118,7 @@ impl Target {
             false => self.put_one(queue, &self.letter(message, &text, &message.payload)).await,
         };
         match put {
-            Err(error) if is_refused_for_good(&error) => {
+            Err(error) if is_refused_for_good(&error, &[]) => {
                 let bytes = message.payload.len().to_string();
                 let letter = self.letter(message, &text, b"").header("ringway-lost-bytes", bytes);
                 self.put_one(queue, &letter).await
@@ -158,12 +160,15 @@ impl Target {
     }
 }
 
-/// Whether the queue refuses a put however often it is tried.
-fn is_refused_for_good(error: &Error) -> bool {
+/// Whether the queue refuses a put of these messages however often it is tried.
+fn is_refused_for_good(error: &Error, messages: &[Message]) -> bool {
     use Code::{InvalidOption, Malformed, TooLarge};
     match error {
-        // Other permissions concern all messages, so they have to wait for the operator.
-        Error::Refused { code: Code::Forbidden, sentence } => sentence.contains(REPLY_TO),
+        // Only a reply address needs a permission of its own. A user who may not put at all gets
+        // no dead letter stored either, so the messages wait for the operator.
+        Error::Refused { code: Code::Forbidden, .. } => {
+            messages.iter().flat_map(|it| &it.headers).any(|(name, _)| name == REPLY_TO)
+        }
         Error::Invalid(_) | Error::Refused { .. } => {
             matches!(error.code(), Some(InvalidOption | Malformed | TooLarge))
         }
