@@ -43,6 +43,8 @@ pub enum Event {
     Unreadable { connection: u64, sentence: String },
     /// A message with attributes was made. It has them in every put.
     Made { message: u64, traits: Traits },
+    /// A client divides the request with this message into several, and goes on if one fails.
+    Gathered { message: u64 },
     /// A queue exists and has these properties.
     Queue { queue: u64, facts: Facts },
     /// Dead letters of one queue go to another queue.

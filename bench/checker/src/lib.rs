@@ -168,6 +168,9 @@ impl Checker {
             Event::Made { message, traits } => {
                 self.messages.entry(message).or_default().traits = traits;
             }
+            Event::Gathered { message } => {
+                self.messages.entry(message).or_default().is_gathered = true
+            }
             Event::Queue { queue, facts } => self.queue(queue).facts = facts,
             Event::DeadLetters { queue, dead } => {
                 let spread = self.queue(queue).facts.spread;

@@ -148,6 +148,8 @@ pub(super) struct Message {
     pub traits: Traits,
     /// True if a client has put or published it.
     pub sent: bool,
+    /// True if it need not have been in one batch with the others of its request.
+    pub is_gathered: bool,
 }
 
 /// One stored message.

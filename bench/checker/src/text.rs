@@ -32,6 +32,7 @@
 //! 7 c2#5 pause q1 puts takes     pauses both; resumes what is not named
 //! 7 c2#5 remove q1: 0 s3         reply: `removed 2 missing 0`
 //! 7 c2#5 browse q1               reply: `shows 0/1=7`
+//! 7 m7 gathered                  a sender divides the request with message 7 into batches
 //! 8 c1 gone                      the connection has ended; `broken`: it may have ended earlier
 //! 9 q1 g2 gone 3 expired 2       messages of the group that have gone without being taken
 //! ```
@@ -64,6 +65,7 @@ fn event(line: &str) -> Option<Event> {
     let who = words.word()?;
     let event = match who.chars().next()? {
         'q' => of_queue(number(who)?, &mut words)?,
+        'm' if words.takes("gathered") => Event::Gathered { message: number(who)? },
         'm' => Event::Made { message: number(who)?, traits: words.traits()? },
         _ if who == "clock" => Event::Clock { at_ns, wall_ms: words.number()? },
         _ => {

@@ -215,6 +215,7 @@ impl<'h> Caller<'h> {
         let messages = self.scene.history.messages(self.chance.magnitude(MESSAGES_MAX) as u64);
         let filler = self.chance.magnitude(FILLER_MAX);
         let payloads = messages.iter().map(|message| parcel::payload(*message, filler)).collect();
+        messages.iter().for_each(|&message| self.scene.history.note(Event::Gathered { message }));
         self.session.ask(Ask::Publish { topic: queue.0, messages });
         match self.face.send(queue, payloads).await {
             Ok(()) => self.session.answer(Answer::Published { matched: 1, stored: 1 }),

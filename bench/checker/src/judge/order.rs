@@ -35,6 +35,9 @@ impl Checker {
             };
             match &put.outcome {
                 Outcome::Refused => {}
+                // A batch that has timed out can still arrive, behind the next one.
+                Outcome::Unknown if put.messages.iter().any(|it| self.messages[it].is_gathered) => {
+                }
                 Outcome::Stored(stretches) => {
                     for ((sequence, place), message) in places(stretches).zip(&put.messages) {
                         if place != Place::Before {

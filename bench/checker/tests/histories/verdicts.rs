@@ -379,3 +379,24 @@ fn each_request_gets_one_reply() {
 fn verdicts_are_in_the_order_of_their_gravity() {
     assert!(Verdict::Lost < Verdict::Phantom && Verdict::Phantom < Verdict::Duplicate);
 }
+
+#[test]
+fn the_batches_of_a_sender_keep_their_order_unless_one_fails() {
+    for (verdict, before, outcome) in [
+        ("good", "0 m7 gathered", "c1 broken"),
+        ("order", "0 m7 gathered", "c1#2 reached 1 stored 1"),
+        ("order", "0 m9 gathered", "c1 broken"),
+    ] {
+        check(&format!(
+            "
+            {verdict}: {outcome}
+            {before}
+            0 c1#1 bind q1 t1
+            1 c1#1 done
+            2 c1#2 publish t1: 7 8
+            3 {outcome}
+            4 c2#1 take-for-good q1 max 2
+            5 c2#1 got for good: 0/1=8 1/1=7"
+        ));
+    }
+}

@@ -259,7 +259,8 @@ impl io::Read for Body {
 
 /// Puts single messages into one queue. Messages that are sent while a batch is in flight form the
 /// next batch, so a program can put many messages without waiting for each reply. Made by
-/// [`Client::sender`]; any number of threads can share it.
+/// [`Client::sender`]; any number of threads can share it. Messages keep their order as long as no
+/// call returns an error: a batch that has timed out may still be stored, after later ones.
 ///
 /// ```no_run
 /// use ringway_client::{Client, NewMessage, Options};
