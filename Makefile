@@ -56,7 +56,7 @@ test-queue: ## the unit tests of the queues alone
 
 # The contract of `World`, and planes and programs with faults and crashes.
 ON_EPOLL = machine::linux:: embedded:: broken_off:: slow_reader:: descriptors:: data::killed:: \
-  data::large:: data::levels:: cluster::failover:: tls:: demo:: idle::
+  data::large:: data::levels:: cluster::failover:: tls:: demo:: idle:: in_flight::
 test-drivers: built ## some tests again: with epoll, and with the ring of Linux before 6.15
 	@scripts/sandbox.py no-io-uring scripts/tests.sh $(or $(ARGS),$(ON_EPOLL))
 	@scripts/sandbox.py no-iowait-flag scripts/tests.sh $(or $(ARGS),machine::linux:: idle::)

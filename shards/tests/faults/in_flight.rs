@@ -83,8 +83,9 @@ fn waits_that_promise_too_much_are_refused() {
     });
 }
 
-/// More requests than are held for a connection, so that its receive is paused.
-const TOO_MANY_TO_HOLD: u32 = 20_000;
+/// More requests than are held for a connection, so that its receive is paused. The rest must fit
+/// the window of TCP, or the end of the stream would never reach the server.
+const TOO_MANY_TO_HOLD: u32 = 9_000;
 
 /// A peer that waits at a queue, and has sent more behind that than is read of it.
 fn held_back(plane: &Plane, queue: QueueId) -> Peer {
