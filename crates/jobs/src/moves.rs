@@ -67,8 +67,6 @@ impl Task {
 pub struct Trail {
     /// The earlier values of the option `dead_letters`.
     pub former_targets: Vec<FormerName>,
-    /// Whether clients have moved some of them to other queues.
-    pub is_scattered: bool,
     /// The other queues whose dead letters this one has got. A full list stands for all queues.
     pub origins: Vec<String>,
     /// The earlier names of the queue, which its older dead letters have in their headers.

@@ -127,10 +127,10 @@ pub struct Wait {
     pub id: String,
     /// The longest wait, up to an hour.
     pub wait_ms: u32,
-    /// The sequence in the reply to the wait that this one continues. If that job has ended between
-    /// the two requests, its end is reported, even if it is not tracked or its id is used again.
+    /// A random number that all requests of one wait have. If its job ends between two of them, that
+    /// end is reported, even if the id is used again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub sequence: Option<u64>,
+    pub token: Option<u64>,
 }
 
 /// A wait for news about the jobs that consumers have.

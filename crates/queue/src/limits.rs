@@ -42,10 +42,14 @@ pub const DELETED_PER_CALL_MAX: u32 = 256;
 /// Milliseconds for which a message that may crash its consumer waits for a consumer without other
 /// messages. This gives a supervisor time to restart a crashed worker.
 pub const SUSPECT_WAIT_MS: u32 = 5_000;
-/// Nanoseconds in which a client may continue a wait for a job without missing the job's end.
-pub const PAUSED_WAIT_NS: u64 = 5_000_000_000;
-/// Such waits in one partition.
-pub const PAUSED_WAITS_MAX: usize = 16_384;
+/// Nanoseconds for which the end of an awaited job is kept for waits that have missed it.
+pub const JOB_END_KEPT_NS: u64 = 60_000_000_000;
+/// Bytes of such ends in one partition.
+pub const JOB_ENDS_BYTES_MAX: usize = 256 << 10;
+/// Waits of one job that can tell it from a later job with its id.
+pub const WAIT_TOKENS_MAX: usize = 64;
+/// Ends in each queue that are kept after a start or a failover, when the waits are not known yet.
+pub const FIRST_ENDS_MAX: u32 = 512;
 /// Subscriptions of one shard.
 pub const SUBSCRIPTIONS_MAX: usize = 1 << 20;
 /// Subscriptions of one connection on one shard. The same limit applies to the connection's

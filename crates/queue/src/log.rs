@@ -19,6 +19,7 @@ mod compaction;
 pub(crate) mod cursor;
 pub(crate) mod dead_letter;
 pub(crate) mod events;
+pub(crate) mod job_ends;
 pub mod journal;
 mod kept;
 pub(crate) mod logs;

@@ -1,5 +1,7 @@
 //! Commands reach the dead letters that have left `NAME.dead`.
 
+use ringway_client::Batch;
+
 use super::*;
 
 /// Runs `ringway queue` with each of the lines, which `;` separates.
@@ -123,4 +125,24 @@ fn letters_return_in_order_from_a_target_that_was_left_and_chosen_again() {
     }
     run_all(&server, "redrive jobs");
     assert_eq!(command(&server, "queue take jobs --count 9").well(), "1\n2\n3\n4\n5\n");
+}
+
+/// Earlier versions have moved letters without a trace, as a client does that copies one.
+#[test]
+fn after_a_start_a_job_finds_a_letter_whose_move_was_not_noted() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let start = || Server::start(&["--shards=2", &format!("--data={}", folder.path().display())]);
+    let server = start();
+    run_all(&server, "declare jobs --track 1h;declare aside;put jobs --id a one");
+    let client = server.client();
+    reject_all(&client, "jobs");
+    let (letters, mut copy) = (client.queue("jobs.dead").peek(1).unwrap(), Batch::default());
+    let letter = letters[0].record();
+    copy.push(&Vec::from_iter(letter.attributes()), letter.payload).unwrap();
+    client.put_batch(client.open("aside").unwrap(), &copy).unwrap();
+    client.purge(client.open("jobs.dead").unwrap()).unwrap();
+    drop(server);
+    let server = start();
+    server.client().queue("jobs").retry_job("a").expect("found");
+    assert_eq!(["jobs", "aside"].map(|it| messages(&server.client(), it)), [1, 0]);
 }

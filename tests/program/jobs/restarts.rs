@@ -77,6 +77,22 @@ fn job_control_continues_after_a_kill_with_other_shards() {
 }
 
 #[test]
+fn a_wait_gets_an_end_that_came_before_it_was_back_after_a_kill() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let start = || serve_at("127.0.0.1:0", &[&format!("--data={}", folder.path().display())]);
+    let server = start();
+    server.client().declare("jobs", None).expect("declared");
+    put(&server.client().queue("jobs"), "a");
+    drop(server);
+    let server = start();
+    let client = server.client();
+    let taken = take(&client.queue("jobs"));
+    client.finish(&taken, taken.all(), &Outcome::Done(b"paid")).expect("finished");
+    let job = client.queue("jobs").wait_for_job("a", PATIENCE).expect("its end");
+    assert_eq!((&*job.id, job.result.as_deref()), ("a", Some("paid")));
+}
+
+#[test]
 fn job_control_continues_after_a_failover() {
     let mut cluster = Cluster::of(3, &[]);
     continues_after(&cluster.client(), || cluster.kill(cluster.leader()));

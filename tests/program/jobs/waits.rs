@@ -89,14 +89,20 @@ fn a_wait_reports_its_own_job_although_that_is_not_tracked() {
 
 #[test]
 fn a_wait_that_is_continued_gets_an_end_between_its_requests() {
-    check(|_, _, raw| {
-        raw.ask(json!({ "wait": { "id": "a", "wait_ms": 1 } }), 1);
-        let sequence = raw.reply().unwrap()["sequence"].take();
-        raw.ask(json!({ "cancel": "a" }), 1);
-        raw.ask(json!({ "wait": { "id": "a", "wait_ms": 1, "sequence": sequence } }), 1);
-        raw.ask(for_job(), 1);
-        (0..2).for_each(|_| assert_eq!(raw.reply().unwrap()["state"], "cancelled"));
-        assert_eq!(raw.reply(), Err(Code::NoSuchJob));
+    check(|client, jobs, raw| {
+        let mut result = |token: Option<u64>| {
+            raw.ask(json!({ "wait": { "id": "a", "wait_ms": 1, "token": token } }), 1);
+            raw.reply().unwrap()["result"].as_str().map(str::to_owned).unwrap_or_default()
+        };
+        assert_eq!(result(Some(1)), "");
+        complete(client, jobs, b"first");
+        // Like HTTP and gRPC, the second request has no token. The third repeats a lost reply.
+        assert_eq!([Some(1), None, Some(1)].map(&mut result), ["first"; 3]);
+        put(jobs, "a");
+        complete(client, jobs, b"second");
+        assert_eq!([Some(1), None, Some(2)].map(&mut result), ["first", "second", "second"]);
+        put(jobs, "a");
+        assert_eq!([Some(1), None, Some(3)].map(&mut result), ["first", "", ""]);
     });
 }
 

@@ -67,19 +67,17 @@ client_methods! {
     /// Waits until a job has finished in any way, also through restarts and failovers. A job that
     /// has finished before is found only if it is tracked. [`Error::NoAnswer`] after the timeout.
     fn wait_for_job(&self, queue: QueueId, id: &str, timeout: Duration) -> Result<Job, Error> {
-        let (mut waiting, mut sequence) = (Waiting::new(timeout, &self.options), None);
+        let mut waiting = Waiting::new(timeout, &self.options);
+        let token = Some(crate::random::number());
         loop {
             let ask = match waiting.next_request() {
-                Some(wait_ms) => Ask::Wait(Wait { id: id.into(), wait_ms, sequence }),
+                Some(wait_ms) => Ask::Wait(Wait { id: id.into(), wait_ms, token }),
                 None => Ask::Show(id.into()),
             };
-            let shown = self.control_within::<Job>(waiting.reply_deadline(), queue, &ask).await;
-            match &shown {
-                Ok(job) if job.state.is_finished() => return shown,
-                Ok(job) => sequence = job.sequence,
-                Err(_) => {}
+            match self.control_within::<Job>(waiting.reply_deadline(), queue, &ask).await {
+                Ok(job) if job.state.is_finished() => return Ok(job),
+                shown => self.keep_waiting(&mut waiting, shown.err()).await?,
             }
-            self.keep_waiting(&mut waiting, shown.err()).await?;
         }
     }
 

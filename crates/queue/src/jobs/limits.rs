@@ -188,6 +188,7 @@ impl Store {
             queue.list_by_tenant(&mut self.segments, u32::MAX);
             if queue.known_jobs().is_some() {
                 queue.find_jobs(&self.segments, &self.leases, None);
+                queue.jobs().await_first_ends();
             }
             // The wall clock has moved on since the last change.
             self.wake_control_at(slot, now.ns);

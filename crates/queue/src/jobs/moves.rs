@@ -55,8 +55,6 @@ pub struct Round {
     pub moved: u32,
     /// The messages that stay.
     pub refused: u32,
-    /// Whether dead letters may be among the moved messages.
-    pub has_dead_letters: bool,
     /// Whether the server could not try it now.
     pub is_put_off: bool,
     /// Whether the move cannot continue.
@@ -65,8 +63,8 @@ pub struct Round {
 
 impl Round {
     fn new(owner: QueueId, order: Order, plan: Plan, limit: u32) -> Self {
-        let (moved, refused, has_dead_letters, is_put_off, has_failed) = Default::default();
-        Self { owner, order, plan, limit, moved, refused, has_dead_letters, is_put_off, has_failed }
+        let (moved, refused, is_put_off, has_failed) = Default::default();
+        Self { owner, order, plan, limit, moved, refused, is_put_off, has_failed }
     }
 }
 
@@ -281,9 +279,6 @@ impl Store {
 
     /// Stores the result of a round.
     pub fn end_round(&mut self, round: Round, now: Now) {
-        if !round.order.id.is_empty() {
-            self.note_moved_letters(&round);
-        }
         let Round { owner, order, mut plan, moved, refused, is_put_off, has_failed, .. } = round;
         let Ok(queue) = self.catalog.get_mut(owner) else { return };
         let (slot, moves) = (owner.slot() as u32, &mut queue.featured().moves);

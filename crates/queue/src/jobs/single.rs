@@ -193,7 +193,7 @@ impl Store {
     ) -> Result<bool, Rejection> {
         let (found, job, group) = self.find_job(queue, id)?;
         let is_near = || matches!(self.dead_letter_of(found, &job, id), Ok(Some(_)));
-        if job.state != State::Dead || !self.has_distant_letters(found) || is_near() {
+        if job.state != State::Dead || is_near() {
             return Ok(false);
         }
         let group = found.groups.at(group).name().to_owned();

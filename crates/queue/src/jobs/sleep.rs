@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use ringway_jobs::words::{Wait as JobWait, WaitWatch, to_json};
+use ringway_jobs::words::{Job, Wait as JobWait, WaitWatch, to_json};
 use ringway_protocol::options::WAIT_MS_MAX;
 use ringway_protocol::{Code, QueueId, Rejection};
 use ringway_workflows::words::{Ask, Wait as InstanceWait};
@@ -39,18 +39,27 @@ impl Store {
         now: Now,
     ) -> Result<Option<String>, Rejection> {
         self.wake_sleepers();
-        let event = Event::JobEnded(wait.id.as_str().into());
-        let topic = (self.catalog.get(queue)?.id.slot() as u32, event.clone());
-        if let Some(end) = wait.sequence.and_then(|it| self.sleepers.missed_end(topic, it)) {
-            return Ok(Some(end.to_string()));
+        if let Some(job) = self.missed_end(queue, wait) {
+            return Ok(Some(to_json(&Job { id: wait.id.clone(), ..job.clone() })));
         }
         let job = self.job(queue, &wait.id, now)?;
         if job.state.is_finished() || wait.wait_ms == 0 {
             return Ok(Some(to_json(&job)));
         }
-        self.sleep(queue, event, wait.wait_ms, origin, now)?;
-        self.catalog.get_mut(queue)?.await_job(&wait.id);
-        Ok(None)
+        self.catalog.get_mut(queue)?.jobs().await_end(&wait.id, wait.token);
+        let event = Event::JobEnded(wait.id.as_str().into());
+        self.sleep(queue, event, wait.wait_ms, origin, now).map(|()| None)
+    }
+
+    /// Returns the end of the job that this wait has found earlier, or else the latest one if the
+    /// queue has forgotten the job.
+    fn missed_end(&self, queue: QueueId, wait: &JobWait) -> Option<&Job> {
+        let jobs = self.catalog.get(queue).ok()?.known_jobs()?;
+        let hash = jobs.hash(wait.id.as_bytes());
+        let ends = || self.sleepers.job_ends.of(queue, hash);
+        let own = wait.token.and_then(|token| ends().find(|it| it.tokens.contains(&token)));
+        let is_forgotten = jobs.track_ms == 0 && jobs.find(hash).is_none();
+        own.or(ends().next().filter(|_| is_forgotten)).map(|it| &it.job)
     }
 
     /// Like [`Store::watch`], when the consumer does not know the reply yet.
@@ -132,19 +141,23 @@ impl Store {
         if self.sleepers.first_of(&topic).is_some()
             && let Ok(watched) = self.watch(queue)
         {
-            self.segments.news.push(News { topic, reply: to_json(&watched).into() });
+            self.segments.news.push(News { topic, reply: to_json(&watched).into(), job_end: None });
             self.wake_sleepers();
         }
     }
 
     /// Answers the requests whose events have happened.
     pub(crate) fn wake_sleepers(&mut self) {
+        let now = self.segments.changes.now();
         for news in std::mem::take(&mut self.segments.news) {
-            self.sleepers.keep_for_paused(&news);
+            if let Some((end, queue)) = news.job_end.zip(self.catalog.find(news.topic.0)) {
+                self.sleepers.job_ends.keep(queue.id, end, news.reply.len(), now.ns);
+            }
             while let Some(slot) = self.sleepers.first_of(&news.topic) {
                 self.wake(slot, Ok(news.reply.clone()));
             }
         }
+        self.forget_job_ends(now);
     }
 
     /// Answers a sleeping request with the current state.
@@ -155,11 +168,7 @@ impl Store {
         };
         let reply = match &topic.1 {
             Event::Watched => self.watch(queue).map(|watched| to_json(&watched)),
-            Event::JobEnded(id) => self.job(queue, id, now).map(|job| {
-                self.sleepers.pause(topic.clone(), job.sequence.unwrap_or_default(), now.ns);
-                self.forget_paused_waits(now);
-                to_json(&job)
-            }),
+            Event::JobEnded(id) => self.job(queue, id, now).map(|job| to_json(&job)),
             Event::MoveEnded(id) => self.describe_move(topic.0, id),
             Event::DeadLetterHandled(_) => Err(STILL_SEARCHING),
             Event::InstanceEnded(id) | Event::InstanceChanged(id) => {
@@ -172,9 +181,19 @@ impl Store {
         self.wake(slot, reply.map(Rc::from));
     }
 
-    pub(crate) fn forget_paused_waits(&mut self, now: Now) {
-        if let Some(at_ns) = self.sleepers.forget_paused(now.ns) {
-            arm_earlier(&mut self.wheel, &mut self.sleepers.timer, at_ns, Timer::PausedWaits);
+    /// Forgets the ends that are too old or too many. No news may be waiting, since the id of such an
+    /// end must stay awaited.
+    pub(crate) fn forget_job_ends(&mut self, now: Now) {
+        let ends = &mut self.sleepers.job_ends;
+        while let Some((queue, hash)) = ends.forget_one(now.ns) {
+            if ends.of(queue, hash).next().is_none()
+                && let Some(jobs) = self.catalog.get_mut(queue).ok().and_then(|it| it.jobs_in(None))
+            {
+                jobs.stop_awaiting(hash);
+            }
+        }
+        if let Some(at_ns) = ends.next_ns() {
+            arm_earlier(&mut self.wheel, &mut self.sleepers.timer, at_ns, Timer::JobEnds);
         }
     }
 

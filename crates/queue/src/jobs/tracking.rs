@@ -105,7 +105,7 @@ impl Store {
     /// Returns what a finish says about its job, if the queue keeps that.
     pub fn report_of(&self, finish: &Finish<'_>, now: Now) -> Option<Report> {
         let jobs = self.catalog.get(finish.queue).ok()?.known_jobs()?;
-        let is_wanted = jobs.track_ms > 0 || !jobs.awaited.is_empty();
+        let is_wanted = jobs.track_ms > 0 || jobs.announces_ends();
         let short = |text: &str| shortened(text, NOTE_BYTES).as_bytes().into();
         let (what, number, bytes) = match finish.outcome {
             Outcome::Failed(failed) => (noted::ERROR, now.wall_ms, short(failed.error)),

@@ -3,13 +3,13 @@
 //! The reply is written when its event happens, and all requests for that event share it. So it is
 //! true even if the job is forgotten, or its id is used again, before the reply is sent.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use ringway_protocol::{Kind, QueueId};
 
 use crate::containers::wheel::TimerId;
-use crate::limits::{PAUSED_WAIT_NS, PAUSED_WAITS_MAX};
+use crate::log::job_ends::{JobEnd, JobEnds};
 
 /// Something that happens in a queue.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -54,14 +54,7 @@ pub(crate) type Topic = (u32, Event);
 pub(crate) struct News {
     pub topic: Topic,
     pub reply: Rc<str>,
-}
-
-/// A wait for a job whose time is over. Its client may continue it with a further request.
-#[derive(Debug)]
-struct Paused {
-    until_ns: u64,
-    /// The reply, if the job has ended meanwhile.
-    end: Option<Rc<str>>,
+    pub job_end: Option<Box<JobEnd>>,
 }
 
 /// The sleeping requests of a store, by their slots among all waiting requests.
@@ -75,9 +68,7 @@ pub(crate) struct Sleepers {
     pub replies: BTreeMap<u32, Rc<str>>,
     /// The reply of the request whose turn it is.
     pub reply: Option<Rc<str>>,
-    /// By the topic and the sequence of the job, and in the order of their times.
-    paused: BTreeMap<(Topic, u64), Paused>,
-    pauses: VecDeque<(u64, (Topic, u64))>,
+    pub job_ends: JobEnds,
     /// The armed timer for these, and its time.
     pub timer: Option<(u64, TimerId)>,
 }
@@ -110,34 +101,5 @@ impl Sleepers {
     pub fn first_in(&self, queue: u32) -> Option<u32> {
         let (found, slot) = self.by_topic.range(((queue, Event::Watched), 0)..).next()?;
         (found.0 == queue).then_some(*slot)
-    }
-
-    /// Keeps the end of the job with this sequence, if it comes soon.
-    pub fn pause(&mut self, topic: Topic, sequence: u64, now_ns: u64) {
-        if self.pauses.len() < PAUSED_WAITS_MAX {
-            let (key, until_ns) = ((topic, sequence), now_ns + PAUSED_WAIT_NS);
-            self.paused.insert(key.clone(), Paused { until_ns, end: None });
-            self.pauses.push_back((until_ns, key));
-        }
-    }
-
-    pub fn keep_for_paused(&mut self, News { topic, reply }: &News) {
-        for (_, paused) in self.paused.range_mut((topic.clone(), 0)..=(topic.clone(), u64::MAX)) {
-            paused.end.get_or_insert_with(|| reply.clone());
-        }
-    }
-
-    pub fn missed_end(&self, topic: Topic, sequence: u64) -> Option<Rc<str>> {
-        self.paused.get(&(topic, sequence))?.end.clone()
-    }
-
-    /// Forgets the waits that were not continued in time. Returns when the next one is due.
-    pub fn forget_paused(&mut self, now_ns: u64) -> Option<u64> {
-        while let Some((until_ns, key)) = self.pauses.pop_front_if(|it| it.0 <= now_ns) {
-            if self.paused.get(&key).is_some_and(|it| it.until_ns == until_ns) {
-                self.paused.remove(&key);
-            }
-        }
-        self.pauses.front().map(|it| it.0)
     }
 }

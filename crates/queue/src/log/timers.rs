@@ -10,8 +10,8 @@ pub(crate) enum Timer {
     /// Ends the wait in this slot. If it is a subscription that has reached its rate limit, lets it
     /// receive messages again.
     Wait(u32),
-    /// Forgets the waits for jobs that their clients have not continued.
-    PausedWaits,
+    /// Forgets the ends of awaited jobs.
+    JobEnds,
     /// Ends expired messages of the queue in this slot.
     Lifetimes(u32),
     /// Makes delayed messages ready again: the slot of their queue, and the index of their group.

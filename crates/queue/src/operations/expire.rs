@@ -42,9 +42,10 @@ impl Store {
         {
             match timer {
                 Timer::Wait(slot) => self.time_out(slot, now),
-                Timer::PausedWaits => {
+                Timer::JobEnds => {
                     self.sleepers.timer = None;
-                    self.forget_paused_waits(now);
+                    self.wake_sleepers();
+                    self.forget_job_ends(now);
                 }
                 Timer::Lifetimes(slot) => self.look_at_lifetimes(slot, &mut expiring, now),
                 Timer::Kept(slot) => self.look_at_kept(slot, now),

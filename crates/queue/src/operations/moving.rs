@@ -10,7 +10,7 @@ pub(crate) mod select;
 
 use ringway_protocol::name::DEAD_LETTER_SUFFIX;
 use ringway_protocol::request::Put;
-use ringway_protocol::{Attribute, FullPolicy, QueueId, Record, Records, Rejection, record};
+use ringway_protocol::{Attribute, QueueId, Record, Records, Rejection, record};
 
 use crate::clock::Now;
 use crate::log::dead_letter::{DEAD_LETTER_HEADERS, GROUP_HEADER, LastError, QUEUE_HEADER};
@@ -37,16 +37,11 @@ impl Store {
         let group = self.group_of_return(target, record, how)?;
         let mut copy = Vec::new();
         rewrite(record, how.redrive, &mut copy);
-        // A redrive must not push out newer messages, or the letters that it has just brought.
-        let slot = target.slot() as u32;
-        let policy = self.catalog.at(slot).options.full_policy;
-        if how.redrive && policy == FullPolicy::DropOldest {
-            self.catalog.at_mut(slot).options.full_policy = FullPolicy::Reject;
-        }
+        self.controlled.is_redriving = how.redrive;
         let outcome = self.put_for_group(target, group, &copy, now);
-        self.catalog.at_mut(slot).options.full_policy = policy;
+        self.controlled.is_redriving = false;
         if let Some(origin) = named_queue(record).filter(|_| outcome.is_ok() && !how.redrive) {
-            self.note_origin(slot, origin);
+            self.note_origin(target.slot() as u32, origin);
         }
         outcome
     }

@@ -98,7 +98,7 @@ impl Store {
         let wanted = Wanted::of(records);
         let first_sequence = found.logs.first.next_sequence();
         if !found.has_room(wanted) {
-            make_room(found, &mut self.segments, wanted)?;
+            make_room(found, &mut self.segments, wanted, !self.controlled.is_redriving)?;
         }
         found.append(&mut self.segments, 0, records, now);
         found.counters.puts += wanted.messages;
@@ -443,7 +443,7 @@ impl Store {
         }
         let queue = self.catalog.get_mut(id)?;
         if outcome.is_ok() && !queue.has_room(needed) {
-            outcome = make_room(queue, &mut self.segments, needed);
+            outcome = make_room(queue, &mut self.segments, needed, !self.controlled.is_redriving);
         }
         outcome.inspect_err(|_| queue.let_keys_go(&scratch.parts))?;
         let added = self.append_parts(id, &wanted, now, &mut scratch.firsts);

@@ -315,8 +315,12 @@ pub(crate) fn make_room(
     queue: &mut Queue,
     segments: &mut Segments,
     wanted: Wanted,
+    may_drop: bool,
 ) -> Result<(), Rejection> {
     let oldest = find_room(queue, segments, wanted)?;
+    if !may_drop && !oldest.is_empty() {
+        return Err(FULL);
+    }
     queue.remove_all(segments, &oldest, |group: &mut Group, count| {
         group.counters.dropped += u64::from(count);
         group.untold_drops = group.untold_drops.saturating_add(count);

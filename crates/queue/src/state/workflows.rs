@@ -88,7 +88,11 @@ impl Entry {
             let (id, reply) = (Rc::<str>::from(&*state.id), Rc::<str>::from(to_json(&state)));
             let ended = (state.state != "running").then(|| Event::InstanceEnded(id.clone()));
             for event in ended.into_iter().chain([Event::InstanceChanged(id)]) {
-                segments.news.push(News { topic: (slot, event), reply: reply.clone() });
+                segments.news.push(News {
+                    topic: (slot, event),
+                    reply: reply.clone(),
+                    job_end: None,
+                });
             }
         }
         outcome

@@ -57,7 +57,8 @@ pub const PORTION: u8 = 0x7c;
 pub const MOVED: u8 = 0x72;
 /// Opens a queue, and never declares it.
 pub const FIND: u8 = 0x7d;
-/// Asks which queues of a shard may have dead letters of the named ones.
+/// Asks which queues of a shard may have a dead letter. It lists the id of the job, and then the
+/// names that its queue has had.
 pub const HOLDERS: u8 = 0x7e;
 
 /// Puts records into one queue. Each of them is stored or refused individually.
@@ -256,8 +257,8 @@ pub fn perform(
             answer(out, frame.header, |out| out.extend_from_slice(&findings));
         }),
         MOVED => performer.settle_moved(frame).map(|()| answer(out, frame.header, |_| ())),
-        HOLDERS => text(frame.body).map(|origins| {
-            let names = performer.holders_of_letters(origins);
+        HOLDERS => text(frame.body).map(|wanted| {
+            let names = performer.holders_of_letter(wanted);
             answer(out, frame.header, |out| out.extend_from_slice(names.as_bytes()));
         }),
         FIND => text(frame.body).map(|name| {

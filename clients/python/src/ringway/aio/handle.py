@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from secrets import randbits
 from typing import Any, Generic, Protocol, TypeVar
 
 from ringway.core import arguments
@@ -67,10 +68,10 @@ class JobHandle(Generic[T_co]):
 
         :class:`ringway.DeadlineExceeded` after ``timeout`` seconds; the job then continues.
         """
-        waiting, sequence = Waiting(timeout), None
+        waiting, token = Waiting(timeout), randbits(64)
         while True:
             wait_ms, limit = waiting.next_request()
-            wait = {"id": self.id, "wait_ms": wait_ms, "sequence": sequence}
+            wait = {"id": self.id, "wait_ms": wait_ms, "token": token}
             try:
                 job = read_job(await self._queue.wait_for_job(wait, limit))
             except RingwayError as error:
@@ -82,7 +83,6 @@ class JobHandle(Generic[T_co]):
                 if waiting.is_over():
                     why = f", after {job.errors[-1].error}" if job.errors else ""
                     raise DeadlineExceeded(f"{self!r} is still {job.state}{why}", Fate.UNKNOWN)
-                sequence = job.sequence
             await self._queue.sleep(waiting.pause())
 
     async def result(self, timeout: Seconds | None = None) -> T_co:

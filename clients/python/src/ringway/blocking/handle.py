@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from secrets import randbits
 from typing import Any, Generic, Protocol, TypeVar
 
 from ringway.core import arguments
@@ -68,10 +69,10 @@ class JobHandle(Generic[T_co]):
 
         :class:`ringway.DeadlineExceeded` after ``timeout`` seconds; the job then continues.
         """
-        waiting, sequence = Waiting(timeout), None
+        waiting, token = Waiting(timeout), randbits(64)
         while True:
             wait_ms, limit = waiting.next_request()
-            wait = {"id": self.id, "wait_ms": wait_ms, "sequence": sequence}
+            wait = {"id": self.id, "wait_ms": wait_ms, "token": token}
             try:
                 job = read_job(self._queue.wait_for_job(wait, limit))
             except RingwayError as error:
@@ -83,7 +84,6 @@ class JobHandle(Generic[T_co]):
                 if waiting.is_over():
                     why = f", after {job.errors[-1].error}" if job.errors else ""
                     raise DeadlineExceeded(f"{self!r} is still {job.state}{why}", Fate.UNKNOWN)
-                sequence = job.sequence
             self._queue.sleep(waiting.pause())
 
     def result(self, timeout: Seconds | None = None) -> T_co:

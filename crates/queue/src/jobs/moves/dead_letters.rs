@@ -9,11 +9,11 @@ use ringway_jobs::queues::Order;
 use ringway_protocol::options::WAIT_MS_MAX;
 use ringway_protocol::{QueueId, Rejection};
 
-use super::Round;
 use crate::clock::Now;
 use crate::limits::TRAIL_NAMES_MAX;
 use crate::log::events::Event;
 use crate::origin::Origin;
+use crate::state::control::jobs::Jobs;
 use crate::state::queue::Queue;
 use crate::store::Store;
 
@@ -51,13 +51,6 @@ impl Store {
         plan
     }
 
-    /// Returns true if dead letters of a queue may be elsewhere than in `NAME.dead`.
-    pub(crate) fn has_distant_letters(&self, queue: &Queue) -> bool {
-        let leads_away = |it: &Trail| !it.former_targets.is_empty() || it.is_scattered;
-        queue.features().is_some_and(|it| it.dead_letters.is_some())
-            || queue.trail().is_some_and(leads_away)
-    }
-
     /// Returns `NAME.dead`, if it exists.
     pub(crate) fn dead_letter_queue(&self, queue: &Queue) -> Option<&Queue> {
         Some(self.catalog.at(self.catalog.named(&queue.name.dead_letter()?)?))
@@ -74,10 +67,13 @@ impl Store {
         if let Ok(base) = self.base_of(self.catalog.at(slot).id) {
             let origin = self.catalog.at(base.slot() as u32).name.clone();
             self.note_origin(slot, origin.as_str());
-            self.note_scattered(base);
         }
         let queue = self.catalog.at(slot);
-        if self.has_distant_letters(queue) || self.dead_letter_queue(queue).is_some() {
+        if queue.features().is_some_and(|it| it.dead_letters.is_some())
+            || queue.trail().is_some_and(|it| !it.former_targets.is_empty())
+            || queue.known_jobs().is_some()
+            || self.dead_letter_queue(queue).is_some()
+        {
             let until_ms = self.segments.changes.now().wall_ms;
             let name = FormerName { name: queue.name.as_str().to_owned(), until_ms };
             self.add_to_trail(slot, |trail| &mut trail.former_names, name);
@@ -91,26 +87,16 @@ impl Store {
         }
     }
 
-    /// Returns the names of the queues that may have dead letters of these. Visits every queue.
-    pub fn holders_of_letters(&self, origins: &[String]) -> impl Iterator<Item = &str> {
-        let holds = |queue: &&Queue| origins.iter().any(|it| queue.may_have_letters_of(it));
+    /// Returns the names of the queues that may have the dead letter of a job, whose queue has had
+    /// the names `origins`. Visits every queue.
+    pub fn holders_of_letter(&self, job: &str, origins: &[String]) -> impl Iterator<Item = &str> {
+        // Earlier versions have noted no origins, but a start makes the id of each message known.
+        let has_id = |jobs: &Jobs| jobs.has_unfinished(jobs.hash(job.as_bytes()));
+        let holds = move |queue: &&Queue| {
+            origins.iter().any(|it| queue.may_have_letters_of(it))
+                || queue.known_jobs().is_some_and(has_id)
+        };
         self.catalog.iter().filter(|it| it.logs.live() > 0).filter(holds).map(|it| it.name.as_str())
-    }
-
-    /// Notes whether the move of a client has taken dead letters away from their queue.
-    pub(super) fn note_moved_letters(&mut self, round: &Round) {
-        if round.has_dead_letters {
-            self.note_scattered(self.base_of(round.owner).unwrap_or(round.owner));
-        }
-    }
-
-    fn note_scattered(&mut self, id: QueueId) {
-        if let Ok(queue) = self.catalog.get_mut(id)
-            && queue.known_jobs().is_some()
-            && !std::mem::replace(&mut queue.featured().moves.trail.is_scattered, true)
-        {
-            self.record_tasks(id.slot() as u32);
-        }
     }
 
     fn add_to_trail<T>(&mut self, slot: u32, list: fn(&mut Trail) -> &mut Vec<T>, new: T) {

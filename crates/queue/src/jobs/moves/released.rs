@@ -52,7 +52,6 @@ impl Store {
         if moved == 0 && (round.has_failed || round.is_put_off) {
             return Err(BUSY);
         }
-        self.note_moved_letters(&round);
         let mut parts = plan.sources.iter().flat_map(|it| &it.parts).enumerate();
         let next = parts.find_map(|(part, spans)| Some((part, spans.last()?.start)));
         let has_left_some = moved == 0

@@ -15,11 +15,14 @@ use ringway_workflows::words::fields;
 use crate::containers::index::Index;
 use crate::containers::pages::Table;
 use crate::containers::slab::{Links, List, NIL, Slab};
-use crate::limits::{JOB_ERRORS_MAX, JOB_NOTES_BYTES_MAX, OUTCOMES_MAX};
+use crate::limits::{
+    FIRST_ENDS_MAX, JOB_ERRORS_MAX, JOB_NOTES_BYTES_MAX, OUTCOMES_MAX, WAIT_TOKENS_MAX,
+};
 use crate::log::changes;
 use crate::log::changes::job::Job;
 use crate::log::changes::{Change, Changes};
 use crate::log::events::{Event, News};
+use crate::log::job_ends::JobEnd;
 
 /// Maximum number of outcomes that one call forgets, or that one change of a checkpoint has.
 pub(crate) const TOGETHER_MAX: usize = 4_096;
@@ -93,10 +96,20 @@ pub(crate) struct Jobs {
     orphans: Vec<u128>,
     /// The sequences of unfinished jobs that were cancelled.
     pub cancelling: BTreeSet<u64>,
-    /// The ids of the unfinished jobs for which a client has waited, by their hashes.
-    pub awaited: BTreeMap<u128, Rc<str>>,
+    /// The ids for which a client has waited, by their hashes. One stays as long as an end of it is
+    /// kept, so that the latest kept end is always that of its latest job.
+    awaited: BTreeMap<u128, Awaited>,
+    /// How many more ends are announced although no wait for them is known.
+    unawaited_ends: u32,
     /// The ends of such jobs, until the store collects them.
     pub news: Vec<News>,
+}
+
+#[derive(Debug, Default)]
+struct Awaited {
+    id: Rc<str>,
+    /// The tokens of the waits for its unfinished job.
+    tokens: Vec<u64>,
 }
 
 impl Jobs {
@@ -119,6 +132,7 @@ impl Jobs {
             orphans: Vec::new(),
             cancelling,
             awaited: BTreeMap::new(),
+            unawaited_ends: 0,
             news: Vec::new(),
         }
     }
@@ -250,7 +264,7 @@ impl Jobs {
         let is_cancelled = !self.cancelling.is_empty() && self.cancelling.remove(&sequence);
         let state = if is_cancelled && state == State::Removed { State::Cancelled } else { state };
         let outcome = Job { id, state, ..outcome };
-        if !self.awaited.is_empty() {
+        if self.announces_ends() {
             self.announce(outcome);
         }
         if self.track_ms > 0 {
@@ -267,10 +281,46 @@ impl Jobs {
 
     #[cold]
     fn announce(&mut self, outcome: Job) {
-        if let Some(id) = self.awaited.remove(&outcome.id) {
-            let reply = to_json(&self.describe(&id, &outcome)).into();
-            self.news.push(News { topic: (self.queue, Event::JobEnded(id)), reply });
+        if let Some(left) = self.unawaited_ends.checked_sub(1) {
+            self.unawaited_ends = left;
+            self.awaited.entry(outcome.id).or_default();
         }
+        let Some(Awaited { id, tokens }) = self.awaited.get_mut(&outcome.id) else { return };
+        let (id, tokens) = (id.clone(), std::mem::take(tokens));
+        let job = self.describe(&id, &outcome);
+        let reply = to_json(&job).into();
+        let job_end = Some(Box::new(JobEnd { hash: outcome.id, job, tokens }));
+        self.news.push(News { topic: (self.queue, Event::JobEnded(id)), reply, job_end });
+    }
+
+    /// Returns true if the end of some job would be announced.
+    #[inline(always)]
+    pub fn announces_ends(&self) -> bool {
+        !self.awaited.is_empty() || self.unawaited_ends > 0
+    }
+
+    /// Lets an unfinished job announce its end.
+    pub fn await_end(&mut self, id: &str, token: Option<u64>) {
+        let awaited = self.awaited.entry(self.hash(id.as_bytes())).or_default();
+        let tokens = &mut awaited.tokens;
+        tokens.extend(token.filter(|it| tokens.len() < WAIT_TOKENS_MAX && !tokens.contains(it)));
+        awaited.id = id.into();
+    }
+
+    /// Lets the next jobs announce their ends, for which clients may have waited at another store.
+    pub fn await_first_ends(&mut self) {
+        self.unawaited_ends = if self.track_ms == 0 { FIRST_ENDS_MAX } else { 0 };
+    }
+
+    /// Stops announcing the ends of an id, unless it has an unfinished job.
+    pub fn stop_awaiting(&mut self, hash: u128) {
+        if !self.has_unfinished(hash) {
+            self.awaited.remove(&hash);
+        }
+    }
+
+    pub fn has_unfinished(&self, hash: u128) -> bool {
+        self.find(hash).is_some_and(|slot| !self[slot].state.is_finished())
     }
 
     #[inline(always)]

@@ -66,12 +66,6 @@ impl Queue {
         self.control.as_ref()?.jobs.as_deref()
     }
 
-    /// Lets an unfinished job announce its end.
-    pub fn await_job(&mut self, id: &str) {
-        let jobs = self.jobs();
-        jobs.awaited.insert(jobs.hash(id.as_bytes()), id.into());
-    }
-
     /// Returns the jobs if they are followed in this group. `None` stands for all groups.
     #[inline]
     pub(crate) fn jobs_in(&mut self, group: Option<usize>) -> Option<&mut Jobs> {
@@ -84,8 +78,7 @@ impl Queue {
         std::iter::from_fn(move || {
             let (jobs, (record, rest)) = (self.known_jobs()?, record::first(records)?);
             records = rest;
-            let slot = record.own_id().and_then(|id| jobs.find(jobs.hash(id)));
-            Some(slot.is_some_and(|slot| !jobs[slot].state.is_finished()))
+            Some(record.own_id().is_some_and(|id| jobs.has_unfinished(jobs.hash(id))))
         })
     }
 

@@ -29,12 +29,6 @@ pub(super) struct Leased {
     pub died_in: Option<String>,
 }
 
-impl Leased {
-    pub fn has_dead_letters(&self) -> bool {
-        messages(&self.records).iter().any(|it| named_queue(&it.record).is_some())
-    }
-}
-
 /// Where messages go.
 #[derive(Clone, Copy)]
 pub(super) enum Target<'a> {

@@ -31,7 +31,8 @@ pub(super) async fn survey(operation: &Operation, round: &mut Round) {
 /// Adds each queue that has got dead letters of `origin`, to be searched after the usual places.
 async fn add_holders(operation: &Operation, origin: &String, plan: &mut Plan) {
     let former = plan.filter.former_names.iter().map(|it| &it.name);
-    let (names, usual) = (to_json(&Vec::from_iter(former.chain([origin]))), plan.sources.len());
+    let names = plan.filter.job.iter().map(|job| &job.id).chain(former).chain([origin]);
+    let (names, usual) = (to_json(&Vec::from_iter(names)), plan.sources.len());
     operation.with(|runner| {
         for shard in 0..runner.partitions().shards() {
             runner.ask((shard, 0), HOLDERS, |out| out.extend_from_slice(names.as_bytes()));
@@ -98,7 +99,6 @@ pub(super) async fn run(operation: &Operation, round: &mut Round) {
     let waits = plan.patience > 0 && carrier.closed != plan.closed;
     plan.patience -= u8::from(waits);
     (round.moved, round.is_put_off) = (moved, waits || carrier.is_put_off);
-    round.has_dead_letters = moved > 0 && !plan.redrive && leased.has_dead_letters();
     // Otherwise the next round finds the remaining messages again.
     if !round.is_put_off {
         (left[at], plan.closed, round.refused) = (rest.spans, carrier.closed, refused);
