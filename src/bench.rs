@@ -10,13 +10,13 @@ use ringway_measure::baseline::saved::{Host, Saved};
 use ringway_measure::baseline::{MORE_ROUNDS_UNTIL, run as measure, scenarios::SCENARIOS};
 use ringway_measure::driver::Driver;
 use ringway_measure::floors::CpuPair;
-use ringway_measure::html::{Charts, page};
 use ringway_measure::live::Live;
 use ringway_measure::runner::rounds::{failures, time_needed};
 use ringway_measure::runner::scenario::chosen;
 use ringway_measure::runner::subject::Bench;
 
 use crate::failure::{Failure, Outcome};
+use crate::html::{Charts, page};
 use crate::units::count_within;
 
 /// What follows the options of `ringway bench` in `--help`.

@@ -8,8 +8,8 @@ use clap_complete::Shell;
 
 use crate::failure::{Failure, Outcome};
 use crate::{
-    bench, cert, cluster, compare, data, demo, doctor, flow, job, load, output, queue, schedule,
-    secrets, serve, token, top, tune, work,
+    bench, cert, cluster, compare, data, demo, doctor, flow, job, load, output, schedule, secrets,
+    serve, token, top, tune,
 };
 
 /// What follows the list of commands in `--help`.
@@ -54,7 +54,7 @@ enum Command {
     /// Load servers with 1 to N shards on this host, and recommend --shards and --cpus
     Tune(Box<tune::TuneArguments>),
     /// Declare queues, put, take and acknowledge messages, by hand and from scripts
-    Queue(Box<queue::QueueArguments>),
+    Queue(Box<ringway_shell::QueueArguments>),
     /// Show, await, cancel, retry or delete one job by its id
     Job(job::JobArguments),
     /// Put messages or start workflows at the times of a cron expression
@@ -62,7 +62,7 @@ enum Command {
     /// Define workflows, whose steps are messages of queues, and start, show and repair them
     Flow(flow::FlowArguments),
     /// Run a function or a program for each message of a queue
-    Work(Box<work::WorkArguments>),
+    Work(Box<ringway_pool::WorkArguments>),
     /// Show queues, shards and workers, live
     Top(Box<top::TopArguments>),
     /// List, check and copy the directory of `serve --data`, also while a server uses it
@@ -102,11 +102,11 @@ pub fn run() -> ExitCode {
         Command::Serve(arguments) => serve::run(&arguments),
         Command::Load(arguments) => return load::run(*arguments),
         Command::Tune(arguments) => tune::run(&arguments),
-        Command::Queue(arguments) => queue::run(*arguments),
+        Command::Queue(arguments) => ringway_shell::run(*arguments),
         Command::Job(arguments) => job::run(arguments),
         Command::Schedule(arguments) => schedule::run(*arguments),
         Command::Flow(arguments) => flow::run(arguments),
-        Command::Work(arguments) => work::run(*arguments),
+        Command::Work(arguments) => ringway_pool::run(*arguments),
         Command::Top(arguments) => top::run(*arguments),
         Command::Data(arguments) => data::run(&arguments),
         Command::Cluster(arguments) => cluster::run(&arguments),

@@ -23,6 +23,7 @@ use ringway_shards::machine::driver::Driver;
 use ringway_shards::machine::linux::ReceiveMode;
 use ringway_shards::plane::PlaneConfig;
 use ringway_shards::queue::{Quota, Quotas};
+use ringway_spans::Export;
 
 use addresses::{address, gateway_ports, http_names, missing_protection, shard_listen};
 
@@ -30,7 +31,6 @@ use crate::connect::first_line;
 use crate::failure::Failure;
 use crate::logging::{self, Format};
 use crate::settings::Settings;
-use crate::spans::Export;
 use crate::units::{Memory, ShardCount, Size, Span};
 use crate::users::Users;
 

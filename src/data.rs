@@ -11,12 +11,12 @@ use ringway_shards::storage::format::{ALL, FileKind};
 use ringway_shards::storage::inspect::{Damage, OpenFile, Report, Snapshot};
 use ringway_shards::storage::repartition::repartition;
 use ringway_shards::storage::replicated::CLUSTER;
+use ringway_shell::moment::Moment;
 use serde_json::{Value, json};
 
 use crate::failure::{Failure, Outcome};
 use crate::output::print_rows;
 use crate::output::{print, print_document};
-use crate::queue::moment::Moment;
 use crate::text::several;
 use crate::units::{Size, Span, count_within};
 

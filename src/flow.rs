@@ -7,15 +7,16 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use ringway_client::{Code, WORKFLOW_SUFFIX, Workflow, WorkflowList, WorkflowState};
+use ringway_command::remedy::failure;
+use ringway_shell::input::payload;
+use ringway_shell::moment::Moment;
+use ringway_shell::{Session, SessionArguments, in_session};
 use serde_json::json;
 
 pub use self::start::print_result;
 use crate::failure::{Failure, Outcome};
 use crate::output::print;
 use crate::output::{one_line, print_rows};
-use crate::queue::input::payload;
-use crate::queue::moment::Moment;
-use crate::queue::{Session, SessionArguments, failure, in_session};
 use crate::terminal;
 use crate::text;
 

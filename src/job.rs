@@ -2,13 +2,14 @@
 
 use clap::{Args, Subcommand};
 use ringway_client::{Error, Job, JobState, QueueId};
+use ringway_command::remedy::failure;
+use ringway_shell::moment::Moment;
+use ringway_shell::{Session, SessionArguments, in_session};
 use serde_json::{Value, json};
 
 use crate::failure::{Failure, Outcome};
 use crate::flow::{print_result, result};
 use crate::output::{one_line, print_rows};
-use crate::queue::moment::Moment;
-use crate::queue::{Session, SessionArguments, failure, in_session};
 use crate::terminal;
 use crate::units::Span;
 

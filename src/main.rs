@@ -13,18 +13,15 @@ mod doctor;
 mod drain;
 mod flags;
 mod flow;
+mod html;
 mod job;
 mod load;
-mod patience;
 mod privileges;
-mod queue;
 mod renewal;
 mod schedule;
 mod secrets;
 mod serve;
 mod settings;
-mod signals;
-mod spans;
 mod supervisor;
 mod token;
 mod top;
@@ -32,9 +29,10 @@ mod tune;
 mod units;
 mod users;
 mod variables;
-mod work;
 
-use ringway_command::{connect, failure, logging, output, terminal, text, values};
+use ringway_command::{
+    connect, failure, logging, output, patience, signals, terminal, text, values,
+};
 
 fn main() -> std::process::ExitCode {
     ringway_shards::machine::names::use_no_plugins();

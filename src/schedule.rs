@@ -6,14 +6,15 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use clap::{ArgGroup, Args, Subcommand};
 use ringway_client::{Client, Code, Error, QueueId, Schedule, ScheduleRule, WORKFLOW_SUFFIX};
+use ringway_command::remedy::failure;
+use ringway_shell::input::payload;
+use ringway_shell::moment::Moment;
+use ringway_shell::{Session, SessionArguments, in_session};
 use serde_json::json;
 
 use crate::failure::{Failure, Outcome};
 use crate::flow::no_workflow;
 use crate::output::print_rows;
-use crate::queue::input::payload;
-use crate::queue::moment::Moment;
-use crate::queue::{Session, SessionArguments, failure, in_session};
 use crate::terminal;
 
 const EXAMPLES: &str = "\

@@ -20,6 +20,7 @@ use ringway_shards::plane::{Plane, PlaneConfig, StartError};
 use ringway_shards::storage::files::FileSizes;
 use ringway_shards::storage::room::shards_that_fit;
 use ringway_shards::users::User;
+use ringway_spans::Exporter;
 use rustix::fs::Mode;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit, umask};
 use sd_notify::NotifyState;
@@ -34,7 +35,6 @@ use crate::privileges;
 use crate::renewal::{Renewal, WatchedFiles};
 use crate::settings::Settings;
 use crate::signals::Stop;
-use crate::spans::Exporter;
 use crate::supervisor;
 use crate::units::{CpuList, ShardCount, count};
 

@@ -21,7 +21,7 @@ use tokio::net::TcpStream;
 use crate::connect::ServerArguments;
 use crate::failure::Failure;
 use crate::patience::Patience;
-use crate::queue::plain_text;
+use crate::terminal::line as plain_text;
 
 pub const MANUAL: &str = "see docs/cluster.md";
 /// How long a status may take: longer than a host waits for a leader.

@@ -8,13 +8,14 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use ringway_client::{Error, Workflow, WorkflowState};
+use ringway_command::remedy::failure;
+use ringway_shell::Session;
+use ringway_shell::input::payload;
 use serde_json::json;
 
 use super::{no_workflow, result};
 use crate::failure::{Failure, Outcome};
 use crate::output::print;
-use crate::queue::input::payload;
-use crate::queue::{Session, failure};
 use crate::terminal;
 use crate::units::Span;
 

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use clap::Args;
 use ringway_client::tokio::Client;
+use ringway_command::remedy::failure;
 use ringway_command::table::plain;
 use tokio::runtime::{Builder, Runtime};
 
@@ -22,7 +23,6 @@ use crate::connect::ServerArguments;
 use crate::failure::{Failure, Outcome};
 use crate::output::{print, print_document};
 use crate::patience::Patience;
-use crate::queue::failure;
 use crate::units::Span;
 
 const EXAMPLES: &str = "\

@@ -8,9 +8,8 @@ use ringway_client::tokio::Client;
 use ringway_client::{
     Code, Error, FigureTable, Listed, WORKFLOW_SUFFIX, WorkflowList, WorkflowState,
 };
+use ringway_pool::report::{PoolReport, latest};
 use serde_json::{Map, Value, json};
-
-use crate::work::report::{PoolReport, latest};
 
 /// Queues whose figures are read: those with the most messages.
 const QUEUES_MAX: usize = 200;

@@ -4,9 +4,10 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use ringway_pool::report::{PoolReport, WorkerReport};
+
 use super::reading::{Figures, Reading};
 use crate::output::one_line;
-use crate::work::report::{PoolReport, WorkerReport};
 
 /// What is shown.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -5,7 +5,6 @@ pub mod baseline;
 pub mod check;
 pub mod driver;
 pub mod floors;
-pub mod html;
 pub mod live;
 pub mod load;
 pub mod runner;

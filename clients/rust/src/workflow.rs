@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringway_protocol::{Code, QueueId, Reply, Request};
+use ringway_protocol::{QueueId, Reply, Request};
 use ringway_workflows::SUFFIX;
 use ringway_workflows::words::{
     Ask, Cancel, Defined, Done, List, Page, Retry, Start, Started, State, Step, Wait,
@@ -11,11 +11,12 @@ use ringway_workflows::words::{
 use serde::de::DeserializeOwned;
 
 use crate::blocking::link::ThreadLink;
-use crate::error::{Error, invalid};
+use crate::error::Error;
 use crate::link::hub::Hub;
 use crate::link::{Deadline, Link};
 use crate::queue::Named;
 use crate::random;
+use crate::requests::control::understood;
 use crate::requests::methods_of_both;
 use crate::requests::waiting::Waiting;
 
@@ -46,16 +47,18 @@ impl<L: Link> Flow<L> {
         deadline: Deadline,
         ask: &Ask,
     ) -> Result<T, Error> {
-        let ask = serde_json::to_string(ask);
-        let ask = ask.map_err(|_| invalid(Code::InvalidOption, "the request is no text"))?;
+        understood(&self.ask_text(deadline, ask).await?)
+    }
+
+    async fn ask_text(&self, deadline: Deadline, ask: &Ask) -> Result<String, Error> {
+        let ask = ringway_jobs::words::to_json(ask);
         let queue: QueueId = self.queue.id().await?;
         let request = |queue| Request::Workflow { queue, ask: &ask };
         let reply = self.queue.hub.call_on_within(deadline, queue, request, |reply| match reply {
             Reply::Workflow(reply) => Some(reply.to_owned()),
             _ => None,
         });
-        let reply = self.queue.note(reply.await)?;
-        serde_json::from_str(&reply).map_err(|_| Error::Protocol("a reply is not understood"))
+        self.queue.note(reply.await)
     }
 
     async fn define(&self, definition: &str) -> Result<u32, Error> {

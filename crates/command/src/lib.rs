@@ -5,8 +5,12 @@ pub mod connect;
 pub mod failure;
 pub mod logging;
 pub mod output;
+pub mod patience;
+pub mod remedy;
+pub mod signals;
 pub mod table;
 pub mod terminal;
 pub mod text;
+pub mod units;
 
 pub use ringway_values as values;

@@ -409,11 +409,13 @@ pub struct Minute {
 }
 
 /// Returns a value of this module as JSON.
+#[inline(never)] // so that crates share its code
 pub fn to_json(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("all keys are texts")
 }
 
 /// Reads a value of this module, or says what is wrong with the JSON.
+#[inline(never)]
 pub fn from_json<T: DeserializeOwned>(json: &str) -> Result<T, String> {
     serde_json::from_str(json).map_err(|why| why.to_string())
 }

@@ -3,13 +3,13 @@
 use crc_fast::{CrcAlgorithm, Digest};
 
 /// Returns the checksum of `bytes`.
-#[inline]
+#[inline(never)]
 pub fn crc32c(bytes: &[u8]) -> u32 {
     crc_fast::crc32_iscsi(bytes)
 }
 
 /// Continues the checksum of earlier bytes.
-#[inline]
+#[inline(never)]
 pub fn crc32c_append(checksum: u32, bytes: &[u8]) -> u32 {
     let mut digest = Digest::new_with_init_state(CrcAlgorithm::Crc32Iscsi, (!checksum).into());
     digest.update(bytes);

@@ -187,9 +187,18 @@ impl<L: Link> Hub<L> {
         queue: QueueId,
         ask: &Ask,
     ) -> Result<T, Error> {
+        understood(&self.control_text(deadline, queue, ask).await?)
+    }
+
+    async fn control_text(
+        &self,
+        deadline: Deadline,
+        queue: QueueId,
+        ask: &Ask,
+    ) -> Result<String, Error> {
         let mut queue = self.directory.current(queue);
         loop {
-            let reply = self.send_control(deadline, queue, ask).await;
+            let reply = self.exchange_control(deadline, queue, ask).await;
             if !self.follow(&mut queue, is_unknown(&reply), deadline).await? {
                 return reply;
             }
@@ -203,6 +212,15 @@ impl<L: Link> Hub<L> {
         queue: QueueId,
         ask: &Ask,
     ) -> Result<T, Error> {
+        understood(&self.exchange_control(deadline, queue, ask).await?)
+    }
+
+    async fn exchange_control(
+        &self,
+        deadline: Deadline,
+        queue: QueueId,
+        ask: &Ask,
+    ) -> Result<String, Error> {
         let again =
             if Operation::of_control(ask).is_repeatable { Again::Harmless } else { Again::Never };
         let json = to_json(ask);
@@ -212,13 +230,18 @@ impl<L: Link> Hub<L> {
         let request = Request::Control { queue, ask: &json };
         let write = |outbox: &mut Outbox, number| outbox.request(&request, number);
         let call = Call { kind: Kind::Control, queue: QueueId(0), write: &write };
-        let read = read!(Reply::Control(json) => from_json(json));
+        let read = read!(Reply::Control(json) => json.to_owned());
         match self.ask((To::queue(queue), again), &call, deadline, read).await {
             Err(error) if error.code() == Some(Code::UnknownKind) => {
                 let sentence = "the server is too old for job control: upgrade it".to_owned();
                 Err(Error::Refused { code: Code::Unsupported, sentence })
             }
-            reply => reply?.map_err(|_| Error::Protocol("a reply is not understood")),
+            reply => reply,
         }
     }
+}
+
+/// Reads a reply. This is apart from the requests, which are then compiled once for all replies.
+pub(crate) fn understood<T: DeserializeOwned>(reply: &str) -> Result<T, Error> {
+    from_json(reply).map_err(|_| Error::Protocol("a reply is not understood"))
 }

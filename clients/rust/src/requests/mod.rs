@@ -61,7 +61,7 @@ mod asking;
 mod bindings;
 mod bodies;
 mod browsing;
-mod control;
+pub(crate) mod control;
 mod defining;
 mod directory;
 mod finishing;

@@ -8,6 +8,7 @@
 //! A deleted queue is not restored: the server must have lost its queues after the client stored
 //! the id. A server with a data directory keeps them, and all ids stay valid.
 
+use std::pin::Pin;
 use std::time::Duration;
 
 use ringway_jobs::words::{Ask, Controls};
@@ -65,9 +66,19 @@ impl<L: Link> Hub<L> {
         if !is_unknown {
             return Ok(false);
         }
-        let restored = self.restore(*queue, deadline).await?;
+        let restored = self.restore_boxed(*queue, deadline).await?;
         *queue = restored.unwrap_or(*queue);
         Ok(restored.is_some())
+    }
+
+    /// Keeps this rare and long work out of the future of each request, and out of other crates.
+    #[inline(never)]
+    fn restore_boxed(
+        &self,
+        queue: QueueId,
+        deadline: Deadline,
+    ) -> Pin<Box<dyn Future<Output = Result<Option<QueueId>, Error>> + Send + '_>> {
+        Box::pin(self.restore(queue, deadline))
     }
 
     /// Restores a queue whose id the server does not know: declares or opens it again, with its

@@ -54,7 +54,11 @@ impl Queues {
 
     /// Makes a request of job control. Only a definition can declare its queue automatically.
     pub async fn control<T: DeserializeOwned>(&self, name: &str, ask: &Ask) -> Result<T, Refused> {
-        let control = async |queue| self.control_of(queue, ask).await;
+        Ok(parse(&self.control_text(name, ask).await?))
+    }
+
+    async fn control_text(&self, name: &str, ask: &Ask) -> Result<String, Refused> {
+        let control = async |queue| self.control_text_of(queue, ask).await;
         match ask {
             Ask::Configure(_) | Ask::SetSchedule(_) => self.on(name, control).await,
             _ => self.on_existing(name, control).await,
@@ -128,10 +132,18 @@ impl Queues {
         queue: QueueId,
         ask: &Ask,
     ) -> Result<T, Refused> {
-        let request = Request::Control { queue, ask: &to_json(ask) };
-        let reply = self.ask(request, read!(Reply::Control(reply) => from_json(reply))).await?;
-        Ok(reply.expect("a shard replies to what it was asked"))
+        Ok(parse(&self.control_text_of(queue, ask).await?))
     }
+
+    async fn control_text_of(&self, queue: QueueId, ask: &Ask) -> Result<String, Refused> {
+        let request = Request::Control { queue, ask: &to_json(ask) };
+        self.ask(request, read!(Reply::Control(reply) => reply.to_owned())).await
+    }
+}
+
+/// Reads a reply. This is apart from the requests, which are then compiled once for all replies.
+pub(super) fn parse<T: DeserializeOwned>(reply: &str) -> T {
+    from_json(reply).expect("a shard replies to what it was asked")
 }
 
 /// Names the jobs of a batch. `chooses` says whether the queue gives ids to messages without one.

@@ -2,8 +2,8 @@
 
 use super::{Queues, Refused};
 use ringway_jobs::queues::Ask;
-use ringway_jobs::words::{self, from_json, to_json};
-use ringway_protocol::{QueueId, Reply, Request};
+use ringway_jobs::words;
+use ringway_protocol::QueueId;
 use serde::de::DeserializeOwned;
 
 impl Queues {
@@ -12,8 +12,6 @@ impl Queues {
         queue: QueueId,
         ask: Ask,
     ) -> Result<T, Refused> {
-        let request = Request::Control { queue, ask: &to_json(&words::Ask::Queue(ask)) };
-        let reply = self.ask(request, read!(Reply::Control(reply) => from_json(reply))).await?;
-        Ok(reply.expect("a shard replies to what it was asked"))
+        self.control_of(queue, &words::Ask::Queue(ask)).await
     }
 }

@@ -1,5 +1,6 @@
 //! Workflows by their names.
 
+use super::jobs::parse;
 use super::{Queues, Refused};
 use ringway_protocol::{Code, QueueId, Reply, Request};
 use ringway_workflows::SUFFIX;
@@ -46,8 +47,4 @@ impl Queues {
         let request = Request::Workflow { queue, ask: &ask };
         self.ask(request, read!(Reply::Workflow(reply) => reply.to_owned())).await
     }
-}
-
-fn parse<T: DeserializeOwned>(reply: &str) -> T {
-    serde_json::from_str(reply).expect("a shard replies to what it was asked")
 }

@@ -67,7 +67,10 @@ impl Patch {
 
 impl<'a> FromIterator<(&'a str, Value)> for Patch {
     fn from_iter<I: IntoIterator<Item = (&'a str, Value)>>(values: I) -> Self {
-        Self(values.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
+        // `collect` would compile a sort for each caller.
+        let mut all = BTreeMap::new();
+        all.extend(values.into_iter().map(|(name, value)| (name.to_owned(), value)));
+        Self(all)
     }
 }
 
@@ -81,7 +84,7 @@ impl Serialize for Patch {
 impl<'de> Deserialize<'de> for Patch {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let all = BTreeMap::<String, Option<Value>>::deserialize(from)?;
-        Ok(Self(all.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()))
+        Ok(all.iter().filter_map(|(name, value)| Some((&**name, value.clone()?))).collect())
     }
 }
 

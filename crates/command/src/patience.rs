@@ -1,0 +1,80 @@
+//! How long a command waits for a server that is starting. Such a server refuses connections at
+//! first. Then it accepts them, and is silent until it has restored its queues.
+
+use std::io::ErrorKind;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use ringway_client::{Error, Options};
+
+use crate::terminal;
+use crate::units::Span;
+
+/// How long a server may take until it listens. It is short, since usually there is none.
+const LISTENS_WITHIN: Duration = Duration::from_secs(1);
+/// How long a server that listens may take until it answers.
+const ANSWERS_WITHIN: Duration = Duration::from_secs(60);
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+
+#[derive(Args, Clone, Copy, Debug)]
+#[allow(missing_docs, reason = "clap would print it as the purpose of each command")]
+pub struct Patience {
+    /// How long to wait for a server that is starting [default: 1s until it listens, 1m while it
+    /// restores its queues]
+    #[arg(long, global = true, value_name = "DURATION", env = "RINGWAY_CONNECT_TIMEOUT",
+        help_heading = "Connection", value_parser = Span::within(1, 86_400_000))]
+    connect_timeout: Option<Span>,
+}
+
+impl Patience {
+    /// Returns the time that the user has chosen, or else `usual`.
+    pub fn or(self, usual: Duration) -> Duration {
+        self.connect_timeout.map_or(usual, |span| span.0)
+    }
+
+    /// Returns for how long refused connections are tried again.
+    pub fn until_it_listens(self) -> Duration {
+        self.or(LISTENS_WITHIN)
+    }
+
+    /// Repeats an attempt to connect for as long as the server may be starting.
+    pub fn connect<T>(
+        self,
+        options: &Options,
+        mut attempt: impl FnMut(&Options) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let (began, limit, mut has_told) = (Instant::now(), self.or(ANSWERS_WITHIN), false);
+        let connect_timeout = options.connect_timeout.min(limit);
+        let options = Options { connect_timeout, ..options.clone() };
+        loop {
+            match attempt(&options) {
+                Err(Error::Connect { source, .. })
+                    if not_listening(source.kind())
+                        && began.elapsed() < self.until_it_listens() =>
+                {
+                    std::thread::sleep(LOOK_EVERY);
+                }
+                Err(Error::NoGreeting { address, .. }) if began.elapsed() >= limit => {
+                    return Err(Error::NoGreeting { address, after: limit });
+                }
+                Err(Error::NoGreeting { address, .. }) => {
+                    if !std::mem::replace(&mut has_told, true) {
+                        eprintln!(
+                            "ringway: waiting up to {} for {}, which may be restoring its queues",
+                            Span(limit),
+                            terminal::line(&address),
+                        );
+                    }
+                }
+                connected => return connected,
+            }
+        }
+    }
+}
+
+/// Whether no server listens yet. The kernel closes the socket of a killed server a moment after
+/// the process has ended, and resets what has connected until then.
+fn not_listening(kind: ErrorKind) -> bool {
+    use ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset, UnexpectedEof};
+    matches!(kind, ConnectionRefused | ConnectionReset | BrokenPipe | UnexpectedEof)
+}

@@ -1,0 +1,258 @@
+//! `ringway queue move`, `redrive` and `rename`: messages in other queues, queues with other names.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread;
+use std::time::Duration;
+
+use clap::Args;
+use ringway_client::{Client, Code, HeaderFilter, MoveOptions, MovedAll};
+use ringway_command::failure::{Failure, Outcome};
+use ringway_command::units::count;
+use serde_json::json;
+
+use super::message::HeaderText;
+use super::{Session, counted, failure};
+
+const MOVE_EXAMPLES: &str = "\
+Examples:
+  ringway queue move jobs jobs-later                   all that is ready
+  ringway queue move jobs jobs-later --count 100
+  ringway queue move jobs mails --header kind=mail     only those with that header
+
+Messages that arrive during the move stay. Ctrl-C stops the move. Otherwise the server finishes \
+it, also after a crash. Between two shards, some messages may then exist twice. None is lost.";
+
+const REDRIVE_EXAMPLES: &str = "\
+Examples:
+  ringway queue redrive jobs                           all its dead letters, wherever they are
+  ringway queue redrive jobs --reason expired          only those that died so
+  ringway queue redrive jobs --header kind=mail
+  ringway queue redrive jobs --sequence 7              one, as `browse jobs.dead` numbers it
+  ringway queue redrive --from failed --sequence 7     one in the queue of --dead-letters
+
+A message goes back to the group in which it died, and to no other group of its queue. Reasons are \
+deliveries, expired and rejected. Code 1 if any had to stay, because its queue is full, or because \
+its queue or group is gone.";
+
+const RENAME_EXAMPLES: &str = "\
+Examples:
+  ringway queue rename jobs tasks
+
+Its dead letters become those of the new name. A name that belongs to another shard needs the \
+queue to be declared there: its options, bindings and messages go along. Where something could \
+not go along (groups other than default, messages that are leased, delayed, scheduled or kept, a \
+window of deduplication, a spread queue) nothing is done.";
+
+#[derive(Args)]
+#[command(after_help = MOVE_EXAMPLES)]
+pub struct MoveArguments {
+    /// Name of the queue that loses the messages
+    from: String,
+
+    /// Name of the queue that gets them
+    to: String,
+
+    /// Most messages [default: as many as there are]
+    #[arg(long, value_name = "N",
+        value_parser = count::<u64>)]
+    count: Option<u64>,
+
+    /// Only messages with this header
+    #[arg(long, value_name = "NAME=VALUE")]
+    header: Option<HeaderText>,
+
+    /// Group of consumers whose messages are moved [default: default]
+    #[arg(long, value_name = "GROUP")]
+    group: Option<String>,
+}
+
+#[derive(Args)]
+#[command(after_help = REDRIVE_EXAMPLES)]
+pub struct RedriveArguments {
+    /// Name of the queue, or of its dead-letter queue NAME.dead
+    #[arg(required_unless_present = "from")]
+    name: Option<String>,
+
+    /// In place of NAME: any queue with dead letters. Each returns to its own queue
+    #[arg(long, value_name = "QUEUE", conflicts_with = "name")]
+    from: Option<String>,
+
+    /// Only messages with this header
+    #[arg(long, value_name = "NAME=VALUE", conflicts_with = "reason")]
+    header: Option<HeaderText>,
+
+    /// Only messages that died so: deliveries, expired or rejected
+    #[arg(long, value_name = "REASON", value_parser = ["deliveries", "expired", "rejected"])]
+    reason: Option<String>,
+
+    /// Only the dead letter with this sequence in NAME.dead
+    #[arg(long, value_name = "N", conflicts_with_all = ["header", "reason"],
+        value_parser = count::<u64>)]
+    sequence: Option<u64>,
+}
+
+#[derive(Args)]
+#[command(after_help = RENAME_EXAMPLES)]
+pub struct RenameArguments {
+    /// Name of the queue
+    name: String,
+
+    /// Its name from now on
+    to: String,
+}
+
+fn filter(header: Option<&HeaderText>) -> Option<HeaderFilter<'_>> {
+    header.map(|header| HeaderFilter { name: &header.name, value: header.value.as_bytes() })
+}
+
+pub fn run(session: &mut Session, arguments: &MoveArguments) -> Outcome {
+    let [from, to] = [session.open(&arguments.from)?, session.open(&arguments.to)?];
+    let group = session.group(from, arguments.group.as_deref())?;
+    let options = MoveOptions {
+        group,
+        messages_max: arguments.count,
+        filter: filter(arguments.header.as_ref()),
+        redrive: false,
+    };
+    let dropped = || session.client.stat_queue(to).map(|it| it.get(0, "dropped")).ok();
+    let before = dropped();
+    let moved =
+        stoppable(&session.client, |it| it.move_messages(from, to, &options)).map_err(failure)?;
+    if let Some(count @ 1..) = dropped().zip(before).map(|(now, then)| now.saturating_sub(then)) {
+        eprintln!("{} was full, and has dropped {}", arguments.to, counted(count));
+    }
+    report(session, moved, &format!("moved from {} to {}", arguments.from, arguments.to))
+}
+
+pub fn redrive(session: &mut Session, arguments: &RedriveArguments) -> Outcome {
+    let given = arguments.name.as_deref().unwrap_or_default();
+    let name = match &arguments.from {
+        Some(from) => from.clone(),
+        None if given.ends_with(".dead") => given.to_owned(),
+        None => format!("{given}.dead"),
+    };
+    let reason = arguments.reason.as_deref().map(str::to_lowercase);
+    let reason = reason
+        .as_ref()
+        .map(|reason| HeaderFilter { name: "ringway-reason", value: reason.as_bytes() });
+    let sequence = arguments.sequence.map(|sequence| sequence.to_string());
+    let one = sequence
+        .as_ref()
+        .map(|it| HeaderFilter { name: HeaderFilter::OWN_SEQUENCE, value: it.as_bytes() });
+    let filter = one.or(reason).or(filter(arguments.header.as_ref()));
+    // Dead letters outlive their queue, and a user may have permission only for them.
+    let queue = match (arguments.from.is_none() && name != given)
+        .then(|| session.client.open(given))
+    {
+        Some(Err(why)) if matches!(why.code(), Some(Code::NoSuchQueue | Code::Forbidden)) => None,
+        queue => queue.transpose().map_err(failure)?,
+    };
+    let controls = queue.map(|queue| super::options::controls(session, queue)).transpose()?;
+    let target = controls.and_then(|it| it.dead_letters).filter(|target| *target != name);
+    let moved = match (queue, &target) {
+        (_, Some(target)) if one.is_some() => {
+            return Err(Failure::usage(
+                format!("the dead letters of {given} go to {target}, which numbers them anew"),
+                format!("select it there: ringway queue redrive --from {target} --sequence N"),
+            ));
+        }
+        (Some(queue), _) => stoppable(&session.client, |it| it.redrive_into(queue, filter)),
+        (None, _) => {
+            // If both are missing, the error names the queue that was given.
+            let dead = session.open(&name).map_err(|why| match arguments.from {
+                Some(_) => why,
+                None => session.open(given).err().unwrap_or(why),
+            })?;
+            stoppable(&session.client, |it| it.redrive(dead, filter))
+        }
+    };
+    if let Some(target) = &target
+        && session.client.list(target).is_ok_and(|all| all.iter().all(|it| it.name != *target))
+        && moved.is_ok()
+    {
+        eprintln!("{target} does not exist: if it was renamed, alter --dead-letters of {given}");
+    }
+    let (moved, name) = (moved.map_err(failure)?, target.unwrap_or(name));
+    if let Some(sequence) = sequence
+        && (moved.moved, moved.refused) == (0, 0)
+    {
+        return Err(Failure::failed(
+            format!("{name} has no ready message {sequence}"),
+            format!("it is gone, leased or delayed: see `ringway queue browse {name}`"),
+        ));
+    }
+    report(session, moved, &format!("brought back from {name}"))
+}
+
+/// Runs a move, which Ctrl-C and SIGTERM stop in the server before they end this program.
+fn stoppable<T>(client: &Client, run: impl FnOnce(&Client) -> T) -> T {
+    let (interrupted, is_over) =
+        (ringway_command::signals::deferred().unwrap_or_default(), AtomicBool::new(false));
+    let watch = || {
+        while !is_over.load(Relaxed) && !interrupted.load(Relaxed) {
+            thread::park_timeout(Duration::from_millis(10));
+        }
+        if is_over.load(Relaxed) {
+            return;
+        }
+        eprintln!("ringway: stopping the move; what has moved stays in its new queue");
+        // The first request can arrive before the move has begun.
+        while let Ok(1..) = client.cancel_moves().inspect_err(|why| {
+            eprintln!(
+                "ringway: the move may continue: {}",
+                ringway_command::terminal::lines(&why.to_string())
+            )
+        }) {
+            thread::park_timeout(Duration::from_millis(10));
+        }
+        std::process::exit(130);
+    };
+    thread::scope(|scope| {
+        let watcher = scope.spawn(watch);
+        let outcome = run(client);
+        is_over.store(true, Relaxed);
+        watcher.thread().unpark();
+        outcome
+    })
+}
+
+/// Says what was moved. What had to stay makes the command fail, after the document.
+fn report(session: &Session, moved: MovedAll, how: &str) -> Outcome {
+    let document = json!({ "moved": moved.moved, "refused": moved.refused });
+    session.answer(&document, &format!("{} {how}", counted(moved.moved)))?;
+    if moved.refused > 0 {
+        return Err(Failure::failed(
+            format!("{} had to stay", counted(moved.refused)),
+            "their queue is full or paused, it or their group is gone, or an earlier message of \
+             their key is leased or delayed: see `ringway queue stat` \
+             and `ringway queue group ls`; a user needs permission for both queues, and no \
+             unfinished job there may have the same id; a redrive \
+             leaves messages that are no dead letters",
+        ));
+    }
+    Ok(())
+}
+
+pub fn rename(session: &mut Session, arguments: &RenameArguments) -> Outcome {
+    let RenameArguments { name, to } = arguments;
+    let queue = session.open(name)?;
+    let renamed = session.client.rename_or_move(queue, to).map_err(failure)?;
+    let document = json!({
+        "queue": to,
+        "id": renamed.queue.0.to_string(),
+        "moved": renamed.moved,
+        "left": renamed.left,
+    });
+    let sentence = match renamed.moved {
+        0 => format!("{name} is {to} now"),
+        moved => format!("{name} is {to} now, on another shard; {} moved", counted(moved)),
+    };
+    session.answer(&document, &sentence)?;
+    if renamed.left > 0 {
+        return Err(Failure::failed(
+            format!("{} stayed in {name}, which is still there", counted(renamed.left)),
+            format!("settle leased ones, then: ringway queue move {name} {to}"),
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,84 @@
+//! `ringway queue ls`, `purge` and `rm`: what there is, and getting rid of it.
+
+use clap::Args;
+use ringway_client::Listed;
+use ringway_command::failure::Outcome;
+use ringway_command::output::print_rows;
+use serde_json::{Value, json};
+
+use super::{NameArguments, Session, counted, failure};
+
+const LIST_EXAMPLES: &str = "\
+Examples:
+  ringway queue ls                   every queue but the internal ones
+  ringway queue ls ringway-          the internal ones: replies, and reports of pools
+  ringway queue ls mail/             those whose name starts with mail/
+  ringway queue ls 'orders.*.paid'   those that match: '*' is one piece of a name
+  ringway queue ls 'orders.>'        a last '>' is one piece or more
+  ringway queue ls --json | jq '.[] | select(.ready > 1000) | .queue'
+
+Quote patterns: the shell reads '*' and '>', too. In a pipe the columns have tabs between them and \
+no heading: queue, ready, leased.";
+
+pub const PURGE_EXAMPLES: &str = "\
+Examples:
+  ringway queue purge jobs           leased messages stay with their leases";
+
+pub const REMOVE_EXAMPLES: &str = "\
+Examples:
+  ringway queue rm jobs              with its messages, groups and bindings
+  ringway queue rm jobs.dead         its dead letters, which are a queue of their own
+  ringway queue remove jobs 17       removes one message instead";
+
+#[derive(Args)]
+#[command(after_help = LIST_EXAMPLES)]
+pub struct ListArguments {
+    /// Only queues whose name starts so, or matches if there is a '*' or '>' in it
+    #[arg(default_value = "", hide_default_value = true)]
+    pattern: String,
+}
+
+pub fn list(session: &mut Session, arguments: &ListArguments) -> Outcome {
+    let mut listed = session.client.list(&arguments.pattern).map_err(failure)?;
+    listed.sort_by(|a, b| a.name.cmp(&b.name));
+    if session.json {
+        let entry = |listed: &Listed| {
+            let Listed { name, queue, ready, leased } = listed;
+            json!({ "queue": name, "id": queue.0.to_string(), "ready": ready, "leased": leased })
+        };
+        return session.document(&listed.iter().map(entry).collect::<Value>());
+    }
+    let rows = listed.iter().map(|listed| {
+        vec![listed.name.clone(), listed.ready.to_string(), listed.leased.to_string()]
+    });
+    print_rows(&["queue", "ready", "leased"], 1, rows)
+}
+
+pub fn purge(session: &mut Session, arguments: &NameArguments) -> Outcome {
+    let queue = session.open(&arguments.name)?;
+    let removed = session.client.purge(queue).map_err(failure)?;
+    report_removed(session, &arguments.name, removed, "purged from")
+}
+
+pub fn remove(session: &mut Session, arguments: &NameArguments) -> Outcome {
+    let queue = session.open(&arguments.name)?;
+    let target = session.client.controls(queue).ok().and_then(|it| it.dead_letters);
+    let removed = session.client.delete(queue).map_err(failure)?;
+    report_removed(session, &arguments.name, removed, "removed with")?;
+    if let Some(target) = target {
+        eprintln!("its dead letters in {target} stay, and a redrive can still return them");
+    }
+    // Opening could declare the queue. The deletion has succeeded, also if this request fails.
+    let name = format!("{}.dead", arguments.name);
+    let listed = session.client.list(&name).unwrap_or_default();
+    if let Some(dead) = listed.iter().find(|it| it.name == name && it.ready + it.leased > 0) {
+        let letters = counted(dead.ready + dead.leased);
+        eprintln!("{name} stays, with {letters}: `ringway queue rm {name}` removes it");
+    }
+    Ok(())
+}
+
+fn report_removed(session: &Session, name: &str, removed: u64, how: &str) -> Outcome {
+    let document = json!({ "queue": name, "messages": removed });
+    session.answer(&document, &format!("{} {how} {name}", counted(removed)))
+}
