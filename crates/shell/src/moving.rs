@@ -5,7 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use clap::Args;
-use ringway_client::{Client, Code, HeaderFilter, MoveOptions, MovedAll};
+use ringway_client::{Client, Code, Error, HeaderFilter, MoveOptions, MovedAll};
 use ringway_command::failure::{Failure, Outcome};
 use ringway_command::units::count;
 use serde_json::json;
@@ -185,7 +185,10 @@ pub fn redrive(session: &mut Session, arguments: &RedriveArguments) -> Outcome {
 }
 
 /// Runs a move, which Ctrl-C and SIGTERM stop in the server before they end this program.
-fn stoppable<T>(client: &Client, run: impl FnOnce(&Client) -> T) -> T {
+fn stoppable(
+    client: &Client,
+    run: impl FnOnce(&Client) -> Result<MovedAll, Error>,
+) -> Result<MovedAll, Error> {
     let (interrupted, is_over) =
         (ringway_command::signals::deferred().unwrap_or_default(), AtomicBool::new(false));
     let watch = || {
@@ -205,11 +208,20 @@ fn stoppable<T>(client: &Client, run: impl FnOnce(&Client) -> T) -> T {
         }) {
             thread::park_timeout(Duration::from_millis(10));
         }
+        // The move says how far it came, unless the server is gone or too old to cancel it.
+        if !is_over.load(Relaxed) {
+            thread::park_timeout(Duration::from_millis(500));
+        }
         std::process::exit(130);
     };
     thread::scope(|scope| {
         let watcher = scope.spawn(watch);
         let outcome = run(client);
+        if interrupted.load(Relaxed) {
+            let counts = |it: &MovedAll| format!("{} moved", counted(it.moved));
+            let told = outcome.as_ref().map_or_else(Error::to_string, counts);
+            eprintln!("ringway: {}", ringway_command::terminal::lines(&told));
+        }
         is_over.store(true, Relaxed);
         watcher.thread().unpark();
         outcome
