@@ -87,9 +87,9 @@ pub fn is_browser(headers: &HeaderMap) -> bool {
     }
     // The `fetch` of Node.js and of Deno has a language as well. The first also has a mode without
     // a site, the second an encoding that browsers offer to `localhost` and over TLS alone.
-    let is_runtime = headers.contains_key(MODE) || has_word(header::ACCEPT_ENCODING, "br");
+    let is_runtime = || headers.contains_key(MODE) || has_word(header::ACCEPT_ENCODING, "br");
     has_word(header::USER_AGENT, "Gecko")
-        || headers.contains_key(header::ACCEPT_LANGUAGE) && !is_runtime
+        || headers.contains_key(header::ACCEPT_LANGUAGE) && !is_runtime()
 }
 
 /// The host and port that a request names.

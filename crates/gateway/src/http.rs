@@ -273,7 +273,7 @@ async fn put(
         duplicate: placed.duplicate,
         // For programs whose numbers are exact up to 2^53 only. It was added after the others, and
         // stands behind them because scripts compare texts.
-        first_sequence_text: format_args!("{}", placed.first_sequence),
+        first_sequence_text: itoa::Buffer::new().format(placed.first_sequence),
         ids if (wants_ids):
             Vec::from_iter(jobs.iter().map(|job| Some(&job.id).filter(|id| !id.is_empty()))),
         duplicates if (wants_ids): Vec::from_iter(jobs.iter().map(|job| job.duplicate)),

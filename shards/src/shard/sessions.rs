@@ -23,6 +23,8 @@ use crate::world::World;
 
 /// Bytes of the largest buffer that a session keeps for later requests.
 const SPARE_BYTES_MAX: usize = 64 << 10;
+/// The same for a session that has no further request yet, and may stay idle.
+const IDLE_BYTES_MAX: usize = 512;
 
 const ONLY_GATEWAY: Rejection = Rejection::new(
     Code::UnsupportedVersion,
@@ -161,7 +163,10 @@ impl<W: World> Shard<W> {
         let Some(connection) = self.connections.at(slot) else { return };
         let Some(session) = &connection.session else { return };
         let mut requests = session.requests();
-        let asked = std::mem::take(&mut requests.asked);
+        let keeps_memory =
+            requests.asked.is_empty() && requests.asked.written.capacity() <= IDLE_BYTES_MAX;
+        let asked =
+            if keeps_memory { Frames::default() } else { std::mem::take(&mut requests.asked) };
         let released = std::mem::take(&mut requests.released);
         drop(requests);
         connection.owed -= released;

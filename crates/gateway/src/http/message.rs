@@ -50,13 +50,15 @@ pub enum ContentType {
 impl ContentType {
     pub fn of(headers: &HeaderMap) -> Self {
         let kind = headers.get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
-        let kind = kind.unwrap_or_default().split(';').next().unwrap_or_default().trim();
-        match &*kind.to_ascii_lowercase() {
-            "application/json" => ContentType::Json,
-            "application/x-ndjson" | "application/ndjson" | "application/jsonl" => {
-                ContentType::Lines
-            }
-            _ => ContentType::Raw,
+        let Some(kind) = kind.and_then(|it| it.split(';').next()) else { return ContentType::Raw };
+        let is = |name| kind.trim_ascii().eq_ignore_ascii_case(name);
+        if is("application/json") {
+            ContentType::Json
+        } else if is("application/x-ndjson") || is("application/ndjson") || is("application/jsonl")
+        {
+            ContentType::Lines
+        } else {
+            ContentType::Raw
         }
     }
 }
