@@ -9,8 +9,8 @@ use ringway_measure::runner::load_run::LoadRun;
 use ringway_measure::runner::server::Server;
 use ringway_measure::runner::subject::{Bench, Subject};
 
-use super::server::{BATCHES, InMemory, OnDisk};
-use super::{Row, Table, failed};
+use super::server::{self, BATCHES, InMemory, OnDisk};
+use super::{Row, Run, Table, failed, gateways, workers};
 use Figure::{MessagesPerSecond, P50Ns, ServerCpuNsPerMessage};
 
 /// The program with which [`BUILDS`] compares.
@@ -58,6 +58,10 @@ pub const BUILDS: Table = pairs!(
     [
         ("durable puts", Work::Disk(BATCHES), MessagesPerSecond),
         ("durable round trip", Work::Disk(LoadRun::ROUND_TRIP), P50Ns),
+        ("HTTP", Work::Other(Run(gateways::http)), MessagesPerSecond),
+        ("TLS", Work::Other(Run(server::tls)), MessagesPerSecond),
+        ("a pool", Work::Other(Run(workers::python)), MessagesPerSecond),
+        ("workflow steps", Work::Other(Run(workers::workflow_steps)), MessagesPerSecond),
     ]
 );
 
@@ -72,6 +76,8 @@ enum Side {
 enum Work {
     Memory(LoadRun),
     Disk(LoadRun),
+    /// It starts a server of its own, with the default driver.
+    Other(Run),
 }
 
 #[derive(Debug)]
@@ -94,6 +100,7 @@ impl Subject for On {
         match self.1 {
             Work::Memory(run) => InMemory(run).measure_with(&bench, &flags),
             Work::Disk(run) => OnDisk(run).measure_with(&bench, &flags),
+            Work::Other(ref run) => run.measure(&bench),
         }
     }
 }
