@@ -146,7 +146,9 @@ impl Named {
             }
             (JobState::Done, _) if session.json => session.document(&self.document(&job)),
             (JobState::Done, _) => print_result(&job.result, &job.result_base64, raw),
-            (JobState::Dead, Some(last)) => fail("JobFailed", &format!(": {}", last.error)),
+            (JobState::Dead | JobState::Removed, Some(last)) => {
+                fail("JobFailed", &format!(": {}", last.error))
+            }
             (state, _) if state.is_finished() => fail("JobFailed", ""),
             _ => fail("NoAnswer", &format!(" after {timeout}")),
         }

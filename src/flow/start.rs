@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
-use ringway_client::{Error, Workflow, WorkflowState};
+use ringway_client::{Code, Error, Workflow, WorkflowState};
 use ringway_command::remedy::failure;
 use ringway_shell::Session;
 use ringway_shell::input::payload;
@@ -81,7 +81,13 @@ fn wait(workflow: &Workflow, id: &str, timeout: Span) -> Result<WorkflowState, F
             Err(Error::NoAnswer { .. }) => workflow.state(id),
             ended => ended,
         };
-        let state = state.map_err(failure)?;
+        let state = match state {
+            Err(error) if is_outage(&error) && begun.elapsed() < timeout.0 => {
+                std::thread::sleep(LOOK_EVERY / 10);
+                continue;
+            }
+            state => state.map_err(failure)?,
+        };
         if state.state != "running" {
             return Ok(state);
         }
@@ -96,6 +102,12 @@ fn wait(workflow: &Workflow, id: &str, timeout: Span) -> Result<WorkflowState, F
             told = state.stuck;
         }
     }
+}
+
+fn is_outage(error: &Error) -> bool {
+    error.fate_unknown()
+        || matches!(error, Error::Connect { .. } | Error::NoGreeting { .. })
+        || matches!(error.code(), Some(Code::Draining | Code::Overloaded))
 }
 
 /// The failure of a wait, with the reason for which the instance does not continue.

@@ -123,9 +123,17 @@ impl<L: Link> Flow<L> {
             };
             match self.ask_within::<State>(waiting.reply_deadline(), &ask).await {
                 Ok(state) if state.state != "running" => return Ok(state),
-                state => hub.keep_waiting(&mut waiting, state.err()).await?,
+                state => match hub.keep_waiting(&mut waiting, state.err()).await {
+                    Err(error) if error.may_pass() && !matches!(error, Error::NoAnswer { .. }) => {
+                        break;
+                    }
+                    waited => waited?,
+                },
             }
         }
+        // The time has ended during an outage. A loop of short waits must outlast a restart too.
+        let state = self.state(id).await?;
+        if state.state == "running" { Err(Error::NoAnswer { after: timeout }) } else { Ok(state) }
     }
 }
 

@@ -127,10 +127,14 @@ pub struct Wait {
     pub id: String,
     /// The longest wait, up to an hour.
     pub wait_ms: u32,
-    /// A random number that all requests of one wait have. If its job ends between two of them, that
-    /// end is reported, even if the id is used again.
+    /// A random number that all requests of one wait have. If its job ends between two of them,
+    /// that end is reported, even if the id is used again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<u64>,
+    /// Whether an earlier request with this token has found the job. A server that has started
+    /// since then reports the first end of that id.
+    #[serde(default)]
+    pub found: bool,
 }
 
 /// A wait for news about the jobs that consumers have.

@@ -218,8 +218,11 @@ fn stoppable(
         let watcher = scope.spawn(watch);
         let outcome = run(client);
         if interrupted.load(Relaxed) {
-            let counts = |it: &MovedAll| format!("{} moved", counted(it.moved));
-            let told = outcome.as_ref().map_or_else(Error::to_string, counts);
+            let told = match &outcome {
+                Ok(all) => format!("{} moved", counted(all.moved)),
+                Err(Error::Refused { sentence, .. }) => sentence.clone(),
+                Err(error) => error.to_string(),
+            };
             eprintln!("ringway: {}", ringway_command::terminal::lines(&told));
         }
         is_over.store(true, Relaxed);
@@ -233,8 +236,15 @@ fn report(session: &Session, moved: MovedAll, how: &str) -> Outcome {
     let document = json!({ "moved": moved.moved, "refused": moved.refused });
     session.answer(&document, &format!("{} {how}", counted(moved.moved)))?;
     if moved.refused > 0 {
+        let stayed = format!("{} had to stay", counted(moved.refused));
+        if session.client.stat_plane().is_ok_and(|it| it.get(0, "disk_full") > 0) {
+            return Err(Failure::failed(
+                stayed,
+                "the server's disk is full: make room, and repeat this",
+            ));
+        }
         return Err(Failure::failed(
-            format!("{} had to stay", counted(moved.refused)),
+            stayed,
             "their queue is full or paused, it or their group is gone, or an earlier message of \
              their key is leased or delayed: see `ringway queue stat` \
              and `ringway queue group ls`; a user needs permission for both queues, and no \

@@ -77,19 +77,26 @@ fn job_control_continues_after_a_kill_with_other_shards() {
 }
 
 #[test]
-fn a_wait_gets_an_end_that_came_before_it_was_back_after_a_kill() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let start = || serve_at("127.0.0.1:0", &[&format!("--data={}", folder.path().display())]);
+fn a_command_waits_for_its_instance_during_a_long_restart() {
+    let (folder, address) = (tempfile::tempdir().expect("a folder"), free_address());
+    let start = || serve_at(&address, &[&format!("--data={}", folder.path().display())]);
     let server = start();
-    server.client().declare("jobs", None).expect("declared");
-    put(&server.client().queue("jobs"), "a");
-    drop(server);
-    let server = start();
-    let client = server.client();
-    let taken = take(&client.queue("jobs"));
-    client.finish(&taken, taken.all(), &Outcome::Done(b"paid")).expect("finished");
-    let job = client.queue("jobs").wait_for_job("a", PATIENCE).expect("its end");
-    assert_eq!((&*job.id, job.result.as_deref()), ("a", Some("paid")));
+    let patient = Options { connect_timeout: 3 * PATIENCE, ..Options::default() };
+    let flow = server.client_with(&patient).workflow("order");
+    flow.define("[one]\nqueue = 'jobs'\n").and_then(|_| flow.start("7", b"")).expect("started");
+    std::thread::scope(|scope| {
+        let line = ["flow", "start", "order", "x", "--id=8", "--wait", "--address", &address];
+        let waiter = scope.spawn(move || run(&line));
+        wait("it has started", || flow.state("8").is_ok());
+        drop(server);
+        let short = scope.spawn(|| flow.wait("7", Duration::from_millis(10)));
+        // Longer than each single wait of the command.
+        std::thread::sleep(Duration::from_secs(3));
+        let server = start();
+        server.client().workflow("order").complete("8", "one", b"paid").expect("completed");
+        assert_eq!(waiter.join().expect("no panic").well(), "paid\n");
+        assert!(matches!(short.join(), Ok(Err(ringway_client::Error::NoAnswer { .. }))));
+    });
 }
 
 #[test]

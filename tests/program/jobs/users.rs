@@ -70,7 +70,7 @@ fn requests_and_pools_obey_permissions() {
 }
 
 #[test]
-fn a_redrive_needs_the_permission_for_each_place_of_dead_letters() {
+fn a_user_fetches_only_the_letters_of_its_own_queue_from_a_shared_one() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = format!("--users={}", folder.path().join("users.toml").display());
     let [all, own] = [("all", "*"), ("own", "jobs")].map(|(name, queues)| {
@@ -79,14 +79,15 @@ fn a_redrive_needs_the_permission_for_each_place_of_dead_letters() {
     });
     let server = Server::start(&["--shards", "2", &file]);
     let as_all = |line| command(&server, &format!("queue {line} --token={all}")).well();
-    for line in ["declare failed", "declare jobs --dead-letters failed", "put jobs x"] {
-        as_all(line);
-    }
     let client = server.client_with(&Options { token: all.clone(), ..Options::default() });
-    reject_all(&client, "jobs");
-    wait("it is forwarded", || messages(&client, "failed") == 1);
-    let redrive = format!("queue redrive jobs --token={own}");
-    says(&server, &redrive, 1, "failed: the user lacks the permission 'administer'");
-    as_all("alter jobs --dead-letters=");
-    says(&server, &redrive, 1, "1 message had to stay");
+    as_all("declare failed".to_owned());
+    for queue in ["other", "jobs"] {
+        as_all(format!("declare {queue} --dead-letters failed"));
+        as_all(format!("put {queue} x"));
+        reject_all(&client, queue);
+    }
+    wait("they are forwarded", || messages(&client, "failed") == 2);
+    says(&server, &format!("queue redrive --from failed --token={own}"), 1, "permission");
+    command(&server, &format!("queue redrive jobs --token={own}")).well();
+    assert_eq!(["jobs", "failed"].map(|it| messages(&client, it)), [1, 1]);
 }

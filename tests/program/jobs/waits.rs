@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::time::Instant;
 
 use ringway_protocol::greeting::Greet;
 use ringway_protocol::{Header, QueueId, Request};
@@ -12,6 +13,15 @@ use super::*;
 struct Raw(TcpStream, QueueId);
 
 impl Raw {
+    fn connect(client: &Client, shard: usize) -> Self {
+        let socket = TcpStream::connect(&client.welcome().unwrap().shards[shard]).unwrap();
+        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        let mut raw = Raw(socket, client.declare("jobs", None).unwrap());
+        raw.send(Request::Greet(Greet::new(b"")), 1);
+        raw.reply().expect("a welcome");
+        raw
+    }
+
     fn send(&mut self, request: Request<'_>, times: u32) {
         let mut bytes = Vec::new();
         (0..times).for_each(|number| request.encode(0, number, &mut bytes));
@@ -47,11 +57,7 @@ fn check(test: impl Fn(&Client, &Queue, &mut Raw)) {
     for shard in 0..2 {
         let server = serve();
         let client = server.client();
-        let socket = TcpStream::connect(&client.welcome().unwrap().shards[shard]).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
-        let mut raw = Raw(socket, client.declare("jobs", None).unwrap());
-        raw.send(Request::Greet(Greet::new(b"")), 1);
-        raw.reply().expect("a welcome");
+        let mut raw = Raw::connect(&client, shard);
         put(&client.queue("jobs"), "a");
         test(&client, &client.queue("jobs"), &mut raw);
     }
@@ -80,6 +86,12 @@ fn a_wait_reports_its_own_job_although_that_is_not_tracked() {
         raw.sleep(for_job(), 1);
         client.purge(raw.1).unwrap();
         assert_eq!(raw.reply().unwrap()["state"], "removed");
+        put(jobs, "a");
+        raw.sleep(for_job(), 1);
+        let other = client.declare("other", None).unwrap();
+        client.move_messages(raw.1, other, &Default::default()).unwrap();
+        let moved = raw.reply().unwrap();
+        assert!(moved["attempts"] == 0 && moved["errors"].to_string().contains("was moved"));
         put(jobs, "a");
         raw.sleep(for_job(), 1);
         client.delete(raw.1).unwrap();
@@ -149,5 +161,42 @@ fn a_wait_for_an_instance_sleeps_until_its_end() {
         flow.complete("7", "one", b"").unwrap();
         flow.complete("7", "two", &[b'x'; 9_000]).unwrap();
         assert_eq!(raw.reply().unwrap()["result"], "x".repeat(9_000));
+    });
+}
+
+#[test]
+fn a_wait_gets_an_end_that_came_before_it_was_back_after_a_kill() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let start = || Server::start(&["--shards=2", &format!("--data={}", folder.path().display())]);
+    let server = start();
+    server.client().declare("jobs", None).unwrap();
+    put(&server.client().queue("jobs"), "a");
+    drop(server);
+    let server = start();
+    let client = server.client();
+    let (jobs, mut raw) = (client.queue("jobs"), Raw::connect(&client, 0));
+    complete(&client, &jobs, b"first");
+    put(&jobs, "a");
+    complete(&client, &jobs, b"second");
+    for (found, result) in [(true, "first"), (false, "second")] {
+        raw.ask(json!({ "wait": { "id": "a", "wait_ms": 1, "token": 7, "found": found } }), 1);
+        let job = raw.reply().unwrap();
+        assert!(job["id"] == "a" && job["result"] == result, "{job}");
+    }
+}
+
+#[test]
+fn http_waits_for_an_instance() {
+    let server = serve();
+    let flow = server.client().workflow("order");
+    flow.define("[one]\nqueue = 'jobs'\n").and_then(|_| flow.start("7", b"")).unwrap();
+    let path = "/v1/workflows/order/instances/7?wait_ms=";
+    let (get, begun) =
+        (|ms| crate::http::get(&server.address, &[path, ms].concat()), Instant::now());
+    assert!(get("200").contains("running") && begun.elapsed().as_millis() > 100);
+    assert!(get("soon").starts_with("HTTP/1.1 400"));
+    std::thread::scope(|scope| {
+        scope.spawn(|| assert!(get("3600000").contains("paid")));
+        flow.complete("7", "one", b"paid").unwrap();
     });
 }

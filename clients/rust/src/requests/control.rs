@@ -20,6 +20,9 @@ use crate::wire::mux::Call;
 use crate::wire::outbox::Outbox;
 use crate::{Controls, Job, NewMessage, PlacedJob, Schedule, ScheduleRule, Watched};
 
+/// The longest sleep before a wait learns that it has found its job.
+const FIRST_SLEEP_MS: u32 = 100;
+
 client_methods! {
     /// Changes the controls that are given, and returns all that are set. 0 removes a control.
     /// `docs/jobs.md` describes them.
@@ -68,15 +71,21 @@ client_methods! {
     /// has finished before is found only if it is tracked. [`Error::NoAnswer`] after the timeout.
     fn wait_for_job(&self, queue: QueueId, id: &str, timeout: Duration) -> Result<Job, Error> {
         let mut waiting = Waiting::new(timeout, &self.options);
-        let token = Some(crate::random::number());
+        let (token, mut found) = (Some(crate::random::number()), false);
         loop {
             let ask = match waiting.next_request() {
-                Some(wait_ms) => Ask::Wait(Wait { id: id.into(), wait_ms, token }),
+                Some(wait_ms) => {
+                    let wait_ms = if found { wait_ms } else { wait_ms.min(FIRST_SLEEP_MS) };
+                    Ask::Wait(Wait { id: id.into(), wait_ms, token, found })
+                }
                 None => Ask::Show(id.into()),
             };
             match self.control_within::<Job>(waiting.reply_deadline(), queue, &ask).await {
                 Ok(job) if job.state.is_finished() => return Ok(job),
-                shown => self.keep_waiting(&mut waiting, shown.err()).await?,
+                shown => {
+                    found |= shown.is_ok();
+                    self.keep_waiting(&mut waiting, shown.err()).await?;
+                }
             }
         }
     }

@@ -206,7 +206,11 @@ impl<L: Link> Hub<L> {
             match state {
                 MoveState::Running => self.keep_waiting(&mut waiting, None).await?,
                 MoveState::Completed => return Ok(MovedAll { moved, refused }),
-                MoveState::Cancelled | MoveState::Failed => {
+                MoveState::Cancelled => {
+                    let sentence = format!("the move was cancelled after {moved} messages");
+                    return Err(Error::Refused { code: MOVE_UNFINISHED.code, sentence });
+                }
+                MoveState::Failed => {
                     let sentence = format!("{} ({moved} have moved)", MOVE_UNFINISHED.sentence);
                     return Err(Error::Refused { code: MOVE_UNFINISHED.code, sentence });
                 }

@@ -1,5 +1,6 @@
 //! Workflows over HTTP: their definitions and instances.
 
+use super::fields::{is_same, whole};
 use super::problem::Problem;
 use super::text::{self, unescape};
 use super::{created_or_found, json};
@@ -7,7 +8,10 @@ use crate::queues::{Queues, random_id};
 use crate::response::Body;
 use ::http::{Method, Response, StatusCode};
 use ringway_protocol::limits::LIST_ENTRIES_MAX;
-use ringway_workflows::words::{Ask, Cancel, Defined, List, Page, Retry, Start, Started, Step};
+use ringway_protocol::options::WAIT_MS_MAX;
+use ringway_workflows::words::{
+    Ask, Cancel, Defined, List, Page, Retry, Start, Started, Step, Wait,
+};
 use ringway_workflows::{Definition, SUFFIX};
 use serde::Serialize;
 
@@ -119,7 +123,12 @@ pub async fn respond(
         }
         Action::Definition => return definition(queues, name).await,
         Action::Instances => Ask::List(wanted(query)?),
-        Action::Show(id) => Ask::Show(id),
+        Action::Show(id) => match wait_ms(query)? {
+            wait_ms @ 1.. if !queues.session.is_draining() => {
+                Ask::Wait(Wait { id, wait_ms, known: None })
+            }
+            _ => Ask::Show(id),
+        },
         Action::Cancel(id) => Ask::Cancel(Cancel { id }),
         Action::Signal(id, step) => Ask::Signal(Step::new(id, step, body)),
         Action::Complete(id, step) => Ask::Complete(Step::new(id, step, body)),
@@ -148,6 +157,14 @@ async fn definition(queues: &Queues, name: &str) -> Result<Response<Body>, Probl
         signal: step.is_signal(),
     }));
     Ok(json::object!(StatusCode::OK, version: version, definition: &definition, steps: nodes))
+}
+
+fn wait_ms(query: &str) -> Result<u32, Problem> {
+    let Some((_, text)) = text::pairs(query).find(|(name, _)| is_same(name, "wait_ms")) else {
+        return Ok(0);
+    };
+    let wait_ms = whole(&text).filter(|it| *it <= WAIT_MS_MAX.into()).map(|it| it as u32);
+    wait_ms.ok_or_else(|| Problem::wrong(format!("'wait_ms' is 0 to {WAIT_MS_MAX}")))
 }
 
 fn wanted(query: &str) -> Result<List, Problem> {

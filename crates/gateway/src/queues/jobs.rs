@@ -73,7 +73,7 @@ impl Queues {
         if wait_ms == 0 || self.session.is_draining() {
             return self.control(name, &Ask::Show(id)).await;
         }
-        let wait = Wait { id: id.clone(), wait_ms: wait_ms as u32, token: None };
+        let wait = Wait { id: id.clone(), wait_ms: wait_ms as u32, ..Wait::default() };
         match self.control(name, &Ask::Wait(wait)).await {
             // Waits that a client has given up can still fill its connection.
             Err(why) if why.code == Code::TooManyWaits => self.control(name, &Ask::Show(id)).await,

@@ -57,7 +57,11 @@ impl Store {
         let jobs = self.catalog.get(queue).ok()?.known_jobs()?;
         let hash = jobs.hash(wait.id.as_bytes());
         let ends = || self.sleepers.job_ends.of(queue, hash);
-        let own = wait.token.and_then(|token| ends().find(|it| it.tokens.contains(&token)));
+        let own = wait.token.and_then(|token| {
+            let is_inherited = wait.found && !jobs.may_know_wait(hash, token);
+            let first = || ends().last().filter(|it| is_inherited && it.is_early);
+            ends().find(|it| it.tokens.contains(&token)).or_else(first)
+        });
         let is_forgotten = jobs.track_ms == 0 && jobs.find(hash).is_none();
         own.or(ends().next().filter(|_| is_forgotten)).map(|it| &it.job)
     }
@@ -181,8 +185,8 @@ impl Store {
         self.wake(slot, reply.map(Rc::from));
     }
 
-    /// Forgets the ends that are too old or too many. No news may be waiting, since the id of such an
-    /// end must stay awaited.
+    /// Forgets the ends that are too old or too many. No news may be waiting, since the id of such
+    /// an end must stay awaited.
     pub(crate) fn forget_job_ends(&mut self, now: Now) {
         let ends = &mut self.sleepers.job_ends;
         while let Some((queue, hash)) = ends.forget_one(now.ns) {

@@ -17,6 +17,8 @@ pub(crate) struct JobEnd {
     pub job: Job,
     /// The tokens of the waits that have found this job.
     pub tokens: Vec<u64>,
+    /// Whether it came so soon after a start or a failover that some waits may be unknown.
+    pub is_early: bool,
 }
 
 #[derive(Debug)]
@@ -75,7 +77,7 @@ mod tests {
     fn the_oldest_ends_go_for_room_and_all_after_their_time() {
         let (mut ends, queue) = (JobEnds::default(), QueueId(1));
         for token in 0..3 {
-            let end = JobEnd { hash: 7, job: Job::default(), tokens: vec![token] };
+            let end = JobEnd { hash: 7, job: Job::default(), tokens: vec![token], is_early: false };
             ends.keep(queue, Box::new(end), JOB_ENDS_BYTES_MAX / 3, token);
         }
         assert_eq!([ends.forget_one(3), ends.forget_one(3)], [Some((queue, 7)), None]);

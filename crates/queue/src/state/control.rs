@@ -59,8 +59,8 @@ pub(crate) struct Controlled {
     pub due: VecDeque<QueueId>,
     /// How the current put treats ids.
     pub putting: Putting,
-    /// Whether that put belongs to a redrive, which must not push out newer messages, or the letters
-    /// that it has just brought.
+    /// Whether that put belongs to a redrive, which must not push out newer messages, or the
+    /// letters that it has just brought.
     pub is_redriving: bool,
 }
 

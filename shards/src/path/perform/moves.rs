@@ -40,7 +40,6 @@ impl Performer {
         let mut names = Vec::from_iter(wanted.to.clone());
         if wanted.dead_letters {
             names.push([store.name(queue)?, DEAD_LETTER_SUFFIX].concat());
-            names.extend(store.controls(queue)?.dead_letters);
         }
         for name in names {
             self.gate.check(user, Some(Permission::Administer), &name).map_err(|why| Refused {

@@ -10,7 +10,7 @@ from ringway.core import arguments
 from ringway.core.arguments import Label, Seconds
 from ringway.core.control import JobDetails, JobState, read_job
 from ringway.core.deadline import Timeout
-from ringway.core.waiting import Waiting
+from ringway.core.waiting import FIRST_SLEEP_MS, Waiting
 from ringway.errors import (
     DeadlineExceeded,
     Fate,
@@ -68,10 +68,11 @@ class JobHandle(Generic[T_co]):
 
         :class:`ringway.DeadlineExceeded` after ``timeout`` seconds; the job then continues.
         """
-        waiting, token = Waiting(timeout), randbits(64)
+        waiting, token, found = Waiting(timeout), randbits(64), False
         while True:
             wait_ms, limit = waiting.next_request()
-            wait = {"id": self.id, "wait_ms": wait_ms, "token": token}
+            wait_ms = wait_ms if found else min(wait_ms, FIRST_SLEEP_MS)
+            wait = {"id": self.id, "wait_ms": wait_ms, "token": token, "found": found}
             try:
                 job = read_job(await self._queue.wait_for_job(wait, limit))
             except RingwayError as error:
@@ -83,6 +84,7 @@ class JobHandle(Generic[T_co]):
                 if waiting.is_over():
                     why = f", after {job.errors[-1].error}" if job.errors else ""
                     raise DeadlineExceeded(f"{self!r} is still {job.state}{why}", Fate.UNKNOWN)
+                found = True
             await self._queue.sleep(waiting.pause())
 
     async def result(self, timeout: Seconds | None = None) -> T_co:
@@ -97,7 +99,8 @@ class JobHandle(Generic[T_co]):
         if job.state == "dead" and job.errors:
             raise JobFailed(job.errors[-1].error)
         if job.state != "done":
-            raise JobFailed(f"{self!r} is {job.state}")
+            why = f": {job.errors[-1].error}" if job.errors else ""
+            raise JobFailed(f"{self!r} is {job.state}{why}")
         if job.dropped_result_bytes:
             raise TooLarge(
                 f"{self!r} is done, but its result has {job.dropped_result_bytes} bytes or more,"

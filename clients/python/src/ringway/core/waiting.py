@@ -11,6 +11,8 @@ from ringway.errors import RingwayError, is_outage
 
 PAUSE_SECONDS = 0.002, 0.2
 """The first and the longest time between the beginnings of two requests."""
+FIRST_SLEEP_MS = 100
+"""The longest sleep before a wait learns that it has found its job."""
 SLEEP_SECONDS = 60
 """The longest sleep of one request. It stays in the server if its caller is cancelled."""
 

@@ -3,6 +3,7 @@
 use super::endpoint::*;
 use super::schema::*;
 use crate::http::workflows::INSTANCES_MAX;
+use ringway_protocol::options::WAIT_MS_MAX;
 use ringway_workflows::words::{Counts, Defined, Page, Started, State, StepState};
 use utoipa::openapi::path::ParameterIn;
 use utoipa::openapi::{ComponentsBuilder, ObjectBuilder};
@@ -10,6 +11,7 @@ use utoipa::openapi::{ComponentsBuilder, ObjectBuilder};
 const BYTES: &str = "application/octet-stream";
 
 pub fn endpoints() -> Vec<Endpoint> {
+    let wait = range(0, WAIT_MS_MAX).about("How long to wait until it runs no more.");
     let version = || object().field("version", unsigned());
     let step =
         object().field("name", text()).field("after", array(text())).field("signal", boolean());
@@ -40,6 +42,7 @@ pub fn endpoints() -> Vec<Endpoint> {
             .created("It runs.", started()),
         endpoint("instance", "GET /v1/workflows/{workflow}/instances/{instance}")
             .summary("Return the state of an instance")
+            .query(object().property("wait_ms", wait))
             .ok("The state.", named("WorkflowState")),
         endpoint("start", "PUT /v1/workflows/{workflow}/instances/{instance}")
             .summary("Start an instance, or find the one with this id")

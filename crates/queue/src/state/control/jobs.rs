@@ -263,9 +263,11 @@ impl Jobs {
         let state = if is_moving { State::Removed } else { outcome.state };
         let is_cancelled = !self.cancelling.is_empty() && self.cancelling.remove(&sequence);
         let state = if is_cancelled && state == State::Removed { State::Cancelled } else { state };
-        let outcome = Job { id, state, ..outcome };
+        // The lease of a move is no attempt.
+        let attempts = outcome.attempts.saturating_sub(is_moving.into());
+        let outcome = Job { id, state, attempts, ..outcome };
         if self.announces_ends() {
-            self.announce(outcome);
+            self.announce(outcome, is_moving);
         }
         if self.track_ms > 0 {
             self.keep(slot, outcome);
@@ -280,16 +282,25 @@ impl Jobs {
     }
 
     #[cold]
-    fn announce(&mut self, outcome: Job) {
-        if let Some(left) = self.unawaited_ends.checked_sub(1) {
-            self.unawaited_ends = left;
+    fn announce(&mut self, outcome: Job, has_moved: bool) {
+        let is_early = self.unawaited_ends > 0;
+        if is_early {
+            self.unawaited_ends -= 1;
             self.awaited.entry(outcome.id).or_default();
         }
         let Some(Awaited { id, tokens }) = self.awaited.get_mut(&outcome.id) else { return };
         let (id, tokens) = (id.clone(), std::mem::take(tokens));
-        let job = self.describe(&id, &outcome);
+        let mut job = self.describe(&id, &outcome);
+        if has_moved {
+            let error = "it was moved, or its queue renamed: wait for it in the new queue";
+            job.errors.push(Failure {
+                attempt: job.attempts,
+                at_ms: outcome.ended_ms,
+                error: error.into(),
+            });
+        }
         let reply = to_json(&job).into();
-        let job_end = Some(Box::new(JobEnd { hash: outcome.id, job, tokens }));
+        let job_end = Some(Box::new(JobEnd { hash: outcome.id, job, tokens, is_early }));
         self.news.push(News { topic: (self.queue, Event::JobEnded(id)), reply, job_end });
     }
 
@@ -307,9 +318,15 @@ impl Jobs {
         awaited.id = id.into();
     }
 
+    /// Returns false if a wait has certainly not found the unfinished job of an id here.
+    pub fn may_know_wait(&self, hash: u128, token: u64) -> bool {
+        let tokens = self.awaited.get(&hash).map_or(&[][..], |it| &it.tokens);
+        tokens.contains(&token) || tokens.len() == WAIT_TOKENS_MAX
+    }
+
     /// Lets the next jobs announce their ends, for which clients may have waited at another store.
     pub fn await_first_ends(&mut self) {
-        self.unawaited_ends = if self.track_ms == 0 { FIRST_ENDS_MAX } else { 0 };
+        self.unawaited_ends = FIRST_ENDS_MAX;
     }
 
     /// Stops announcing the ends of an id, unless it has an unfinished job.

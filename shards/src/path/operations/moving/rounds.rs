@@ -81,9 +81,11 @@ pub(super) async fn run(operation: &Operation, round: &mut Round) {
         (leased.base, leased.died_in) = (Some(*owner), died_in.clone());
     }
     let user = operation.with(|runner| runner.performer.gate.user_named(plan.user.as_deref()));
+    // The dead letters of a queue belong to it, wherever they are.
+    let foreign = name.iter().filter(|_| died_in.is_none());
     let target = match &order.to {
         _ if plan.deletes => Target::Nowhere,
-        to if !name.iter().chain(to).all(|it| may_administer(operation, user, it)) => {
+        to if !foreign.clone().chain(to).all(|it| may_administer(operation, user, it)) => {
             Target::Missing
         }
         Some(to) => open(operation, to).await.map_or(Target::Missing, Target::Queue),
