@@ -170,7 +170,10 @@ pub fn redrive(session: &mut Session, arguments: &RedriveArguments) -> Outcome {
         && session.client.list(target).is_ok_and(|all| all.iter().all(|it| it.name != *target))
         && moved.is_ok()
     {
-        eprintln!("{target} does not exist: if it was renamed, alter --dead-letters of {given}");
+        eprintln!(
+            "{target} is missing, or hidden from this user: if it was renamed, alter \
+             --dead-letters of {given}"
+        );
     }
     let (moved, name) = (moved.map_err(failure)?, target.unwrap_or(name));
     if let Some(sequence) = sequence

@@ -292,7 +292,7 @@ impl Jobs {
         let (id, tokens) = (id.clone(), std::mem::take(tokens));
         let mut job = self.describe(&id, &outcome);
         if has_moved {
-            let error = "it was moved, or its queue renamed: wait for it in the new queue";
+            let error = "it was moved to another queue, or its queue was renamed";
             job.errors.push(Failure {
                 attempt: job.attempts,
                 at_ms: outcome.ended_ms,
