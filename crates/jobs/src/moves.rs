@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use ringway_protocol::QueueId;
 use ringway_protocol::request::HeaderFilter;
 use serde::{Deserialize, Serialize};
 
@@ -61,7 +62,7 @@ impl Task {
     }
 }
 
-/// The facts by which commands find the dead letters that have left a queue. Each list has its
+/// What a queue remembers of moves, and of the dead letters that have left it. Each list has its
 /// newest entry first.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Trail {
@@ -71,6 +72,34 @@ pub struct Trail {
     pub origins: Vec<String>,
     /// The earlier names of the queue, which its older dead letters have in their headers.
     pub former_names: Vec<FormerName>,
+    /// What the last rounds of moves have brought to this queue.
+    #[serde(default)]
+    pub arrivals: Vec<Arrival>,
+}
+
+/// Messages that a move brings to a queue. Two shards commit apart from each other, so after a
+/// crash the source may still have messages that the target has stored.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Arrival {
+    /// Stands for the move, and for the queue and the group that the messages leave.
+    pub source: String,
+    /// Their sequences there, in the order of the messages.
+    pub sequences: Vec<Range<u64>>,
+}
+
+impl Arrival {
+    /// Adds a message.
+    pub fn push(&mut self, sequence: u64) {
+        match self.sequences.last_mut() {
+            Some(last) if last.end == sequence => last.end += 1,
+            _ => self.sequences.push(sequence..sequence + 1),
+        }
+    }
+
+    /// Returns true if it has this message.
+    pub fn contains(&self, sequence: u64) -> bool {
+        self.sequences.iter().any(|range| range.contains(&sequence))
+    }
 }
 
 /// A name that a queue had, or to which its dead letters went.
@@ -118,6 +147,9 @@ pub struct Plan {
     pub sources: Vec<Source>,
     /// Whether the spans of all sources are known.
     pub is_surveyed: bool,
+    /// The id of the target since the last start, so that no new queue with its name replaces it.
+    #[serde(skip)]
+    pub target: Option<QueueId>,
     /// The conditions for messages.
     pub filter: Filter,
     /// Whether the headers of dead letters are taken off.
@@ -299,6 +331,8 @@ pub struct Portion {
     pub held_back: u64,
     /// Set to the sequence of the job's dead letter, if no group has leased it.
     pub found: Option<u64>,
+    /// Set to the sequences of the leased messages, in their order.
+    pub leased: Vec<Range<u64>>,
 }
 
 #[cfg(test)]

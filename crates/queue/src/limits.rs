@@ -42,6 +42,8 @@ pub const DELETED_PER_CALL_MAX: u32 = 256;
 /// Milliseconds for which a message that may crash its consumer waits for a consumer without other
 /// messages. This gives a supervisor time to restart a crashed worker.
 pub const SUSPECT_WAIT_MS: u32 = 5_000;
+/// Moves into one queue whose last round it recognizes after a crash.
+pub const ARRIVALS_MAX: usize = 8;
 /// Nanoseconds for which the end of an awaited job is kept for waits that have missed it.
 pub const JOB_END_KEPT_NS: u64 = 60_000_000_000;
 /// Bytes of such ends in one partition.

@@ -20,11 +20,11 @@ Examples:
   ringway queue move jobs mails --header kind=mail     only those with that header
 
 Messages that arrive during the move stay. Ctrl-C stops the move. Otherwise the server finishes \
-it, also after a crash. Between two shards, some messages may then exist twice. None is lost.";
+it, also after a crash.";
 
 const REDRIVE_EXAMPLES: &str = "\
 Examples:
-  ringway queue redrive jobs                           all its dead letters, wherever they are
+  ringway queue redrive jobs                           from jobs.dead and its --dead-letters
   ringway queue redrive jobs --reason expired          only those that died so
   ringway queue redrive jobs --header kind=mail
   ringway queue redrive jobs --sequence 7              one, as `browse jobs.dead` numbers it

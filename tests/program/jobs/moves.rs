@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use ringway_client::{Batch, HeaderFilter, MoveOptions, MovedAll, QueueId, QueuePatch};
 
+use super::waits::Raw;
 use super::*;
 use crate::cluster::Cluster;
 
@@ -135,27 +136,59 @@ fn a_move_continues_after_a_failover() {
     let expected = of_kind(0, count).len() as u64;
     assert_eq!(moved.unwrap(), MovedAll { moved: expected, refused: 0 });
     assert_eq!(messages(&client, "from"), count - expected);
-    // The round that the crash has interrupted can be repeated.
-    assert!((expected..=expected + 1_024).contains(&messages(&client, "to")));
+    assert_eq!(messages(&client, "to"), expected);
+}
+
+/// Kills a server in the middle of several moves, some of which are between two commits then.
+fn crash_during_moves(shards: &str) {
+    let (data, count) = (tempfile::tempdir().expect("a temporary folder"), 12_000);
+    let serve = || Server::start(&[shards, &format!("--data={}", data.path().display())]);
+    let server = serve();
+    let client = server.client();
+    let pairs = Vec::from_iter((0..6).map(|it| [format!("from-{it}"), format!("to-{}", it * it)]));
+    for [from, to] in &pairs {
+        client.declare(to, None).unwrap();
+        fill(&client, client.declare(from, None).unwrap(), count, 200);
+    }
+    let mut raw = Raw::connect(&client, 0);
+    for [from, to] in &pairs {
+        raw.1 = client.open(from).unwrap();
+        raw.ask(json!({ "move": { "id": "1", "to": to } }), 1);
+    }
+    pairs.iter().for_each(|_| drop(raw.reply().expect("it has begun")));
+    drop(server);
+    let server = serve();
+    let client = server.client();
+    for [from, to] in &pairs {
+        wait("the move has ended", || messages(&client, from) == 0);
+        assert_eq!(messages(&client, to), count);
+    }
 }
 
 #[test]
 fn a_crash_repeats_no_message_of_a_move_within_one_shard() {
-    let (data, count) = (tempfile::tempdir().expect("a temporary folder"), 60_000);
-    let serve = || Server::start(&["--shards=1", &format!("--data={}", data.path().display())]);
+    crash_during_moves("--shards=1");
+}
+
+#[test]
+fn a_crash_repeats_no_message_of_a_move_between_shards() {
+    crash_during_moves("--shards=4");
+}
+
+#[test]
+fn a_move_does_not_fill_the_successor_of_its_deleted_target() {
     let server = serve();
     let client = server.client();
-    let [from, _] = ["from", "to"].map(|name| client.declare(name, None).unwrap());
-    fill(&client, from, count, 200);
-    let line = ["queue", "move", "from", "to", "--address", &server.address];
-    let mut moving = crate::command::ringway().args(line).spawn().unwrap();
-    wait("the move has begun", || messages(&client, "to") > 0);
-    drop(server);
-    moving.kill().and_then(|()| moving.wait()).unwrap();
-    let server = serve();
-    let client = server.client();
-    wait("the move has ended", || messages(&client, "from") == 0);
-    assert_eq!(messages(&client, "to"), count);
+    let mut raw = Raw::connect(&client, 0);
+    let to = client.declare("to", None).unwrap();
+    client.put(raw.1, &["x"; 1_000]).unwrap();
+    raw.ask(json!({ "queue": { "start_move": { "id": "1", "to": "to", "rate": 2 } } }), 1);
+    raw.reply().expect("it has begun");
+    wait("the first has arrived", || messages(&client, "to") > 0);
+    client.delete(to).and_then(|_| client.declare("to", None)).unwrap();
+    raw.ask(json!({ "move": { "id": "1", "wait_ms": 60_000 } }), 1);
+    assert_eq!(raw.reply().unwrap()["state"], "failed");
+    assert_eq!(messages(&client, "to"), 0);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Jobs, limits and schedules continue after `kill -9` and after a failover.
 
-use ringway_client::Browsed;
+use ringway_client::{Browsed, Options};
 
 use super::*;
 use crate::cluster::Cluster;

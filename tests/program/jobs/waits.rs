@@ -10,10 +10,10 @@ use ringway_protocol::{Header, QueueId, Request};
 use super::*;
 
 /// A connection on which the test decides when replies are read.
-struct Raw(TcpStream, QueueId);
+pub struct Raw(TcpStream, pub QueueId);
 
 impl Raw {
-    fn connect(client: &Client, shard: usize) -> Self {
+    pub fn connect(client: &Client, shard: usize) -> Self {
         let socket = TcpStream::connect(&client.welcome().unwrap().shards[shard]).unwrap();
         socket.set_read_timeout(Some(PATIENCE)).unwrap();
         let mut raw = Raw(socket, client.declare("jobs", None).unwrap());
@@ -28,7 +28,7 @@ impl Raw {
         self.0.write_all(&bytes).expect("sent");
     }
 
-    fn ask(&mut self, ask: Value, times: u32) {
+    pub fn ask(&mut self, ask: Value, times: u32) {
         self.send(Request::Control { queue: self.1, ask: &ask.to_string() }, times);
     }
 
@@ -39,7 +39,7 @@ impl Raw {
         assert!(self.reply().expect("the history")["minutes"].is_array());
     }
 
-    fn reply(&mut self) -> Result<Value, Code> {
+    pub fn reply(&mut self) -> Result<Value, Code> {
         let mut header = [0; 16];
         self.0.read_exact(&mut header).expect("a header");
         let header = Header::decode(&header);

@@ -78,7 +78,7 @@ client_methods! {
             .await
     }
 
-    /// Like [`redrive`](Self::redrive), for the dead letters of this queue, wherever they are: in
+    /// Like [`redrive`](Self::redrive), for the dead letters of this queue: those in
     /// `NAME.dead`, and in the queue that its option `dead_letters` names.
     fn redrive_into(
         &self,

@@ -5,6 +5,7 @@
 //! If the definition names another queue, the same rounds forward it from there. So it is not lost
 //! if that queue is full or missing.
 
+mod arrivals;
 mod dead_letters;
 mod released;
 

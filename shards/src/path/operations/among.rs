@@ -38,6 +38,8 @@ use super::spread::spread_of;
 use crate::path::perform::{Asker, Performed, Performer};
 use crate::queue::Return;
 use crate::world::Outgoing;
+use ringway_jobs::moves::{Arrival, Spans};
+use ringway_jobs::words::{from_json, to_json};
 use ringway_protocol::bytes::{Reader, text};
 use ringway_protocol::options::OPTIONS_BYTES;
 use ringway_protocol::record;
@@ -63,6 +65,8 @@ pub const HOLDERS: u8 = 0x7e;
 
 /// Puts records into one queue. Each of them is stored or refused individually.
 pub const EACH: u8 = 0x74;
+/// The same, but a record that the queue has got before only counts as stored.
+pub const EACH_ONCE: u8 = 0x7f;
 
 /// Ends the reply to [`EACH`] if the shard may accept the remaining records soon.
 pub const LATER: u8 = 2;
@@ -250,7 +254,7 @@ pub fn perform(
             let ids = (asker.origin.stream, asker.origin.request);
             reply::published(&mut out.bytes, ids, published);
         }),
-        EACH => put_each(performer, asker, frame.body).map(|stored| {
+        EACH | EACH_ONCE => put_each(performer, asker, frame).map(|stored| {
             answer(out, frame.header, |out| out.extend_from_slice(&stored));
         }),
         INQUIRE => performer.answer_inquiry(frame.body).map(|findings| {
@@ -341,19 +345,43 @@ pub fn each(out: &mut Vec<u8>, queue: QueueId, how: Return) {
     out.extend_from_slice(&[u8::from(how.redrive), u8::from(how.to_origin), 0, 0, 0, 0, 0, 0]);
 }
 
+/// Appends what precedes the body of [`EACH`] in a request [`EACH_ONCE`]: which messages it has,
+/// and which sequences their move had left before this round.
+pub(super) fn once(out: &mut Vec<u8>, messages: &Arrival, left: &Spans) {
+    let json = to_json(&(messages, left));
+    out.extend_from_slice(&(json.len() as u64).to_le_bytes());
+    out.extend_from_slice(json.as_bytes());
+}
+
 /// Puts records that have left another queue, one by one. Returns a byte for each: 1 if it was
 /// stored, else 0. The bytes end where the queue has become full or refuses all messages, since a
 /// later one could pass an earlier one of its key.
-fn put_each(performer: &mut Performer, asker: Asker, body: &[u8]) -> Result<Vec<u8>, Rejection> {
-    let mut reader = Reader::new(body);
+fn put_each(
+    performer: &mut Performer,
+    asker: Asker,
+    frame: Frame<'_>,
+) -> Result<Vec<u8>, Rejection> {
+    let mut reader = Reader::new(frame.body);
+    let (messages, left): (Arrival, Spans) = if frame.header.kind == EACH_ONCE {
+        let length = reader.u64()? as usize;
+        from_json(text(reader.bytes(length)?)?).expect("shards speak one protocol")
+    } else {
+        Default::default()
+    };
     let (queue, redrive) = (QueueId(reader.u64()?), reader.u8()? != 0);
     let how = Return { redrive, to_origin: reader.u8()? != 0 };
     reader.reserved(6)?;
     let (mut stored, mut rest) = (Vec::new(), reader.rest());
     let mut refused_keys = std::collections::BTreeSet::new();
+    let before = performer.stores.get(queue).arrived(queue, &messages.source, &left);
+    let (mut sequences, mut arrived) = (messages.sequences.into_iter().flatten(), before.clone());
     while let Some((record, after)) = record::first(rest) {
         rest = after;
-        let key = record.traits().key;
+        let (key, sequence) = (record.traits().key, sequences.next());
+        if sequence.is_some_and(|it| before.contains(it)) {
+            stored.push(1);
+            continue;
+        }
         if key.is_some_and(|key| refused_keys.contains(key)) {
             stored.push(0);
             continue;
@@ -374,8 +402,14 @@ fn put_each(performer: &mut Performer, asker: Asker, body: &[u8]) -> Result<Vec<
                 stored.push(0);
                 refused_keys.extend(key);
             }
-            Ok(()) => stored.push(1),
+            Ok(()) => {
+                stored.push(1);
+                sequence.into_iter().for_each(|it| arrived.push(it));
+            }
         }
+    }
+    if arrived != before {
+        performer.stores.of(queue).note_arrived(queue, arrived);
     }
     performer.count_request(asker.origin);
     Ok(stored)

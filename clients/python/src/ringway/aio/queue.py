@@ -283,7 +283,7 @@ class Queue(Source, Scheduled):
         return Moved(count, refused, False)
 
     async def redrive(self, *, header: tuple[str, Text] | None = None) -> Moved:
-        """Brings the dead letters of this queue back, wherever they are."""
+        """Brings the dead letters of this queue back, also from the queue of ``dead_letters``."""
         wanted = arguments.pairs([header], "header")[0] if header is not None else None
         if moved := await self._move({"dead_letters": True, "redrive": True}, wanted):
             return moved

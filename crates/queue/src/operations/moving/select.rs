@@ -89,6 +89,7 @@ impl Store {
             }
         }
         let Walk { group, pieces, .. } = walk;
+        portion.leased = Vec::from_iter(pieces.iter().map(|piece| piece.sequence..piece.end()));
         if pieces.is_empty() {
             return Ok(());
         }

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use ringway_protocol::limits::CHUNK_BYTES_MAX;
+use ringway_jobs::moves::{Arrival, Spans};
+use ringway_protocol::limits::{CHUNK_BYTES_MAX, MOVE_MESSAGES_MAX};
 use ringway_protocol::request::{Download, Range, Upload, encode_remove, encode_settle};
 use ringway_protocol::{
     Attribute, BlobId, HEADER_BYTES, Kind, LeaseId, Permission, QueueId, Record, Reply, Request,
@@ -11,7 +12,7 @@ use ringway_protocol::{
 };
 
 use crate::origin::UserId;
-use crate::path::operations::among::{EACH, FIND, LATER, MOVED, each};
+use crate::path::operations::among::{EACH, EACH_ONCE, FIND, LATER, MOVED, each, once};
 use crate::path::operations::{ALONE, Operation, Runner, ShardReply};
 use crate::queue::{Return, hash_of_key, named_queue};
 
@@ -27,6 +28,16 @@ pub(super) struct Leased {
     pub base: Option<QueueId>,
     /// Its name, if that replaces the names in their headers.
     pub died_in: Option<String>,
+}
+
+/// What lets a target recognize the leased messages if their round is repeated.
+pub(super) struct Repeatable {
+    /// See [`Arrival::source`].
+    pub source: String,
+    /// The sequence of each message.
+    pub sequences: Vec<u64>,
+    /// The sequences that the move had left before this round.
+    pub left: Spans,
 }
 
 /// Where messages go.
@@ -64,14 +75,26 @@ pub(super) struct Carrier<'a> {
     pub is_put_off: bool,
     /// Hashes of the keys of which a queue has refused a single message.
     pub refused_keys: BTreeSet<u32>,
+    /// `None` if no task would repeat this round.
+    pub repeatable: Option<Repeatable>,
     /// The places of the messages that are in their new queues.
     stored: Vec<u32>,
 }
 
 impl<'a> Carrier<'a> {
     pub fn new(operation: &'a Operation, target: Target<'a>, user: UserId, redrive: bool) -> Self {
-        let (closed, is_put_off, refused_keys, stored) = Default::default();
-        Self { operation, target, user, redrive, closed, is_put_off, refused_keys, stored }
+        let (closed, is_put_off, refused_keys, repeatable, stored) = Default::default();
+        Self {
+            operation,
+            target,
+            user,
+            redrive,
+            closed,
+            is_put_off,
+            refused_keys,
+            repeatable,
+            stored,
+        }
     }
 
     /// Returns how many messages have moved, and how many stay.
@@ -142,7 +165,10 @@ impl<'a> Carrier<'a> {
         let spread = self.operation.with(|runner| {
             let (here, spreads) = (runner.here(), &mut runner.performer.spreads);
             let spread = spreads.get(to)?.clone();
-            let turn = spreads.turn() % spread.parts.len();
+            // A repeated round must reach the same part.
+            let round =
+                self.repeatable.as_ref().map(|it| it.sequences[0] / u64::from(MOVE_MESSAGES_MAX));
+            let turn = round.map_or_else(|| spreads.turn(), |it| it as usize) % spread.parts.len();
             Some((spreads.on(&spread, here).unwrap_or(turn), spread))
         });
         let part_of = |message: &Message<'_>| match &spread {
@@ -206,11 +232,17 @@ impl<'a> Carrier<'a> {
         let messages = Vec::from_iter(messages.iter().filter(|it| !is_held(it)));
         let shard = self.operation.with(|runner| runner.shard_of(to));
         let body = |out: &mut Vec<u8>| {
+            if let Some(Repeatable { source, sequences, left }) = &self.repeatable {
+                let mut these = Arrival { source: source.clone(), sequences: Vec::new() };
+                messages.iter().for_each(|it| these.push(sequences[it.place as usize]));
+                once(out, &these, left);
+            }
             each(out, to, how);
             messages.iter().for_each(|message| out.extend_from_slice(message.bytes));
         };
+        let kind = if self.repeatable.is_some() { EACH_ONCE } else { EACH };
         let marks =
-            self.operation.ask(shard, EACH, body, |_, reply| reply.frame.body.to_vec()).await;
+            self.operation.ask(shard, kind, body, |_, reply| reply.frame.body.to_vec()).await;
         let stored = messages.iter().zip(&marks).filter(|(_, mark)| **mark == 1);
         self.stored.extend(stored.map(|(message, _)| message.place));
         let refused = messages.iter().zip(&marks).filter(|(_, mark)| **mark == 0);

@@ -5,7 +5,7 @@ use ringway_jobs::words::{from_json, to_json};
 use ringway_protocol::bytes::{Reader, text};
 use ringway_protocol::{Code, LeaseId, Permission, QueueId};
 
-use super::carrier::{Carrier, Leased, Target, find, open, remove};
+use super::carrier::{Carrier, Leased, Repeatable, Target, find, open, remove};
 use crate::origin::UserId;
 use crate::path::operations::Operation;
 use crate::path::operations::among::{HOLDERS, PORTION};
@@ -88,10 +88,22 @@ pub(super) async fn run(operation: &Operation, round: &mut Round) {
         to if !foreign.clone().chain(to).all(|it| may_administer(operation, user, it)) => {
             Target::Missing
         }
-        Some(to) => open(operation, to).await.map_or(Target::Missing, Target::Queue),
+        Some(to) => {
+            let found = match plan.target {
+                None => open(operation, to).await,
+                Some(known) => find(operation, to).await.filter(|it| *it == known),
+            };
+            plan.target = plan.target.or(found);
+            found.map_or(Target::Missing, Target::Queue)
+        }
         None => Target::Origins(&order.origins),
     };
     let mut carrier = Carrier::new(operation, target, user, plan.redrive);
+    carrier.repeatable = (!order.id.is_empty() && plan.filter.job.is_none()).then(|| Repeatable {
+        source: format!("{}/{:x}/{}", order.id, from.0, plan.filter.group),
+        sequences: rest.leased.iter().cloned().flatten().collect(),
+        left: left[at].clone(),
+    });
     carrier.closed.clone_from(&plan.closed);
     let (mut moved, refused) = carrier.carry(&leased).await;
     if let Some(sequence) = rest.found.filter(|_| moved > 0 || plan.deletes) {
