@@ -59,6 +59,12 @@ fn check(plane: &Plane, document: &Value, request: &str, operation: &Value) {
         let known =
             headers.filter(|it| !refuses(&send(plane, request, &format!("{it}: 1"), ""), it));
         assert_eq!(parameters("header"), known.collect(), "the headers of a put");
+    } else if id == "instance" {
+        // This ignores them too, so it must refuse a wrong value of the described ones.
+        for name in &query {
+            let response = send(plane, &format!("{request}?{name}=soon"), JSON, "");
+            assert!(response.contains(&format!("'{name}' is")), "{name}: {response}");
+        }
     } else {
         compare(id, &query, |it| send(plane, &format!("{request}?{it}=1&{UNKNOWN}=1"), JSON, ""));
     }
