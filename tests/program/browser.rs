@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use ringway_client::{Attribute, Batch, Code, Outcome, Retry, TakeOptions};
 use serde_json::{Value, json};
 
-use crate::command::{Finished, Server, run};
+use crate::command::{Finished, Server, free_address, run};
 use crate::flow::start_stuck;
 use crate::outcomes::{BROKEN_POOL, ask, reject};
 use crate::waiting::succeeds;
@@ -24,20 +24,22 @@ struct Browser {
 impl Browser {
     /// Opens a window.
     fn open(url: &str) -> Self {
+        // With port 0 the driver picks one that is free for IPv6, and ends if IPv4 uses it.
+        let address = free_address();
+        let (_, port) = address.rsplit_once(':').expect("a port");
         let mut driver = Command::new("chromedriver");
-        driver.arg("--port=0").stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
+        driver.arg(format!("--port={port}"));
+        driver.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
         let mut driver = driver.spawn().expect("chromedriver is installed");
         let output = BufReader::new(driver.stdout.take().expect("stdout is piped"));
-        let mut lines = output.lines().map_while(Result::ok);
-        let line = lines.find(|line| line.contains("started successfully on port"));
-        let line = line.expect("it says on which port it serves");
-        let port = line.trim_end_matches('.').rsplit(' ').next().expect("a port");
+        let mut lines = output.lines().map_while(Result::ok).inspect(|line| eprintln!("{line}"));
+        assert!(lines.any(|line| line.contains("started successfully")), "chromedriver has ended");
         // The driver writes on, and must not be stopped by a pipe that nothing reads.
         std::thread::spawn(move || lines.for_each(drop));
         let arguments =
             ["--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage"];
         let wanted = json!({ "goog:chromeOptions": { "args": arguments } });
-        let mut browser = Self { driver, session: format!("http://127.0.0.1:{port}/session") };
+        let mut browser = Self { driver, session: format!("http://{address}/session") };
         let wanted = json!({ "capabilities": { "alwaysMatch": wanted } });
         let session = browser.ask("", &wanted);
         let id = session["sessionId"].as_str().expect("a session");
