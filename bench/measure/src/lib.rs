@@ -2,10 +2,8 @@
 //! systems or more libraries are in the package `ringway-bench`.
 
 pub mod baseline;
-pub mod check;
 pub mod driver;
-pub mod floors;
-pub mod live;
-pub mod load;
 pub mod runner;
 pub mod scenario;
+
+pub use ringway_load::{check, floors, live, load};

@@ -1,6 +1,8 @@
 //! The definition of a queue, and the requests about it, its single jobs and its schedules. This
 //! code does no I/O and reads no clock.
 
+#[cfg(feature = "engine")]
+mod compiled;
 pub mod definition;
 #[cfg(feature = "engine")]
 pub mod moves;

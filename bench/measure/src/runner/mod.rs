@@ -6,12 +6,12 @@
 
 pub mod bare;
 pub mod division;
-pub mod figure;
 pub mod load_run;
-pub mod process;
 pub mod rounds;
 pub mod scenario;
 pub mod served;
 pub mod server;
 pub mod spread;
 pub mod subject;
+
+pub use ringway_load::{figure, process};

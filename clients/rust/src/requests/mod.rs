@@ -13,6 +13,7 @@ macro_rules! methods_of_both {
        -> $output:ty;)*) => {
         impl $crate::$client {
             $($(#[$doc])*
+            #[inline] // so that only the requests that a program uses are compiled
             pub fn $name $(<$life>)? (&self $(, $argument: $type)*) -> $output {
                 $crate::blocking::now(self.$field.$name($($argument),*))
             })*

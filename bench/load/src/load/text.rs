@@ -2,10 +2,10 @@
 
 use comfy_table::Table;
 
+use crate::figure::{Figure, scaled};
 use crate::floors::Latency;
 use crate::load::report::{Report, Shard};
 use crate::load::settings::{Acknowledge, Operation};
-use crate::runner::figure::{Figure, scaled};
 use ringway_command::table::plain;
 
 /// The report as text, ending in a line break.

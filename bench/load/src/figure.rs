@@ -93,7 +93,7 @@ impl Figure {
 }
 
 /// `value` in the largest unit in which it is at least 1.
-pub(crate) fn scaled(value: f64, step: f64, units: &[&str]) -> String {
+pub fn scaled(value: f64, step: f64, units: &[&str]) -> String {
     let mut value = value;
     for unit in &units[..units.len() - 1] {
         if value.abs() < step {

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use ringway_client::{Client, Code, Error, FigureTable};
 
+use crate::figure::Figure;
 use crate::live::Live;
 use crate::load::books::{Account, Imbalance};
 use crate::load::control::{Control, Published, Task};
@@ -24,8 +25,7 @@ use crate::load::tally::Tally;
 use crate::load::watch::Watch;
 use crate::load::window::{Snapshot, Window};
 use crate::load::worker::{Busy, Worker};
-use crate::runner::figure::Figure;
-use crate::runner::process::cpu_ns;
+use crate::process::cpu_ns;
 
 /// How often the coordinator looks whether a stage is over. It shares CPUs with what it measures.
 const LOOK: Duration = Duration::from_millis(5);

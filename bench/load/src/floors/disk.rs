@@ -129,12 +129,11 @@ fn writer(path: &Path, bytes: usize) -> io::Result<impl FnMut() -> io::Result<()
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runner::server::Folder;
 
     #[test]
     fn writes_are_timed_and_stay_within_the_file() {
-        let folder = Folder::new().expect("a temporary folder");
-        let (path, duration) = (folder.data(), Duration::from_millis(50));
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let (path, duration) = (folder.path().join("file"), Duration::from_millis(50));
         let latency = synced_writes(&path, FILE_BYTES / 2 - 1, duration).expect("there is room");
         assert!(latency.count > 0 && latency.p50 > 0, "{latency:?}");
         assert_eq!(path.metadata().expect("it is there").len(), FILE_BYTES as u64);
