@@ -4,6 +4,10 @@
 //! disk has been 1.5 times as fast with them for writes, and 5 times for reads.
 #![allow(clippy::ptr_arg, reason = "the capacity of a buffer decides its alignment")]
 
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+
 pub use crate::machine::pages::HUGE_BYTES;
 use crate::machine::pages::prefer_huge;
 
@@ -33,4 +37,17 @@ pub fn is_huge(buffer: &Vec<u8>) -> bool {
 /// Returns where the first block of a buffer begins.
 pub fn start_of(buffer: &Vec<u8>) -> usize {
     buffer.as_ptr().align_offset(if is_huge(buffer) { HUGE_BYTES } else { BLOCK_BYTES })
+}
+
+/// Fills `bytes` from any offset of a file that was opened for direct reads. This blocks.
+pub(super) fn read_directly(direct: &File, bytes: &mut [u8], at: u64) -> io::Result<()> {
+    let lead = (at % BLOCK_BYTES as u64) as usize;
+    let length = (lead + bytes.len()).next_multiple_of(BLOCK_BYTES);
+    let mut buffer = vec![0_u8; length + BLOCK_BYTES];
+    let start = buffer.as_ptr().align_offset(BLOCK_BYTES);
+    let blocks = &mut buffer[start..start + length];
+    let count = direct.read_at(blocks, at - lead as u64)?;
+    let wanted = blocks[..count].get(lead..lead + bytes.len());
+    bytes.copy_from_slice(wanted.ok_or(io::ErrorKind::UnexpectedEof)?);
+    Ok(())
 }

@@ -1,6 +1,7 @@
 //! Extents: where payloads are in the files of a data directory, and their checksums.
 
 use std::fs::File;
+use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
@@ -272,6 +273,15 @@ impl Extent {
     /// # Errors
     /// See [`StorageError`].
     pub fn read(&self, file: &File, bytes: &mut Vec<u8>) -> Result<(), StorageError> {
+        self.read_with(&mut |span, at| file.read_exact_at(span, at), bytes)
+    }
+
+    /// Like [`Extent::read`]. `fill` fills a slice with the bytes from an offset of the file on.
+    pub(super) fn read_with(
+        &self,
+        fill: &mut dyn FnMut(&mut [u8], u64) -> io::Result<()>,
+        bytes: &mut Vec<u8>,
+    ) -> Result<(), StorageError> {
         bytes.clear();
         let mut fragments = self.fragments().peekable();
         while let Some(first) = fragments.next() {
@@ -283,8 +293,8 @@ impl Extent {
             }
             let span = together[0].start..together[together.len() - 1].end;
             bytes.resize(start + (span.end - span.start) as usize, 0);
-            match file.read_exact_at(&mut bytes[start..], span.start) {
-                Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => {
+            match fill(&mut bytes[start..], span.start) {
+                Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
                     return self.verify(&[]);
                 }
                 read => read.map_err(StorageError::at(&self.file.stored.path))?,

@@ -1,10 +1,14 @@
 //! The background work of a data directory, on one host and in a cluster: frees files, verifies
 //! old payloads, and says when a checkpoint is worth writing.
 
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::archive::Archive;
+use super::blocks::read_directly;
 use crate::limits::{
     CHECKPOINT_RATE_BYTES, IDLE_CHECKPOINT_MS, LOG_BYTES_PER_CHECKPOINT_BYTE,
     QUIET_CHECKPOINT_BYTES, VERIFIED_PER_STEP_BYTES,
@@ -67,7 +71,8 @@ impl Upkeep {
         has_freed
     }
 
-    /// Verifies the next payloads of the checkpoint.
+    /// Verifies the next payloads of the checkpoint. The reads bypass the page cache, so they see
+    /// what the disk has, and displace no files of other programs.
     fn verify(&mut self) {
         let (checkpoint, mut left) = (self.archive.checkpoint(), VERIFIED_PER_STEP_BYTES);
         let (mut bytes, mut open) = (Vec::new(), None);
@@ -76,15 +81,31 @@ impl Upkeep {
                 if left == 0 {
                     return;
                 }
-                let read =
-                    extent.file.open().and_then(|file| extent.read(open.insert(file), &mut bytes));
+                let mut cost = 0;
+                let read = extent.file.open().and_then(|file| {
+                    let (file, direct) = open.insert((file, extent.file.open_direct()));
+                    let mut fill = |span: &mut [u8], at| {
+                        cost += READ_BYTES_MIN.max(span.len() as u64);
+                        read_from_disk(file, direct.as_deref(), span, at)
+                    };
+                    extent.read_with(&mut fill, &mut bytes)
+                });
                 read.err().into_iter().for_each(|error| self.archive.report(&error));
-                left = left.saturating_sub(READ_BYTES_MIN.max(extent.bytes.into()));
+                left = left.saturating_sub(READ_BYTES_MIN.max(cost));
                 self.verified.1 = Some((key, extent.end()));
             }
             self.verified = (self.verified.0 + 1, None);
         }
         (self.verified, self.verifies_at) = ((0, None), self.steps + VERIFY_STEPS);
+    }
+}
+
+/// Reads directly if the file system allows that. Of the errors, only one of the disk is final.
+fn read_from_disk(file: &File, direct: Option<&File>, bytes: &mut [u8], at: u64) -> io::Result<()> {
+    match direct.map(|direct| read_directly(direct, bytes, at)) {
+        Some(Ok(())) => Ok(()),
+        Some(Err(error)) if error.raw_os_error() == Some(libc::EIO) => Err(error),
+        _ => file.read_exact_at(bytes, at),
     }
 }
 

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use ringway_shards::storage::StorageError;
 use ringway_shards::storage::inspect::Snapshot;
+use ringway_shards::storage::upkeep::Upkeep;
 use tempfile::TempDir;
 
 use super::stage::{
@@ -91,6 +92,27 @@ fn damage_of_an_old_payload_is_reported_and_spares_the_messages_of_other_files()
     assert_eq!(report.partitions.iter().map(|it| it.messages).sum::<u64>(), stores.messages());
     let lost = MESSAGES - stores.messages() as usize;
     assert!(archive.is_damaged() && (1..=LOG_BYTES as usize / PAYLOAD_BYTES).contains(&lost));
+}
+
+#[test]
+fn the_background_check_reports_only_damage() {
+    let (folder, plane) = backlog();
+    drop(plane);
+    // Unlike memory, a disk refuses direct reads that are not aligned.
+    let folder = super::checkpoints::copy(folder.path());
+    let finds_damage = || {
+        let archive = open_archive(folder.path(), LOG_BYTES).expect("a valid directory");
+        let mut upkeep = Upkeep::new(archive.clone());
+        (0..10).for_each(|_| upkeep.step());
+        archive.is_damaged()
+    };
+    assert!(!finds_damage());
+    let log = names(folder.path()).into_iter().filter(|name| name.starts_with("log-")).nth(2);
+    let path = folder.path().join(log.expect("there are many"));
+    let mut bytes = fs::read(&path).expect("the test's own file");
+    bytes[8_000..9_000].fill(0xa5);
+    fs::write(&path, bytes).expect("the test's own file");
+    assert!(finds_damage());
 }
 
 #[test]
