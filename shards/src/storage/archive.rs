@@ -22,7 +22,9 @@ use super::abstracts::Abstracts;
 use super::checkpoint::{Checkpoint, offset_in};
 use super::entries::Entries;
 use super::extent::{DataFile, Extent};
-use super::files::{FileSizes, Fill, Need, Prepared, delete_in_steps, reserve_in};
+use super::files::{
+    FileSizes, Fill, Need, Prepared, bytes_reserved_in, delete_in_steps, reserve_in,
+};
 use super::folder::{Folder, RESERVE, file_name, sync_folder, unfinished};
 use super::format::{ALL, FileHeader, FileKind, PARTITIONS_MAX, StoredFile};
 use super::places::Places;
@@ -595,7 +597,7 @@ impl Archive {
     }
 
     fn reserved_bytes(&self) -> u64 {
-        fs::metadata(self.reserve()).map_or(0, |reserve| reserve.len())
+        bytes_reserved_in(&self.reserve())
     }
 
     /// Returns the bytes of the reserve that are for the checkpoint itself.

@@ -382,10 +382,10 @@ pub fn as_large_as_fits(
 }
 
 /// Renames a used log file and writes a new header to it. Returns `None` and deletes the file if a
-/// backup still reads it.
+/// backup still reads it or shares it.
 fn begin_again(spare: &Path, new: &Path, header: &FileHeader) -> io::Result<Option<File>> {
     let file = OpenOptions::new().read(true).write(true).open(spare)?;
-    if file.try_lock().is_err() {
+    if file.try_lock().is_err() || !make_own(&file)? {
         return fs::remove_file(spare).map(|()| None);
     }
     fs::rename(spare, new)?;
@@ -395,9 +395,17 @@ fn begin_again(spare: &Path, new: &Path, header: &FileHeader) -> io::Result<Opti
     Ok(Some(file))
 }
 
-/// Deletes a file. Unless a backup still reads it, it is
-/// freed in steps: a disk that discards freed blocks delays all writes meanwhile, by 45 ms for a
-/// whole log file.
+/// Gives a file its own blocks if a copy shares them, so that later writes need no new room.
+/// Returns false if there is no room for that, or if the file has another name.
+fn make_own(file: &File) -> io::Result<bool> {
+    let metadata = file.metadata()?;
+    let unshare = || fallocate(file, FallocateFlags::UNSHARE_RANGE, 0, metadata.len());
+    // Most file systems refuse the request.
+    Ok(metadata.nlink() == 1 && !matches!(retry_on_intr(unshare), Err(Errno::NOSPC | Errno::DQUOT)))
+}
+
+/// Deletes a file. Unless a backup still reads it, it is freed in steps: a disk that discards freed
+/// blocks delays all writes meanwhile, by 45 ms for a whole log file.
 pub(super) fn delete_in_steps(path: &Path) -> io::Result<()> {
     let file = OpenOptions::new().write(true).open(path);
     fs::remove_file(path)?;
@@ -407,6 +415,11 @@ pub(super) fn delete_in_steps(path: &Path) -> io::Result<()> {
     let Some(file) = file.ok().filter(is_unused) else { return Ok(()) };
     let steps = file.metadata()?.len() / FREED_BYTES;
     (1..steps).rev().try_for_each(|step| file.set_len(step * FREED_BYTES))
+}
+
+/// Returns the bytes that deleting a reserve would free.
+pub(super) fn bytes_reserved_in(path: &Path) -> u64 {
+    fs::metadata(path).ok().filter(|it| it.nlink() == 1).map_or(0, |it| it.len())
 }
 
 /// Gives a file exactly this length, and reserves its room on the disk.

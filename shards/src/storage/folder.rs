@@ -141,6 +141,10 @@ impl Folder {
     /// Stores another number of partitions. The settings are within one sector, and keep their
     /// lock.
     pub(super) fn set_partitions(&mut self, partitions: usize) -> Result<(), StorageError> {
+        if private::is_linked(&self.path.join(SETTINGS)) {
+            let why = "a copy shares the file `settings`: replace that hard link by a plain copy";
+            return Err(StorageError::at(&self.path)(io::Error::other(why)));
+        }
         self.settings.shards = partitions as u16;
         let written = self.lock.write_all_at(&self.settings.encode(), 0);
         written.and_then(|()| self.lock.sync_all()).map_err(StorageError::at(&self.path))

@@ -17,7 +17,12 @@ pub fn options() -> OpenOptions {
 
 /// Opens a file of a data directory for reading and writing. If root creates it, it gets the owner
 /// of the settings, whose server could not read it otherwise.
+///
+/// A file with another name belongs to a copy of the directory, so an empty one replaces it.
 pub(super) fn open_data(path: &Path) -> io::Result<File> {
+    if is_linked(path) {
+        std::fs::remove_file(path)?;
+    }
     let file = match options().read(true).create_new(true).open(path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
             return options().read(true).open(path);
@@ -34,6 +39,11 @@ pub(super) fn open_data(path: &Path) -> io::Result<File> {
         WARNING.call_once(|| log::warn!("user {owner} will not be able to read {path}: {error}"));
     }
     Ok(file)
+}
+
+/// Returns true if a file has further hard links.
+pub(super) fn is_linked(path: &Path) -> bool {
+    path.symlink_metadata().is_ok_and(|it| it.is_file() && it.nlink() > 1)
 }
 
 /// Takes all permissions for a regular file from its group and from other users.

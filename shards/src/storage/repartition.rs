@@ -40,10 +40,10 @@ pub fn repartition(path: &Path, partitions: usize) -> Result<usize, StorageError
     let before = folder.partitions();
     let headers = files.iter().map(|file| file.header);
     let checkpoints = headers.filter(|it| (it.kind, it.owner) == (FileKind::Checkpoint, ALL));
-    // An earlier call may have been interrupted after its checkpoint.
-    if let Some(last) = checkpoints.max_by_key(|it| it.number) {
-        folder.set_partitions(last.shards.into())?;
-    }
+    // An earlier call may have been interrupted after its checkpoint. This also shows that the
+    // settings can be changed, before any queue is.
+    let last = checkpoints.max_by_key(|it| it.number);
+    folder.set_partitions(last.map_or(before, |it| it.shards.into()))?;
     let folder = Arc::new(folder);
     if folder.partitions() != partitions {
         let archive = Archive::open(folder.clone(), FileSizes::default())?;

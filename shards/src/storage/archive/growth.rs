@@ -13,7 +13,7 @@
 //! in the next one early.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs::File;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
@@ -26,7 +26,7 @@ use crate::limits::{LOG_BEHIND_BYTES_MAX, LOG_START_BYTES, SYNC_STEP_BYTES};
 use crate::machine::doorbell::Doorbell;
 use crate::storage::StorageError;
 use crate::storage::extent::DataFile;
-use crate::storage::files::{Fill, Need, Prepared, extend, reserve_in};
+use crate::storage::files::{Fill, Need, Prepared, bytes_reserved_in, extend, reserve_in};
 use crate::storage::folder::LOG_RESERVE;
 use crate::storage::format::FileKind;
 use crate::storage::replicated::CLUSTER;
@@ -498,7 +498,7 @@ impl Archive {
     }
 
     pub(super) fn log_reserve_bytes(&self) -> u64 {
-        fs::metadata(self.folder.path().join(LOG_RESERVE)).map_or(0, |reserve| reserve.len())
+        bytes_reserved_in(&self.folder.path().join(LOG_RESERVE))
     }
 
     /// Calls `attempt`, which needs so many bytes. While the disk is full, gives it more and more

@@ -1,10 +1,12 @@
 //! A crash between any two steps of a checkpoint: the next start restores the same state.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use ringway_shards::storage::folder::{log_name, unfinished};
 use ringway_shards::storage::inspect::Snapshot;
+use ringway_shards::storage::repartition::repartition;
 use tempfile::TempDir;
 
 use super::stage::{PARTITIONS, State, TestPlane, name_in, names, put_in, restored};
@@ -66,6 +68,33 @@ fn old_log_files_are_used_again_unless_a_backup_reads_them() {
     let state = plane.state();
     drop(plane);
     assert_eq!(restored(folder.path(), 1), state);
+}
+
+#[test]
+fn a_copy_with_hard_links_stays_whole() {
+    let [folder, linked] = [(); 2].map(|()| tempfile::tempdir().expect("a temporary folder"));
+    let mut plane = TestPlane::start(folder.path(), 1, 1);
+    fill_logs(&mut plane, "first");
+    let state = plane.state();
+    drop(plane);
+    for name in names(folder.path()) {
+        fs::hard_link(folder.path().join(&name), linked.path().join(&name)).expect("linked");
+    }
+    let read = |name: &String| fs::read(linked.path().join(name)).expect("it is there");
+    let contents = || Vec::from_iter(names(linked.path()).iter().map(read));
+    let before = contents();
+    let refused = repartition(folder.path(), 7).expect_err("it would change the copy");
+    assert!(refused.to_string().contains("hard link"), "{refused}");
+    let mut plane = TestPlane::start(folder.path(), 1, 2);
+    for payload in ["second", "third"] {
+        delete_queues(&mut plane);
+        assert!(plane.checkpointing.step(), "there are full log files");
+        fill_logs(&mut plane, payload);
+    }
+    drop(plane);
+    let reserve = folder.path().join("reserve.new").metadata().expect("there is room");
+    assert!(contents() == before && reserve.nlink() == 1);
+    assert_eq!(restored(linked.path(), 1), state);
 }
 
 #[test]
