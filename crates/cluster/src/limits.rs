@@ -30,6 +30,8 @@ pub const ANSWER_TICKS: u64 = 3;
 /// Ticks for which a host leads no partitions after it has failed. Each new layout ends all
 /// connections, so a host that comes and goes must not cause many.
 pub const RETURN_TICKS: u64 = 300;
+/// Ticks for which the other hosts keep their logs for a member that is away: an hour.
+pub const AWAY_TICKS: u64 = 36_000;
 
 /// Members of a cluster. The leader sends each change to all of them.
 pub const MEMBERS_MAX: usize = 9;

@@ -8,6 +8,8 @@ use std::time::Duration;
 use ringway_client::{
     Batch, Client, GroupFlags, GroupId, NewMessage, QueueId, QueueOptions, Start, TakeOptions,
 };
+use ringway_shards::storage::inspect::Snapshot;
+use serde_json::Value;
 
 use super::{Cluster, until};
 use crate::command::run;
@@ -95,4 +97,49 @@ fn a_backlog_survives_its_leaders_and_frees_the_disks() {
     for host in 0..3 {
         until("the disk is freed", || bytes_in(&cluster.data(host)) < 12 * LOG_BYTES);
     }
+}
+
+#[test]
+fn a_host_that_was_away_fetches_only_what_it_missed() {
+    let mut cluster = Cluster::new(&[]);
+    cluster.log_bytes = LOG_BYTES;
+    cluster.grow_to(3);
+    let client = cluster.client();
+    let options = Some(QueueOptions { dedup_ms: 600_000, ..QueueOptions::default() });
+    let [backlog, jobs] = ["backlog", "jobs"].map(|it| client.declare(it, options).expect("made"));
+    let half_a_mib = vec![vec![7; 32 << 10]; 16];
+    let lead = |cluster: &Cluster, host| {
+        let words = format!("lead {}", cluster.ip(host));
+        until("the host leads", || cluster.ask(host, &words).code == Some(0));
+    };
+    (0..80).for_each(|_| _ = client.put(backlog, &half_a_mib).expect("put"));
+    for folder in [0, 1].map(|host| cluster.data(host)) {
+        until("a checkpoint has most of the backlog", || {
+            let Ok(snapshot) = Snapshot::open(folder.as_ref()) else { return false };
+            let later = snapshot.files().iter().filter(|file| file.is_read);
+            later.map(|file| file.end).sum::<u64>() < 5 * LOG_BYTES + (64 << 10)
+        });
+    }
+    lead(&cluster, 2);
+    let copied_bytes = |folder: &str| -> u64 {
+        let files = fs::read_dir(folder).expect("it is there").flatten();
+        let copies = files.filter(|it| it.file_name().to_string_lossy().starts_with("records-"));
+        copies.filter_map(|file| file.metadata().ok()).map(|it| it.len()).sum()
+    };
+    cluster.kill(2);
+    let before = copied_bytes(&cluster.data(2));
+    for host in [0, 1] {
+        lead(&cluster, host);
+        until("the host is missed", || {
+            let status = serde_json::from_str(&cluster.ask(host, "ls --json").stdout);
+            status.is_ok_and(|it: Value| it["members"][2]["reachable"] == false)
+        });
+    }
+    // These make a checkpoint due.
+    (0..24).for_each(|_| _ = client.put(jobs, &half_a_mib).expect("put"));
+    lead(&cluster, 0);
+    cluster.start(2);
+    lead(&cluster, 2);
+    let after = copied_bytes(&cluster.data(2));
+    assert!(after < before + (8 << 20), "{before} bytes, and then {after}");
 }

@@ -53,10 +53,11 @@ impl Node {
         // backlog, because a follower that copies the queues needs all entries of that time.
         let kept_bytes = 2 * archive.logs_bytes_max().max(archive.retained_bytes());
         let is_overdue = bytes >= kept_bytes || entries >= 2 * CHECKPOINT_ENTRIES;
+        let unneeded = self.unneeded().min(self.copied_by_absent(is_idle));
         let index = if self.is_disk_full() || is_overdue {
             self.core.raft.raft_log.applied
-        } else if self.unneeded() >= newest {
-            self.unneeded()
+        } else if unneeded >= newest {
+            unneeded
         } else {
             return;
         };

@@ -5,7 +5,7 @@
 //! excluded by each host that has heard of more.
 
 use super::Node;
-use crate::limits::{REPEAT_TICKS, SILENT_TICKS};
+use crate::limits::{AWAY_TICKS, REPEAT_TICKS, SILENT_TICKS};
 use crate::wire::{Body, Envelope, Report};
 use ringway_gateway::resources::DriverInUse;
 use ringway_shards::remote;
@@ -14,8 +14,9 @@ use ringway_shards::remote;
 #[derive(Debug, Default)]
 pub struct Peer {
     address: String,
-    /// When its last message arrived; `None` if the connection has failed since.
-    heard_at: Option<u64>,
+    /// When its last message arrived, and whether the connection has lasted since.
+    heard_at: u64,
+    is_connected: bool,
     run: u64,
     writes: u64,
     /// The newest format in which it has written to its log.
@@ -28,7 +29,7 @@ impl Node {
     pub fn unreachable(&mut self, address: &str, why: &str) {
         let peers = self.peers.iter_mut();
         for (id, peer) in peers.filter(|(_, peer)| peer.address.eq_ignore_ascii_case(address)) {
-            peer.heard_at = None;
+            peer.is_connected = false;
             self.core.report_unreachable(*id);
         }
         self.fail_join(Some(address), &format!("cannot reach {address}: {why}"));
@@ -55,7 +56,7 @@ impl Node {
             self.send_to(address.clone(), from, Body::Outdated(run));
             return false;
         }
-        (peer.run, peer.heard_at) = (run, Some(self.now));
+        (peer.run, peer.heard_at, peer.is_connected) = (run, self.now, true);
         peer.writes = peer.writes.max(envelope.writes);
         if envelope.writes > envelope.writes_at_start {
             peer.stored_format = peer.stored_format.max(envelope.format);
@@ -65,8 +66,29 @@ impl Node {
     }
 
     pub(super) fn is_reachable(&self, id: u64) -> bool {
-        let heard_at = self.peers.get(&id).and_then(|peer| peer.heard_at);
-        id == self.id() || heard_at.is_some_and(|at| self.now - at < SILENT_TICKS)
+        let is_heard = |peer: &Peer| peer.is_connected && self.now - peer.heard_at < SILENT_TICKS;
+        id == self.id() || self.peers.get(&id).is_some_and(is_heard)
+    }
+
+    /// Returns the index up to which no absent member will need entries when it returns. Followers
+    /// keep the later ones too, because one of them may lead by then.
+    ///
+    /// Any member may have left a moment ago. A checkpoint that `can_wait` allows for that.
+    pub(super) fn copied_by_absent(&self, can_wait: bool) -> u64 {
+        let base = self.log().base();
+        let copied_by = |id: u64| {
+            let peer = self.peers.get(&id);
+            let reported = peer.map_or(0, |it| it.report.last_index);
+            let confirmed = if self.is_leader() { self.copied_by(id) } else { 0 };
+            // A report can be older than the checkpoint, so only a confirmed index shows that the
+            // member has to copy the queues anyway.
+            let is_awaited = self.now - peer.map_or(0, |it| it.heard_at) < AWAY_TICKS
+                && !(1..base).contains(&confirmed);
+            is_awaited.then_some(if confirmed > 0 { confirmed } else { reported })
+        };
+        let members = self.roster.members.iter().map(|member| member.id);
+        let absent = members.filter(|id| *id != self.id() && (can_wait || !self.is_reachable(*id)));
+        absent.filter_map(copied_by).min().unwrap_or(u64::MAX)
     }
 
     pub(super) fn run_of(&self, id: u64) -> u64 {
