@@ -1,11 +1,13 @@
 //! Quotas limit the messages and bytes of all queues whose names have a prefix.
 
-use ringway_protocol::request::{Put, Take};
+use ringway_jobs::words::Rule;
+use ringway_protocol::request::{DEAD_LETTER, GroupFlags, Put, Start, Take};
 use ringway_protocol::{Code, GroupId, QueueId, QueueOptions, Records};
 use ringway_shards::limits::QUOTAS_MAX;
 use ringway_shards::origin::Origin;
 use ringway_shards::queue::{Admission, Quota, Quotas, Store, StoreConfig, Stored, Taken};
 
+use crate::leases::stage::Stage;
 use crate::support::spec::Spec;
 use crate::support::{at, purge};
 
@@ -148,4 +150,50 @@ fn a_duplicate_does_not_count_against_a_quota_of_bytes() {
     assert_eq!(mixed.map(|stored| stored.new_messages()), Ok(1));
     let more = put(&mut store, queue, &[("larger", 50_000)]);
     assert_eq!(more.map(|stored| stored.count()), Err(Code::QuotaExceeded));
+}
+
+#[test]
+fn a_full_quota_lets_messages_become_dead_letters() {
+    // The quota, the groups that reject three messages, and the dead letters.
+    for (quota, groups, dead) in [
+        (quota("q", 3, 0), 1, 3),
+        (quota("q", 0, 27), 1, 3),
+        (quota("q", 3, 0), 2, 6),
+        (quota("q", 3, 0), 9, 3),
+        (quota("q.dead", 2, 0), 1, 2),
+    ] {
+        let mut stage = Stage::new();
+        stage.store.set_quotas(Quotas::new(std::slice::from_ref(&quota), 1).expect("valid"));
+        let queue = stage.declare("q", QueueOptions::default());
+        let mut all = vec![GroupId::DEFAULT];
+        for name in (1..groups).map(|number| format!("g{number}")) {
+            let flags = GroupFlags::default();
+            let made = stage.store.create_group(queue, &name, Start::Earliest, flags, stage.now);
+            all.push(made.expect("a new name").0);
+        }
+        stage.put(queue, &["a", "b", "c"]);
+        for group in all {
+            let (lease, _) = stage.take_for_group(queue, group, 3);
+            assert_eq!(stage.nack_with(queue, lease, &[(0, 3)], DEAD_LETTER), 3);
+        }
+        let letters = stage.store.open("q.dead").expect("it was created");
+        assert_eq!(stage.figure(letters, "ready"), dead, "{quota:?}, {groups}");
+        assert_eq!(refusal(&mut stage.store, letters, 1), EXCEEDED);
+    }
+}
+
+#[test]
+fn schedules_count_against_a_quota_of_bytes() {
+    let mut store = store(&[quota("team.", 0, 100_000)]);
+    let queue = declare(&mut store, "team.a");
+    let set = |store: &mut Store, name: &str, bytes| {
+        let payload = Some("x".repeat(bytes));
+        let rule = Rule { name: name.into(), cron: "@daily".into(), payload, ..Rule::default() };
+        store.set_schedule(queue, &rule, at(0)).err().map(|why| why.code)
+    };
+    assert_eq!(["a", "a", "b"].map(|name| set(&mut store, name, 60_000)), [None, None, EXCEEDED]);
+    assert_eq!(put(&mut store, queue, &[("", 50_000)]).err(), EXCEEDED);
+    assert_eq!([set(&mut store, "a", 10), set(&mut store, "b", 60_000)], [None, None]);
+    store.remove_schedule(queue, "b", at(0)).expect("it is there");
+    assert_eq!(put(&mut store, queue, &[("", 50_000)]).err(), None);
 }

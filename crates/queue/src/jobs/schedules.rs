@@ -18,7 +18,7 @@ use crate::clock::Now;
 use crate::limits::SCHEDULES_PER_QUEUE_MAX;
 use crate::log::changes::Change;
 use crate::operations::define::invalid;
-use crate::state::control::schedules::{Entry, RUNS_PER_CALL_MAX};
+use crate::state::control::schedules::{Entry, RUNS_PER_CALL_MAX, counted_bytes};
 use crate::state::placements::Stored;
 use crate::state::queue::Queue;
 use crate::store::Store;
@@ -91,7 +91,13 @@ impl Store {
         }
         let next = next_ms(rule, now.wall_ms)?;
         Records::parse(&record_of(rule, name, queue)?, 1)?;
-        let schedules = &mut queue.control().schedules;
+        let old = queue.control.as_ref().and_then(|it| it.schedules.all.get(name));
+        let old_bytes = old.map_or(0, |old| counted_bytes(&old.rule));
+        if let more @ 1.. = counted_bytes(rule).saturating_sub(old_bytes) {
+            self.check_quotas(id, 0, more)?;
+        }
+        self.note_held(id);
+        let schedules = &mut self.catalog.at_mut(slot).control().schedules;
         let next = match schedules.all.get(name) {
             Some(old) if (&old.rule.cron, &old.rule.zone) == (&rule.cron, &rule.zone) => {
                 old.next_ms
@@ -121,6 +127,7 @@ impl Store {
         let shown = self.with_schedule(id, name, now, |_, _| Ok(()))?;
         let change = Change::Scheduled { queue: id.slot() as u32, name, rule: "" };
         self.catalog.get_mut(id)?.control().schedules.change(change, &mut self.segments.changes);
+        self.note_held(id);
         Ok(shown)
     }
 

@@ -127,6 +127,13 @@ impl Store {
             && let Some(jobs) = self.catalog.at_mut(finish.queue.slot() as u32).jobs_in(Some(group))
             && let Some(slot) = jobs.of_message(self.segments.traits_of(&one).id(), one.sequence)
         {
+            jobs.forget_excess(self.short_of_memory, &mut self.segments.changes);
+            // A result ends its job, and can then be forgotten.
+            if matches!(report.what, noted::ERROR | noted::PROGRESS)
+                && jobs.has_too_many_notes(self.short_of_memory)
+            {
+                return;
+            }
             jobs.note(
                 jobs[slot].id,
                 report.what,
@@ -162,7 +169,9 @@ impl Store {
             );
         }
         queue.mark_moving(&self.segments, group, &piece, false);
-        if let (End::Lost(_), Some(jobs)) = (end, queue.jobs_in(Some(group))) {
+        if let (End::Lost(_), Some(jobs)) = (end, queue.jobs_in(Some(group)))
+            && !jobs.has_too_many_notes(self.short_of_memory)
+        {
             note_error(
                 jobs,
                 &mut self.segments,

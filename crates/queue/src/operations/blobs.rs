@@ -389,7 +389,7 @@ impl Store {
         }
     }
 
-    /// Abandons the uploads to which a refused put refers.
+    /// Abandons the uploads to which a put refers, except for those that it has stored.
     pub(crate) fn abandon_named(&mut self, records: Records<'_>) {
         if records.tags().meets(Tags::BLOB) {
             let named = records.iter().filter_map(|record| record.blob());

@@ -357,6 +357,10 @@ impl Store {
         {
             queue.memory().window.withdraw();
         }
+        if outcome.is_ok() && put.records.tags().meets(Tags::BLOB) {
+            // No message refers to the uploads of duplicates.
+            self.abandon_named(put.records);
+        }
         self.scratch = Some(scratch);
         outcome
     }

@@ -132,7 +132,8 @@ impl Store {
         for id in changed.drain(..) {
             let Ok(queue) = self.catalog.get_mut(id) else { continue };
             queue.rare().stirred = false;
-            let held = (queue.logs.live(), queue.used_bytes());
+            let scheduled = queue.control.as_ref().map_or(0, |it| it.schedules.bytes());
+            let held = (queue.logs.live(), queue.used_bytes() + scheduled);
             ledger.publish(queue, held);
         }
         ledger.changed = changed;
@@ -149,7 +150,7 @@ impl Store {
         self.publish_usage();
         let bits = self.catalog.get(id)?.quotas;
         let Some(ledger) = &self.uses.ledger else { return Ok(()) };
-        ledger.quotas.check(bits, messages, bytes)
+        ledger.quotas.check(bits, messages, bytes, self.uses.leeway)
     }
 
     /// Sets the time for functions that do not get it as an argument. Call it first in each turn.

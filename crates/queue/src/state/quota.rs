@@ -5,8 +5,9 @@
 //! all shards of a plane. Each shard publishes the usage of its queues under the number of its
 //! first partition. A put adds up the figures of all shards. So a quota is exact with one
 //! partition. With several partitions, it may be exceeded by the messages that they accept within
-//! the same turn. A quota counts the same messages and bytes as the limits of each queue. Users can
-//! have such a limit for the queues to which they may put, so the quotas change when the users do.
+//! the same turn. A quota counts the same messages and bytes as the limits of each queue, and
+//! the bytes of schedules. Users can have such a limit for the queues to which they may put, so the
+//! quotas change when the users do.
 //!
 //! A queue is deleted if it has not been used for `idle_ms`. It is in use while a group needs one
 //! of its messages, or a request or subscription waits for it. The time starts again with each put
@@ -71,6 +72,27 @@ impl Scope {
         below.is_some_and(|rest| {
             self.0.is_empty() || rest.is_empty() || rest.starts_with(['.', '/'])
         })
+    }
+}
+
+/// How far a put may exceed quotas.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) enum Leeway {
+    #[default]
+    None,
+    /// For a dead letter whose message stays. New groups could make any number of these.
+    Twice,
+    /// For a dead letter that takes the place of its message.
+    Unlimited,
+}
+
+impl Leeway {
+    fn of(self, limit: u64) -> u64 {
+        match self {
+            Self::None => limit,
+            Self::Twice => limit.saturating_mul(2),
+            Self::Unlimited => u64::MAX,
+        }
     }
 }
 
@@ -188,11 +210,17 @@ impl Quotas {
     }
 
     /// Refuses further messages and bytes if they would exceed one of the quotas in `bits`.
-    pub(crate) fn check(&self, bits: u32, messages: u64, bytes: u64) -> Result<(), Rejection> {
+    pub(crate) fn check(
+        &self,
+        bits: u32,
+        messages: u64,
+        bytes: u64,
+        leeway: Leeway,
+    ) -> Result<(), Rejection> {
         let rules = self.rules.iter().enumerate();
         for (index, rule) in rules.filter(|(index, _)| bits >> index & 1 == 1) {
             let held = self.held(index);
-            let over = |held: u64, more: u64, most: u64| most > 0 && held + more > most;
+            let over = |held: u64, more: u64, most: u64| most > 0 && held + more > leeway.of(most);
             if over(held.0, messages, rule.messages_max) || over(held.1, bytes, rule.bytes_max) {
                 return Err(EXCEEDED);
             }
@@ -281,6 +309,8 @@ pub(crate) struct Uses {
     pub(crate) deleted: VecDeque<QueueId>,
     /// Publishes the usage of queues, if the plane has quotas.
     pub ledger: Option<Box<Ledger>>,
+    /// The leeway of the current put.
+    pub leeway: Leeway,
     /// The first partition of the shard, if the store has joined one.
     pub first_partition: Option<usize>,
 }

@@ -1,7 +1,8 @@
 //! Uploads that do not become messages use no room in their queue.
 
+use ringway_protocol::record::ID;
 use ringway_protocol::request::Upload;
-use ringway_protocol::{BlobId, Code, QueueId, QueueOptions, Records};
+use ringway_protocol::{Attribute, BlobId, Code, QueueId, QueueOptions, Records};
 use ringway_shards::limits::ABANDONED_BYTES_MAX;
 use ringway_shards::queue::Store;
 
@@ -107,4 +108,18 @@ fn interrupted_uploads_are_kept_up_to_a_limit() {
     assert_eq!(store.blobs() as u64, ABANDONED_BYTES_MAX / length as u64);
     advance_to(&mut store, 61 * SECOND);
     assert_eq!(store.blobs(), 0);
+}
+
+#[test]
+fn a_duplicate_uses_no_room_in_the_queue() {
+    for id in [Attribute::DeduplicationId(b"a"), Attribute::Header { name: ID, value: b"a" }] {
+        let mut store = store();
+        let options = QueueOptions { bytes_max: 1 << 20, dedup_ms: 60_000, ..Default::default() };
+        let queue = declare(&mut store, "q", options);
+        for _ in 0..5 {
+            let blob = upload(&mut store, queue, 409_600, 0);
+            assert_eq!(put_with_blob(&mut store, queue, (blob, 409_600), &[id]), Ok(0));
+            assert_eq!(held_bytes(&store, queue), 409_600 + SEGMENT);
+        }
+    }
 }

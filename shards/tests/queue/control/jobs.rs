@@ -109,6 +109,22 @@ fn outcomes_and_errors_are_limited() {
 }
 
 #[test]
+fn errors_of_unfinished_jobs_are_limited() {
+    let (mut shop, error) = (Shop::new(TRACK), &"e".repeat(1_000));
+    shop.stage.store.set_short_of_memory(true);
+    shop.put("a", &[], 500).unwrap();
+    for _ in 0..500 {
+        let (lease, _) = shop.take(1);
+        let failed = Outcome::Failed(Failed { error, ..Failed::default() });
+        (0..10).for_each(|_| shop.report(lease, failed));
+        shop.nack(lease, 5_000);
+    }
+    shop.restart(false);
+    let [early, late] = ["@300", "@450"].map(|id| shop.job(id).unwrap());
+    assert_eq!((early.errors.len(), late.errors.len(), late.state), (10, 0, Retrying));
+}
+
+#[test]
 fn a_job_that_only_a_deleted_group_needed_is_removed() {
     let mut shop = Shop::new(TRACK);
     shop.put("a", &[id("a")], 1).unwrap();

@@ -14,11 +14,13 @@ use ringway_protocol::{Code, FullPolicy, QueueId, QueueOptions, Records, Rejecti
 use super::returning::REFUSED_MS;
 use crate::clock::{Now, deadline_ns};
 use crate::log::dead_letter::{DeadLetter, LastError, Reason};
+use crate::log::logs::priority_of;
 use crate::log::piece::Piece;
 use crate::state::caller::{Caller, Condemned, Posting};
 use crate::state::free::FULL;
 use crate::state::groups::GroupSlot;
 use crate::state::placements::Stored;
+use crate::state::quota::Leeway;
 use crate::store::Store;
 
 impl Store {
@@ -116,7 +118,10 @@ impl Store {
                 &mut dead_letters,
             );
         }
-        let outcome = self.put_dead_letters(slot, &dead_letters, groups.len() as u32, now);
+        let log = queue.logs.at(priority_of(message.sequence));
+        let is_last = log.kept.is_none() && log.needing(segment, message.sequence) == 1;
+        let leeway = if is_last { Leeway::Unlimited } else { Leeway::Twice };
+        let outcome = self.put_dead_letters(slot, &dead_letters, groups.len() as u32, leeway, now);
         self.dead_letter = dead_letters;
         let outcome = outcome.map(|first| {
             self.catalog.at_mut(slot).end_dead_job(
@@ -178,6 +183,7 @@ impl Store {
         slot: u32,
         dead_letters: &[u8],
         count: u32,
+        leeway: Leeway,
         now: Now,
     ) -> Result<u64, Rejection> {
         let queue = self.catalog.at(slot);
@@ -189,7 +195,13 @@ impl Store {
             debug_assert!(false, "a dead letter is a valid record");
         })?;
         let mut stored = Stored::new();
-        self.put_at_once(&Put::new(id, records), now, &mut stored)?;
+        // A quota of the dead-letter queue alone has not counted the message yet.
+        if self.catalog.get(id)?.quotas & !self.catalog.at(slot).quotas == 0 {
+            self.uses.leeway = leeway;
+        }
+        let outcome = self.put_at_once(&Put::new(id, records), now, &mut stored);
+        self.uses.leeway = Leeway::None;
+        outcome?;
         self.watch_moves(slot, now);
         Ok(stored.first_sequence())
     }

@@ -409,6 +409,13 @@ impl Jobs {
         }
     }
 
+    /// Returns true if the notes of unfinished jobs alone exceed the limit, so that forgetting
+    /// outcomes makes no room.
+    pub fn has_too_many_notes(&self, is_short_of_memory: bool) -> bool {
+        let divisor = if is_short_of_memory { SHORT_DIVISOR } else { 1 };
+        self.notes_bytes > JOB_NOTES_BYTES_MAX / divisor && self.finished.is_empty()
+    }
+
     /// Forgets notes without a job, and some of the oldest outcomes if there are too many.
     pub fn forget_excess(&mut self, is_short_of_memory: bool, changes: &mut Changes) {
         while let Some(id) = self.orphans.pop() {

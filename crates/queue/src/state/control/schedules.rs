@@ -15,6 +15,16 @@ const LOOK_MS: u64 = 10_000;
 /// Maximum number of schedules that one call runs.
 pub(crate) const RUNS_PER_CALL_MAX: usize = 16;
 
+/// Bytes for which a schedule counts in addition to its texts: about the memory of its entries.
+const ENTRY_BYTES: usize = 512;
+
+/// Returns the bytes for which a schedule counts in quotas.
+pub(crate) fn counted_bytes(rule: &Rule) -> u64 {
+    let optional = [&rule.zone, &rule.payload, &rule.payload_base64, &rule.tenant];
+    let texts = optional.into_iter().flatten().chain([&rule.name, &rule.cron]);
+    (ENTRY_BYTES + texts.map(String::len).sum::<usize>()) as u64
+}
+
 #[derive(Default, Debug)]
 pub(crate) struct Entry {
     pub rule: Rule,
@@ -57,11 +67,17 @@ pub(crate) struct Schedules {
     due: BTreeSet<(u64, String)>,
     /// Whether the queue waits for [`Store::run_due_schedules`].
     pub is_woken: bool,
+    bytes: u64,
 }
 
 impl Schedules {
     pub fn is_empty(&self) -> bool {
         self.all.is_empty()
+    }
+
+    /// Returns the sum of their [`counted_bytes`].
+    pub fn bytes(&self) -> u64 {
+        self.bytes
     }
 
     /// Returns the milliseconds until the schedules have to be checked.
@@ -98,10 +114,14 @@ impl Schedules {
     /// Carries out a change. Returns `None` if it does not fit.
     pub fn apply(&mut self, change: Change<'_>) -> Option<()> {
         match change {
-            Change::Scheduled { name, rule: "", .. } => drop(self.take(name)?),
+            Change::Scheduled { name, rule: "", .. } => {
+                self.bytes -= counted_bytes(&self.take(name)?.rule);
+            }
             Change::Scheduled { name, rule, .. } => {
-                let mut entry = self.take(name).unwrap_or_default();
+                let old = self.take(name).inspect(|it| self.bytes -= counted_bytes(&it.rule));
+                let mut entry = old.unwrap_or_default();
                 entry.rule = from_json(rule).ok().filter(|rule: &Rule| rule.name == name)?;
+                self.bytes += counted_bytes(&entry.rule);
                 self.insert(entry);
             }
             Change::ScheduleRan { name, state, .. } => {
