@@ -176,11 +176,14 @@ pub fn child_id(
     format!("{}~{hash:016x}{ending}", &place[..end])
 }
 
+/// Bytes that the headers of most messages fit, so that a record is allocated once.
+const USUAL_HEADERS_BYTES: usize = 256;
+
 fn write(queue: &str, attributes: &[Attribute<'_>], payload: &[u8]) -> Result<Outgoing, String> {
     if payload.len() > PAYLOAD_BYTES_MAX {
         return Err("its message would be longer than 64 KiB".into());
     }
-    let mut bytes = Vec::new();
+    let mut bytes = Vec::with_capacity(USUAL_HEADERS_BYTES + payload.len());
     record::write(&mut bytes, attributes, payload);
     Ok(Outgoing { queue: queue.to_owned(), record: bytes, is_answer: false })
 }
@@ -201,7 +204,7 @@ fn results(
         let is_optional =
             value.len() >= SHORT_RESULT_BYTES || [step.input, step.each].contains(&Some(*from));
         let header = (value.len() <= ATTRIBUTE_VALUE_BYTES_MAX)
-            .then(|| (format!("{RESULT}{name}"), value.into_owned()));
+            .then(|| ([RESULT, name].concat(), value.into_owned()));
         match header.filter(|header| fits(header) || !is_optional) {
             Some(header) => headers.push(header),
             None => omitted.push(name),

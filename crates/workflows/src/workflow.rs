@@ -74,6 +74,9 @@ pub enum Change<'a> {
     },
 }
 
+/// Bytes that most encoded parts of an instance fit, so that their buffer is allocated once.
+const USUAL_PART_BYTES: usize = 256;
+
 /// Where changes are recorded.
 pub type Recorder<'r> = &'r mut dyn FnMut(Change<'_>);
 
@@ -226,7 +229,7 @@ impl Workflow {
         if !changed.is_empty() || after != before {
             self.awaited.note_change(&id, &definition, instance);
         }
-        let mut bytes = Vec::new();
+        let mut bytes = Vec::with_capacity(if changed.is_empty() { 0 } else { USUAL_PART_BYTES });
         for part in changed {
             if instance.has(part) && instance.shed.iter().all(|it| it.part != part.number()) {
                 bytes.clear();
