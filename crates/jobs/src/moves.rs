@@ -1,6 +1,6 @@
 //! The stored state of a move: what it has done, and what is left to do.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use ringway_protocol::QueueId;
@@ -150,6 +150,16 @@ pub struct Plan {
     /// The id of the target since the last start, so that no new queue with its name replaces it.
     #[serde(skip)]
     pub target: Option<QueueId>,
+    /// The same for the queues to which dead letters return.
+    #[serde(skip)]
+    pub origins: BTreeMap<String, QueueId>,
+    /// Whether a start has found it unfinished, so that its target may have messages that its
+    /// source has as well. Only this task can recognize them.
+    #[serde(skip)]
+    pub is_resumed: bool,
+    /// The messages of the next part that their targets have stored, and that are not counted yet.
+    #[serde(default)]
+    pub carried: Spans,
     /// The conditions for messages.
     pub filter: Filter,
     /// Whether the headers of dead letters are taken off.
@@ -256,6 +266,11 @@ impl Plan {
         waits
     }
 
+    /// Returns the source whose turn it is. The plan must not be complete.
+    pub fn next_source(&mut self) -> &mut Source {
+        self.sources.last_mut().expect("the plan is not complete")
+    }
+
     /// Drops the sources that are exhausted. Returns true if nothing is left to do.
     pub fn is_complete(&mut self) -> bool {
         if self.is_surveyed {
@@ -302,6 +317,11 @@ impl Filter {
     /// Returns the header that they have.
     pub fn header(&self) -> Option<HeaderFilter<'_>> {
         self.header.as_ref().map(|(name, value)| HeaderFilter { name, value })
+    }
+
+    /// Returns true if it names one message by its sequence.
+    pub fn names_sequence(&self) -> bool {
+        self.header().is_some_and(|it| it.name == HeaderFilter::OWN_SEQUENCE)
     }
 
     /// Narrows spans to the one sequence that the filter names, if it does.

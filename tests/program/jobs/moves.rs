@@ -176,6 +176,59 @@ fn a_crash_repeats_no_message_of_a_move_between_shards() {
 }
 
 #[test]
+fn redrives_that_are_repeated_after_a_crash_move_and_count_each_letter_once() {
+    let (data, count) = (tempfile::tempdir().expect("a temporary folder"), 8_000);
+    let serve = || Server::start(&["--shards=4", &format!("--data={}", data.path().display())]);
+    let server = serve();
+    let client = server.client();
+    let names = Vec::from_iter((0..6).map(|it| [format!("own-{it}"), format!("far-{}", it * it)]));
+    for [name, failed] in &names {
+        client.declare(failed, None).unwrap();
+        let options = QueuePatch::new().with("dead_letters", failed.as_str());
+        let (queue, _) = client.declare_with(name, &options).unwrap();
+        (0..count / 1_000).for_each(|_| drop(client.put(queue, &[[0; 200]; 1_000]).unwrap()));
+        reject_all(&client, name);
+        wait("they are forwarded", || messages(&client, &format!("{name}.dead")) == 0);
+    }
+    let redrive = |client: &Client, name: &str, id: &str, wait_ms: u32| {
+        let mut raw = Raw::connect(client, 0);
+        raw.1 = client.open(name).unwrap();
+        let wanted = json!({ "id": id, "dead_letters": true, "redrive": true, "wait_ms": wait_ms });
+        raw.ask(json!({ "move": wanted }), 1);
+        raw.reply().expect("it runs")["moved"].as_u64().unwrap()
+    };
+    names.iter().for_each(|[name, _]| _ = redrive(&client, name, "first", 0));
+    drop(server);
+    let server = serve();
+    let client = server.client();
+    names.iter().for_each(|[name, _]| _ = redrive(&client, name, "second", 0));
+    for [name, failed] in &names {
+        let moved = ["first", "second"].map(|id| redrive(&client, name, id, 60_000));
+        assert_eq!(
+            (moved, messages(&client, name), messages(&client, failed)),
+            ([count, 0], count, 0)
+        );
+    }
+}
+
+#[test]
+fn dead_letters_do_not_fill_the_successor_of_their_deleted_origin() {
+    let server = serve();
+    let client = server.client();
+    let mut raw = Raw::connect(&client, 0);
+    client.put(raw.1, &["x"; 20]).unwrap();
+    reject_all(&client, "jobs");
+    let origin = std::mem::replace(&mut raw.1, client.open("jobs.dead").unwrap());
+    raw.ask(json!({ "queue": { "start_move": { "id": "1", "origins": ["jobs"], "rate": 2 } } }), 1);
+    raw.reply().expect("it has begun");
+    wait("the first has arrived", || messages(&client, "jobs") > 0);
+    client.delete(origin).and_then(|_| client.declare("jobs", None)).unwrap();
+    raw.ask(json!({ "move": { "id": "1", "wait_ms": 60_000 } }), 1);
+    assert_eq!(raw.reply().unwrap()["state"], "failed");
+    assert_eq!(messages(&client, "jobs"), 0);
+}
+
+#[test]
 fn a_move_does_not_fill_the_successor_of_its_deleted_target() {
     let server = serve();
     let client = server.client();

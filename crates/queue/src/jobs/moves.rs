@@ -120,6 +120,10 @@ impl Store {
                 false => queue.groups.find(GroupId(group)).map(|_| Plan::of_own_messages())?,
             };
             (plan.filter.group, plan.filter.header) = (group, header);
+            if plan.filter.names_sequence() {
+                // Each further place has numbers of its own.
+                plan.sources.truncate(1);
+            }
             let plan = Plan { redrive, user, messages_left: messages_max, ..plan };
             let order = Order { id: task.clone(), to, ..Order::default() };
             self.add_task(id, Task::unlisted(order, plan, now.wall_ms), now)?;
@@ -162,6 +166,7 @@ impl Store {
             let messages_left = Some(task.listed.total.saturating_sub(task.listed.moved));
             task.plan = anew.clone().map(|plan| Plan { messages_left, ..plan });
         }
+        moves.tasks.iter_mut().flat_map(|it| &mut it.plan).for_each(|it| it.is_resumed = true);
         // Only the leases of this very queue are known here. A queue of dead letters may be spread.
         let sources = moves.running().flat_map(|it| &it.plan).flat_map(|it| &it.sources);
         if sources.into_iter().any(|source| !is_settled || source.name.is_some()) {
@@ -278,6 +283,15 @@ impl Store {
         Round::new(owner, order, plan, limit)
     }
 
+    /// Stores the plan of a round that has not ended, for the case that a crash interrupts it.
+    pub fn note_plan(&mut self, owner: QueueId, task: &str, plan: &Plan) {
+        let Ok(queue) = self.catalog.get_mut(owner) else { return };
+        if let Some(stored) = queue.featured().moves.find(task).and_then(|it| it.plan.as_mut()) {
+            stored.clone_from(plan);
+            self.record_tasks(owner.slot() as u32);
+        }
+    }
+
     /// Stores the result of a round.
     pub fn end_round(&mut self, round: Round, now: Now) {
         let Round { owner, order, mut plan, moved, refused, is_put_off, has_failed, .. } = round;
@@ -355,7 +369,11 @@ impl Store {
             has_work.then_some((moves.forward_ns, None))
         });
         let of_sqs = moves.running().find(|it| it.is_of_sqs()).map(|it| (moves.sqs_ns, Some(it)));
-        let mut rest = moves.running().filter(|task| !task.is_of_sqs());
+        let clients = moves.running().filter(|task| !task.is_of_sqs());
+        // A client whose move was interrupted may ask for another one, which would repeat a round.
+        let has_resumed = clients.clone().flat_map(|it| &it.plan).any(|it| it.is_resumed);
+        let may_run = |plan: &Plan| !has_resumed || plan.is_resumed || plan.filter.job.is_some();
+        let mut rest = clients.filter(|task| task.plan.as_ref().is_some_and(may_run));
         let turn = moves.rounds.checked_rem(rest.clone().count());
         let other = turn.map(|turn| (moves.tasks_ns, rest.nth(turn)));
         [forward, of_sqs, other].into_iter().flatten().min_by_key(|(at_ns, _)| *at_ns)

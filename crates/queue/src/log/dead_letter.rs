@@ -149,6 +149,43 @@ impl DeadLetter<'_> {
     }
 }
 
+/// What the headers of a dead letter say about one of its deaths. A message with many headers of
+/// its own has no room for all of these.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Death<'a> {
+    pub queue: Option<&'a str>,
+    pub group: Option<&'a str>,
+    pub died_ms: Option<u64>,
+}
+
+/// Returns true for the header with which those of a death begin.
+pub fn begins_death(name: &str) -> bool {
+    name == DEAD_LETTER_HEADERS[0]
+}
+
+/// Returns the deaths of a message, the last one first. There is at least one, which may be empty.
+pub fn deaths<'a>(record: &Record<'a>) -> impl Iterator<Item = Death<'a>> {
+    let mut headers = record.headers();
+    let (mut has_begun, mut has_ended) = (false, false);
+    std::iter::from_fn(move || {
+        let mut death = (!has_ended).then(Death::default)?;
+        for (name, value) in headers.by_ref() {
+            let text = || str::from_utf8(value).ok();
+            match name {
+                QUEUE_HEADER => death.queue = death.queue.or_else(text),
+                GROUP_HEADER => death.group = death.group.or_else(text),
+                DIED_HEADER => death.died_ms = death.died_ms.or_else(|| text()?.parse().ok()),
+                _ if begins_death(name) && std::mem::replace(&mut has_begun, true) => {
+                    return Some(death);
+                }
+                _ => {}
+            }
+        }
+        has_ended = true;
+        Some(death)
+    })
+}
+
 /// Returns the attributes that the dead letter keeps.
 fn kept<'a>(record: &Record<'a>) -> impl Iterator<Item = Attribute<'a>> {
     record.attributes().filter(|attribute| {

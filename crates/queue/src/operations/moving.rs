@@ -4,7 +4,8 @@
 //!
 //! A dead letter names the queue and the group that it came from. If it is moved back to that
 //! queue, only this group gets it. For the other groups it counts as acknowledged from the start.
-//! For groups that are created later, it is an ordinary message.
+//! For groups that are created later, it is an ordinary message. One that had come to that queue as
+//! a dead letter keeps the headers of the earlier death.
 
 pub(crate) mod select;
 
@@ -13,7 +14,7 @@ use ringway_protocol::request::Put;
 use ringway_protocol::{Attribute, QueueId, Record, Records, Rejection, record};
 
 use crate::clock::Now;
-use crate::log::dead_letter::{DEAD_LETTER_HEADERS, GROUP_HEADER, LastError, QUEUE_HEADER};
+use crate::log::dead_letter::{DEAD_LETTER_HEADERS, LastError, QUEUE_HEADER, begins_death, deaths};
 use crate::state::control::tracking::Putting;
 use crate::state::placements::Stored;
 use crate::store::Store;
@@ -36,12 +37,17 @@ impl Store {
     ) -> Result<(), Rejection> {
         let group = self.group_of_return(target, record, how)?;
         let mut copy = Vec::new();
-        rewrite(record, how.redrive, &mut copy);
+        let name = self.name(target)?;
+        let there = deaths(record).zip(1..).filter(|(death, _)| death.queue == Some(name));
+        let undone = there.last().map_or(usize::MAX, |(_, deaths)| deaths);
+        rewrite(record, if how.redrive { undone } else { 0 }, &mut copy);
         self.controlled.is_redriving = how.redrive;
         let outcome = self.put_for_group(target, group, &copy, now);
         self.controlled.is_redriving = false;
-        if let Some(origin) = named_queue(record).filter(|_| outcome.is_ok() && !how.redrive) {
-            self.note_origin(target.slot() as u32, origin);
+        if let Some((stored, _)) = record::first(&copy).filter(|_| outcome.is_ok()) {
+            for origin in deaths(&stored).filter_map(|death| death.queue) {
+                self.note_origin(target.slot() as u32, origin);
+            }
         }
         outcome
     }
@@ -55,8 +61,11 @@ impl Store {
         how: Return,
     ) -> Result<Option<usize>, Rejection> {
         let queue = self.catalog.get(target)?;
-        let returns = how.to_origin || named_queue(record) == Some(queue.name.as_str());
-        let group = header(record, GROUP_HEADER).filter(|_| returns);
+        // A redrive can pass over the queues in which the letter has died since.
+        let mut known = deaths(record).take(if how.redrive { usize::MAX } else { 1 });
+        let death = known.find(|it| it.queue == Some(queue.name.as_str()));
+        let death = death.or_else(|| deaths(record).next().filter(|_| how.to_origin));
+        let group = death.and_then(|it| it.group);
         group.map(|group| queue.groups.named(group)).transpose()
     }
 
@@ -91,27 +100,22 @@ pub struct Return {
     pub to_origin: bool,
 }
 
-/// Returns the name of the queue that a dead letter came from, according to its header.
+/// Returns the name of the queue in which a dead letter has died last, according to its header.
 pub fn named_queue<'a>(record: &Record<'a>) -> Option<&'a str> {
-    header(record, QUEUE_HEADER)
-}
-
-/// Returns the first value of a header. If a message became a dead letter twice, the newer headers
-/// come first.
-fn header<'a>(record: &Record<'a>, wanted: &str) -> Option<&'a str> {
-    let found = record.headers().find(|(name, _)| *name == wanted);
-    found.and_then(|(_, value)| std::str::from_utf8(value).ok())
+    record.header(QUEUE_HEADER).and_then(|name| str::from_utf8(name).ok())
 }
 
 /// Appends a moved message to `out` in the form that its target queue stores: without delay, due
-/// time and deduplication id, and on a redrive without the headers of dead letters. All other
+/// time and deduplication id, and without the headers of its last `undone` deaths. All other
 /// headers are kept, even if their names are reserved for the server, because the sender may have
 /// set them: for example, one says where to send a reply.
-fn rewrite(record: &Record<'_>, redrive: bool, out: &mut Vec<u8>) {
+fn rewrite(record: &Record<'_>, undone: usize, out: &mut Vec<u8>) {
+    let mut deaths = 0;
     let is_kept = |attribute: &Attribute<'_>| match attribute {
         Attribute::DelayMs(_) | Attribute::AtMs(_) | Attribute::DeduplicationId(_) => false,
-        Attribute::Header { name, .. } if redrive => {
-            !DEAD_LETTER_HEADERS.contains(name) && !LastError::is_header(name)
+        Attribute::Header { name, .. } if undone > 0 => {
+            deaths += usize::from(begins_death(name));
+            deaths > undone || !DEAD_LETTER_HEADERS.contains(name) && !LastError::is_header(name)
         }
         _ => true,
     };

@@ -13,7 +13,7 @@ use ringway_protocol::request::Move;
 use ringway_protocol::{Code, Kind, Rejection, reply};
 
 use self::carrier::name_of;
-use self::rounds::{run, survey};
+use self::rounds::{note_plan, run, survey};
 use super::holds::Held;
 use super::runner::{Begun, Runner};
 use crate::origin::Origin;
@@ -31,6 +31,7 @@ impl Runner<'_> {
         self.spawn((self.no_origin(), Kind::Move), None, |operation| async move {
             if !round.plan.is_surveyed {
                 survey(&operation, &mut round).await;
+                note_plan(&operation, round.owner, &round.order.id, &round.plan);
             }
             if !round.plan.is_complete() {
                 run(&operation, &mut round).await;

@@ -11,12 +11,11 @@ use ringway_jobs::moves::{DeadJob, Filter, FormerName, Portion, Spans};
 use ringway_protocol::request::{HeaderFilter, Take};
 use ringway_protocol::{GroupId, QueueId, Record, Rejection, record};
 
-use super::{header, named_queue};
 use crate::clock::Now;
 use crate::limits::{MOVES_LOOKED_AT_MAX, RUNS_PER_TAKE_MAX};
 use crate::log::cache::COLD;
 use crate::log::changes::Change;
-use crate::log::dead_letter::{DIED_HEADER, GROUP_HEADER};
+use crate::log::dead_letter::{Death, deaths};
 use crate::log::logs::priority_of;
 use crate::log::piece::Piece;
 use crate::log::segment::NO_KEY;
@@ -268,26 +267,28 @@ pub fn hash_of_key(record: &Record<'_>) -> Option<u32> {
 }
 
 fn is_selected(filter: &Filter, sequence: u64, record: &Record<'_>) -> bool {
-    // A message with many headers has no room for all those of a dead letter.
-    let agrees = |name, value: &str| record.header(name).is_none_or(|it| it == value.as_bytes());
-    let is_its = |job: &DeadJob| {
-        agrees(GROUP_HEADER, &job.group) && agrees(DIED_HEADER, &job.died_ms.to_string())
-    };
     let has_header = |HeaderFilter { name, value }| match name {
         HeaderFilter::OWN_SEQUENCE => {
             str::from_utf8(value).is_ok_and(|it| it.parse() == Ok(sequence))
         }
         _ => record.headers().any(|header| header == (name, value)),
     };
-    let died_ms = || header(record, DIED_HEADER).and_then(|it| it.parse().ok()).unwrap_or(0);
-    // Later letters with such a name are those of another queue.
-    let died_under = |former: &FormerName| {
-        named_queue(record) == Some(&former.name) && died_ms() <= former.until_ms
+    let is_wanted = |death: Death<'_>| {
+        let died_ms = death.died_ms.unwrap_or(0);
+        // Later letters with such a name are those of another queue.
+        let died_under =
+            |former: &FormerName| death.queue == Some(&former.name) && died_ms <= former.until_ms;
+        let died_in =
+            |name| death.queue == Some(name) || filter.former_names.iter().any(died_under);
+        let is_its = |job: &DeadJob| {
+            death.group.is_none_or(|it| it == job.group)
+                && death.died_ms.is_none_or(|it| it == job.died_ms)
+        };
+        filter.died_in.as_deref().is_none_or(died_in)
+            && filter.died_ms.as_ref().is_none_or(|times| times.contains(&died_ms))
+            && filter.job.as_ref().is_none_or(is_its)
     };
-    let died_in =
-        |name| named_queue(record) == Some(name) || filter.former_names.iter().any(died_under);
-    filter.header().is_none_or(has_header)
-        && filter.died_in.as_deref().is_none_or(died_in)
-        && filter.died_ms.as_ref().is_none_or(|times| times.contains(&died_ms()))
-        && filter.job.as_ref().is_none_or(is_its)
+    // The letter of a job stays its letter, wherever it dies again.
+    let counted = if filter.job.is_some() { usize::MAX } else { 1 };
+    filter.header().is_none_or(has_header) && deaths(record).take(counted).any(is_wanted)
 }

@@ -1,7 +1,7 @@
 //! Brings leased messages to their new queues, with their blobs, and then settles their lease.
 //! Messages that a queue refuses return as if they had not been taken.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ringway_jobs::moves::{Arrival, Spans};
 use ringway_protocol::limits::{CHUNK_BYTES_MAX, MOVE_MESSAGES_MAX};
@@ -18,6 +18,8 @@ use crate::queue::{Return, hash_of_key, named_queue};
 
 /// The targets that one move remembers as closed. After that, it refuses all messages.
 const CLOSED_MAX: usize = 64;
+/// The origins whose ids one move remembers.
+const ORIGINS_MAX: usize = 256;
 
 /// Messages of one queue or part.
 pub(super) struct Leased {
@@ -71,6 +73,8 @@ pub(super) struct Carrier<'a> {
     redrive: bool,
     /// The origins that get no further message. An empty name stands for any other target.
     pub closed: Vec<String>,
+    /// The ids of the origins that have got messages. Their successors get none.
+    pub origins: BTreeMap<String, QueueId>,
     /// Whether a shard was overloaded, and may accept the refused messages soon.
     pub is_put_off: bool,
     /// Hashes of the keys of which a queue has refused a single message.
@@ -83,13 +87,14 @@ pub(super) struct Carrier<'a> {
 
 impl<'a> Carrier<'a> {
     pub fn new(operation: &'a Operation, target: Target<'a>, user: UserId, redrive: bool) -> Self {
-        let (closed, is_put_off, refused_keys, repeatable, stored) = Default::default();
+        let (closed, origins, is_put_off, refused_keys, repeatable, stored) = Default::default();
         Self {
             operation,
             target,
             user,
             redrive,
             closed,
+            origins,
             is_put_off,
             refused_keys,
             repeatable,
@@ -97,7 +102,7 @@ impl<'a> Carrier<'a> {
         }
     }
 
-    /// Returns how many messages have moved, and how many stay.
+    /// Returns how many messages have arrived, and how many stay. [`Carrier::settle`] must follow.
     pub async fn carry(&mut self, leased: &Leased) -> (u32, u32) {
         let (mut left, target) = (messages(&leased.records), self.target);
         let count = left.len() as u32;
@@ -118,10 +123,25 @@ impl<'a> Carrier<'a> {
             }
         }
         self.stored.sort_unstable();
+        (self.stored.len() as u32, count - self.stored.len() as u32)
+    }
+
+    /// Returns the sequences of the messages that have arrived, if the round is repeatable.
+    pub fn stored_sequences(&self) -> Spans {
+        let mut all = Arrival::default();
+        if let Some(Repeatable { sequences, .. }) = &self.repeatable {
+            self.stored.iter().for_each(|place| all.push(sequences[*place as usize]));
+        }
+        all.sequences.reverse();
+        all.sequences
+    }
+
+    /// Ends the lease: the source loses the messages that have arrived, and keeps the others.
+    pub async fn settle(&self, leased: &Leased) {
         let runs = self.stored.chunk_by(|one, next| one + 1 == *next);
         let ranges = Vec::from_iter(runs.map(|it| Range { first: it[0], count: it.len() as u32 }));
-        let (from, lease, moved) = (leased.from, leased.lease, self.stored.len() as u32);
-        if moved > 0 {
+        let Leased { from, lease, .. } = *leased;
+        if !ranges.is_empty() {
             let mut ack = Vec::new();
             encode_settle(Kind::Ack, (from, lease), &ranges, (ALONE, 0), &mut ack);
             let (shard, here) = self.operation.with(|it| (it.shard_of(from), it.here()));
@@ -132,10 +152,9 @@ impl<'a> Carrier<'a> {
             }
             let body = |out: &mut Vec<u8>| out.extend_from_slice(&ack[HEADER_BYTES..]);
             self.operation.ask(shard, MOVED, body, |_, _| ()).await;
-        } else if count > 0 {
+        } else if !leased.records.is_empty() {
             self.operation.with(|runner| runner.give_back(from, lease));
         }
-        (moved, count - moved)
     }
 
     /// Puts the messages for one target. Returns false if it accepts no further ones.
@@ -154,6 +173,12 @@ impl<'a> Carrier<'a> {
                 let Some(to) = open(self.operation, name).await.or(leased.base) else {
                     return true;
                 };
+                if self.origins.len() < ORIGINS_MAX {
+                    self.origins.entry(name.to_owned()).or_insert(to);
+                }
+                if self.origins.get(name).is_some_and(|known| *known != to) {
+                    return true;
+                }
                 (to, true)
             }
             Target::Missing => return false,

@@ -3,6 +3,7 @@
 use ringway_jobs::moves::{Filter, Plan, Portion, Source, Spans};
 use ringway_jobs::words::{from_json, to_json};
 use ringway_protocol::bytes::{Reader, text};
+use ringway_protocol::limits::MOVE_MESSAGES_MAX;
 use ringway_protocol::{Code, LeaseId, Permission, QueueId};
 
 use super::carrier::{Carrier, Leased, Repeatable, Target, find, open, remove};
@@ -46,31 +47,72 @@ async fn add_holders(operation: &Operation, origin: &String, plan: &mut Plan) {
     plan.sources.rotate_left(usual);
 }
 
+/// Stores the plan of a task in the middle of a round.
+pub(super) fn note_plan(operation: &Operation, owner: QueueId, task: &str, plan: &Plan) {
+    operation.with(|runner| runner.performer.stores.of(owner).note_plan(owner, task, plan));
+}
+
 /// Moves the next portion of a plan that is not complete.
 pub(super) async fn run(operation: &Operation, round: &mut Round) {
-    let Round { owner, order, plan, limit, .. } = round;
     // Otherwise a crash could undo a dead letter that its next queue has already.
     operation.committed().await;
-    let Source { name, died_in, died_ms, parts: left } =
-        plan.sources.last_mut().expect("the plan is not complete");
-    let at = left.iter().position(|it| !it.is_empty()).expect("nor is this source");
-    let Some(from) = parts(operation, *owner, name.as_deref()).await.get(at).copied() else {
-        return left[at].clear();
-    };
+    let Source { name, parts: left, .. } = round.plan.next_source();
+    let name = name.clone();
+    let at = left.iter().position(|it| !it.is_empty()).expect("the source is not complete");
+    match parts(operation, round.owner, name.as_deref()).await.get(at) {
+        Some(from) if round.plan.carried.is_empty() => carry(operation, round, *from, at).await,
+        Some(from) => settle_carried(operation, round, *from).await,
+        None => {
+            round.plan.next_source().parts[at].clear();
+            round.moved = count(&std::mem::take(&mut round.plan.carried));
+        }
+    }
+}
+
+fn count(spans: &Spans) -> u32 {
+    spans.iter().map(|span| (span.end - span.start) as u32).sum()
+}
+
+/// Ends a round that a crash has interrupted after its puts. The source may have settled them.
+async fn settle_carried(operation: &Operation, round: &mut Round, from: QueueId) {
     let wanted = to_json(&Portion {
-        filter: Filter {
-            died_in: died_in.clone(),
-            died_ms: died_ms.clone(),
-            ..plan.filter.clone()
-        },
-        spans: left[at].clone(),
+        filter: Filter { group: round.plan.filter.group, ..Filter::default() },
+        spans: round.plan.carried.clone(),
+        limit: MOVE_MESSAGES_MAX,
+        ..Portion::default()
+    });
+    let rest = match ask(operation, from, &wanted).await {
+        Ok(reply) => {
+            let (leased, rest) = read_portion(from, &reply).expect("shards speak one protocol");
+            let user = operation.with(|runner| runner.performer.gate.user_named(None));
+            let mut carrier = Carrier::new(operation, Target::Nowhere, user, false);
+            carrier.carry(&leased).await;
+            carrier.settle(&leased).await;
+            rest.spans
+        }
+        Err(Some(Code::NoSuchQueue | Code::NoSuchGroup)) => Spans::new(),
+        Err(_) => return round.has_failed = true,
+    };
+    round.moved = count(&round.plan.carried) - count(&rest);
+    round.plan.carried = rest;
+}
+
+/// Moves the next portion of the part with the index `at` of the next source.
+async fn carry(operation: &Operation, round: &mut Round, from: QueueId, at: usize) {
+    let Source { name, died_in, died_ms, parts } = round.plan.next_source().clone();
+    let Round { owner, order, plan, limit, .. } = round;
+    let wanted = to_json(&Portion {
+        filter: Filter { died_in: died_in.clone(), died_ms, ..plan.filter.clone() },
+        spans: parts[at].clone(),
         limit: *limit,
         held: plan.held.clone(),
         ..Portion::default()
     });
     let (mut leased, rest) = match ask(operation, from, &wanted).await {
         Ok(reply) => read_portion(from, &reply).expect("shards speak one protocol"),
-        Err(Some(Code::NoSuchQueue | Code::NoSuchGroup)) => return left[at].clear(),
+        Err(Some(Code::NoSuchQueue | Code::NoSuchGroup)) => {
+            return plan.next_source().parts[at].clear();
+        }
         Err(_) => {
             // The shard has no free lease, or cannot read the messages. They stay.
             round.has_failed = true;
@@ -102,10 +144,19 @@ pub(super) async fn run(operation: &Operation, round: &mut Round) {
     carrier.repeatable = (!order.id.is_empty() && plan.filter.job.is_none()).then(|| Repeatable {
         source: format!("{}/{:x}/{}", order.id, from.0, plan.filter.group),
         sequences: rest.leased.iter().cloned().flatten().collect(),
-        left: left[at].clone(),
+        left: parts[at].clone(),
     });
     carrier.closed.clone_from(&plan.closed);
+    carrier.origins = std::mem::take(&mut plan.origins);
     let (mut moved, refused) = carrier.carry(&leased).await;
+    plan.origins = std::mem::take(&mut carrier.origins);
+    // Another partition could commit the end of the lease before this one has the new count.
+    if moved > 0 && carrier.repeatable.is_some() && from.partition() != owner.partition() {
+        plan.carried = carrier.stored_sequences();
+        note_plan(operation, *owner, &order.id, plan);
+        plan.carried.clear();
+    }
+    carrier.settle(&leased).await;
     if let Some(sequence) = rest.found.filter(|_| moved > 0 || plan.deletes) {
         // The dead letter of a job leaves the other groups as well.
         moved = moved.max(remove(operation, from, sequence).await);
@@ -115,7 +166,8 @@ pub(super) async fn run(operation: &Operation, round: &mut Round) {
     (round.moved, round.is_put_off) = (moved, waits || carrier.is_put_off);
     // Otherwise the next round finds the remaining messages again.
     if !round.is_put_off {
-        (left[at], plan.closed, round.refused) = (rest.spans, carrier.closed, refused);
+        plan.next_source().parts[at] = rest.spans;
+        (plan.closed, round.refused) = (carrier.closed, refused);
         plan.has_missed |= rest.has_missed;
         (plan.held, plan.held_back) = (rest.held, plan.held_back + rest.held_back);
         carrier.refused_keys.into_iter().for_each(|key| plan.held.insert(key));
