@@ -1099,6 +1099,9 @@ pub struct RemovedResponse {
     /// How many messages.
     #[prost(uint64, tag = "1")]
     pub messages: u64,
+    /// After a deletion, the messages of NAME.dead, which stays as a queue of its own.
+    #[prost(uint64, tag = "2")]
+    pub dead_letters_left: u64,
 }
 /// What a full queue does with a put.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -1546,7 +1549,7 @@ pub mod queue_service_client {
                 .insert(GrpcMethod::new("ringway.v1.QueueService", "Stat"));
             self.inner.unary(req, path, codec).await
         }
-        /// A page of the plane's queues.
+        /// A page of the server's queues.
         pub async fn list(
             &mut self,
             request: impl tonic::IntoRequest<super::ListRequest>,
@@ -1727,7 +1730,7 @@ pub mod queue_service_server {
             &self,
             request: tonic::Request<super::StatRequest>,
         ) -> std::result::Result<tonic::Response<super::StatResponse>, tonic::Status>;
-        /// A page of the plane's queues.
+        /// A page of the server's queues.
         async fn list(
             &self,
             request: tonic::Request<super::ListRequest>,

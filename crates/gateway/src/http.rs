@@ -217,7 +217,11 @@ async fn act(
         }
         Action::Delete => {
             let removed = queues.on_existing(name, async |queue| queues.delete(queue).await);
-            object!(ok, queue: name, removed: removed.await?)
+            let removed = removed.await?;
+            match Box::pin(queues.dead_letters_left(name)).await {
+                0 => object!(ok, queue: name, removed: removed),
+                left => object!(ok, queue: name, removed: removed, dead_letters_left: left),
+            }
         }
         Action::Redrive => {
             let (moved, refused) = queues.redrive(name).await?;

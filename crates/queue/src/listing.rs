@@ -15,12 +15,16 @@ use ringway_protocol::reply::ListEntry;
 use crate::stores::Stores;
 
 const STEP_BITS: u64 = 0xff << 40;
+/// A bit with which the gateway's cursor asks for a single entry of each spread queue.
+pub const WHOLE_QUEUES: u64 = 1 << 63;
+/// The ready messages in such an entry, since one shard knows only its own parts.
+pub const NOT_SUMMED: u64 = u64::MAX;
 /// Queues after which a page begins no further partition, even if none of them matched.
 const EXAMINED_MAX: usize = 4096;
 
 /// Returns the partition with which the page of a cursor begins. It may not exist.
 pub fn partition_of(cursor: u64) -> usize {
-    ((cursor & !STEP_BITS) >> 32) as usize
+    ((cursor & !(STEP_BITS | WHOLE_QUEUES)) >> 32) as usize
 }
 
 /// Visits up to `limit` queues whose names start with `prefix`, and returns the next cursor.

@@ -84,12 +84,13 @@ pub async fn serve(
         "Purge" => {
             let PurgeRequest { queue } = messages.only().await?;
             let messages = queues.on(&queue, async |queue| queues.purge(queue).await).await?;
-            response(&RemovedResponse { messages })
+            response(&RemovedResponse { messages, dead_letters_left: 0 })
         }
         "Delete" => {
             let DeleteRequest { queue } = messages.only().await?;
             let messages = queues.on(&queue, async |queue| queues.delete(queue).await).await?;
-            response(&RemovedResponse { messages })
+            let dead_letters_left = queues.dead_letters_left(&queue).await;
+            response(&RemovedResponse { messages, dead_letters_left })
         }
         "ReadPayload" => {
             let ReadPayloadRequest { queue, payload, offset } = messages.only().await?;

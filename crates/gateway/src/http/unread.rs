@@ -17,11 +17,6 @@ pub fn refuse(route: &Route, head: &Parts, body: &[u8]) -> Result<(), Problem> {
     let whole = match route {
         Route::Act(_, Action::Put) => {
             // Senders of webhooks add parameters of their own, so only those of a message count.
-            let is_field = |name: &str| {
-                let is_it =
-                    |it: &&str| is_same(name, it) || is_same(name, it.trim_end_matches("_ms"));
-                message::FIELDS.iter().any(is_it)
-            };
             if let Some(name) = names.find(|name| is_field(name)) {
                 return Err(unknown(&name, "write it in the JSON, or as a header ringway-NAME"));
             }
@@ -31,8 +26,17 @@ pub fn refuse(route: &Route, head: &Parts, body: &[u8]) -> Result<(), Problem> {
             };
         }
         Route::Workflow(_, Flow::Start(_)) => {
-            return match names.find(|name| is_same(name, "id")) {
-                Some(name) => Err(unknown(&name, "write PUT .../instances/ID")),
+            return match names.find(|name| is_field(name)) {
+                Some(name) if is_same(&name, "id") => {
+                    Err(unknown(&name, "write PUT .../instances/ID"))
+                }
+                Some(name) => Err(unknown(&name, "an instance has only an id and its input")),
+                None => Ok(()),
+            };
+        }
+        Route::Workflow(_, Flow::Show(_)) => {
+            return match names.find(|name| is_same(name, "wait")) {
+                Some(name) => Err(unknown(&name, "write wait_ms")),
                 None => Ok(()),
             };
         }
@@ -41,7 +45,7 @@ pub fn refuse(route: &Route, head: &Parts, body: &[u8]) -> Result<(), Problem> {
         Route::Control(..) if head.method.is_safe() => return Ok(()),
         Route::Control(..) => Some("this request reads only its query"),
         Route::Act(_, Action::Inspect)
-        | Route::Workflow(_, Flow::List | Flow::Definition | Flow::Instances | Flow::Show(_))
+        | Route::Workflow(_, Flow::List | Flow::Definition | Flow::Instances)
         | Route::Cluster(None) => return Ok(()),
         Route::Act(_, Action::Purge) => {
             Some("this request drops all ready messages, and POST .../remove a single one")
@@ -81,6 +85,11 @@ pub fn refuse(route: &Route, head: &Parts, body: &[u8]) -> Result<(), Problem> {
     let object = object.map_err(|_| Problem::wrong(format!("the body must be empty: {hint}")))?;
     // Also a field that is null: a program has meant to name something.
     object.fields().first().map_or(Ok(()), |field| Err(unknown(field.name(), hint)))
+}
+
+/// Returns true for the name of a field of a message, also without its unit.
+fn is_field(name: &str) -> bool {
+    message::FIELDS.iter().any(|it| is_same(name, it) || is_same(name, it.trim_end_matches("_ms")))
 }
 
 /// Refuses the headers that describe a raw message.

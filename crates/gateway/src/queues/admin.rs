@@ -11,7 +11,7 @@ use ringway_protocol::options::WAIT_MS_MAX;
 use ringway_protocol::reply::{BrowsePage, GROUP_COLUMNS, QUEUE_COLUMNS, SHARD_COLUMNS};
 use ringway_protocol::request::{Browse, GroupFlags, HeaderFilter, encode_remove};
 use ringway_protocol::{Code, QueueId, QueueName, QueueOptions, Reply, Request};
-use std::collections::BTreeSet;
+use ringway_shards::queue::listing::{NOT_SUMMED, WHOLE_QUEUES};
 
 /// Figures by their names.
 pub type Figures = Vec<(&'static str, u64)>;
@@ -47,9 +47,9 @@ impl Queues {
         }
         let mut cursor = 0;
         loop {
-            let page = self.list((cursor, LIST_ENTRIES_MAX), name).await?;
-            cursor = page.next_cursor;
-            let is_found = page.queues.iter().any(|queue| queue.name == name);
+            let page;
+            (cursor, page) = self.list_ids((cursor, LIST_ENTRIES_MAX), name).await?;
+            let is_found = page.iter().any(|(listed, _)| listed == name);
             if is_found || cursor == 0 {
                 return Ok(is_found);
             }
@@ -108,12 +108,11 @@ impl Queues {
         prefix: &str,
         most: usize,
     ) -> Result<Vec<(String, QueueId)>, Refused> {
-        let (mut found, mut seen, mut cursor) = (Vec::new(), BTreeSet::new(), 0);
+        let (mut found, mut cursor) = (Vec::new(), 0);
         while found.len() < most {
             let limit = LIST_ENTRIES_MAX.min((most - found.len()) as u32);
             let (next, named) = self.list_ids((cursor, limit), prefix).await?;
-            // A spread queue is listed once for each of its parts.
-            found.extend(named.into_iter().filter(|(_, queue)| seen.insert(queue.0)));
+            found.extend(named);
             cursor = next;
             if cursor == 0 {
                 break;
@@ -132,24 +131,30 @@ impl Queues {
             let named = entries.iter().map(|entry| (entry.name.to_owned(), entry.queue));
             (next_cursor, named.collect::<Vec<_>>())
         });
-        self.ask(Request::List { cursor, limit, prefix }, page).await
+        self.ask(Request::List { cursor: cursor | WHOLE_QUEUES, limit, prefix }, page).await
     }
 
-    /// A page of the plane's queues.
+    /// A page of the server's queues. A spread queue has the figures of all its parts.
     pub async fn list(
         &self,
         (cursor, limit): (u64, u32),
         prefix: &str,
     ) -> Result<ListResponse, Refused> {
         let page = read!(Reply::Page { next_cursor, entries } => {
-            let queues = entries.iter().map(|entry| ListedQueue {
-                name: entry.name.to_owned(),
-                ready: entry.ready,
-                leased: entry.leased,
+            let queues = entries.iter().map(|entry| {
+                let (name, ready, leased) = (entry.name.to_owned(), entry.ready, entry.leased);
+                (entry.queue, ListedQueue { name, ready, leased })
             });
-            ListResponse { next_cursor, queues: queues.collect() }
+            (next_cursor, Vec::from_iter(queues))
         });
-        self.ask(Request::List { cursor, limit, prefix }, page).await
+        let request = Request::List { cursor: cursor | WHOLE_QUEUES, limit, prefix };
+        let (next_cursor, mut queues) = self.ask(request, page).await?;
+        for (queue, listed) in queues.iter_mut().filter(|it| it.1.ready == NOT_SUMMED) {
+            // It may have been deleted since.
+            let figures = self.stat(*queue).await.unwrap_or_default();
+            [listed.ready, listed.leased] = ["ready", "leased"].map(|it| figure(&figures, it));
+        }
+        Ok(ListResponse { next_cursor, queues: queues.into_iter().map(|it| it.1).collect() })
     }
 
     /// Looks at a page of messages without taking them.
@@ -169,6 +174,13 @@ impl Queues {
     /// Removes a queue; returns how many messages it had.
     pub async fn delete(&self, queue: QueueId) -> Result<u64, Refused> {
         self.ask(Request::Delete { queue }, read!(Reply::Removed(messages) => messages)).await
+    }
+
+    /// Returns how many messages `NAME.dead` has, which outlives its queue; 0 if it is unknown.
+    pub async fn dead_letters_left(&self, name: &str) -> u64 {
+        let dead = [name, DEAD_LETTER_SUFFIX].concat();
+        let figures = self.on_existing(&dead, async |queue| self.stat(queue).await).await;
+        figure(&figures.unwrap_or_default(), "messages")
     }
 
     /// Moves the dead letters of a queue back to where they came from; returns how many were moved,
@@ -214,6 +226,10 @@ impl Queues {
             MoveState::Cancelled | MoveState::Failed => Err(MOVE_UNFINISHED.into()),
         }
     }
+}
+
+fn figure(figures: &Figures, name: &str) -> u64 {
+    figures.iter().find(|it| it.0 == name).map_or(0, |it| it.1)
 }
 
 fn dead_letters_of(name: &str) -> String {

@@ -312,6 +312,8 @@ impl Performer {
         let Origin { identity, stream, request, .. } = asker.origin;
         let header = Header::reply(Kind::List, Code::Ok, stream, request);
         let gate = Rc::clone(&self.gate);
+        let wants_wholes = cursor & listing::WHOLE_QUEUES != 0;
+        let cursor = cursor & !listing::WHOLE_QUEUES;
         frame::write(out, header, |out| {
             let start = out.len();
             out.extend_from_slice(&[0; 12]);
@@ -323,8 +325,14 @@ impl Performer {
                     return;
                 }
                 // Clients see the id of the whole queue, not those of its parts.
-                let queue = spreads.whole(entry.queue).unwrap_or(entry.queue);
-                ListEntry { queue, ..entry }.encode(out);
+                match spreads.whole(entry.queue) {
+                    Some(_) if wants_wholes => return,
+                    Some(queue) => ListEntry { queue, ..entry }.encode(out),
+                    None if wants_wholes && spreads.has(entry.queue) => {
+                        ListEntry { ready: listing::NOT_SUMMED, ..entry }.encode(out);
+                    }
+                    None => entry.encode(out),
+                }
                 count += 1;
             };
             let next = listing::page(&self.stores, (cursor, limit), prefix, &mut visit);

@@ -131,7 +131,9 @@ pub fn options(is_selected: fn(&QueueOption) -> bool) -> ObjectBuilder {
 }
 
 fn removed() -> ObjectBuilder {
-    object().field("queue", text()).field("removed", unsigned())
+    let left = "After a deletion, the messages of NAME.dead, which stays. Left out if it has none.";
+    let left = unsigned().description(Some(left));
+    object().field("queue", text()).field("removed", unsigned()).property("dead_letters_left", left)
 }
 
 fn browsed() -> ObjectBuilder {
