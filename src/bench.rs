@@ -95,15 +95,20 @@ pub fn run(arguments: &BenchArguments) -> Outcome {
     // Servers and loads start and end, too.
     let seconds = 2 * time_needed(&chosen, arguments.rounds, &bench).as_secs() + 1;
     let more = if bench.is_quick { seconds } else { MORE_ROUNDS_UNTIL.as_secs() };
-    eprintln!("ringway bench: {} scenarios, {seconds} s to {} s", chosen.len(), seconds.max(more));
+    ringway_command::remark!(
+        "ringway bench: {} scenarios, {seconds} s to {} s",
+        chosen.len(),
+        seconds.max(more)
+    );
     let live = Live::default();
     let measured = measure(&chosen, arguments.rounds, &bench, &|text| live.show(text));
     drop(live);
     let version = env!("CARGO_PKG_VERSION").to_owned();
     let mut saved = Saved::new(version, Host::read(), &measured);
     saved.driver = driver;
-    println!("{}", saved.text(std::io::stdout().is_terminal()));
-    println!("\ndriver: {}", saved.driver);
+    let table = saved.text(std::io::stdout().is_terminal());
+    // A closed stdout must not keep the results from being saved.
+    let _ = crate::output::print_line(format!("{table}\n\ndriver: {}", saved.driver));
     if let Some(path) = &arguments.html {
         let failed = |told: String| Failure::failed(told, "the table above is all there is");
         let charts = Charts::measure(&bench).map_err(|failure| failed(failure.to_string()))?;

@@ -71,7 +71,7 @@ pub fn run(arguments: &CertificateArguments) -> Outcome {
         Failure::failed(format!("cannot write certificates to {directory}: {error}"), remedy)
     })?;
     for (name, _) in files {
-        println!("{}", arguments.directory.join(name).display());
+        crate::output::print(format!("{}\n", arguments.directory.join(name).display()).as_bytes())?;
     }
     Ok(())
 }

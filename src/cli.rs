@@ -162,7 +162,7 @@ fn wrong(error: &clap::Error) -> ! {
         let words: Vec<_> = sentence.trim_start_matches("error: ").split_whitespace().collect();
         let sentence = words.join(" ");
         let failure = Failure::usage(sentence, "see --help");
-        println!("{}", crate::terminal::json(format_args!("{:#}", failure.document())));
+        let _ = output::print_document(&failure.document());
     }
     if error.use_stderr() {
         name_lookalike();
@@ -174,7 +174,9 @@ fn wrong(error: &clap::Error) -> ! {
 fn name_lookalike() {
     let found = std::env::args_os().find_map(|it| crate::values::lookalike(&it.to_string_lossy()));
     if let Some(character) = found {
-        eprintln!("ringway: the command line has {character}: if it was copied, type it again");
+        ringway_command::remark!(
+            "ringway: the command line has {character}: if it was copied, type it again"
+        );
     }
 }
 

@@ -8,7 +8,7 @@ use ringway_measure::baseline::compare::{Limits, Verdict, compare, text};
 use ringway_measure::baseline::saved::Saved;
 
 use crate::failure::{Failure, Outcome};
-use crate::output::{documented, print_document};
+use crate::output::{documented, print_document, print_line};
 
 /// What follows the options of `ringway compare` in `--help`.
 const AFTER_HELP: &str = "\
@@ -59,11 +59,11 @@ pub fn run(arguments: &CompareArguments) -> Outcome {
         let drivers = serde_json::json!({ "before": before.driver, "after": after.driver });
         print_document(&serde_json::json!({ "figures": lines, "drivers": drivers }))?;
     } else {
-        println!("{}", text(&lines, std::io::stdout().is_terminal()));
-        println!("\ndriver before: {}\ndriver after: {}", before.driver, after.driver);
+        print_line(text(&lines, std::io::stdout().is_terminal()))?;
+        print_line(format!("\ndriver before: {}\ndriver after: {}", before.driver, after.driver))?;
     }
     if before.driver.differs_from(&after.driver) {
-        eprintln!(
+        ringway_command::remark!(
             "ringway compare: warning: the runs have different drivers; to compare only the \
              builds, measure both with the same RINGWAY_DRIVER"
         );

@@ -18,9 +18,10 @@ use ringway_protocol::limits::SHARDS_MAX;
 use ringway_shards::machine::affinity::format_cpu_list;
 
 use crate::failure::{Failure, Outcome};
+use crate::output::print_line;
 use crate::signals;
 use crate::text::several;
-use crate::units::{Span, count};
+use crate::units::{Size, Span, count};
 
 #[derive(Args)]
 pub struct DemoArguments {
@@ -32,9 +33,13 @@ pub struct DemoArguments {
     #[arg(long, value_name = "N", default_value_t = 256, value_parser = count::<u32>)]
     batch: u32,
 
-    /// Bytes of a message
-    #[arg(long, value_name = "N", default_value_t = 100, value_parser = count::<usize>)]
-    size: usize,
+    /// Bytes of a message, like 100 or 1KiB
+    #[arg(long, value_name = "SIZE", default_value = "100")]
+    size: Size,
+
+    /// How the server does its I/O: auto, io_uring or epoll
+    #[arg(long, env = "RINGWAY_DRIVER", default_value = "auto", value_parser = crate::tune::driver)]
+    driver: String,
 }
 
 /// The rate for which Ringway is designed, in millions of operations a second.
@@ -64,27 +69,30 @@ pub fn run(arguments: &DemoArguments) -> Outcome {
     let host = HostCpus::read()
         .map_err(|error| Failure::unable(format!("cannot ask for CPUs: {error}"), "mount /proc"))?;
     let cpus = divide(&host);
-    println!(
+    let settings = settings(&cpus, arguments);
+    settings.check().map_err(|why| Failure::usage(why, "see `ringway demo --help`"))?;
+    print_line(format_args!(
         "{} on CPU {}, {} on CPU {}",
         several(cpus.shards as u64, "shard"),
         format_cpu_list(&cpus.server),
         several(cpus.load.len() as u64, "load thread"),
         format_cpu_list(&cpus.load),
-    );
-    let plane = start(&cpus)?;
+    ))?;
+    let plane = start(&cpus, &arguments.driver)?;
     let driver = Driver::of_server(&plane);
-    let report = drive(plane.address(), &cpus, arguments, &interrupted);
+    let report =
+        drive(&load::Settings { address: plane.address().to_owned(), ..settings }, &interrupted);
     let ended = stop(plane);
     let report = report?;
-    println!("\n{}driver: {driver}", text::render(&report));
-    println!(
+    print_line(format_args!("\n{}driver: {driver}", text::render(&report)))?;
+    print_line(format_args!(
         "target: {}, with {}, {} a request, in memory, over loopback",
         against_target(report.messages_per_second),
         several(cpus.shards as u64, "shard"),
         several(arguments.batch.into(), "message"),
-    );
+    ))?;
     for warning in &report.warnings {
-        println!("note: {warning}");
+        print_line(format_args!("note: {warning}"))?;
     }
     let status = ended?;
     if !status.success() {
@@ -93,10 +101,10 @@ pub fn run(arguments: &DemoArguments) -> Outcome {
             "see its last lines",
         ));
     }
-    println!(
+    print_line(
         "\nNext: `make serve`, or `ringway serve` once it is installed, serves queues on \
-         127.0.0.1:7311; README.md shows the first one. `ringway tune` finds the number of shards."
-    );
+         127.0.0.1:7311; README.md shows the first one. `ringway tune` finds the number of shards.",
+    )?;
     if report.is_clean() {
         return Ok(());
     }
@@ -120,17 +128,11 @@ pub fn pipeline_for(batch: u32) -> u32 {
     (IN_FLIGHT / batch.max(1)).clamp(*PIPELINE.start(), *PIPELINE.end())
 }
 
-fn drive(
-    address: &str,
-    cpus: &Division,
-    arguments: &DemoArguments,
-    interrupted: &AtomicBool,
-) -> Result<Report, Failure> {
-    let settings = load::Settings {
-        address: address.to_owned(),
+fn settings(cpus: &Division, arguments: &DemoArguments) -> load::Settings {
+    load::Settings {
         duration: arguments.duration.0,
         batch: arguments.batch,
-        size: arguments.size,
+        size: arguments.size.0 as usize,
         pipeline: pipeline_for(arguments.batch),
         connections: CONNECTIONS_PER_THREAD * cpus.load.len(),
         queues: cpus.shards,
@@ -139,8 +141,11 @@ fn drive(
         wait: if cpus.is_crowded() { WaitMode::Block } else { WaitMode::Auto },
         shard_aware: true,
         ..load::Settings::default()
-    };
-    load::run(&settings, interrupted).map_err(|error| match error {
+    }
+}
+
+fn drive(settings: &load::Settings, interrupted: &AtomicBool) -> Result<Report, Failure> {
+    load::run(settings, interrupted).map_err(|error| match error {
         LoadError::Usage(sentence) => Failure::usage(sentence, "see `ringway demo --help`"),
         error => Failure::failed(error, "see what the server said above"),
     })
@@ -164,7 +169,7 @@ pub fn serve_command(cpus: &Division, folder: &Folder) -> std::io::Result<Comman
     Ok(command)
 }
 
-fn start(cpus: &Division) -> Result<Server, Failure> {
+fn start(cpus: &Division, driver: &str) -> Result<Server, Failure> {
     let failed = |error: std::io::Error| {
         Failure::failed(
             format!("cannot start the server: {error}"),
@@ -172,7 +177,8 @@ fn start(cpus: &Division) -> Result<Server, Failure> {
         )
     };
     let folder = Folder::new().map_err(failed)?;
-    let child = serve_command(cpus, &folder).and_then(|mut command| command.spawn());
+    let child =
+        serve_command(cpus, &folder).and_then(|mut it| it.env("RINGWAY_DRIVER", driver).spawn());
     let mut plane = Server::new(child.map_err(failed)?, folder);
     plane.wait(PATIENCE).map_err(|ended| match ended.map(|status| status.code()) {
         // The server has written why.

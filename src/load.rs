@@ -111,7 +111,9 @@ pub fn run(mut arguments: LoadArguments) -> ExitCode {
     let waited = if arguments.show { Ok(()) } else { await_server(&arguments) };
     // Without signals there is a run all the same: Ctrl-C then ends it without its report.
     let interrupted = signals::interrupted_or_hung_up().unwrap_or_else(|error| {
-        eprintln!("ringway load: signals cannot be caught, Ctrl-C gives no report: {error}");
+        ringway_command::remark!(
+            "ringway load: signals cannot be caught, Ctrl-C gives no report: {error}"
+        );
         std::sync::Arc::default()
     });
     let done = waited.and_then(|()| match &arguments.scenario {
@@ -123,7 +125,7 @@ pub fn run(mut arguments: LoadArguments) -> ExitCode {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
-            eprintln!("ringway load: {}", terminal::lines(&error.to_string()));
+            ringway_command::remark!("ringway load: {}", terminal::lines(&error.to_string()));
             if arguments.json {
                 let failure = match error {
                     LoadError::Usage(_) => Failure::usage(&error, "see --help"),
@@ -174,7 +176,9 @@ fn play(
     let document = serde_json::json!({ "about": scenario.about, "loads": played });
     print(&with_driver(arguments, driver, document, &scenario::table(&played)), &[]);
     for Played { step, load, violations, .. } in &played {
-        violations.iter().for_each(|told| eprintln!("ringway load: {step} {load}: {told}"));
+        violations
+            .iter()
+            .for_each(|told| ringway_command::remark!("ringway load: {step} {load}: {told}"));
     }
     if interrupted.load(std::sync::atomic::Ordering::Relaxed) {
         print("", &["a signal has ended the scenario, so its limits are not proven".to_owned()]);

@@ -152,7 +152,7 @@ fn set(session: &mut Session, arguments: &SetArguments) -> Result<Schedule, Fail
             "{queue} also has a schedule {name}, which stays; to delete it: \
              ringway schedule rm {name} --queue {queue}"
         );
-        eprintln!("ringway: {}", terminal::line(&warning));
+        ringway_command::remark!("ringway: {}", terminal::line(&warning));
     }
     Ok(schedule)
 }

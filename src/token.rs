@@ -14,7 +14,7 @@ use serde_json::json;
 use toml_edit::DocumentMut;
 
 use crate::failure::{Failure, Outcome};
-use crate::output::{documented, print_rows};
+use crate::output::{documented, print_line, print_rows};
 use crate::units::{Size, Span, count};
 use crate::users::{self, Entry, Users};
 use crate::{terminal, text, values};
@@ -170,14 +170,18 @@ fn create(path: &Path, wanted: &CreateArguments) -> Outcome {
         Ok(())
     })?;
     if [&entry.put, &entry.take, &entry.administer].iter().all(|scopes| scopes.is_empty()) {
-        eprintln!("ringway: '{name}' has no permission for any queue: see --put and --take");
+        ringway_command::remark!(
+            "ringway: '{name}' has no permission for any queue: see --put and --take"
+        );
     }
     match (token, entry.access_key) {
         (Some(secret), Some(id)) => {
-            println!("AWS_ACCESS_KEY_ID={id}\nAWS_SECRET_ACCESS_KEY={secret}")
+            print_line(format!("AWS_ACCESS_KEY_ID={id}\nAWS_SECRET_ACCESS_KEY={secret}"))?;
         }
-        (Some(token), None) => println!("{token}"),
-        (None, _) => eprintln!("ringway: clients with a certificate named '{name}' are this user"),
+        (Some(token), None) => print_line(token)?,
+        (None, _) => ringway_command::remark!(
+            "ringway: clients with a certificate named '{name}' are this user"
+        ),
     }
     Ok(())
 }
@@ -247,7 +251,7 @@ fn change(path: &Path, edit: impl FnOnce(&mut DocumentMut) -> Outcome) -> Outcom
         if let Ok(known) = fs::metadata(path) {
             let _ = chown(&new, Some(known.uid()), Some(known.gid()));
             if has_secrets && known.mode() & 0o007 != 0 {
-                eprintln!(
+                ringway_command::remark!(
                     "ringway: {} has a secret now, so only its owner may read it",
                     path.display()
                 );
@@ -274,11 +278,8 @@ fn list(path: &Path, as_json: bool) -> Outcome {
             }
             user
         };
-        println!(
-            "{}",
-            terminal::json(json!({ "users": users.iter().map(user).collect::<Vec<_>>() }))
-        );
-        return Ok(());
+        let users = Vec::from_iter(users.iter().map(user));
+        return print_line(terminal::json(json!({ "users": users })));
     }
     let row = |(name, entry): (&String, &Entry)| {
         let expires = match entry.expires_at() {

@@ -21,7 +21,9 @@ pub fn warn_of_misspelt(all: &Command, command: &Command) {
         }
         if let Some(meant) = meant(&name.to_uppercase(), &read_by(command)) {
             let name = name.escape_debug();
-            eprintln!("ringway: the variable {name} is ignored: did you mean {meant}?");
+            ringway_command::remark!(
+                "ringway: the variable {name} is ignored: did you mean {meant}?"
+            );
         }
     }
 }

@@ -208,7 +208,7 @@ fn wait(
         };
         if let Some(member) = status.members.iter().find(copies).filter(|_| since.elapsed() > NOTE)
         {
-            eprintln!(
+            ringway_command::remark!(
                 "{} is catching up; that continues if you press Ctrl-C",
                 crate::terminal::line(&member.address)
             );

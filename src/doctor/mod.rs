@@ -37,7 +37,7 @@ pub struct DoctorArguments {
         value_parser = count::<u64>)]
     connections: u64,
 
-    /// Also check that the partitions of this data directory suit the number of shards
+    /// Also check that this data directory suits the number of shards
     #[arg(long, value_name = "DIR", env = "RINGWAY_DATA")]
     data: Option<PathBuf>,
 

@@ -1,12 +1,15 @@
-//! Whether the partitions of a data directory can be distributed evenly over the shards.
+//! Whether a server can create its data directory, or distribute its partitions evenly.
 
+use std::io::ErrorKind;
 use std::path::Path;
 
 use ringway_cluster::checkpoint::roster_in;
-use ringway_shards::machine::probe::Finding;
+use ringway_shards::machine::probe::{Finding, Severity};
 use ringway_shards::plane::data::PARTITIONS;
 use ringway_shards::storage::StorageError;
 use ringway_shards::storage::folder::Folder;
+use ringway_shards::storage::room::check_shards;
+use rustix::fs::Access;
 
 use super::host::finding;
 
@@ -16,12 +19,38 @@ const UNEVEN_PERCENT: usize = 15;
 
 /// Checks a data directory, which a server may be using.
 pub fn check(directory: &Path, shards: usize) -> Finding {
+    let is_new = match directory.read_dir() {
+        Ok(mut entries) => entries.all(|it| it.is_ok_and(|it| it.file_name() == "lost+found")),
+        Err(error) => error.kind() != ErrorKind::PermissionDenied,
+    };
+    if is_new {
+        return check_new(directory, shards);
+    }
     match count(directory) {
         Ok((partitions, is_of_cluster)) => judge(directory, (partitions, is_of_cluster), shards),
         Err(error) => {
             let remedy = "give --data the directory of a server, as a user who may read it";
             finding(CHECK, error, "a data directory", false, remedy)
         }
+    }
+}
+
+/// Checks a directory that the server would create, as far as that is possible without doing so.
+fn check_new(directory: &Path, shards: usize) -> Finding {
+    let whole = std::path::absolute(directory).unwrap_or_default();
+    let existing = whole.ancestors().find(|it| it.exists()).unwrap_or(directory);
+    let shown = existing.display();
+    let fault = match rustix::fs::access(existing, Access::WRITE_OK | Access::EXEC_OK) {
+        _ if !existing.is_dir() => Some(format!("{shown} is not a directory")),
+        Err(error) => Some(format!("{shown}: {}", std::io::Error::from(error).kind())),
+        Ok(()) => check_shards(directory, shards).err().map(|why| why.to_string()),
+    };
+    let (wanted, remedy) = ("room and the right to write", "correct that, or change --data");
+    match fault {
+        Some(why) => {
+            Finding { severity: Severity::Fatal, ..finding(CHECK, why, wanted, false, remedy) }
+        }
+        None => finding(CHECK, "a new directory", wanted, true, remedy),
     }
 }
 
@@ -72,6 +101,17 @@ mod tests {
         assert_eq!(Vec::from_iter(uneven), [5, 7, 10, 11, 12, 13, 14, 15]);
         assert!(remedy(16, false, 12).ends_with("ringway data repartition /data --partitions 256"));
         assert!(remedy(16, true, 12).contains("use --shards 9,"));
+    }
+
+    #[test]
+    fn a_new_directory_is_good_unless_it_cannot_be_created() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("file"), "").unwrap();
+        let severity = |name| check(&folder.path().join(name), 1).severity;
+        assert_eq!(
+            ["new/data", "file", "file/data"].map(severity),
+            [Severity::Good, Severity::Fatal, Severity::Fatal]
+        );
     }
 
     #[test]

@@ -98,7 +98,7 @@ fn wait(workflow: &Workflow, id: &str, timeout: Span) -> Result<WorkflowState, F
             let news = state.stuck.as_ref().map(|why| format!("is stuck: {why}"));
             let news =
                 format!("{} {id} {}", state.workflow, news.as_deref().unwrap_or("continues"));
-            eprintln!("{}", terminal::line(&news));
+            ringway_command::remark!("{}", terminal::line(&news));
             told = state.stuck;
         }
     }

@@ -78,7 +78,7 @@ pub struct TuneArguments {
     load: LoadFlags,
 }
 
-fn driver(name: &str) -> Result<String, &'static str> {
+pub fn driver(name: &str) -> Result<String, &'static str> {
     Driver::parse(name).map(|_| name.to_owned())
 }
 
@@ -138,7 +138,10 @@ fn measure(arguments: &TuneArguments) -> Result<Report, Failure> {
     let rounds = arguments.rounds.unwrap_or(if arguments.scenario.is_some() { 1 } else { ROUNDS });
     let (each, mut failures) = (candidates.len(), Vec::new());
     let seconds = (workload.time().as_secs_f64() * (rounds * each) as f64).ceil();
-    eprintln!("ringway tune: {}, {seconds} s or more", several((rounds * each) as u64, "run"));
+    ringway_command::remark!(
+        "ringway tune: {}, {seconds} s or more",
+        several((rounds * each) as u64, "run")
+    );
     // Each round has all numbers, because the speed of a host changes within minutes.
     for at in 0..rounds * each {
         let candidate = &mut candidates[at % each];
@@ -160,7 +163,7 @@ fn measure(arguments: &TuneArguments) -> Result<Report, Failure> {
                 "failed".to_owned()
             }
         };
-        eprintln!("run {}/{}, {shards}: {outcome}", at + 1, rounds * each);
+        ringway_command::remark!("run {}/{}, {shards}: {outcome}", at + 1, rounds * each);
     }
     candidates.retain(|it| !it.has_failed && !it.rounds.is_empty());
     let runs = candidates.iter().map(|it| Run::new(&it.division, &it.rounds)).collect();

@@ -19,6 +19,7 @@ use ringway_measure::runner::division::Division;
 use ringway_measure::runner::process::{cpu_ns, used_ns};
 use ringway_measure::runner::server::{Folder, Server};
 use ringway_measure::scenario::{Played, Scenario, Step};
+use ringway_shards::machine::memory_use::{MemoryUse, host_or_group_bytes};
 use ringway_shards::storage::folder::Folder as DataFolder;
 
 use super::verdict::Sample;
@@ -28,7 +29,7 @@ use crate::signals;
 
 /// How long a server may take to start on a slow host.
 const START_MAX: Duration = Duration::from_secs(60);
-/// How often the main thread looks for a signal, and at the disk.
+/// How often the main thread looks for a signal, and at the disk and the memory.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// How long an interrupted load may take to end and to clear its line on the terminal.
 const END_MAX: Duration = Duration::from_millis(500);
@@ -62,6 +63,8 @@ impl Trials {
     pub fn run(&mut self, division: &Division, steps: &[Step]) -> Result<Vec<Sample>, Failure> {
         let free_now = || self.scratch.as_deref().map_or(u64::MAX, free_bytes);
         let left_for_others = free_now() / 4;
+        let memory = MemoryUse::open();
+        let load_bytes_max = host_or_group_bytes().map_or(u64::MAX, |bytes| bytes / 2);
         // Dropped after the server.
         let data = self.scratch.as_deref().map(Folder::within).transpose().map_err(cannot_start)?;
         let mut server = self.start(division, data.as_ref())?;
@@ -84,6 +87,12 @@ impl Trials {
                     return Err(Failure::failed(
                         "the run was stopped before it fills the disk of --scratch",
                         "use a disk with more room, or lower --queue-bytes or --rate",
+                    ));
+                }
+                Err(_) if memory.bytes() > load_bytes_max => {
+                    return Err(Failure::failed(
+                        "the run was stopped before its load uses up the memory",
+                        "lower --connections, --pipeline, --batch or --size",
                     ));
                 }
                 Err(mpsc::RecvTimeoutError::Timeout) => {}

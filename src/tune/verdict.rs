@@ -105,6 +105,8 @@ impl Sample {
         match shared {
             _ if self.errors > 0 => Limit::Errors,
             _ if self.follows() => Limit::FixedRate,
+            // Other programs have the CPUs while the quota is used up, and take nothing away.
+            Some(Shared::Quota) if !self.stored && !is_saturated => Limit::CpuQuota,
             _ if self.is_disturbed() && !is_saturated => Limit::OtherThreads,
             _ if self.stored && busiest + load + self.kept_off_share < RELAXED => Limit::Disk,
             _ if busiest >= SATURATED.max(load) && is_uneven => Limit::HotShard,
@@ -235,6 +237,7 @@ mod tests {
             ("100 50 50 45 stored", Some(Shared::Cpus), Limit::SharedCpus),
             ("100 10 10 10 stored", Some(Shared::Cpus), Limit::Disk),
             ("100 70 70 70", Some(Shared::Quota), Limit::CpuQuota),
+            ("100 25 25 25 crowded", Some(Shared::Quota), Limit::CpuQuota),
             ("100 99 99 90", Some(Shared::Cores), Limit::SharedCores),
             ("100 55 55 40 disturbed", None, Limit::OtherThreads),
             ("100 15 15 28 stored crowded", None, Limit::OtherThreads),

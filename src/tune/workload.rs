@@ -23,6 +23,9 @@ const STORED_WARMUP: Duration = Duration::from_secs(5);
 /// Most bytes in all queues of a load that only fills them, and the least bound of one.
 const FILLED_BYTES_MAX: u64 = 4 << 30;
 const QUEUE_BYTES_MIN: u64 = 4 << 20;
+/// The messages in flight may have this fraction of the memory. The load and the server each hold
+/// them several times.
+const IN_FLIGHT_DIVISOR: u64 = 32;
 /// Flags of `ringway load` that only make sense with an existing server.
 const OF_OTHER_SERVERS: [&str; 3] = ["address", "token", "keep"];
 /// The flags that may accompany a scenario.
@@ -152,7 +155,8 @@ impl Workload {
                 {
                     settings.wait = WaitMode::Block;
                 }
-                fit(settings, &given[at], division.shards);
+                let memory_bytes = host_or_group_bytes().unwrap_or(u64::MAX) / loads as u64;
+                fit(settings, &given[at], division.shards, memory_bytes);
                 if let Some(free_bytes) = self.free_bytes
                     && !given[at].contains("queue-bytes")
                     && matches!(settings.operation, Operation::Put | Operation::Take)
@@ -188,7 +192,7 @@ fn single_step(settings: &Settings) -> Scenario {
 }
 
 /// Chooses the options that were not given.
-fn fit(load: &mut Settings, given: &Given, shards: usize) {
+fn fit(load: &mut Settings, given: &Given, shards: usize, memory_bytes: u64) {
     let is_open = |flag| !given.contains(flag);
     if load.queues == 0 {
         load.queues = shards;
@@ -197,8 +201,15 @@ fn fit(load: &mut Settings, given: &Given, shards: usize) {
         let parts = load.queues.saturating_mul(load.work.spread.max(1).into());
         load.connections = (CONNECTIONS_PER_SHARD * shards.min(parts)).max(load.threads);
     }
+    let requests =
+        memory_bytes / IN_FLIGHT_DIVISOR / load.record_bytes() / load.batch.max(1) as u64;
     if is_open("pipeline") {
-        load.pipeline = pipeline_for(load.batch);
+        let each = requests / load.connections.max(1) as u64;
+        load.pipeline = each.clamp(1, pipeline_for(load.batch).into()) as u32;
+    }
+    if is_open("connections") {
+        let most = (requests / u64::from(load.pipeline.max(1))).min(load.connections as u64);
+        load.connections = (most as usize).max(shards).max(load.threads).min(load.connections);
     }
     if is_open("threads") && !load.work.subscribe {
         load.threads = load.cpus.len().min(load.connections);
@@ -212,7 +223,7 @@ fn fit(load: &mut Settings, given: &Given, shards: usize) {
         load.route = Route::Any;
     }
     if is_open("queue-bytes") && load.operation == Operation::Put {
-        let all = host_or_group_bytes().map_or(u64::MAX, |bytes| bytes / 4).min(FILLED_BYTES_MAX);
+        let all = (memory_bytes / 4).min(FILLED_BYTES_MAX);
         load.queue_bytes = (all / load.queues as u64).clamp(QUEUE_BYTES_MIN, load.queue_bytes);
     }
 }
@@ -230,18 +241,20 @@ mod tests {
             ("", 1, 1, ([1, 16, 64, 1], true)),
             ("", 12, 8, ([8, 128, 64, 4], true)),
             ("", 192, 96, ([96, 1536, 64, 96], true)),
-            ("--batch 256 --size 1KiB", 192, 128, ([128, 2048, 4, 64], true)),
+            ("--batch 256 --size 128", 192, 128, ([128, 2048, 4, 64], true)),
             ("--queues 1", 64, 24, ([1, 16, 64, 16], true)),
             ("--queues 1 --spread 4", 64, 24, ([1, 64, 64, 40], false)),
             ("--connections 2 --pipeline 1", 64, 8, ([8, 2, 1, 2], true)),
             ("--threads 1 --route any", 12, 2, ([2, 32, 64, 1], false)),
             ("--threads 20", 64, 1, ([1, 20, 64, 20], true)),
+            ("--size 64KiB", 64, 32, ([32, 512, 15, 32], true)),
+            ("--size 64KiB --batch 8", 192, 96, ([96, 1023, 1, 96], true)),
             ("--subscribe", 12, 2, ([2, 32, 64, 1], true)),
         ] {
             let words = Vec::from_iter(flags.split_whitespace());
             let LoadFlags { settings: mut it, given } = read(&words).expect("valid flags");
             it.cpus = HostCpus::new(cpus, cpus, None).divide(shards, &[]).load;
-            fit(&mut it, &given, shards);
+            fit(&mut it, &given, shards, 16 << 30);
             let sizes = [it.queues, it.connections, it.pipeline as usize, it.threads];
             assert_eq!((sizes, it.shard_aware), expected, "{flags}");
             assert_eq!(Settings { cpus: Vec::new(), ..it }.check(), Ok(()), "{flags}");

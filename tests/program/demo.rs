@@ -25,6 +25,25 @@ fn the_demo_reports_and_leaves_nothing_behind() {
 }
 
 #[test]
+fn a_closed_output_ends_a_command_without_a_panic() {
+    for words in ["demo --duration 50ms", "tune --shards 1 --rounds 1 --duration 50ms --warmup 0s"]
+    {
+        let (reader, writer) = std::io::pipe().expect("a pipe");
+        drop(reader);
+        let mut command = ringway();
+        command.args(words.split(' ')).stdout(writer.try_clone().unwrap()).stderr(writer);
+        assert!(matches!(command.status().unwrap().code(), Some(0 | 1)), "{words}");
+    }
+}
+
+#[test]
+fn the_demo_refuses_a_wrong_load_before_it_starts_a_server() {
+    for flag in ["--size=4KiB", "--batch=0", "--duration=0s"] {
+        assert!(run(&["demo", flag]).one_line(2).contains(flag.split('=').next().unwrap()));
+    }
+}
+
+#[test]
 fn a_load_s_document_has_what_later_versions_keep() {
     let server = Server::start(&["--shards", "2"]);
     let arguments = ["load", "--address", &server.address, "--duration", "200ms", "--json"];

@@ -83,7 +83,7 @@ impl Failure {
     /// Prints the one line on stderr and gives the code for `main` to return.
     pub fn report(&self) -> ExitCode {
         if !self.is_said {
-            eprintln!("ringway: {}", terminal::lines(&self.text));
+            crate::remark!("ringway: {}", terminal::lines(&self.text));
         }
         ExitCode::from(self.code)
     }

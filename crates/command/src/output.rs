@@ -11,6 +11,17 @@ use crate::terminal::{self, Escaped};
 /// Bytes that are gathered for stdout.
 const PRINTED_BYTES: usize = 64 << 10;
 
+/// Like `eprintln!`, which would panic if the reader of stderr has gone.
+#[macro_export]
+macro_rules! remark {
+    ($($part:tt)*) => {{
+        let _ = ::std::io::Write::write_fmt(
+            &mut ::std::io::stderr(),
+            format_args!("{}\n", format_args!($($part)*)),
+        );
+    }};
+}
+
 /// Prints one JSON document.
 pub fn print_document(document: &Value) -> Outcome {
     print(terminal::json(format_args!("{document:#}\n")).as_bytes())
@@ -38,11 +49,20 @@ pub fn print_with(
     let mut stdout = BufWriter::with_capacity(PRINTED_BYTES, io::stdout().lock());
     let stdout: &mut dyn Write =
         if io::stdout().is_terminal() { &mut Escaped::new(&mut stdout) } else { &mut stdout };
-    write(stdout).and_then(|()| stdout.flush()).map_err(|error| match error.kind() {
+    write(stdout).and_then(|()| stdout.flush()).map_err(|error| failure_of(error, explain))
+}
+
+/// Writes a line that has no text from users, and may have colours.
+pub fn print_line(line: impl std::fmt::Display) -> Outcome {
+    writeln!(io::stdout(), "{line}").map_err(|error| failure_of(error, cannot_write))
+}
+
+fn failure_of(error: io::Error, explain: impl FnOnce(io::Error) -> Failure) -> Failure {
+    match error.kind() {
         // The reader has closed the pipe, as in `ringway queue ls | head -1`: that is no failure.
         io::ErrorKind::BrokenPipe => Failure::said(),
         _ => explain(error),
-    })
+    }
 }
 
 /// The failure of a write to stdout.

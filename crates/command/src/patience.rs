@@ -59,7 +59,7 @@ impl Patience {
                 }
                 Err(Error::NoGreeting { address, .. }) => {
                     if !std::mem::replace(&mut has_told, true) {
-                        eprintln!(
+                        crate::remark!(
                             "ringway: waiting up to {} for {}, which may be restoring its queues",
                             Span(limit),
                             terminal::line(&address),

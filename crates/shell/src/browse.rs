@@ -105,11 +105,14 @@ pub fn peek(session: &mut Session, arguments: &PeekArguments) -> Outcome {
     } else {
         print(&lines(found.iter().map(|browsed| browsed.record().payload), arguments.raw))?;
         for (browsed, note) in found.iter().filter_map(|it| Some((it, left_out(it)?))) {
-            eprintln!("message {} is printed as an empty one: {note}", browsed.standing.sequence);
+            ringway_command::remark!(
+                "message {} is printed as an empty one: {note}",
+                browsed.standing.sequence
+            );
         }
     }
     if found.is_empty() {
-        eprintln!("no message is ready in {}", arguments.name);
+        ringway_command::remark!("no message is ready in {}", arguments.name);
         return Err(Failure::said());
     }
     Ok(())
@@ -123,7 +126,9 @@ pub fn run(session: &mut Session, arguments: &BrowseArguments) -> Outcome {
     let mut found = look(session, &arguments.name, group, asked)?;
     if found.len() > count {
         found.truncate(count);
-        eprintln!("these are the first {count} of more: --count N shows as many as there are");
+        ringway_command::remark!(
+            "these are the first {count} of more: --count N shows as many as there are"
+        );
     }
     if session.json {
         return session.document(&found.iter().map(document::browsed).collect::<Value>());

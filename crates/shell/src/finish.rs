@@ -105,7 +105,9 @@ pub fn give_back(client: &Client, taken: &Taken, first: u32) -> u32 {
     let settlement = client.finish(taken, range, &JobOutcome::NotBegun);
     settlement.map(|settlement| settlement.settled).unwrap_or_else(|error| {
         let error = ringway_command::terminal::line(&error.to_string());
-        eprintln!("messages that were not handed over return when their lease ends: {error}");
+        ringway_command::remark!(
+            "messages that were not handed over return when their lease ends: {error}"
+        );
         0
     })
 }

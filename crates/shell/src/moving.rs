@@ -119,7 +119,7 @@ pub fn run(session: &mut Session, arguments: &MoveArguments) -> Outcome {
     let moved =
         stoppable(&session.client, |it| it.move_messages(from, to, &options)).map_err(failure)?;
     if let Some(count @ 1..) = dropped().zip(before).map(|(now, then)| now.saturating_sub(then)) {
-        eprintln!("{} was full, and has dropped {}", arguments.to, counted(count));
+        ringway_command::remark!("{} was full, and has dropped {}", arguments.to, counted(count));
     }
     report(session, moved, &format!("moved from {} to {}", arguments.from, arguments.to))
 }
@@ -168,9 +168,9 @@ pub fn redrive(session: &mut Session, arguments: &RedriveArguments) -> Outcome {
     };
     if let Some(target) = &target
         && session.client.list(target).is_ok_and(|all| all.iter().all(|it| it.name != *target))
-        && moved.is_ok()
+        && moved.as_ref().is_ok_and(|it| it.moved == 0)
     {
-        eprintln!(
+        ringway_command::remark!(
             "{target} is missing, or hidden from this user: if it was renamed, alter \
              --dead-letters of {given}"
         );
@@ -184,7 +184,9 @@ pub fn redrive(session: &mut Session, arguments: &RedriveArguments) -> Outcome {
             format!("it is gone, leased or delayed: see `ringway queue browse {name}`"),
         ));
     }
-    report(session, moved, &format!("brought back from {name}"))
+    // The letters of a queue can be in several places.
+    let place = if queue.is_some() { format!("to {given}") } else { format!("from {name}") };
+    report(session, moved, &format!("brought back {place}"))
 }
 
 /// Runs a move, which Ctrl-C and SIGTERM stop in the server before they end this program.
@@ -201,10 +203,12 @@ fn stoppable(
         if is_over.load(Relaxed) {
             return;
         }
-        eprintln!("ringway: stopping the move; what has moved stays in its new queue");
+        ringway_command::remark!(
+            "ringway: stopping the move; what has moved stays in its new queue"
+        );
         // The first request can arrive before the move has begun.
         while let Ok(1..) = client.cancel_moves().inspect_err(|why| {
-            eprintln!(
+            ringway_command::remark!(
                 "ringway: the move may continue: {}",
                 ringway_command::terminal::lines(&why.to_string())
             )
@@ -226,7 +230,7 @@ fn stoppable(
                 Err(Error::Refused { sentence, .. }) => sentence.clone(),
                 Err(error) => error.to_string(),
             };
-            eprintln!("ringway: {}", ringway_command::terminal::lines(&told));
+            ringway_command::remark!("ringway: {}", ringway_command::terminal::lines(&told));
         }
         is_over.store(true, Relaxed);
         watcher.thread().unpark();

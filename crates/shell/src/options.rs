@@ -76,7 +76,7 @@ fn read(kind: Type, text: &str) -> Result<Value, String> {
         Type::Size(..) => text.parse::<Size>()?.0.into(),
         Type::Duration(least, most) => Span::within(least, most)(text)?.0.into(),
         Type::Switch => values::switch(text)?.into(),
-        Type::Rate if interval_ns(text)? == 0 => "0".into(),
+        Type::Rate if text.is_empty() || interval_ns(text)? == 0 => "0".into(),
         Type::Queue if text == "0" => "".into(),
         Type::Rate | Type::Queue | Type::Choice(_) => text.into(),
     })

@@ -128,7 +128,7 @@ pub fn run(session: &mut Session, arguments: &PutArguments) -> Outcome {
     if let Err(failure) = &outcome {
         if putting.put > 0 {
             let put = counted(putting.put);
-            eprintln!("{put} had been put to {} before this:", arguments.name);
+            ringway_command::remark!("{put} had been put to {} before this:", arguments.name);
         }
         if putting.session.json {
             let mut document = putting.document(&arguments.name);

@@ -98,7 +98,7 @@ fn answer(client: &Client, taken: &Taken, arguments: &ReplyArguments) -> Result<
             Retry::Never => "it goes to the dead letters",
             _ => "the request goes back",
         };
-        eprintln!("{}; {next}", terminal::line(error));
+        ringway_command::remark!("{}; {next}", terminal::line(error));
         Ok(false)
     };
     if message.header(REPLY_TO).is_none() {
@@ -120,7 +120,10 @@ fn answer(client: &Client, taken: &Taken, arguments: &ReplyArguments) -> Result<
     match finish(client, taken, &JobOutcome::Done(&answer)) {
         Ok(settlement) if is_in_time(settlement) => Ok(true),
         Ok(_) => {
-            eprintln!("the answer to message {} was not accepted; {LATE}", message.sequence);
+            ringway_command::remark!(
+                "the answer to message {} was not accepted; {LATE}",
+                message.sequence
+            );
             Ok(false)
         }
         Err(error) if is_permanent(&error) => {

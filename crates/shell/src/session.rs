@@ -91,7 +91,7 @@ impl Session {
         if self.json {
             self.document(document)
         } else {
-            eprintln!("{}", ringway_command::terminal::line(sentence));
+            ringway_command::remark!("{}", ringway_command::terminal::line(sentence));
             Ok(())
         }
     }

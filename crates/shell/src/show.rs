@@ -66,14 +66,18 @@ pub fn remove(session: &mut Session, arguments: &NameArguments) -> Outcome {
     let removed = session.client.delete(queue).map_err(failure)?;
     report_removed(session, &arguments.name, removed, "removed with")?;
     if let Some(target) = target {
-        eprintln!("its dead letters in {target} stay, and a redrive can still return them");
+        ringway_command::remark!(
+            "its dead letters in {target} stay, and a redrive can still return them"
+        );
     }
     // Opening could declare the queue. The deletion has succeeded, also if this request fails.
     let name = format!("{}.dead", arguments.name);
     let listed = session.client.list(&name).unwrap_or_default();
     if let Some(dead) = listed.iter().find(|it| it.name == name && it.ready + it.leased > 0) {
         let letters = counted(dead.ready + dead.leased);
-        eprintln!("{name} stays, with {letters}: `ringway queue rm {name}` removes it");
+        ringway_command::remark!(
+            "{name} stays, with {letters}: `ringway queue rm {name}` removes it"
+        );
     }
     Ok(())
 }

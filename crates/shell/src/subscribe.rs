@@ -105,7 +105,7 @@ pub fn run(session: &mut Session, arguments: &SubscribeArguments) -> Outcome {
     let (printed, back) = (printed?, back + ended.map_err(failure)?);
     if !json {
         let back = if back > 0 { format!("; {} came back", counted(back)) } else { String::new() };
-        eprintln!("{} from {}{back}", counted(printed), arguments.name);
+        ringway_command::remark!("{} from {}{back}", counted(printed), arguments.name);
     }
     match arguments.wait {
         Some(wait) if printed == 0 && !stop.load(Ordering::Relaxed) => {
@@ -181,7 +181,10 @@ fn print_some(
         return print(some.map(line).collect::<String>().as_bytes());
     }
     if taken.dropped > 0 {
-        eprintln!("{} had been dropped before these: the queue was full", taken.dropped);
+        ringway_command::remark!(
+            "{} had been dropped before these: the queue was full",
+            taken.dropped
+        );
     }
     print_payloads(client, taken, count as usize, arguments.raw)
 }

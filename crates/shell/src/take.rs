@@ -73,7 +73,7 @@ pub fn run(session: &mut Session, arguments: &TakeArguments) -> Outcome {
         lease(session, from, arguments)?
     };
     if taken == 0 {
-        eprintln!("no message in {} within {}", arguments.name, arguments.wait);
+        ringway_command::remark!("no message in {} within {}", arguments.name, arguments.wait);
         return Err(Failure::said());
     }
     Ok(())
@@ -88,7 +88,7 @@ fn lease(
     let taken = take(session, from, arguments, arguments.count)?;
     hand_over(session, &taken, arguments)?;
     if !taken.is_empty() && !session.json {
-        eprintln!(
+        ringway_command::remark!(
             "lease {lease} on {messages} for {time}; \
              when done: ringway queue ack {name} {lease} 0-{last}",
             lease = taken.lease.0,
@@ -161,7 +161,10 @@ fn hand_over(session: &Session, taken: &Taken, arguments: &TakeArguments) -> Out
 
 fn print_taken(session: &Session, taken: &Taken, arguments: &TakeArguments) -> Outcome {
     if taken.dropped > 0 && !session.json {
-        eprintln!("{} had been dropped before these: the queue was full", taken.dropped);
+        ringway_command::remark!(
+            "{} had been dropped before these: the queue was full",
+            taken.dropped
+        );
     }
     if session.json {
         let payloads = payloads(&session.client, taken)?;

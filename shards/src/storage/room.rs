@@ -36,7 +36,7 @@ fn shards_within(volume_bytes: u64) -> usize {
 }
 
 /// Refuses so many shards that their log files would leave no room for messages.
-pub(crate) fn check_shards(path: &Path, shards: usize) -> Result<(), StorageError> {
+pub fn check_shards(path: &Path, shards: usize) -> Result<(), StorageError> {
     let bytes = Room::of_volume(path).bytes;
     if can_work(bytes, shards) {
         return Ok(());

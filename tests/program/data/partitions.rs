@@ -20,7 +20,7 @@ fn doctor(data: &Data, shards: &str) -> Value {
 #[test]
 fn a_directory_keeps_the_partitions_with_which_it_was_created() {
     let data = Data::new();
-    assert_eq!(doctor(&data, "12")["wanted"], "a data directory");
+    assert_eq!(doctor(&data, "12")["found"], "a new directory");
     let server = data.serve(&["--shards", "1", "--partitions", "16"]);
     assert_eq!(partitions(&server.client()), 16);
     assert_eq!(doctor(&data, "8")["verdict"], "good");

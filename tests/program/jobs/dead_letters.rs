@@ -92,6 +92,56 @@ fn a_deletion_names_the_letters_that_stay_and_a_search_declares_nothing() {
 }
 
 #[test]
+fn a_letter_that_dies_again_keeps_its_first_origin() {
+    let server = Server::start(&["--shards=12"]);
+    run_all(&server, "declare last;declare failed --dead-letters last");
+    let (jobs, client) = (tracked(&server, "--dead-letters failed"), server.client());
+    let_die(&server, "jobs", &["a", "b", "c"]);
+    wait("they die again", || {
+        reject_all(&client, "failed");
+        messages(&client, "last") == 3 && messages(&client, "failed.dead") == 0
+    });
+    command(&server, "job retry jobs a").well();
+    command(&server, "job delete jobs b").well();
+    run_all(&server, "redrive failed;redrive jobs");
+    for id in ["a", "c"] {
+        let taken = take(&jobs);
+        assert_eq!(id_of(&taken), id);
+        assert!(taken.messages().all(|it| it.record.header("ringway-queue").is_none()));
+        client.ack(&taken, &[taken.all()]).unwrap();
+    }
+    assert_eq!(["jobs", "failed", "last"].map(|name| messages(&client, name)), [0; 3]);
+}
+
+#[test]
+fn a_sequence_names_no_letter_of_a_former_target() {
+    let server = serve();
+    run_all(&server, "declare failed;declare jobs --dead-letters failed;put failed filler");
+    let_die(&server, "jobs", &["a"]);
+    run_all(&server, "alter jobs --dead-letters=;put jobs b");
+    let client = server.client();
+    reject_all(&client, "jobs");
+    run_all(&server, "redrive jobs --sequence 1");
+    assert_eq!(["jobs", "jobs.dead", "failed"].map(|name| messages(&client, name)), [1, 0, 2]);
+}
+
+#[test]
+fn http_names_the_letters_that_stay_and_lists_a_spread_queue_once() {
+    let server = Server::start(&["--shards=4"]);
+    run_all(
+        &server,
+        "declare jobs --rate=;put jobs x y;declare wide --spread 4 --spread-order per-key",
+    );
+    (0..20).for_each(|key| run_all(&server, &format!("put wide x --key {key}")));
+    reject_all(&server.client(), "jobs");
+    let deleted = crate::outcomes::ask(&server, "DELETE queues/jobs", &Value::Null);
+    assert_eq!(deleted["dead_letters_left"], 2);
+    let listed = crate::outcomes::ask(&server, "GET queues?prefix=wide", &Value::Null);
+    let entry = |name, ready| json!({ "queue": name, "ready": ready, "leased": 0 });
+    assert_eq!(listed["queues"], json!([entry("wide", 20), entry("wide.dead", 0)]));
+}
+
+#[test]
 fn a_job_finds_its_letter_without_the_queue_in_which_that_was_made() {
     for changes in ["declare aside;move jobs.dead aside;rm jobs.dead", "rename jobs.dead aside"] {
         let server = Server::start(&["--shards=1"]);
