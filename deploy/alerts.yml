@@ -238,6 +238,15 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.member }} is down, or its disk is full or stalled: see `ringway cluster ls`"
+      - alert: RingwayMemberBehind
+        # A member that keeps up lacks only the entries that are on their way.
+        expr: >
+          (min_over_time(ringway_member_lag[5m]) > 10000 and deriv(ringway_member_lag[5m]) >= 0
+          and ringway_member_reachable == 1) unless on (job, instance) ringway:repeats
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.member }} does not catch up: check its disk and its network"
       - alert: RingwayManyElections
         # The term jumps when a host joins, so `increase` would count elections of the past.
         expr: changes(ringway_elections_total[10m]) > 5 unless on (job, instance) ringway:repeats

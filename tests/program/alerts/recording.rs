@@ -65,6 +65,14 @@ impl Scrape {
         Recording::of(self).minutes.swap_remove(1)
     }
 
+    /// Returns the same samples with another value in the series that contain both texts.
+    pub fn with(&self, texts: [&str; 2], value: f64) -> Self {
+        let is_it = |series: &str| texts.iter().all(|text| series.contains(text));
+        let samples =
+            self.0.iter().map(|(it, old)| (it.clone(), if is_it(it) { value } else { *old }));
+        Self(samples.collect())
+    }
+
     /// Returns the sum of a metric over all targets and labels; it has no `ringway_` in front.
     pub fn sum(&self, metric: &str) -> f64 {
         let start = format!("ringway_{metric}{{");

@@ -71,6 +71,8 @@ fn a_restart_raises_nothing_but_lost_hosts_do() {
     let back = cluster.scrape_healthy();
     Recording::of(&healthy).then(std::slice::from_ref(&one_down)).then_for_long(&back).fires(&[]);
     Recording::of(&one_down).fires(&["RingwayDown", "RingwayMemberFailed"]);
+    let behind = back.with(["ringway_member_lag", &format!("{}:7310", cluster.ip(2))], 50_000.0);
+    Recording::of(&behind).fires(&["RingwayMemberBehind"]);
 
     cluster.erase(2);
     cluster.start(2);
