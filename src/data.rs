@@ -1,4 +1,4 @@
-//! `ringway data`: lists, checks, copies and converts a data directory.
+//! `ringway data`: lists, checks, copies, repairs and converts a data directory.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -6,9 +6,11 @@ use std::time::SystemTime;
 
 use clap::{Args, Subcommand};
 use ringway_shards::machine::probe;
+use ringway_shards::queue::Loss;
 use ringway_shards::storage::StorageError;
 use ringway_shards::storage::format::{ALL, FileKind};
 use ringway_shards::storage::inspect::{Damage, OpenFile, Report, Snapshot};
+use ringway_shards::storage::repair::{Repaired, repair};
 use ringway_shards::storage::repartition::repartition;
 use ringway_shards::storage::replicated::CLUSTER;
 use ringway_shell::moment::Moment;
@@ -25,9 +27,10 @@ Examples:
   ringway data ls queues                     sizes, ages and the last checkpoint
   ringway data check queues                  reads every byte
   ringway data backup queues queues-backup   copies it; serve the copy with --data queues-backup
+  ringway data repair queues --to repaired   copies all that is intact, and lists what is lost
 
-These work while a server uses the directory.
-Exit codes: 0 done; 1 it failed, or something is damaged; 2 wrong usage.";
+The first three work while a server uses the directory.
+Exit codes: 0 done; 1 it failed, or a damage remains; 2 wrong usage.";
 
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
@@ -62,6 +65,15 @@ enum Verb {
         /// Where the copy goes: an empty directory, or one that does not exist
         target: PathBuf,
     },
+    /// Write all that is intact to a new directory, and list what is lost
+    Repair {
+        /// The damaged directory of a stopped server; it is not changed
+        #[arg(value_name = "DIR")]
+        directory: PathBuf,
+        /// Where the new one goes: an empty directory, or one that does not exist
+        #[arg(long, value_name = "NEW")]
+        to: PathBuf,
+    },
     /// Change the number of partitions of a stopped server's directory
     Repartition {
         /// The directory of `ringway serve --data`; its disk needs room for a copy of the messages
@@ -82,6 +94,7 @@ pub fn run(arguments: &DataArguments) -> Outcome {
         Verb::Ls { directory } => list(directory, json),
         Verb::Check { directory } => check(directory, json),
         Verb::Backup { directory, target } => back_up(directory, target, json),
+        Verb::Repair { directory, to } => recover(directory, to, json),
         Verb::Repartition { directory, partitions } => convert(directory, *partitions, json),
     };
     outcome.unwrap_or_else(|failure| {
@@ -208,15 +221,12 @@ fn check(directory: &Path, json: bool) -> Printed {
     Ok(if count == 0 {
         Ok(())
     } else {
-        let remedy = "copy the directory before you change it, or continue with a backup";
+        let remedy = "`ringway data repair DIR --to NEW` copies all that is intact";
         Err(Failure::failed(several(count, "damaged place"), remedy))
     })
 }
 
 fn report_document(report: &Report) -> Value {
-    let damages = report.damages.iter().map(|Damage { path, offset, what }| {
-        json!({ "file": path.to_string_lossy(), "offset": offset, "what": what })
-    });
     let partitions = report.partitions.iter().enumerate().map(|(number, it)| {
         json!({
             "partition": number,
@@ -226,9 +236,17 @@ fn report_document(report: &Report) -> Value {
         })
     });
     json!({
-        "damaged": damages.collect::<Vec<_>>(),
+        "damaged": damage_documents(&report.damages),
         "partitions": partitions.collect::<Vec<_>>(),
     })
+}
+
+fn damage_documents(damages: &[Damage]) -> Vec<Value> {
+    let document = |it: &Damage| {
+        let file = it.path.to_string_lossy();
+        json!({ "file": file, "offset": it.offset, "what": it.what })
+    };
+    damages.iter().map(document).collect()
 }
 
 fn report_text(report: &Report) -> String {
@@ -279,6 +297,71 @@ fn back_up(directory: &Path, target: &Path, json: bool) -> Printed {
     let places = several(report.damages.len() as u64, "damaged place");
     let remedy = "the original has the same damage; the copy has all other messages";
     Ok(report.damages.first().map_or(Ok(()), |_| Err(Failure::failed(places, remedy))))
+}
+
+fn recover(directory: &Path, target: &Path, json: bool) -> Printed {
+    let Repaired { damages, losses, incomplete, queues, messages, .. } = repair(directory, target)
+        .map_err(|error| match error {
+            StorageError::InUse(_) => Failure::failed(error, "stop the server first"),
+            _ if is_of_kind(&error, ErrorKind::DirectoryNotEmpty) => {
+                Failure::usage(error, "name an empty one, or one that does not exist")
+            }
+            _ if !directory.join("settings").exists() => {
+                Failure::usage(error, "name the directory of `ringway serve --data`")
+            }
+            StorageError::Damaged { ref path, .. } if path.ends_with("settings") => {
+                failure(error, "this file never changes, so copy it from any backup")
+            }
+            _ => failure(error, "the old directory was not changed"),
+        })?;
+    let (sentences, lost): (Vec<_>, Vec<_>) = losses.iter().map(describe).unzip();
+    if json {
+        print_document(&json!({
+            "damaged": damage_documents(&damages),
+            "lost": lost,
+            "incomplete_partitions": incomplete,
+            "queues": queues,
+            "messages": messages,
+        }))?;
+        return Ok(Ok(()));
+    }
+    let mut lines = Vec::from_iter(damages.iter().map(place).chain(sentences));
+    if !incomplete.is_empty() {
+        lines.push(format!(
+            "changes of {} are lost: acknowledged messages may return, and the last puts or \
+             changes of queues may be missing",
+            several(incomplete.len() as u64, "partition")
+        ));
+    }
+    let (queues, messages) = (several(queues, "queue"), several(messages, "message"));
+    lines.push(format!("{} has {queues} with {messages}\n", target.display()));
+    print(lines.join("\n").as_bytes())?;
+    Ok(Ok(()))
+}
+
+/// Returns a loss as a sentence and as a document.
+fn describe(loss: &Loss) -> (String, Value) {
+    match loss {
+        Loss::Messages { queue, sequences } => {
+            let (first, last) = (sequences.start, sequences.end - 1);
+            let messages = several(last - first + 1, "message");
+            (
+                format!("lost: {messages} of {queue}, sequences {first} to {last}"),
+                json!({ "what": "messages", "queue": queue, "first": first, "last": last }),
+            )
+        }
+        Loss::Declaration(queue) => (
+            format!("lost: the declaration of a queue; check the options and the name of {queue}"),
+            json!({ "what": "declaration", "queue": queue }),
+        ),
+        Loss::Queue(queue) => {
+            (format!("lost: the queue {queue}"), json!({ "what": "queue", "queue": queue }))
+        }
+        Loss::Instance { queue, id } => (
+            format!("lost: the instance {id:?} of {queue}"),
+            json!({ "what": "instance", "queue": queue, "id": id }),
+        ),
+    }
 }
 
 fn convert(directory: &Path, partitions: u16, json: bool) -> Printed {

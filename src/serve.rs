@@ -17,6 +17,7 @@ use ringway_shards::machine::probe::{self, Finding, Probe, ProbeOptions, Severit
 use ringway_shards::machine::sizing::{Resources, THREADS_REMEDY};
 use ringway_shards::machine::{affinity, cgroup, clock, memory_use};
 use ringway_shards::plane::{Plane, PlaneConfig, StartError};
+use ringway_shards::storage::StorageError;
 use ringway_shards::storage::files::FileSizes;
 use ringway_shards::storage::room::shards_that_fit;
 use ringway_shards::users::User;
@@ -105,8 +106,7 @@ pub fn run(arguments: &ServeArguments) -> Outcome {
     if arguments.print_config {
         settings.shards = ShardCount::Exactly(shards as u64);
         settings.cpus = CpuList(cpus);
-        print!("{}", settings.to_toml()?);
-        return Ok(());
+        return crate::output::print(settings.to_toml()?.as_bytes());
     }
     logging::begin(config.log, config.log_format);
     memory_use::save_addresses();
@@ -294,6 +294,10 @@ fn start_failure(error: StartError) -> Failure {
         StartError::World { .. } | StartError::Executor(_) | StartError::Resources(_) => {
             Failure::unable(error, "`ringway doctor` says what this host allows")
         }
+        StartError::Data(StorageError::Damaged { .. }) => Failure::unable(
+            error,
+            "nothing was started; `ringway data repair DIR --to NEW` copies all that is intact",
+        ),
         StartError::Data(_) => Failure::unable(error, "nothing was started"),
         StartError::Config(_) => Failure::usage(error, "see `ringway serve --help`"),
         StartError::Bind { address, source } if source.kind() == ErrorKind::AddrNotAvailable => {

@@ -76,16 +76,23 @@ pub const LOG_BYTES_PER_CHECKPOINT_BYTE: u64 = 8;
 pub const IDLE_CHECKPOINT_MS: u64 = 5_000;
 /// Bytes that such checkpoints write in a second at most.
 pub const CHECKPOINT_RATE_BYTES: u64 = 2 << 20;
+/// The same for checkpoints that are expected to free less than they write.
+pub const UNPAID_RATE_BYTES: u64 = 4 << 10;
+/// Bytes of a checkpoint from which on a thread for each shard writes the next one.
+pub const LARGE_CHECKPOINT_BYTES: u64 = 1 << 20;
 /// The abstracts from which a checkpoint is made may use this fraction of the memory budget.
 pub const ABSTRACTS_DIVISOR: u64 = 16;
 /// Bytes that they use at most. Beyond that, reading the log files adds little to applying them.
 pub const ABSTRACT_BYTES_MAX: usize = 64 << 20;
 /// Bytes of the memory budget for each shard from which on it reads and writes with huge pages.
 pub const HUGE_PAGES_FROM_BYTES: u64 = 128 << 20;
-/// Bytes of payloads that have one checksum. They are read together, and damage takes all of them.
-pub const EXTENT_BYTES: usize = 64 << 10;
-/// The same for scheduled messages, which are read in the order in which they become due.
-pub const SCHEDULED_EXTENT_BYTES: usize = 4 << 10;
+/// Bytes of the payloads in one extent. Each extent needs about 130 bytes of memory.
+pub const EXTENT_BYTES: usize = 256 << 10;
+/// Bytes of a file over which records share a checksum. They are read together, and damage takes
+/// all of them. Each such block needs about 8 bytes of memory.
+pub const RECORD_BLOCK_BYTES: usize = 4 << 10;
+/// The same for long messages, which are read in order.
+pub const BLOB_BLOCK_BYTES: usize = 64 << 10;
 /// Bytes of old payloads that are verified each half second.
 pub const VERIFIED_PER_STEP_BYTES: u64 = 4 << 20;
 /// The payloads of stored queues may use this fraction of the memory budget.
@@ -93,13 +100,18 @@ pub const CACHE_DIVISOR: u64 = 4;
 /// Bytes of such payloads that a shard keeps at most. Memory that is used again needs no page
 /// faults, and the operating system caches the files as well.
 pub const CACHE_BYTES_MAX: u64 = 256 << 20;
+/// Usage in percent of the memory budget from which on the cache shrinks. It has its least size
+/// where the first puts are refused.
+pub const CACHE_SHRINKS_PERCENT: u64 = 60;
 /// Bytes of such payloads that a shard keeps even if memory is short.
 pub const CACHE_BYTES_MIN: u64 = 4 << 20;
 /// Segments and blobs that a turn considers for eviction, which takes up to 100 us for each.
 pub const EVICTED_PER_TURN_MAX: usize = 4;
-/// Segments, blobs and instances that a shard loads at the same time.
-pub const LOADS_MAX: usize = 8;
-/// Reads in flight for each of them. Only scattered payloads need more than one.
+/// Loads of a shard at the same time. Scattered messages have one each.
+pub const LOADS_MAX: usize = 64;
+/// Those of them that have many bytes or many reads.
+pub const LARGE_LOADS_MAX: usize = 8;
+/// Reads in flight for each load. Only scattered payloads need more than one.
 pub const READS_PER_LOAD_MAX: usize = 16;
 /// Bytes of a checkpoint or of a new log file that are synced at once. A sync of a log can wait for
 /// as many: 5 ms on a disk that writes 400 MB/s.
@@ -283,6 +295,8 @@ pub const LARGE_QUEUE_DIVISOR: u64 = 32;
 /// Nanoseconds between two readings of the memory usage, which take 2 us each. At 2.5 GB/s, 13 MB
 /// arrive in between.
 pub const MEMORY_LOOK_NS: u64 = 5_000_000;
+/// Nanoseconds between two estimates of the memory that a checkpoint needs.
+pub const RESERVE_LOOK_NS: u64 = 20_000_000;
 
 /// Nanoseconds that an idle shard spins before it parks.
 pub const SPIN_NS_DEFAULT: u64 = 50_000;

@@ -143,7 +143,12 @@ impl Proposer {
 
     /// Returns true if so much waits for a majority that no more puts should be accepted.
     pub fn is_behind(&self) -> bool {
-        self.gathered.len() + self.in_flight_bytes > LOG_BEHIND_BYTES_MAX
+        self.waiting_bytes() > LOG_BEHIND_BYTES_MAX
+    }
+
+    /// Returns the bytes of the changes that are not committed.
+    pub fn waiting_bytes(&self) -> usize {
+        self.gathered.len() + self.in_flight_bytes
     }
 
     /// Returns true if too many disks of the cluster are full.

@@ -53,6 +53,8 @@ impl Shed {
 pub struct Budget {
     bytes: AtomicU64,
     used: AtomicU64,
+    /// The bytes that the next checkpoint will need.
+    reserved: AtomicU64,
     shed: AtomicU8,
     look_at_ns: AtomicU64,
     /// The current step lasts at least until then, so that repeated peaks count as one.
@@ -64,9 +66,9 @@ pub struct Budget {
 impl Budget {
     /// A budget of so many bytes, at least 1.
     pub fn new(bytes: u64) -> Self {
-        let (used, shed, look_at_ns, stays_until_ns, release_at_ns) = Default::default();
+        let (used, reserved, shed, look_at_ns, stays_until_ns, release_at_ns) = Default::default();
         let bytes = AtomicU64::new(bytes.max(1));
-        Self { bytes, used, shed, look_at_ns, stays_until_ns, release_at_ns }
+        Self { bytes, used, reserved, shed, look_at_ns, stays_until_ns, release_at_ns }
     }
 
     /// Changes the budget to so many bytes, at least 1. Shards notice this at their next reading.
@@ -82,6 +84,17 @@ impl Budget {
     /// Bytes that the plane used at the last reading.
     pub fn used(&self) -> u64 {
         self.used.load(Ordering::Relaxed)
+    }
+
+    /// The same, together with the bytes that the next checkpoint will need.
+    pub fn used_or_reserved(&self) -> u64 {
+        self.used() + self.reserved.load(Ordering::Relaxed)
+    }
+
+    /// Changes the part of these bytes that one shard has reserved.
+    pub(crate) fn reserve(&self, own: &mut u64, bytes: u64) {
+        self.reserved
+            .fetch_add(bytes.wrapping_sub(std::mem::replace(own, bytes)), Ordering::Relaxed);
     }
 
     /// The current step.
@@ -109,8 +122,12 @@ impl Budget {
     pub(crate) fn note(&self, used: u64, now_ns: u64) -> bool {
         self.look_at_ns.store(now_ns + MEMORY_LOOK_NS, Ordering::Relaxed);
         self.used.store(used, Ordering::Relaxed);
-        let (before, percent) = (self.shed(), used.saturating_mul(100) / self.bytes());
-        let shed = before.next(percent);
+        let [percent, with_reserve] =
+            [used, self.used_or_reserved()].map(|it| it.saturating_mul(100) / self.bytes());
+        // Only the largest queues pay for the reserve, since it is theirs.
+        let before = self.shed();
+        let shed = before.next(percent).max(before.next(with_reserve).min(Shed::Growth));
+        let percent = if shed == Shed::Growth { with_reserve } else { percent };
         if shed == before || (shed < before && now_ns < self.stays_until_ns.load(Ordering::Relaxed))
         {
             return false;

@@ -104,6 +104,8 @@ impl std::fmt::Display for Violation {
 #[derive(Default)]
 pub struct Checker {
     slack_ns: u64,
+    /// The times in which requests may have waited for a disk that has failed.
+    stalls: Vec<std::ops::Range<u64>>,
     printed: bool,
     connections: HashMap<u64, Connection>,
     queues: BTreeMap<u64, Queue>,
@@ -140,6 +142,11 @@ impl Checker {
     /// Creates a checker for a server that may act up to `slack_ns` after it has read its clocks.
     pub fn with_slack(slack_ns: u64) -> Self {
         Self { slack_ns, ..Self::default() }
+    }
+
+    /// Notes a time for which the server may have put off requests, also of ended connections.
+    pub fn note_stall(&mut self, time_ns: std::ops::Range<u64>) {
+        self.stalls.push(time_ns);
     }
 
     /// Prints every event to stderr from now on.

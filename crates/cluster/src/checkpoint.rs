@@ -127,7 +127,6 @@ impl Plan {
         Checkpoint::open(writer.finish(|_| self.index, logs)?)
     }
 
-    /// Needs the memory of one partition at a time, without its payloads.
     fn continue_from(
         &self,
         before: &Checkpoint,
@@ -142,15 +141,16 @@ impl Plan {
         let unfit = |why| {
             damaged(file_of(&before.state), START, format!("the log does not continue it: {why}"))
         };
-        let mut buffer = Vec::new();
-        for (partition, places) in (0..).zip(places) {
+        let bytes =
+            before.state.bytes() + self.entries.iter().map(|it| it.bytes() as u64).sum::<u64>();
+        writer.add_restored(bytes, |partition| {
             let mut scratch = Scratch::restore((&before.state, self.config()), partition)?;
-            for (entry, range) in places {
-                scratch.apply(entry.read_range(range, &mut buffer)?).map_err(unfit)?;
+            let mut buffer = Vec::new();
+            for (entry, range) in &places[usize::from(partition)] {
+                scratch.apply(entry.read_range(range.clone(), &mut buffer)?).map_err(unfit)?;
             }
-            writer.add_scratch(&scratch)?;
-        }
-        Ok(())
+            Ok(scratch)
+        })
     }
 
     /// Adds the queues of a single host. Their payloads stay in its log files.

@@ -4,12 +4,12 @@
 use crate::checkpoint::{Checkpoint, Plan};
 use crate::limits::{TENDED_STEPS_MAX, TICK};
 use crate::roster::Roster;
-use crate::wire::{END, Piece};
+use crate::wire::{END, Payloads, Piece};
 use bytes::Bytes;
 use prost::Message;
 use ringway_shards::storage::StorageError;
 use ringway_shards::storage::appender::Appender;
-use ringway_shards::storage::archive::Archive;
+use ringway_shards::storage::archive::{Archive, DamagedBlock};
 use ringway_shards::storage::files::{Fill, Need, Prepared};
 use ringway_shards::storage::format::{
     EntryHeader, FileKind, begin_entry, end_entry, seal_entries,
@@ -64,6 +64,12 @@ pub enum Job {
     /// Stores a piece of the leader's checkpoint. The number is that of the first log file that a
     /// start has to read after it.
     Receive(Piece, u64),
+    /// Finds the damaged blocks at an offset of a file.
+    Examine((PathBuf, u64)),
+    /// Reads the payloads that the host with this id has asked for.
+    Lend(u64, Payloads),
+    /// Gives a damaged block its bytes again.
+    Mend(DamagedBlock, Bytes),
 }
 
 /// One write to the log.
@@ -88,6 +94,12 @@ pub enum Done {
     Checkpoint(Result<Box<Checkpoint>, StorageError>),
     /// The piece for the follower with this id was read, or could not be.
     Read(u64, Result<Piece, StorageError>),
+    /// The damaged blocks at a place, or `None` if no payload is there.
+    Examined(Option<Vec<DamagedBlock>>),
+    /// The payloads for the host with this id were read.
+    Lent(u64, Payloads),
+    /// A block is intact again, or could not be written.
+    Mended(Result<(), StorageError>),
     /// A piece is stored, and more have to follow.
     Received,
     /// The shards have what the order with this number gave them.
@@ -103,7 +115,8 @@ impl Job {
     /// Returns which worker does the job. Each does its jobs in order.
     pub fn worker(&self) -> usize {
         match self {
-            Self::Write(_) => 0,
+            // A damaged block can share a page with the next write.
+            Self::Write(_) | Self::Mend(..) => 0,
             Self::Checkpoint(_) | Self::Read { .. } | Self::Receive(..) => 2,
             _ => 1,
         }
@@ -179,6 +192,18 @@ impl Worker {
             Job::Read { to, checkpoint, offset, bytes } => {
                 Done::Read(to, checkpoint.piece(offset, bytes))
             }
+            Job::Examine((path, offset)) => {
+                Done::Examined(self.archive.damaged_blocks(&path, offset))
+            }
+            Job::Lend(to, wanted) => {
+                let bytes = wanted
+                    .run()
+                    .and_then(|run| self.archive.payloads(wanted.partition as u16, run));
+                return Ok(
+                    bytes.map(|bytes| Done::Lent(to, Payloads { bytes: bytes.into(), ..wanted }))
+                );
+            }
+            Job::Mend(block, bytes) => Done::Mended(block.mend(&bytes)),
             Job::Receive(piece, logs_from) => {
                 self.receive(&piece, logs_from).transpose().map_or(Done::Received, Done::Checkpoint)
             }

@@ -32,6 +32,10 @@ pub const ANSWER_TICKS: u64 = 3;
 pub const RETURN_TICKS: u64 = 300;
 /// Ticks for which the other hosts keep their logs for a member that is away: an hour.
 pub const AWAY_TICKS: u64 = 36_000;
+/// How often a host asks the others for a damaged block, a second apart.
+pub const MENDING_ROUNDS: u32 = 3;
+/// Ticks within which a damaged place must be found again to count as needed: ten minutes.
+pub const NEEDED_AGAIN_TICKS: u64 = 6_000;
 
 /// Members of a cluster. The leader sends each change to all of them.
 pub const MEMBERS_MAX: usize = 9;

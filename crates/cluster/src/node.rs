@@ -12,6 +12,7 @@
 //! | `members` | how the leader adds and removes hosts |
 //! | `upgrades` | when the log may have changes of a newer format |
 //! | `checkpoints`, `transfer` | when checkpoints are written; how a follower gets the leader's |
+//! | `mending` | how a host replaces damaged payloads |
 //! | `requests`, `forwarding`, `status` | what operators ask for |
 
 mod callers;
@@ -23,6 +24,7 @@ mod handover;
 mod layouts;
 mod leading;
 mod members;
+mod mending;
 mod peers;
 mod requests;
 mod sharers;
@@ -111,8 +113,7 @@ pub struct Node {
     /// Whether the directory has queues that were stored without a cluster.
     has_own_queues: bool,
     writes_at_start: u64,
-    /// How often the archive had found damage at the last tick.
-    damages: u64,
+    mending: mending::Mending,
     /// Ticks since the start, and when the node last knew a leader.
     now: u64,
     led_at: u64,
@@ -172,7 +173,7 @@ impl Node {
             config,
             roster,
             excluded,
-            damages: 0,
+            mending: mending::Mending::default(),
             now: 0,
             led_at: 0,
             followed_at: 0,
@@ -218,6 +219,8 @@ impl Node {
             Body::Receipt(receipt) => self.receive_receipt(receipt),
             Body::Ask(ask) => self.receive_request(from, ask),
             Body::Answer(answer) => self.receive_answer(answer),
+            Body::Fetch(wanted) => self.output.jobs.push(Job::Lend(from, wanted)),
+            Body::Fetched(payloads) => self.receive_payloads(payloads),
         }
     }
 
@@ -232,6 +235,9 @@ impl Node {
             }
             Done::Checkpoint(checkpoint) => self.adopt(checkpoint),
             Done::Read(to, piece) => self.piece_read(to, piece),
+            Done::Examined(blocks) => self.examined(blocks),
+            Done::Lent(to, payloads) => self.send(to, Body::Fetched(payloads)),
+            Done::Mended(outcome) => self.mended(outcome),
             Done::Received => self.piece_stored(),
             Done::Applied(order) => self.standby.applied(order),
             Done::NotRestored(order) => self.standby.failed(order),
@@ -256,6 +262,7 @@ impl Node {
             self.report_to_peers();
             self.renew_connections();
             self.repeat_pieces();
+            self.mend();
             self.form();
         }
     }

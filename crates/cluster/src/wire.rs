@@ -5,8 +5,10 @@
 //! crate, and its parser, which has a security advisory, never gets bytes from the network.
 
 mod layout;
+mod payloads;
 
 pub use layout::{Layout, LayoutId, Leader, Receipt, Share};
+pub use payloads::Payloads;
 
 use crate::roster::Roster;
 use bytes::Bytes;
@@ -45,7 +47,10 @@ pub struct Envelope {
     #[prost(uint32, tag = 23)]
     pub format: u32,
     /// The content.
-    #[prost(oneof = "Body", tags = "8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22")]
+    #[prost(
+        oneof = "Body",
+        tags = "8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 24, 25"
+    )]
     pub body: Option<Body>,
 }
 
@@ -129,6 +134,12 @@ pub enum Body {
     /// The answer to that, and to the report of another cluster.
     #[prost(message, tag = 22)]
     Standing(Standing),
+    /// Asks for payloads that are damaged at the sender. A host that lacks them does not answer.
+    #[prost(message, tag = 24)]
+    Fetch(Payloads),
+    /// The answer.
+    #[prost(message, tag = 25)]
+    Fetched(Payloads),
 }
 
 /// What a host tells those outside of its cluster. The envelope says whether it is a member.

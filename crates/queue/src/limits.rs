@@ -4,9 +4,11 @@ pub use ringway_memory::limits::*;
 use ringway_protocol::limits::BROWSE_MESSAGES_MAX;
 use ringway_protocol::limits::FRAME_BYTES_MAX;
 
-/// Segments after that of a consumer which are loaded before it needs them. The disk reads them
-/// while consumers work, so they have to outnumber those that the consumers take at once.
-pub const READ_AHEAD_SEGMENTS: usize = 16;
+/// Bytes of records that are loaded before a consumer needs them. The disk reads them while
+/// consumers work, so they have to be more than the consumers take at once.
+pub const READ_AHEAD_BYTES_MAX: usize = 16 << 20;
+/// Scattered messages that are loaded before a consumer needs them. Finding each takes up to 1 us.
+pub const PLANNED_RUNS_MAX: usize = 2_048;
 /// Unanswered requests of one connection. At this limit the shard stops reading from it.
 pub const REQUESTS_IN_FLIGHT_MAX: u32 = 1024;
 /// Bytes that a take returns at most if it sets no limit.

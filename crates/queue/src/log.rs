@@ -24,6 +24,8 @@ pub mod journal;
 mod kept;
 pub(crate) mod logs;
 pub(crate) mod piece;
+pub(crate) mod readers;
+pub(crate) mod reading;
 pub(crate) mod segment;
 pub(crate) mod segments;
 pub(crate) mod timers;

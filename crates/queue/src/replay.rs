@@ -5,4 +5,6 @@ pub(crate) mod lead;
 pub(crate) mod payloads;
 pub(crate) mod record;
 pub(crate) mod repartition;
+pub(crate) mod salvage;
 pub(crate) mod series;
+mod size;

@@ -22,7 +22,7 @@ use ringway_protocol::{QueueId, Rejection};
 use self::shared::{Shared, SpareBuffers};
 use crate::clock::Now;
 use crate::limits::FREED_PIECES_MAX;
-use crate::log::cache::Cache;
+use crate::log::cache::{Cache, WindowId};
 use crate::log::journal::Journal;
 use crate::operations::answers::Answer;
 use crate::operations::take::Taken;
@@ -53,6 +53,8 @@ pub struct Stores {
     earliest_ns: u64,
     /// The number of messages in resting stores.
     resting_messages: u64,
+    /// The last estimate of each store's state: see [`Stores::largest_state_bytes`].
+    state_bytes: Vec<u64>,
     shared: Shared,
     spare_buffers: SpareBuffers,
     /// Pieces of memory that have gone to the allocator: see [`Stores::has_freed_much`].
@@ -98,6 +100,7 @@ impl Stores {
             deadlines_ns: vec![NEVER; stores.len()],
             earliest_ns: NEVER,
             resting_messages: 0,
+            state_bytes: vec![0; stores.len()],
             stores,
             shared,
             spare_buffers: SpareBuffers::default(),
@@ -396,6 +399,17 @@ impl Stores {
     }
 }
 
+impl Stores {
+    /// Estimates the memory that a checkpoint needs for the largest partition. Visits the stores
+    /// that are not resting.
+    pub fn largest_state_bytes(&mut self) -> u64 {
+        for place in self.active.iter().copied() {
+            self.state_bytes[place] = self.stores[place].state_bytes();
+        }
+        self.state_bytes.iter().copied().max().unwrap_or(0)
+    }
+}
+
 /// Returns the stores in these places, which must ascend, each with its place.
 #[inline]
 fn select<'a>(
@@ -409,18 +423,53 @@ fn select<'a>(
     })
 }
 
+/// Frees the memory of the stores that share a cache.
 impl Cache {
-    /// Lets the held segments count that were used, or have waited too long for that.
-    pub fn release_held(&self, stores: &mut Stores, now_ns: u64) {
-        self.held.borrow_mut().retain(|&(until_ns, partition, slot)| {
-            let segments = &mut stores.at(partition.into()).segments;
-            let Some(segment) = segments.slots.get(slot) else { return false };
-            let bytes = segment.loaded_bytes();
-            let stays = bytes > 0 && now_ns < until_ns && !segment.was_used.get();
-            if bytes > 0 && !stays {
-                segments.count_cached(slot, bytes);
+    /// Evicts the memory of some candidates, as far as the cache is over its limit. A shard
+    /// `is_reading` if it has loaded something lately.
+    pub fn evict(&self, stores: &mut Stores, is_reading: bool, candidates_max: usize) {
+        // Freeing a window takes less time, since its segment has an outline already.
+        let mut left = candidates_max * WINDOWS_PER_CANDIDATE;
+        while left > 0 && self.is_over() {
+            if let Some(id) = self.next_window(|_| self.prefers_window(is_reading)) {
+                stores.at(id.partition.into()).segments.evict_window(id);
+                left -= 1;
+            } else {
+                let Some((partition, candidate)) = self.next_candidate() else { return };
+                stores.at(partition.into()).evict(candidate);
+                left = left.saturating_sub(WINDOWS_PER_CANDIDATE);
             }
-            stays
+        }
+    }
+
+    /// Frees some of the oldest windows if their messages are done. Their memory is then used again
+    /// while it is still in the processor's cache.
+    pub fn free_done(&self, stores: &mut Stores) {
+        for _ in 0..WINDOWS_PER_CANDIDATE {
+            let is_done = |id: WindowId| {
+                let segments = &mut stores.at(id.partition.into()).segments;
+                let Some(end) = segments.window(id).map(|it| it.indices.end) else { return true };
+                id.first + segments[id.slot].done.alike(id.first, end, true) == end
+            };
+            let Some(id) = self.next_window(is_done) else { return };
+            stores.at(id.partition.into()).segments.evict_window(id);
+        }
+    }
+
+    /// Lets the held windows count that were used, or have waited too long for that.
+    pub fn release_held(&self, stores: &mut Stores, now_ns: u64) {
+        self.held.borrow_mut().retain(|&(until_ns, id)| {
+            let Some(window) = stores.at(id.partition.into()).segments.window(id) else {
+                return false;
+            };
+            window.is_counted = now_ns >= until_ns || window.was_used.get();
+            if window.is_counted {
+                self.count_window(id, window.memory.capacity() as u64);
+            }
+            !window.is_counted
         });
     }
 }
+
+/// Windows that are freed in the time of one segment's eviction.
+const WINDOWS_PER_CANDIDATE: usize = 32;

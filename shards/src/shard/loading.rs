@@ -5,7 +5,8 @@ use ringway_protocol::{Code, Frame, Kind, Rejection, Request};
 
 use super::Shard;
 use crate::limits::{
-    CACHE_BYTES_MAX, CACHE_BYTES_MIN, CACHE_DIVISOR, EVICTED_PER_TURN_MAX, PARKED_WEIGHT,
+    CACHE_BYTES_MAX, CACHE_BYTES_MIN, CACHE_DIVISOR, CACHE_SHRINKS_PERCENT, EVICTED_PER_TURN_MAX,
+    PARKED_WEIGHT, SHED_GROWTH_PERCENT,
 };
 use crate::path::connection::Stall;
 use crate::path::handoff::Promise;
@@ -37,10 +38,12 @@ impl<W: World> Shard<W> {
     pub(super) fn tend_cache(&mut self) {
         let Self { loader: Some(loader), performer, config, .. } = self else { return };
         loader.pass_pins();
-        // The operating system caches the files too, and can give that memory back at any time.
-        let (bytes, used) = (config.budget.bytes(), config.budget.used());
+        let (bytes, used) = (config.budget.bytes(), config.budget.used_or_reserved());
         let of_shard = bytes / self.handoffs.local().len() as u64;
-        let share = if used > bytes / 3 * 2 { 0 } else { of_shard / CACHE_DIVISOR };
+        // It shrinks by degrees, so that its own memory does not make it swing.
+        let steps = SHED_GROWTH_PERCENT - CACHE_SHRINKS_PERCENT;
+        let left = SHED_GROWTH_PERCENT.saturating_sub(used.saturating_mul(100) / bytes).min(steps);
+        let share = (of_shard / CACHE_DIVISOR).min(CACHE_BYTES_MAX) / steps * left;
         loader.cache().set_bytes_max(
             share
                 .clamp(CACHE_BYTES_MIN.min(of_shard / 16), CACHE_BYTES_MAX)

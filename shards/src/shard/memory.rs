@@ -4,7 +4,8 @@ use ringway_protocol::{Code, Rejection};
 
 use super::Shard;
 use crate::limits::{
-    MEMORY_LOOK_NS, SMALL_REQUEST_BYTES, UNFINISHED_BYTES_MIN, UNFINISHED_PERCENT,
+    MEMORY_LOOK_NS, RESERVE_LOOK_NS, SHED_GROWTH_PERCENT, SMALL_REQUEST_BYTES,
+    UNFINISHED_BYTES_MIN, UNFINISHED_PERCENT,
 };
 use crate::shedding::Shed;
 use crate::storage::log::Log;
@@ -19,6 +20,9 @@ impl<W: World> Shard<W> {
     /// Checks the memory usage regularly, and applies the current step of load shedding.
     #[inline]
     pub(crate) fn watch_memory(&mut self) {
+        if self.loader.is_some() && self.performer.now.ns >= self.reserve.0 {
+            self.reserve_for_checkpoint();
+        }
         let (budget, now_ns) = (&self.config.budget, self.performer.now.ns);
         if budget.is_due(now_ns) && budget.note(self.world.memory_bytes(), now_ns) {
             // Wake the other shards, because sleeping shards also have memory to free.
@@ -46,6 +50,21 @@ impl<W: World> Shard<W> {
         if self.performer.stores.has_freed_much() || is_short {
             self.world.release_free_memory();
         }
+    }
+
+    /// Keeps memory free for the copy of a partition that a checkpoint makes. While one is being
+    /// written, the copy counts as used.
+    #[cold]
+    fn reserve_for_checkpoint(&mut self) {
+        let Self { config, loader, performer, reserve: (look_ns, own), .. } = self;
+        *look_ns = performer.now.ns + RESERVE_LOOK_NS;
+        // The copy is smaller than the original, so it fits while that much is free.
+        let is_near = config.budget.used() > config.budget.bytes() / 100 * SHED_GROWTH_PERCENT / 2;
+        let is_needed =
+            is_near && loader.as_ref().is_some_and(|it| !it.archive().is_checkpointing());
+        config
+            .budget
+            .reserve(own, if is_needed { performer.stores.largest_state_bytes() } else { 0 });
     }
 
     /// Returns the bytes that unfinished requests may have on this shard. There is no limit while

@@ -69,6 +69,15 @@ impl<W: World> Shard<W> {
         if let Some(proposer) = &mut self.proposer {
             proposer.propose(self.config.shard, &mut self.performer.stores, || self.world.now_ns());
             self.performer.not_stored = refusal(proposer.is_full(), proposer.is_behind());
+            if let Some(archive) = self.loader.as_ref().map(|loader| loader.archive()) {
+                // If only other hosts are full, their room is not known.
+                let is_known = archive.is_full() || !proposer.is_full();
+                let room = if is_known { archive.moved_bytes_max() } else { 0 };
+                self.performer
+                    .stores
+                    .journal()
+                    .set_room(room.saturating_sub(proposer.waiting_bytes()));
+            }
             self.handoffs.note_renames(self.performer.stats().renames.get());
             return;
         }
@@ -82,6 +91,8 @@ impl<W: World> Shard<W> {
         }
         log.advance(world, performer.now.ns);
         performer.not_stored = refusal(log.is_full(), log.is_behind());
+        let room = log.archive().moved_bytes_max().saturating_sub(log.waiting_bytes());
+        performer.stores.journal().set_room(room);
     }
 
     /// Returns true if the disk has no room for puts; in a cluster, the disks of a majority.

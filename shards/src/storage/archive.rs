@@ -6,6 +6,7 @@
 //! of the current checkpoint, frozen ones from which the next checkpoint is made, and recent ones.
 
 mod growth;
+mod mending;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -17,6 +18,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use ringway_protocol::{BlobId, Rejection};
 
 use self::growth::Growth;
+pub use self::mending::DamagedBlock;
 use super::StorageError;
 use super::abstracts::Abstracts;
 use super::checkpoint::{Checkpoint, offset_in};
@@ -30,9 +32,11 @@ use super::format::{ALL, FileHeader, FileKind, PARTITIONS_MAX, StoredFile};
 use super::places::Places;
 use super::room::is_memory;
 use crate::limits::{
-    ABSTRACT_BYTES_MAX, ABSTRACTS_DIVISOR, HUGE_PAGES_FROM_BYTES, LOG_START_BYTES,
+    ABSTRACT_BYTES_MAX, ABSTRACTS_DIVISOR, HUGE_PAGES_FROM_BYTES, LARGE_CHECKPOINT_BYTES,
+    LOG_START_BYTES,
 };
-use crate::queue::cache::Key;
+use crate::machine::heap;
+use crate::queue::cache::{Key, StoredRun};
 use crate::queue::{Payload, Payloads};
 
 /// Maximum number of log files that are kept for reuse: as many as one checkpoint replaces.
@@ -79,6 +83,7 @@ pub struct Archive {
     growth: Growth,
     indices: Vec<Mutex<Index>>,
     current: Mutex<Arc<Checkpoint>>,
+    checkpoint_bytes: AtomicU64,
     files: Mutex<Files>,
     /// The number of the last file of records.
     records: AtomicU64,
@@ -94,11 +99,19 @@ pub struct Archive {
     /// the reserve changes, so that no thread changes it after it has become the checkpoint.
     lends_reserve: Mutex<bool>,
     may_free: AtomicBool,
+    /// Estimates of the bytes that the next checkpoint frees, and of those that the last one has
+    /// left in sparse files.
+    gain_bytes: AtomicU64,
+    sparse_bytes: AtomicU64,
+    /// Whether a checkpoint is being written.
+    is_checkpointing: AtomicBool,
     has_copies: AtomicBool,
     /// The memory budget of the process, and its number of shards.
     budget: OnceLock<(u64, usize)>,
     reported: Mutex<BTreeSet<(PathBuf, u64)>>,
     damages: AtomicU64,
+    /// The damaged places that other hosts may have intact.
+    unmended: Mutex<BTreeSet<(PathBuf, u64)>>,
 }
 
 impl Files {
@@ -135,6 +148,7 @@ impl Archive {
             sizes,
             growth: Growth::default(),
             indices: (0..PARTITIONS_MAX).map(|_| Mutex::default()).collect(),
+            checkpoint_bytes: checkpoint.bytes().into(),
             current: Mutex::new(checkpoint),
             files: Mutex::new(Files { all, ..Files::default() }),
             records: AtomicU64::new(records.unwrap_or(0)),
@@ -144,11 +158,15 @@ impl Archive {
             skips_abstracts: AtomicBool::new(false),
             is_full: AtomicBool::new(false),
             may_free: AtomicBool::new(false),
+            gain_bytes: AtomicU64::new(0),
+            sparse_bytes: AtomicU64::new(u64::MAX),
+            is_checkpointing: AtomicBool::new(false),
             has_copies: AtomicBool::new(false),
             budget: OnceLock::new(),
             lends_reserve: Mutex::new(false),
             reported: Mutex::default(),
             damages: AtomicU64::new(0),
+            unmended: Mutex::default(),
         };
         archive.forget_entries();
         archive.measure();
@@ -194,11 +212,15 @@ impl Archive {
             StorageError::Io { path, .. } => (path.clone(), u64::MAX),
             _ => return log::error!("{error}"),
         };
-        let mut reported = lock(&self.reported);
+        let is_damage = matches!(error, StorageError::Damaged { .. });
+        let (mut reported, mut unmended) = (lock(&self.reported), lock(&self.unmended));
+        if is_damage && self.has_copies() && unmended.len() < REPORTED_MAX {
+            unmended.insert(place.clone());
+        }
         if reported.len() < REPORTED_MAX && reported.insert(place) {
             log::error!("{error}");
         }
-        self.damages.fetch_add(matches!(error, StorageError::Damaged { .. }).into(), Relaxed);
+        self.damages.fetch_add(is_damage.into(), Relaxed);
     }
 
     /// Returns true if damaged payloads were found.
@@ -220,6 +242,11 @@ impl Archive {
     /// Returns this budget in bytes.
     pub fn budget(&self) -> u64 {
         self.budget.get().map_or(u64::MAX, |(bytes, _)| *bytes)
+    }
+
+    /// Returns the number of shards that share it.
+    pub fn shards(&self) -> usize {
+        self.budget.get().map_or(1, |(_, shards)| *shards)
     }
 
     /// Returns true if there is enough memory for buffers with huge pages.
@@ -254,7 +281,7 @@ impl Archive {
         changes: &[u8],
         (file, offset): (&Arc<DataFile>, u64),
     ) -> Result<(), Rejection> {
-        let Index { base, recent, last, payloads, abstracts, .. } =
+        let Index { base, frozen, recent, last, payloads, abstracts, .. } =
             &mut *self.index(partition.into());
         if entry <= base.0 {
             return Ok(());
@@ -263,15 +290,22 @@ impl Archive {
         let place = |payload: Payload<'_>| {
             recent.add(payload, (file, offset + offset_in(changes, payload.bytes)));
         };
-        let ends_payloads = self.change_abstracts(abstracts, |abstracts| {
+        let ended = self.change_abstracts(abstracts, |abstracts| {
             if self.skips_abstracts.load(Relaxed) {
                 *abstracts = Abstracts::after(entry);
                 return payloads.find(changes, place);
             }
             abstracts.add(entry, |out| payloads.write_abstract(changes, out, place))
         })?;
-        if ends_payloads && !self.may_free() {
+        if ended.is_any && !self.may_free() {
             self.may_free.store(true, Relaxed);
+        }
+        // Beyond the size of a checkpoint the sum decides nothing, and shards need not share it.
+        if ended.count > 0 && self.gain_bytes() < self.checkpoint_bytes.load(Relaxed) {
+            let levels = [&base.1].into_iter().chain(frozen.iter().map(|it| &it.1));
+            let sums = levels.map(|it| it.sum()).chain([recent.sum()]);
+            let (bytes, all) = sums.fold((0, 1), |to, it| (to.0 + it.bytes, to.1 + it.payloads));
+            self.gain_bytes.fetch_add(bytes / all * ended.count.min(all), Relaxed);
         }
         Ok(())
     }
@@ -323,6 +357,12 @@ impl Archive {
         levels.find_map(|level| level.find(key, position)).cloned()
     }
 
+    /// Like [`Archive::find`], but returns only the blocks with the first positions of a run.
+    pub fn find_blocks(&self, partition: usize, run: StoredRun) -> Option<Extent> {
+        let extent = self.find(partition, run.key, run.first)?;
+        Some(extent.part(run.first..run.first + u64::from(run.count)))
+    }
+
     /// Keeps the places of a blob whatever the log says, or ends that.
     pub fn pin(&self, blob: BlobId, is_pinned: bool) {
         let pinned = &mut self.index(blob.partition()).pinned;
@@ -353,9 +393,30 @@ impl Archive {
         self.may_free.load(Relaxed)
     }
 
-    /// See [`Archive::may_free`].
+    /// Notes that a checkpoint begins, or else that another one may free what the last one has
+    /// left.
     pub fn set_may_free(&self, may_free: bool) {
         self.may_free.store(may_free, Relaxed);
+        match may_free {
+            true => _ = self.gain_bytes.fetch_max(self.sparse_bytes.load(Relaxed), Relaxed),
+            false => self.gain_bytes.store(0, Relaxed),
+        }
+    }
+
+    /// Estimates the bytes that a checkpoint would free.
+    pub(super) fn gain_bytes(&self) -> u64 {
+        self.gain_bytes.load(Relaxed)
+    }
+
+    /// Notes the bytes that a checkpoint leaves in sparse files.
+    pub(super) fn note_sparse(&self, bytes: u64) {
+        self.sparse_bytes.store(bytes, Relaxed);
+    }
+
+    /// Returns true while a checkpoint is being written.
+    #[inline]
+    pub fn is_checkpointing(&self) -> bool {
+        self.is_checkpointing.load(Relaxed)
     }
 
     /// Returns the places that a checkpoint may use, oldest first, and the pinned blobs.
@@ -373,6 +434,7 @@ impl Archive {
     /// Continues after a checkpoint that is durable.
     pub(super) fn adopt(&self, checkpoint: &Arc<Checkpoint>) {
         let before = std::mem::replace(&mut *lock(&self.current), checkpoint.clone());
+        self.checkpoint_bytes.store(checkpoint.bytes(), Relaxed);
         // The entries of a single host and those of its cluster are counted separately.
         self.use_places(checkpoint, before.is_of_cluster() != checkpoint.is_of_cluster());
     }
@@ -573,13 +635,19 @@ impl Archive {
             }
             outcome
         };
-        match attempt(self.is_full()) {
+        self.is_checkpointing.store(true, Relaxed);
+        let outcome = match attempt(self.is_full()) {
             Err(error) if error.is_full() => {
                 self.delete_spare(0);
                 attempt(true)
             }
             outcome => outcome,
+        };
+        if self.checkpoint_bytes.load(Relaxed) >= LARGE_CHECKPOINT_BYTES {
+            heap::release_free_memory();
         }
+        self.is_checkpointing.store(false, Relaxed);
+        outcome
     }
 
     /// On a full disk, turns the reserve into the file of a checkpoint. If it were deleted instead,
@@ -608,7 +676,7 @@ impl Archive {
 
     /// Returns the bytes of the reserve together with the room for copied payloads.
     fn whole_reserve(&self) -> u64 {
-        self.least_reserve() + self.sizes().log_bytes.min(self.bytes()) / 2
+        self.least_reserve() + self.sizes().log_bytes.min(self.bytes() / 2)
     }
 
     fn shrink_reserve(&self) {

@@ -22,7 +22,7 @@ use super::format::{
 };
 use super::places::Places;
 use super::replicated::CLUSTER;
-use crate::queue::cache::StoredRun;
+use crate::queue::cache::{Key, StoredRun};
 use crate::queue::{Payloads, fill_in, varint};
 
 /// The bits of a position in [`Checkpoint::filled_part`] for the offset within a part.
@@ -61,7 +61,7 @@ impl Contents {
         out
     }
 
-    fn decode(mut rest: &[u8]) -> Option<Self> {
+    pub(super) fn decode(mut rest: &[u8]) -> Option<Self> {
         let mut number = || varint::read(&mut rest);
         let mut contents = Self { logs_from: number()?, ..Self::default() };
         contents.open_logs = (0..number()?).map(|_| number()).collect::<Option<_>>()?;
@@ -125,6 +125,7 @@ impl Checkpoint {
                 .filter_map(of)
                 .try_for_each(|it| checkpoint.list_parts(it))?,
         }
+        checkpoint.sort_parts();
         match checkpoint.is_outlined() {
             true => checkpoint.read_places(files)?,
             false => checkpoint.find_payloads()?,
@@ -139,6 +140,7 @@ impl Checkpoint {
     ) -> Result<Self, StorageError> {
         let mut checkpoint = Self { contents, places, ..Self::default() };
         checkpoint.list_parts(file)?;
+        checkpoint.sort_parts();
         checkpoint.parts.retain(|part| !matches!(part.header.partition, CONTENTS | PLACES));
         Ok(checkpoint)
     }
@@ -301,6 +303,12 @@ impl Checkpoint {
         unreachable!("a file has fewer parts")
     }
 
+    /// Puts the partitions in order after the other parts. Several threads have written them.
+    fn sort_parts(&mut self) {
+        let partition = |kind: u16| Some(kind).filter(|it| usize::from(*it) < PARTITIONS_MAX);
+        self.parts.sort_by_key(|part| partition(part.header.partition));
+    }
+
     fn read_places(&mut self, all: &[Arc<DataFile>]) -> Result<(), StorageError> {
         let is_added = |part: &mut Part| matches!(part.header.partition, CONTENTS | PLACES);
         let parts: Vec<Part> = self.parts.extract_if(.., is_added).collect();
@@ -325,8 +333,9 @@ impl Checkpoint {
         for part in rest {
             let bytes = self.read(*part)?;
             let (partition, extents) = bytes.split_first().expect("a part is not empty");
-            let decoded =
-                places.get_mut(usize::from(*partition)).and_then(|it| it.decode(extents, &files));
+            let decoded = places
+                .get_mut(usize::from(*partition))
+                .and_then(|it| it.decode(extents, &files, own.stored.header.version));
             decoded.ok_or_else(|| invalid(&own, part.offset))?;
         }
         self.places = places.into_iter().map(Arc::new).collect();
@@ -360,21 +369,33 @@ impl Checkpoint {
     }
 }
 
-/// Appends stored bytes to `out`. Returns `None` if some have no place. `last` is the extent that
-/// `bytes` has, since many runs can follow each other in one.
-fn read_run<'a>(
-    places: &'a Places,
+/// Appends stored bytes to `out`. Returns `None` if some have no place. `last` has the blocks in
+/// `bytes`, since many runs can follow each other in them.
+pub(super) fn read_run(
+    places: &Places,
     mut run: StoredRun,
-    (last, bytes): &mut (Option<&'a Extent>, Vec<u8>),
+    (last, bytes): &mut (Option<(Key, Extent)>, Vec<u8>),
     out: &mut Vec<u8>,
 ) -> Result<Option<()>, StorageError> {
     while run.count > 0 {
-        let Some(extent) = places.find(run.key, run.first) else { return Ok(None) };
-        let count = run.count.min((extent.end() - run.first) as u32);
-        if !last.replace(extent).is_some_and(|last| std::ptr::eq(last, extent)) {
-            extent.read(&*extent.file.open()?, bytes)?;
-        }
-        out.extend_from_slice(extent.cut(bytes, StoredRun { count, ..run }));
+        let has_first =
+            |it: &(Key, Extent)| it.0 == run.key && (it.1.first..it.1.end()).contains(&run.first);
+        let (_, part) = match last.take().filter(has_first) {
+            Some(known) => last.insert(known),
+            None => {
+                let Some(extent) = places.find(run.key, run.first) else { return Ok(None) };
+                let file = extent.file.open()?;
+                // The rest is likely to follow. Damage there must not fail this run.
+                let mut part = extent.part(run.first..extent.end());
+                if part.read(&file, bytes).is_err() {
+                    part = extent.part(run.first..run.first + 1);
+                    part.read(&file, bytes)?;
+                }
+                last.insert((run.key, part))
+            }
+        };
+        let count = run.count.min((part.end() - run.first) as u32);
+        out.extend_from_slice(part.cut(bytes, StoredRun { count, ..run }));
         (run.first, run.count) = (run.first + u64::from(count), run.count - count);
     }
     Ok(Some(()))

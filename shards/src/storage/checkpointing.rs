@@ -1,8 +1,8 @@
 //! Writes the checkpoints of a single host.
 //!
-//! This runs on a separate thread, so no shard waits. The last checkpoint and the entries after it
-//! are applied to a scratch store, one partition after the other. The store keeps no payloads, and
-//! writes its state as changes. The entries are read from the log files only if their
+//! This runs on separate threads, so no shard waits. For each partition, the last checkpoint and
+//! the entries after it are applied to a scratch store. The store keeps no payloads, and writes its
+//! state as changes. The entries are read from the log files only if their
 //! [abstracts](super::abstracts) did not fit into memory.
 
 use std::collections::BTreeMap;
@@ -152,16 +152,17 @@ impl Checkpointing {
             resumed.insert(number, list((index, log, &file), from, (before, last), &mut entries)?);
             files.push(file);
         }
-        for ((partition, entries), last) in (0..).zip(entries).zip(last) {
+        let (bytes, config) = (logs.iter().map(|log| log.length()).sum::<u64>(), self.store);
+        writer.add_restored(before.bytes() + bytes, |partition| {
+            let (entries, last) = (&entries[usize::from(partition)], last[usize::from(partition)]);
             if entries.len() as u64 != last - before.last(partition) {
                 let what =
                     format!("entries of partition {partition} up to {last} are not valid any more");
                 return Err(logs[0].damaged(Prepared::START, what));
             }
-            let mut scratch = Scratch::restore((before, self.store), partition)?;
-            replay((logs, &files), &entries, &mut scratch)?;
-            writer.add_scratch(&scratch)?;
-        }
+            let mut scratch = Scratch::restore((before, config), partition)?;
+            replay((logs, &files), entries, &mut scratch).map(|()| scratch)
+        })?;
         Ok(resumed)
     }
 }

@@ -3,7 +3,7 @@
 
 use super::StorageError;
 use super::format::{
-    ALL, BadHeader, FILE_HEADER_BYTES, FileHeader, FileKind, JOBS_VERSION, VERSION,
+    ALL, BLOCKS_VERSION, BadHeader, FILE_HEADER_BYTES, FileHeader, FileKind, JOBS_VERSION, VERSION,
 };
 use super::private;
 use super::replicated::CLUSTER;
@@ -167,7 +167,11 @@ impl Folder {
 
     /// Returns the header of a file that is created now.
     pub fn header(&self, kind: FileKind, owner: u16, number: u64) -> FileHeader {
-        let version = if kind == FileKind::Settings { VERSION } else { JOBS_VERSION };
+        let version = match kind {
+            FileKind::Settings => VERSION,
+            FileKind::Log | FileKind::Records => JOBS_VERSION,
+            FileKind::Checkpoint => BLOCKS_VERSION,
+        };
         let created_ms = clock::wall_ns() / 1_000_000;
         FileHeader { version, kind, owner, number, created_ms, ..self.settings }
     }

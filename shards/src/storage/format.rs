@@ -40,9 +40,11 @@ pub const CLUSTER_VERSION: u16 = 4;
 pub const OUTLINED_VERSION: u16 = 5;
 /// The first version in which the log files of a single host have changes for series.
 pub const SERIES_VERSION: u16 = 6;
-/// The newest version, which has the changes and record attributes of job control. All files but
-/// the settings are written in it.
+/// The first version with the changes and record attributes of job control. Logs and files of
+/// records are written in it.
 pub const JOBS_VERSION: u16 = 7;
+/// The newest version, whose extents have blocks. Checkpoints are written in it.
+pub const BLOCKS_VERSION: u16 = 8;
 /// Maximum number of partitions.
 pub const PARTITIONS_MAX: usize = 256;
 /// The owner of a single host's checkpoint, and of files of records.
@@ -51,6 +53,9 @@ pub const ALL: u16 = 1 << 13;
 pub const CONTENTS: u16 = ALL + 1;
 /// The kind of a part of a checkpoint that has a partition as one byte, and places of its payloads.
 pub const PLACES: u16 = ALL + 2;
+/// The kind of an entry without changes that lies beyond the end of a log, and only says how much
+/// of it is durable.
+pub const WITNESS: u16 = ALL + 3;
 /// Bytes of a file's header.
 pub const FILE_HEADER_BYTES: usize = 64;
 /// Bytes of an entry's header.
@@ -150,7 +155,7 @@ impl FileHeader {
         let short = "a header has all of its fields";
         let mut reader = Reader::new(&covered[8..]);
         let version = reader.u16().expect(short);
-        if version > JOBS_VERSION {
+        if version > BLOCKS_VERSION {
             return Err(BadHeader::Newer(version));
         }
         let kind =
@@ -224,6 +229,11 @@ impl EntryHeader {
             synced: u32::from_le_bytes(at(bytes, SYNCED_AT)),
             made_us: u32::from_le_bytes(at(bytes, 36)),
         }
+    }
+
+    /// Returns true if the byte at this offset of its file was durable before it was written.
+    pub fn says_synced(&self, offset: u64) -> bool {
+        u64::from(self.synced) * ALIGNMENT as u64 > offset
     }
 
     /// Returns the bytes that the entry has in its file.

@@ -315,7 +315,7 @@ impl Snapshot {
             true => file.end > FILE_HEADER_BYTES as u64,
             false => file.is(FileKind::Checkpoint) || payloads.contains(&file.stored.header.name()),
         };
-        self.create_empty(target)?;
+        create_empty(target)?;
         for file in self.files.iter().filter(is_needed) {
             let copy = target.join(file.stored.path.file_name().unwrap_or_default());
             file.copy_to(&copy).map_err(StorageError::at(&copy))?;
@@ -328,19 +328,6 @@ impl Snapshot {
         }
         create(target, SETTINGS, &self.settings.encode())?;
         Ok(report)
-    }
-
-    /// Creates the directory for a copy, unless there is an empty one.
-    fn create_empty(&self, target: &Path) -> Result<(), StorageError> {
-        if target.exists() {
-            if names(target)?.iter().all(|name| name == "lost+found") {
-                return Ok(());
-            }
-            let source =
-                io::Error::new(ErrorKind::DirectoryNotEmpty, "this directory is not empty");
-            return Err(StorageError::Io { path: target.to_owned(), source });
-        }
-        private::create_folder(target).map_err(StorageError::at(target))
     }
 
     /// Returns true if a host of a cluster has written to the directory.
@@ -411,17 +398,28 @@ impl Snapshot {
     }
 }
 
+/// Creates the directory for a copy, unless there is an empty one.
+pub(super) fn create_empty(target: &Path) -> Result<(), StorageError> {
+    if target.exists() {
+        if names(target)?.iter().all(|name| name == "lost+found") {
+            return Ok(());
+        }
+        let source = io::Error::new(ErrorKind::DirectoryNotEmpty, "this directory is not empty");
+        return Err(StorageError::Io { path: target.to_owned(), source });
+    }
+    private::create_folder(target).map_err(StorageError::at(target))
+}
+
 /// Verifies payloads. If some are damaged, returns how many messages a server removes at most.
 fn verify(places: &Places, report: &mut Report) -> Option<u64> {
     let (mut bytes, mut lost) = (Vec::new(), None);
     for (key, extent) in places.after(None) {
-        let read = extent.file.open().and_then(|file| extent.read(&file, &mut bytes));
-        if read.is_err() {
-            let records = if matches!(key, Key::Log(..)) { extent.count } else { 0 };
+        for (block, error) in extent.unreadable_blocks(&mut bytes) {
+            let records = if matches!(key, Key::Log(..)) { block.count } else { 0 };
             *lost.get_or_insert(0) += u64::from(records);
-        }
-        if report.damages.len() < DAMAGES_MAX {
-            report.add(read.map_err(Damage::from));
+            if report.damages.len() < DAMAGES_MAX {
+                report.add(Err(error.into()));
+            }
         }
     }
     lost

@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use ringway_protocol::record::record_bytes;
 
-use super::extent::{DataFile, Extent};
-use crate::limits::{EXTENT_BYTES, SCHEDULED_EXTENT_BYTES};
+use super::extent::{DataFile, Extent, block_bytes};
 use crate::queue::Payload;
 use crate::queue::cache::{Key, StoredRun};
 use crate::queue::varint;
@@ -16,30 +15,55 @@ use crate::queue::varint;
 ///
 /// Invariant: the extents of a key end at ascending positions.
 #[derive(Clone, Debug, Default)]
-pub struct Places(BTreeMap<Key, Vec<Extent>>);
+pub struct Places {
+    extents: BTreeMap<Key, Vec<Extent>>,
+    sum: Sum,
+}
+
+/// The bytes of some payloads, and the number of their messages, blobs and parts of instances.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Sum {
+    /// See [`Sum`].
+    pub bytes: u64,
+    /// See [`Sum`].
+    pub payloads: u64,
+}
+
+impl Sum {
+    fn add(&mut self, StoredRun { key, first, count }: StoredRun, bytes: usize) {
+        self.bytes += bytes as u64;
+        self.payloads +=
+            if matches!(key, Key::Log(..)) { count } else { (first == 0).into() } as u64;
+    }
+}
 
 impl Places {
     /// Returns true if there is no extent.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.extents.is_empty()
+    }
+
+    /// Returns the sum of all payloads that were added.
+    pub fn sum(&self) -> Sum {
+        self.sum
     }
 
     /// Notes that payloads are at an offset of a file.
     pub fn add(&mut self, payload: Payload<'_>, (file, mut offset): (&Arc<DataFile>, u64)) {
-        let Payload { mut run, mut bytes, is_scheduled } = payload;
-        let bytes_max = if is_scheduled { SCHEDULED_EXTENT_BYTES } else { EXTENT_BYTES };
-        let extents = self.0.entry(run.key).or_insert_with(|| Vec::with_capacity(1));
+        let Payload { mut run, mut bytes } = payload;
+        let extents = self.extents.entry(run.key).or_insert_with(|| Vec::with_capacity(1));
         // A client may repeat a chunk, and an instance may store an equal part again.
         if extents.last().is_some_and(|last| last.end() >= run.first + u64::from(run.count)) {
             return;
         }
+        self.sum.add(run, bytes.len());
         while run.count > 0 {
-            let (count, length) = front(run, bytes, bytes_max);
+            let (count, length) = front(run, bytes);
             let (part, here) = (StoredRun { count, ..run }, &bytes[..length]);
-            let last = extents.last_mut().filter(|last| last.bytes as usize + length <= bytes_max);
-            if !last.is_some_and(|last| last.extend(part, here, (file, offset))) {
+            if !extents.last_mut().is_some_and(|last| last.extend(part, here, (file, offset))) {
                 // A repeated chunk may begin before the end of the last one.
                 if extents.last().is_none_or(|last| last.end() < part.first + u64::from(count)) {
+                    extents.last_mut().into_iter().for_each(Extent::shrink);
                     extents.push(Extent::new(part, here, (file, offset)));
                 }
             }
@@ -50,13 +74,15 @@ impl Places {
 
     /// Adds an extent that ends after all others of its key.
     pub fn push(&mut self, key: Key, extent: Extent) {
-        self.0.entry(key).or_insert_with(|| Vec::with_capacity(1)).push(extent);
+        let run = StoredRun { key, first: extent.first, count: extent.count };
+        self.sum.add(run, extent.bytes as usize);
+        self.extents.entry(key).or_insert_with(|| Vec::with_capacity(1)).push(extent);
     }
 
     /// Removes the extents with these keys and ends, which are sorted, and adds their copies.
     pub fn replace(&mut self, copied: &[(Key, u64)], copies: Self) {
-        for (key, copies) in copies.0 {
-            let extents = self.0.entry(key).or_default();
+        for (key, copies) in copies.extents {
+            let extents = self.extents.entry(key).or_default();
             extents.retain(|extent| copied.binary_search(&(key, extent.end())).is_err());
             extents.extend(copies);
             extents.sort_by_key(Extent::end);
@@ -65,12 +91,12 @@ impl Places {
 
     /// Frees the memory that further extents would use.
     pub fn shrink(&mut self) {
-        self.0.values_mut().for_each(Vec::shrink_to_fit);
+        self.extents.values_mut().for_each(Vec::shrink_to_fit);
     }
 
     /// Returns the extent with a position of a key.
     pub fn find(&self, key: Key, position: u64) -> Option<&Extent> {
-        let extents = self.0.get(&key)?;
+        let extents = self.extents.get(&key)?;
         let found = extents.get(extents.partition_point(|extent| extent.end() <= position))?;
         (found.first <= position).then_some(found)
     }
@@ -78,25 +104,18 @@ impl Places {
     /// Returns all extents in order, after the one of a key that ends at a position.
     pub fn after(&self, last: Option<(Key, u64)>) -> impl Iterator<Item = (Key, &Extent)> {
         let from = last.map_or(Bound::Unbounded, |(key, _)| Bound::Included(key));
-        self.0.range((from, Bound::Unbounded)).flat_map(move |(key, extents)| {
+        self.extents.range((from, Bound::Unbounded)).flat_map(move |(key, extents)| {
             let passed = extents.partition_point(|it| Some((*key, it.end())) <= last);
             extents[passed..].iter().map(|extent| (*key, extent))
         })
     }
 
-    /// Adds the extents that [`encode`] has appended to `rest`.
-    pub fn decode(&mut self, mut rest: &[u8], files: &[Arc<DataFile>]) -> Option<()> {
+    /// Adds the extents that [`encode`] has appended to `rest` in this version of the format.
+    pub fn decode(&mut self, mut rest: &[u8], files: &[Arc<DataFile>], version: u16) -> Option<()> {
         let mut key = None;
         while let Some(kind) = varint::read(&mut rest) {
-            let mut number = || varint::read(&mut rest);
-            key = match kind {
-                0 => key,
-                1 => Some(Key::Log(number()?, number()?.try_into().ok()?)),
-                2 => Some(Key::Blob(number()?)),
-                3 => Some(Key::Part(number()?, number()?)),
-                _ => None,
-            };
-            self.push(key?, Extent::decode(&mut rest, files)?);
+            key = if kind == 0 { key } else { Key::from_numbers(kind, || varint::read(&mut rest)) };
+            self.push(key?, Extent::decode(&mut rest, files, version)?);
         }
         Some(())
     }
@@ -105,19 +124,17 @@ impl Places {
 /// Appends an extent, which is in the file with this number. `key` is `None` if it is the key of
 /// the extent before.
 pub fn encode(key: Option<Key>, (extent, file): (&Extent, u64), out: &mut Vec<u8>) {
-    let numbers: &[u64] = match key {
-        None => &[0],
-        Some(Key::Log(queue, log)) => &[1, queue, log.into()],
-        Some(Key::Blob(blob)) => &[2, blob],
-        Some(Key::Part(queue, hash)) => &[3, queue, hash],
-    };
-    numbers.iter().for_each(|number| varint::write(out, *number));
+    match key {
+        Some(key) => key.numbers().for_each(|number| varint::write(out, number)),
+        None => varint::write(out, 0),
+    }
     extent.encode(file, out);
 }
 
-/// Returns how many positions at the front of payloads fit one extent, at least one, and their
+/// Returns how many positions at the front of payloads fit one block, at least one, and their
 /// bytes.
-fn front(run: StoredRun, bytes: &[u8], bytes_max: usize) -> (u32, usize) {
+fn front(run: StoredRun, bytes: &[u8]) -> (u32, usize) {
+    let bytes_max = block_bytes(run.key);
     match run.key {
         _ if bytes.len() <= bytes_max => (run.count, bytes.len()),
         Key::Blob(_) => (bytes_max as u32, bytes_max),
@@ -128,6 +145,70 @@ fn front(run: StoredRun, bytes: &[u8], bytes_max: usize) -> (u32, usize) {
                 (count, length) = (count + 1, length + record_bytes(&bytes[length..]));
             }
             (count, length)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::FileExt;
+
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+    use ringway_protocol::record;
+
+    use super::*;
+    use crate::limits::RECORD_BLOCK_BYTES;
+    use crate::storage::folder::Folder;
+    use crate::storage::format::{BLOCKS_VERSION, FileKind, StoredFile};
+
+    const KEY: Key = Key::Log(1, 0);
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
+        #[test]
+        fn any_records_are_read_and_verified_with_their_blocks_alone(
+            puts in vec(
+                (prop_oneof![Just(0), 0..90_u64, 0..9_000_u64], vec(0..3_000_usize, 1..9)),
+                1..200,
+            ),
+            reads in vec((any::<prop::sample::Index>(), 1..40_u64), 20),
+        ) {
+            let path = tempfile::tempdir()?;
+            let header = Folder::open(path.path(), 1, (0, [1, 2]))?.header(FileKind::Records, 0, 1);
+            let file = Arc::new(tempfile::tempfile()?);
+            let stored = StoredFile { path: path.path().into(), header, bytes: 0 };
+            let data = DataFile::new(stored, Some(&file));
+            let (mut written, mut records, mut at) = (Places::default(), Vec::new(), 0);
+            for (gap, lengths) in puts {
+                let (first, count) = (records.len() as u64, lengths.len() as u32);
+                let run = StoredRun { key: KEY, first, count };
+                for length in lengths {
+                    let mut one = Vec::new();
+                    record::write(&mut one, &[], &vec![records.len() as u8; length]);
+                    records.push(one);
+                }
+                let bytes = &records[run.first as usize..].concat();
+                file.write_all_at(bytes, at + gap)?;
+                written.add(Payload { run, bytes }, (&data, at + gap));
+                at += gap + bytes.len() as u64;
+            }
+            let (mut encoded, mut places, mut bytes) = (Vec::new(), Places::default(), Vec::new());
+            written.after(None).for_each(|(key, it)| encode(Some(key), (it, 0), &mut encoded));
+            prop_assert!(places.decode(&encoded, &[data], BLOCKS_VERSION).is_some());
+            for (first, count) in reads {
+                let first = first.index(records.len());
+                let extent = places.find(KEY, first as u64).expect("each record has a place");
+                let part = extent.part(first as u64..first as u64 + count);
+                let count = count.min(extent.end() - first as u64) as usize;
+                part.read(&file, &mut bytes)?;
+                let run = StoredRun { key: KEY, first: first as u64, count: count as u32 };
+                let wanted = records[first..first + count].concat();
+                prop_assert_eq!(part.cut(&bytes, run), &wanted[..]);
+                prop_assert!(bytes.len() < wanted.len() + 2 * RECORD_BLOCK_BYTES);
+                bytes[wanted.len() / 2] ^= 1;
+                prop_assert_eq!(part.damaged_blocks(&bytes).len(), 1);
+            }
         }
     }
 }

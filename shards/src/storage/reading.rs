@@ -135,11 +135,24 @@ pub fn has_lost_entry(
     seed: u32,
     last: impl Fn(u16) -> Option<u64>,
 ) -> io::Result<bool> {
+    search_entries((file, end), seed, |_, header| {
+        let is_missing = last(header.partition).is_some_and(|last| header.durable > last);
+        is_missing || header.says_synced(end)
+    })
+}
+
+/// Calls `is_wanted` with the offset and the header of each valid entry from an offset on, whatever
+/// lies between them. Stops and returns true if it does.
+pub(super) fn search_entries(
+    (file, from): (&File, u64),
+    seed: u32,
+    mut is_wanted: impl FnMut(u64, EntryHeader) -> bool,
+) -> io::Result<bool> {
     let file_bytes = file.metadata()?.len();
     // Limit the work: the content of messages can look like many long entries, whose checksums
     // would take hours.
-    let mut left = CHECKED_TIMES_MAX * file_bytes.saturating_sub(end);
-    let (mut at, mut read, mut long) = (end, Vec::new(), Vec::new());
+    let mut left = CHECKED_TIMES_MAX * file_bytes.saturating_sub(from);
+    let (mut at, mut read, mut long) = (from, Vec::new(), Vec::new());
     while at + ENTRY_HEADER_BYTES as u64 <= file_bytes {
         read_part(file, (at, SEARCHED_BYTES), &mut read)?;
         let (mut rest, before) = (&read[..], at);
@@ -149,17 +162,13 @@ pub fn has_lost_entry(
             if start[8..16] != [0; 8] && start[15] == 0 {
                 let header = EntryHeader::decode(start);
                 let bytes = ENTRY_HEADER_BYTES as u64 + u64::from(header.length);
-                let is_missing = last(header.partition).is_some_and(|last| header.durable > last);
-                let is_proof = is_missing || u64::from(header.synced) * ALIGNMENT as u64 > end;
-                if bytes <= left.min(file_bytes - at)
-                    && u64::from(header.synced) * ALIGNMENT as u64 <= file_bytes
-                {
+                if bytes <= left.min(file_bytes - at) && !header.says_synced(file_bytes) {
                     left -= bytes;
                     if bytes > rest.len() as u64 {
                         read_part(file, (at, bytes), &mut long)?;
                     }
                     match first_entry(if bytes > rest.len() as u64 { &long } else { rest }, seed) {
-                        Some(_) if is_proof => return Ok(true),
+                        Some(_) if is_wanted(at, header) => return Ok(true),
                         Some(_) => step = header.bytes(),
                         None => {}
                     }

@@ -11,7 +11,7 @@ use super::archive::Archive;
 use super::blocks::read_directly;
 use crate::limits::{
     CHECKPOINT_RATE_BYTES, IDLE_CHECKPOINT_MS, LOG_BYTES_PER_CHECKPOINT_BYTE,
-    QUIET_CHECKPOINT_BYTES, VERIFIED_PER_STEP_BYTES,
+    QUIET_CHECKPOINT_BYTES, UNPAID_RATE_BYTES, VERIFIED_PER_STEP_BYTES,
 };
 use crate::queue::cache::Key;
 
@@ -101,7 +101,12 @@ impl Upkeep {
 }
 
 /// Reads directly if the file system allows that. Of the errors, only one of the disk is final.
-fn read_from_disk(file: &File, direct: Option<&File>, bytes: &mut [u8], at: u64) -> io::Result<()> {
+pub(super) fn read_from_disk(
+    file: &File,
+    direct: Option<&File>,
+    bytes: &mut [u8],
+    at: u64,
+) -> io::Result<()> {
     match direct.map(|direct| read_directly(direct, bytes, at)) {
         Some(Ok(())) => Ok(()),
         Some(Err(error)) if error.raw_os_error() == Some(libc::EIO) => Err(error),
@@ -140,7 +145,10 @@ impl Archive {
             let quiet = self.quiet_bytes() + if self.is_quiet() { closed } else { 0 };
             closed >= least || quiet >= QUIET_CHECKPOINT_BYTES
         };
-        since_ms >= pause_ms && (is_old || self.may_free() && has_room_to_gain())
+        // The estimate of the gain can be too low, so a checkpoint is due in the end anyway.
+        let paid = self.gain_bytes().saturating_add(since_ms * UNPAID_RATE_BYTES / 1_000);
+        let pays = self.is_full() || paid >= checkpoint.bytes();
+        since_ms >= pause_ms && (is_old || self.may_free() && pays && has_room_to_gain())
     }
 
     /// Returns how many bytes of payloads a checkpoint may copy.

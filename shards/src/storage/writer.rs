@@ -5,14 +5,15 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Seek, Write};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread;
 
 use ringway_protocol::Rejection;
 
 use super::StorageError;
 use super::abstracts::Abstracts;
 use super::archive::Archive;
-use super::checkpoint::{Checkpoint, Contents};
+use super::checkpoint::{Checkpoint, Contents, read_run};
 use super::extent::{DataFile, Extent};
 use super::folder::{file_name, publish, unfinished};
 use super::format::{
@@ -21,7 +22,7 @@ use super::format::{
 };
 use super::places::{self, Places};
 use super::private;
-use crate::limits::{QUIET_CHECKPOINT_BYTES, SYNC_STEP_BYTES};
+use crate::limits::{LARGE_CHECKPOINT_BYTES, QUIET_CHECKPOINT_BYTES, SYNC_STEP_BYTES};
 use crate::queue::cache::{Key, StoredRun};
 use crate::queue::{Payload, Payloads, Store, StoreConfig};
 
@@ -29,6 +30,10 @@ use crate::queue::{Payload, Payloads, Store, StoreConfig};
 const PART_BYTES: usize = 256 << 10;
 /// A file counts for at least this fraction of a log file, so that many small ones are merged.
 const SMALL_FILE_DIVISOR: u64 = 64;
+
+/// A file is sparse if less of it is needed, in percent. On a full disk, any gain is worth a copy.
+const SPARSE_PERCENT: u64 = 67;
+const SPARSE_PERCENT_IF_FULL: u64 = 98;
 
 /// The first position and the length of each run of an extent that is needed.
 type Runs = Vec<(u64, u32)>;
@@ -128,70 +133,68 @@ impl CheckpointWriter {
     /// Adds the state of a store that keeps only outlines. The archive must know the places of its
     /// payloads, and must have been frozen since.
     pub fn add_store(&mut self, partition: u16, store: &Store) -> Result<(), StorageError> {
-        let written = store.write_state(&mut |changes| self.write(partition, changes));
-        written.map_err(StorageError::at(&self.file.path))?;
-        let (levels, pinned) = self.archive.frozen(partition);
-        let find = |key, at| levels.iter().find_map(|level| level.find(key, at));
-        let mut runs = Vec::new();
-        store.visit_payloads(|run| runs.push(run));
-        for key in pinned.into_iter().map(Key::Blob) {
-            let extents = std::iter::successors(find(key, 0), |last| find(key, last.end()));
-            runs.extend(extents.map(|it| StoredRun { key, first: it.first, count: it.count }));
-        }
-        runs.sort_unstable_by_key(|run| (run.key, run.first));
-        let of_partition = &mut self.partitions[usize::from(partition)];
-        let (mut needed, mut done) = (None::<(Key, &Extent, Runs)>, None);
-        for StoredRun { key, first, count } in runs {
-            let end = first + u64::from(count);
-            let mut at = done.filter(|(of, _)| *of == key).map_or(first, |(_, to)| first.max(to));
-            while at < end {
-                let passed = needed.take_if(|(of, extent, _)| *of != key || extent.end() <= at);
-                passed.into_iter().for_each(|passed| of_partition.add(passed));
-                if needed.is_none() {
-                    let missing =
-                        || io::Error::other(format!("position {at} of {key:?} has no place"));
-                    let extent = find(key, at)
-                        .ok_or_else(missing)
-                        .map_err(StorageError::at(&self.file.path))?;
-                    needed = Some((key, extent, Vec::new()));
-                }
-                let (_, extent, runs) = needed.as_mut().expect("it was just found");
-                let count = (end.min(extent.end()) - at) as u32;
-                match runs.last_mut() {
-                    Some((first, before)) if *first + u64::from(*before) == at => *before += count,
-                    _ => runs.push((at, count)),
-                }
-                at += u64::from(count);
-            }
-            done = Some((key, at));
-        }
-        needed.into_iter().for_each(|last| of_partition.add(last));
-        of_partition.payloads = Payloads::after(&store.queue_ids());
+        let described = store.write_state(&mut |changes| self.write(partition, changes));
+        let described = described.and_then(|()| Partition::of(&self.archive, partition, store));
+        self.partitions[usize::from(partition)] =
+            described.map_err(StorageError::at(&self.file.path))?;
         Ok(())
     }
 
-    /// Adds the state of a partition, if it has any. See [`CheckpointWriter::add_store`].
-    pub fn add_scratch(&mut self, scratch: &Scratch) -> Result<(), StorageError> {
-        let partition = scratch.config.partition.into();
-        scratch.store.iter().try_for_each(|store| self.add_store(partition, store))
+    /// Adds the state that `restore` returns for each partition: see
+    /// [`CheckpointWriter::add_store`]. If it has to apply many `bytes`, each shard's partitions
+    /// get a thread. A thread needs the memory of one partition at a time.
+    pub fn add_restored(
+        &mut self,
+        bytes: u64,
+        restore: impl Fn(u16) -> Result<Scratch, StorageError> + Sync,
+    ) -> Result<(), StorageError> {
+        let (archive, path, count) =
+            (self.archive.clone(), self.file.path.clone(), self.partitions.len());
+        let threads = if bytes < LARGE_CHECKPOINT_BYTES { 1 } else { archive.shards().min(count) };
+        let writer = Mutex::new(self);
+        let lock = || writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let add_share = |first: usize| {
+            for partition in (first as u16..count as u16).step_by(threads) {
+                let Some(store) = restore(partition)?.store else { continue };
+                let described = store.write_state(&mut |changes| lock().write(partition, changes));
+                let described = described.and_then(|()| Partition::of(&archive, partition, &store));
+                lock().partitions[usize::from(partition)] =
+                    described.map_err(StorageError::at(&path))?;
+            }
+            Ok(())
+        };
+        thread::scope(|scope| {
+            let spawn = |first| {
+                let thread = thread::Builder::new().name(format!("checkpoint-{first}"));
+                (first, thread.spawn_scoped(scope, move || add_share(first)))
+            };
+            let others = Vec::from_iter((1..threads).map(spawn));
+            add_share(0)?;
+            others.into_iter().try_for_each(|(first, thread)| match thread {
+                Ok(thread) => {
+                    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+                }
+                // The system allows no further thread.
+                Err(_) => add_share(first),
+            })
+        })
     }
 
-    /// Adds the state of each partition after a checkpoint and its abstracts up to an entry. This
-    /// needs the memory of one partition at a time.
+    /// Adds the state of each partition after a checkpoint and its abstracts up to an entry.
     pub fn add_abstracts(
         &mut self,
         (before, config): (&Checkpoint, StoreConfig),
         abstracts: &[Abstracts],
         last: &[u64],
     ) -> Result<(), StorageError> {
-        for ((partition, abstracts), last) in (0..).zip(abstracts).zip(last) {
-            let mut scratch = Scratch::restore((before, config), partition)?;
+        let (path, bytes) = (self.file.path.clone(), abstracts.iter().map(Abstracts::bytes));
+        self.add_restored(before.bytes() + bytes.sum::<usize>() as u64, |partition| {
+            let (mut scratch, at) =
+                (Scratch::restore((before, config), partition)?, usize::from(partition));
             let replayed =
-                abstracts.replay((before.last(partition), *last), |it| scratch.apply(it));
-            replayed.map_err(|why| StorageError::unfit(&self.file.path, 0, why))?;
-            self.add_scratch(&scratch)?;
-        }
-        Ok(())
+                abstracts[at].replay((before.last(partition), last[at]), |it| scratch.apply(it));
+            replayed.map(|()| scratch).map_err(|why| StorageError::unfit(&path, 0, why))
+        })
     }
 
     /// Adds changes of a partition's state that contain their payloads.
@@ -311,20 +314,29 @@ impl CheckpointWriter {
                 *live += partition.bytes(key, extent);
             }
         }
+        let mut sparse_bytes = 0;
         for log in self.archive.logs() {
             let live = files.get(&log.stored.header.name()).map_or(0, |(_, live)| *live);
             let mut usage = log.usage();
             usage.ended_bytes = usage.claimed.saturating_sub(live);
+            sparse_bytes += if live == 0 { usage.claimed } else { 0 };
         }
+        for (file, live) in files.values() {
+            let used = Some(file.usage().claimed).filter(|it| *it > 0).unwrap_or(file.length());
+            sparse_bytes += if 100 * live < SPARSE_PERCENT * used { used - live } else { 0 };
+        }
+        self.archive.note_sparse(sparse_bytes);
         files.retain(|_, (file, _)| is_settled(&file.stored.header));
         let size = |file: &DataFile| file.length().max(log_bytes / SMALL_FILE_DIVISOR);
         let live: u64 = files.values().map(|(_, live)| live).sum();
         let mut wasted: u64 =
             files.values().map(|(file, live)| size(file).saturating_sub(*live)).sum();
         let slack = if self.archive.is_quiet() { QUIET_CHECKPOINT_BYTES } else { u64::MAX };
-        // On a full disk, any gain is needed.
-        let (allowed, percent) =
-            if self.archive.is_full() { (0, 90) } else { (live / 8 + log_bytes.min(slack), 67) };
+        let (allowed, percent) = if self.archive.is_full() {
+            (0, SPARSE_PERCENT_IF_FULL)
+        } else {
+            (live / 8 + log_bytes.min(slack), SPARSE_PERCENT)
+        };
         let mut sparse: Vec<_> = files.into_values().collect();
         sparse.retain(|(file, live)| 100 * live < percent * size(file));
         sparse.sort_by_key(|(file, live)| 1_000 * live / size(file));
@@ -351,7 +363,7 @@ impl CheckpointWriter {
         files: &[(FileKind, u16, u64)],
         copies: &mut Vec<(Vec<(Key, u64)>, Places)>,
     ) -> Result<(), StorageError> {
-        let (mut bytes, mut open) = (Vec::new(), None);
+        let (mut bytes, mut last, mut open) = (Vec::new(), (None, Vec::new()), None);
         for partition in (0..self.partitions.len()).filter(|_| !files.is_empty()) {
             let (mut copied, mut places) = (Vec::new(), Places::default());
             let of_partition = &self.partitions[partition];
@@ -359,16 +371,26 @@ impl CheckpointWriter {
                 .filter(|(_, it)| files.binary_search(&it.file.stored.header.name()).is_ok())
                 .map(|(key, extent)| (key, extent.clone(), of_partition.runs(key, extent)));
             for (key, extent, runs) in chosen.collect::<Vec<_>>() {
-                let file = extent.file.open()?;
-                if let Err(error) = extent.read(open.insert(file), &mut bytes) {
+                _ = open.insert(extent.file.open()?);
+                bytes.clear();
+                let (old, mut ends) = (&self.partitions[partition].places, Vec::new());
+                let read = runs.iter().try_for_each(|&(first, count)| {
+                    read_run(old, StoredRun { key, first, count }, &mut last, &mut bytes)?;
+                    ends.push(bytes.len());
+                    Ok(())
+                });
+                if let Err(error) = read {
                     self.archive.report(&error);
                     continue;
                 }
-                for (first, count) in runs {
-                    let run = StoredRun { key, first, count };
-                    let payload = Payload::new(run, extent.cut(&bytes, run));
-                    let (file, offset) = self.store(payload.bytes)?;
-                    places.add(payload, (&file, offset));
+                let (file, offset) = self.store(&bytes)?;
+                let starts = [0].into_iter().chain(ends.iter().copied());
+                for ((first, count), (start, end)) in runs.into_iter().zip(starts.zip(&ends)) {
+                    let payload = Payload {
+                        run: StoredRun { key, first, count },
+                        bytes: &bytes[start..*end],
+                    };
+                    places.add(payload, (&file, offset + start as u64));
                 }
                 copied.push((key, extent.end()));
             }
@@ -414,6 +436,46 @@ impl CheckpointWriter {
 }
 
 impl Partition {
+    /// Finds the extents that the state of a store needs.
+    fn of(archive: &Archive, partition: u16, store: &Store) -> io::Result<Self> {
+        let (levels, pinned) = archive.frozen(partition);
+        let find = |key, at| levels.iter().find_map(|level| level.find(key, at));
+        let mut runs = Vec::new();
+        store.visit_payloads(|run| runs.push(run));
+        for key in pinned.into_iter().map(Key::Blob) {
+            let extents = std::iter::successors(find(key, 0), |last| find(key, last.end()));
+            runs.extend(extents.map(|it| StoredRun { key, first: it.first, count: it.count }));
+        }
+        runs.sort_unstable_by_key(|run| (run.key, run.first));
+        let mut of_partition = Self::default();
+        let (mut needed, mut done) = (None::<(Key, &Extent, Runs)>, None);
+        for StoredRun { key, first, count } in runs {
+            let end = first + u64::from(count);
+            let mut at = done.filter(|(of, _)| *of == key).map_or(first, |(_, to)| first.max(to));
+            while at < end {
+                let passed = needed.take_if(|(of, extent, _)| *of != key || extent.end() <= at);
+                passed.into_iter().for_each(|passed| of_partition.add(passed));
+                if needed.is_none() {
+                    let missing =
+                        || io::Error::other(format!("position {at} of {key:?} has no place"));
+                    let extent = find(key, at).ok_or_else(missing)?;
+                    needed = Some((key, extent, Vec::new()));
+                }
+                let (_, extent, runs) = needed.as_mut().expect("it was just found");
+                let count = (end.min(extent.end()) - at) as u32;
+                match runs.last_mut() {
+                    Some((first, before)) if *first + u64::from(*before) == at => *before += count,
+                    _ => runs.push((at, count)),
+                }
+                at += u64::from(count);
+            }
+            done = Some((key, at));
+        }
+        needed.into_iter().for_each(|last| of_partition.add(last));
+        of_partition.payloads = Payloads::after(&store.queue_ids());
+        Ok(of_partition)
+    }
+
     /// Adds an extent that ends after all others of its key, with the runs that are needed.
     fn add(&mut self, (key, extent, runs): (Key, &Extent, Runs)) {
         self.places.push(key, extent.clone());

@@ -100,6 +100,38 @@ fn a_backlog_survives_its_leaders_and_frees_the_disks() {
 }
 
 #[test]
+fn a_host_replaces_a_damaged_block_and_keeps_its_vote() {
+    let mut cluster = Cluster::of(3, &[]);
+    let client = cluster.client();
+    let queue = client.declare("backlog", None).expect("declared");
+    let text = |number: u32| format!("<{number:6}>").repeat(128);
+    for first in (0..3_000).step_by(10) {
+        client.put(queue, &Vec::from_iter((first..first + 10).map(text))).expect("put");
+    }
+    let folder = cluster.data(0);
+    until("a checkpoint has the first messages", || {
+        let Ok(snapshot) = Snapshot::open(folder.as_ref()) else { return false };
+        snapshot.files().iter().filter(|it| it.is_read).map(|it| it.end).sum::<u64>() < 1 << 20
+    });
+    cluster.kill(0);
+    crate::data::damage(folder.as_ref(), text(100).as_bytes());
+    assert_eq!(run(&["data", "check", &folder]).code, Some(1));
+    cluster.start(0);
+    let words = format!("lead {}", cluster.ip(0));
+    until("the host leads", || cluster.ask(0, &words).code == Some(0));
+    let all = TakeOptions { messages_max: 500, acknowledged: true, ..TakeOptions::default() };
+    let mut numbers = 0..3_000;
+    until("all are delivered", || {
+        for message in client.take(queue, &all).expect("taken").messages() {
+            assert!(numbers.next().is_some_and(|it| message.record.payload == text(it).as_bytes()));
+        }
+        numbers.is_empty()
+    });
+    cluster.kill(1);
+    client.put(queue, &["two hosts are a majority"]).expect("put");
+}
+
+#[test]
 fn a_host_that_was_away_fetches_only_what_it_missed() {
     let mut cluster = Cluster::new(&[]);
     cluster.log_bytes = LOG_BYTES;

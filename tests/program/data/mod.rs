@@ -8,9 +8,11 @@ mod levels;
 mod order;
 mod partitions;
 mod private;
+mod repair;
 mod restored;
 mod room;
 mod sample;
+mod shapes;
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -142,6 +144,19 @@ fn drain(client: &Client, queue: QueueId, wait: Duration) -> Vec<String> {
     }
 }
 
+/// Changes one bit in the first place of a directory's files that has these bytes.
+pub fn damage(folder: &Path, bytes: &[u8]) {
+    let paths = fs::read_dir(folder).expect("the test's own folder").flatten().map(|it| it.path());
+    for path in paths.filter(|path| path.extension().is_some_and(|it| it == "ringway")) {
+        let stored = fs::read(&path).unwrap_or_default();
+        if let Some(at) = stored.windows(bytes.len()).position(|window| window == bytes) {
+            let file = File::options().write(true).open(&path).expect("the test's own file");
+            return file.write_all_at(&[bytes[0] ^ 1], at as u64).expect("it has this byte");
+        }
+    }
+    panic!("no file has these bytes");
+}
+
 fn batch_of(message: &NewMessage<'_>) -> Batch {
     let mut batch = Batch::default();
     batch.add(message).expect("a valid message");
@@ -201,5 +216,5 @@ fn a_directory_that_cannot_be_used_is_named() {
     fs::write(&log, bytes).expect("there is room");
     let said = serve().one_line(78);
     assert!(said.contains(log.to_str().expect("a plain path")), "{said}");
-    assert!(said.contains("damaged at byte") && said.contains("ringway data check"), "{said}");
+    assert!(said.contains("damaged at byte") && said.contains("ringway data repair"), "{said}");
 }

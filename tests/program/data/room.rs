@@ -7,7 +7,7 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime};
 
-use ringway_client::{Client, Code, Error, NewMessage, QueueId};
+use ringway_client::{Client, Code, Error, NewMessage, QueueId, Retry, TakeOptions};
 
 use super::{Data, drain};
 use crate::cluster::ask;
@@ -91,6 +91,38 @@ fn a_disk_that_fills_up_is_mostly_used_for_messages() {
             assert_eq!(take(queue), 8);
         }
     }
+}
+
+#[ignore = "needs namespaces"]
+#[test]
+fn dead_letters_do_not_stop_a_server_whose_disk_is_full() {
+    let data = Data::new();
+    let server = Server::start_as(on_volume(&data, "size=64m"), &["--shards=1", "--spin=0s"]);
+    let client = server.client();
+    let queue = client.declare("jobs", None).expect("declared");
+    let puts = std::iter::repeat(()).take_while(|()| put(&client, queue)).count();
+    let many = TakeOptions { messages_max: 100, ..TakeOptions::default() };
+    while let Some(taken) = Some(client.take(queue, &many).unwrap()).filter(|it| !it.is_empty()) {
+        client.nack_with(&taken, &[taken.all()], Retry::Never).expect("rejected");
+    }
+    let (dead, mut letters) = (client.open("jobs.dead").expect("it has letters"), 0);
+    within("all letters have been consumed", PATIENCE, || {
+        letters += drain(&client, dead, Duration::ZERO).len();
+        letters == 8 * puts
+    });
+    within("the disk has room", PATIENCE, || put(&client, queue));
+}
+
+#[ignore = "needs namespaces"]
+#[test]
+fn room_returns_when_one_of_several_interleaved_queues_is_consumed() {
+    let data = Data::new();
+    let server = Server::start_as(on_volume(&data, "size=128m"), &["--shards=1", "--spin=0s"]);
+    let client = server.client();
+    let queues = ["a", "b", "c", "d"].map(|name| client.declare(name, None).expect("declared"));
+    let puts = queues.iter().cycle().take_while(|queue| put(&client, **queue)).count();
+    assert_eq!(drain(&client, queues[0], Duration::ZERO).len(), 8 * puts.div_ceil(4));
+    within("the disk has room", PATIENCE, || put(&client, queues[0]));
 }
 
 #[ignore = "needs namespaces"]

@@ -17,7 +17,8 @@ use ringway_protocol::request::{Range, Take};
 use ringway_protocol::{GroupId, Reply, Request};
 use ringway_shards::storage::folder::{Folder, files};
 use ringway_shards::storage::format::{
-    CLUSTER_VERSION, JOBS_VERSION, OUTLINED_VERSION, SERIES_VERSION, VERSION,
+    BLOCKS_VERSION, CLUSTER_VERSION, FileKind, JOBS_VERSION, OUTLINED_VERSION, SERIES_VERSION,
+    VERSION,
 };
 
 use super::{Data, batch_of, drain, wait_for_message, write_checkpoints};
@@ -191,7 +192,7 @@ fn check(client: &Client) {
 
 #[test]
 fn the_directories_of_all_versions_are_opened() {
-    for version in (1..=VERSION).chain([OUTLINED_VERSION, SERIES_VERSION, JOBS_VERSION]) {
+    for version in (1..=VERSION).chain(OUTLINED_VERSION..=BLOCKS_VERSION) {
         let data = Data::new();
         copy(&sample(version), data.path());
         let server = data.serve(&["--shards", "1"]);
@@ -204,6 +205,11 @@ fn the_directories_of_all_versions_are_opened() {
         }
         if version >= JOBS_VERSION {
             check_control(&server.client());
+        }
+        if version >= BLOCKS_VERSION {
+            let blocks = server.client().open("blocks").expect("it was stored");
+            let expected = Vec::from_iter((0..12).map(|number| format!("{number:1000}")));
+            assert_eq!(drain(&server.client(), blocks, Duration::ZERO), expected);
         }
     }
 }
@@ -235,7 +241,9 @@ fn new_logs_and_checkpoints_have_the_newest_version() {
         let id = Folder::read_settings(path).expect("a data directory").folder;
         let mut new = files(path, id).expect("it is readable");
         new.retain(|file| file.header.version > VERSION);
-        assert!(new.iter().all(|file| file.header.version == JOBS_VERSION), "{new:?}");
+        let newest =
+            |kind| if kind == FileKind::Checkpoint { BLOCKS_VERSION } else { JOBS_VERSION };
+        assert!(new.iter().all(|it| it.header.version == newest(it.header.kind)), "{new:?}");
         new.dedup_by_key(|file| file.header.kind);
         assert!(new.len() >= 2, "{new:?}");
     }
@@ -301,13 +309,17 @@ fn the_sample_of_a_cluster_is_written() {
 #[test]
 #[ignore = "writes the directory of a new version, which must never change"]
 fn the_sample_is_written() {
-    let sample = sample(JOBS_VERSION);
+    let sample = sample(BLOCKS_VERSION);
     assert!(!sample.exists(), "{} is there and must not change", sample.display());
     let data = Data::new();
     let server = data.serve(&["--shards", "2"]);
     fill_checkpoints(&server.client());
     fill_workflows(&server.client());
     fill_control(&server.client(), "api");
+    let blocks = server.client().declare("blocks", None).expect("declared");
+    for number in 0..12 {
+        server.client().put(blocks, &[format!("{number:1000}")]).expect("put");
+    }
     data.kill(server);
     write_checkpoints(data.path());
     let server = data.serve(&["--shards", "2"]);

@@ -226,6 +226,7 @@ fn play(mut scheduler: Scheduler, steps: u64) -> Result<(u64, u64), Vec<String>>
     }
     scheduler.tally_shards();
     let totals = scheduler.totals();
+    scheduler.note_stalls();
     let mut violations = std::mem::take(&mut scheduler.checker).finish();
     violations.retain(|violation| whole || violation.verdict != Verdict::Lost);
     sentences.extend(violations.iter().map(ToString::to_string));

@@ -76,8 +76,12 @@ impl Checker {
                 let same = deduplication.is_some()
                     || put.producer.is_some() && put.producer == earlier.producer;
                 let over_ns = earlier.asked_ns.saturating_add(window_ns);
-                let refused = earlier.outcome == Outcome::Refused;
-                same && window_ns > 0 && !refused && until_ns + TICK_NS + self.slack_ns < over_ns
+                // It may have taken effect only after its repeat was forgotten.
+                let forgotten_ns = put.asked_ns.saturating_add(window_ns);
+                let is_late = earlier.answered_ns.is_none()
+                    && self.stalls.iter().any(|stall| stall.contains(&forgotten_ns));
+                let counts = earlier.outcome != Outcome::Refused && !is_late;
+                same && window_ns > 0 && counts && until_ns + TICK_NS + self.slack_ns < over_ns
             });
             stores += usize::from(!known);
         }

@@ -102,21 +102,13 @@ impl Node {
         noted.unwrap_or_else(|error| panic!("{error}"));
     }
 
-    /// Has the background work of the directory done. A host with damaged payloads leaves its
-    /// cluster to those that have them.
+    /// Has the background work of the directory done.
     pub(super) fn tend_files(&mut self) {
         if self.now.is_multiple_of((STEP.as_millis() / TICK.as_millis()) as u64) {
             self.output.jobs.push(Job::Upkeep);
         }
         let has_copies = self.roster.voters().any(|voter| voter.id != self.id());
         self.config.archive.set_has_copies(has_copies);
-        // The only voter removes damaged messages instead, which is no reason to leave later.
-        let damages = self.config.archive.damages();
-        let is_new = std::mem::replace(&mut self.damages, damages) < damages;
-        if is_new && has_copies && self.takes_part() {
-            log::error!("{}", status::OUTDATED.sentence);
-            self.exclude(status::OUTDATED);
-        }
     }
 
     /// Begins a new cluster with all queues of this host, which is one of the voters.

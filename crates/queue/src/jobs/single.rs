@@ -136,7 +136,7 @@ impl Store {
         let ((found, job, group), slot) = (self.find_job(queue, id)?, queue.slot() as u32);
         if job.state.is_finished() {
             let (dead_letters, one) = self.dead_letter_of(found, &job, id)?.ok_or(NO_MESSAGE)?;
-            if !self.segments.is_ready(one.segment) {
+            if !self.segments.is_ready(&one) {
                 return Err(COLD);
             }
             let copy = self.segments[one.segment].record(one.offset).to_vec();

@@ -162,7 +162,7 @@ impl Blobs {
         let blob = &mut self.slots[slot];
         if blob.names == 0 && blob.wait.is_none() {
             if let Some(cache) = &self.cache {
-                cache.count(&mut blob.cached_bytes, 0, false);
+                cache.count(&mut blob.cached_bytes, 0);
                 if std::mem::take(&mut blob.outlives) {
                     cache.pin(blob.id, false);
                 }
@@ -222,7 +222,7 @@ impl Blobs {
         let (Some(cache), blob) = (&self.cache, &mut self.slots[slot]) else { return };
         let window = blob.pieces.first().map_or(0, |(_, piece)| piece.len() as u64);
         let bytes = if blob.is_cold { window } else { counted(blob.length) };
-        cache.count(&mut blob.cached_bytes, bytes, false);
+        cache.count(&mut blob.cached_bytes, bytes);
         if bytes > 0 {
             cache.list(&mut blob.is_listed, (self.shard, Cached::Blob(slot)));
         }

@@ -5,17 +5,19 @@
 //! needs a cold payload notes a [`Want`], changes nothing, and is repeated when the shard has
 //! loaded it.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, RefCell, RefMut};
 use std::collections::{BTreeSet, VecDeque};
 
 use ringway_memory::SegmentMemory;
 use ringway_protocol::{BlobId, Code, QueueId, Rejection};
 
 use super::logs::priority_of;
-use super::segment::moves::Moves;
-use super::segments::Segments;
-use crate::containers::slab::NIL;
-use crate::limits::{READ_AHEAD_SEGMENTS, SEGMENT_BYTES};
+use super::readers::Readers;
+use super::segment::cold::Arrangement;
+use crate::limits::SEGMENT_BYTES;
+
+/// Bytes for which a window counts beside its records, as long as it is listed.
+const WINDOW_OVERHEAD_BYTES: u64 = 256;
 
 /// Refuses a request for now, because a payload has to be loaded. No client sees it.
 pub const COLD: Rejection =
@@ -37,6 +39,26 @@ impl Key {
     pub fn of_record(queue: QueueId, sequence: u64) -> Self {
         Self::Log(queue.0, priority_of(sequence) as u8)
     }
+
+    /// Returns the numbers by which files and other hosts name it. The first one is its kind.
+    pub fn numbers(self) -> impl Iterator<Item = u64> {
+        let (kind, first, second) = match self {
+            Self::Log(queue, log) => (1, queue, Some(log.into())),
+            Self::Blob(blob) => (2, blob, None),
+            Self::Part(queue, hash) => (3, queue, Some(hash)),
+        };
+        [kind, first].into_iter().chain(second)
+    }
+
+    /// Returns the key of a kind, with the numbers that `next` returns.
+    pub fn from_numbers(kind: u64, mut next: impl FnMut() -> Option<u64>) -> Option<Self> {
+        match kind {
+            1 => Some(Self::Log(next()?, next()?.try_into().ok()?)),
+            2 => Some(Self::Blob(next()?)),
+            3 => Some(Self::Part(next()?, next()?)),
+            _ => None,
+        }
+    }
 }
 
 /// Consecutive positions of a key.
@@ -50,11 +72,22 @@ pub struct StoredRun {
     pub count: u32,
 }
 
+/// Names a window: some records of a cold segment.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct WindowId {
+    pub(crate) partition: u8,
+    pub(crate) slot: u32,
+    /// The index of its first message.
+    pub(crate) first: u32,
+    /// Counts the windows of the shard, because slots are used again.
+    pub(crate) number: u32,
+}
+
 /// Something that has to be loaded.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Want {
-    /// A segment, by its partition and slot.
-    Segment(u8, u32),
+    /// Records of a segment.
+    Window(WindowId),
     /// The bytes of a blob from one offset to another.
     Blob(u64, u64, u64),
     /// The payloads of a finished instance, by the queue of its workflow and its id.
@@ -65,7 +98,7 @@ impl Want {
     /// Returns the partition of its store.
     pub fn partition(&self) -> usize {
         match self {
-            Self::Segment(partition, _) => usize::from(*partition),
+            Self::Window(id) => id.partition.into(),
             Self::Blob(id, ..) => BlobId(*id).partition(),
             Self::Instance(queue, _) => queue.partition(),
         }
@@ -74,34 +107,39 @@ impl Want {
 
 /// The slot of something that holds cached memory.
 #[derive(Clone, Copy, Debug)]
-pub enum Cached {
-    /// A segment.
+pub(crate) enum Cached {
     Segment(u32),
-    /// A blob.
     Blob(u32),
 }
 
 /// The cache of a shard, which all of its stores share.
+///
+/// Segments and blobs are in it from their puts on, and windows from their loads on. Readers have
+/// at most half of it ahead of them, so the oldest window is seldom needed any more.
 #[derive(Debug, Default)]
 pub struct Cache {
-    /// The bytes of memory that could be evicted, and how many of them were loaded.
+    /// The bytes of memory that could be evicted, and those of windows among them.
     bytes: Cell<u64>,
-    loaded_bytes: Cell<u64>,
+    window_bytes: Cell<u64>,
     bytes_max: Cell<u64>,
-    /// The bytes of the last load. They may exceed the limit, so that they stay until they are
-    /// used.
+    /// The bytes of the last load of a blob. They may exceed the limit, so that they stay until
+    /// they are used.
     pub(crate) last_bytes: Cell<u64>,
-    /// The candidates for eviction with their partitions, oldest first.
+    /// The candidates for eviction, oldest first.
     order: RefCell<VecDeque<(u8, Cached)>>,
-    /// The wants that are not being loaded yet, and all that are not over.
+    windows: RefCell<VecDeque<WindowId>>,
+    /// The demands that are not being loaded yet, and those for blobs and instances that are not
+    /// over.
     waiting: RefCell<VecDeque<Want>>,
     pending: RefCell<BTreeSet<Want>>,
-    /// Like `waiting`, for segments that no request needs yet.
-    ahead: RefCell<VecDeque<Want>>,
+    /// Like `waiting`, for windows that no request needs yet.
+    ahead: RefCell<VecDeque<WindowId>>,
     last: RefCell<Option<Want>>,
-    /// Segments that were demanded and loaded, but not used yet: until when they are held, their
-    /// partitions and slots. They do not count, or other loads could always evict them first.
-    pub(crate) held: RefCell<Vec<(u64, u8, u32)>>,
+    last_number: Cell<u32>,
+    readers: RefCell<Readers>,
+    /// Windows that were demanded and loaded, but not used yet, and until when they are held. They
+    /// do not count, or other loads could always evict them first.
+    pub(crate) held: RefCell<Vec<(u64, WindowId)>>,
     /// Blobs that have begun or ceased to outlive their messages.
     pins: RefCell<Vec<(BlobId, bool)>>,
 }
@@ -110,6 +148,7 @@ impl Cache {
     /// Sets the bytes above which memory is evicted.
     pub fn set_bytes_max(&self, bytes: u64) {
         self.bytes_max.set(bytes);
+        self.readers().bytes_max = bytes / 2;
     }
 
     /// Returns true if memory has to be evicted.
@@ -118,14 +157,35 @@ impl Cache {
         self.bytes.get() > self.bytes_max.get().saturating_add(self.last_bytes.get())
     }
 
-    /// Removes and returns the next candidate for `Store::evict`, with its partition.
-    pub fn next_candidate(&self) -> Option<(u8, Cached)> {
+    /// Returns true if the puts of one turn are so far ahead of the eviction that further segments
+    /// should get no memory.
+    pub(crate) fn is_overrun(&self) -> bool {
+        let excess = self.bytes.get().saturating_sub(self.bytes_max.get());
+        excess > self.bytes_max.get() / 4 + 4 * SEGMENT_BYTES[2] as u64
+    }
+
+    /// Returns true if a window should be evicted before the next candidate. They keep most of the
+    /// cache while the shard `is_reading`.
+    pub(crate) fn prefers_window(&self, is_reading: bool) -> bool {
+        let kept = if is_reading { self.bytes_max.get() / 4 * 3 } else { 0 };
+        self.window_bytes.get() > if self.order.borrow().is_empty() { 0 } else { kept }
+    }
+
+    /// Removes and returns the next segment or blob for eviction, with its partition.
+    pub(crate) fn next_candidate(&self) -> Option<(u8, Cached)> {
         self.order.borrow_mut().pop_front()
+    }
+
+    /// Removes and returns the oldest window if `is_due` returns true for it. It may be gone.
+    pub(crate) fn next_window(&self, is_due: impl FnOnce(WindowId) -> bool) -> Option<WindowId> {
+        let id = self.windows.borrow_mut().pop_front_if(|id| is_due(*id))?;
+        self.uncount_window(WINDOW_OVERHEAD_BYTES);
+        Some(id)
     }
 
     /// Returns when [`Cache::release_held`] has to be called at the latest.
     pub fn held_until_ns(&self) -> Option<u64> {
-        self.held.borrow().first().map(|(until_ns, ..)| *until_ns)
+        self.held.borrow().first().map(|(until_ns, _)| *until_ns)
     }
 
     /// Returns true if a want waits for its load to begin.
@@ -140,10 +200,10 @@ impl Cache {
         !self.waiting.borrow().is_empty()
     }
 
-    /// Removes and returns the oldest demand, or else a segment ahead if `reads_ahead`.
+    /// Removes and returns the oldest demand, or else a window ahead if `reads_ahead`.
     /// [`Cache::end`] has to be called for it.
     pub fn next_want(&self, reads_ahead: bool) -> Option<Want> {
-        let ahead = || self.ahead.borrow_mut().pop_front_if(|_| reads_ahead);
+        let ahead = || self.ahead.borrow_mut().pop_front_if(|_| reads_ahead).map(Want::Window);
         self.waiting.borrow_mut().pop_front().or_else(ahead)
     }
 
@@ -166,36 +226,55 @@ impl Cache {
         self.pins.borrow_mut().push((blob, is_pinned));
     }
 
-    /// Notes what a request needs.
+    /// Notes the blob or the instance that a request needs.
     pub(crate) fn demand(&self, want: Want) {
         self.last.replace(Some(want.clone()));
-        let mut ahead = self.ahead.borrow_mut();
-        let was_ahead = ahead.iter().position(|it| *it == want).and_then(|at| ahead.remove(at));
-        if was_ahead.is_some() || self.pending.borrow_mut().insert(want.clone()) {
+        if self.pending.borrow_mut().insert(want.clone()) {
             self.waiting.borrow_mut().push_back(want);
         }
     }
 
-    fn want_ahead(&self, want: Want) {
-        if self.pending.borrow_mut().insert(want.clone()) {
-            self.ahead.borrow_mut().push_back(want);
+    /// Wants the window that begins with a message of a segment. Returns its number.
+    pub(crate) fn want_window(&self, partition: u8, slot: u32, first: u32) -> u32 {
+        self.last_number.update(|number| number.wrapping_add(1));
+        let number = self.last_number.get();
+        self.ahead.borrow_mut().push_back(WindowId { partition, slot, first, number });
+        number
+    }
+
+    /// Notes that a request needs a wanted window.
+    pub(crate) fn demand_window(&self, id: WindowId, was_demanded: bool) {
+        self.last.replace(Some(Want::Window(id)));
+        let mut ahead = self.ahead.borrow_mut();
+        // They are in the order of their numbers. A window that is not among them is being loaded.
+        let order = |it: &WindowId| it.number.wrapping_sub(id.number).cast_signed().cmp(&0);
+        if !was_demanded && let Ok(at) = ahead.binary_search_by(order) {
+            self.waiting.borrow_mut().extend(ahead.remove(at).map(Want::Window));
         }
     }
 
-    /// Returns false if half of the cache is loaded, or is about to be. Further segments would only
-    /// replace those of other consumers.
-    fn has_room_ahead(&self) -> bool {
-        let planned = (self.pending.borrow().len() * SEGMENT_BYTES[2]) as u64;
-        2 * (self.loaded_bytes.get() + planned) < self.bytes_max.get()
+    pub(crate) fn readers(&self) -> RefMut<'_, Readers> {
+        self.readers.borrow_mut()
     }
 
     /// Changes the bytes for which a segment or a blob counts.
-    pub(crate) fn count(&self, counted: &mut u64, bytes: u64, is_loaded: bool) {
+    pub(crate) fn count(&self, counted: &mut u64, bytes: u64) {
         let before = std::mem::replace(counted, bytes);
         self.bytes.update(|sum| sum - before + bytes);
-        if is_loaded {
-            self.loaded_bytes.update(|sum| sum - before + bytes);
+    }
+
+    /// Counts the memory of a window, and makes it a candidate for eviction.
+    pub(crate) fn count_window(&self, id: WindowId, bytes: u64) {
+        self.windows.borrow_mut().push_back(id);
+        for sum in [&self.bytes, &self.window_bytes] {
+            sum.update(|sum| sum + bytes + WINDOW_OVERHEAD_BYTES);
         }
+        self.readers().note_loaded(bytes);
+    }
+
+    /// Notes that counted memory of a window is free.
+    pub(crate) fn uncount_window(&self, bytes: u64) {
+        [&self.bytes, &self.window_bytes].iter().for_each(|sum| sum.update(|sum| sum - bytes));
     }
 
     /// Adds a candidate for eviction, unless it `is_listed`.
@@ -215,73 +294,25 @@ pub struct Load {
     pub bytes: usize,
     /// Memory with room for them.
     pub memory: SegmentMemory,
-    pub(crate) segment: Option<SegmentLoad>,
+    pub(crate) window: Option<WindowLoad>,
 }
 
-/// What a segment was when its load began.
+/// The messages of a window when its load began.
 #[derive(Debug)]
-pub(crate) struct SegmentLoad {
+pub(crate) struct WindowLoad {
     pub queue: QueueId,
-    pub first: u64,
     pub stretches: Vec<(u32, u32)>,
-    pub moves: Moves,
+    pub arrangement: Arrangement,
 }
 
 impl Load {
-    /// Returns the queue, if a segment is loaded.
+    /// Returns the queue, if records are loaded.
     pub fn queue(&self) -> Option<QueueId> {
-        self.segment.as_ref().map(|segment| segment.queue)
+        self.window.as_ref().map(|window| window.queue)
     }
 
     pub(crate) fn new(runs: Vec<StoredRun>) -> Self {
         let bytes = runs.iter().map(|run| run.count as usize).sum();
-        Self { runs, bytes, memory: SegmentMemory::new(bytes.max(1)), segment: None }
-    }
-}
-
-impl Segments {
-    /// Returns true if the records of a segment are in memory. Otherwise notes that they are
-    /// wanted.
-    #[inline]
-    pub fn is_ready(&self, slot: u32) -> bool {
-        self[slot].outline().is_none() || self.is_loaded(slot)
-    }
-
-    fn is_loaded(&self, slot: u32) -> bool {
-        self[slot].was_used.set(true);
-        if let Some(cache) = self.cache.as_ref().filter(|_| self[slot].is_cold()) {
-            cache.demand(Want::Segment(self.partition, slot));
-        }
-        !self[slot].is_cold()
-    }
-
-    /// Wants the segments after one that a cursor has reached.
-    pub fn read_ahead(&self, mut slot: u32) {
-        let Some(cache) = &self.cache else { return };
-        if !cache.has_room_ahead() || self[slot].has_read_ahead.replace(true) {
-            return;
-        }
-        for _ in (0..READ_AHEAD_SEGMENTS).take_while(|_| cache.has_room_ahead()) {
-            slot = self[slot].order.next;
-            // Loading the last segment would close it.
-            if slot == NIL || self[slot].order.next == NIL {
-                return;
-            }
-            if self[slot].is_cold() {
-                cache.want_ahead(Want::Segment(self.partition, slot));
-            }
-        }
-    }
-
-    /// Updates the bytes for which a segment of a stored queue counts in the cache.
-    #[inline(never)]
-    pub fn count_cached(&mut self, slot: u32, bytes: u64) {
-        let (Some(cache), segment) = (&self.cache, &mut self.slots[slot]) else { return };
-        let is_loaded = segment.outline().is_some();
-        cache.count(&mut segment.cached_bytes, bytes, is_loaded);
-        if bytes > 0 {
-            segment.was_used.set(true);
-            cache.list(&mut segment.is_listed, (self.partition, Cached::Segment(slot)));
-        }
+        Self { runs, bytes, memory: SegmentMemory::new(bytes.max(1)), window: None }
     }
 }

@@ -309,6 +309,11 @@ impl Changes {
         self.recorded.as_mut().is_some_and(|recorded| !recorded.level(queue).is_memory())
     }
 
+    /// Returns true if the dead letters of the queue in a slot have to wait for room in the log.
+    pub fn lacks_room(&mut self, queue: u32) -> bool {
+        !self.journal.has_room() && self.is_stored(queue)
+    }
+
     /// Returns true if some host of the cluster does not know the changes of job control.
     pub fn has_old_readers(&self) -> bool {
         self.journal.has_old_readers()
@@ -385,7 +390,7 @@ impl Change<'_> {
     }
 
     /// Returns true for changes that queues with the level `memory` do not need after a restart.
-    fn is_of_messages(&self) -> bool {
+    pub(crate) fn is_of_messages(&self) -> bool {
         !matches!(
             self,
             Change::Began { .. }

@@ -146,7 +146,7 @@ impl Log {
         } else {
             segments[slot].place = Place::Open;
             self.held_bytes -= segments[slot].compact();
-            if segments[slot].cached_bytes > 0 && segments[slot].outline().is_none() {
+            if segments[slot].cached_bytes > 0 {
                 segments.count_cached(slot, segments[slot].capacity());
             }
         }

@@ -10,6 +10,8 @@ use std::ops::Range;
 
 use super::Log;
 use super::piece::{Budget, Piece};
+use super::readers::Way;
+use super::reading::{Next, Plan};
 use super::segment::Segment;
 use super::segments::Segments;
 use crate::containers::pages::Table;
@@ -182,31 +184,35 @@ impl Cursors {
 }
 
 impl Log {
-    /// Returns true if the messages that [`Log::next_piece`] would return have to be loaded, and
-    /// notes that.
+    /// Returns how many messages [`Log::next_piece`] may take for a request with this budget, so
+    /// that their records are in memory. If that is 0, notes that they are wanted.
     #[inline]
-    pub fn is_next_cold(&mut self, segments: &mut Segments, group: usize) -> bool {
-        if segments.outlined == 0 {
-            return false;
-        }
-        match self.cursors.at(group).returned.pieces.first_key_value() {
-            Some((_, piece)) => !segments.is_ready(piece.segment),
-            None => self.is_cold_ahead(segments, group),
-        }
+    pub fn next_in_memory(&mut self, segments: &mut Segments, group: usize, budget: Budget) -> u32 {
+        if segments.outlined == 0 { u32::MAX } else { self.next_loaded(segments, group, budget) }
     }
 
-    /// Like [`Log::is_next_cold`] for [`Log::next_ahead`].
     #[inline(never)]
-    pub fn is_cold_ahead(&mut self, segments: &mut Segments, group: usize) -> bool {
-        if segments.outlined == 0 || self.step_over_holes(segments, group).is_none() {
-            return false;
+    fn next_loaded(&mut self, segments: &mut Segments, group: usize, budget: Budget) -> u32 {
+        let returned = &self.cursors.at(group).returned.pieces;
+        if let Some(&Piece { segment: slot, sequence, .. }) = returned.values().next() {
+            let upcoming = |plan: &mut Plan<'_>| {
+                _ = returned.values().all(|piece| {
+                    let first = segments[piece.segment].index(piece.sequence);
+                    plan.add(piece.segment, first..first + piece.count)
+                });
+            };
+            let next = Next { way: Way::Returned(group), slot, sequence, budget };
+            return segments.in_memory(next, upcoming);
         }
-        let slot = self.cursors.at(group).segment;
-        let is_ready = segments.is_ready(slot);
-        if !segments[slot].is_plain() {
-            segments.read_ahead(slot);
+        if self.step_over_holes(segments, group).is_none() {
+            return u32::MAX;
         }
-        !is_ready
+        let Cursor { segment: slot, sequence, .. } = *self.cursors.at(group);
+        let upcoming = |plan: &mut Plan<'_>| {
+            let mut runs = self.ahead(segments, group, sequence);
+            _ = runs.all(|(slot, first, count)| plan.add(slot, first..first + count));
+        };
+        segments.in_memory(Next { way: Way::New(group), slot, sequence, budget }, upcoming)
     }
 
     /// Takes the oldest ready messages of a group out of the log, all from one segment. `limits`

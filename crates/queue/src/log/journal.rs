@@ -15,6 +15,8 @@ pub struct Journal {
     appended: Cell<u64>,
     committed: Cell<u64>,
     has_old_readers: Cell<bool>,
+    /// The bytes of dead letters for which the log has room in this turn, if it has said so.
+    room_bytes: Cell<Option<usize>>,
 }
 
 impl Journal {
@@ -43,6 +45,22 @@ impl Journal {
     pub fn commit(&self, position: u64) {
         debug_assert!(position <= self.appended.get(), "only what was recorded is stored");
         self.committed.set(position.max(self.committed.get()));
+    }
+
+    /// Sets the bytes of dead letters that may be recorded until the next call. Unlike a put, a
+    /// dead letter cannot be refused, so it waits for room.
+    #[inline]
+    pub fn set_room(&self, bytes: usize) {
+        self.room_bytes.set(Some(bytes));
+    }
+
+    /// Returns true if some of these bytes are left.
+    pub(crate) fn has_room(&self) -> bool {
+        self.room_bytes.get() != Some(0)
+    }
+
+    pub(crate) fn use_room(&self, bytes: usize) {
+        self.room_bytes.update(|room| room.map(|room| room.saturating_sub(bytes)));
     }
 
     /// Returns true while a member of the cluster may run a program that cannot read the changes

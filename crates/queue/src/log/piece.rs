@@ -141,6 +141,17 @@ pub(crate) struct Budget {
     pub bytes_max: u32,
 }
 
+impl Budget {
+    /// One message of any size.
+    pub const ONE: Self = Self { messages_max: 1, bytes_max: u32::MAX };
+
+    /// Returns the budget with at most so many messages.
+    #[inline]
+    pub fn at_most(self, messages: u32) -> Self {
+        Self { messages_max: self.messages_max.min(messages), ..self }
+    }
+}
+
 /// A message, and where its record begins in its segment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Position {

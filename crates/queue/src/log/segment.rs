@@ -11,8 +11,7 @@ pub(crate) mod moves;
 pub(crate) mod named;
 pub(crate) mod outline;
 pub(crate) mod stamps;
-
-use std::cell::Cell;
+pub(crate) mod windows;
 
 use ringway_memory::{PinnedSlice, SegmentMemory, prefetch, prefetch_all};
 use ringway_protocol::{Record, Records};
@@ -24,6 +23,7 @@ use self::moves::{Moved, Moves};
 use self::named::Named;
 use self::outline::Outline;
 use self::stamps::Stamps;
+use self::windows::Windows;
 use super::piece::{Budget, Piece, Position, walk};
 use crate::clock::Now;
 use crate::containers::slab::{Links, NIL};
@@ -79,10 +79,11 @@ pub(crate) struct Segment {
     /// The slot of each message's key. Messages beyond the end have no key.
     keys: Vec<u32>,
     pub(crate) named: Named,
-    /// Empty unless the segment is compacted or loaded.
+    /// Empty unless the segment is compacted.
     moves: Moves,
-    /// Set once the segment has been cold. It then knows the lengths of the records.
+    /// Both are set if the segment is cold. It then has no memory of its own.
     outline: Option<Box<Outline>>,
+    windows: Option<Box<Windows>>,
     /// True if all records are in memory at the offsets where they were put.
     is_plain: bool,
     origins: Vec<Origin>,
@@ -90,10 +91,8 @@ pub(crate) struct Segment {
     pub cached_bytes: u64,
     /// Whether the slot is among the candidates for eviction.
     pub is_listed: bool,
-    /// Whether the segment was used since it last was the next candidate.
-    pub was_used: Cell<bool>,
-    /// Whether the segments after this one were wanted.
-    pub has_read_ahead: Cell<bool>,
+    /// Whether the segment was opened or compacted since it last was the next candidate.
+    pub is_new: bool,
 }
 
 impl Segment {
@@ -122,12 +121,12 @@ impl Segment {
             named: Named::default(),
             moves: Moves::default(),
             outline: None,
+            windows: None,
             is_plain: true,
             origins: Vec::new(),
             cached_bytes: 0,
             is_listed: false,
-            was_used: Cell::new(false),
-            has_read_ahead: Cell::new(false),
+            is_new: false,
         }
     }
 
@@ -290,7 +289,10 @@ impl Segment {
     /// exists.
     #[inline]
     pub fn pin(&self, offset: u32, bytes: u32) -> PinnedSlice {
-        self.memory().pin(self.locate(offset), bytes as usize)
+        match &self.memory {
+            Some(memory) => memory.pin(self.locate(offset), bytes as usize),
+            None => self.windows().pin(offset, bytes),
+        }
     }
 
     /// Marks messages as gone. They must be live.
@@ -459,10 +461,13 @@ impl Segment {
         self.moves.prefetch_near(offset);
     }
 
-    /// Returns the live record that was put at `offset`, and all bytes after it.
+    /// Returns the live record that was put at `offset`, and the bytes after it in its memory.
     #[inline]
     pub fn from(&self, offset: u32) -> &[u8] {
-        &self.bytes()[self.locate(offset)..]
+        match &self.memory {
+            Some(memory) => &memory.as_slice()[self.locate(offset)..],
+            None => self.windows().from(offset),
+        }
     }
 
     /// Returns the live record that was put at `offset`.
@@ -475,8 +480,7 @@ impl Segment {
     /// Returns the live records that start at `offset` and have this many bytes.
     #[inline]
     pub fn records(&self, offset: u32, bytes: u32) -> &[u8] {
-        let start = self.locate(offset);
-        &self.bytes()[start..start + bytes as usize]
+        &self.from(offset)[..bytes as usize]
     }
 
     /// Returns the offset of the live message `to`. Searches from an earlier message, which may be
@@ -706,6 +710,11 @@ impl Segment {
     #[inline]
     pub fn bytes_of_use(&self) -> u32 {
         self.live_bytes + self.kept_bytes
+    }
+
+    /// Returns the average length of these records.
+    pub fn average_bytes(&self) -> u32 {
+        self.bytes_of_use() / (self.live + self.kept).max(1)
     }
 
     /// Returns true if more than a third of the memory is not in use.

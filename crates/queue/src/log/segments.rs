@@ -19,12 +19,13 @@ use ringway_protocol::record::RECORD_HEADER_BYTES;
 
 use super::Log;
 use super::blobs::Blobs;
-use super::cache::Cache;
+use super::cache::{Cache, Cached, WindowId};
 use super::changes::Changes;
 use super::compaction::Lingering;
 use super::events::News;
 use super::piece::Piece;
 use super::segment::Segment;
+use super::segment::windows::Window;
 use crate::containers::slab::{NIL, Slab, index_by_slot};
 use crate::containers::surplus::Surplus;
 use crate::limits::{SEGMENT_BYTES, SEGMENT_POOL_BYTES_MAX};
@@ -102,7 +103,9 @@ impl Segments {
     /// last. `size` is an index into [`SEGMENT_BYTES`].
     #[inline]
     pub fn open(&mut self, size: usize, queue: u32, first_sequence: u64) -> u32 {
-        if self.directory.is_some() {
+        let cache = self.cache.as_ref().filter(|_| self.changes.is_stored(queue));
+        let is_cached = cache.is_some();
+        if self.directory.is_some() || cache.is_some_and(|cache| cache.is_overrun()) {
             return self.open_cold(size, queue, first_sequence);
         }
         let pooled = self.pooled[size];
@@ -114,7 +117,7 @@ impl Segments {
             self.create(size)
         };
         self[slot].open(queue, first_sequence);
-        if self.cache.is_some() && self.changes.is_stored(queue) {
+        if is_cached {
             self.count_cached(slot, SEGMENT_BYTES[size] as u64);
         }
         slot
@@ -179,18 +182,52 @@ impl Segments {
         (self[*slot].queue == queue && sequence < self[*slot].end()).then_some(*slot)
     }
 
+    /// Updates the bytes for which a segment of a stored queue counts in the cache.
+    #[inline(never)]
+    pub fn count_cached(&mut self, slot: u32, bytes: u64) {
+        let (Some(cache), segment) = (&self.cache, &mut self.slots[slot]) else { return };
+        cache.count(&mut segment.cached_bytes, bytes);
+        if bytes > 0 {
+            segment.is_new = true;
+            cache.list(&mut segment.is_listed, (self.partition, Cached::Segment(slot)));
+        }
+    }
+
     /// Makes a segment cold, and pools its memory.
     pub fn evict(&mut self, slot: u32) {
         self.count_cached(slot, 0);
-        self.outlined += u32::from(self[slot].outline().is_none());
+        self.outlined += 1;
         let memory = self[slot].evict();
-        self[slot].has_read_ahead.set(false);
         self.pool(memory);
     }
 
-    /// Returns memory of the largest size, preferably from the pool.
-    pub fn largest_memory(&mut self) -> SegmentMemory {
-        let size = SEGMENT_BYTES.len() - 1;
+    /// Returns a window, unless it was evicted or its segment has ended.
+    pub fn window(&mut self, id: WindowId) -> Option<&mut Window> {
+        self.slots.get(id.slot)?;
+        self[id.slot].windows_mut()?.loaded_mut(id.first).filter(|it| it.number == id.number)
+    }
+
+    /// Frees a window, unless it is gone.
+    pub fn evict_window(&mut self, id: WindowId) {
+        if self.window(id).is_some() {
+            let window = self[id.slot].windows_mut().expect("it has a window").remove(id.first);
+            self.free_window(window);
+        }
+    }
+
+    fn free_window(&mut self, Window { memory, is_counted, .. }: Window) {
+        if let Some(cache) = self.cache.as_ref().filter(|_| is_counted) {
+            cache.uncount_window(memory.capacity() as u64);
+        }
+        self.pool(Some(memory));
+    }
+
+    /// Returns memory for so many bytes, from the pool if they fill most of a segment.
+    pub fn memory_for(&mut self, bytes: usize) -> SegmentMemory {
+        let fits = |capacity: &usize| (capacity / 2 + 1..=*capacity).contains(&bytes);
+        let Some(size) = SEGMENT_BYTES.iter().position(fits) else {
+            return SegmentMemory::to_be_filled(bytes);
+        };
         let slot = self.pooled[size];
         if slot == NIL {
             return SegmentMemory::new(SEGMENT_BYTES[size]);
@@ -329,7 +366,10 @@ impl Segments {
         {
             directory.remove(&(queue, first_sequence));
         }
-        self.outlined -= u32::from(self[slot].outline().is_some());
+        if let Some(windows) = self[slot].windows_mut().map(|windows| windows.take_all()) {
+            self.outlined -= 1;
+            windows.into_iter().for_each(|window| self.free_window(window));
+        }
         let memory = self[slot].strip();
         self.note_freed();
         self.slots.free(slot);

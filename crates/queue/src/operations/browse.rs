@@ -137,7 +137,7 @@ impl Page<'_> {
             if self.messages_left == 0 || bytes > self.bytes_left && !self.is_empty {
                 return Err(one.sequence);
             }
-            self.is_cold = !self.segments.is_ready(one.segment);
+            self.is_cold = !self.segments.is_ready(&one);
             if self.is_cold {
                 return Err(one.sequence);
             }

@@ -10,12 +10,12 @@
 use ringway_jobs::words::State;
 use ringway_protocol::Rejection;
 
-use super::settle::returning::LOADED_MS;
+use super::settle::returning::{LOADED_MS, NO_ROOM_MS};
 use crate::clock::{Now, deadline_ns};
 use crate::limits::FREED_PIECES_MAX;
 use crate::log::dead_letter::Reason;
 use crate::log::logs::{SCHEDULED, priority_of};
-use crate::log::piece::Piece;
+use crate::log::piece::{Budget, Piece};
 use crate::log::segment::NO_KEY;
 use crate::log::timers::Timer;
 use crate::state::groups::GroupSlot;
@@ -67,7 +67,10 @@ impl Store {
         }
         let unseen = self.unseen_by(slot, &piece);
         let needs_record = !unseen.is_empty() && self.catalog.at(slot).keeps_expired();
-        if needs_record && !self.segments.is_ready(piece.segment) {
+        if needs_record && self.segments.changes.lacks_room(slot) {
+            return self.schedule.insert_expiry(deadline_ns(now.ns, NO_ROOM_MS), place);
+        }
+        if needs_record && !self.segments.is_ready(&piece) {
             return self.schedule.insert_expiry(deadline_ns(now.ns, LOADED_MS), place);
         }
         let log = self.catalog.at(slot).logs.at(priority_of(sequence));
@@ -248,7 +251,8 @@ impl Store {
         let queue = self.catalog.at_mut(slot);
         queue.check();
         if queue.logs.live() > 0 {
-            let at_ns = next_ms.max(now.ms() + 1).saturating_mul(1_000_000);
+            let pause_ms = if self.segments.changes.lacks_room(slot) { NO_ROOM_MS } else { 1 };
+            let at_ns = next_ms.max(now.ms() + u64::from(pause_ms)).saturating_mul(1_000_000);
             queue.lifetimes = Some(self.wheel.arm(at_ns, Timer::Lifetimes(slot)));
         }
     }
@@ -285,7 +289,13 @@ impl Store {
             let log = queue.logs.at_mut(priority);
             let (put_ms, expired) = log.first_put(&mut self.segments, group, before_ms)?;
             let count = expired.min(*left);
-            if count == 0 || needs_records && log.is_next_cold(&mut self.segments, group) {
+            let budget = Budget { messages_max: count, bytes_max: u32::MAX };
+            let segments = &mut self.segments;
+            if count == 0
+                || needs_records
+                    && (segments.changes.lacks_room(slot)
+                        || log.next_in_memory(segments, group, budget) == 0)
+            {
                 return Some(put_ms);
             }
             let (piece, claimed) = log.next_of_all(&mut self.segments, group, count)?;

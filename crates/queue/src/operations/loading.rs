@@ -1,21 +1,22 @@
 //! Evicts and loads payloads.
 
+use std::cell::Cell;
 use std::rc::Rc;
 
-use ringway_memory::SegmentMemory;
 use ringway_protocol::request::{Range, Ranges, Settle};
 use ringway_protocol::{BlobId, QueueId};
 
 use super::settle::returning::LOADED_MS;
 use crate::clock::Now;
-use crate::limits::SEGMENT_BYTES;
-use crate::log::cache::{Cache, Cached, Key, Load, SegmentLoad, StoredRun, Want};
+use crate::log::cache::{Cache, Cached, Key, Load, StoredRun, Want, WindowId, WindowLoad};
 use crate::log::changes::Change;
-use crate::log::piece::{FreeRun, Piece};
+use crate::log::piece::{Budget, FreeRun, Piece};
 use crate::log::segment::Place;
+use crate::log::segment::cold::Arrangement;
+use crate::log::segment::windows::{Wanted, Window};
 use crate::store::Store;
 
-/// Nanoseconds for which a loaded segment waits for the timer that has demanded it.
+/// Nanoseconds for which a loaded window waits for the timer that has demanded it.
 const HELD_NS: u64 = 3 * LOADED_MS as u64 * 1_000_000;
 
 impl Store {
@@ -38,24 +39,22 @@ impl Store {
         if segments.outlined == 0 || queue.groups.get(0).is_none() || queue.offered(0) == 0 {
             return false;
         }
-        queue
-            .logs
-            .urgent_first()
-            .any(|priority| queue.logs.at_mut(priority).is_next_cold(segments, 0))
+        let mut priorities = queue.logs.urgent_first();
+        priorities.any(|it| queue.logs.at_mut(it).next_in_memory(segments, 0, Budget::ONE) == 0)
     }
 
-    /// Frees the memory of a candidate, unless it was used since it last was one.
-    pub fn evict(&mut self, candidate: Cached) {
+    /// Frees the memory of a candidate, unless it is new since it last was one.
+    pub(crate) fn evict(&mut self, candidate: Cached) {
         let slot = match candidate {
             Cached::Blob(slot) => return self.segments.blobs.evict(slot),
             Cached::Segment(slot) => slot,
         };
         let segment = &mut self.segments[slot];
         segment.is_listed = false;
-        let (bytes, was_used) = (segment.cached_bytes, segment.was_used.get());
-        if bytes > 0 && was_used {
+        let (bytes, is_new) = (segment.cached_bytes, segment.is_new);
+        if bytes > 0 && is_new {
             self.segments.count_cached(slot, bytes);
-            self.segments[slot].was_used.set(false);
+            self.segments[slot].is_new = false;
         } else if bytes > 0 {
             self.segments.evict(slot);
         }
@@ -64,90 +63,104 @@ impl Store {
     /// Returns what has to be read for a want, or `None` if it is not needed any more.
     pub fn begin_load(&mut self, want: &Want) -> Option<Load> {
         match want {
-            Want::Segment(_, slot) => self.begin_segment(*slot),
+            Want::Window(id) => self.begin_window(*id).or_else(|| self.end_want(*id).and(None)),
             Want::Blob(id, from, to) => self.segments.blobs.begin_load(BlobId(*id), *from, *to),
             Want::Instance(queue, id) => self.begin_instance(*queue, id),
         }
     }
 
-    /// Returns the queue of a segment if it is cold and has messages.
-    fn queue_of_cold(&self, slot: u32) -> Option<QueueId> {
-        let segment = self.segments.slots.get(slot)?;
-        let is_in_log = matches!(segment.place, Place::Open | Place::Sparse);
-        let is_wanted = is_in_log && segment.is_cold() && segment.bytes_of_use() > 0;
-        is_wanted.then(|| self.catalog.find(segment.queue)).flatten().map(|queue| queue.id)
+    /// Returns a window if it is still wanted.
+    fn wanted(&self, id: WindowId) -> Option<Wanted> {
+        let segment = self.segments.slots.get(id.slot).filter(|it| it.is_cold())?;
+        segment.windows().wanted(id.first).filter(|it| it.number == id.number)
     }
 
-    fn begin_segment(&mut self, slot: u32) -> Option<Load> {
-        let queue = self.queue_of_cold(slot)?;
-        let first_sequence = self.segments[slot].first_sequence;
-        let log = self.catalog.at_mut(queue.slot() as u32).logs.of_mut(first_sequence);
-        log.close_if_tail(&mut self.segments, slot);
+    /// Forgets that a window is wanted, and lets the consumers that have waited for it try again.
+    /// Returns it and its queue, unless one of them is gone.
+    fn end_want(&mut self, id: WindowId) -> Option<(Wanted, QueueId)> {
+        self.wanted(id)?;
+        let wanted = self.segments[id.slot].windows_mut()?.end_want(id.first);
+        let queue = self.queue_of(id.slot)?;
+        self.offer_all(queue);
+        Some((wanted, queue))
+    }
+
+    /// Returns the queue of a segment if it is part of a log.
+    fn queue_of(&self, slot: u32) -> Option<QueueId> {
         let segment = &self.segments[slot];
-        let runs = segment.stored_runs().map(|(_, count, first)| StoredRun {
-            key: Key::of_record(queue, first),
-            first,
-            count,
-        });
-        let (runs, bytes) = (runs.collect(), segment.bytes_of_use() as usize);
-        let (stretches, moves) = (segment.stretches().collect(), segment.plan_load());
-        let segment = Some(SegmentLoad { queue, first: first_sequence, stretches, moves });
-        let memory = match bytes > SEGMENT_BYTES[2] / 2 {
-            true => self.segments.largest_memory(),
-            false => SegmentMemory::new(bytes),
-        };
-        Some(Load { runs, bytes, memory, segment })
+        let is_in_log = matches!(segment.place, Place::Open | Place::Sparse);
+        is_in_log.then(|| self.catalog.find(segment.queue)).flatten().map(|queue| queue.id)
+    }
+
+    fn begin_window(&mut self, id: WindowId) -> Option<Load> {
+        let (indices, queue) = (self.wanted(id)?.indices, self.queue_of(id.slot)?);
+        let segment = &self.segments[id.slot];
+        let stretches = Vec::from_iter(segment.stretches(indices.clone()));
+        let arrangement = segment.arrange(&stretches)?;
+        let run = |(_, count, first)| StoredRun { key: Key::of_record(queue, first), first, count };
+        let runs = segment.stored_runs(indices.clone()).map(run).collect();
+        if indices.end == segment.messages {
+            // The reader has caught up, so the next messages should stay in memory.
+            let log = self.catalog.at_mut(segment.queue).logs.of_mut(segment.first_sequence);
+            log.close_if_tail(&mut self.segments, id.slot);
+        }
+        let bytes = arrangement.bytes as usize;
+        let window = Some(WindowLoad { queue, stretches, arrangement });
+        Some(Load { runs, bytes, memory: self.segments.memory_for(bytes), window })
     }
 
     /// Uses what was read for a want. `lost` has the positions whose bytes are damaged, counted
     /// through all runs; their messages are removed. Returns their sequences.
     pub fn end_load(&mut self, want: &Want, load: Load, lost: &[(u32, u32)], now: Now) -> Vec<u64> {
-        let bytes = load.memory.capacity() as u64;
-        self.segments.cache.iter().for_each(|cache| cache.last_bytes.set(bytes));
-        let slot = match want {
-            Want::Segment(_, slot) => *slot,
+        match want {
+            Want::Window(id) => return self.end_window(*id, load, lost, now).unwrap_or_default(),
             Want::Blob(id, from, _) => {
+                let bytes = load.memory.capacity() as u64;
+                self.segments.cache.iter().for_each(|cache| cache.last_bytes.set(bytes));
                 let memory = lost.is_empty().then_some(load.memory);
                 self.segments.blobs.end_load(BlobId(*id), *from, memory);
-                return Vec::new();
             }
             Want::Instance(queue, id) => {
                 self.end_instance(*queue, id, lost.is_empty().then_some(load));
-                return Vec::new();
             }
-        };
-        let (Some(queue), Some(SegmentLoad { queue: wanted, first, stretches, moves })) =
-            (self.queue_of_cold(slot), load.segment)
-        else {
-            return Vec::new();
-        };
-        let mut removed = Vec::new();
-        // Another segment may have got the slot meanwhile.
-        let is_same = (queue, self.segments[slot].first_sequence) == (wanted, first);
-        if is_same && lost.is_empty() {
-            self.segments[slot].load(moves, load.memory);
-            let is_demanded = self.segments[slot].was_used.replace(false);
-            match self.segments.cache.as_ref().filter(|_| is_demanded) {
-                Some(cache) => {
-                    cache.held.borrow_mut().push((now.ns + HELD_NS, self.segments.partition, slot))
-                }
-                None => self.segments.count_cached(slot, bytes),
-            }
-        } else if is_same {
+        }
+        Vec::new()
+    }
+
+    fn end_window(
+        &mut self,
+        id: WindowId,
+        Load { memory, window, .. }: Load,
+        lost: &[(u32, u32)],
+        now: Now,
+    ) -> Option<Vec<u64>> {
+        let (Wanted { number, indices, is_demanded }, queue) = self.end_want(id)?;
+        let WindowLoad { stretches, arrangement: Arrangement { offsets, moves, .. }, .. } = window?;
+        if !lost.is_empty() {
+            let first = self.segments[id.slot].first_sequence;
             let is_lost =
                 |at: u32| lost.iter().any(|(from, count)| at.wrapping_sub(*from) < *count);
             let indices = stretches.iter().flat_map(|(index, count)| *index..index + count);
             let indices = indices.zip(0..).filter(|(_, at)| is_lost(*at));
             let sequences: Vec<u64> = indices.map(|(index, _)| first + u64::from(index)).collect();
-            removed = self.lose(queue, &sequences, now);
+            let removed = self.lose(queue, &sequences, now);
+            self.offer_all(queue);
+            return Some(removed);
         }
-        self.offer_all(queue);
-        removed
+        let cache = self.segments.cache.as_ref()?;
+        match is_demanded {
+            true => cache.held.borrow_mut().push((now.ns + HELD_NS, id)),
+            false => cache.count_window(id, memory.capacity() as u64),
+        }
+        let (was_used, is_counted) = (Cell::new(false), !is_demanded);
+        let window = Window { number, indices, offsets, moves, memory, was_used, is_counted };
+        self.segments[id.slot].windows_mut()?.insert(window);
+        None
     }
 
-    /// Removes messages of one segment whose records are damaged, whatever their state. Returns
-    /// those that a group still needed.
-    fn lose(&mut self, id: QueueId, sequences: &[u64], now: Now) -> Vec<u64> {
+    /// Removes messages whatever their state, because their records are damaged. The sequences
+    /// ascend. Returns those that a group still needed.
+    pub(crate) fn lose(&mut self, id: QueueId, sequences: &[u64], now: Now) -> Vec<u64> {
         self.finish_purges(id);
         self.release_waiting_of(id);
         self.end_leases_of(id, sequences, now);

@@ -138,7 +138,7 @@ impl Store {
         let segment = &self.segments[spot.segment];
         let mut copy = std::mem::take(&mut self.record);
         copy.clear();
-        let cold = segment.outline().filter(|_| segment.is_cold());
+        let cold = segment.outline();
         copy.extend_from_slice(match cold {
             Some(outline) => outline.stub(spot.index).0,
             None => segment.record(spot.offset),

@@ -249,7 +249,7 @@ impl Store {
                 self.end_expired(GroupSlot { slot, group }, piece, true, now);
                 continue;
             }
-            taken.is_cold = !self.segments.is_ready(piece.segment);
+            taken.is_cold = !self.segments.is_ready(&piece);
             let is_full =
                 !pieces.is_empty() && (piece.bytes > bytes_left || queue.control.is_some());
             if taken.is_cold || is_full || !queue.allows(&self.segments, group, &piece, now) {

@@ -458,16 +458,13 @@ impl Queue {
                 break;
             }
             let log = self.logs.at_mut(priority);
-            if log.is_next_cold(segments, group) {
+            let left = Budget { messages_max: messages, bytes_max: bytes };
+            let loaded = log.next_in_memory(segments, group, left);
+            if loaded == 0 {
                 selection.is_cold = true;
                 break;
             }
-            let piece = log.next_piece(
-                segments,
-                group,
-                Budget { messages_max: messages, bytes_max: bytes },
-                selection.count == 0,
-            );
+            let piece = log.next_piece(segments, group, left.at_most(loaded), selection.count == 0);
             let Some(piece) = piece else { break };
             selection.sifted += piece.count;
             if mortal {
@@ -534,7 +531,7 @@ impl Queue {
         let (before_ms, needs_records) =
             (self.oldest_put_ms(now), self.options.dead_letter_expired);
         let log = self.logs.at_mut(priority);
-        if needs_records && log.is_cold_ahead(segments, group) {
+        if needs_records && log.next_in_memory(segments, group, Budget::ONE) == 0 {
             return None;
         }
         let (_, expired) = log.first_put(segments, group, before_ms)?;

@@ -43,7 +43,7 @@ impl Store {
         Ok(())
     }
 
-    fn apply_one(&mut self, change: Change<'_>) -> Result<(), Rejection> {
+    pub(crate) fn apply_one(&mut self, change: Change<'_>) -> Result<(), Rejection> {
         let now = self.segments.changes.now;
         if let Some(queue) = change.queue() {
             self.catalog.find(queue).ok_or(UNFIT)?;
@@ -421,7 +421,12 @@ impl Store {
         Ok(found.into_iter().map(|it| Piece { deliveries, first_ms, losses, ..it }).collect())
     }
 
-    fn give_back_again(&mut self, GroupSlot { slot, group }: GroupSlot, piece: Piece, now: Now) {
+    pub(crate) fn give_back_again(
+        &mut self,
+        GroupSlot { slot, group }: GroupSlot,
+        piece: Piece,
+        now: Now,
+    ) {
         let logs = &mut self.catalog.at_mut(slot).logs;
         logs.of_mut(piece.sequence).cursors.at_mut(group).give_back(piece);
         if piece.is_suspect() {
@@ -468,7 +473,7 @@ impl Store {
 impl Store {
     /// Takes `count` consecutive messages out of those that wait for a group. Returns an error if
     /// one of them does not wait.
-    fn take_waiting(
+    pub(crate) fn take_waiting(
         &mut self,
         GroupSlot { slot, group }: GroupSlot,
         sequence: u64,

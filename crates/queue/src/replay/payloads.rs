@@ -40,16 +40,6 @@ pub struct Payload<'a> {
     pub run: StoredRun,
     /// Their bytes, which are a part of the encoded changes.
     pub bytes: &'a [u8],
-    /// Whether they are scheduled messages, which are read in any order.
-    pub is_scheduled: bool,
-}
-
-impl<'a> Payload<'a> {
-    /// Describes the bytes of a run.
-    pub fn new(run: StoredRun, bytes: &'a [u8]) -> Self {
-        let is_scheduled = matches!(run.key, Key::Log(_, log) if usize::from(log) == SCHEDULED);
-        Self { run, bytes, is_scheduled }
-    }
 }
 
 /// Finds the payloads in the changes of one partition.
@@ -70,18 +60,18 @@ impl Payloads {
         self.queues.values().copied().collect()
     }
 
-    /// Calls `visit` for the payloads of the next changes. Returns true if the changes may end the
-    /// need for earlier payloads.
+    /// Calls `visit` for the payloads of the next changes. Returns how many payloads they end, now
+    /// or soon.
     pub fn find<'a>(
         &mut self,
         changes: &'a [u8],
         mut visit: impl FnMut(Payload<'a>),
-    ) -> Result<bool, Rejection> {
-        let (mut reader, mut ends) = (Reader::new(changes), false);
+    ) -> Result<Ended, Rejection> {
+        let (mut reader, mut ends) = (Reader::new(changes), Ended::default());
         while !reader.is_empty() {
             let change = Change::decode_series(&mut reader)?;
             self.of(&change)?.into_iter().for_each(&mut visit);
-            ends |= change.may_end_payloads();
+            ends.add(&change);
         }
         Ok(ends)
     }
@@ -92,7 +82,7 @@ impl Payloads {
         changes: &'a [u8],
         out: &mut Vec<u8>,
         visit: impl FnMut(Payload<'a>),
-    ) -> Result<bool, Rejection> {
+    ) -> Result<Ended, Rejection> {
         self.rewrite(changes, Change::decode, out, visit)
     }
 
@@ -102,7 +92,7 @@ impl Payloads {
         changes: &'a [u8],
         out: &mut Vec<u8>,
         visit: impl FnMut(Payload<'a>),
-    ) -> Result<bool, Rejection> {
+    ) -> Result<Ended, Rejection> {
         self.rewrite(changes, Change::decode_series, out, visit)
     }
 
@@ -112,12 +102,12 @@ impl Payloads {
         decode: impl Fn(&mut Reader<'a>) -> Result<Change<'a>, Rejection>,
         out: &mut Vec<u8>,
         mut visit: impl FnMut(Payload<'a>),
-    ) -> Result<bool, Rejection> {
-        let (mut reader, mut ends) = (Reader::new(changes), false);
+    ) -> Result<Ended, Rejection> {
+        let (mut reader, mut ends) = (Reader::new(changes), Ended::default());
         while !reader.is_empty() {
             let (rest, change) = (reader.peek(), decode(&mut reader)?);
             self.of(&change)?.into_iter().for_each(&mut visit);
-            ends |= change.may_end_payloads();
+            ends.add(&change);
             match change {
                 Change::Held { queue, sequence, count, records }
                 | Change::Stored { queue, sequence, count, records } => {
@@ -147,28 +137,35 @@ impl Payloads {
 
     #[inline]
     fn of<'a>(&mut self, change: &Change<'a>) -> Result<Option<Payload<'a>>, Rejection> {
+        match *change {
+            Change::Declared { queue, .. } => _ = self.queues.insert(queue.slot() as u32, queue),
+            Change::Deleted { queue } => _ = self.queues.remove(&queue),
+            Change::Stored { queue, .. } | Change::Held { queue, .. } => _ = self.id(queue)?,
+            _ => {}
+        }
+        Ok(Self::of_change(change, |slot| self.queues.get(&slot).copied()))
+    }
+
+    /// Returns the payloads of one change. `id` returns the queue in a slot.
+    #[inline]
+    pub(crate) fn of_change<'a>(
+        change: &Change<'a>,
+        id: impl Fn(u32) -> Option<QueueId>,
+    ) -> Option<Payload<'a>> {
         let (key, first, count, bytes) = match *change {
-            Change::Declared { queue, .. } => {
-                self.queues.insert(queue.slot() as u32, queue);
-                return Ok(None);
-            }
-            Change::Deleted { queue } => {
-                self.queues.remove(&queue);
-                return Ok(None);
-            }
             Change::Stored { queue, sequence, count, records }
             | Change::Held { queue, sequence, count, records } => {
-                (Key::of_record(self.id(queue)?, sequence), sequence, count, records)
+                (Key::of_record(id(queue)?, sequence), sequence, count, records)
             }
             Change::Chunk { blob, offset, bytes, .. } if !bytes.is_empty() => {
                 (Key::Blob(blob.0), offset, bytes.len() as u32, bytes)
             }
-            Change::Instance { queue, id, bytes, .. } if bytes.len() >= SHED_BYTES_MIN => {
-                (Key::Part(self.id(queue)?.0, part_hash(id, bytes)), 0, bytes.len() as u32, bytes)
+            Change::Instance { queue, id: name, bytes, .. } if bytes.len() >= SHED_BYTES_MIN => {
+                (Key::Part(id(queue)?.0, part_hash(name, bytes)), 0, bytes.len() as u32, bytes)
             }
-            _ => return Ok(None),
+            _ => return None,
         };
-        Ok(Some(Payload::new(StoredRun { key, first, count }, bytes)))
+        Some(Payload { run: StoredRun { key, first, count }, bytes })
     }
 }
 
@@ -201,22 +198,35 @@ fn write_ids(records: Records<'_>, out: &mut Vec<u8>) {
     }
 }
 
-impl Change<'_> {
-    fn may_end_payloads(&self) -> bool {
-        matches!(
-            self,
-            Change::Acknowledged { .. }
-                | Change::AcknowledgedEach { .. }
-                | Change::Done { .. }
-                | Change::Purged { .. }
-                | Change::Deleted { .. }
-                | Change::GroupDeleted { .. }
-                | Change::Removed { .. }
-                | Change::Forgotten { .. }
-                | Change::Altered { .. }
-                | Change::InstanceGone { .. }
-                | Change::Chunk { bytes: [], .. }
-        )
+/// An estimate of the payloads that some changes end.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Ended {
+    /// Whether any payload may have ended.
+    pub is_any: bool,
+    /// How many messages and instances have ended, or are leased and will end soon. It is
+    /// `u64::MAX` if all of a queue may have.
+    pub count: u64,
+}
+
+impl Ended {
+    #[inline]
+    fn add(&mut self, change: &Change<'_>) {
+        let (is_any, count) = match *change {
+            Change::Leased { messages, .. } => {
+                (false, messages.iter().map(|piece| u64::from(piece.count)).sum())
+            }
+            Change::LeasedEach { messages, .. } => (false, messages.count.into()),
+            Change::Acknowledged { .. } | Change::AcknowledgedEach { .. } => (true, 0),
+            Change::Done { count, .. } | Change::Removed { count, .. } => (true, count.into()),
+            Change::Forgotten { sequence, end, .. } => (true, end.saturating_sub(sequence)),
+            Change::InstanceGone { .. } | Change::Chunk { bytes: [], .. } => (true, 1),
+            Change::Purged { .. }
+            | Change::Deleted { .. }
+            | Change::GroupDeleted { .. }
+            | Change::Altered { .. } => (true, u64::MAX),
+            _ => return,
+        };
+        (self.is_any, self.count) = (self.is_any || is_any, self.count.saturating_add(count));
     }
 }
 
@@ -403,7 +413,8 @@ impl Store {
         for queue in self.catalog.iter() {
             let Queue { id, logs, .. } = queue;
             let slots = logs.iter().flat_map(|log| log.slots(&self.segments));
-            for (_, count, first) in slots.flat_map(|slot| self.segments[slot].stored_runs()) {
+            let segments = slots.map(|slot| &self.segments[slot]);
+            for (_, count, first) in segments.flat_map(|it| it.stored_runs(0..it.messages)) {
                 visit(StoredRun { key: Key::of_record(*id, first), first, count });
             }
             self.visit_parts(*id, &mut visit);

@@ -222,7 +222,8 @@ impl Queue {
     ) -> Option<Piece> {
         let Limiter { subqueues, tenants, .. } = self.control.as_mut()?.limiter(group);
         let cursor = self.logs.at_mut(priority).cursors.at_mut(group);
-        subqueues.next_run(priority, cursor, segments, tenants, limits, selection)
+        let log = subqueues::GroupLog { group, priority };
+        subqueues.next_run(log, cursor, segments, tenants, limits, selection)
     }
 
     /// Gives the turn back to the tenant of a message that was selected and left to another

@@ -73,11 +73,13 @@ impl Selection {
         limits: Budget,
     ) {
         while self.wants_more(limits) {
-            if log.is_next_cold(segments, group) {
+            let left = self.left(limits);
+            let loaded = log.next_in_memory(segments, group, left);
+            if loaded == 0 {
                 self.is_cold = true;
                 break;
             }
-            let piece = log.next_piece(segments, group, self.left(limits), self.count == 0);
+            let piece = log.next_piece(segments, group, left.at_most(loaded), self.count == 0);
             let Some(piece) = piece else { break };
             self.add(piece);
         }

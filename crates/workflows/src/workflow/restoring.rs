@@ -38,6 +38,18 @@ impl Workflow {
         Ok(())
     }
 
+    /// Returns the instances without a definition, which only lost changes can leave.
+    pub fn undefined(&self) -> impl Iterator<Item = &str> {
+        let undefined =
+            self.instances.iter().filter(|it| !self.versions.contains_key(&it.1.version));
+        undefined.map(|(id, _)| &**id)
+    }
+
+    /// Returns the number of instances.
+    pub fn instance_count(&self) -> usize {
+        self.instances.len()
+    }
+
     /// Makes a workflow usable that has only applied changes.
     pub fn lead(&mut self) -> Result<(), String> {
         for version in self.versions.values_mut() {

@@ -14,7 +14,7 @@ use rustix::event::{EventfdFlags, eventfd};
 use rustix::fs::fdatasync;
 use rustix::io::{pread, pwrite, retry_on_intr};
 
-use crate::limits::LOADS_MAX;
+use crate::limits::LARGE_LOADS_MAX;
 use crate::machine::interface::{Purpose, Token};
 use crate::machine::sizing::THREADS_REMEDY;
 use crate::machine::slices::{WRITER_SLICE_NS, request_short_slices};
@@ -79,9 +79,9 @@ impl FileThreads {
         Self::new("log-writes", 1)
     }
 
-    /// For reads: one thread for each load.
+    /// For reads: one thread for each large load.
     pub fn readers() -> io::Result<Self> {
-        Self::new("log-reads", LOADS_MAX)
+        Self::new("log-reads", LARGE_LOADS_MAX)
     }
 
     fn new(name: &'static str, threads_max: usize) -> io::Result<Self> {

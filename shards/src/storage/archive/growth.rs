@@ -54,6 +54,7 @@ pub(super) struct Growth {
     is_due: AtomicBool,
     steps: AtomicU64,
     behind_bytes_max: AtomicUsize,
+    moved_bytes_max: AtomicUsize,
     /// Whether all logs are quiet, and the bytes in the current files of those that are.
     is_quiet: AtomicBool,
     quiet_bytes: AtomicU64,
@@ -70,6 +71,7 @@ impl Default for Growth {
             is_due: AtomicBool::new(false),
             steps: AtomicU64::new(0),
             behind_bytes_max: AtomicUsize::new(LOG_BEHIND_BYTES_MAX),
+            moved_bytes_max: AtomicUsize::new(LOG_BEHIND_BYTES_MAX),
             is_quiet: AtomicBool::new(true),
             quiet_bytes: AtomicU64::new(0),
             thread: OnceLock::new(),
@@ -145,6 +147,14 @@ impl Archive {
         has_room
     }
 
+    /// Claims a log file up to `end` if it has the room, for a write that does not count as load.
+    pub(crate) fn claim_unused(&self, file: &DataFile, end: u64) -> bool {
+        let mut usage = file.usage();
+        let has_room = length_for(file, end) <= file.length();
+        usage.claimed = usage.claimed.max(if has_room { end } else { 0 });
+        has_room
+    }
+
     /// Returns when a log file has room for a synced write up to `end`. On a full disk this waits,
     /// as a write to a stalled disk does.
     pub fn make_room(&self, file: &DataFile, end: u64) {
@@ -161,6 +171,14 @@ impl Archive {
     #[inline]
     pub(crate) fn behind_bytes_max(&self) -> usize {
         self.growth.behind_bytes_max.load(Relaxed)
+    }
+
+    /// Returns up to how many waiting bytes a log accepts dead letters. They may use the room that
+    /// puts have left, since a checkpoint frees their originals. They leave half of the reserve to
+    /// takes, acknowledgements and purges.
+    #[inline]
+    pub(crate) fn moved_bytes_max(&self) -> usize {
+        self.growth.moved_bytes_max.load(Relaxed)
     }
 
     /// Names the doorbells of the shards, which are rung when their logs can continue.
@@ -265,7 +283,9 @@ impl Archive {
                 // Otherwise the room is freed with the file.
                 let _ = resize(log, &file, used, Fill::Allocated);
             }
-            self.may_free.fetch_or(file.is_retired(), Relaxed);
+            if file.is_retired() {
+                self.set_may_free(true);
+            }
         }
         let mut files = files.into_iter();
         let (current, next) = (files.next()?, files.next());
@@ -440,6 +460,11 @@ impl Archive {
         state.loses_freed_room &= room.free_bytes == 0;
         let behind_bytes_max = room.behind_bytes_max(busy(state), self.budget());
         self.growth.behind_bytes_max.store(behind_bytes_max, Relaxed);
+        let kept =
+            self.wanted_log_reserve() / 2 + borrowed_before.map_or(0, |it| it.max(borrowed()));
+        let left = (room.free_bytes + self.log_reserve_bytes()).saturating_sub(kept);
+        let share = if state.failure.is_some() { 0 } else { left / 2 / busy(state).max(1) as u64 };
+        self.growth.moved_bytes_max.store(share.min(behind_bytes_max as u64) as usize, Relaxed);
         let to_resume = borrowed_before.map_or(0, |before| margin / 8 + before.max(borrowed()));
         let is_short = room.free_bytes < margin + to_resume;
         let missing = state.logs.values().find_map(|log| log.missing.as_ref());
@@ -449,7 +474,9 @@ impl Archive {
             return;
         }
         state.logs.keys().for_each(|owner| self.wake(*owner));
-        self.may_free.fetch_or(is_full, Relaxed);
+        if is_full {
+            self.set_may_free(true);
+        }
         let (path, memory) = (self.folder.path().display(), self.memory_bytes.load(Relaxed));
         match failure {
             _ if !is_full => log::warn!("the data directory has room again: puts are accepted"),
@@ -487,14 +514,18 @@ impl Archive {
             }
             return;
         }
-        let wanted = (self.bytes() / 4).min(self.sizes().log_bytes);
-        let wanted = wanted.min(reserved + room.free_bytes / 2) / SLACK_BYTES * SLACK_BYTES;
+        let wanted = self.wanted_log_reserve().min(reserved + room.free_bytes / 2) / SLACK_BYTES
+            * SLACK_BYTES;
         // Log files become smaller while another program fills the disk. The reserve must not.
         let is_too_large = reserved > self.bytes() / 2 + SLACK_BYTES;
         if reserved < wanted - wanted / 4 || is_too_large {
             // The next attempt follows with the next step.
             let _ = reserve_in(&path, wanted.min(reserved + RESIZED_BYTES));
         }
+    }
+
+    fn wanted_log_reserve(&self) -> u64 {
+        (self.bytes() / 4).min(self.sizes().log_bytes)
     }
 
     pub(super) fn log_reserve_bytes(&self) -> u64 {

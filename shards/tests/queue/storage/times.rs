@@ -30,7 +30,8 @@ fn a_message_comes_at_its_time_of_day_even_if_the_last_server_had_the_wrong_time
     for seconds in [10_006, 10_007] {
         advance_to(store, seconds * SECOND);
     }
-    take(store, queue, true, 10_007 * SECOND);
+    let figures = store.stat(queue, crate::support::at(10_007 * SECOND)).expect("it is there");
+    assert_eq!(crate::support::figure(&figures, "ready"), 1);
 }
 
 #[test]

@@ -41,11 +41,14 @@ pub struct Reads {
     wrong: BTreeMap<[u8; FILE_HEADER_BYTES], u32>,
     /// When the last read has failed.
     failed_ns: Option<u64>,
+    /// When each read has failed, also before a crash.
+    pub failures_ns: Vec<u64>,
 }
 
 impl Reads {
     pub fn new(chance: Chance) -> Self {
-        Self { chance, slots: BTreeMap::new(), wrong: BTreeMap::new(), failed_ns: None }
+        let (slots, wrong, failed_ns, failures_ns) = Default::default();
+        Self { chance, slots, wrong, failed_ns, failures_ns }
     }
 
     /// Begins the read of a shard in a slot. Returns true if it will be late.
@@ -72,11 +75,12 @@ impl Reads {
         (faults, now_ns): (&StorageFaults, u64),
         is_unchecked: bool,
     ) -> Option<(i32, &'static str)> {
-        let Self { chance, slots, wrong, failed_ns } = self;
+        let Self { chance, slots, wrong, failed_ns, failures_ns } = self;
         let read = slots.get_mut(&slot).expect("it was begun");
         let file = read.file.take_if(|_| read.due_ns <= now_ns)?;
         if chance.happens(faults.read_error) {
             *failed_ns = Some(now_ns);
+            failures_ns.push(now_ns);
             return Some((-EIO, "reads that failed"));
         }
         let (into, mut name) = (&mut read.buffer[read.range.clone()], "whole reads");

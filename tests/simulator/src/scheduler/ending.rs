@@ -73,6 +73,13 @@ impl Scheduler {
         Ok(())
     }
 
+    /// Tells the checker when requests have waited for the repeat of a read.
+    pub fn note_stalls(&mut self) {
+        for at_ns in &self.network.borrow().disk.reads.failures_ns {
+            self.checker.note_stall(*at_ns..at_ns + REREAD_NS);
+        }
+    }
+
     /// Lets everything move until it is `done`, within so many nanoseconds of simulated time.
     fn settle(
         &mut self,

@@ -1,5 +1,7 @@
-//! A segment whose records are on the disk. It has an [`Outline`], and memory only while its
-//! records are loaded. Without memory it is *cold*.
+//! A *cold* segment, whose records are on the disk. It has an [`Outline`], and [`Windows`] with the
+//! records that are loaded.
+
+use std::ops::Range;
 
 use ringway_memory::SegmentMemory;
 use ringway_protocol::{Record, record};
@@ -7,8 +9,17 @@ use ringway_protocol::{Record, record};
 use super::Segment;
 use super::marks::Marks;
 use super::moves::{Moved, Moves};
-use super::outline::Outline;
+use super::outline::{Outline, PLAIN, visit_records};
+use super::windows::Windows;
 use crate::clock::Now;
+
+/// Where the records of a window were put, and where they are in its memory.
+#[derive(Debug)]
+pub(crate) struct Arrangement {
+    pub offsets: Range<u32>,
+    pub moves: Moves,
+    pub bytes: u32,
+}
 
 /// Consecutive messages that were scheduled. Their records are stored under the sequences that they
 /// had then, from `sequence` on.
@@ -20,21 +31,41 @@ pub(super) struct Origin {
 }
 
 impl Segment {
-    /// Returns true if the records are not in memory.
+    /// Returns true if the segment has no memory of its own.
     #[inline]
     pub fn is_cold(&self) -> bool {
-        self.memory.is_none()
+        self.outline.is_some()
     }
 
-    /// Returns the outline, if the segment is or was cold.
+    /// Returns true if the record of a message is in memory.
+    pub fn has_record(&self, sequence: u64) -> bool {
+        self.windows.as_ref().is_none_or(|windows| windows.loaded(self.index(sequence)).is_some())
+    }
+
+    /// Returns the outline, if the segment is cold.
     #[inline]
     pub fn outline(&self) -> Option<&Outline> {
         self.outline.as_deref()
     }
 
+    /// Returns the windows of a cold segment.
+    pub fn windows(&self) -> &Windows {
+        self.windows.as_deref().expect("the segment is cold")
+    }
+
+    /// Returns the windows, if the segment is cold.
+    pub fn windows_mut(&mut self) -> Option<&mut Windows> {
+        self.windows.as_deref_mut()
+    }
+
     /// Makes a slot without memory a cold segment that counts for this capacity.
     pub fn begin_cold(&mut self, capacity: usize) {
-        (self.outline, self.is_plain) = (Some(Box::new(Outline::new(capacity as u32))), false);
+        self.make_cold(Outline::new(capacity as u32));
+    }
+
+    fn make_cold(&mut self, outline: Outline) {
+        (self.outline, self.windows) = (Some(Box::new(outline)), Some(Box::default()));
+        self.is_plain = false;
     }
 
     /// Returns a record with at least the attributes by which a message is queued. It needs no
@@ -46,6 +77,16 @@ impl Segment {
             None => self.from(offset),
         };
         record::first(bytes).expect("a stored record is whole").0
+    }
+
+    /// Returns the bytes of the attributes that the outline keeps of a message which is not gone.
+    pub fn stub_bytes(&self, index: u32) -> usize {
+        let mut bytes = self.outline().map_or(0, |outline| outline.stub(index).0.len());
+        if !self.is_cold() {
+            let record = self.record(self.offset_of(self.first_sequence + u64::from(index)));
+            visit_records(record, |_, stub| bytes = stub.len());
+        }
+        bytes - PLAIN.len()
     }
 
     /// Appends the outlines of records to a cold segment. Returns false if they do not fit.
@@ -113,19 +154,20 @@ impl Segment {
         }
     }
 
-    /// Returns the first index and the length of each run of messages that are needed or kept.
-    pub fn stretches(&self) -> impl Iterator<Item = (u32, u32)> + '_ {
-        let mut index = 0;
+    /// Returns the first index and the length of each run of messages in a range that are needed or
+    /// kept.
+    pub fn stretches(&self, indices: Range<u32>) -> impl Iterator<Item = (u32, u32)> + '_ {
+        let Range { start: mut index, end } = indices;
         std::iter::from_fn(move || {
-            let (erased, count) = self.done.next_of_use(index, self.messages);
+            let (erased, count) = self.done.next_of_use(index, end);
             index += erased + count;
             (count > 0).then_some((index - count, count))
         })
     }
 
     /// Like [`Segment::stretches`], but each run has consecutive origins, and also the first one.
-    pub fn stored_runs(&self) -> impl Iterator<Item = (u32, u32, u64)> + '_ {
-        self.stretches().flat_map(move |(mut index, count)| {
+    pub fn stored_runs(&self, indices: Range<u32>) -> impl Iterator<Item = (u32, u32, u64)> + '_ {
+        self.stretches(indices).flat_map(move |(mut index, count)| {
             let end = index + count;
             std::iter::from_fn(move || {
                 let (first, (origin, until)) = (index, self.origin_of(index));
@@ -135,50 +177,38 @@ impl Segment {
         })
     }
 
-    /// Makes the segment cold, and returns its memory.
+    /// Makes a segment with memory cold, and returns the memory.
     pub fn evict(&mut self) -> Option<SegmentMemory> {
-        if self.outline.is_none() {
-            let mut outline = Outline::new(self.capacity() as u32);
-            if self.moves.is_empty() {
-                outline.push_records(self.bytes());
-            } else {
-                for (index, count) in self.stretches() {
-                    let offset = self.offset_of(self.first_sequence + u64::from(index));
-                    outline.skip_to(index, offset);
-                    outline.push_records(self.records(offset, self.span(offset, count)));
-                }
-                outline.skip_to(self.messages, outline.len());
+        let mut outline = Outline::new(self.capacity() as u32);
+        if self.moves.is_empty() {
+            outline.push_records(self.bytes());
+        } else {
+            for (index, count) in self.stretches(0..self.messages) {
+                let offset = self.offset_of(self.first_sequence + u64::from(index));
+                outline.skip_to(index, offset);
+                outline.push_records(self.records(offset, self.span(offset, count)));
             }
-            (self.outline, self.is_plain) = (Some(Box::new(outline)), false);
-            self.shrink_outline();
+            outline.skip_to(self.messages, outline.len());
         }
+        self.make_cold(outline);
+        self.shrink_outline();
         (self.marks, self.moves) = (Marks::default(), Moves::default());
         self.memory.take()
     }
 
-    /// Returns where the records of the stretches will be if they are loaded one after the other.
-    /// The outline may forget some of them before they have been read.
-    pub fn plan_load(&self) -> Moves {
+    /// Arranges the records of some stretches one after the other. Returns `None` if there are
+    /// none. The outline may forget some of them before they have been read.
+    pub fn arrange(&self, stretches: &[(u32, u32)]) -> Option<Arrangement> {
         let outline = self.outline().expect("the segment is cold");
-        let mut is_at = 0;
-        let moved = self.stretches().map(|(index, count)| {
-            let (was_at, end) = (outline.offset_of(index), outline.offset_of(index + count));
-            is_at += end - was_at;
-            Moved::new(was_at, is_at - (end - was_at), index)
-        });
-        let moves = Moves::new(moved.collect());
-        assert!(is_at == self.bytes_of_use(), "the records have the lengths of their outline");
-        moves
-    }
-
-    /// Gives a cold segment the records that [`Segment::plan_load`] has planned.
-    pub fn load(&mut self, moves: Moves, memory: SegmentMemory) {
-        (self.moves, self.memory) = (moves, Some(memory));
-    }
-
-    /// Returns the bytes of the memory that was loaded, or 0.
-    pub fn loaded_bytes(&self) -> u64 {
-        self.outline.as_ref().and(self.memory.as_ref()).map_or(0, |it| it.capacity() as u64)
+        let (mut moved, mut bytes, mut offsets) = (Vec::new(), 0, None::<Range<u32>>);
+        for (index, count) in stretches.iter().copied() {
+            let (start, end) = (outline.offset_of(index), outline.offset_of(index + count));
+            moved.extend((stretches.len() > 1).then(|| Moved::new(start, bytes, index)));
+            offsets.get_or_insert(start..end).end = end;
+            bytes += end - start;
+        }
+        let moves = if moved.is_empty() { Moves::default() } else { Moves::new(moved) };
+        Some(Arrangement { offsets: offsets?, moves, bytes })
     }
 
     /// Forgets the erased messages of a segment with an outline, which then counts only for the
@@ -186,7 +216,7 @@ impl Segment {
     pub(super) fn compact_outline(&mut self) -> u64 {
         let before = self.outline().expect("the segment has an outline");
         let mut after = Outline::new(self.bytes_of_use());
-        for (first, count) in self.stretches() {
+        for (first, count) in self.stretches(0..self.messages) {
             after.skip_to(first, before.offset_of(first));
             for (mut alike, length) in before.lengths_from(after.len()) {
                 while alike > 0 && after.messages() < first + count {

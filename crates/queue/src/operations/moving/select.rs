@@ -171,7 +171,7 @@ impl Walk<'_> {
         if filter.job.as_ref().is_some_and(is_other) || queue.has_expired(segments, one, self.now) {
             return true;
         }
-        if !segments.is_ready(one.segment) {
+        if !segments.is_ready(one) {
             return false;
         }
         let bytes = segments[one.segment].records(one.offset, one.bytes);

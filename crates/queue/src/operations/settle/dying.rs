@@ -33,8 +33,8 @@ impl Store {
     /// Turns messages of a group into dead letters, one by one. They must be neither leased nor
     /// ready. `claimed` tells whether they keep their keys busy.
     ///
-    /// Messages over the limit of this turn follow in the next ones. A message that is too large
-    /// for the dead-letter queue is tried again later. After any other refusal, the remaining
+    /// Messages over the limits of this turn or of the disk follow later. A message that is too
+    /// large for the dead-letter queue is tried again later. After any other refusal, the remaining
     /// messages are tried again later together with the refused one.
     #[cold]
     pub(crate) fn dead_letter(
@@ -47,7 +47,10 @@ impl Store {
     ) {
         let GroupSlot { slot, group } = holder;
         while piece.count > 0 {
-            if self.dead_letters_left == 0 || !self.segments.is_ready(piece.segment) {
+            if self.dead_letters_left == 0
+                || self.segments.changes.lacks_room(slot)
+                || !self.segments.is_ready(&piece)
+            {
                 return self.postpone_dead_letter(holder, piece, reason, claimed, now);
             }
             self.dead_letters_left -= 1;
@@ -122,6 +125,7 @@ impl Store {
         let is_last = log.kept.is_none() && log.needing(segment, message.sequence) == 1;
         let leeway = if is_last { Leeway::Unlimited } else { Leeway::Twice };
         let outcome = self.put_dead_letters(slot, &dead_letters, groups.len() as u32, leeway, now);
+        self.segments.changes.journal.use_room(dead_letters.len());
         self.dead_letter = dead_letters;
         let outcome = outcome.map(|first| {
             self.catalog.at_mut(slot).end_dead_job(

@@ -26,6 +26,8 @@ pub(crate) const REFUSED_MS: u32 = 1_000;
 const PUT_OFF_MS: u32 = 1;
 /// Milliseconds until the next attempt to make a dead letter whose record is being loaded.
 pub(crate) const LOADED_MS: u32 = 10;
+/// Milliseconds until the next attempt to make a dead letter for which the log has no room.
+pub(crate) const NO_ROOM_MS: u32 = 100;
 
 /// Nanoseconds between two reports of late consumers in the log.
 const LATE_NS: u64 = 500_000_000;
@@ -246,7 +248,7 @@ impl Store {
     }
 
     /// Postpones dead letters because this turn has reached its limit, or until their records are
-    /// loaded.
+    /// loaded or the log has room.
     #[cold]
     pub(crate) fn postpone_dead_letter(
         &mut self,
@@ -256,8 +258,15 @@ impl Store {
         claimed: bool,
         now: Now,
     ) {
-        let is_cold = self.segments[piece.segment].is_cold();
-        let due_ns = deadline_ns(now.ns, if is_cold { LOADED_MS } else { PUT_OFF_MS });
+        let is_cold = !self.segments[piece.segment].has_record(piece.sequence);
+        let pause_ms = match (self.segments.changes.lacks_room(holder.slot), is_cold) {
+            // Each attempt for an expired message is recorded.
+            (true, _) if reason == Reason::Expired => REFUSED_MS,
+            (true, _) => NO_ROOM_MS,
+            (false, true) => LOADED_MS,
+            (false, false) => PUT_OFF_MS,
+        };
+        let due_ns = deadline_ns(now.ns, pause_ms);
         if reason == Reason::Expired {
             // The next check finds that the messages have expired, and tries again.
             return self.keep_back(holder, piece, claimed, due_ns);
@@ -414,9 +423,16 @@ impl Store {
         self.delayed_of(GroupSlot { slot, group }).timer = None;
         while *left > 0 {
             let first = self.delayed_of(GroupSlot { slot, group }).take_first(now.ns);
-            let Some(DelayedPiece { piece, due_ns, dead_letter_reason, .. }) = first else { break };
+            let Some(entry @ DelayedPiece { piece, due_ns, dead_letter_reason, .. }) = first else {
+                break;
+            };
             *left = left.saturating_sub(piece.count);
-            if let Some(reason) = dead_letter_reason {
+            if dead_letter_reason.is_some() && self.segments.changes.lacks_room(slot) {
+                // The log has the first attempt, and needs no change for each further one.
+                let wake_ns = deadline_ns(now.ns, NO_ROOM_MS);
+                self.delayed_of(GroupSlot { slot, group })
+                    .insert(DelayedPiece { wake_ns, ..entry });
+            } else if let Some(reason) = dead_letter_reason {
                 self.dead_letter(GroupSlot { slot, group }, piece, reason, true, now);
             } else if due_ns <= now.ns {
                 self.make_ready(GroupSlot { slot, group }, piece, now);

@@ -73,7 +73,7 @@ impl Queue {
         let fits = |queue: &Self, selection: &Selection, one: &Piece| {
             selection.wants_more(limits)
                 && (selection.count == 0 || one.bytes <= selection.left(limits).bytes_max)
-                && segments.is_ready(one.segment)
+                && segments.is_ready(one)
                 && !queue.has_expired(segments, one, now)
         };
         for _ in 0..keys_max {

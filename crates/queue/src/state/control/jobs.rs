@@ -113,6 +113,11 @@ struct Awaited {
 }
 
 impl Jobs {
+    /// Estimates the bytes of the outcomes and notes, with their index.
+    pub fn stored_bytes(&self) -> usize {
+        self.finished_count * (size_of::<(Job, Links)>() + 24) + self.notes_bytes
+    }
+
     pub fn new(queue: u32, seed: u64, group: usize) -> Self {
         let (slots, finished, unrecorded, notes, cancelling) = Default::default();
         let index = Index::default();

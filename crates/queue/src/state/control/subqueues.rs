@@ -12,9 +12,12 @@ use std::ops::Range;
 use super::limits::Tenants;
 use super::names::Names;
 use crate::containers::slab::{NIL, Slab};
+use crate::limits::PLANNED_RUNS_MAX;
 use crate::log::cursor::Cursor;
 use crate::log::logs::priority_of;
 use crate::log::piece::{Budget, Piece};
+use crate::log::readers::Way;
+use crate::log::reading::{Next, Plan};
 use crate::log::segments::Segments;
 use crate::state::selection::Selection;
 
@@ -23,6 +26,13 @@ const SKIPPED_PER_CALL_MAX: u32 = 16_384;
 
 /// So many entries without a message never cause the subqueues to be built again.
 const STALE_MIN: usize = 1_024;
+
+/// A group, and one log of its queue.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct GroupLog {
+    pub group: usize,
+    pub priority: usize,
+}
 
 /// The subqueues of one group.
 #[derive(Debug)]
@@ -192,7 +202,7 @@ impl Subqueues {
     /// adjacent.
     pub fn next_run(
         &mut self,
-        priority: usize,
+        GroupLog { group, priority }: GroupLog,
         cursor: &mut Cursor,
         segments: &Segments,
         tenants: &mut Tenants,
@@ -211,20 +221,61 @@ impl Subqueues {
             *skipped += 1;
             of_priority.pop(slot?, sequence, VecDeque::push_front);
         };
-        selection.is_cold = !segments.is_ready(piece.segment);
-        if !segments[piece.segment].is_plain() {
-            segments.read_ahead(piece.segment);
-        }
+        let budget = Budget { messages_max, bytes_max: bytes_left };
+        let next = Next { way: Way::InTurn(group), slot: piece.segment, sequence: first, budget };
+        let loaded = segments.in_memory(next, |plan| of_priority.plan(cursor, segments, plan));
+        selection.is_cold = loaded == 0;
         if selection.is_cold {
             return None;
         }
-        let sequences = first..piece.end().min(first + u64::from(messages_max));
+        let sequences = first..piece.end().min(first + u64::from(messages_max.min(loaded)));
         let count = of_priority.pop_run(sequences, bytes_left, tenants, skipped);
         (count > 0).then(|| cursor.take_returned(segments, first, count).expect("they are ready"))
     }
 }
 
 impl Priority {
+    /// Adds the messages of the next turns to a plan. They are added by their sequences, so that
+    /// neighbours are read together whatever their tenants are.
+    #[cold]
+    fn plan(&self, cursor: &Cursor, segments: &Segments, plan: &mut Plan<'_>) {
+        let rounds = (PLANNED_RUNS_MAX / self.turns.len()).max(1);
+        let bytes_of_each = plan.horizon / self.turns.len() as u32;
+        let (mut upcoming, mut bytes) = (Vec::new(), 0);
+        for slot in self.turns.iter().copied().take(PLANNED_RUNS_MAX) {
+            let until = bytes + bytes_of_each;
+            for entry in self.entries(slot).take(rounds) {
+                upcoming.push(entry);
+                bytes += entry.1;
+                if bytes >= until {
+                    break;
+                }
+            }
+            if bytes >= plan.horizon {
+                break;
+            }
+        }
+        upcoming.sort_unstable();
+        let mut ready = None::<&Piece>;
+        for (sequence, bytes) in upcoming {
+            ready = ready.filter(|it| sequence < it.end()).or_else(|| cursor.ready_at(sequence));
+            if let Some(Piece { segment, .. }) = ready {
+                let index = segments[*segment].index(sequence);
+                plan.include(*segment, index..index + 1, bytes);
+            }
+        }
+    }
+
+    /// Returns the sequence and the bytes of each entry of a subqueue, the returned ones first.
+    fn entries(&self, slot: u32) -> impl Iterator<Item = (u64, u32)> + '_ {
+        let Subqueue { first, returned, .. } = self.subqueues[slot as usize];
+        let returned = self.returned.range((slot, 0)..).take(returned as usize);
+        let later = |entry: &Entry| (entry.next != NIL).then(|| self.later[entry.next]);
+        let appended = std::iter::successors(Some(first).filter(|it| it.bytes > 0), later);
+        let returned = returned.map(|((_, sequence), bytes)| (*sequence, *bytes));
+        returned.chain(appended.map(|entry| (entry.sequence, entry.bytes)))
+    }
+
     /// Removes entries in turn, as long as they have these sequences and fit. Returns their number.
     #[inline(never)]
     fn pop_run(

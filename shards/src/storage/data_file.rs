@@ -1,0 +1,164 @@
+//! A file of an open data directory: its descriptors, and how a log uses it.
+
+use std::fs::File;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use rustix::fs::{Advice, fadvise};
+
+use super::StorageError;
+use super::format::StoredFile;
+
+/// A file of a data directory. It is not deleted while another value than the
+/// [`Archive`](super::archive::Archive) refers to it.
+#[derive(Debug)]
+pub struct DataFile {
+    /// Its name, header and length. For a log file of this run, the length up to which it grows.
+    pub stored: StoredFile,
+    /// Its length now.
+    length: AtomicU64,
+    /// A backlog can have more files than a process may open, so only users keep it open.
+    open: Mutex<Weak<File>>,
+    direct: Mutex<Weak<File>>,
+    random: Mutex<Weak<File>>,
+    /// Whether this run has written to it through the page cache.
+    is_cached: AtomicBool,
+    syncs: AtomicU64,
+    usage: Mutex<Usage>,
+    is_retired: AtomicBool,
+}
+
+/// How a log uses a file of this run. Its lock is never held during a system call.
+#[derive(Debug, Default)]
+pub(super) struct Usage {
+    /// The end of the last write, which may still wait for room.
+    pub claimed: u64,
+    /// The offset at which the log asks for more room.
+    pub low_at: Option<u64>,
+    /// The bytes and syncs that are not counted for the load of the log yet.
+    pub load: (u64, u64),
+    /// The bytes that the last checkpoint did not need.
+    pub ended_bytes: u64,
+}
+
+impl DataFile {
+    /// Describes a file, which may be open already.
+    pub fn new(stored: StoredFile, open: Option<&Arc<File>>) -> Arc<Self> {
+        Arc::new(Self {
+            length: stored.bytes.into(),
+            stored,
+            open: Mutex::new(open.map(Arc::downgrade).unwrap_or_default()),
+            direct: Mutex::default(),
+            random: Mutex::default(),
+            is_cached: AtomicBool::new(false),
+            syncs: AtomicU64::new(0),
+            usage: Mutex::default(),
+            is_retired: AtomicBool::new(false),
+        })
+    }
+
+    /// Opens the file for reading, unless it is open.
+    ///
+    /// # Errors
+    /// See [`StorageError`].
+    pub fn open(&self) -> Result<Arc<File>, StorageError> {
+        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(file) = open.upgrade() {
+            return Ok(file);
+        }
+        let path = &self.stored.path;
+        let file = Arc::new(File::open(path).map_err(StorageError::at(path))?);
+        *open = Arc::downgrade(&file);
+        Ok(file)
+    }
+
+    /// Like [`DataFile::open`], for reads that bypass the page cache. Returns `None` if the file
+    /// system does not allow them.
+    pub(super) fn open_direct(&self) -> Option<Arc<File>> {
+        let mut open = self.direct.lock().unwrap_or_else(PoisonError::into_inner);
+        let file = open.upgrade().or_else(|| open_direct(&self.stored.path, false))?;
+        *open = Arc::downgrade(&file);
+        Some(file)
+    }
+
+    /// Like [`DataFile::open`], for reads after which the kernel should not read ahead.
+    pub(super) fn open_random(&self) -> Result<Arc<File>, StorageError> {
+        let mut open = self.random.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(file) = open.upgrade() {
+            return Ok(file);
+        }
+        // Without a free descriptor, that of the log may serve.
+        let Ok(file) = File::open(&self.stored.path).map(Arc::new) else { return self.open() };
+        // If the kernel refuses the advice, it only reads more.
+        let _ = fadvise(&file, 0, None, Advice::Random);
+        *open = Arc::downgrade(&file);
+        Ok(file)
+    }
+
+    /// Returns true if the page cache probably has the file.
+    pub(super) fn is_cached(&self) -> bool {
+        self.is_cached.load(Relaxed)
+    }
+
+    pub(super) fn note_cached(&self) {
+        self.is_cached.store(true, Relaxed);
+    }
+
+    /// Makes everything durable that can be read from the file. After a crash, or before a log has
+    /// synced its last write, some of it is only in the page cache.
+    ///
+    /// # Errors
+    /// See [`StorageError`].
+    pub fn sync(&self) -> Result<(), StorageError> {
+        self.syncs.fetch_add(1, Relaxed);
+        self.open()?.sync_data().map_err(StorageError::at(&self.stored.path))
+    }
+
+    /// Returns how often [`DataFile::sync`] was called, for a simulated disk.
+    pub fn syncs(&self) -> u64 {
+        self.syncs.load(Relaxed)
+    }
+
+    /// Returns the bytes of the file.
+    pub fn length(&self) -> u64 {
+        // Pairs with `set_length`: a log writes to new room only after its zeros.
+        self.length.load(Acquire)
+    }
+
+    pub(super) fn set_length(&self, bytes: u64) {
+        self.length.store(bytes, Release);
+    }
+
+    pub(super) fn usage(&self) -> MutexGuard<'_, Usage> {
+        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns true if the log should continue in its next file, although this one is not full.
+    #[inline]
+    pub fn is_retired(&self) -> bool {
+        self.is_retired.load(Relaxed)
+    }
+
+    pub(super) fn retire(&self) {
+        self.is_retired.store(true, Relaxed);
+    }
+
+    /// Returns true if the file is open.
+    pub fn is_open(&self) -> bool {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner).strong_count() > 0
+    }
+
+    /// Describes damage at an offset of this file.
+    pub fn damaged(&self, offset: u64, what: impl Into<String>) -> StorageError {
+        StorageError::Damaged { path: self.stored.path.clone(), offset, what: what.into() }
+    }
+}
+
+/// Opens a file so that reads or writes bypass the page cache, if its file system allows that.
+pub(super) fn open_direct(path: &Path, writes: bool) -> Option<Arc<File>> {
+    let mut options = File::options();
+    options.read(!writes).write(writes).custom_flags(libc::O_DIRECT).open(path).ok().map(Arc::new)
+}

@@ -1,0 +1,229 @@
+//! Writes all that is intact in a single host's directory to a new one.
+//!
+//! Each partition is [salvaged](Salvage) from the intact parts of the checkpoint and the intact
+//! entries after it. If its part of the checkpoint is damaged, all log files are tried instead, as
+//! the older ones still have most messages. The new directory has one checkpoint, and copies of the
+//! payloads.
+
+mod remains;
+
+use std::fs;
+use std::io;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use ringway_protocol::{Level, QueueOptions, Rejection};
+
+use self::remains::{Entry, Remains};
+use super::StorageError;
+use super::archive::Archive;
+use super::checkpoint::{offset_in, read_run};
+use super::files::FileSizes;
+use super::folder::{Folder, SETTINGS, names, random, sync_folder};
+use super::format::ALL;
+use super::inspect::{Damage, create_empty};
+use super::places::Places;
+use super::writer::CheckpointWriter;
+use crate::queue::cache::StoredRun;
+use crate::queue::partitions::Partitions;
+use crate::queue::{Loss, Salvage, Store, StoreConfig, fill_in};
+
+/// The folder within the new directory that has its files until they are complete. No server uses a
+/// directory with it.
+const UNFINISHED: &str = "unfinished";
+/// Bytes of payloads that are copied at once.
+const PART_BYTES: usize = 1 << 20;
+
+/// The result of a repair.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Repaired {
+    /// The damaged places of the old directory.
+    pub damages: Vec<Damage>,
+    /// What the new directory is known to lack.
+    pub losses: Vec<Loss>,
+    /// The partitions that have lost changes, such as acknowledgements or new options.
+    pub incomplete: Vec<u16>,
+    /// The queues and the messages of the new directory.
+    pub queues: u64,
+    /// See `queues`.
+    pub messages: u64,
+}
+
+/// A partition as far as it is intact.
+struct Salvaged {
+    store: Store,
+    places: Places,
+    losses: Vec<Loss>,
+    damages: Vec<Damage>,
+    has_lost_changes: bool,
+}
+
+/// Repairs a directory that no server uses. `target` must be empty or not exist.
+///
+/// # Errors
+/// See [`StorageError`]. The old directory is not changed, and no server uses an unfinished target.
+pub fn repair(path: &Path, target: &Path) -> Result<Repaired, StorageError> {
+    let folder = Folder::open_existing(path)?;
+    let mut remains = Remains::find(&folder)?;
+    create_empty(target)?;
+    let (unfinished, count) = (target.join(UNFINISHED), folder.partitions());
+    // Stored hashes need the same seed.
+    let new =
+        Folder::open(&unfinished, count, (folder.created_ms(), [random()[0], folder.seed()]))?;
+    let archive = Archive::open(Arc::new(new), FileSizes::default())?;
+    let mut writer = CheckpointWriter::create(&archive, (ALL, count), (1, 1))?;
+    let mut repaired = Repaired::default();
+    for partition in 0..count as u16 {
+        let salvaged = salvage(&folder, &mut remains, partition)?;
+        write(&salvaged, partition, &mut writer, target)?;
+        repaired.queues += salvaged.store.queues() as u64;
+        repaired.messages += salvaged.store.messages();
+        repaired.incomplete.extend(salvaged.has_lost_changes.then_some(partition));
+        repaired.losses.extend(salvaged.losses);
+        repaired.damages.extend(salvaged.damages);
+    }
+    writer.finish(|_| 0, (1, Vec::new()))?;
+    repaired.damages.append(&mut remains.damages);
+    repaired
+        .damages
+        .sort_by(|one, other| (&one.path, one.offset).cmp(&(&other.path, other.offset)));
+    repaired.damages.dedup();
+    drop(archive);
+    let files = names(&unfinished)?.into_iter().filter(|name| name != SETTINGS);
+    for name in files.chain([SETTINGS.to_owned()]) {
+        let from = unfinished.join(&name);
+        fs::rename(&from, target.join(name)).map_err(StorageError::at(&from))?;
+        sync_folder(target)?;
+    }
+    fs::remove_dir(&unfinished).map_err(StorageError::at(&unfinished))?;
+    Ok(repaired)
+}
+
+fn salvage(
+    folder: &Folder,
+    remains: &mut Remains,
+    partition: u16,
+) -> Result<Salvaged, StorageError> {
+    let defaults = QueueOptions { level: Level::Durable, ..QueueOptions::default() };
+    let config = StoreConfig::for_checkpoints(defaults, folder.seed());
+    let config = StoreConfig { partition: partition as u8, ..config };
+    let begin = || Salvage::new(config, Partitions::new(folder.partitions(), 1));
+    let parts = remains.parts(partition);
+    let mut usual = None;
+    if let Some(included) = remains.included(partition) {
+        let (mut salvage, mut places) = (begin(), remains.take_places(partition));
+        if !remains.is_checkpoint_whole {
+            salvage.note_loss(&[]);
+        }
+        for part in &parts {
+            apply(part, &mut salvage, &mut places)?;
+        }
+        let mut salvaged = replay(salvage, places, included, &remains.entries(partition, false)?)?;
+        let has_queues = remains
+            .queues(partition)
+            .iter()
+            .all(|id| salvaged.store.name(*id).is_ok() || remains.is_checkpoint_whole);
+        salvaged.has_lost_changes |= !has_queues || parts.iter().any(|part| !part.is_valid);
+        if remains.is_checkpoint_whole || !salvaged.has_lost_changes && salvaged.losses.is_empty() {
+            return Ok(salvaged);
+        }
+        usual = Some(salvaged);
+    }
+    let mut salvage = begin();
+    for part in &parts {
+        match part.is_valid {
+            true => salvage.apply_definitions(&part.read()?),
+            false => salvage.note_loss(&part.read()?),
+        }
+    }
+    let mut of_logs = replay(salvage, Places::default(), 0, &remains.entries(partition, true)?)?;
+    of_logs.has_lost_changes |= !parts.is_empty();
+    Ok(usual.filter(|it| it.store.messages() >= of_logs.store.messages()).unwrap_or(of_logs))
+}
+
+fn apply(entry: &Entry, salvage: &mut Salvage, places: &mut Places) -> Result<(), StorageError> {
+    let changes = entry.read()?;
+    if !entry.is_valid {
+        salvage.note_loss(&changes);
+        return Ok(());
+    }
+    salvage.apply(&changes, |payload| {
+        places.add(payload, (&entry.file, entry.start() + offset_in(&changes, payload.bytes)));
+    });
+    Ok(())
+}
+
+/// Applies the entries after the index `last`, and verifies the payloads that are needed then.
+fn replay(
+    mut salvage: Salvage,
+    mut places: Places,
+    mut last: u64,
+    entries: &[Entry],
+) -> Result<Salvaged, StorageError> {
+    let mut has_lost_changes = false;
+    for entry in entries {
+        if entry.header.index <= last {
+            continue;
+        }
+        if entry.is_valid
+            && entry.header.index > std::mem::replace(&mut last, entry.header.index) + 1
+        {
+            has_lost_changes = true;
+            salvage.note_loss(&[]);
+        }
+        has_lost_changes |= !entry.is_valid;
+        apply(entry, &mut salvage, &mut places)?;
+    }
+    let mut damages = Vec::new();
+    let (store, losses) = salvage.finish(&mut |run| check(&places, run, &mut damages));
+    Ok(Salvaged { store, places, losses, damages, has_lost_changes })
+}
+
+/// Returns the positions of a run that cannot be read, and adds the places to `damages`.
+fn check(places: &Places, run: StoredRun, damages: &mut Vec<Damage>) -> Vec<Range<u64>> {
+    let (mut lost, mut bytes) = (Vec::new(), Vec::new());
+    let (mut at, end) = (run.first, run.first + u64::from(run.count));
+    while at < end {
+        let Some(extent) = places.find(run.key, at) else {
+            let next = places.after(Some((run.key, at))).next().filter(|it| it.0 == run.key);
+            let until = next.map_or(end, |(_, next)| next.first.min(end));
+            lost.push(std::mem::replace(&mut at, until)..until);
+            continue;
+        };
+        let part = extent.part(at..end);
+        for (block, error) in part.unreadable_blocks(&mut bytes) {
+            lost.push(block.first.max(at)..block.end().min(end));
+            damages.push(error.into());
+        }
+        at = part.end();
+    }
+    lost
+}
+
+fn write(
+    Salvaged { store, places, .. }: &Salvaged,
+    partition: u16,
+    writer: &mut CheckpointWriter,
+    target: &Path,
+) -> Result<(), StorageError> {
+    let (mut last, mut failed) = ((None, Vec::new()), None);
+    let mut add = |mut changes: &[u8]| {
+        while !changes.is_empty() && store.queues() > 0 {
+            let mut filled = Vec::new();
+            let used = fill_in(changes, (&mut filled, PART_BYTES), |run, out| {
+                let read = read_run(places, run, &mut last, out).map_err(|it| failed = Some(it));
+                read.ok().flatten().ok_or(Rejection::malformed("a payload has no place"))
+            });
+            changes = &changes[used.map_err(io::Error::other)?..];
+            writer.add_filled(partition, &filled).map_err(|error| {
+                failed = Some(error);
+                io::Error::other("it cannot be written")
+            })?;
+        }
+        Ok(())
+    };
+    let written = store.write_state(&mut add);
+    written.map_err(|error| failed.unwrap_or_else(|| StorageError::at(target)(error)))
+}

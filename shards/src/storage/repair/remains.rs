@@ -1,0 +1,330 @@
+//! Finds the intact entries of a damaged directory, and the damaged places between them.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::sync::Arc;
+
+use ringway_protocol::QueueId;
+
+use crate::storage::StorageError;
+use crate::storage::checkpoint::Contents;
+use crate::storage::checksum::crc32c;
+use crate::storage::entries::read_part;
+use crate::storage::extent::DataFile;
+use crate::storage::folder::{Folder, SUFFIX, file_name, names, read_header};
+use crate::storage::format::{
+    ALL, CONTENTS, ENTRY_HEADER_BYTES, EntryHeader, FILE_HEADER_BYTES, FileHeader, FileKind,
+    PARTITIONS_MAX, PLACES, StoredFile,
+};
+use crate::storage::inspect::Damage;
+use crate::storage::places::Places;
+use crate::storage::reading::search_entries;
+use crate::storage::replicated::CLUSTER;
+
+const START: u64 = FILE_HEADER_BYTES as u64;
+
+/// An entry of a log file or a checkpoint.
+#[derive(Clone, Debug)]
+pub(super) struct Entry {
+    pub file: Arc<DataFile>,
+    offset: u64,
+    pub header: EntryHeader,
+    /// False if its checksum is wrong. Even its header may be wrong then.
+    pub is_valid: bool,
+}
+
+impl Entry {
+    /// Returns where its changes begin.
+    pub fn start(&self) -> u64 {
+        self.offset + ENTRY_HEADER_BYTES as u64
+    }
+
+    /// Reads its changes.
+    pub fn read(&self) -> Result<Vec<u8>, StorageError> {
+        let (file, mut changes) = (self.file.open()?, Vec::new());
+        let read = read_part(&file, (self.start(), self.header.length.into()), &mut changes);
+        read.or_else(|error| if self.is_valid { Err(error) } else { Ok(()) })
+            .map_err(StorageError::at(&self.file.stored.path))?;
+        Ok(changes)
+    }
+
+    fn end(&self) -> u64 {
+        self.offset + self.header.bytes() as u64
+    }
+}
+
+/// What is left of a directory.
+#[derive(Debug, Default)]
+pub(super) struct Remains {
+    pub damages: Vec<Damage>,
+    pub is_checkpoint_whole: bool,
+    /// The log files, oldest first, each with the seed of its checksums.
+    logs: Vec<(Arc<DataFile>, u32)>,
+    parts: Vec<Entry>,
+    /// `None` if this part of the checkpoint is lost.
+    contents: Option<Contents>,
+    places: Vec<Places>,
+    /// The entries of each partition in the files after the checkpoint, and in all files.
+    entries: [Option<Vec<Vec<Entry>>>; 2],
+}
+
+impl Remains {
+    /// Lists the files by their names, since their headers may be damaged, and reads the
+    /// checkpoint.
+    pub fn find(folder: &Folder) -> Result<Self, StorageError> {
+        let (mut remains, mut files) = (Self::default(), BTreeMap::new());
+        for name in names(folder.path())? {
+            let Some(named) = header_by_name(folder, &name) else { continue };
+            if named.owner == CLUSTER {
+                let why = "the other hosts of its cluster have all messages: let this host join \
+                           again with an empty directory";
+                return Err(StorageError::at(folder.path())(io::Error::other(why)));
+            }
+            files.insert(named.name(), remains.open(&folder.path().join(name), named)?);
+        }
+        let of_kind = |kind| files.values().filter(move |(it, _)| it.stored.header.kind == kind);
+        remains.logs = of_kind(FileKind::Log).cloned().collect();
+        remains.logs.sort_by_key(|(file, _)| file.stored.header.number);
+        // The newest one of each owner. Before format 5, each partition had its own.
+        let newest = of_kind(FileKind::Checkpoint).map(|it| (it.0.stored.header.owner, it));
+        let mut newest = BTreeMap::from_iter(newest);
+        remains.places = vec![Places::default(); folder.partitions()];
+        remains.is_checkpoint_whole = true;
+        if let Some(checkpoint) = newest.remove(&ALL) {
+            remains.add_parts(checkpoint)?;
+            let file = |name @ (kind, owner, number)| {
+                files.get(&name).map(|it| it.0.clone()).unwrap_or_else(|| {
+                    let header = folder.header(kind, owner, number);
+                    let path = folder.path().join(file_name(&header));
+                    DataFile::new(StoredFile { path, header, bytes: 0 }, None)
+                })
+            };
+            remains.read_places(checkpoint.0.stored.header.version, file)?;
+            return Ok(remains);
+        }
+        let last = |partition| newest.get(&partition).map_or(0, |it| it.0.stored.header.number);
+        let partitions = (0..folder.partitions() as u16).map(|it| (last(it), Vec::new())).collect();
+        remains.contents = Some(Contents { partitions, ..Contents::default() });
+        newest.values().try_for_each(|checkpoint| remains.add_parts(checkpoint))?;
+        Ok(remains)
+    }
+
+    /// Returns the parts of the checkpoint with the changes of a partition.
+    pub fn parts(&self, partition: u16) -> Vec<Entry> {
+        self.parts.iter().filter(|part| part.header.partition == partition).cloned().collect()
+    }
+
+    /// Returns the last entry of a partition that the checkpoint includes, if that is known.
+    pub fn included(&self, partition: u16) -> Option<u64> {
+        self.contents.as_ref()?.partitions.get(usize::from(partition)).map(|(last, _)| *last)
+    }
+
+    /// Returns the queues that a partition had then.
+    pub fn queues(&self, partition: u16) -> &[QueueId] {
+        let of_partition =
+            self.contents.as_ref().and_then(|it| it.partitions.get(usize::from(partition)));
+        of_partition.map_or(&[], |(_, queues)| queues)
+    }
+
+    /// Removes and returns the places of their payloads.
+    pub fn take_places(&mut self, partition: u16) -> Places {
+        std::mem::take(&mut self.places[usize::from(partition)])
+    }
+
+    /// Removes and returns the entries of a partition in `all` log files, or in those after the
+    /// checkpoint.
+    pub fn entries(&mut self, partition: u16, all: bool) -> Result<Vec<Entry>, StorageError> {
+        if self.entries[usize::from(all)].is_none() {
+            self.entries[usize::from(all)] = Some(self.read_logs(all)?);
+        }
+        let entries = self.entries[usize::from(all)].as_mut().expect("they were just read");
+        Ok(std::mem::take(&mut entries[usize::from(partition)]))
+    }
+
+    /// Returns a file and the seed of its checksums. `named` is what its name says.
+    fn open(
+        &mut self,
+        path: &Path,
+        named: FileHeader,
+    ) -> Result<(Arc<DataFile>, u32), StorageError> {
+        let file = File::open(path).map_err(StorageError::at(path))?;
+        let bytes = file.metadata().map_err(StorageError::at(path))?.len();
+        let (header, seed) = match read_header(path) {
+            Ok(header) if header.folder == named.folder => (header, header.seed()),
+            Ok(_) => {
+                let why = "this file belongs to another data directory: move it away";
+                return Err(StorageError::at(path)(io::Error::other(why)));
+            }
+            Err(error @ StorageError::Newer { .. }) => return Err(error),
+            Err(error) => {
+                self.damages.push(error.into());
+                let mut start = [0; FILE_HEADER_BYTES];
+                // Zeros are as good as other wrong bytes.
+                let _ = file.read_at(&mut start, 0);
+                // The seed is the checksum of the header, which may have survived in either form.
+                let (covered, stored) = start.split_last_chunk().expect("it has a checksum");
+                let fits = |seed: &u32| {
+                    search_entries((&file, START), *seed, |_, _| true).unwrap_or(false)
+                };
+                (named, Some(u32::from_le_bytes(*stored)).filter(fits).unwrap_or(crc32c(covered)))
+            }
+        };
+        Ok((DataFile::new(StoredFile { path: path.to_owned(), header, bytes }, None), seed))
+    }
+
+    fn add_parts(&mut self, (file, seed): &(Arc<DataFile>, u32)) -> Result<(), StorageError> {
+        let (valid, mut at) = (valid_entries(file, *seed)?, START);
+        let is_complete = valid.last().is_some_and(|last| last.header.length == 0);
+        let ends = valid.iter().map(|part| (part.offset, Some(part)));
+        for (offset, part) in ends.chain((!is_complete).then_some((u64::MAX, None))) {
+            if at < offset {
+                self.is_checkpoint_whole = false;
+                let damaged = self.note_damage(file, at, offset.min(file.length()))?;
+                self.parts.extend(damaged);
+            }
+            self.parts.extend(part.cloned());
+            at = part.map_or(at, Entry::end);
+        }
+        Ok(())
+    }
+
+    fn read_places(
+        &mut self,
+        version: u16,
+        file: impl Fn((FileKind, u16, u64)) -> Arc<DataFile>,
+    ) -> Result<(), StorageError> {
+        let of_kind =
+            |kind| self.parts.iter().filter(move |it| it.is_valid && it.header.partition == kind);
+        let contents = of_kind(CONTENTS).next().map(Entry::read).transpose()?;
+        self.contents = contents.and_then(|it| Contents::decode(&it));
+        let Some(contents) = &self.contents else { return Ok(()) };
+        let files = Vec::from_iter(contents.files.iter().copied().map(file));
+        for part in of_kind(PLACES) {
+            let bytes = part.read()?;
+            if let Some((partition, extents)) = bytes.split_first()
+                && let Some(places) = self.places.get_mut(usize::from(*partition))
+            {
+                // The payloads of an extent that is missing are reported as lost.
+                let _ = places.decode(extents, &files, version);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the files from the newest to the oldest. Entries after a write that a crash has cut
+    /// off were never acknowledged, and a later file has their indices again.
+    fn read_logs(&mut self, all: bool) -> Result<Vec<Vec<Entry>>, StorageError> {
+        let mut entries = vec![Vec::<Entry>::new(); PARTITIONS_MAX];
+        let mut later = [None; PARTITIONS_MAX];
+        for (file, seed) in self.logs.clone().iter().rev() {
+            let number = file.stored.header.number;
+            let is_later = |it: &Contents| number >= it.logs_from || it.open_logs.contains(&number);
+            if !all && !self.contents.as_ref().is_none_or(is_later) {
+                continue;
+            }
+            let (own, complete) = self.read_log(file, *seed)?;
+            let before = later;
+            for (at, entry) in own.into_iter().enumerate().rev() {
+                let (partition, index) = (usize::from(entry.header.partition), entry.header.index);
+                let Some(next) = before.get(partition) else { continue };
+                if at < complete || next.is_some_and(|next| index < next) {
+                    if entry.is_valid {
+                        later[partition] = Some(index);
+                    } else {
+                        self.damages.push(damage(file, entry.offset));
+                    }
+                    entries[partition].push(entry);
+                }
+            }
+        }
+        entries.iter_mut().for_each(|entries| entries.reverse());
+        Ok(entries)
+    }
+
+    /// Returns the entries of a log file, and how many of them are before the last write that may
+    /// have been cut off.
+    fn read_log(
+        &mut self,
+        file: &Arc<DataFile>,
+        seed: u32,
+    ) -> Result<(Vec<Entry>, usize), StorageError> {
+        let valid = valid_entries(file, seed)?;
+        let newest = valid.iter().map(|entry| entry.header).max_by_key(|header| header.synced);
+        let (mut all, mut complete, mut at, mut is_cut) = (Vec::new(), 0, START, false);
+        for entry in valid.into_iter().map(Some).chain([None]) {
+            let offset = entry.as_ref().map_or(file.length(), |entry| entry.offset);
+            if at < offset && newest.is_some_and(|newest| newest.says_synced(at)) {
+                all.extend(self.note_damage(file, at, offset)?);
+                complete = all.len();
+            } else if at < offset {
+                is_cut = true;
+                all.extend(guess_entries(file, at, offset)?);
+            }
+            let Some(entry) = entry else { break };
+            if entry.header.more == 0 && !is_cut {
+                complete = all.len() + 1;
+            }
+            at = entry.end();
+            all.push(entry);
+        }
+        Ok((all, complete))
+    }
+
+    fn note_damage(
+        &mut self,
+        file: &Arc<DataFile>,
+        from: u64,
+        to: u64,
+    ) -> Result<Vec<Entry>, StorageError> {
+        self.damages.push(damage(file, from));
+        guess_entries(file, from, to)
+    }
+}
+
+fn damage(file: &DataFile, offset: u64) -> Damage {
+    file.damaged(offset, "an entry that was stored is not valid any more").into()
+}
+
+/// Returns a header with the kind, the owner and the number in the name of a file.
+fn header_by_name(folder: &Folder, name: &str) -> Option<FileHeader> {
+    let owner = |word: &str| match word {
+        "all" => Some(ALL),
+        "cluster" => Some(CLUSTER),
+        number => number.parse().ok(),
+    };
+    let (kind, owner, number) = match Vec::from_iter(name.strip_suffix(SUFFIX)?.split('-'))[..] {
+        ["log", number, word] => (FileKind::Log, owner(word)?, number),
+        ["checkpoint", word, number] => (FileKind::Checkpoint, owner(word)?, number),
+        ["records", number] => (FileKind::Records, ALL, number),
+        _ => return None,
+    };
+    Some(folder.header(kind, owner, number.parse().ok()?))
+}
+
+fn valid_entries(file: &Arc<DataFile>, seed: u32) -> Result<Vec<Entry>, StorageError> {
+    let mut entries = Vec::new();
+    let searched = search_entries((&*file.open()?, START), seed, |offset, header| {
+        entries.push(Entry { file: file.clone(), offset, header, is_valid: true });
+        false
+    });
+    searched.map_err(StorageError::at(&file.stored.path))?;
+    Ok(entries)
+}
+
+/// Returns the entries in a damaged part of a file, as long as their headers look right.
+fn guess_entries(file: &Arc<DataFile>, mut at: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
+    let (open, mut entries, mut bytes) = (file.open()?, Vec::new(), [0; ENTRY_HEADER_BYTES]);
+    while open.read_exact_at(&mut bytes, at).is_ok() {
+        let header = EntryHeader::decode(&bytes);
+        let entry = Entry { file: file.clone(), offset: at, header, is_valid: false };
+        if header.index == 0 || entry.end() > end {
+            break;
+        }
+        at = entry.end();
+        entries.push(entry);
+    }
+    Ok(entries)
+}

@@ -1,0 +1,145 @@
+//! `ringway data repair`: damage costs only the damaged messages, and is never silent.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::time::Duration;
+
+use ringway_client::{NewMessage, Retry, TakeOptions};
+use serde_json::Value;
+
+use super::{Data, batch_of, damage, drain, write_checkpoints};
+use crate::command::{run, setting};
+
+const FLAGS: [&str; 2] = ["--shards=2", "--spin=0s"];
+const QUEUES: [&str; 3] = ["a", "b", "c"];
+
+fn payload(number: usize) -> String {
+    format!("<{number:5}>").repeat(40)
+}
+
+fn text(path: &Path) -> &str {
+    path.to_str().expect("a plain path")
+}
+
+/// Returns the report and the new directory, which must be valid.
+fn repair(data: &Data) -> (Value, Data) {
+    let new = Data::new();
+    let report = run(&["data", "repair", text(data.path()), "--to", text(new.path()), "--json"]);
+    let report = serde_json::from_str(&report.well()).expect("one document");
+    run(&["data", "check", text(new.path())]).well();
+    (report, new)
+}
+
+/// Returns the messages of all queues, including those that have got another name.
+fn emptied(data: &Data) -> Vec<String> {
+    let server = data.serve(&FLAGS);
+    let client = server.client();
+    let queues = client.list("").expect("listed");
+    queues.iter().flat_map(|it| drain(&client, it.queue, Duration::ZERO)).collect()
+}
+
+#[test]
+fn the_messages_around_a_damaged_one_are_recovered() {
+    for has_checkpoint in [false, true] {
+        let data = Data::new();
+        let server = data.serve(&FLAGS);
+        let client = server.client();
+        let queue = client.declare("jobs", None).expect("declared");
+        (0..100).for_each(|number| _ = client.put(queue, &[payload(number)]).expect("put"));
+        let ten = TakeOptions { messages_max: 10, acknowledged: true, ..Default::default() };
+        client.take(queue, &ten).expect("taken");
+        data.kill(server);
+        if has_checkpoint {
+            write_checkpoints(data.path());
+        }
+        damage(data.path(), payload(50).as_bytes());
+        let (report, new) = repair(&data);
+        let lost = |end: &str| report["lost"][0][end].as_u64().expect("a sequence") as usize;
+        let lost = lost("first")..=lost("last");
+        let most = if has_checkpoint { 16 } else { 1 };
+        assert!(lost.contains(&50) && lost.clone().count() <= most, "{report}");
+        let expected = (10..100).filter(|number| !lost.contains(number)).map(payload);
+        assert_eq!(emptied(&new), Vec::from_iter(expected));
+    }
+}
+
+#[test]
+fn damage_in_the_last_write_before_a_stop_is_not_taken_for_a_crash() {
+    let data = Data::new();
+    let server = data.serve(&FLAGS);
+    let queue = server.client().declare("jobs", None).expect("declared");
+    server.client().put(queue, &[payload(1)]).expect("put");
+    server.signal("TERM");
+    assert_eq!(server.ended().0.code(), Some(0));
+    damage(data.path(), payload(1).as_bytes());
+    let flags = ["serve", "--listen=127.0.0.1:0", "--until-stdin-ends", "--data"];
+    let said = run(&[&flags[..], &[text(data.path())]].concat()).one_line(78);
+    assert!(said.contains("damaged at byte") && said.contains("ringway data repair"), "{said}");
+}
+
+/// Puts, takes and rejects at random. Returns the payloads that are left.
+fn work(data: &Data, numbers: std::ops::Range<usize>, left: &mut BTreeSet<String>) {
+    let mut random = fastrand::Rng::with_seed(numbers.start as u64);
+    let server = data.serve(&FLAGS);
+    let client = server.client();
+    let queues = QUEUES.map(|name| client.declare(name, None).expect("declared"));
+    for number in numbers {
+        let (queue, message) = (queues[random.usize(..3)], NewMessage::new(payload(number)));
+        let message = match random.u8(..6) {
+            0 => message.key(random.u8(..4).to_string()),
+            1 => message.priority(2),
+            2 => message.delay(Duration::from_millis(1)),
+            3 => message.id(number.to_string()),
+            _ => message,
+        };
+        client.put_batch(queue, &batch_of(&message)).expect("put");
+        left.insert(payload(number));
+        if random.u8(..4) > 0 {
+            continue;
+        }
+        let taken = client.take(queue, &TakeOptions { messages_max: 1, ..Default::default() });
+        let taken = taken.expect("taken");
+        let Some(message) = taken.messages().next() else { continue };
+        if random.u8(..4) == 0 {
+            client.nack_with(&taken, &[taken.all()], Retry::Never).expect("rejected");
+        } else {
+            left.remove(&*String::from_utf8_lossy(message.record.payload));
+            client.ack(&taken, &[taken.all()]).expect("settled");
+        }
+    }
+    data.kill(server);
+}
+
+#[test]
+fn any_damage_leaves_a_valid_directory_and_is_reported() {
+    let (original, mut left) = (Data::new(), BTreeSet::new());
+    work(&original, 0..200, &mut left);
+    write_checkpoints(original.path());
+    work(&original, 200..400, &mut left);
+    let put = BTreeSet::from_iter((0..400).map(payload));
+    let mut random = fastrand::Rng::with_seed(setting("SEED", 1));
+    for round in 0..setting("REPAIRS", 20) {
+        let data = Data::new();
+        let mut files = Vec::new();
+        for entry in fs::read_dir(original.path()).expect("the test's own folder").flatten() {
+            let copy = data.path().join(entry.file_name());
+            let bytes = fs::copy(entry.path(), &copy).expect("there is room");
+            let is_used = bytes > 600 && copy.extension().is_some_and(|it| it == "ringway");
+            files.extend(is_used.then_some((copy, bytes)));
+        }
+        files.sort();
+        let (path, bytes) = &files[random.usize(..files.len())];
+        let (at, noise) = (random.u64(..*bytes), vec![random.u8(..); 1 << random.u8(..10)]);
+        File::options().write(true).open(path).unwrap().write_all_at(&noise, at).unwrap();
+        let (report, new) = repair(&data);
+        let found = BTreeSet::from_iter(emptied(&new));
+        let context = format!("round {round}: {} at {at} of {path:?}: {report}", noise.len());
+        assert!(found.is_subset(&put), "{context}");
+        assert!(found == left || report["damaged"][0].is_object(), "{context}");
+        // A damaged checkpoint can take the places of a partition's payloads along.
+        let most = if text(path).contains("checkpoint-") { 200 } else { 30 };
+        assert!(left.difference(&found).count() <= most, "{context}");
+    }
+}
