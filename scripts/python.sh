@@ -21,8 +21,9 @@ PATH=$environment/bin:$PATH
 pip install --quiet --disable-pip-version-check "clients/python[test]"
 
 cd clients/python
-ruff check --quiet --config pyproject.toml . ../../scripts/sandbox.py
-ruff format --check --quiet --config pyproject.toml . ../../scripts/sandbox.py
+scripts=(../../scripts/sandbox.py ../../bench/shapes.py)
+ruff check --quiet --config pyproject.toml . "${scripts[@]}"
+ruff format --check --quiet --config pyproject.toml . "${scripts[@]}"
 mypy
-mypy ../../scripts/sandbox.py
+mypy "${scripts[@]}"
 pytest "$@"

@@ -296,6 +296,20 @@ fn under_a_limit_on_data_puts_are_refused() {
 }
 
 #[test]
+fn under_a_limit_on_data_many_stored_queues_do_not_use_up_the_addresses() {
+    let data = tempfile::tempdir().expect("a temporary folder");
+    let flags = ["--shards=1", &format!("--data={}", data.path().display())];
+    let server = Server::start_as(limited("--data=270000000"), &flags);
+    let (client, mut random) = (server.client(), fastrand::Rng::with_seed(1));
+    let queues =
+        Vec::from_iter((0..400).map(|it| client.declare(&format!("q{it}"), None).unwrap()));
+    for _ in 0..1_000 {
+        let outcome = client.put(queues[random.usize(..400)], &[[7; 10_000]; 50]);
+        assert!(matches!(outcome, Ok(_) | Err(Error::Refused { .. })), "{outcome:?}");
+    }
+}
+
+#[test]
 fn more_memory_than_the_process_can_have_is_lowered() {
     let server =
         Server::start_as(limited("--as=500000000"), &["--shards", "1", "--memory", "8GiB"]);

@@ -127,14 +127,26 @@ fn tightest(usage: Usage, limits: [Option<u64>; 4]) -> Option<Limit> {
     known.min_by_key(|limit| limit.bytes)
 }
 
-/// If the address space of this process is limited, keeps the allocator from reserving 128 MiB of
-/// it for each shard. All threads then share one heap and may have to wait for each other when they
-/// allocate. Shards do not allocate for each message. Call this before threads are started.
+/// Makes the allocator sparing with addresses if they are limited. Call this before threads are
+/// started.
+///
+/// It then reserves no 128 MiB for each shard, so threads share one heap and may have to wait for
+/// each other. Shards do not allocate for each message. And large segments get mappings of their
+/// own: in the heap, small pieces would split their gaps, which count although they have no pages.
 pub fn save_addresses() {
     #[cfg(target_env = "gnu")]
-    if resource_limit(libc::RLIMIT_AS).0.is_some() {
-        // SAFETY: this sets a parameter of the allocator.
-        unsafe { libc::mallopt(libc::M_ARENA_MAX, 1) };
+    {
+        const MAPPED_FROM_BYTES: libc::c_int = 64 << 10;
+        let [addresses, data] =
+            [libc::RLIMIT_AS, libc::RLIMIT_DATA].map(|it| resource_limit(it).0.is_some());
+        if addresses {
+            // SAFETY: this sets a parameter of the allocator.
+            unsafe { libc::mallopt(libc::M_ARENA_MAX, 1) };
+        }
+        if addresses || data {
+            // SAFETY: as above.
+            unsafe { libc::mallopt(libc::M_MMAP_THRESHOLD, MAPPED_FROM_BYTES) };
+        }
     }
 }
 

@@ -18,7 +18,7 @@ const KEPT_HEADERS: [&str; 8] =
 /// The stub of a message without such attributes.
 pub const PLAIN: &[u8] = &[0; RECORD_HEADER_BYTES];
 /// Bytes of encoded lengths between two marks.
-const MARK_BYTES: usize = 128;
+const MARK_BYTES: usize = 48;
 /// Bytes of an attribute before its value: a tag and a length.
 const ATTRIBUTE_HEADER_BYTES: usize = 3;
 

@@ -27,6 +27,9 @@ const SKIPPED_PER_CALL_MAX: u32 = 16_384;
 /// So many entries without a message never cause the subqueues to be built again.
 const STALE_MIN: usize = 1_024;
 
+/// A plan visits at most so many messages for each run that it may have.
+const RUN_MESSAGES: usize = 8;
+
 /// A group, and one log of its queue.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct GroupLog {
@@ -239,14 +242,23 @@ impl Priority {
     /// neighbours are read together whatever their tenants are.
     #[cold]
     fn plan(&self, cursor: &Cursor, segments: &Segments, plan: &mut Plan<'_>) {
-        let rounds = (PLANNED_RUNS_MAX / self.turns.len()).max(1);
-        let bytes_of_each = plan.horizon / self.turns.len() as u32;
-        let (mut upcoming, mut bytes) = (Vec::new(), 0);
+        let tenants = self.turns.len();
+        let runs_of_each = (PLANNED_RUNS_MAX / tenants).max(1);
+        let bytes_of_each = plan.horizon / tenants as u32;
+        // The first sequence, the end and the bytes of adjacent messages of one tenant.
+        let (mut upcoming, mut bytes) = (Vec::<(u64, u64, u32)>::new(), 0);
         for slot in self.turns.iter().copied().take(PLANNED_RUNS_MAX) {
-            let until = bytes + bytes_of_each;
-            for entry in self.entries(slot).take(rounds) {
-                upcoming.push(entry);
-                bytes += entry.1;
+            let (until, before) = (bytes + bytes_of_each, upcoming.len());
+            for (sequence, length) in self.entries(slot).take(runs_of_each * RUN_MESSAGES) {
+                let is_full = upcoming.len() - before == runs_of_each;
+                match upcoming[before..].last_mut() {
+                    Some((_, end, sum)) if *end == sequence => {
+                        (*end, *sum) = (sequence + 1, *sum + length);
+                    }
+                    _ if is_full => break,
+                    _ => upcoming.push((sequence, sequence + 1, length)),
+                }
+                bytes += length;
                 if bytes >= until {
                     break;
                 }
@@ -257,11 +269,16 @@ impl Priority {
         }
         upcoming.sort_unstable();
         let mut ready = None::<&Piece>;
-        for (sequence, bytes) in upcoming {
-            ready = ready.filter(|it| sequence < it.end()).or_else(|| cursor.ready_at(sequence));
-            if let Some(Piece { segment, .. }) = ready {
-                let index = segments[*segment].index(sequence);
-                plan.include(*segment, index..index + 1, bytes);
+        for (mut first, end, bytes) in upcoming {
+            let average = bytes / (end - first) as u32;
+            while first < end {
+                ready = ready.filter(|it| first < it.end()).or_else(|| cursor.ready_at(first));
+                let count = ready.map_or(1, |it| it.end().min(end) - first) as u32;
+                if let Some(Piece { segment, .. }) = ready {
+                    let index = segments[*segment].index(first);
+                    plan.include(*segment, index..index + count, count * average);
+                }
+                first += u64::from(count);
             }
         }
     }
