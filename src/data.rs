@@ -328,8 +328,8 @@ fn recover(directory: &Path, target: &Path, json: bool) -> Printed {
     let mut lines = Vec::from_iter(damages.iter().map(place).chain(sentences));
     if !incomplete.is_empty() {
         lines.push(format!(
-            "changes of {} are lost: acknowledged messages may return, and the last puts or \
-             changes of queues may be missing",
+            "changes of {} are lost, so this list may be incomplete: check their queues, groups, \
+             schedules and numbers of messages; acknowledged ones may return",
             several(incomplete.len() as u64, "partition")
         ));
     }
@@ -357,6 +357,14 @@ fn describe(loss: &Loss) -> (String, Value) {
         Loss::Queue(queue) => {
             (format!("lost: the queue {queue}"), json!({ "what": "queue", "queue": queue }))
         }
+        Loss::Group { queue, name } => (
+            format!("lost: the group {name:?} of {queue}; create it before consumers start"),
+            json!({ "what": "group", "queue": queue, "name": name }),
+        ),
+        Loss::Schedule { queue, name } => (
+            format!("lost: the schedule {name:?} of {queue}"),
+            json!({ "what": "schedule", "queue": queue, "name": name }),
+        ),
         Loss::Instance { queue, id } => (
             format!("lost: the instance {id:?} of {queue}"),
             json!({ "what": "instance", "queue": queue, "id": id }),

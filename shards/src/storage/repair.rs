@@ -1,8 +1,9 @@
 //! Writes all that is intact in a single host's directory to a new one.
 //!
 //! Each partition is [salvaged](Salvage) from the intact parts of the checkpoint and the intact
-//! entries after it. If its part of the checkpoint is damaged, all log files are tried instead, as
-//! the older ones still have most messages. The new directory has one checkpoint, and copies of the
+//! entries after it. If its part of the checkpoint is damaged, the places there still lead to
+//! its messages. All log files are tried as well, and the result with more messages is used.
+//! The new directory has one checkpoint, and copies of the
 //! payloads.
 
 mod remains;
@@ -120,6 +121,9 @@ fn salvage(
         for part in &parts {
             apply(part, &mut salvage, &mut places)?;
         }
+        if let Some(part) = parts.iter().find(|part| !part.is_valid) {
+            hold_unnamed(&mut salvage, &places, part.file.stored.header.created_ms);
+        }
         let mut salvaged = replay(salvage, places, included, &remains.entries(partition, false)?)?;
         let has_queues = remains
             .queues(partition)
@@ -141,6 +145,19 @@ fn salvage(
     let mut of_logs = replay(salvage, Places::default(), 0, &remains.entries(partition, true)?)?;
     of_logs.has_lost_changes |= !parts.is_empty();
     Ok(usual.filter(|it| it.store.messages() >= of_logs.store.messages()).unwrap_or(of_logs))
+}
+
+/// Restores the messages that have a place, although the checkpoint's changes for them are damaged.
+fn hold_unnamed(salvage: &mut Salvage, places: &Places, wall_ms: u64) {
+    let mut bytes = Vec::new();
+    for (key, extent) in places.after(None) {
+        for block in extent.blocks() {
+            let run = StoredRun { key, first: block.first, count: block.count };
+            if salvage.lacks(run) && block.unreadable_blocks(&mut bytes).is_empty() {
+                salvage.hold(run, &bytes, wall_ms);
+            }
+        }
+    }
 }
 
 fn apply(entry: &Entry, salvage: &mut Salvage, places: &mut Places) -> Result<(), StorageError> {

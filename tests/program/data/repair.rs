@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
-use ringway_client::{NewMessage, Retry, TakeOptions};
+use ringway_client::{GroupFlags, NewMessage, Retry, Start, TakeOptions};
 use serde_json::Value;
 
 use super::{Data, batch_of, damage, drain, write_checkpoints};
@@ -63,6 +63,36 @@ fn the_messages_around_a_damaged_one_are_recovered() {
         let expected = (10..100).filter(|number| !lost.contains(number)).map(payload);
         assert_eq!(emptied(&new), Vec::from_iter(expected));
     }
+}
+
+#[test]
+fn messages_survive_the_damage_of_their_queue_in_the_checkpoint() {
+    let data = Data::new();
+    let server = data.serve(&FLAGS);
+    let client = server.client();
+    let [jobs, junk] = ["invoices", "junk"].map(|it| client.declare(it, None).expect("declared"));
+    client.create_group(jobs, "audit", Start::Earliest, GroupFlags::default()).expect("created");
+    for number in 0..50 {
+        client.put(jobs, &[payload(number)]).expect("put");
+        client.put(junk, &[[0; 9_000]]).expect("put");
+    }
+    client.put_long(jobs, &NewMessage::new(""), &[7; 70_000]).expect("put");
+    client.delete(junk).expect("deleted");
+    data.kill(server);
+    write_checkpoints(data.path());
+    let files = fs::read_dir(data.path()).expect("the test's own folder").flatten();
+    let path = files.map(|it| it.path()).find(|it| text(it).contains("checkpoint-")).unwrap();
+    let mut bytes = fs::read(&path).expect("it was written");
+    let at = bytes.windows(8).position(|it| it == b"invoices").expect("it has the queue");
+    // A byte of its options.
+    bytes[at - 96] ^= 1;
+    fs::write(path, bytes).expect("the test's own file");
+    let (report, new) = repair(&data);
+    let lost = report["lost"].as_array().expect("a list");
+    assert!(lost.iter().any(|it| it["what"] == "group" && it["name"] == "audit"), "{report}");
+    let found = emptied(&new);
+    assert_eq!(found.len(), 51, "{report}");
+    assert_eq!(found[..50], Vec::from_iter((0..50).map(payload)));
 }
 
 #[test]

@@ -37,6 +37,20 @@ pub enum Loss {
     Declaration(String),
     /// A queue with this name, which no intact change has put a message into.
     Queue(String),
+    /// A group, with its position.
+    Group {
+        /// The name of its queue.
+        queue: String,
+        /// Its name, as far as the damaged bytes have it.
+        name: String,
+    },
+    /// A schedule. The fields are those of a group.
+    Schedule {
+        /// The name of its queue.
+        queue: String,
+        /// Its name.
+        name: String,
+    },
     /// An instance of a workflow.
     Instance {
         /// The name of the workflow's queue.
@@ -63,6 +77,9 @@ pub struct Salvage {
     /// What damaged changes seem to say: the queue in each slot, and the messages that were stored.
     declared: BTreeMap<u32, (QueueId, QueueName)>,
     stored: Vec<(u32, Range<u64>)>,
+    /// The same for the groups and the schedules of each queue.
+    groups: BTreeSet<(u32, String)>,
+    schedules: BTreeSet<(u32, String)>,
     losses: Vec<Loss>,
 }
 
@@ -83,6 +100,8 @@ impl Salvage {
             renumbered: BTreeSet::new(),
             declared: BTreeMap::new(),
             stored: Vec::new(),
+            groups: BTreeSet::new(),
+            schedules: BTreeSet::new(),
             losses: Vec::new(),
         }
     }
@@ -134,6 +153,10 @@ impl Salvage {
                 }
                 Change::Stored { queue, sequence, count, .. } if priority_of(sequence) < LOGS => {
                     self.stored.push((queue, sequence..sequence + u64::from(count)));
+                }
+                Change::Group { queue, name, .. } => _ = self.groups.insert((queue, name.into())),
+                Change::Scheduled { queue, name, rule } if !rule.is_empty() => {
+                    self.schedules.insert((queue, name.into()));
                 }
                 _ => {}
             }

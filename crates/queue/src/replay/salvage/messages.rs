@@ -1,10 +1,12 @@
 //! Applies changes of messages after a loss, one message at a time. A leased message stays ready in
 //! the store, since the end of its lease may be lost.
 
-use ringway_protocol::{LeaseId, Records, Tags};
+use ringway_protocol::{LeaseId, QueueId, Records, Tags};
 
 use super::Salvage;
+use crate::clock::Now;
 use crate::containers::slab::NIL;
+use crate::log::cache::{Key, StoredRun};
 use crate::log::changes::Change;
 use crate::log::changes::series::Counted;
 use crate::log::logs::{LOGS, SCHEDULED, priority_of};
@@ -33,6 +35,35 @@ impl Salvage {
             }
             self.leases.insert(id.0, Leased { holder, messages });
         }
+    }
+
+    /// Returns true if the log of a run's queue ends before the run.
+    pub fn lacks(&self, run: StoredRun) -> bool {
+        let Key::Log(id, log) = run.key else { return false };
+        let queue = self.store.catalog.find(QueueId(id).slot() as u32);
+        let log = queue.and_then(|queue| queue.logs.get(log.into()));
+        queue.is_none_or(|queue| queue.id.0 == id)
+            && log.is_none_or(|log| log.next_sequence() <= run.first)
+    }
+
+    /// Appends the intact records of such a run, whose changes are lost. They count as put at this
+    /// time of the wall clock.
+    pub fn hold(&mut self, run: StoredRun, records: &[u8], wall_ms: u64) -> Option<()> {
+        let StoredRun { key: Key::Log(id, _), first: sequence, count } = run else { return None };
+        self.store.tell_time(Now { ns: wall_ms.saturating_mul(1_000_000), wall_ms });
+        let queue = QueueId(id).slot() as u32;
+        self.find_or_declare(queue, Some(QueueId(id)))?;
+        for (blob, total) in Records::parse(records, count).ok()?.iter().filter_map(|it| it.blob())
+        {
+            let length = u32::try_from(total).ok()?;
+            self.adapt(Change::OutlinedChunk { queue, blob, offset: 0, total, length }, &[]);
+        }
+        // The gap before the run is no loss: the checkpoint has no place for messages that are
+        // done.
+        let losses = self.losses.len();
+        let held = self.append(Change::Held { queue, sequence, count, records });
+        self.losses.truncate(losses);
+        held.map(drop)
     }
 
     /// Appends the messages of a change, after a gap if necessary. Returns it as it was applied.

@@ -20,6 +20,7 @@ impl Salvage {
     /// positions of a run that cannot be read, in order.
     pub fn finish(mut self, check: Check<'_>) -> (Store, Vec<Loss>) {
         self.list_last_puts();
+        self.list_definitions();
         let mut blobs = BTreeSet::new();
         self.store.segments.blobs.visit_payloads(|run| {
             blobs.extend((!check(run).is_empty()).then_some(run.key));
@@ -58,6 +59,21 @@ impl Salvage {
         for (_, name) in std::mem::take(&mut self.declared).into_values() {
             if self.store.open(name.as_str()).is_err() {
                 self.losses.push(Loss::Queue(name.as_str().to_owned()));
+            }
+        }
+    }
+
+    /// Lists the groups and schedules in damaged changes that their queues lack.
+    fn list_definitions(&mut self) {
+        let Self { store, groups, schedules, losses, .. } = self;
+        for (slot, name) in std::mem::take(groups) {
+            let queue = store.catalog.find(slot).filter(|it| it.groups.named(&name).is_err());
+            losses.extend(queue.map(|it| Loss::Group { queue: it.name.as_str().into(), name }));
+        }
+        for (slot, name) in std::mem::take(schedules) {
+            let Some(queue) = store.catalog.find(slot) else { continue };
+            if queue.control.as_ref().is_none_or(|it| !it.schedules.contains(&name)) {
+                losses.push(Loss::Schedule { queue: queue.name.as_str().into(), name });
             }
         }
     }

@@ -95,6 +95,10 @@ impl Schedules {
         self.due.first().filter(|first| first.0 <= now.wall_ms).map(|first| first.1.clone())
     }
 
+    pub(crate) fn contains(&self, name: &str) -> bool {
+        self.all.contains_key(name)
+    }
+
     pub(crate) fn take(&mut self, name: &str) -> Option<Box<Entry>> {
         let entry = self.all.remove(name)?;
         entry.key().map(|key| self.due.remove(&key));
