@@ -37,6 +37,8 @@ Request = tuple[int, bytes]
 
 
 class Connection:
+    """A connection of the native protocol."""
+
     def __init__(self, address: str) -> None:
         host, port = address.rsplit(":", 1)
         self.socket = socket.create_connection((host, int(port)), timeout=120)
@@ -65,18 +67,22 @@ class Connection:
 
 
 def frame(number: int, kind: int, body: bytes) -> bytes:
+    """Encodes a request."""
     return struct.pack("<IBBHII", len(body), kind, 0, 0, 0, number) + body
 
 
 def attribute(tag: int, value: bytes) -> bytes:
+    """Encodes an attribute of a message."""
     return struct.pack("<BH", tag, len(value)) + value
 
 
 def tenant(name: bytes) -> bytes:
+    """Encodes the tenant of a message."""
     return attribute(HEADER, b"\x0eringway-tenant" + name)
 
 
 def skewed() -> bytes:
+    """Returns one of 10,000 names, by Zipf's law."""
     return b"%d" % random.choices(range(len(ZIPF)), cum_weights=ZIPF)[0]
 
 
@@ -93,20 +99,25 @@ SHAPES: dict[str, Callable[[float], bytes]] = {
 
 
 class Server:
+    """A running server, and what the kernel says about it."""
+
     def __init__(self, pid: int, address: str) -> None:
         self.folder, self.connection = Path(f"/proc/{pid}"), Connection(address)
 
     def figure(self, file: str, name: str) -> int:
+        """Returns a number from a file of the process in /proc."""
         lines = (self.folder / file).read_text().splitlines()
         return next(int(line.split()[1]) for line in lines if line.startswith(f"{name}:"))
 
     def cpu_seconds(self) -> float:
+        """Returns the CPU time of all threads."""
         ticks = (self.folder / "stat").read_text().split()[13:15]
         return sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK")
 
 
 @contextmanager
 def serve(arguments: argparse.Namespace, folder: Path) -> Iterator[Server]:
+    """Runs a server on one CPU and this program on another, and then kills the server."""
     port = folder / "port"
     port.unlink(missing_ok=True)
     flags = ["--shards=1", "--spin=0s", "--listen=127.0.0.1:0", "--shard-ports=none"]
@@ -156,7 +167,7 @@ def consume(
         queues = [turns[number % len(turns)] for number in range(together)]
         takes = [(TAKE, it + struct.pack("<6I", 10, 0, 0, 600_000, 0, 0)) for it in queues]
         replies, settles = connection.ask(settles + takes)[-together:], []
-        for queue, reply in zip(queues, replies):
+        for queue, reply in zip(queues, replies, strict=True):
             count = int.from_bytes(reply[12:16], "little")
             if count == 0:
                 continue
@@ -195,6 +206,7 @@ def measure(arguments: argparse.Namespace, shape: str, folder: Path) -> tuple[fl
 
 
 def main() -> None:
+    """Prints a row for each shape."""
     parser = argparse.ArgumentParser(description="What it costs to consume a backlog on the disk")
     parser.add_argument("program", help="a release build of ringway")
     parser.add_argument("--megabytes", type=int, default=300, help="of the backlog")

@@ -77,6 +77,10 @@ impl Segments {
             return window.indices.end - index;
         }
         if windows.wanted(index).is_none() {
+            // A take ends at a message that is not in memory, and no plan knows all that it needs.
+            if segment.bytes_of_use() as usize <= SEGMENT_BYTES[0] || cache.is_roomy() {
+                self.want(cache, slot, 0..segment.messages);
+            }
             // The next messages may be longer than the average.
             let asked =
                 u64::from(segment.average_bytes()) * (u64::from(budget.messages_max) * 5 / 4);
