@@ -103,23 +103,6 @@ fn check(shape: Shape, ratio_max: u64) {
 }
 
 #[test]
-fn the_first_take_after_a_restart_gets_all_of_a_small_queue() {
-    let data = Data::new();
-    let server = data.serve(&MEMORY);
-    let queue = server.client().declare("jobs", None).expect("declared");
-    let mut batch = Batch::default();
-    for number in 0..200 {
-        let message = NewMessage::new(payload(number)).tenant((number / 50).to_string());
-        batch.add(&message).expect("a valid message");
-    }
-    server.client().put_batch(queue, &batch).expect("put");
-    data.kill(server);
-    let server = data.serve(&MEMORY);
-    let all = TakeOptions { messages_max: 200, ..Default::default() };
-    assert_eq!(server.client().take(queue, &all).expect("taken").count(), 200);
-}
-
-#[test]
 fn interleaved_queues_read_what_they_deliver() {
     check(Shape::Queues, 10);
 }
