@@ -39,7 +39,7 @@ use crate::queue::stores::Stores;
 use crate::queue::{Quotas, Store, StoreConfig};
 use crate::replication::Proposer;
 use crate::reports::Reports;
-use crate::shedding::Budget;
+use crate::shedding::{Budget, Shed};
 use crate::stats::ShardStats;
 use crate::storage::loader::Loader;
 use crate::storage::log::Log;
@@ -270,6 +270,9 @@ impl<W: World> Shard<W> {
             self.life = Life::Stopped;
         }
         if self.work == 0 {
+            if self.performer.shed > Shed::Nothing {
+                self.release_buffers();
+            }
             return Turn::Idle;
         }
         let took_ns = self.world.now_ns() - self.performer.now.ns;

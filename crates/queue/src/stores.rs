@@ -284,6 +284,11 @@ impl Stores {
         requests
     }
 
+    /// Frees the buffers that resting stores have left for reuse.
+    pub fn release_buffers(&mut self) {
+        self.spare_buffers = SpareBuffers::default();
+    }
+
     /// Like [`Store::has_freed_much`], for all stores together.
     #[inline]
     pub fn has_freed_much(&mut self) -> bool {

@@ -355,6 +355,11 @@ impl<S> Handoffs<S> {
         }
     }
 
+    /// Frees the buffers that are kept for reuse.
+    pub(crate) fn release_buffers(&mut self) {
+        self.spare.clear();
+    }
+
     /// Keeps the buffer of a batch from a shard for reuse.
     pub fn keep(&mut self, shard: usize, mut batch: Vec<u8>) {
         // Enough for all batches that fit into the rings in both directions, and for those being

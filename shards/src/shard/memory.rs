@@ -52,6 +52,17 @@ impl<W: World> Shard<W> {
         }
     }
 
+    /// Frees the buffers that only save allocations. With many shards, they could keep a server
+    /// without messages short of memory.
+    #[cold]
+    pub(super) fn release_buffers(&mut self) {
+        self.log.iter_mut().for_each(Log::release_memory);
+        self.performer.stores.release_buffers();
+        self.handoffs.release_buffers();
+        self.spare_inboxes.clear();
+        self.spare_outboxes.clear();
+    }
+
     /// Keeps memory free for the copy of a partition that a checkpoint makes. While one is being
     /// written, the copy counts as used.
     #[cold]

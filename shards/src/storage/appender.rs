@@ -12,6 +12,8 @@ use super::format::seal_entries;
 
 /// Maximum capacity in bytes of a buffer that is reused.
 const KEPT_BYTES_MAX: usize = 5 * HUGE_BYTES;
+/// The same while memory is short.
+const SMALL_BYTES: usize = 8 * BLOCK_BYTES;
 
 /// Gathers the entries of the next write.
 #[derive(Debug, Default)]
@@ -114,8 +116,9 @@ impl Appender {
 
     /// Frees the large buffers that have no entries, because memory is short.
     pub fn release_memory(&mut self) {
-        self.spare.retain(|buffer| !is_huge(buffer));
-        if is_huge(&self.bytes) && self.gathered() == 0 {
+        let is_large = |buffer: &Vec<u8>| buffer.capacity() > SMALL_BYTES;
+        self.spare.retain(|buffer| !is_large(buffer));
+        if is_large(&self.bytes) && self.gathered() == 0 {
             let mut small = aligned(BLOCK_BYTES, false);
             let start = small.len();
             small.extend_from_slice(&self.bytes[self.start..]);

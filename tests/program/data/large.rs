@@ -7,6 +7,7 @@ use ringway_client::{Batch, Client, GroupFlags, GroupId, NewMessage, Options, St
 
 use super::Data;
 use crate::command::Server;
+use crate::waiting::within;
 
 /// The smallest memory budget, and messages that need three times as much.
 const MEMORY: [&str; 4] = ["--shards", "1", "--memory", "64MiB"];
@@ -106,5 +107,16 @@ fn messages_with_keys_and_delays_are_kept_beyond_the_memory_for_each_group() {
             }
             client.ack(&taken, &[taken.all()]).expect("settled");
         }
+    }
+}
+
+#[test]
+fn the_buffers_of_many_shards_do_not_keep_memory_short() {
+    let data = Data::new();
+    let server = data.serve(&["--shards=12", "--memory=64MiB", "--spin=0s"]);
+    let (client, batch) = (server.client(), vec![[7; 4_000]; 60]);
+    let queues = (0..40).map(|it| client.declare(&it.to_string(), None).expect("declared"));
+    for queue in Vec::from_iter(queues).repeat(3) {
+        within("a put is accepted", Duration::from_secs(30), || client.put(queue, &batch).is_ok());
     }
 }
