@@ -14,6 +14,16 @@ pub fn write(out: &mut Vec<u8>, mut number: u64) {
 /// Removes a number from the front of `bytes`. Returns `None` if it is cut off or too long.
 #[inline]
 pub fn read(bytes: &mut &[u8]) -> Option<u64> {
+    let (number, rest) = match **bytes {
+        [only @ ..0x80, ref rest @ ..] => (only.into(), rest),
+        [low, high @ ..0x80, ref rest @ ..] => (u64::from(low & 0x7f) | u64::from(high) << 7, rest),
+        _ => return read_long(bytes),
+    };
+    *bytes = rest;
+    Some(number)
+}
+
+fn read_long(bytes: &mut &[u8]) -> Option<u64> {
     let mut number = 0;
     for shift in (0..u64::BITS).step_by(7) {
         let byte = *bytes.split_off_first()?;

@@ -164,10 +164,12 @@ impl Cache {
         excess > self.bytes_max.get() / 4 + 4 * SEGMENT_BYTES[2] as u64
     }
 
-    /// Returns true if a whole segment can be loaded, and will stay until it is needed.
-    pub(crate) fn is_roomy(&self) -> bool {
-        let bytes = self.window_bytes.get() + SEGMENT_BYTES[2] as u64;
-        bytes < self.bytes_max.get() / 4 && !self.has_demands()
+    /// Returns true if so many whole segments could be loaded, and would stay until they are
+    /// needed.
+    pub(crate) fn has_room_for(&self, segments: u32) -> bool {
+        let (one, quarter) = (SEGMENT_BYTES[2] as u64, self.bytes_max.get() / 4);
+        let most = (u64::from(segments) * one).max(self.window_bytes.get() + one);
+        most < quarter && !self.has_demands()
     }
 
     /// Returns true if a window should be evicted before the next candidate. They keep most of the

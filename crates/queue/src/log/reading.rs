@@ -78,7 +78,9 @@ impl Segments {
         }
         if windows.wanted(index).is_none() {
             // A take ends at a message that is not in memory, and no plan knows all that it needs.
-            if segment.bytes_of_use() as usize <= SEGMENT_BYTES[0] || cache.is_roomy() {
+            if segment.bytes_of_use() as usize <= SEGMENT_BYTES[0]
+                || cache.has_room_for(self.outlined)
+            {
                 self.want(cache, slot, 0..segment.messages);
             }
             // The next messages may be longer than the average.

@@ -148,14 +148,17 @@ impl Outline {
     }
 
     /// Returns the runs after so many marks, each with the index and offset of its first record.
+    #[inline(always)]
     fn runs(&self, marks: usize) -> impl Iterator<Item = (u32, u32, (u32, u32))> + '_ {
-        let Mark { index, offset, at } = self.marks[..marks].last().copied().unwrap_or_default();
-        let mut rest = &self.lengths[at as usize..];
-        let runs = std::iter::from_fn(move || read_lengths(&mut rest)).chain([self.last]);
-        runs.scan((index, offset), |next, (count, length)| {
-            let (index, offset) =
-                std::mem::replace(next, (next.0 + count, next.1 + count * length));
-            Some((index, offset, (count, length)))
+        let Mark { mut index, mut offset, at } =
+            self.marks[..marks].last().copied().unwrap_or_default();
+        let (mut rest, mut last) = (&self.lengths[at as usize..], Some(self.last));
+        std::iter::from_fn(move || {
+            let (count, length) =
+                if rest.is_empty() { last.take() } else { read_lengths(&mut rest) }?;
+            let run = (index, offset, (count, length));
+            (index, offset) = (index + count, offset + count * length);
+            Some(run)
         })
     }
 }

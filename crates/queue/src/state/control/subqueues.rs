@@ -286,7 +286,8 @@ impl Priority {
     /// Returns the sequence and the bytes of each entry of a subqueue, the returned ones first.
     fn entries(&self, slot: u32) -> impl Iterator<Item = (u64, u32)> + '_ {
         let Subqueue { first, returned, .. } = self.subqueues[slot as usize];
-        let returned = self.returned.range((slot, 0)..).take(returned as usize);
+        let range = (returned > 0).then(|| self.returned.range((slot, 0)..));
+        let returned = range.into_iter().flatten().take(returned as usize);
         let later = |entry: &Entry| (entry.next != NIL).then(|| self.later[entry.next]);
         let appended = std::iter::successors(Some(first).filter(|it| it.bytes > 0), later);
         let returned = returned.map(|((_, sequence), bytes)| (*sequence, *bytes));
