@@ -2,7 +2,7 @@
 
 use crate::log::{Payload, damaged};
 use crate::roster::Roster;
-use crate::wire::{END, Piece};
+use crate::wire::{END, OUTLINED, PAYLOADS, Payloads, Piece};
 use bytes::Bytes;
 use prost::Message;
 use ringway_protocol::{Level, QueueOptions};
@@ -55,20 +55,41 @@ impl Checkpoint {
         parts.map(|part| part.map(|(header, changes)| (header.partition, changes)))
     }
 
-    /// Returns about so many bytes from an offset on, with the payloads, for another host. Only
-    /// this host knows what the offsets mean.
-    pub(crate) fn piece(&self, offset: u64, bytes: usize) -> Result<Piece, StorageError> {
-        let (index, term, mut left) = (self.index, self.term, bytes);
-        let mut piece = Piece { index, term, offset, next: offset, ..Piece::default() };
-        while let Some((partition, part, next)) = self.state.filled_part(piece.next, left)? {
+    /// Returns the piece that another host has asked for, with about so many bytes.
+    pub(crate) fn piece(&self, wanted: &Piece, bytes: usize) -> Result<Piece, StorageError> {
+        let (index, term, offset) = (self.index, self.term, wanted.offset);
+        let can_outline = self.state.is_outlined();
+        let mut piece =
+            Piece { index, term, offset, next: offset, can_outline, ..Piece::default() };
+        if offset >= PAYLOADS {
+            let runs = wanted.payloads.iter();
+            let runs = runs.filter_map(|it| Some((it.partition.try_into().ok()?, it.run()?)));
+            for (partition, run, bytes) in self.state.payloads(runs, bytes)? {
+                let named = Payloads::named(partition, run);
+                piece.payloads.push(Payloads { bytes: bytes.into(), ..named });
+            }
+            return Ok(Piece { next: offset + 1, ..piece });
+        }
+        let mut left = bytes;
+        while let Some((partition, part, next)) = self.part(piece.next, left)? {
             (piece.next, left) = (next, left.saturating_sub(part.len()));
             piece.partitions.push(partition.into());
-            piece.parts.push(part.into());
+            piece.parts.push(part);
             if left == 0 {
                 return Ok(piece);
             }
         }
-        Ok(Piece { next: END, ..piece })
+        Ok(Piece { next: if offset >= OUTLINED { PAYLOADS } else { END }, ..piece })
+    }
+
+    /// Returns the partition and the changes of the part at an offset, and the next offset.
+    fn part(&self, offset: u64, bytes: usize) -> Result<Option<(u16, Bytes, u64)>, StorageError> {
+        let Some(index) = offset.checked_sub(OUTLINED).map(|index| index as usize) else {
+            let filled = self.state.filled_part(offset, bytes)?;
+            return Ok(filled.map(|(partition, part, next)| (partition, part.into(), next)));
+        };
+        let part = self.state.kinds().nth(index).map(|_| self.state.part(index)).transpose()?;
+        Ok(part.map(|(header, part)| (header.partition, part, offset + 1)))
     }
 }
 

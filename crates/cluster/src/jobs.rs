@@ -2,11 +2,12 @@
 //! heartbeats and hands over the lead even if its disk stalls.
 
 use crate::checkpoint::{Checkpoint, Plan};
-use crate::limits::{TENDED_STEPS_MAX, TICK};
+use crate::limits::{TENDED_STEPS_MAX, TICK, WANTED_RUNS};
 use crate::roster::Roster;
-use crate::wire::{END, Payloads, Piece};
+use crate::wire::{END, OUTLINED, PAYLOADS, Payloads, Piece};
 use bytes::Bytes;
 use prost::Message;
+use ringway_shards::queue::Payload;
 use ringway_shards::storage::StorageError;
 use ringway_shards::storage::appender::Appender;
 use ringway_shards::storage::archive::{Archive, DamagedBlock};
@@ -14,6 +15,7 @@ use ringway_shards::storage::files::{Fill, Need, Prepared};
 use ringway_shards::storage::format::{
     EntryHeader, FileKind, begin_entry, end_entry, seal_entries,
 };
+use ringway_shards::storage::receiving::Receiver;
 use ringway_shards::storage::replicated::{CLUSTER, MEMBERS};
 use ringway_shards::storage::upkeep::Upkeep;
 use ringway_shards::storage::writer::CheckpointWriter;
@@ -56,8 +58,8 @@ pub enum Job {
         to: u64,
         /// The checkpoint.
         checkpoint: Arc<Checkpoint>,
-        /// Where the piece begins.
-        offset: u64,
+        /// What the follower has asked for.
+        wanted: Piece,
         /// About how many bytes it has.
         bytes: usize,
     },
@@ -100,8 +102,9 @@ pub enum Done {
     Lent(u64, Payloads),
     /// A block is intact again, or could not be written.
     Mended(Result<(), StorageError>),
-    /// A piece is stored, and more have to follow.
-    Received,
+    /// A piece is stored, and more have to follow. After the last changes, these are the next
+    /// payloads that this host lacks.
+    Received(Vec<Payloads>),
     /// The shards have what the order with this number gave them.
     Applied(u64),
     /// The host has no means for the shards that this order asked for, beside those that lead.
@@ -146,7 +149,7 @@ pub struct Worker {
     archive: Arc<Archive>,
     upkeep: Upkeep,
     appender: Appender,
-    receiving: Option<CheckpointWriter>,
+    receiving: Option<Receiver>,
 }
 
 impl Worker {
@@ -189,8 +192,8 @@ impl Worker {
                 self.receiving = None;
                 Done::Checkpoint(self.archive.with_room(|| plan.write(&self.archive)).map(Box::new))
             }
-            Job::Read { to, checkpoint, offset, bytes } => {
-                Done::Read(to, checkpoint.piece(offset, bytes))
+            Job::Read { to, checkpoint, wanted, bytes } => {
+                Done::Read(to, checkpoint.piece(&wanted, bytes))
             }
             Job::Examine((path, offset)) => {
                 Done::Examined(self.archive.damaged_blocks(&path, offset))
@@ -205,7 +208,7 @@ impl Worker {
             }
             Job::Mend(block, bytes) => Done::Mended(block.mend(&bytes)),
             Job::Receive(piece, logs_from) => {
-                self.receive(&piece, logs_from).transpose().map_or(Done::Received, Done::Checkpoint)
+                self.receive(&piece, logs_from).unwrap_or_else(|it| Done::Checkpoint(Err(it)))
             }
         };
         Ok(Some(done))
@@ -233,38 +236,49 @@ impl Worker {
             }
         }
         self.appender.reuse(bytes);
-        log.file.sync_data()
+        log.file.sync_data()?;
+        log.data.note_synced(self.appender.at());
+        Ok(())
     }
 
-    fn receive(
-        &mut self,
-        piece: &Piece,
-        logs_from: u64,
-    ) -> Result<Option<Box<Checkpoint>>, StorageError> {
+    fn receive(&mut self, piece: &Piece, logs_from: u64) -> Result<Done, StorageError> {
+        let unfit =
+            |what: &str| StorageError::at(self.archive.folder().path())(io::Error::other(what));
         let mut parts = piece.partitions.iter().zip(&piece.parts);
-        let mut writer = match self.receiving.take().filter(|_| piece.offset > 0) {
-            Some(writer) => writer,
+        let is_first = [0, OUTLINED].contains(&piece.offset);
+        let mut receiver = match self.receiving.take().filter(|_| !is_first) {
+            Some(receiver) => receiver,
             None => {
                 let first =
                     parts.next().and_then(|(_, it)| Some((it, Roster::decode(&**it).ok()?)));
-                let missing = || io::Error::other("the leader's checkpoint has no members");
-                let (encoded, roster) = first
-                    .ok_or_else(missing)
-                    .map_err(StorageError::at(self.archive.folder().path()))?;
+                let (encoded, roster) =
+                    first.ok_or_else(|| unfit("the leader's checkpoint has no members"))?;
                 let owner = (CLUSTER, roster.partitions as usize);
                 let mut writer =
                     CheckpointWriter::create(&self.archive, owner, (piece.index, piece.term))?;
                 writer.add(MEMBERS, encoded)?;
-                writer
+                Receiver::new(self.archive.clone(), writer)
             }
         };
-        parts.try_for_each(|(partition, part)| writer.add_filled(*partition as u16, part))?;
-        if piece.next == END {
-            let state = writer.finish(|_| piece.index, (logs_from, Vec::new()))?;
-            return Ok(Some(Box::new(Checkpoint::open(state)?)));
+        parts.try_for_each(|(partition, part)| receiver.add_changes(*partition as u16, part))?;
+        for payloads @ Payloads { partition, bytes, .. } in &piece.payloads {
+            let run = payloads.run().ok_or_else(|| unfit("the leader sends unknown payloads"))?;
+            receiver.add_payloads(*partition as u16, Payload { run, bytes })?;
         }
-        self.receiving = Some(writer);
-        Ok(None)
+        if piece.next == PAYLOADS {
+            receiver.keep_known();
+        }
+        let missing = receiver.missing().take(if piece.next < PAYLOADS { 0 } else { WANTED_RUNS });
+        let missing = Vec::from_iter(missing.map(|(of, run)| Payloads::named(of, run)));
+        if piece.next >= PAYLOADS && missing.is_empty() {
+            let state = receiver.finish(piece.index, logs_from)?;
+            return Ok(Done::Checkpoint(Ok(Box::new(Checkpoint::open(state)?))));
+        }
+        if piece.next == END {
+            return Err(unfit("the leader's checkpoint lacks payloads"));
+        }
+        self.receiving = Some(receiver);
+        Ok(Done::Received(missing))
     }
 }
 

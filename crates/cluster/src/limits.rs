@@ -57,6 +57,8 @@ pub const CACHED_BYTES_MAX: usize = 32 << 20;
 pub const CACHED_DIVISOR: u64 = 16;
 /// Bytes of a checkpoint that are sent at once, and of entries that the shards get at once.
 pub const PIECE_BYTES: usize = 1 << 20;
+/// Runs of payloads for which a follower asks at once: a piece of scattered short messages.
+pub const WANTED_RUNS: usize = 4_096;
 /// Entries after which a checkpoint is due, however large the last one was. Each needs memory, and
 /// the node sends no heartbeats while it lists them for the checkpoint.
 pub const CHECKPOINT_ENTRIES: u64 = 1 << 20;

@@ -208,7 +208,7 @@ impl Node {
             Body::Raft(message) => self.step(from, message),
             Body::Report(report) => self.peers.entry(from).or_default().report = report,
             Body::Piece(piece) => self.receive_piece(from, piece),
-            Body::Wanted(wanted) => self.send_wanted(from, &wanted),
+            Body::Wanted(wanted) => self.send_wanted(from, wanted),
             Body::Join(join) => self.add_member(from, join),
             Body::JoinRefused(why) => self.fail_join(None, &why),
             Body::Removed(()) => self.exclude(status::REMOVED),
@@ -238,7 +238,7 @@ impl Node {
             Done::Examined(blocks) => self.examined(blocks),
             Done::Lent(to, payloads) => self.send(to, Body::Fetched(payloads)),
             Done::Mended(outcome) => self.mended(outcome),
-            Done::Received => self.piece_stored(),
+            Done::Received(missing) => self.piece_stored(missing),
             Done::Applied(order) => self.standby.applied(order),
             Done::NotRestored(order) => self.standby.failed(order),
         }

@@ -242,6 +242,10 @@ pub struct Answer {
 
 /// The offset after the last piece of a checkpoint.
 pub const END: u64 = u64::MAX;
+/// The offset of the first piece whose parts lack their payloads. Those below have them.
+pub const OUTLINED: u64 = 1 << 62;
+/// The offset of the first piece with payloads that the follower has asked for.
+pub const PAYLOADS: u64 = 1 << 63;
 
 /// Some parts of a checkpoint.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -267,6 +271,12 @@ pub struct Piece {
     /// The parts.
     #[prost(bytes = "bytes", repeated, tag = 7)]
     pub parts: Vec<Bytes>,
+    /// Whether the sender also has the pieces from [`OUTLINED`] on.
+    #[prost(bool, tag = 8)]
+    pub can_outline: bool,
+    /// From [`PAYLOADS`] on: those that are asked for, or the first ones of them.
+    #[prost(message, repeated, tag = 9)]
+    pub payloads: Vec<Payloads>,
 }
 
 /// A host that wants to become a member.

@@ -7,6 +7,7 @@
 
 mod growth;
 mod mending;
+mod redundancy;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -29,6 +30,7 @@ use super::files::{
 };
 use super::folder::{Folder, RESERVE, file_name, sync_folder, unfinished};
 use super::format::{ALL, FileHeader, FileKind, PARTITIONS_MAX, StoredFile};
+use super::manifest::Manifest;
 use super::places::Places;
 use super::room::is_memory;
 use crate::limits::{
@@ -85,6 +87,8 @@ pub struct Archive {
     current: Mutex<Arc<Checkpoint>>,
     checkpoint_bytes: AtomicU64,
     files: Mutex<Files>,
+    /// What the file of the manifest has.
+    manifest: Mutex<Manifest>,
     /// The number of the last file of records.
     records: AtomicU64,
     /// The bytes that the directory may have if its file system is memory.
@@ -138,6 +142,10 @@ impl Archive {
         let files: Vec<_> = folder.files()?.into_iter().map(|it| DataFile::new(it, None)).collect();
         let checkpoint = Arc::new(Checkpoint::open(&files)?);
         checkpoint.check_files(folder.partitions())?;
+        let manifest = Manifest::read(folder.path(), folder.settings());
+        let names = Vec::from_iter(files.iter().map(|file| file.stored.header.name()));
+        manifest.check((folder.path(), folder.settings()), &names, &checkpoint)?;
+        files.iter().for_each(|file| file.note_synced(manifest.synced(&file.stored.header)));
         // The last run may have ended before the name of the checkpoint was synced.
         sync_folder(folder.path())?;
         let records = files.iter().map(|file| file.stored.header);
@@ -151,6 +159,7 @@ impl Archive {
             checkpoint_bytes: checkpoint.bytes().into(),
             current: Mutex::new(checkpoint),
             files: Mutex::new(Files { all, ..Files::default() }),
+            manifest: Mutex::new(manifest),
             records: AtomicU64::new(records.unwrap_or(0)),
             memory_bytes: AtomicU64::new(u64::MAX),
             abstract_bytes: AtomicUsize::new(0),
@@ -476,8 +485,13 @@ impl Archive {
     /// Limits the bytes of the directory if its file system is memory, such as tmpfs.
     pub fn set_memory_bytes(&self, bytes: u64) {
         if is_memory(self.folder.path()) {
-            self.memory_bytes.store(bytes, Relaxed);
+            self.limit_bytes(bytes);
         }
+    }
+
+    /// Limits the bytes of the directory, as a smaller volume would.
+    pub fn limit_bytes(&self, bytes: u64) {
+        self.memory_bytes.store(bytes, Relaxed);
     }
 
     /// Returns the bytes of the files in use.

@@ -252,6 +252,33 @@ impl Checkpoint {
         Ok(Some((kind, out, if used == changes.len() { next } else { position + used as u64 })))
     }
 
+    /// Returns the first payloads of some runs with their partitions, about `bytes` of them.
+    pub fn payloads(
+        &self,
+        runs: impl Iterator<Item = (u16, StoredRun)>,
+        mut bytes: usize,
+    ) -> Result<Vec<(u16, StoredRun, Vec<u8>)>, StorageError> {
+        let (mut all, mut last, mut before) = (Vec::new(), (None, Vec::new()), None);
+        let no_place = || self.unfit(self.parts[0], Rejection::malformed("a payload has no place"));
+        for (partition, mut run) in runs {
+            let places = self.places.get(usize::from(partition)).ok_or_else(no_place)?;
+            last.0.take_if(|_| before != Some(partition));
+            before = Some(partition);
+            while run.count > 0 {
+                let end = places.find(run.key, run.first).ok_or_else(no_place)?.end();
+                let (count, mut out) = (run.count.min((end - run.first) as u32), Vec::new());
+                read_run(places, StoredRun { count, ..run }, &mut last, &mut out)?;
+                bytes = bytes.saturating_sub(out.len());
+                all.push((partition, StoredRun { count, ..run }, out));
+                if bytes == 0 {
+                    return Ok(all);
+                }
+                (run.first, run.count) = (run.first + u64::from(count), run.count - count);
+            }
+        }
+        Ok(all)
+    }
+
     fn read(&self, Part { file, offset, header }: Part) -> Result<Bytes, StorageError> {
         let (data, file) = &self.files[file];
         let mut entry = vec![0; ENTRY_HEADER_BYTES + header.length as usize];

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use rustix::fs::{Advice, fadvise};
 
 use super::StorageError;
-use super::format::StoredFile;
+use super::format::{FILE_HEADER_BYTES, StoredFile};
 
 /// A file of a data directory. It is not deleted while another value than the
 /// [`Archive`](super::archive::Archive) refers to it.
@@ -27,6 +27,9 @@ pub struct DataFile {
     /// Whether this run has written to it through the page cache.
     is_cached: AtomicBool,
     syncs: AtomicU64,
+    /// The end of a log's entries that are known to be durable, and of those that a start has read.
+    synced: AtomicU64,
+    read: AtomicU64,
     usage: Mutex<Usage>,
     is_retired: AtomicBool,
 }
@@ -55,6 +58,8 @@ impl DataFile {
             random: Mutex::default(),
             is_cached: AtomicBool::new(false),
             syncs: AtomicU64::new(0),
+            synced: AtomicU64::new(0),
+            read: AtomicU64::new(0),
             usage: Mutex::default(),
             is_retired: AtomicBool::new(false),
         })
@@ -114,7 +119,26 @@ impl DataFile {
     /// See [`StorageError`].
     pub fn sync(&self) -> Result<(), StorageError> {
         self.syncs.fetch_add(1, Relaxed);
-        self.open()?.sync_data().map_err(StorageError::at(&self.stored.path))
+        let read = self.read.load(Relaxed);
+        self.open()?.sync_data().map_err(StorageError::at(&self.stored.path))?;
+        self.note_synced(read);
+        Ok(())
+    }
+
+    /// Notes where the entries of a log end. They are durable after the next [`DataFile::sync`].
+    pub fn note_read(&self, end: u64) {
+        self.read.store(if end > FILE_HEADER_BYTES as u64 { end } else { 0 }, Relaxed);
+    }
+
+    /// Notes that the entries of a log are durable up to an offset.
+    #[inline]
+    pub fn note_synced(&self, end: u64) {
+        self.synced.fetch_max(end, Relaxed);
+    }
+
+    /// Returns this offset, or 0.
+    pub(super) fn synced(&self) -> u64 {
+        self.synced.load(Relaxed)
     }
 
     /// Returns how often [`DataFile::sync`] was called, for a simulated disk.

@@ -235,6 +235,7 @@ pub enum Need {
 /// The threads of an open data directory. Dropping this ends them; all shards must have stopped.
 #[derive(Debug)]
 pub struct FileThreads {
+    archive: Arc<Archive>,
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
 }
@@ -248,9 +249,9 @@ impl FileThreads {
         mut preparing: Preparing,
         mut checkpointing: Checkpointing,
     ) -> std::io::Result<Self> {
-        let shared = preparing.shared.clone();
-        let mut threads = Self { shared: shared.clone(), threads: Vec::new() };
-        let archive = preparing.archive.clone();
+        let (archive, shared) = (preparing.archive.clone(), preparing.shared.clone());
+        let mut threads =
+            Self { archive: archive.clone(), shared: shared.clone(), threads: Vec::new() };
         archive.tend_with(threads.add("log-files", move || preparing.work())?);
         let mut stepped = Instant::now();
         let thread = threads.add("checkpoints", move || {
@@ -293,6 +294,7 @@ impl Drop for FileThreads {
             // If the thread has panicked, the standard panic hook has reported it.
             let _ = thread.join();
         }
+        self.archive.update_manifest();
     }
 }
 

@@ -5,6 +5,7 @@ use super::StorageError;
 use super::format::{
     ALL, BLOCKS_VERSION, BadHeader, FILE_HEADER_BYTES, FileHeader, FileKind, JOBS_VERSION, VERSION,
 };
+use super::manifest::{MANIFEST, Manifest, missing_file};
 use super::private;
 use super::replicated::CLUSTER;
 use crate::machine::clock;
@@ -28,6 +29,9 @@ const UNFINISHED: &str = ".new";
 pub(super) const RESERVE: &str = "reserve.new";
 /// The file whose room the logs can use then, also at a start.
 pub(super) const LOG_RESERVE: &str = "reserve-logs.new";
+
+/// The copy of a single host's checkpoint. Only a repair reads it.
+pub const CHECKPOINT_COPY: &str = "copy-of-checkpoint";
 
 /// An open data directory.
 #[derive(Debug)]
@@ -56,11 +60,17 @@ impl Folder {
         let settings = path.join(SETTINGS);
         if !settings.exists() {
             let mut others = fs::read_dir(path).map_err(StorageError::at(path))?;
-            let is_ours = |name: &str| name.ends_with(UNFINISHED) || name == "lost+found";
+            let is_ours = |name: &str| {
+                name.ends_with(UNFINISHED)
+                    || [MANIFEST, CHECKPOINT_COPY, "lost+found"].contains(&name)
+            };
             if others.any(|other| {
                 other.map_or(true, |other| !other.file_name().to_str().is_some_and(is_ours))
             }) {
-                return Err(StorageError::Foreign(path.to_owned()));
+                return Err(match Manifest::with_settings(path) {
+                    Some((settings, _)) => missing_file(path, &settings),
+                    None => StorageError::Foreign(path.to_owned()),
+                });
             }
             let header = FileHeader {
                 version: VERSION,
@@ -107,12 +117,26 @@ impl Folder {
         let settings = Self::read_settings(path)?;
         // An earlier version or a copying tool may have left the files readable.
         let is_ours = |name: &String| {
-            [SETTINGS, RESERVE, LOG_RESERVE].contains(&name.as_str())
+            [SETTINGS, MANIFEST, CHECKPOINT_COPY, RESERVE, LOG_RESERVE].contains(&name.as_str())
                 || name.ends_with(SUFFIX)
                 || is_unfinished(name)
         };
         private::restrict_all(path, names(path)?.into_iter().filter(is_ours));
         Ok(Self { path: path.to_owned(), settings, lock })
+    }
+
+    /// Like [`Folder::open_existing`]. If the settings are damaged or missing, uses their copy in
+    /// the manifest, and returns the damage too.
+    pub(super) fn open_damaged(path: &Path) -> Result<(Self, Option<StorageError>), StorageError> {
+        let (damage, copy) = match (Self::open_existing(path), Manifest::with_settings(path)) {
+            (Err(error @ StorageError::Damaged { .. }), Some((copy, _))) => (error, copy),
+            (Err(_), Some((copy, _))) if !path.join(SETTINGS).exists() => {
+                (missing_file(path, &copy), copy)
+            }
+            (opened, _) => return Ok((opened?, None)),
+        };
+        let lock = File::open(path).map_err(StorageError::at(path))?;
+        Ok((Self { path: path.to_owned(), settings: copy, lock }, Some(damage)))
     }
 
     /// Reads the settings of a data directory, which another server may use.
@@ -147,7 +171,15 @@ impl Folder {
         }
         self.settings.shards = partitions as u16;
         let written = self.lock.write_all_at(&self.settings.encode(), 0);
-        written.and_then(|()| self.lock.sync_all()).map_err(StorageError::at(&self.path))
+        let manifest = Manifest::read(&self.path, &self.settings);
+        let synced = written.and_then(|()| self.lock.sync_all());
+        let copied = synced.and_then(|()| manifest.write(&self.path, &self.settings));
+        copied.map_err(StorageError::at(&self.path))
+    }
+
+    /// Returns the header of the settings.
+    pub(super) fn settings(&self) -> &FileHeader {
+        &self.settings
     }
 
     /// Returns the seed of hashes that are stored.

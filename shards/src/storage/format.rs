@@ -53,9 +53,6 @@ pub const ALL: u16 = 1 << 13;
 pub const CONTENTS: u16 = ALL + 1;
 /// The kind of a part of a checkpoint that has a partition as one byte, and places of its payloads.
 pub const PLACES: u16 = ALL + 2;
-/// The kind of an entry without changes that lies beyond the end of a log, and only says how much
-/// of it is durable.
-pub const WITNESS: u16 = ALL + 3;
 /// Bytes of a file's header.
 pub const FILE_HEADER_BYTES: usize = 64;
 /// Bytes of an entry's header.

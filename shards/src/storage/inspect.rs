@@ -31,6 +31,7 @@ use super::folder::{
 use super::format::{
     ALL, ENTRY_HEADER_BYTES, EntryHeader, FILE_HEADER_BYTES, FileHeader, FileKind, PARTITIONS_MAX,
 };
+use super::manifest::{ENDS_EARLY, Manifest};
 use super::places::Places;
 use super::private;
 use super::reading::has_lost_entry;
@@ -52,6 +53,8 @@ const DAMAGES_MAX: usize = 1_000;
 pub struct Snapshot {
     path: PathBuf,
     settings: FileHeader,
+    /// It is read first, so a server that runs has all that it names.
+    manifest: Manifest,
     /// Log files, then checkpoints, each kind in the order of their numbers.
     files: Vec<OpenFile>,
     /// The files whose headers are not valid.
@@ -105,7 +108,9 @@ impl Snapshot {
     fn with_settings(path: &Path, settings: FileHeader) -> Result<Self, StorageError> {
         let (files, unreadable) = (Vec::new(), Vec::new());
         let (path, checkpoint) = (path.to_owned(), Ok(Checkpoint::default()));
-        let mut snapshot = Self { path: path.clone(), settings, files, unreadable, checkpoint };
+        let manifest = Manifest::read(&path, &settings);
+        let mut snapshot =
+            Self { path: path.clone(), settings, manifest, files, unreadable, checkpoint };
         let mut before_us = None;
         for round in 0..ROUNDS_MAX {
             let has_changed = snapshot.list()?;
@@ -205,6 +210,9 @@ impl Snapshot {
         let mut report = Report { damages: self.unreadable.clone(), ..Report::default() };
         let damaged = self.check_ends(&mut report);
         report.add(self.check_files());
+        let missing = self.check_manifest();
+        let is_complete = missing.is_ok();
+        report.add(missing);
         let before = report.damages.len();
         let places = self.checkpoint.iter().flat_map(|it| &it.places);
         let lost: Vec<_> = places.map(|it| verify(it, &mut report)).collect();
@@ -218,6 +226,7 @@ impl Snapshot {
             let lost = lost.get(usize::from(partition)).copied().flatten();
             let is_whole = outcome.is_ok()
                 && self.unreadable.is_empty()
+                && is_complete
                 && lost.is_none()
                 && !damaged.iter().any(|log| log.stored.header.has_entries_of(partition));
             report.add(outcome);
@@ -231,6 +240,13 @@ impl Snapshot {
     fn check_files(&self) -> Result<(), Damage> {
         let checkpoint = self.checkpoint.as_ref().map_err(Damage::clone)?;
         checkpoint.check_files(self.settings.shards.into()).map_err(Damage::from)
+    }
+
+    /// Fails if a file is missing that the manifest names.
+    fn check_manifest(&self) -> Result<(), Damage> {
+        let Ok(checkpoint) = &self.checkpoint else { return Ok(()) };
+        let names = Vec::from_iter(self.files.iter().map(|file| file.stored.header.name()));
+        self.manifest.check((&self.path, &self.settings), &names, checkpoint).map_err(Damage::from)
     }
 
     fn new_store(&self, partition: u16) -> Store {
@@ -253,11 +269,8 @@ impl Snapshot {
                 *last = header.index.max(*last);
             }
             match log.has_lost_entry(&last) {
-                Ok(false) => continue,
-                Ok(true) => {
-                    let what = "an entry that was stored is not valid any more";
-                    report.add(Err(log.damage(log.end, what)));
-                }
+                Ok(false) if log.end >= self.manifest.synced(&log.stored.header) => continue,
+                Ok(_) => report.add(Err(log.damage(log.end, ENDS_EARLY))),
                 Err(error) => report.add(Err(log.damage(log.end, error))),
             }
             damaged.push(log);
@@ -308,6 +321,7 @@ impl Snapshot {
         let mut original = Report { damages: self.unreadable.clone(), ..Report::default() };
         self.check_ends(&mut original);
         original.add(self.check_files());
+        original.add(self.check_manifest());
         original.into_result()?;
         let payloads = self.checkpoint.iter().flat_map(|it| &it.contents.files);
         let payloads: std::collections::BTreeSet<_> = payloads.collect();
@@ -320,6 +334,10 @@ impl Snapshot {
             let copy = target.join(file.stored.path.file_name().unwrap_or_default());
             file.copy_to(&copy).map_err(StorageError::at(&copy))?;
         }
+        let copied = self.files.iter().filter(is_needed);
+        let named = copied.filter(|file| file.is_read || file.is(FileKind::Checkpoint));
+        let manifest = Manifest::from_iter(named.map(|file| (file.stored.header.name(), file.end)));
+        manifest.write(target, &self.settings).map_err(StorageError::at(target))?;
         sync_folder(target)?;
         let mut report = Self::with_settings(target, self.settings)?.check();
         let count = report.damages.len();

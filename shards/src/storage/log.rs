@@ -3,20 +3,13 @@
 //! At most one write is in progress. Changes that arrive meanwhile are part of the next write.
 //! Changes that must be durable are synced before the replies that depend on them are sent. Changes
 //! of queues with the level `written` are synced within a second.
-//!
-//! A later entry shows that an earlier one was durable, so that its damage is not taken for a write
-//! which a crash has cut off. When no entry follows for a second, or the shard stops, a *witness*
-//! in the next block of the file shows that. The next writes replace it.
 
 use std::sync::Arc;
 
 use super::appender::{Appender, Sealed};
 use super::archive::Archive;
-use super::blocks::{BLOCK_BYTES, aligned};
 use super::files::{Prepared, ShardFiles};
-use super::format::{
-    ENTRY_HEADER_BYTES, EntryHeader, WITNESS, begin_entry, end_entry, seal_entries,
-};
+use super::format::{ENTRY_HEADER_BYTES, EntryHeader, begin_entry, end_entry};
 use crate::limits::LOG_SYNC_NS;
 use crate::queue::stores::Stores;
 use crate::world::Disk;
@@ -25,9 +18,6 @@ use crate::world::Disk;
 /// with the wait, so that many shards do not take the CPU from the thread that makes the room. This
 /// thread wakes a shard that sleeps.
 const RETRY_NS: (u64, u64) = (200_000, 100_000_000);
-
-/// The offset of a witness in its block. At 0, it could be read as the next entry.
-const WITNESS_AT: usize = 64;
 
 /// The indices of a partition's entries.
 #[derive(Clone, Copy, Debug)]
@@ -60,8 +50,6 @@ enum Step {
     },
     /// Everything that was written is being synced.
     Syncing,
-    /// A witness is being written.
-    Witnessing,
 }
 
 /// Changes that are not written yet, or are being written.
@@ -100,8 +88,6 @@ pub struct Log {
     unnoted: Option<(Vec<u8>, Sealed)>,
     /// When the oldest change that is not synced yet was written.
     unsynced_since_ns: Option<u64>,
-    /// When the last entries were synced, unless a witness or another write has followed.
-    unwitnessed_since_ns: Option<u64>,
     /// When the last write or sync began.
     began_ns: u64,
     /// How long the last sync took, including its write. [`Log::take_sync`] takes the value.
@@ -139,7 +125,6 @@ impl Log {
             done: 0,
             unnoted: None,
             unsynced_since_ns: None,
-            unwitnessed_since_ns: None,
             began_ns: 0,
             sync_ns: None,
             written_bytes: 0,
@@ -187,11 +172,7 @@ impl Log {
 
     /// Returns true if nothing is being written, and everything that was written is synced.
     pub fn is_quiet(&self) -> bool {
-        let awaits_witness = self.sync_after_ns == 0 && self.unwitnessed_since_ns.is_some();
-        self.step == Step::Idle
-            && self.next.is_none()
-            && self.unsynced_since_ns.is_none()
-            && !awaits_witness
+        self.step == Step::Idle && self.next.is_none() && self.unsynced_since_ns.is_none()
     }
 
     /// Syncs without waiting for more changes from now on, because the shard stops.
@@ -219,8 +200,7 @@ impl Log {
         if self.step != Step::Idle {
             return None;
         }
-        let since_ns = self.unsynced_since_ns.or(self.unwitnessed_since_ns);
-        let sync_ns = since_ns.map(|since| since + self.sync_after_ns);
+        let sync_ns = self.unsynced_since_ns.map(|since| since + self.sync_after_ns);
         sync_ns.into_iter().chain(self.retry_ns).min()
     }
 
@@ -259,17 +239,9 @@ impl Log {
             return;
         }
         self.began_ns = now_ns;
-        let after_ns = self.sync_after_ns;
-        let is_due = |since: u64| since.saturating_add(after_ns) <= now_ns;
-        if self.unsynced_since_ns.is_some_and(is_due) {
-            return self.sync(disk);
-        }
-        if self.next.is_some() {
-            self.unwitnessed_since_ns = None;
-        } else if self.unwitnessed_since_ns.take_if(|since| is_due(*since)).is_some()
-            && self.witness(disk)
+        if self.unsynced_since_ns.is_some_and(|it| it.saturating_add(self.sync_after_ns) <= now_ns)
         {
-            return;
+            return self.sync(disk);
         }
         let is_retired = self.file.data.is_retired();
         if self.next.is_none() && !is_retired {
@@ -315,12 +287,6 @@ impl Log {
     /// Panics if the disk has failed, which ends the process. After a failure, the content of the
     /// file is unknown until it is read again.
     pub fn completed<W: Disk>(&mut self, result: i32, disk: &mut W, now_ns: u64) -> Option<u64> {
-        if self.step == Step::Witnessing && result != -libc::EIO {
-            // No reply depends on a witness, so it is not repeated.
-            disk.take_back_written();
-            self.step = Step::Idle;
-            return None;
-        }
         // The file system may need larger blocks for direct writes.
         let is_refused = result == -libc::EINVAL && self.is_direct();
         let result = if is_refused { 0 } else { result };
@@ -357,7 +323,7 @@ impl Log {
             self.sync_ns = Some(now_ns.saturating_sub(self.began_ns));
             self.sequences.iter_mut().for_each(|sequence| sequence.durable = sequence.written);
             (self.synced, self.syncs) = (self.appender.at(), self.syncs + 1);
-            self.unwitnessed_since_ns = Some(now_ns);
+            self.file.data.note_synced(self.synced);
         }
         self.step = Step::Idle;
         self.under_way.take().map(|batch| batch.position)
@@ -408,31 +374,6 @@ impl Log {
             let start = begin_entry(self.appender.out());
             end_entry(self.appender.out(), start, sequence.next(0, self.made_us));
         }
-    }
-
-    /// Begins to write a witness. Returns false if the file has no room for it.
-    fn witness<W: Disk>(&mut self, disk: &mut W) -> bool {
-        let at = self.synced.next_multiple_of(BLOCK_BYTES as u64);
-        if !self.archive().claim_unused(&self.file.data, at + BLOCK_BYTES as u64) {
-            return false;
-        }
-        let mut bytes = aligned(BLOCK_BYTES, false);
-        let start = bytes.len();
-        bytes.resize(start + WITNESS_AT, 0);
-        let entry = begin_entry(&mut bytes);
-        let header =
-            EntryHeader { index: 1, term: 1, partition: WITNESS, ..EntryHeader::default() };
-        end_entry(&mut bytes, entry, header);
-        seal_entries(&mut bytes[entry..], self.file.seed, self.synced);
-        bytes.resize(start + BLOCK_BYTES, 0);
-        self.step = Step::Witnessing;
-        match &self.file {
-            Prepared { file, direct: Some(direct), .. } => {
-                disk.write_blocks((file, direct), at, (bytes, start))
-            }
-            Prepared { file, .. } => disk.write_file(file, at, (bytes, start), true),
-        }
-        true
     }
 
     fn write<W: Disk>(&mut self, disk: &mut W, bytes: Vec<u8>, syncs: bool) {

@@ -81,6 +81,8 @@ impl Places {
 
     /// Removes the extents with these keys and ends, which are sorted, and adds their copies.
     pub fn replace(&mut self, copied: &[(Key, u64)], copies: Self) {
+        self.sum.bytes += copies.sum.bytes;
+        self.sum.payloads += copies.sum.payloads;
         for (key, copies) in copies.extents {
             let extents = self.extents.entry(key).or_default();
             extents.retain(|extent| copied.binary_search(&(key, extent.end())).is_err());

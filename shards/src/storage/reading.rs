@@ -1,9 +1,9 @@
 //! Reads the entries of a single host's log files. Distinguishes a write that a crash has cut off
 //! from bytes that were changed or lost later.
 //!
-//! A log ends at its first invalid entry. If a later entry says that the missing one was durable,
-//! the file is damaged, and the directory is not opened. Otherwise a crash has cut off the last
-//! write, whose changes were not acknowledged.
+//! A log ends at its first invalid entry. If a later entry or the [manifest](super::manifest) says
+//! that the missing one was durable, the file is damaged, and the directory is not opened.
+//! Otherwise a crash has cut off the last write, whose changes were not acknowledged.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -17,6 +17,7 @@ use super::entries::{Entries, read_part};
 use super::format::{
     ALIGNMENT, ENTRY_HEADER_BYTES, EntryHeader, FILE_HEADER_BYTES, StoredFile, first_entry,
 };
+use super::manifest::ENDS_EARLY;
 
 /// The search for lost entries checksums at most this multiple of the bytes that it searches.
 const CHECKED_TIMES_MAX: u64 = 4;
@@ -54,7 +55,7 @@ impl Reader {
         self.partitions.get(&partition).map_or(0, |partition| partition.last)
     }
 
-    /// Applies all complete turns of the next log file.
+    /// Applies all complete turns of the next log file. Returns where they end.
     ///
     /// # Errors
     /// See [`StorageError`].
@@ -62,7 +63,7 @@ impl Reader {
         &mut self,
         (stored, file): (&StoredFile, &File),
         apply: Apply<'_>,
-    ) -> Result<(), StorageError> {
+    ) -> Result<u64, StorageError> {
         let (seed, mut end) = (stored.header.seed(), FILE_HEADER_BYTES as u64);
         let (mut entries, mut turn) = (Entries::new(file, seed, end), Vec::new());
         while let Some((at, header, changes)) = entries.next_entry() {
@@ -80,9 +81,8 @@ impl Reader {
         let last = |partition: u16| self.partitions.get(&partition).map(|it| it.last);
         let is_lost = entries.error.map_or_else(|| has_lost_entry((file, end), seed, last), Err);
         if is_lost.map_err(StorageError::at(&stored.path))? {
-            let (path, what) =
-                (stored.path.clone(), "an entry that was stored is not valid any more");
-            return Err(StorageError::Damaged { path, offset: end, what: what.to_owned() });
+            let (path, what) = (stored.path.clone(), ENDS_EARLY.to_owned());
+            return Err(StorageError::Damaged { path, offset: end, what });
         }
         for (_, partition) in
             self.partitions.iter_mut().filter(|it| stored.header.has_entries_of(*it.0))
@@ -92,7 +92,7 @@ impl Reader {
                 partition.end = Some((stored.path.clone(), end));
             }
         }
-        Ok(())
+        Ok(end)
     }
 
     fn add(

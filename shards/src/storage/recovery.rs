@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::StorageError;
 use super::archive::Archive;
+use super::manifest::ENDS_EARLY;
 use super::reading::Reader;
 use crate::queue::Store;
 use crate::queue::stores::Stores;
@@ -63,10 +64,14 @@ pub fn recover(
     }
     let mut reader = Reader::new(own.iter().map(|it| (*it, checkpoint.last(*it))));
     for log in logs {
-        reader.log((&log.stored, &*log.open()?), &mut |header, changes, offset| {
+        let end = reader.log((&log.stored, &*log.open()?), &mut |header, changes, offset| {
             stores.at(header.partition.into()).apply(changes)?;
             archive.add((header.partition, header.index), changes, (&log, offset))
         })?;
+        if end < log.synced() {
+            return Err(log.damaged(end, ENDS_EARLY));
+        }
+        log.note_read(end);
         progress.note_read(log.length());
     }
     Ok(own.into_iter().map(|partition| (partition, reader.last(partition))).collect())

@@ -1,10 +1,9 @@
 //! Writes all that is intact in a single host's directory to a new one.
 //!
 //! Each partition is [salvaged](Salvage) from the intact parts of the checkpoint and the intact
-//! entries after it. If its part of the checkpoint is damaged, the places there still lead to
-//! its messages. All log files are tried as well, and the result with more messages is used.
-//! The new directory has one checkpoint, and copies of the
-//! payloads.
+//! entries after it. A damaged checkpoint is replaced by its copy. Without one, the places in the
+//! checkpoint still lead to the messages. All log files are then tried as well, and the result with
+//! more messages is used. The new directory has one checkpoint, and copies of the payloads.
 
 mod remains;
 
@@ -66,8 +65,9 @@ struct Salvaged {
 /// # Errors
 /// See [`StorageError`]. The old directory is not changed, and no server uses an unfinished target.
 pub fn repair(path: &Path, target: &Path) -> Result<Repaired, StorageError> {
-    let folder = Folder::open_existing(path)?;
+    let (folder, damage) = Folder::open_damaged(path)?;
     let mut remains = Remains::find(&folder)?;
+    remains.damages.extend(damage.map(Damage::from));
     create_empty(target)?;
     let (unfinished, count) = (target.join(UNFINISHED), folder.partitions());
     // Stored hashes need the same seed.
@@ -81,7 +81,10 @@ pub fn repair(path: &Path, target: &Path) -> Result<Repaired, StorageError> {
         write(&salvaged, partition, &mut writer, target)?;
         repaired.queues += salvaged.store.queues() as u64;
         repaired.messages += salvaged.store.messages();
-        repaired.incomplete.extend(salvaged.has_lost_changes.then_some(partition));
+        let has_lost_end = salvaged.store.queues() > 0 && remains.has_lost_end(partition);
+        repaired
+            .incomplete
+            .extend((salvaged.has_lost_changes || has_lost_end).then_some(partition));
         repaired.losses.extend(salvaged.losses);
         repaired.damages.extend(salvaged.damages);
     }

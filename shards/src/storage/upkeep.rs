@@ -47,6 +47,7 @@ impl Upkeep {
 
     /// Does the work of one [`STEP`].
     pub fn step(&mut self) {
+        self.archive.update_manifest();
         self.sweep();
         self.steps += 1;
         self.archive.note_step();

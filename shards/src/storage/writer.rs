@@ -206,11 +206,20 @@ impl CheckpointWriter {
                 it.payloads.outline(changes, &mut outlined, |payload| found.push(payload))
             });
         outcome.map_err(|why| StorageError::unfit(&self.file.path, 0, why))?;
-        for payload in found {
-            let (file, offset) = self.store(payload.bytes)?;
-            self.partitions[usize::from(partition)].places.add(payload, (&file, offset));
-        }
+        found.into_iter().try_for_each(|payload| self.add_payloads(partition, payload))?;
         self.add(partition, &outlined)
+    }
+
+    /// Stores payloads of a partition that follow the earlier ones of their key.
+    pub(super) fn add_payloads(&mut self, of: u16, new: Payload<'_>) -> Result<(), StorageError> {
+        let (file, offset) = self.store(new.bytes)?;
+        self.partitions[usize::from(of)].places.add(new, (&file, offset));
+        Ok(())
+    }
+
+    /// Adds the places of payloads that other files of the directory have.
+    pub(super) fn add_places(&mut self, partition: u16, places: Places) {
+        self.partitions[usize::from(partition)].places.replace(&[], places);
     }
 
     /// Copies the payloads of some files that have few of them left. For `logs`, see [`Contents`].
@@ -284,6 +293,8 @@ impl CheckpointWriter {
         // If the checkpoint has its name, a start needs its payloads although this has failed.
         let checkpoint = Arc::new(published.inspect_err(|_| self.file.keep_if_named(all))?);
         self.archive.adopt(&checkpoint);
+        self.archive.update_manifest();
+        self.archive.copy_checkpoint(&checkpoint);
         Ok(checkpoint)
     }
 

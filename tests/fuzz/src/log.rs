@@ -73,8 +73,9 @@ pub fn check(input: &[u8]) {
         assert_eq!(reader.last(partition), count, "the last entry was applied");
     }
     match read {
-        Ok(()) => {}
-        Err(StorageError::Damaged { offset, .. }) => assert!(offset <= bytes.len() as u64 + 8),
+        Ok(offset) | Err(StorageError::Damaged { offset, .. }) => {
+            assert!(offset <= bytes.len() as u64 + 8)
+        }
         Err(error) => panic!("{error}"),
     }
 }

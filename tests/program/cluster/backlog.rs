@@ -133,6 +133,16 @@ fn a_host_replaces_a_damaged_block_and_keeps_its_vote() {
 
 #[test]
 fn a_host_that_was_away_fetches_only_what_it_missed() {
+    check_return(24);
+}
+
+#[test]
+fn a_host_that_has_missed_more_than_the_log_keeps_its_payloads() {
+    check_return(220);
+}
+
+/// A host with a backlog of 40 MiB misses so many jobs of half a MiB.
+fn check_return(missed: u32) {
     let mut cluster = Cluster::new(&[]);
     cluster.log_bytes = LOG_BYTES;
     cluster.grow_to(3);
@@ -168,10 +178,23 @@ fn a_host_that_was_away_fetches_only_what_it_missed() {
         });
     }
     // These make a checkpoint due.
-    (0..24).for_each(|_| _ = client.put(jobs, &half_a_mib).expect("put"));
+    for _ in 0..missed {
+        client.put(jobs, &half_a_mib).expect("put");
+        client.purge(jobs).expect("purged");
+    }
+    client.put(backlog, &["the last one"]).expect("put");
     lead(&cluster, 0);
     cluster.start(2);
     lead(&cluster, 2);
     let after = copied_bytes(&cluster.data(2));
     assert!(after < before + (8 << 20), "{before} bytes, and then {after}");
+    let (all, mut count) = (TakeOptions { acknowledged: true, ..TakeOptions::default() }, 0);
+    until("the host delivers the backlog", || {
+        count += client
+            .take(backlog, &TakeOptions { messages_max: 100, ..all })
+            .expect("taken")
+            .messages()
+            .count();
+        count == 80 * 16 + 1
+    });
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ringway_client::{GroupFlags, NewMessage, Retry, Start, TakeOptions};
@@ -82,6 +82,8 @@ fn messages_survive_the_damage_of_their_queue_in_the_checkpoint() {
     write_checkpoints(data.path());
     let files = fs::read_dir(data.path()).expect("the test's own folder").flatten();
     let path = files.map(|it| it.path()).find(|it| text(it).contains("checkpoint-")).unwrap();
+    // A large checkpoint has none.
+    fs::remove_file(data.path().join("copy-of-checkpoint")).expect("it was written");
     let mut bytes = fs::read(&path).expect("it was written");
     let at = bytes.windows(8).position(|it| it == b"invoices").expect("it has the queue");
     // A byte of its options.
@@ -95,18 +97,83 @@ fn messages_survive_the_damage_of_their_queue_in_the_checkpoint() {
     assert_eq!(found[..50], Vec::from_iter((0..50).map(payload)));
 }
 
-#[test]
-fn damage_in_the_last_write_before_a_stop_is_not_taken_for_a_crash() {
-    let data = Data::new();
-    let server = data.serve(&FLAGS);
-    let queue = server.client().declare("jobs", None).expect("declared");
-    server.client().put(queue, &[payload(1)]).expect("put");
-    server.signal("TERM");
-    assert_eq!(server.ended().0.code(), Some(0));
-    damage(data.path(), payload(1).as_bytes());
+/// Returns why a server does not start with a directory, whose check must fail too.
+fn refusal(data: &Data) -> String {
+    assert_ne!(run(&["data", "check", text(data.path())]).code, Some(0));
     let flags = ["serve", "--listen=127.0.0.1:0", "--until-stdin-ends", "--data"];
     let said = run(&[&flags[..], &[text(data.path())]].concat()).one_line(78);
     assert!(said.contains("damaged at byte") && said.contains("ringway data repair"), "{said}");
+    said
+}
+
+/// Harms a file from an offset on, in each way after the other. Calls `check` each time.
+fn harm(path: &Path, at: usize, check: impl Fn(&str)) {
+    let whole = fs::read(path).expect("the test's own file");
+    let (mut changed, mut zeroed) = (whole.clone(), whole.clone());
+    changed[at] ^= 1;
+    zeroed[at..].fill(0);
+    for (how, bytes) in [("changed", &changed[..]), ("zeroed", &zeroed), ("cut", &whole[..at])] {
+        fs::write(path, bytes).expect("the test's own file");
+        check(how);
+    }
+    fs::remove_file(path).expect("the test's own file");
+    check("deleted");
+    fs::write(path, whole).expect("the test's own file");
+}
+
+/// Returns the file that has some bytes, and their offset.
+fn find(data: &Data, name: &str, wanted: &[u8]) -> (PathBuf, usize) {
+    let files = fs::read_dir(data.path()).expect("the test's own folder").flatten();
+    let mut files = files.filter(|it| it.file_name().to_string_lossy().starts_with(name));
+    let place = |path: PathBuf| {
+        let at = fs::read(&path).ok()?.windows(wanted.len()).position(|it| it == wanted)?;
+        Some((path, at))
+    };
+    files.find_map(|file| place(file.path())).expect("a file has them")
+}
+
+#[test]
+fn the_lost_end_of_a_log_is_not_taken_for_a_crash() {
+    let data = Data::new();
+    for numbers in [0..1, 1..3] {
+        let server = data.serve(&FLAGS);
+        let queue = server.client().declare("jobs", None).expect("declared");
+        numbers.for_each(|it| _ = server.client().put(queue, &[payload(it)]).expect("put"));
+        server.signal("TERM");
+        assert_eq!(server.ended().0.code(), Some(0));
+    }
+    let (path, at) = find(&data, "log-", payload(2).as_bytes());
+    harm(&path, at, |how| {
+        assert!(refusal(&data).contains(text(&path)), "{how}");
+        let (report, new) = repair(&data);
+        assert!(report["damaged"][0].is_object(), "{how}: {report}");
+        let left = if how == "deleted" { 0..1 } else { 0..2 };
+        assert_eq!(emptied(&new), Vec::from_iter(left.map(payload)), "{how}");
+    });
+}
+
+#[test]
+fn a_damaged_checkpoint_or_file_of_settings_costs_nothing() {
+    let data = Data::new();
+    let server = data.serve(&FLAGS);
+    let client = server.client();
+    let queue = client.declare("invoices", None).expect("declared");
+    client.create_group(queue, "audit", Start::Earliest, GroupFlags::default()).expect("created");
+    (0..20).for_each(|number| _ = client.put(queue, &[payload(number)]).expect("put"));
+    let ten = TakeOptions { messages_max: 10, acknowledged: true, ..Default::default() };
+    client.take(queue, &ten).expect("taken");
+    data.kill(server);
+    write_checkpoints(data.path());
+    for (path, at) in [find(&data, "checkpoint-", b"invoices"), (data.path().join("settings"), 17)]
+    {
+        harm(&path, at, |how| {
+            assert!(refusal(&data).contains(text(&path)), "{how}");
+            let (report, new) = repair(&data);
+            assert!(report["damaged"][0].is_object() && report["lost"][0].is_null(), "{report}");
+            assert_eq!(report["messages"], 20, "the group has all: {how}: {report}");
+            assert_eq!(emptied(&new), Vec::from_iter((10..20).map(payload)), "{how}");
+        });
+    }
 }
 
 /// Puts, takes and rejects at random. Returns the payloads that are left.
@@ -168,8 +235,7 @@ fn any_damage_leaves_a_valid_directory_and_is_reported() {
         let context = format!("round {round}: {} at {at} of {path:?}: {report}", noise.len());
         assert!(found.is_subset(&put), "{context}");
         assert!(found == left || report["damaged"][0].is_object(), "{context}");
-        // A damaged checkpoint can take the places of a partition's payloads along.
-        let most = if text(path).contains("checkpoint-") { 200 } else { 30 };
+        let most = if text(path).contains("checkpoint-") { 0 } else { 30 };
         assert!(left.difference(&found).count() <= most, "{context}");
     }
 }

@@ -76,6 +76,7 @@ fn open_files(
             archive.delete_unused(&data)?;
             continue;
         };
+        data.note_read(found.end);
         data.sync()?;
         let (file, seed) = (data.open()?, data.stored.header.seed());
         used.push_back(Used {

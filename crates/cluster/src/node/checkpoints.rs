@@ -176,7 +176,7 @@ impl Node {
             self.restart_core();
         }
         self.standby.note_checkpoint(self.log().base());
-        receiving.into_iter().for_each(|receiving| self.ask_for(receiving));
+        receiving.into_iter().for_each(|receiving| self.end_transfer(receiving));
         if is_founding {
             if self.excluded.take() == Some(status::OUTDATED) {
                 self.output

@@ -2,12 +2,15 @@
 //!
 //! The follower asks for one piece after the other, so a transfer needs little memory and
 //! continues after a lost message. Raft's core only learns that it has ended.
+//!
+//! It asks for the state without payloads, and then for the payloads that it lacks. Hosts of
+//! earlier versions only know pieces that have both, so each transfer begins with such a piece.
 
 use super::Node;
 use crate::checkpoint::Checkpoint;
 use crate::jobs::Job;
 use crate::limits::REPEAT_TICKS;
-use crate::wire::{Body, END, Piece};
+use crate::wire::{Body, END, OUTLINED, Payloads, Piece};
 use raft::SnapshotStatus;
 use ringway_shards::storage::StorageError;
 use std::collections::BTreeMap;
@@ -23,29 +26,30 @@ pub struct Transfers {
 #[derive(Debug)]
 struct Sending {
     checkpoint: Arc<Checkpoint>,
-    /// The offset of the last piece, and the tick at which it was sent; `None` while it is read.
-    offset: u64,
+    /// What was last asked for, and the tick at which it was sent; `None` while it is read.
+    wanted: Piece,
     sent_at: Option<u64>,
 }
 
 /// The piece that a follower needs next.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Receiving {
     leader: u64,
     leader_term: u64,
     index: u64,
     offset: u64,
+    payloads: Vec<Payloads>,
 }
 
 impl Node {
     pub(super) fn begin_transfer(&mut self, to: u64) {
         let checkpoint = self.log().checkpoint.clone().expect("a leader is a member");
-        self.send_piece(to, checkpoint, 0);
+        self.send_piece(to, checkpoint, Piece::default());
     }
 
     /// Handles the answer of a follower to a piece.
-    pub(super) fn send_wanted(&mut self, to: u64, wanted: &Piece) {
-        let Some(Sending { checkpoint, offset, .. }) = self.transfers.sending.get(&to) else {
+    pub(super) fn send_wanted(&mut self, to: u64, wanted: Piece) {
+        let Some(Sending { checkpoint, wanted: last, .. }) = self.transfers.sending.get(&to) else {
             return;
         };
         if (wanted.leader_term, wanted.index) != (self.core.raft.term, checkpoint.index) {
@@ -54,8 +58,8 @@ impl Node {
         if wanted.offset == END {
             self.transfers.sending.remove(&to);
             self.core.report_snapshot(to, SnapshotStatus::Finish);
-        } else if wanted.offset != *offset {
-            self.send_piece(to, checkpoint.clone(), wanted.offset);
+        } else if wanted.offset != last.offset {
+            self.send_piece(to, checkpoint.clone(), wanted);
         }
     }
 
@@ -65,17 +69,18 @@ impl Node {
             if !self.is_leader() || !self.is_reachable(to) {
                 self.core.report_snapshot(to, SnapshotStatus::Failure);
             } else if sending.sent_at.is_some_and(|at| self.now - at >= REPEAT_TICKS) {
-                self.send_piece(to, sending.checkpoint, sending.offset);
+                self.send_piece(to, sending.checkpoint, sending.wanted);
             } else {
                 self.transfers.sending.insert(to, sending);
             }
         }
     }
 
-    fn send_piece(&mut self, to: u64, checkpoint: Arc<Checkpoint>, offset: u64) {
+    fn send_piece(&mut self, to: u64, checkpoint: Arc<Checkpoint>, wanted: Piece) {
         let bytes = self.config.piece_bytes;
-        self.output.jobs.push(Job::Read { to, checkpoint: checkpoint.clone(), offset, bytes });
-        self.transfers.sending.insert(to, Sending { checkpoint, offset, sent_at: None });
+        let job = Job::Read { to, checkpoint: checkpoint.clone(), wanted: wanted.clone(), bytes };
+        self.output.jobs.push(job);
+        self.transfers.sending.insert(to, Sending { checkpoint, wanted, sent_at: None });
     }
 
     /// Sends a piece that was read, unless the transfer has ended or needs another one by now.
@@ -84,7 +89,8 @@ impl Node {
         let Some(sending) = self.transfers.sending.get_mut(&to) else { return };
         match piece {
             Ok(piece)
-                if (piece.index, piece.offset) != (sending.checkpoint.index, sending.offset) => {}
+                if (piece.index, piece.offset)
+                    != (sending.checkpoint.index, sending.wanted.offset) => {}
             Ok(piece) if is_leader => {
                 sending.sent_at = Some(self.now);
                 self.send(to, Body::Piece(Piece { leader_term: self.core.raft.term, ..piece }));
@@ -105,9 +111,10 @@ impl Node {
         if (leader, leader_term) != (raft.leader_id, raft.term) || is_busy {
             return;
         }
-        let first = Receiving { leader, leader_term, index, offset: 0 };
+        let offset = if piece.can_outline { OUTLINED } else { 0 };
+        let first = Receiving { leader, leader_term, index, offset, payloads: Vec::new() };
         if index <= raft.raft_log.committed || raft.raft_log.match_term(index, piece.term.into()) {
-            return self.ask_for(Receiving { offset: END, ..first });
+            return self.end_transfer(first);
         }
         if self.log().last() >= index {
             // These entries of an earlier leader can never be committed. They have to be gone
@@ -116,7 +123,7 @@ impl Node {
             return self.restart_core();
         }
         let is_same = |it: &Receiving| (it.leader_term, it.index) == (leader_term, index);
-        let needed = self.transfers.receiving.filter(is_same).unwrap_or(first);
+        let needed = self.transfers.receiving.clone().filter(is_same).unwrap_or(first.clone());
         if piece.offset != needed.offset {
             return self.ask_for(needed);
         }
@@ -126,12 +133,20 @@ impl Node {
         self.output.jobs.push(Job::Receive(piece, logs_from));
     }
 
-    pub(super) fn piece_stored(&mut self) {
+    pub(super) fn piece_stored(&mut self, missing: Vec<Payloads>) {
         self.checkpoints.busy_since = None;
-        self.transfers.receiving.into_iter().for_each(|next| self.ask_for(next));
+        let Some(next) = &mut self.transfers.receiving else { return };
+        next.payloads = missing;
+        let next = next.clone();
+        self.ask_for(next);
     }
 
-    pub(super) fn ask_for(&mut self, Receiving { leader, leader_term, index, offset }: Receiving) {
-        self.send(leader, Body::Wanted(Piece { leader_term, index, offset, ..Piece::default() }));
+    pub(super) fn end_transfer(&mut self, receiving: Receiving) {
+        self.ask_for(Receiving { offset: END, payloads: Vec::new(), ..receiving });
+    }
+
+    fn ask_for(&mut self, Receiving { leader, leader_term, index, offset, payloads }: Receiving) {
+        let wanted = Piece { leader_term, index, offset, payloads, ..Piece::default() };
+        self.send(leader, Body::Wanted(wanted));
     }
 }

@@ -175,6 +175,7 @@ fn a_checkpoint_ends_later_entries_of_an_earlier_leader() {
             next: END,
             partitions,
             parts,
+            ..Piece::default()
         }))
     };
     receive(1, append(1, 0));

@@ -27,7 +27,7 @@ use crate::machine::doorbell::Doorbell;
 use crate::storage::StorageError;
 use crate::storage::extent::DataFile;
 use crate::storage::files::{Fill, Need, Prepared, bytes_reserved_in, extend, reserve_in};
-use crate::storage::folder::LOG_RESERVE;
+use crate::storage::folder::{CHECKPOINT_COPY, LOG_RESERVE};
 use crate::storage::format::FileKind;
 use crate::storage::replicated::CLUSTER;
 use crate::storage::room::Room;
@@ -144,14 +144,6 @@ impl Archive {
         if asks {
             self.ask_to_tend();
         }
-        has_room
-    }
-
-    /// Claims a log file up to `end` if it has the room, for a write that does not count as load.
-    pub(crate) fn claim_unused(&self, file: &DataFile, end: u64) -> bool {
-        let mut usage = file.usage();
-        let has_room = length_for(file, end) <= file.length();
-        usage.claimed = usage.claimed.max(if has_room { end } else { 0 });
         has_room
     }
 
@@ -440,7 +432,8 @@ impl Archive {
 
     pub(super) fn measure(&self) -> Room {
         let spare: u64 = lock(&self.files).spare.iter().map(|(_, bytes)| bytes).sum();
-        let used = self.bytes() + spare + self.reserved_bytes() + self.log_reserve_bytes();
+        let copy = bytes_reserved_in(&self.folder.path().join(CHECKPOINT_COPY));
+        let used = self.bytes() + spare + copy + self.reserved_bytes() + self.log_reserve_bytes();
         let room = Room::of_folder(self.folder.path(), used, self.memory_bytes.load(Relaxed));
         *lock(&self.growth.room) = room;
         room

@@ -14,12 +14,13 @@ use crate::storage::checkpoint::Contents;
 use crate::storage::checksum::crc32c;
 use crate::storage::entries::read_part;
 use crate::storage::extent::DataFile;
-use crate::storage::folder::{Folder, SUFFIX, file_name, names, read_header};
+use crate::storage::folder::{CHECKPOINT_COPY, Folder, SUFFIX, file_name, names, read_header};
 use crate::storage::format::{
     ALL, CONTENTS, ENTRY_HEADER_BYTES, EntryHeader, FILE_HEADER_BYTES, FileHeader, FileKind,
     PARTITIONS_MAX, PLACES, StoredFile,
 };
 use crate::storage::inspect::Damage;
+use crate::storage::manifest::{ENDS_EARLY, Manifest, missing_file};
 use crate::storage::places::Places;
 use crate::storage::reading::search_entries;
 use crate::storage::replicated::CLUSTER;
@@ -63,6 +64,9 @@ pub(super) struct Remains {
     pub is_checkpoint_whole: bool,
     /// The log files, oldest first, each with the seed of its checksums.
     logs: Vec<(Arc<DataFile>, u32)>,
+    manifest: Manifest,
+    /// The logs that are missing, or have lost their last entries.
+    shortened: Vec<FileHeader>,
     parts: Vec<Entry>,
     /// `None` if this part of the checkpoint is lost.
     contents: Option<Contents>,
@@ -93,8 +97,8 @@ impl Remains {
         let mut newest = BTreeMap::from_iter(newest);
         remains.places = vec![Places::default(); folder.partitions()];
         remains.is_checkpoint_whole = true;
-        if let Some(checkpoint) = newest.remove(&ALL) {
-            remains.add_parts(checkpoint)?;
+        remains.manifest = Manifest::read(folder.path(), folder.settings());
+        if let Some(checkpoint) = remains.choose(folder, newest.remove(&ALL))? {
             let file = |name @ (kind, owner, number)| {
                 files.get(&name).map(|it| it.0.clone()).unwrap_or_else(|| {
                     let header = folder.header(kind, owner, number);
@@ -102,14 +106,60 @@ impl Remains {
                     DataFile::new(StoredFile { path, header, bytes: 0 }, None)
                 })
             };
-            remains.read_places(checkpoint.0.stored.header.version, file)?;
-            return Ok(remains);
+            remains.read_places(checkpoint.version, file)?;
+        } else {
+            let last = |owner| newest.get(&owner).map_or(0, |it| it.0.stored.header.number);
+            let partitions = (0..folder.partitions() as u16).map(|it| (last(it), Vec::new()));
+            remains.contents =
+                Some(Contents { partitions: partitions.collect(), ..Contents::default() });
+            newest.values().try_for_each(|checkpoint| remains.add_parts(checkpoint))?;
         }
-        let last = |partition| newest.get(&partition).map_or(0, |it| it.0.stored.header.number);
-        let partitions = (0..folder.partitions() as u16).map(|it| (last(it), Vec::new())).collect();
-        remains.contents = Some(Contents { partitions, ..Contents::default() });
-        newest.values().try_for_each(|checkpoint| remains.add_parts(checkpoint))?;
+        let names = Vec::from_iter(files.into_keys());
+        for (kind, owner, number) in remains.manifest.missing(&names, |it| remains.is_later(it.2)) {
+            // Its number of shards is not known, so it may have had any partition.
+            let header = FileHeader { shards: 0, ..folder.header(kind, owner, number) };
+            remains.damages.push(missing_file(folder.path(), &header).into());
+            remains.shortened.extend((kind == FileKind::Log).then_some(header));
+        }
         Ok(remains)
+    }
+
+    /// Adds the parts of the checkpoint, or those of its copy if it is damaged or missing. Returns
+    /// its header.
+    fn choose(
+        &mut self,
+        folder: &Folder,
+        original: Option<&(Arc<DataFile>, u32)>,
+    ) -> Result<Option<FileHeader>, StorageError> {
+        original.map(|original| self.add_parts(original)).transpose()?;
+        let (original, path) =
+            (original.map(|it| it.0.stored.header), folder.path().join(CHECKPOINT_COPY));
+        let is_better = |copy: &FileHeader| {
+            let number_min =
+                original.map_or(0, |it| it.number + u64::from(self.is_checkpoint_whole));
+            copy.folder == folder.id() && copy.number >= number_min
+        };
+        let Some(header) = read_header(&path).ok().filter(is_better) else { return Ok(original) };
+        let mut copy = Self { is_checkpoint_whole: true, ..Self::default() };
+        let opened = copy.open(&path, header)?;
+        copy.add_parts(&opened)?;
+        if original.is_some() && !copy.is_checkpoint_whole {
+            return Ok(original);
+        }
+        (self.parts, self.is_checkpoint_whole) = (copy.parts, copy.is_checkpoint_whole);
+        self.damages.append(&mut copy.damages);
+        Ok(Some(header))
+    }
+
+    /// Returns true if the last changes of a partition may be missing.
+    pub fn has_lost_end(&self, partition: u16) -> bool {
+        self.shortened.iter().any(|log| log.shards == 0 || log.has_entries_of(partition))
+    }
+
+    /// Returns true if the log with this number may have entries after the checkpoint.
+    fn is_later(&self, number: u64) -> bool {
+        let is_later = |it: &Contents| number >= it.logs_from || it.open_logs.contains(&number);
+        self.contents.as_ref().is_none_or(is_later)
     }
 
     /// Returns the parts of the checkpoint with the changes of a partition.
@@ -220,9 +270,7 @@ impl Remains {
         let mut entries = vec![Vec::<Entry>::new(); PARTITIONS_MAX];
         let mut later = [None; PARTITIONS_MAX];
         for (file, seed) in self.logs.clone().iter().rev() {
-            let number = file.stored.header.number;
-            let is_later = |it: &Contents| number >= it.logs_from || it.open_logs.contains(&number);
-            if !all && !self.contents.as_ref().is_none_or(is_later) {
+            if !all && !self.is_later(file.stored.header.number) {
                 continue;
             }
             let (own, complete) = self.read_log(file, *seed)?;
@@ -254,9 +302,10 @@ impl Remains {
         let valid = valid_entries(file, seed)?;
         let newest = valid.iter().map(|entry| entry.header).max_by_key(|header| header.synced);
         let (mut all, mut complete, mut at, mut is_cut) = (Vec::new(), 0, START, false);
+        let synced = self.manifest.synced(&file.stored.header);
         for entry in valid.into_iter().map(Some).chain([None]) {
             let offset = entry.as_ref().map_or(file.length(), |entry| entry.offset);
-            if at < offset && newest.is_some_and(|newest| newest.says_synced(at)) {
+            if at < offset && (at < synced || newest.is_some_and(|it| it.says_synced(at))) {
                 all.extend(self.note_damage(file, at, offset)?);
                 complete = all.len();
             } else if at < offset {
@@ -269,6 +318,10 @@ impl Remains {
             }
             at = entry.end();
             all.push(entry);
+        }
+        if at < synced {
+            self.damages.push(damage(file, at));
+            self.shortened.push(file.stored.header);
         }
         Ok((all, complete))
     }
@@ -285,7 +338,7 @@ impl Remains {
 }
 
 fn damage(file: &DataFile, offset: u64) -> Damage {
-    file.damaged(offset, "an entry that was stored is not valid any more").into()
+    file.damaged(offset, ENDS_EARLY).into()
 }
 
 /// Returns a header with the kind, the owner and the number in the name of a file.

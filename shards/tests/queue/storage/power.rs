@@ -185,7 +185,6 @@ fn a_power_cut_takes_nothing_that_was_safe() {
 /// another operation begins, and a short write must be continued.
 fn check_fault(seed: u64, index: usize, fault: Fault) {
     let (mut run, is_error) = (Run::new(seed), matches!(fault, Fault::Error(_)));
-    let is_failure = matches!(fault, Fault::Error(libc::EIO));
     let whole = (0..index).map(|_| Fault::Short(usize::MAX));
     run.plane.shards[0].disk.faults.extend(whole.chain([fault]));
     let last = if is_error { index } else { SCRIPT_OPERATIONS };
@@ -194,11 +193,9 @@ fn check_fault(seed: u64, index: usize, fault: Fault) {
     }
     if is_error {
         let shard = &mut run.plane.shards[0];
-        // No reply depends on a witness, so only a failing disk ends the process there.
-        let is_harmless = shard.disk.writes_witness() && !is_failure;
         let completed = catch_unwind(AssertUnwindSafe(|| shard.complete()));
-        assert_eq!(completed.is_ok(), is_harmless, "the error of operation {index}");
-        assert!(is_harmless || shard.disk.operations.len() == index + 1, "an operation follows");
+        assert!(completed.is_err(), "the error of operation {index} is ignored");
+        assert_eq!(shard.disk.operations.len(), index + 1, "an operation follows");
     }
     run.restart().work_and_restart();
 }

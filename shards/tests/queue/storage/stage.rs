@@ -16,7 +16,6 @@ use ringway_shards::storage::archive::Archive;
 use ringway_shards::storage::checkpointing::Checkpointing;
 use ringway_shards::storage::files::{FileSizes, Preparing, open_files};
 use ringway_shards::storage::folder::Folder;
-use ringway_shards::storage::format::WITNESS;
 use ringway_shards::storage::loader::Loader;
 use ringway_shards::storage::log::Log;
 use ringway_shards::storage::recovery::{Progress, recover};
@@ -81,13 +80,6 @@ impl TestDisk {
             _ => {}
         }
         Some(result)
-    }
-
-    /// Returns true if the operation under way writes a witness, whose block begins with zeros.
-    pub fn writes_witness(&self) -> bool {
-        let Some(Operation::Write { length, .. }) = self.operations.last() else { return false };
-        let block = &self.written[self.written.len() - length..];
-        *length == 4_096 && block[..64] == [0; 64] && block[64 + 28..][..2] == WITNESS.to_le_bytes()
     }
 
     /// Notes that another thread has synced all writes so far.

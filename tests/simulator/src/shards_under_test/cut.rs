@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use ringway_checker::chance::Chance;
 use ringway_shards::storage::folder::unfinished;
+use ringway_shards::storage::manifest::MANIFEST;
 use tempfile::{TempDir, tempdir_in};
 
 const WRITABLE: &str = "the folder is writable";
@@ -54,6 +55,12 @@ impl Listing {
 }
 
 impl Change {
+    /// Returns the bytes of the new files in a directory.
+    pub fn created_bytes(&self, folder: &Path) -> u64 {
+        let created = self.records.iter().chain([&self.checkpoint]);
+        created.flat_map(|name| folder.join(name).metadata()).map(|it| it.len()).sum()
+    }
+
     /// Returns how many logs and files of records were freed.
     pub fn freed_payloads(&self) -> usize {
         self.freed.iter().filter(|name| !name.starts_with("checkpoint")).count()
@@ -82,6 +89,10 @@ impl Saved {
             file.set_len(chance.between(0, length)).expect(WRITABLE);
         }
         let is_published = finished == created.len();
+        if !is_published {
+            // It names the new checkpoint.
+            fs::remove_file(self.folder.join(MANIFEST)).expect(WRITABLE);
+        }
         // The directory is not synced after deletions, so any of them can be lost.
         for name in change.freed.iter().filter(|_| !is_published || chance.once_in(2)) {
             // A log file may have been kept for reuse under this name.

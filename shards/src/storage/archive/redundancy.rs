@@ -1,0 +1,60 @@
+//! Keeps the two files that reveal and outlast the loss of others: the
+//! [manifest](crate::storage::manifest), and a copy of a single host's checkpoint.
+
+use std::fs;
+use std::io::{self, Write};
+use std::os::unix::fs::FileExt;
+
+use super::{Archive, lock};
+use crate::limits::{COPIED_CHECKPOINT_BYTES, COPIED_CHECKPOINT_DIVISOR, SYNC_STEP_BYTES};
+use crate::storage::checkpoint::Checkpoint;
+use crate::storage::extent::DataFile;
+use crate::storage::folder::CHECKPOINT_COPY;
+use crate::storage::manifest::Manifest;
+use crate::storage::private;
+
+impl Archive {
+    /// Notes in the manifest what has become durable.
+    pub(in crate::storage) fn update_manifest(&self) {
+        let mut written = lock(&self.manifest);
+        let (checkpoint, logs) = (self.checkpoint(), self.logs());
+        let own = checkpoint.file().map(|file| (file.stored.header.name(), file.length()));
+        let logs = logs.iter().map(|log| (log.stored.header.name(), log.synced()));
+        let (manifest, folder) = (Manifest::from_iter(logs.chain(own)), self.folder());
+        // After a failure the earlier one stays true, and the next step tries again.
+        if manifest != *written && manifest.write(folder.path(), folder.settings()).is_ok() {
+            *written = manifest;
+        }
+    }
+
+    /// Replaces the copy of the checkpoint. There is none if it would take much of the room.
+    pub(in crate::storage) fn copy_checkpoint(&self, checkpoint: &Checkpoint) {
+        let path = self.folder.path().join(CHECKPOINT_COPY);
+        // There may be none.
+        let _ = fs::remove_file(&path);
+        let (bytes, room) = (checkpoint.bytes(), self.measure());
+        let bytes_max = COPIED_CHECKPOINT_BYTES.max(self.bytes() / COPIED_CHECKPOINT_DIVISOR);
+        let fits = bytes <= bytes_max && bytes + 2 * room.margin_bytes(false) <= room.free_bytes;
+        if let Some(file) = checkpoint.file().filter(|_| fits && !checkpoint.is_of_cluster())
+            && private::open_data(&path).and_then(|mut to| copy(file, &mut to)).is_err()
+        {
+            let _ = fs::remove_file(&path);
+        }
+    }
+}
+
+/// Copies the bytes themselves, since a reflink would share the damage of a sector.
+fn copy(from: &DataFile, to: &mut fs::File) -> io::Result<()> {
+    let (file, length) = (from.open().map_err(io::Error::other)?, from.length() as usize);
+    let mut buffer = vec![0; length.min(SYNC_STEP_BYTES)];
+    for at in (0..length).step_by(SYNC_STEP_BYTES) {
+        let step = &mut buffer[..SYNC_STEP_BYTES.min(length - at)];
+        file.read_exact_at(step, at as u64)?;
+        to.write_all(step)?;
+        // Otherwise a sync of a log could wait for all of it.
+        if step.len() == SYNC_STEP_BYTES {
+            to.sync_data()?;
+        }
+    }
+    Ok(())
+}
