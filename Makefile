@@ -109,7 +109,7 @@ chaos: ## real processes under faults, judged: make chaos DURATION=1h ARGS=--app
 	  $(if $(SEED),--seed $(SEED)) $(ARGS)
 
 .PHONY: night
-night: ## the tests with faults at much larger counts: make night ROWS="kills cuts" SEED=7
+night: ## the tests with faults under many more seeds: make night ROWS="kills cuts" SEED=7
 	@SEED=$(SEED) scripts/night.sh $(ROWS)
 
 .PHONY: hosts

@@ -1,72 +1,147 @@
-//! `--backlog`: a queue that is larger than the server's memory. Its oldest messages are consumed
+//! `--backlog`: more messages than the server's memory has room for. They are consumed
 //! and replaced through all rounds, so that payloads are evicted, read again, and freed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::io::Read;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use ringway_client::{Batch, Client, Error, NewMessage, QueueId, QueueOptions, TakeOptions};
+use ringway_checker::chance::Chance;
+use ringway_client::{
+    Batch, Client, Error, NewMessage, QueueId, QueueOptions, Retry, TakeOptions, Taken,
+};
 
-/// Messages of a put and of a take. The first one of each put is a long message.
+use crate::storage::Storage;
+
+/// Messages that are put or consumed between two pauses, and those of a take.
 const BATCH: u64 = 100;
-/// The mean bytes of a message.
-const MEAN_BYTES: u64 = 9 << 10;
+const TAKEN: u64 = 10;
+/// The longest delay of a message or a retry, in milliseconds.
+const LATER_MS: u64 = 2_000;
 /// The pause after each batch of a full backlog, which leaves the CPUs to the other clients.
 const PAUSE: Duration = Duration::from_millis(100);
 /// After so long without a message, the missing ones count as lost.
 const PATIENCE: Duration = Duration::from_secs(60);
 
+/// The order in which the messages of a backlog are needed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
+pub enum Shape {
+    /// Long messages, keys and delays in one queue.
+    Mixed,
+    /// 100 queues in turn.
+    Queues,
+    /// Tenants that put one after the other.
+    Bursts,
+    /// A few large tenants among many small ones.
+    Tenants,
+    /// A few frequent keys among many rare ones.
+    Keys,
+    /// Each message has another delay.
+    Delays,
+    /// A third of the deliveries fail.
+    Retries,
+}
+
+impl Shape {
+    fn mean_bytes(self) -> u64 {
+        if self == Self::Mixed { 9 << 10 } else { 1_000 }
+    }
+
+    /// Returns the payload of a message, which begins with its number.
+    fn payload(self, number: u64) -> Vec<u8> {
+        let bytes = match self {
+            Self::Mixed if number.is_multiple_of(BATCH) => 100 << 10,
+            Self::Mixed => (7 << 10) + number % 2_048,
+            _ => 500 + number * 389 % 1_000,
+        };
+        (0..bytes / 8).flat_map(|word| (number ^ word << 40).to_le_bytes()).collect()
+    }
+}
+
 /// The thread that works on the backlog.
 pub struct Backlog {
     is_over: Arc<AtomicBool>,
-    thread: JoinHandle<Result<u64, String>>,
+    thread: JoinHandle<Keeper>,
 }
 
 struct Keeper {
     client: Client,
-    queue: QueueId,
+    shape: Shape,
+    chance: Chance,
+    /// The next request goes to the first one.
+    queues: VecDeque<QueueId>,
+    /// The number of messages that it keeps, and that of the next one.
+    messages: u64,
     next: u64,
     /// The messages whose puts were confirmed, and that have not been delivered.
     owed: BTreeSet<u64>,
     compared: u64,
+    delivered_bytes: u64,
     changed: Option<u64>,
 }
 
 impl Backlog {
-    /// Declares the queue, and keeps about so many bytes in it.
-    pub fn start(client: Client, seed: u64, bytes: u64) -> Result<Self, String> {
-        let (bytes_max, messages_max) = (1 << 40, 1 << 31);
-        let options = QueueOptions { bytes_max, messages_max, ..QueueOptions::default() };
-        let queue = client.declare(&format!("chaos/{seed}/backlog"), Some(options));
-        let queue = queue.map_err(|error| format!("the backlog is not declared: {error}"))?;
-        let (owed, is_over) = (BTreeSet::new(), Arc::new(AtomicBool::new(false)));
-        let keeper = Keeper { client, queue, next: 0, owed, compared: 0, changed: None };
+    /// Declares the queues and keeps them filled, if the run has a backlog.
+    pub fn start(client: Client, seed: u64, storage: Storage) -> Result<Option<Self>, String> {
+        let Storage { backlog_mib: mib @ 1.., shape, disk_mib, .. } = storage else {
+            return Ok(None);
+        };
+        let memory = storage.flag().unwrap_or_default();
+        println!("a backlog of {mib} MiB with the shape {shape:?}, for {disk_mib} MiB {memory}");
+        let (bytes_max, messages_max, deliveries_max) = (1 << 40, 1 << 31, 0);
+        let options =
+            QueueOptions { bytes_max, messages_max, deliveries_max, ..QueueOptions::default() };
+        let declare = |it| client.declare(&format!("chaos/{seed}/backlog/{it}"), Some(options));
+        let queues = (0..if shape == Shape::Queues { 100 } else { 1 }).map(declare);
+        let queues = queues.collect::<Result<_, _>>();
+        let mut keeper = Keeper {
+            queues: queues.map_err(|error| format!("the backlog is not declared: {error}"))?,
+            client,
+            shape,
+            chance: Chance::new(seed),
+            messages: (mib << 20) / shape.mean_bytes(),
+            next: 0,
+            owed: BTreeSet::new(),
+            compared: 0,
+            delivered_bytes: 0,
+            changed: None,
+        };
+        let is_over = Arc::new(AtomicBool::new(false));
         let seen = is_over.clone();
-        Ok(Self { is_over, thread: thread::spawn(move || keeper.run(bytes / MEAN_BYTES, &seen)) })
+        let thread = thread::spawn(move || {
+            keeper.keep(&seen);
+            keeper
+        });
+        Ok(Some(Self { is_over, thread }))
     }
 
-    /// Consumes the rest. An error says what was lost or changed.
-    pub fn end(self) -> Result<(), String> {
+    /// Consumes the rest, and returns its bytes. An error says what was lost or changed.
+    pub fn end(self) -> Result<u64, String> {
         self.is_over.store(true, Relaxed);
-        let compared = self.thread.join().expect("it does not panic")?;
-        println!("{compared} messages of the backlog were delivered unchanged");
-        Ok(())
+        let mut keeper = self.thread.join().expect("it does not panic");
+        let before = keeper.delivered_bytes;
+        keeper.drain()?;
+        println!("{} messages of the backlog were delivered unchanged", keeper.compared);
+        Ok(keeper.delivered_bytes - before)
     }
 }
 
 impl Keeper {
-    fn run(mut self, messages: u64, is_over: &AtomicBool) -> Result<u64, String> {
+    fn keep(&mut self, is_over: &AtomicBool) {
         while !is_over.load(Relaxed) && self.changed.is_none() {
-            let is_full = self.owed.len() as u64 >= messages;
+            let is_full = self.owed.len() as u64 >= self.messages;
             // Any request may fail during a fault.
-            let outcome = if is_full { self.consume() } else { self.put() };
-            if is_full || outcome.is_err() {
+            let has_failed = !is_full && self.put().is_err();
+            if is_full || has_failed {
+                _ = (0..BATCH / TAKEN).try_for_each(|_| self.consume());
                 thread::sleep(PAUSE);
             }
         }
+    }
+
+    fn drain(&mut self) -> Result<(), String> {
         let mut delivered_at = Instant::now();
         while let Some(oldest) = self.owed.first().copied().filter(|_| self.changed.is_none()) {
             let (before, outcome) = (self.owed.len(), self.consume());
@@ -78,52 +153,73 @@ impl Keeper {
                 ));
             }
         }
-        match self.changed {
-            Some(number) => Err(format!("message {number} of the backlog has changed")),
-            None => Ok(self.compared),
+        if let Some(number) = self.changed {
+            return Err(format!("message {number} of the backlog has changed"));
         }
+        // Puts without a reply, and failed acknowledgements, may have left messages.
+        let deleted = self.queues.iter().try_for_each(|it| self.client.delete(*it).map(drop));
+        deleted.map_err(|error| format!("the backlog is not deleted: {error}"))
+    }
+
+    fn next_queue(&mut self) -> QueueId {
+        self.queues.rotate_left(1);
+        self.queues[0]
     }
 
     fn put(&mut self) -> Result<(), Error> {
-        let (first, mut batch) = (self.next, Batch::default());
-        self.next += BATCH;
-        let long = payload(first);
-        self.client.put_from(self.queue, &NewMessage::new(""), long.len() as u64, &long[..])?;
-        self.owed.insert(first);
-        for number in first + 1..self.next {
-            batch.add(&match (NewMessage::new(payload(number)), number % 10) {
-                (message, 0) => message.key((number % 3_000).to_string()),
-                (message, 1) => message.delay(Duration::from_millis(number % 2_000)),
-                (message, _) => message,
+        let (queue, mut first, mut batch) = (self.next_queue(), self.next, Batch::default());
+        self.next += if self.shape == Shape::Queues { TAKEN } else { BATCH };
+        if self.shape == Shape::Mixed {
+            let long = self.shape.payload(first);
+            self.client.put_from(queue, &NewMessage::new(""), long.len() as u64, &long[..])?;
+            self.owed.insert(first);
+            first += 1;
+        }
+        for number in first..self.next {
+            let message = NewMessage::new(self.shape.payload(number));
+            let later = Duration::from_millis(self.chance.between(1, LATER_MS));
+            let skewed = self.chance.magnitude(10_000).to_string();
+            batch.add(&match (self.shape, number % 10) {
+                (Shape::Mixed, 0) | (Shape::Keys, _) => message.key(skewed),
+                (Shape::Mixed, 1) | (Shape::Delays, _) => message.delay(later),
+                (Shape::Bursts, _) => message.tenant((200 * number / self.messages).to_string()),
+                (Shape::Tenants, _) => message.tenant(skewed),
+                _ => message,
             })?;
         }
-        self.client.put_batch(self.queue, &batch)?;
-        self.owed.extend(first + 1..self.next);
+        self.client.put_batch(queue, &batch)?;
+        self.owed.extend(first..self.next);
         Ok(())
     }
 
     fn consume(&mut self) -> Result<(), Error> {
-        let (wait, lease) = (Duration::from_secs(1), Duration::from_secs(10));
-        let (messages_max, bytes_max) = (BATCH as u32, 2 << 20);
-        let options =
-            TakeOptions { messages_max, bytes_max, wait, lease, ..TakeOptions::default() };
-        let taken = self.client.take(self.queue, &options)?;
+        let wait = Duration::from_millis(100) / self.queues.len() as u32;
+        let (messages_max, lease) = (TAKEN as u32, Duration::from_secs(10));
+        let options = TakeOptions { messages_max, wait, lease, ..TakeOptions::default() };
+        let queue = self.next_queue();
+        let taken = self.client.take(queue, &options)?;
+        // If a payload cannot be read, the messages come again when the lease ends.
+        let Some(numbers) = self.compare(&taken).filter(|it| !it.is_empty()) else { return Ok(()) };
+        if self.shape == Shape::Retries && self.chance.once_in(3) {
+            let later = Retry::After(Duration::from_millis(self.chance.between(1, LATER_MS)));
+            return self.client.nack_with(&taken, &[taken.all()], later).map(drop);
+        }
+        self.compared += numbers.iter().filter(|number| self.owed.remove(number)).count() as u64;
+        self.client.ack(&taken, &[taken.all()]).map(drop)
+    }
+
+    /// Returns the numbers of delivered messages, and notes if one has changed.
+    fn compare(&mut self, taken: &Taken) -> Option<Vec<u64>> {
+        let mut numbers = Vec::new();
         for message in taken.messages() {
             let mut read = Vec::new();
-            if self.client.read_body(&taken, &message).read_to_end(&mut read).is_err() {
-                // The messages come again when the lease ends.
-                return Ok(());
-            }
+            self.client.read_body(taken, &message).read_to_end(&mut read).ok()?;
             let number = read.first_chunk().copied().map_or(u64::MAX, u64::from_le_bytes);
-            self.changed = self.changed.or((read != payload(number)).then_some(number));
-            self.compared += u64::from(self.owed.remove(&number));
+            let has_changed = number >= self.next || read != self.shape.payload(number);
+            self.changed = self.changed.or(has_changed.then_some(number));
+            self.delivered_bytes += read.len() as u64;
+            numbers.push(number);
         }
-        if taken.is_empty() { Ok(()) } else { self.client.ack(&taken, &[taken.all()]).map(drop) }
+        Some(numbers)
     }
-}
-
-/// Returns the payload of a message, which begins with its number.
-fn payload(number: u64) -> Vec<u8> {
-    let bytes = if number.is_multiple_of(BATCH) { 100 << 10 } else { (7 << 10) + number % 2_048 };
-    (0..bytes / 8).flat_map(|word| (number ^ word << 40).to_le_bytes()).collect()
 }

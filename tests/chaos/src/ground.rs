@@ -16,6 +16,7 @@ use rustix::process::Signal;
 
 use crate::room::Room;
 use crate::server::{Launch, Server};
+use crate::storage::Disk;
 
 /// Ports that the kernel does not assign by itself, so that a server finds its own free again.
 const FIRST_PORT: u32 = 25_000;
@@ -50,6 +51,8 @@ pub struct Ground {
     pub server: Server,
     /// Where its memory can be limited, or why that is not possible here.
     pub room: Result<Room, String>,
+    /// The file system of its directory, if that has one of its own.
+    pub disk: Option<Disk>,
     /// How far its wall clock is ahead of the host's, in seconds.
     pub ahead_s: i64,
     members: u64,
@@ -101,6 +104,7 @@ impl Ground {
                         weather,
                         server,
                         room,
+                        disk: None,
                         ahead_s: 0,
                         members: 0,
                     });

@@ -10,6 +10,7 @@
 //! | `round/crash` | the server is killed, and stored queues outlive it |
 //! | `fault` | their names, and which is next |
 //! | `ground`, `server`, `room` | the server, the way to it, and what is done to it |
+//! | `storage`, `backlog` | the disk, the memory and the backlog of a run, and what they cost |
 //! | `cluster` | rounds with a cluster in place of the server |
 //! | `application` | rounds with pools, calls and workflows in place of those clients |
 //! | `member` | a client's process, from inside and from outside |
@@ -26,6 +27,7 @@ mod report;
 mod room;
 mod round;
 mod server;
+mod storage;
 mod tally;
 
 use std::fs;
@@ -41,13 +43,14 @@ use ringway_chaos::crew::Plant;
 use ringway_checker::chance::Chance;
 use ringway_client::Level;
 
-use backlog::Backlog;
+use backlog::{Backlog, Shape};
 use fault::{Deck, Fault};
 use ground::{Ground, Recipe};
 use member::MemberArguments;
 use report::Report;
 use round::Round;
 use server::Launch;
+use storage::{Disk, Storage};
 
 /// How much too early a server may read its clocks: it is stopped for up to two seconds between
 /// that and acting.
@@ -128,9 +131,13 @@ struct Settings {
     /// other round, in a temporary one]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// Keep a queue of so many MiB through all rounds, which then all store their queues
+    /// Keep so many MiB of messages through all rounds, which then all store their queues
+    /// [default: by the seed]
     #[arg(long, value_name = "MIB", conflicts_with = "application")]
     backlog: Option<u64>,
+    /// The shape of this backlog [default: by the seed]
+    #[arg(long, conflicts_with = "application")]
+    shape: Option<Shape>,
     /// Only this fault (may be repeated) [default: all]
     #[arg(long, value_name = "FAULT")]
     only: Vec<Fault>,
@@ -211,17 +218,26 @@ fn run(settings: &Settings, seed: u64, data: &Path, report: &mut Report) -> Resu
     if settings.application {
         return application::run((settings, program, seed), data, &interrupted, report);
     }
-    let more = [&["--heartbeat=1s".to_owned()], &settings.serve[..]].concat();
+    let storage = Storage::draw(settings, seed);
+    let mut more = [&["--heartbeat=1s".to_owned()], &settings.serve[..]].concat();
+    more.extend(storage.flag());
     let launch = Launch { program, more, token: String::new() };
     if settings.hosts > 1 {
-        return cluster::run((settings, launch, seed), &interrupted, report);
+        return cluster::run((settings, launch, seed), storage, &interrupted, report);
     }
-    let (shards, data) = (settings.shards, data.to_owned());
-    let mut ground = Ground::new(Recipe { launch, shards, data }, true)?;
+    let has_disk = storage.backlog_mib > 0 && settings.data.is_none();
+    let disk = has_disk.then(|| Disk::mount(data, storage.disk_mib)).transpose();
+    let disk =
+        disk.inspect_err(|why| println!("without a limit on the disk: {why}")).ok().flatten();
+    let (shards, data) =
+        (settings.shards, if disk.is_some() { &data.join("queues") } else { data });
+    let mut ground = Ground::new(Recipe { launch, shards, data: data.to_owned() }, true)?;
     let mut faults = settings.only.clone();
     if faults.is_empty() {
-        faults = Fault::OF_SERVER.to_vec();
+        faults =
+            Fault::OF_SERVER.into_iter().chain(disk.as_ref().map(|_| Fault::FullDisk)).collect();
     }
+    ground.disk = disk;
     if let Err(why) = &ground.room {
         println!("without limits on memory: {why}");
         faults.retain(|fault| *fault != Fault::Memory);
@@ -231,8 +247,7 @@ fn run(settings: &Settings, seed: u64, data: &Path, report: &mut Report) -> Resu
     }
     let (mut chance, mut deck) = (Chance::new(seed), Deck::new(faults));
     let (began, mut left) = (Instant::now(), *settings.duration);
-    let backlog = settings.backlog.map(|mib| Backlog::start(ground.direct()?, seed, mib << 20));
-    let backlog = backlog.transpose()?;
+    let backlog = Backlog::start(ground.direct()?, seed, storage)?;
     for number in 1.. {
         if left.is_zero() || interrupted.load(Ordering::Relaxed) {
             break;
@@ -261,7 +276,12 @@ fn run(settings: &Settings, seed: u64, data: &Path, report: &mut Report) -> Resu
             return Err(sentence);
         }
     }
-    backlog.map_or(Ok(()), Backlog::end)
+    let Some(backlog) = backlog else { return Ok(()) };
+    storage::forget_cached(data);
+    let (before, delivered) = (ground.server.disk_bytes()?, backlog.end()?);
+    let after = ground.server.disk_bytes()?;
+    storage::judge_cost([0, 1].map(|at| after[at] - before[at]), delivered)?;
+    storage::await_room(data)
 }
 
 /// Lets time pass until the next fault; returns whether there is to be one.

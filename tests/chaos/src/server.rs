@@ -164,6 +164,11 @@ impl Server {
         Ok(self.number("status", "VmData:", 0)? * 1024)
     }
 
+    /// Bytes that it has read from disks, and written to them.
+    pub fn disk_bytes(&self) -> Result<[u64; 2], String> {
+        Ok([self.number("io", "read_bytes:", 0)?, self.number("io", "write_bytes:", 0)?])
+    }
+
     /// Lowers a limit of the running process, lets time pass and raises it again.
     pub fn squeeze(&self, what: Limited, most: u64, pass: impl FnOnce()) -> Result<(), String> {
         let (resource, name) = match what {

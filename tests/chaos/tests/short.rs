@@ -22,14 +22,15 @@ fn run(arguments: &[&str]) -> (bool, String) {
 
 #[test]
 fn real_processes_keep_the_contract_while_everything_fails() {
-    let (good, said) = run(&["--duration", "10s", "--round", "5s", "--every", "700ms"]);
+    let (good, said) =
+        run(&["--backlog=0", "--duration", "10s", "--round", "5s", "--every", "700ms"]);
     assert!(good, "{said}");
 }
 
 #[test]
 fn a_backlog_outlives_a_killed_server() {
     let kills = ["--only", "kill-server", "--every", "2s", "--duration", "5s", "--clients", "1"];
-    let (good, said) = run(&[&["--backlog", "20"][..], &kills].concat());
+    let (good, said) = run(&[&["--backlog=20", "--shape=mixed"][..], &kills].concat());
     assert!(good && said.contains("of the backlog were delivered unchanged"), "{said}");
 }
 
@@ -37,7 +38,8 @@ fn a_backlog_outlives_a_killed_server() {
 #[test]
 fn what_is_stored_outlives_a_killed_server() {
     let kills = ["--only", "kill-server", "--every", "500ms"];
-    let (good, said) = run(&[&["--duration", "6s", "--round", "3s"][..], &kills].concat());
+    let (good, said) =
+        run(&[&["--backlog=0", "--duration", "6s", "--round", "3s"][..], &kills].concat());
     assert!(good && said.contains("servers killed: "), "{said}");
 }
 
@@ -45,7 +47,8 @@ fn what_is_stored_outlives_a_killed_server() {
 fn what_is_lost_or_doubled_is_found() {
     for (plant, verdict) in [("loss", "Lost"), ("repeat", "Duplicate")] {
         // Too short for a fault.
-        let (good, said) = run(&["--duration", "1s", "--every", "1m", "--plant", plant]);
+        let (good, said) =
+            run(&["--backlog=0", "--duration", "1s", "--every", "1m", "--plant", plant]);
         assert!(!good && said.contains(&format!("  {verdict}: ")), "{plant}: {said}");
     }
 }
@@ -61,7 +64,7 @@ fn an_application_loses_no_work_while_everything_fails() {
 /// Runs three hosts, each in a network namespace.
 fn check_cluster(more: &[&str]) {
     let cluster = ["--hosts", "3", "--clients", "2", "--duration", "20s", "--every", "300ms"];
-    let (good, said) = run(&[&cluster, more].concat());
+    let (good, said) = run(&[&cluster[..], &["--backlog=0"], more].concat());
     assert!(good, "{said}");
 }
 

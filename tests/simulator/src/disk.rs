@@ -50,6 +50,8 @@ pub struct SimDisk {
     written: Vec<Vec<u8>>,
     has_failed: bool,
     pub reads: Reads,
+    /// The bytes of all writes, and of the files that checkpoints have created.
+    pub written_bytes: u64,
 }
 
 impl SimDisk {
@@ -62,6 +64,7 @@ impl SimDisk {
             works,
             written: vec![Vec::new(); shards],
             has_failed: false,
+            written_bytes: 0,
         }
     }
 
@@ -77,6 +80,7 @@ impl SimDisk {
         // A write may be short, as long as it gets on.
         let length =
             if self.chance.once_in(4) { self.chance.below(rest.len()) + 1 } else { rest.len() };
+        self.written_bytes += length as u64;
         let mut before = vec![0; length];
         let known = file.read_at(&mut before, at).expect("the folder is readable");
         debug_assert!(known <= length);

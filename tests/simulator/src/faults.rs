@@ -1,7 +1,7 @@
 //! How cruel a run's world is: each fault has a rate of its own, drawn from the seed, often zero
 //! (swarm testing).
 
-use ringway_shards::limits::{LARGE_BUFFER_BYTES, SMALL_BUFFER_BYTES};
+use ringway_shards::limits::{FREE_BYTES_MIN, LARGE_BUFFER_BYTES, SMALL_BUFFER_BYTES};
 
 use ringway_checker::chance::{Chance, Rate};
 
@@ -77,6 +77,8 @@ pub struct StorageFaults {
     pub cache_bytes: u64,
     /// Bytes of a log file: few, so that a run has many of them, and many checkpoints.
     pub log_bytes: u64,
+    /// Bytes that the directory may have.
+    pub disk_bytes: u64,
     /// The sync of a log file does not get on, so that checkpoints meet bytes that are not safe.
     pub late_sync: Rate,
     /// See [`Faults::has_written_queues`].
@@ -92,6 +94,7 @@ impl StorageFaults {
         cut: Rate::NEVER,
         cache_bytes: u64::MAX,
         log_bytes: 64 << 10,
+        disk_bytes: u64::MAX,
         late_sync: Rate::NEVER,
         syncs_later: false,
     };
@@ -106,6 +109,7 @@ impl StorageFaults {
             cut: draw_rate(chance, 600_000),
             cache_bytes: chance.pick(&[0, 0, 20 << 10, 100 << 10, 1 << 20]),
             log_bytes: chance.pick(&[4 << 10, 16 << 10, 128 << 10]),
+            disk_bytes: u64::MAX,
             late_sync: draw_rate(chance, 900_000),
             syncs_later: chance.once_in(2),
         }
@@ -113,7 +117,8 @@ impl StorageFaults {
 
     /// The same sizes with nothing going wrong any more.
     pub fn calm(self) -> Self {
-        Self { cache_bytes: self.cache_bytes, log_bytes: self.log_bytes, ..Self::NONE }
+        let Self { cache_bytes, log_bytes, disk_bytes, .. } = self;
+        Self { cache_bytes, log_bytes, disk_bytes, ..Self::NONE }
     }
 }
 
@@ -169,6 +174,15 @@ impl Faults {
                 (chance.pick(&[2, 4, 16]), chance.pick(&[1 << 10, 16 << 10, LARGE_BUFFER_BYTES])),
             ],
         }
+    }
+
+    /// Draws the disk and the memory for a backlog, and widens the pipes.
+    pub fn prepare_backlog(&mut self, chance: &mut Chance) {
+        let none = Self::none();
+        (self.stores, self.pipe_bytes, self.buffers) = (true, none.pipe_bytes, none.buffers);
+        self.storage.log_bytes = chance.pick(&[64 << 10, 128 << 10]);
+        self.storage.cache_bytes = chance.pick(&[128 << 10, 256 << 10, 1 << 20]);
+        self.storage.disk_bytes = FREE_BYTES_MIN + chance.pick(&[3 << 20, 4 << 20, 64 << 20]);
     }
 
     /// Returns true if most queues have the level `written`. The checker allows no loss, so the

@@ -7,6 +7,7 @@
 //! they saw; [`canary`] plants bugs that must be found. [`shards_under_test`] is the only place
 //! that knows the shards themselves.
 
+mod backlog;
 pub mod canary;
 mod disk;
 pub mod faults;

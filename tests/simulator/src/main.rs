@@ -35,6 +35,9 @@ struct Arguments {
     /// Gives every seed a data directory.
     #[arg(long)]
     data: bool,
+    /// Adds a backlog on a small disk, and judges what it costs.
+    #[arg(long)]
+    backlog: bool,
 }
 
 fn canary(word: &str) -> Result<Canary, String> {
@@ -47,10 +50,10 @@ fn canary(word: &str) -> Result<Canary, String> {
 }
 
 fn main() -> ExitCode {
-    let Arguments { seed, seeds, steps, shards, canary, trace, workflows, data } =
+    let Arguments { seed, seeds, steps, shards, canary, trace, workflows, data, backlog } =
         Arguments::parse();
     let shards = shards.map(usize::from);
-    let options = Options { steps, shards, canary, planted: true, trace, workflows, data };
+    let options = Options { steps, shards, canary, planted: true, trace, workflows, data, backlog };
     // A failed assertion is a verdict here: it is reported below, with its seed.
     std::panic::set_hook(Box::new(|panic| {
         if let Some(location) = panic.location()

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::rc::Rc;
 
+use crate::backlog::{Account, Backlog};
 use crate::canary::Canary;
 use crate::faults::{Faults, StorageFaults};
 use crate::network::Network;
@@ -65,6 +66,8 @@ pub struct Options {
     pub workflows: bool,
     /// Whether the plane has a data directory in any case. Otherwise half of the seeds have one.
     pub data: bool,
+    /// Whether a client keeps a backlog on a small disk. The run then judges its cost too.
+    pub backlog: bool,
 }
 
 impl Default for Options {
@@ -77,6 +80,7 @@ impl Default for Options {
             trace: false,
             workflows: false,
             data: false,
+            backlog: false,
         }
     }
 }
@@ -154,6 +158,9 @@ pub fn run_in(
     let mut chance = Chance::new(seed);
     let mut faults = Faults::draw(&mut chance, StorageFaults::draw(&mut Chance::new(!seed)));
     faults.stores |= options.data;
+    if options.backlog {
+        faults.prepare_backlog(&mut chance);
+    }
     change(&mut faults);
     if let Some(canary) = options.canary {
         canary.provoke(&mut faults);
@@ -181,10 +188,14 @@ pub fn run_in(
         scheduler.run_script(Box::<Jobs>::default(), chance.fork());
         scheduler.run_script(Box::<Fifo>::default(), chance.fork());
     }
+    let account = options.backlog.then(Rc::<Account>::default);
+    if let Some(account) = &account {
+        scheduler.run_script(Box::new(Backlog::new(&mut chance, account.clone())), chance.fork());
+    }
     if options.trace {
         scheduler.checker.print();
     }
-    let ran = catch_unwind(AssertUnwindSafe(|| play(scheduler, options.steps)));
+    let ran = catch_unwind(AssertUnwindSafe(|| play(scheduler, options.steps, account)));
     let network = network.borrow();
     let hash = network.trace().hash();
     let sentences = match ran {
@@ -213,15 +224,23 @@ pub fn run_in(
 }
 
 /// The whole story of a run; returns how many connections and messages it had.
-fn play(mut scheduler: Scheduler, steps: u64) -> Result<(u64, u64), Vec<String>> {
+fn play(
+    mut scheduler: Scheduler,
+    steps: u64,
+    account: Option<Rc<Account>>,
+) -> Result<(u64, u64), Vec<String>> {
     scheduler.run(steps);
     scheduler.calm();
     let mut sentences = Vec::new();
-    let settled = scheduler.settle_requests().and_then(|()| scheduler.end_scripts());
+    let settled = scheduler.settle_requests().and_then(|()| match &account {
+        Some(account) => scheduler.consume_backlog(account).and_then(|bytes| account.judge(bytes)),
+        None => scheduler.end_scripts(),
+    });
     let swept = settled.and_then(|()| scheduler.sweep());
     // Messages that no client has received are only lost if the queues are empty.
     let whole = swept.is_ok();
-    if let Err(sentence) = swept.and_then(|()| scheduler.end()) {
+    let freed = swept.and_then(|()| account.map_or(Ok(()), |_| scheduler.await_room()));
+    if let Err(sentence) = freed.and_then(|()| scheduler.end()) {
         sentences.push(sentence);
     }
     scheduler.tally_shards();
@@ -240,6 +259,9 @@ fn replay(seed: u64, options: Options) -> String {
     }
     if options.data {
         command += " --data";
+    }
+    if options.backlog {
+        command += " --backlog";
     }
     if let Some(shards) = options.shards {
         command += &format!(" --shards {shards}");

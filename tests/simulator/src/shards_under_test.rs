@@ -12,7 +12,7 @@ use std::sync::Arc;
 use ringway_checker::Event;
 use ringway_checker::clients::ClientSide;
 use ringway_protocol::reply::GROUP_COLUMNS;
-use ringway_protocol::{GroupId, Level, QueueOptions};
+use ringway_protocol::{GroupId, Level, QueueId, QueueOptions};
 use ringway_shards::gateway::GatewayPorts;
 use ringway_shards::limits;
 use ringway_shards::path::dispatch::Reception;
@@ -29,6 +29,9 @@ use data::Data;
 
 /// Queues looked at in one go.
 const QUEUES_LISTED: u32 = 64;
+
+/// The room of so many log files may stay in use, beside the two of each shard.
+const FILES_KEPT: u64 = 8;
 
 /// Every shard of a plane, connected by the real rings.
 pub struct ShardsUnderTest {
@@ -103,6 +106,20 @@ impl ShardsUnderTest {
         all.into_iter().map(event).collect()
     }
 
+    /// The queues of all shards.
+    pub fn queues(&mut self) -> Vec<QueueId> {
+        let stores = self.shards.iter_mut().flat_map(|shard| shard.stores().iter());
+        stores.flat_map(|store| store.queue_ids()).collect()
+    }
+
+    /// Whether puts are accepted, and the directory has little more than these queues need.
+    pub fn has_room(&self, queues: &[QueueId]) -> bool {
+        let files = 2 * self.shards.len() as u64 + FILES_KEPT;
+        let bytes_max = files * self.network.borrow().faults().storage.log_bytes;
+        let wasted = self.data.as_ref().and_then(|data| data.wasted_bytes(queues));
+        wasted.is_some_and(|bytes| bytes <= bytes_max)
+    }
+
     /// Whether they store what they do.
     pub fn store(&self) -> bool {
         self.data.is_some()
@@ -129,7 +146,7 @@ impl ShardsUnderTest {
         if let Some(data) = &mut self.data {
             let faults = self.network.borrow().faults().storage;
             self.shards.iter_mut().for_each(|shard| shard.limit_cache(faults.cache_bytes));
-            let restored = data.restore(&mut self.shards, (self.partitions, faults.log_bytes));
+            let restored = data.restore(&mut self.shards, (self.partitions, faults));
             restored.expect("what was stored is intact");
         }
     }

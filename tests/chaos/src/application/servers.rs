@@ -19,6 +19,9 @@ use crate::server::{Launch, Log};
 /// How long a server stands still. That is much less than the heartbeat of its clients.
 const STOP_MS: (u64, u64) = (300, 3_000);
 
+/// The disk of each host of a cluster.
+const DISK_MIB: u64 = 256;
+
 pub enum Servers {
     One { ground: Box<Ground>, shards: u16 },
     Cluster { hosts: Hosts, token: String },
@@ -29,7 +32,7 @@ impl Servers {
     pub fn start(settings: &Settings, launch: Launch, data: &Path) -> Result<Self, String> {
         let (shards, token) = (settings.shards, launch.token.clone());
         if settings.hosts > 1 {
-            let hosts = Hosts::create(launch, settings.hosts.into(), shards.into())?;
+            let hosts = Hosts::create(launch, settings.hosts.into(), shards.into(), DISK_MIB)?;
             return Ok(Self::Cluster { hosts, token });
         }
         let ground = Ground::new(Recipe { launch, shards, data: data.to_owned() }, true)?;

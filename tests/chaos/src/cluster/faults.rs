@@ -6,7 +6,7 @@ use std::time::Duration;
 use ringway_checker::chance::Chance;
 use rustix::process::Signal;
 
-use super::hosts::{Hosts, disk, ip, shell};
+use super::hosts::{Hosts, data, disk, ip, shell};
 use crate::fault::Fault;
 
 /// How long a fault lasts at least: sometimes less than an election.
@@ -45,7 +45,7 @@ pub fn cause(
             last()?;
             let is_new = matches!(fault, Fault::EraseDisk | Fault::Leave);
             if is_new {
-                shell(&format!("rm -r {}/queues", disk(host)))?;
+                shell(&format!("rm -r {}", data(host)))?;
             }
             hosts.servers[host] = hosts.serve(host, shards)?;
             if is_new { hosts.ask(host, &format!("join {}", ip(other))).map(drop) } else { Ok(()) }

@@ -11,9 +11,8 @@ use serde_json::Value;
 
 use crate::server::{Launch, Server};
 
-/// Small files and disks, so that each minute has checkpoints, and a disk is full at once.
+/// Small files, so that each minute has checkpoints.
 const LOG_BYTES: &str = "1048576";
-const DISK: &str = "size=256m";
 /// Longer than a host needs to catch up on a slow and busy machine.
 const PATIENCE: Duration = Duration::from_secs(90);
 
@@ -47,9 +46,13 @@ pub fn disk(host: usize) -> String {
     format!("/run/disk{host}")
 }
 
+pub fn data(host: usize) -> String {
+    format!("{}/queues", disk(host))
+}
+
 impl Hosts {
-    /// Creates the hosts and their cluster.
-    pub fn create(launch: Launch, count: usize, shards: u64) -> Result<Self, String> {
+    /// Creates the hosts and their cluster. Each has a disk of so many MiB.
+    pub fn create(launch: Launch, count: usize, shards: u64, mib: u64) -> Result<Self, String> {
         shell(
             "mount -t tmpfs none /run; head -c 32 /dev/urandom | base64 >/run/secret
             ip link set lo up; ip link add switch up type bridge
@@ -59,7 +62,8 @@ impl Hosts {
         for host in 0..count {
             let (ip, disk, inside) = (ip(host), disk(host), format!("ip -n host{host}"));
             shell(&format!(
-                "mkdir {disk}; mount -t tmpfs -o {DISK} none {disk}; ip netns add host{host}
+                "mkdir {disk}; mount -t tmpfs -o size={mib}m none {disk}
+                ip netns add host{host}
                 ip link add cable{host} up master switch type veth peer name eth netns host{host}
                 {inside} link set lo up; {inside} link set eth up
                 {inside} address add {ip}/24 dev eth"
@@ -83,7 +87,7 @@ impl Hosts {
         command.arg(format!("--net=/run/netns/host{host}")).arg(&self.launch.program);
         command.args(["serve", "--until-stdin-ends", "--log-format", "text", "--insecure"]);
         command.args(["--listen", &ip(host), "--cluster-listen", &ip(host)]);
-        command.args(["--data", &format!("{}/queues", disk(host)), "--spin", "0s"]);
+        command.args(["--data", &data(host), "--spin", "0s"]);
         command.args(["--cluster-secret-file", "/run/secret", "--cluster-log-bytes", LOG_BYTES]);
         command.args(["--shards", &shards.to_string()]).args(&self.launch.more);
         Server::run(command, None)?.serving()
@@ -96,6 +100,17 @@ impl Hosts {
             .envs((!self.launch.token.is_empty()).then_some(("RINGWAY_TOKEN", &self.launch.token)));
         command.args(["cluster", "--json", "--address", &ip(host)]).args(words.split(' '));
         serde_json::from_str(&finish(&mut command)?).map_err(|error| error.to_string())
+    }
+
+    /// Returns the bytes that the network has brought to each host.
+    pub fn received_bytes(&self) -> Result<Vec<u64>, String> {
+        let table = std::fs::read_to_string("/proc/net/dev").unwrap_or_default();
+        let of_host = |host| {
+            let (_, figures) = table.split_once(&format!("cable{host}:"))?;
+            figures.split_whitespace().nth(8)?.parse().ok()
+        };
+        let all = (0..self.servers.len()).map(of_host).collect::<Option<_>>();
+        all.ok_or_else(|| format!("/proc/net/dev lacks a cable: {table}"))
     }
 
     /// Waits until all hosts vote and have caught up. Returns the leader.

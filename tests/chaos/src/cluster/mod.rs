@@ -21,6 +21,7 @@ use crate::recovery::{Relief, recoveries};
 use crate::report::Report;
 use crate::round::{Outcome, keep};
 use crate::server::Launch;
+use crate::storage::{SLACK_BYTES, Storage, await_room};
 use crate::tally::Tally;
 use crate::{PLACES, SLACK, Settings, pause};
 use hosts::Hosts;
@@ -53,13 +54,13 @@ struct Run<'a> {
 /// Round after round until the time is over. An error ends the run, and is a violation.
 pub fn run(
     (settings, launch, seed): (&Settings, Launch, u64),
+    storage: Storage,
     interrupted: &AtomicBool,
     report: &mut Report,
 ) -> Result<(), String> {
-    let hosts = Hosts::create(launch, settings.hosts.into(), 1)?;
+    let hosts = Hosts::create(launch, settings.hosts.into(), 1, storage.disk_mib)?;
     let client = Client::new(&hosts.address(), &Options::default());
-    let backlog =
-        settings.backlog.map(|mib| Backlog::start(client, seed, mib << 20)).transpose()?;
+    let backlog = Backlog::start(client, seed, storage)?;
     let faults = if settings.only.is_empty() { &Fault::OF_CLUSTER[..] } else { &settings.only };
     let (chance, deck, began) = (Chance::new(seed), Deck::new(faults.to_vec()), Instant::now());
     let mut run = Run { settings, seed, hosts, chance, deck, interrupted, report, began };
@@ -70,7 +71,9 @@ pub fn run(
         let outcome = outcome.inspect_err(|_| run.print_logs())?;
         println!("{:8.1} s  {}", began.elapsed().as_secs_f64(), run.report.add(number, outcome));
     }
-    backlog.map_or(Ok(()), Backlog::end)
+    let Some(backlog) = backlog else { return Ok(()) };
+    backlog.end()?;
+    (0..settings.hosts.into()).try_for_each(|host| await_room(hosts::data(host).as_ref()))
 }
 
 impl Run<'_> {
@@ -131,13 +134,30 @@ impl Run<'_> {
             let (seconds, name) = (self.began.elapsed().as_secs_f64(), fault.name());
             println!("{seconds:8.1} s  {name}: host {host}, while host {leader} leads");
             *self.report.faults.entry(fault).or_default() += 1;
+            let before = self.hosts.received_bytes()?;
             faults::cause((fault, host), &mut self.hosts, &mut self.chance, || {
                 member::await_work(members)
             })?;
             reliefs.push(Relief::now(fault, members.iter().map(|member| member.number)));
+            self.hosts.whole()?;
+            if !matches!(fault, Fault::EraseDisk | Fault::Leave) {
+                self.judge_catching_up(host, &before)?;
+            }
         }
         self.hosts.whole()?;
         member::await_work(members).map(|()| reliefs)
+    }
+
+    /// A host that has kept its disk needs no more than what another one has got meanwhile. It may
+    /// get the requests of the clients as well.
+    fn judge_catching_up(&self, host: usize, before: &[u64]) -> Result<(), String> {
+        let after = self.hosts.received_bytes()?;
+        let mut bytes = Vec::from_iter(after.iter().zip(before).map(|(to, from)| to - from));
+        let (own, most) = (bytes.remove(host), bytes.into_iter().max().unwrap_or(0));
+        if own > 2 * most + SLACK_BYTES {
+            return Err(format!("host {host} has fetched {own} bytes, and has missed {most}"));
+        }
+        Ok(())
     }
 
     fn print_logs(&self) {

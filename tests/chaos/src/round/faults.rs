@@ -71,6 +71,13 @@ impl Round<'_> {
             Fault::Descriptors => self.fewer_descriptors(),
             Fault::Data => self.less_data(),
             Fault::Memory => self.less_memory(),
+            Fault::FullDisk => {
+                let pause = 2 * self.while_ms();
+                let disk =
+                    self.ground.disk.as_ref().ok_or("a full disk needs --backlog and root")?;
+                disk.fill(|| thread::sleep(pause))
+                    .map(|()| format!("the disk was full for {pause:?}"))
+            }
             _ => Err(format!("the fault {fault:?} needs a cluster: add --hosts 3")),
         }
     }

@@ -43,12 +43,14 @@ pub struct Reads {
     failed_ns: Option<u64>,
     /// When each read has failed, also before a crash.
     pub failures_ns: Vec<u64>,
+    /// The bytes that all reads have asked for.
+    pub bytes: u64,
 }
 
 impl Reads {
     pub fn new(chance: Chance) -> Self {
         let (slots, wrong, failed_ns, failures_ns) = Default::default();
-        Self { chance, slots, wrong, failed_ns, failures_ns }
+        Self { chance, slots, wrong, failed_ns, failures_ns, bytes: 0 }
     }
 
     /// Begins the read of a shard in a slot. Returns true if it will be late.
@@ -60,6 +62,7 @@ impl Reads {
         (faults, now_ns): (&StorageFaults, u64),
     ) -> bool {
         assert!(!buffer[range.clone()].is_empty(), "the read in {slot:?} asks for nothing");
+        self.bytes += range.len() as u64;
         let is_late = self.chance.happens(faults.late_read);
         let due_ns = now_ns + if is_late { self.chance.magnitude(DELAY_NS_MAX) as u64 } else { 0 };
         let read = Read { file: Some(file.clone()), at, buffer, range, due_ns };
@@ -75,7 +78,7 @@ impl Reads {
         (faults, now_ns): (&StorageFaults, u64),
         is_unchecked: bool,
     ) -> Option<(i32, &'static str)> {
-        let Self { chance, slots, wrong, failed_ns, failures_ns } = self;
+        let Self { chance, slots, wrong, failed_ns, failures_ns, .. } = self;
         let read = slots.get_mut(&slot).expect("it was begun");
         let file = read.file.take_if(|_| read.due_ns <= now_ns)?;
         if chance.happens(faults.read_error) {

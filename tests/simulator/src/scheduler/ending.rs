@@ -1,6 +1,7 @@
 //! The end of a run: everything is answered, every message comes, and connections close.
 
 use super::*;
+use crate::backlog::Account;
 
 impl Scheduler {
     /// Ends all faults, and lets clients send no new requests.
@@ -41,6 +42,26 @@ impl Scheduler {
         })?;
         let within_ns = if self.shards.store() { RESTARTED_NS } else { COMES_NS };
         self.settle("every queue is emptied in time", within_ns, |this| this.sweeper.is_done())
+    }
+
+    /// Lets the client with the backlog consume it, after the other queues are empty. Returns the
+    /// bytes that were read and written meanwhile.
+    pub(crate) fn consume_backlog(&mut self, account: &Account) -> Result<[u64; 2], String> {
+        self.sweep()?;
+        let bytes = |this: &Self| {
+            let disk = &this.network.borrow().disk;
+            [disk.reads.bytes, disk.written_bytes]
+        };
+        let before = bytes(self);
+        account.is_calm.set(true);
+        self.end_scripts()?;
+        Ok([0, 1].map(|at| bytes(self)[at] - before[at]))
+    }
+
+    /// Runs the calm world until the directory has little more than the messages that are kept.
+    pub fn await_room(&mut self) -> Result<(), String> {
+        let queues = self.shards.queues();
+        self.settle("room returns", SCRIPTS_NS, |this| this.shards.has_room(&queues))
     }
 
     /// Disconnects all clients, sometimes after the plane has stopped. Runs until all is complete.

@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use ringway_checker::chance::Chance;
 use ringway_checker::clients::ClientSide;
-use ringway_protocol::{Level, QueueOptions};
+use ringway_protocol::{Level, QueueId, QueueOptions};
 use ringway_shards::queue::StoreConfig;
+use ringway_shards::queue::cache::Key;
 use ringway_shards::queue::partitions::Partitions;
 use ringway_shards::shard::{Begin, Destination, Known, Shard};
 use ringway_shards::storage::StorageError;
@@ -22,6 +23,7 @@ use tempfile::{TempDir, tempdir, tempdir_in};
 
 use super::cut::{Listing, Saved};
 use crate::canary::Canary;
+use crate::faults::StorageFaults;
 use crate::network::Network;
 use crate::world::SimWorld;
 
@@ -61,16 +63,29 @@ impl Data {
         self.path.path()
     }
 
+    /// Returns the bytes of the files in use, beyond twice what these queues need. Returns `None`
+    /// while puts are refused.
+    pub fn wasted_bytes(&self, queues: &[QueueId]) -> Option<u64> {
+        let archive = &self.open.as_ref().filter(|it| !it.archive.is_full())?.archive;
+        let checkpoint = archive.checkpoint();
+        let is_deleted = |key| matches!(key, Key::Log(id, _) if !queues.contains(&QueueId(id)));
+        let extents = checkpoint.places.iter().flat_map(|places| places.after(None));
+        let needed = extents.filter(|it| !is_deleted(it.0)).map(|it| u64::from(it.1.bytes));
+        Some(archive.bytes().saturating_sub(2 * needed.sum::<u64>() + checkpoint.bytes()))
+    }
+
     /// Opens the directory, and lets the shards serve what it has.
     pub fn restore(
         &mut self,
         shards: &mut [Shard<SimWorld>],
-        (partitions, log_bytes): (Partitions, u64),
+        (partitions, faults): (Partitions, StorageFaults),
     ) -> Result<(), StorageError> {
         self.open = None;
+        let StorageFaults { log_bytes, disk_bytes, .. } = faults;
         let folder = Folder::open(self.path(), partitions.count(), (0, [self.seed, self.seed]))?;
         let sizes = FileSizes { log_bytes, checkpoint_bytes: LOGS_PER_CHECKPOINT * log_bytes };
         let (archive, progress) = (Archive::open(Arc::new(folder), sizes)?, Progress::default());
+        archive.limit_bytes(disk_bytes);
         // Checkpoints are made from abstracts, from the log files, or from both in turn.
         archive.limit_abstracts(self.chance.pick(&[usize::MAX, usize::MAX, 0, log_bytes as usize]));
         let restored = shards.iter_mut().map(|shard| shard.restore(&archive, &progress));
@@ -108,7 +123,7 @@ impl Data {
         // A reference would keep a file from being freed.
         let syncs = |log: &Arc<DataFile>| (log.stored.header.number, log.syncs());
         let syncs_before: Vec<_> = open.archive.logs().iter().map(syncs).collect();
-        let has_written = open.checkpointing.step();
+        let (was_full, has_written) = (open.archive.is_full(), open.checkpointing.step());
         assert!(!open.checkpointing.has_failed(), "a checkpoint could not be written");
         if !has_written {
             return false;
@@ -122,6 +137,8 @@ impl Data {
         canary.iter().for_each(|canary| canary.free_files(&open.archive));
         let change = before.change_to(&Listing::of(path));
         network.note("checkpoint with freed files", change.freed.len());
+        // On a full disk, room is worth any copy.
+        network.disk.written_bytes += if was_full { 0 } else { change.created_bytes(path) };
         network.count("checkpoints");
         network.count_many("files of copied records", change.records.len() as u64);
         network.count_many("files of payloads freed", change.freed_payloads() as u64);

@@ -82,6 +82,9 @@ const TRIED: [&str; 65] = [
 /// Seeds with clients that use workflows and job control.
 const WORKFLOW_SEEDS: u64 = 40;
 
+/// Seeds with a backlog on a small disk.
+const BACKLOG_SEEDS: u64 = 24;
+
 /// The fewest scripted faults of completions that all seeds together must contain.
 const COMPLETION_FAULTS_MIN: u64 = 10_000;
 
@@ -126,6 +129,17 @@ fn workflows_end_whatever_happens() {
     ] {
         assert!(tally.get(name).is_some_and(|times| *times > 0), "no seed had {name}: {tally:?}");
     }
+}
+
+/// It drains, reading and writing it stays cheap, and its room returns.
+#[test]
+fn a_backlog_of_any_shape_costs_little() {
+    let (options, mut refused) = (Options { backlog: true, ..Options::default() }, 0);
+    for seed in 0..BACKLOG_SEEDS {
+        let report = run(seed, options).unwrap_or_else(|failure| panic!("{failure}"));
+        refused += report.tally.get("puts of the backlog refused").unwrap_or(&0);
+    }
+    assert!(refused > 0, "no disk was full");
 }
 
 #[test]
