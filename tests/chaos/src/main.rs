@@ -127,6 +127,9 @@ struct Settings {
     /// The program that serves [default: `ringway` beside this one]
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
+    /// Begin a cluster with this earlier program, and replace it host by host before the faults
+    #[arg(long, value_name = "FILE", conflicts_with = "application", requires = "hosts")]
+    upgrade_from: Option<PathBuf>,
     /// Store the queues of every round in this directory, and keep it [default: those of every
     /// other round, in a temporary one]
     #[arg(long, value_name = "DIR")]

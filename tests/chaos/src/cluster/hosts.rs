@@ -17,7 +17,7 @@ const LOG_BYTES: &str = "1048576";
 const PATIENCE: Duration = Duration::from_secs(90);
 
 pub struct Hosts {
-    launch: Launch,
+    pub launch: Launch,
     pub servers: Vec<Server>,
     /// The term of the leader when the cluster was last seen whole.
     pub term: Value,

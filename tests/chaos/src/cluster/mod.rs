@@ -6,7 +6,8 @@ pub mod hosts;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::thread;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use ringway_chaos::crew;
 use ringway_chaos::history::{History, judge, now_ns};
@@ -28,6 +29,9 @@ use hosts::Hosts;
 
 /// Says that this process has namespaces of its own.
 const INSIDE: &str = "CHAOS_HAS_NAMESPACES";
+
+/// The time in which an earlier program gets its backlog.
+const BEFORE_UPGRADE: Duration = Duration::from_secs(15);
 
 /// Starts this program again in namespaces of its own, unless it has them.
 pub fn enter_namespaces() -> Result<(), String> {
@@ -58,7 +62,11 @@ pub fn run(
     interrupted: &AtomicBool,
     report: &mut Report,
 ) -> Result<(), String> {
-    let hosts = Hosts::create(launch, settings.hosts.into(), 1, storage.disk_mib)?;
+    let program = launch.program.clone();
+    let first =
+        Launch { program: settings.upgrade_from.clone().unwrap_or(launch.program), ..launch };
+    let mut hosts = Hosts::create(first, settings.hosts.into(), 1, storage.disk_mib)?;
+    hosts.launch.program = program;
     let client = Client::new(&hosts.address(), &Options::default());
     let backlog = Backlog::start(client, seed, storage)?;
     let faults = if settings.only.is_empty() { &Fault::OF_CLUSTER[..] } else { &settings.only };
@@ -97,6 +105,9 @@ impl Run<'_> {
         let members =
             (1..=clients).map(|it| Member::start(&address, &prefix, self.seed, first + it));
         let members = members.collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())?;
+        if number == 1 && self.settings.upgrade_from.is_some() {
+            self.upgrade(&members)?;
+        }
         let reliefs = self.cause_faults(&members, until)?;
         let (mut noted, mut violations) = member::dismiss_all(members);
         let direct = direct();
@@ -119,6 +130,18 @@ impl Run<'_> {
         let kept = if violations.is_empty() { None } else { keep(&prefix, &noted) };
         let (tally, recoveries) = (Tally::of(&noted, &[]), recoveries(&noted, &reliefs));
         Ok(Outcome { tally, recoveries, violations, kept })
+    }
+
+    /// Restarts one host after the other, while the clients work.
+    fn upgrade(&mut self, members: &[Member]) -> Result<(), String> {
+        thread::sleep(BEFORE_UPGRADE);
+        for host in 0..self.hosts.servers.len() {
+            self.hosts.whole()?;
+            let work = || member::await_work(members);
+            faults::cause((Fault::DrainServer, host), &mut self.hosts, &mut self.chance, work)?;
+            println!("{:8.1} s  host {host} is upgraded", self.began.elapsed().as_secs_f64());
+        }
+        Ok(())
     }
 
     fn cause_faults(&mut self, members: &[Member], until: Instant) -> Result<Vec<Relief>, String> {
