@@ -90,6 +90,8 @@ pub struct Host {
 struct Handle {
     events: mpsc::Sender<Event>,
     route: watch::Receiver<Route>,
+    /// See [`Node::ailment`].
+    ailment: watch::Receiver<Option<Rejection>>,
     survey: watch::Receiver<Arc<Survey>>,
     cluster: watch::Receiver<ClusterId>,
     clients: Clients,
@@ -135,9 +137,11 @@ impl Host {
         })?;
         let (events, inbox) = mpsc::channel(QUEUED_ENVELOPES_MAX);
         let (routes, route) = watch::channel(node.route());
+        let (ailments, ailment) = watch::channel(None);
         let (clusters, cluster) = watch::channel(node.cluster());
         let (surveys, survey) = watch::channel(Arc::default());
         let handle = Handle {
+            ailment,
             events,
             route,
             survey,
@@ -163,6 +167,7 @@ impl Host {
             node,
             inbox,
             routes,
+            ailments,
             surveys,
             clusters,
             monitor,
@@ -230,7 +235,7 @@ impl dispatch::Proxy for Handle {
         self.stands_in.then(|| match *self.route.borrow() {
             Route::Refuse(why) => why,
             Route::Leader(_) if self.clients.is_crowded() => CROWDED,
-            _ => NOT_YET,
+            _ => self.ailment.borrow().unwrap_or(NOT_YET),
         })
     }
 }

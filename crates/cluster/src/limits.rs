@@ -34,6 +34,8 @@ pub const RETURN_TICKS: u64 = 300;
 pub const AWAY_TICKS: u64 = 36_000;
 /// How often a host asks the others for a damaged block, a second apart.
 pub const MENDING_ROUNDS: u32 = 3;
+/// How often the pause doubles after a host could not store the leader's checkpoint: up to 16 s.
+pub const TRANSFER_DOUBLINGS: u32 = 4;
 /// Ticks within which a damaged place must be found again to count as needed: ten minutes.
 pub const NEEDED_AGAIN_TICKS: u64 = 6_000;
 

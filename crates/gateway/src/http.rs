@@ -111,7 +111,10 @@ async fn answer(
         }
         Route::Ready => {
             queues.ready()?;
-            return Ok(json::response(StatusCode::OK, &"ready"));
+            // Consumers have to reach a full server to make room.
+            let is_full = queues.session.is_disk_full();
+            let state = if is_full { "ready for consumers: the disk is full" } else { "ready" };
+            return Ok(json::response(StatusCode::OK, &state));
         }
         Route::Methods(methods) => {
             let mut response = Response::new(Body::default());

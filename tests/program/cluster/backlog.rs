@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::Read;
+use std::process::Command;
 use std::time::Duration;
 
 use ringway_client::{
@@ -11,8 +12,8 @@ use ringway_client::{
 use ringway_shards::storage::inspect::Snapshot;
 use serde_json::Value;
 
-use super::{Cluster, until};
-use crate::command::run;
+use super::{Cluster, curl, until};
+use crate::command::{Server, run, without_settings};
 
 /// Messages that need three times the memory of a host.
 const MESSAGES: u32 = 12_000;
@@ -197,4 +198,63 @@ fn check_return(missed: u32) {
             .count();
         count == 80 * 16 + 1
     });
+}
+
+#[ignore = "needs namespaces"]
+#[test]
+fn a_disk_that_fills_up_keeps_a_host_behind_only_until_messages_are_consumed() {
+    let mut cluster = Cluster::new(&[]);
+    cluster.log_bytes = LOG_BYTES;
+    cluster.grow_to(2);
+    let client = cluster.client();
+    let queue = client.declare("backlog", None).expect("declared");
+    (0..80).for_each(|_| _ = client.put(queue, &vec![vec![7; 32 << 10]; 16]).expect("put"));
+    until("a checkpoint has most of the backlog", || {
+        let Ok(snapshot) = Snapshot::open(cluster.data(0).as_ref()) else { return false };
+        let later = snapshot.files().iter().filter(|file| file.is_read);
+        later.map(|file| file.end).sum::<u64>() < 5 * LOG_BYTES + (64 << 10)
+    });
+    let line = r#"mkdir "$0" && mount -t tmpfs -o size=24m tmpfs "$0" && exec "$@""#;
+    let mut small = without_settings(Command::new("unshare"));
+    small.args(["--map-root-user", "--mount", "sh", "-c", line, &cluster.data(2)]);
+    small.arg(env!("CARGO_BIN_EXE_ringway"));
+    cluster.start_with(2, |flags| Server::start_as(small, flags));
+    let member = || {
+        let status: Value = serde_json::from_str(&cluster.ask(0, "ls --json").stdout).ok()?;
+        Some((status["members"][2]["role"].clone(), status["members"][2]["disk"].clone()))
+    };
+    let ready = format!("http://{}:7311/readyz", cluster.ip(2));
+    let (host, words) = (cluster.ip(2), format!("join {}", cluster.ip(0)));
+    let joining = std::thread::spawn(move || super::ask(&host, &words).well());
+    until("it is shown as full", || member() == Some(("joining".into(), "full".into())));
+    until("it is not ready", || curl(&ready, &[]).contains("full or stalled"));
+    client.purge(queue).expect("purged");
+    until("it has caught up", || member() == Some(("follower".into(), "ok".into())));
+    joining.join().expect("it has joined");
+    until("it is ready", || curl(&ready, &[]).contains("200 OK"));
+}
+
+#[test]
+fn the_directory_of_the_only_member_can_be_repaired() {
+    let mut cluster = Cluster::of(1, &[]);
+    let client = cluster.client();
+    let queue = client.declare("jobs", None).expect("declared");
+    let text = |number: u32| format!("<{number:6}>").repeat(128);
+    (0..1_000).for_each(|number| _ = client.put(queue, &[text(number)]).expect("put"));
+    cluster.kill(0);
+    let (old, new) = (cluster.data(0), cluster.data(1));
+    crate::data::damage(old.as_ref(), text(990).as_bytes());
+    let report = run(&["data", "repair", &old, "--to", &new]).well();
+    assert!(report.contains("a host of a cluster") && report.contains("990"), "{report}");
+    cluster.start(1);
+    cluster.ask(1, "init").well();
+    let client = cluster.client();
+    let (queue, mut found) = (client.open("jobs").expect("found"), Vec::new());
+    let all = TakeOptions { messages_max: 500, acknowledged: true, ..TakeOptions::default() };
+    while let Some(taken) = Some(client.take(queue, &all).unwrap()).filter(|it| !it.is_empty()) {
+        found.extend(taken.messages().map(|message| message.record.payload.to_vec()));
+    }
+    // The block of the damaged message may be older than the checkpoint.
+    let lost = (0..1_000).filter(|number| !found.contains(&text(*number).into_bytes()));
+    assert!(lost.clone().all(|it| (986..995).contains(&it)), "{:?}", Vec::from_iter(lost));
 }

@@ -45,7 +45,7 @@ pub fn ask(address: &str, words: &str) -> Finished {
     run(&[&["cluster", "--address", address], &words[..]].concat())
 }
 
-fn curl(url: &str, arguments: &[&str]) -> String {
+pub fn curl(url: &str, arguments: &[&str]) -> String {
     let mut command = std::process::Command::new("curl");
     command.args(["-sSi", "-m", "30", url]).args(arguments);
     Finished::new(command.output().expect("curl is there")).well()
@@ -85,14 +85,18 @@ impl Cluster {
         self.folder.path().join(host.to_string()).display().to_string()
     }
 
-    /// The hosts have different numbers of shards.
     fn start(&mut self, host: usize) {
+        self.start_with(host, Server::start);
+    }
+
+    /// The hosts have different numbers of shards.
+    fn start_with(&mut self, host: usize, start: impl FnOnce(&[&str]) -> Server) {
         let (ip, data, shards) = (self.ip(host), self.data(host), (1 + host % 3).to_string());
         let mut flags = vec!["--listen", &ip, "--cluster-listen", &ip, "--data", &data];
         let log_bytes = format!("--cluster-log-bytes={}", self.log_bytes);
         flags.extend(["--shards", &shards, "--spin=0s", &log_bytes]);
         flags.extend(self.flags.iter().map(String::as_str));
-        self.servers[host] = Some(Server::start(&flags));
+        self.servers[host] = Some(start(&flags));
     }
 
     pub fn kill(&mut self, host: usize) {

@@ -8,6 +8,7 @@ use crate::node::{Node, Order, Output, Route};
 use crate::wire::{Envelope, LayoutId};
 use ringway_gateway::cluster::{Answer, Request, Survey};
 use ringway_gateway::resources::Monitor;
+use ringway_protocol::Rejection;
 use ringway_protocol::greeting::ClusterId;
 use ringway_shards::machine::listeners::Listener;
 use ringway_shards::storage::StorageError;
@@ -39,6 +40,7 @@ pub struct Driver {
     pub node: Node,
     pub inbox: mpsc::Receiver<Event>,
     pub routes: watch::Sender<Route>,
+    pub ailments: watch::Sender<Option<Rejection>>,
     pub surveys: watch::Sender<Arc<Survey>>,
     pub monitor: Monitor,
     pub clusters: watch::Sender<ClusterId>,
@@ -101,6 +103,10 @@ impl Driver {
 
     fn publish_route(&mut self) {
         let (node, route) = (&self.node, self.node.route());
+        let ailment = node.ailment().filter(|_| matches!(route, Route::Leader(_)));
+        if *self.ailments.borrow() != ailment {
+            self.ailments.send_replace(ailment);
+        }
         if *self.routes.borrow() != route {
             match &route {
                 Route::Wait => log::warn!("the cluster has no leader at the moment"),

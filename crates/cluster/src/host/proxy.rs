@@ -12,6 +12,7 @@ use super::handshake::{Credentials, Purpose, Stream, in_time, send};
 use super::{Handle, runtime, spawn, without_blocking};
 use crate::limits::{MAJORITY_TICKS, PROBES_WAIT, SPARE_CONNECTIONS, STAND_IN_LASTS, TICK};
 use crate::node::Route;
+use ringway_protocol::Rejection;
 use ringway_shards::gateway::{GatewayPorts, offers_https};
 use ringway_shards::machine::listeners::Listener;
 use ringway_shards::plane::{Plane, PlaneConfig, Ports};
@@ -63,6 +64,7 @@ pub struct Proxy {
     own: Targets,
     stand_in: Targets,
     route: watch::Receiver<Route>,
+    ailment: watch::Receiver<Option<Rejection>>,
     credentials: Credentials,
     clients: Clients,
     connections: Arc<Semaphore>,
@@ -93,6 +95,7 @@ impl Proxy {
             listeners,
             stand_in: of_stand_in,
             route: handle.route.clone(),
+            ailment: handle.ailment.clone(),
             credentials: credentials.clone(),
             clients: handle.clients.clone(),
             connections: Arc::new(Semaphore::new(config.connections_max)),
@@ -206,6 +209,10 @@ impl Proxy {
         from: (u16, SocketAddr),
         is_late: bool,
     ) -> io::Result<()> {
+        let is_ailing = self.ailment.borrow().is_some();
+        if is_ailing && timeout(PROBES_WAIT, asks_readiness(&socket)).await == Ok(true) {
+            return self.stand_in_for(socket, from).await;
+        }
         let patience = Instant::now() + 2 * MAJORITY_TICKS as u32 * TICK;
         let probes_wait = Instant::now() + if is_late { Duration::ZERO } else { PROBES_WAIT };
         loop {
@@ -359,6 +366,12 @@ async fn is_probe(socket: &TcpStream) -> bool {
     let asks = |start: &str| first.starts_with(start.as_bytes());
     ["GET /metrics", "GET /readyz", "GET /healthz"].into_iter().any(asks)
         || offers_https(&first[..length])
+}
+
+/// Returns true if a client asks whether this host is ready. TLS would hide that.
+async fn asks_readiness(socket: &TcpStream) -> bool {
+    let mut first = *b"GET /readyz";
+    socket.peek(&mut first).await.is_ok_and(|length| first[..length] == *b"GET /readyz")
 }
 
 /// Copies until the server ends the connection. So its limits for silent clients apply here too.

@@ -162,6 +162,7 @@ impl Node {
                 if is_founding {
                     self.core.mut_store().forget_payloads(&self.config.archive);
                 }
+                receiving.into_iter().for_each(|receiving| self.fail_transfer(receiving, &error));
                 self.config.archive.set_may_free(true);
                 // Attempts on a full disk get a fifth of the time.
                 let took = busy_since.map_or(0, |since| self.now - since);

@@ -111,7 +111,8 @@ impl Node {
     /// Returns the index up to which no reachable member needs entries from this node.
     pub(super) fn copied_by_all(&self) -> u64 {
         let members = self.roster.members.iter().map(|member| member.id);
-        let followers = members.filter(|id| self.is_leader() && self.is_reachable(*id));
+        let followers =
+            members.filter(|id| self.is_leader() && self.is_reachable(*id) && !self.is_stuck(*id));
         followers.map(|id| self.copied_by(id)).fold(self.core.raft.raft_log.applied, u64::min)
     }
 

@@ -83,7 +83,8 @@ impl Node {
             // A report can be older than the checkpoint, so only a confirmed index shows that the
             // member has to copy the queues anyway.
             let is_awaited = self.now - peer.map_or(0, |it| it.heard_at) < AWAY_TICKS
-                && !(1..base).contains(&confirmed);
+                && !(1..base).contains(&confirmed)
+                && !self.is_stuck(id);
             is_awaited.then_some(if confirmed > 0 { confirmed } else { reported })
         };
         let members = self.roster.members.iter().map(|member| member.id);
@@ -108,6 +109,12 @@ impl Node {
         member.or_else(|| self.peers.get(&id).map(|peer| &peer.address))
     }
 
+    /// Returns true if a host that is behind says that it has no room to catch up.
+    pub(super) fn is_stuck(&self, id: u64) -> bool {
+        let report = self.peers.get(&id).map(|peer| &peer.report);
+        report.is_some_and(|report| report.is_full && report.last_index < self.log().base())
+    }
+
     /// Returns the last known state of a host.
     pub(super) fn report_of(&self, id: u64) -> Report {
         if id != self.id() {
@@ -117,7 +124,7 @@ impl Node {
         Report {
             last_term: self.core.raft.raft_log.last_term(),
             last_index: self.core.raft.raft_log.last_index(),
-            is_full: self.is_disk_full(),
+            is_full: self.is_disk_full() || self.lacks_room_for_transfer(),
             is_stalled: log.files.is_stalled(),
             disk_bytes: self.config.archive.bytes(),
             clients: self.config.clients.clone(),

@@ -38,6 +38,11 @@ const ERASED: Rejection = unavailable(
     "this host is no member of a cluster yet, but one has a member at its address: run `ringway \
      cluster join`",
 );
+const CANNOT_WRITE: Rejection = unavailable(
+    "the disk of this host is full or stalled, so it does not keep up with its cluster",
+);
+const BEHIND: Rejection =
+    unavailable("this host is copying the queues from the leader of its cluster");
 
 // Why a host with --cluster-hosts is no member yet.
 pub const FORMING: Rejection = unavailable("the hosts are forming their cluster: try again");
@@ -97,6 +102,13 @@ impl Node {
             None if may_wait => Route::Wait,
             None => Route::Refuse(self.refusal()),
         }
+    }
+
+    /// Returns why a follower is not ready, although it passes its clients on to the leader.
+    pub fn ailment(&self) -> Option<Rejection> {
+        let is_full = self.is_disk_full() || self.lacks_room_for_transfer();
+        let cannot_write = (is_full || self.log().files.is_stalled()).then_some(CANNOT_WRITE);
+        cannot_write.or(self.is_far_behind().then_some(BEHIND))
     }
 
     /// Returns the cluster as this node sees it.

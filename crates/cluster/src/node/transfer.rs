@@ -9,7 +9,7 @@
 use super::Node;
 use crate::checkpoint::Checkpoint;
 use crate::jobs::Job;
-use crate::limits::REPEAT_TICKS;
+use crate::limits::{REPEAT_TICKS, TRANSFER_DOUBLINGS};
 use crate::wire::{Body, END, OUTLINED, Payloads, Piece};
 use raft::SnapshotStatus;
 use ringway_shards::storage::StorageError;
@@ -21,6 +21,17 @@ pub struct Transfers {
     /// By follower.
     sending: BTreeMap<u64, Sending>,
     pub receiving: Option<Receiving>,
+    failure: Option<Failure>,
+}
+
+/// The attempts to store the leader's checkpoint that have failed since the log last grew.
+#[derive(Clone, Copy, Debug)]
+struct Failure {
+    last_index: u64,
+    repeats: u32,
+    /// The tick of the next attempt.
+    due: u64,
+    is_full: bool,
 }
 
 #[derive(Debug)]
@@ -66,7 +77,10 @@ impl Node {
     /// Sends pieces again that got no answer, or gives up.
     pub(super) fn repeat_pieces(&mut self) {
         for (to, sending) in std::mem::take(&mut self.transfers.sending) {
-            if !self.is_leader() || !self.is_reachable(to) {
+            // A follower that has not begun gets the newest checkpoint.
+            let is_stale =
+                sending.wanted.offset == 0 && sending.checkpoint.index < self.log().base();
+            if !self.is_leader() || !self.is_reachable(to) || is_stale {
                 self.core.report_snapshot(to, SnapshotStatus::Failure);
             } else if sending.sent_at.is_some_and(|at| self.now - at >= REPEAT_TICKS) {
                 self.send_piece(to, sending.checkpoint, sending.wanted);
@@ -108,7 +122,8 @@ impl Node {
         let (raft, Piece { leader_term, index, .. }) = (&self.core.raft, &piece);
         let (leader_term, index) = (*leader_term, *index);
         let is_busy = self.checkpoints.busy_since.is_some() || !self.log().files.is_synced();
-        if (leader, leader_term) != (raft.leader_id, raft.term) || is_busy {
+        let pauses = self.failure().is_some_and(|failure| self.now < failure.due);
+        if (leader, leader_term) != (raft.leader_id, raft.term) || is_busy || pauses {
             return;
         }
         let offset = if piece.can_outline { OUTLINED } else { 0 };
@@ -139,6 +154,33 @@ impl Node {
         next.payloads = missing;
         let next = next.clone();
         self.ask_for(next);
+    }
+
+    /// Gives a transfer up. The next one may be shorter: see [`Node::lacks_room_for_transfer`].
+    pub(super) fn fail_transfer(&mut self, receiving: Receiving, error: &StorageError) {
+        let repeats = self.failure().map_or(0, |it| (it.repeats + 1).min(TRANSFER_DOUBLINGS));
+        let (last_index, due) = (self.log().last(), self.now + (REPEAT_TICKS << repeats));
+        self.transfers.failure =
+            Some(Failure { last_index, repeats, due, is_full: error.is_full() });
+        // A host that is joining knows no members to report to.
+        self.send(receiving.leader, Body::Report(self.report_of(self.id())));
+        self.end_transfer(receiving);
+    }
+
+    /// Returns true if the leader's checkpoint has not fitted. The host then reports a full disk,
+    /// so the leader keeps no log for it, and writes checkpoints without the consumed messages.
+    pub(super) fn lacks_room_for_transfer(&self) -> bool {
+        self.failure().is_some_and(|failure| failure.is_full)
+    }
+
+    /// Returns true if the host needs a checkpoint of the leader.
+    pub(super) fn is_far_behind(&self) -> bool {
+        let is_ahead = |it: &Receiving| it.index > self.log().last();
+        self.failure().is_some() || self.transfers.receiving.as_ref().is_some_and(is_ahead)
+    }
+
+    fn failure(&self) -> Option<Failure> {
+        self.transfers.failure.filter(|failure| failure.last_index == self.log().last())
     }
 
     pub(super) fn end_transfer(&mut self, receiving: Receiving) {
