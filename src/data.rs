@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use clap::{Args, Subcommand};
+use ringway_cluster::checkpoint::roster_in;
 use ringway_shards::machine::probe;
 use ringway_shards::queue::Loss;
 use ringway_shards::storage::StorageError;
@@ -300,8 +301,10 @@ fn back_up(directory: &Path, target: &Path, json: bool) -> Printed {
 }
 
 fn recover(directory: &Path, target: &Path, json: bool) -> Printed {
-    let Repaired { damages, losses, incomplete, queues, messages, .. } = repair(directory, target)
-        .map_err(|error| match error {
+    let roster = roster_in(directory).ok().flatten();
+    let cluster = roster.map(|roster| (roster.partitions as usize, roster.seed));
+    let Repaired { damages, losses, incomplete, is_of_cluster, queues, messages, .. } =
+        repair(directory, target, cluster).map_err(|error| match error {
             StorageError::InUse(_) => Failure::failed(error, "stop the server first"),
             _ if is_of_kind(&error, ErrorKind::DirectoryNotEmpty) => {
                 Failure::usage(error, "name an empty one, or one that does not exist")
@@ -332,6 +335,13 @@ fn recover(directory: &Path, target: &Path, json: bool) -> Printed {
              schedules and numbers of messages; acknowledged ones may return",
             several(incomplete.len() as u64, "partition")
         ));
+    }
+    if is_of_cluster {
+        lines.push(
+            "this was a host of a cluster, and the result is a single server: if other hosts have \
+             the queues, join them with an empty directory instead"
+                .to_owned(),
+        );
     }
     let (queues, messages) = (several(queues, "queue"), several(messages, "message"));
     lines.push(format!("{} has {queues} with {messages}\n", target.display()));

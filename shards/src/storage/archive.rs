@@ -28,9 +28,9 @@ use super::extent::{DataFile, Extent};
 use super::files::{
     FileSizes, Fill, Need, Prepared, bytes_reserved_in, delete_in_steps, reserve_in,
 };
-use super::folder::{Folder, RESERVE, file_name, sync_folder, unfinished};
+use super::folder::{CHECKPOINT_COPY, Folder, RESERVE, file_name, sync_folder, unfinished};
 use super::format::{ALL, FileHeader, FileKind, PARTITIONS_MAX, StoredFile};
-use super::manifest::Manifest;
+use super::manifest::{MANIFEST, Manifest};
 use super::places::Places;
 use super::room::is_memory;
 use crate::limits::{
@@ -143,6 +143,13 @@ impl Archive {
         let checkpoint = Arc::new(Checkpoint::open(&files)?);
         checkpoint.check_files(folder.partitions())?;
         let manifest = Manifest::read(folder.path(), folder.settings());
+        let path = folder.path();
+        if Manifest::with_settings(path).is_none()
+            && [MANIFEST, CHECKPOINT_COPY].iter().any(|name| path.join(name).exists())
+        {
+            let path = path.join(MANIFEST);
+            log::warn!("{} is missing or damaged: a lost log may go unnoticed", path.display());
+        }
         let names = Vec::from_iter(files.iter().map(|file| file.stored.header.name()));
         manifest.check((folder.path(), folder.settings()), &names, &checkpoint)?;
         files.iter().for_each(|file| file.note_synced(manifest.synced(&file.stored.header)));

@@ -30,7 +30,7 @@ pub(super) const RESERVE: &str = "reserve.new";
 /// The file whose room the logs can use then, also at a start.
 pub(super) const LOG_RESERVE: &str = "reserve-logs.new";
 
-/// The copy of a single host's checkpoint. Only a repair reads it.
+/// The copy of the checkpoint. Only a repair reads it.
 pub const CHECKPOINT_COPY: &str = "copy-of-checkpoint";
 
 /// An open data directory.
@@ -175,6 +175,11 @@ impl Folder {
         let synced = written.and_then(|()| self.lock.sync_all());
         let copied = synced.and_then(|()| manifest.write(&self.path, &self.settings));
         copied.map_err(StorageError::at(&self.path))
+    }
+
+    /// Uses the partitions and the seed of a cluster in place of those in the settings.
+    pub(super) fn assume(&mut self, (partitions, seed): (usize, u64)) {
+        (self.settings.shards, self.settings.number) = (partitions as u16, seed);
     }
 
     /// Returns the header of the settings.

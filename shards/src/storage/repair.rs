@@ -1,10 +1,11 @@
-//! Writes all that is intact in a single host's directory to a new one.
+//! Writes all that is intact in a directory to a new one, for a single host.
 //!
 //! Each partition is [salvaged](Salvage) from the intact parts of the checkpoint and the intact
 //! entries after it. A damaged checkpoint is replaced by its copy. Without one, the places in the
 //! checkpoint still lead to the messages. All log files are then tried as well, and the result with
 //! more messages is used. The new directory has one checkpoint, and copies of the payloads.
 
+mod raft_log;
 mod remains;
 
 use std::fs;
@@ -45,6 +46,8 @@ pub struct Repaired {
     pub losses: Vec<Loss>,
     /// The partitions that have lost changes, such as acknowledgements or new options.
     pub incomplete: Vec<u16>,
+    /// Whether the old directory is that of a cluster's host.
+    pub is_of_cluster: bool,
     /// The queues and the messages of the new directory.
     pub queues: u64,
     /// See `queues`.
@@ -60,12 +63,18 @@ struct Salvaged {
     has_lost_changes: bool,
 }
 
-/// Repairs a directory that no server uses. `target` must be empty or not exist.
+/// Repairs a directory that no server uses. `target` must be empty or not exist. `cluster` has the
+/// partitions and the seed of its cluster, if they are known.
 ///
 /// # Errors
 /// See [`StorageError`]. The old directory is not changed, and no server uses an unfinished target.
-pub fn repair(path: &Path, target: &Path) -> Result<Repaired, StorageError> {
-    let (folder, damage) = Folder::open_damaged(path)?;
+pub fn repair(
+    path: &Path,
+    target: &Path,
+    cluster: Option<(usize, u64)>,
+) -> Result<Repaired, StorageError> {
+    let (mut folder, damage) = Folder::open_damaged(path)?;
+    cluster.into_iter().for_each(|cluster| folder.assume(cluster));
     let mut remains = Remains::find(&folder)?;
     remains.damages.extend(damage.map(Damage::from));
     create_empty(target)?;
@@ -75,7 +84,7 @@ pub fn repair(path: &Path, target: &Path) -> Result<Repaired, StorageError> {
         Folder::open(&unfinished, count, (folder.created_ms(), [random()[0], folder.seed()]))?;
     let archive = Archive::open(Arc::new(new), FileSizes::default())?;
     let mut writer = CheckpointWriter::create(&archive, (ALL, count), (1, 1))?;
-    let mut repaired = Repaired::default();
+    let mut repaired = Repaired { is_of_cluster: remains.is_of_cluster, ..Repaired::default() };
     for partition in 0..count as u16 {
         let salvaged = salvage(&folder, &mut remains, partition)?;
         write(&salvaged, partition, &mut writer, target)?;

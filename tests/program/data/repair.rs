@@ -176,6 +176,24 @@ fn a_damaged_checkpoint_or_file_of_settings_costs_nothing() {
     }
 }
 
+#[test]
+fn a_checkpoint_and_its_copy_make_up_for_each_other() {
+    let data = Data::new();
+    let server = data.serve(&FLAGS);
+    let client = server.client();
+    for name in ["invoices", "reminders"] {
+        client.put(client.declare(name, None).expect("declared"), &[name]).expect("put");
+    }
+    data.kill(server);
+    write_checkpoints(data.path());
+    for (path, at) in [find(&data, "checkpoint-", b"invoices"), find(&data, "copy", b"reminders")] {
+        File::options().write(true).open(path).unwrap().write_all_at(b"?", at as u64).unwrap();
+    }
+    let (report, _) = repair(&data);
+    assert!(report["damaged"][1].is_object() && report["lost"][0].is_null(), "{report}");
+    assert_eq!(report["messages"], 2, "{report}");
+}
+
 /// Puts, takes and rejects at random. Returns the payloads that are left.
 fn work(data: &Data, numbers: std::ops::Range<usize>, left: &mut BTreeSet<String>) {
     let mut random = fastrand::Rng::with_seed(numbers.start as u64);

@@ -1,5 +1,5 @@
 //! Keeps the two files that reveal and outlast the loss of others: the
-//! [manifest](crate::storage::manifest), and a copy of a single host's checkpoint.
+//! [manifest](crate::storage::manifest), and a copy of the checkpoint.
 
 use std::fs;
 use std::io::{self, Write};
@@ -34,8 +34,9 @@ impl Archive {
         let _ = fs::remove_file(&path);
         let (bytes, room) = (checkpoint.bytes(), self.measure());
         let bytes_max = COPIED_CHECKPOINT_BYTES.max(self.bytes() / COPIED_CHECKPOINT_DIVISOR);
-        let fits = bytes <= bytes_max && bytes + 2 * room.margin_bytes(false) <= room.free_bytes;
-        if let Some(file) = checkpoint.file().filter(|_| fits && !checkpoint.is_of_cluster())
+        let fits = bytes <= bytes_max
+            && bytes + 2 * room.margin_bytes(checkpoint.is_of_cluster()) <= room.free_bytes;
+        if let Some(file) = checkpoint.file().filter(|_| fits)
             && private::open_data(&path).and_then(|mut to| copy(file, &mut to)).is_err()
         {
             let _ = fs::remove_file(&path);

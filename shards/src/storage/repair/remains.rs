@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
 use ringway_protocol::QueueId;
 
+use super::raft_log::RaftLog;
 use crate::storage::StorageError;
 use crate::storage::checkpoint::Contents;
 use crate::storage::checksum::crc32c;
@@ -31,7 +33,7 @@ const START: u64 = FILE_HEADER_BYTES as u64;
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
     pub file: Arc<DataFile>,
-    offset: u64,
+    pub offset: u64,
     pub header: EntryHeader,
     /// False if its checksum is wrong. Even its header may be wrong then.
     pub is_valid: bool,
@@ -62,11 +64,14 @@ impl Entry {
 pub(super) struct Remains {
     pub damages: Vec<Damage>,
     pub is_checkpoint_whole: bool,
+    pub is_of_cluster: bool,
     /// The log files, oldest first, each with the seed of its checksums.
     logs: Vec<(Arc<DataFile>, u32)>,
     manifest: Manifest,
-    /// The logs that are missing, or have lost their last entries.
+    /// The logs that have lost their last entries.
     shortened: Vec<FileHeader>,
+    /// Whether the last changes of any partition may be missing.
+    has_gap: bool,
     parts: Vec<Entry>,
     /// `None` if this part of the checkpoint is lost.
     contents: Option<Contents>,
@@ -82,15 +87,17 @@ impl Remains {
         let (mut remains, mut files) = (Self::default(), BTreeMap::new());
         for name in names(folder.path())? {
             let Some(named) = header_by_name(folder, &name) else { continue };
-            if named.owner == CLUSTER {
-                let why = "the other hosts of its cluster have all messages: let this host join \
-                           again with an empty directory";
-                return Err(StorageError::at(folder.path())(io::Error::other(why)));
-            }
             files.insert(named.name(), remains.open(&folder.path().join(name), named)?);
         }
+        // A host that is becoming a member has written no checkpoint of its cluster yet.
+        let copy = read_header(&folder.path().join(CHECKPOINT_COPY)).ok().map(|it| it.name());
+        let has = |wanted| files.keys().chain(&copy).any(|name| (name.0, name.1) == wanted);
+        remains.is_of_cluster = has((FileKind::Checkpoint, CLUSTER))
+            || has((FileKind::Log, CLUSTER)) && files.keys().all(|name| name.1 >= ALL);
         let of_kind = |kind| files.values().filter(move |(it, _)| it.stored.header.kind == kind);
         remains.logs = of_kind(FileKind::Log).cloned().collect();
+        // The log files from before a cluster only have payloads.
+        remains.logs.retain(|(it, _)| (it.stored.header.owner == CLUSTER) == remains.is_of_cluster);
         remains.logs.sort_by_key(|(file, _)| file.stored.header.number);
         // The newest one of each owner. Before format 5, each partition had its own.
         let newest = of_kind(FileKind::Checkpoint).map(|it| (it.0.stored.header.owner, it));
@@ -98,7 +105,10 @@ impl Remains {
         remains.places = vec![Places::default(); folder.partitions()];
         remains.is_checkpoint_whole = true;
         remains.manifest = Manifest::read(folder.path(), folder.settings());
-        if let Some(checkpoint) = remains.choose(folder, newest.remove(&ALL))? {
+        let owner = if remains.is_of_cluster { CLUSTER } else { ALL };
+        let original = newest.remove(&owner);
+        newest.retain(|_, _| !remains.is_of_cluster);
+        if let Some(checkpoint) = remains.choose(folder, (owner, original))? {
             let file = |name @ (kind, owner, number)| {
                 files.get(&name).map(|it| it.0.clone()).unwrap_or_else(|| {
                     let header = folder.header(kind, owner, number);
@@ -112,48 +122,40 @@ impl Remains {
             let partitions = (0..folder.partitions() as u16).map(|it| (last(it), Vec::new()));
             remains.contents =
                 Some(Contents { partitions: partitions.collect(), ..Contents::default() });
-            newest.values().try_for_each(|checkpoint| remains.add_parts(checkpoint))?;
+            for checkpoint in newest.values() {
+                remains.add_parts(&[checkpoint])?;
+            }
         }
         let names = Vec::from_iter(files.into_keys());
         for (kind, owner, number) in remains.manifest.missing(&names, |it| remains.is_later(it.2)) {
-            // Its number of shards is not known, so it may have had any partition.
-            let header = FileHeader { shards: 0, ..folder.header(kind, owner, number) };
+            let header = folder.header(kind, owner, number);
             remains.damages.push(missing_file(folder.path(), &header).into());
-            remains.shortened.extend((kind == FileKind::Log).then_some(header));
+            remains.has_gap |= kind == FileKind::Log;
         }
         Ok(remains)
     }
 
-    /// Adds the parts of the checkpoint, or those of its copy if it is damaged or missing. Returns
-    /// its header.
+    /// Adds the parts of the newest checkpoint of an owner, from its file and its copy. Returns its
+    /// header.
     fn choose(
         &mut self,
         folder: &Folder,
-        original: Option<&(Arc<DataFile>, u32)>,
+        (owner, original): (u16, Option<&(Arc<DataFile>, u32)>),
     ) -> Result<Option<FileHeader>, StorageError> {
-        original.map(|original| self.add_parts(original)).transpose()?;
-        let (original, path) =
-            (original.map(|it| it.0.stored.header), folder.path().join(CHECKPOINT_COPY));
-        let is_better = |copy: &FileHeader| {
-            let number_min =
-                original.map_or(0, |it| it.number + u64::from(self.is_checkpoint_whole));
-            copy.folder == folder.id() && copy.number >= number_min
-        };
-        let Some(header) = read_header(&path).ok().filter(is_better) else { return Ok(original) };
-        let mut copy = Self { is_checkpoint_whole: true, ..Self::default() };
-        let opened = copy.open(&path, header)?;
-        copy.add_parts(&opened)?;
-        if original.is_some() && !copy.is_checkpoint_whole {
-            return Ok(original);
-        }
-        (self.parts, self.is_checkpoint_whole) = (copy.parts, copy.is_checkpoint_whole);
-        self.damages.append(&mut copy.damages);
-        Ok(Some(header))
+        let path = folder.path().join(CHECKPOINT_COPY);
+        let header =
+            read_header(&path).ok().filter(|it| (it.folder, it.owner) == (folder.id(), owner));
+        let copy = header.map(|header| self.open(&path, header)).transpose()?;
+        let mut files = Vec::from_iter(original.into_iter().chain(&copy));
+        let newest = files.iter().map(|(file, _)| file.stored.header).max_by_key(|it| it.number);
+        files.retain(|(file, _)| newest.is_some_and(|it| it.number == file.stored.header.number));
+        newest.map(|_| self.add_parts(&files)).transpose().map(|_| newest)
     }
 
     /// Returns true if the last changes of a partition may be missing.
     pub fn has_lost_end(&self, partition: u16) -> bool {
-        self.shortened.iter().any(|log| log.shards == 0 || log.has_entries_of(partition))
+        self.has_gap
+            || self.shortened.iter().any(|log| self.is_of_cluster || log.has_entries_of(partition))
     }
 
     /// Returns true if the log with this number may have entries after the checkpoint.
@@ -188,7 +190,8 @@ impl Remains {
     /// checkpoint.
     pub fn entries(&mut self, partition: u16, all: bool) -> Result<Vec<Entry>, StorageError> {
         if self.entries[usize::from(all)].is_none() {
-            self.entries[usize::from(all)] = Some(self.read_logs(all)?);
+            let read = if self.is_of_cluster { Self::read_raft_log } else { Self::read_logs };
+            self.entries[usize::from(all)] = Some(read(self, all)?);
         }
         let entries = self.entries[usize::from(all)].as_mut().expect("they were just read");
         Ok(std::mem::take(&mut entries[usize::from(partition)]))
@@ -225,19 +228,21 @@ impl Remains {
         Ok((DataFile::new(StoredFile { path: path.to_owned(), header, bytes }, None), seed))
     }
 
-    fn add_parts(&mut self, (file, seed): &(Arc<DataFile>, u32)) -> Result<(), StorageError> {
-        let (valid, mut at) = (valid_entries(file, *seed)?, START);
-        let is_complete = valid.last().is_some_and(|last| last.header.length == 0);
-        let ends = valid.iter().map(|part| (part.offset, Some(part)));
-        for (offset, part) in ends.chain((!is_complete).then_some((u64::MAX, None))) {
-            if at < offset {
-                self.is_checkpoint_whole = false;
-                let damaged = self.note_damage(file, at, offset.min(file.length()))?;
-                self.parts.extend(damaged);
-            }
-            self.parts.extend(part.cloned());
-            at = part.map_or(at, Entry::end);
+    /// Adds each part of a checkpoint from the first of its files in which it is intact.
+    fn add_parts(&mut self, files: &[&(Arc<DataFile>, u32)]) -> Result<(), StorageError> {
+        let mut valid = BTreeMap::new();
+        for (file, seed) in files.iter().rev() {
+            let own = valid_entries(file, *seed)?;
+            self.damages.extend(gaps(&own).into_iter().map(|gap| damage(file, gap.start)));
+            valid.extend(own.into_iter().map(|part| (part.offset, part)));
         }
+        let (mut parts, first) = (Vec::from_iter(valid.into_values()), &files[0].0);
+        for gap in gaps(&parts) {
+            self.is_checkpoint_whole = false;
+            parts.extend(guess_entries(first, gap.start, gap.end.min(first.length()))?);
+        }
+        parts.sort_by_key(|part| part.offset);
+        self.parts.append(&mut parts);
         Ok(())
     }
 
@@ -292,6 +297,19 @@ impl Remains {
         Ok(entries)
     }
 
+    fn read_raft_log(&mut self, all: bool) -> Result<Vec<Vec<Entry>>, StorageError> {
+        let mut log = RaftLog::after(self.included(0).filter(|_| !all).unwrap_or(0));
+        for (file, seed) in self.logs.clone() {
+            if all || self.is_later(file.stored.header.number) {
+                let (own, complete) = self.read_log(&file, seed)?;
+                own.into_iter().take(complete).for_each(|entry| log.add(entry));
+            }
+        }
+        let (entries, has_gap) = log.by_partition()?;
+        self.has_gap |= has_gap;
+        Ok(entries)
+    }
+
     /// Returns the entries of a log file, and how many of them are before the last write that may
     /// have been cut off.
     fn read_log(
@@ -335,6 +353,14 @@ impl Remains {
         self.damages.push(damage(file, from));
         guess_entries(file, from, to)
     }
+}
+
+/// Returns what a checkpoint with these valid parts lacks.
+fn gaps(parts: &[Entry]) -> Vec<Range<u64>> {
+    let is_complete = parts.last().is_some_and(|last| last.header.length == 0);
+    let starts = [START].into_iter().chain(parts.iter().map(Entry::end));
+    let ends = parts.iter().map(|part| part.offset).chain((!is_complete).then_some(u64::MAX));
+    starts.zip(ends).map(|(start, end)| start..end).filter(|gap| !gap.is_empty()).collect()
 }
 
 fn damage(file: &DataFile, offset: u64) -> Damage {
