@@ -1,0 +1,44 @@
+#!/usr/bin/env bash
+# One row of night.sh. It begins passes for MINUTES. The other variables are the counts of a pass.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+: "${MINUTES:=20}" "${SIGKILLS:=100}" "${CUTS:=20000}" "${LOG_KIB:=8}" "${SCRIPTS:=2}"
+: "${SIGTERMS:=20}" "${SEEDS:=200}" "${CLUSTERS:=30}" "${RUNS:=1000000}" "${REPAIRS:=100}"
+: "${CONNECTIONS:=10000}" "${LOOM_MAX_PREEMPTIONS:=6}" "${PROPTEST_CASES:=1000}"
+counts=(SEED SIGKILLS CUTS LOG_KIB SCRIPTS SIGTERMS RUNS CONNECTIONS REPAIRS)
+counts+=(LOOM_MAX_PREEMPTIONS PROPTEST_CASES PROPTEST_RNG_SEED)
+export "${counts[@]}"
+simulator=${CARGO_TARGET_DIR:-target}/debug/ringway-sim
+
+# Runs some tests of one test program. Fails if no test has such a name any more.
+tests() {
+    cargo test --workspace --quiet --test "$1" -- "${@:2}" |
+        awk '{ print } /^test result: ok. [1-9]/ { ran = 1 } END { exit !ran }'
+}
+
+while PROPTEST_RNG_SEED=$SEED && echo "night: $1 with seed $SEED"; do
+    case $1 in
+    kills) tests program killed:: ;;
+    cuts) tests queue power::a_power_cut ;;
+    bits) tests queue each_changed_bit_of_a_log a_log_that_is_cut_off --show-output ;;
+    errors) tests queue power::an_error ;;
+    repairs) tests program any_damage_leaves ;;
+    stops) tests program sigterm_under_load ;;
+    idle) tests program an_idle_connection --show-output ;;
+    loom) tests ring_models --show-output ;;
+    model)
+        tests queue the_store_agrees_with_the_model
+        PROPTEST_CASES=10 tests queue compaction_changes_only
+        ;;
+    hosts) SEEDS=$CLUSTERS tests simulation clusters_keep ;;
+    sim) "$simulator" --seed "$SEED" --seeds "$SEEDS" ;;
+    backlogs) "$simulator" --seed "$SEED" --seeds $((SEEDS / 4)) --backlog ;;
+    chaos) make chaos DURATION=1m ;;
+    chaos-cluster) make chaos DURATION=1m ARGS="--hosts 3" ;;
+    fuzz) scripts/fuzz.sh ;;
+    busy-*) (unset "${counts[@]}" SEEDS && scripts/busy.sh "${1#busy-}") ;;
+    esac
+    # Another seed changes nothing in some rows, and one pass of others may take long.
+    [[ ! $1 =~ ^(bits|idle|loom|busy-.*)$ ]] && ((SECONDS < 60 * MINUTES)) || break
+    SEED=$((SEED + CUTS))
+done
