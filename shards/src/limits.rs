@@ -93,12 +93,14 @@ pub const EXTENT_BYTES: usize = 256 << 10;
 pub const RECORD_BLOCK_BYTES: usize = 4 << 10;
 /// The same for long messages, which are read in order.
 pub const BLOB_BLOCK_BYTES: usize = 64 << 10;
-/// Bytes up to which a single host's checkpoint always gets a copy, for a repair.
+/// Bytes up to which a checkpoint always gets a copy, for a repair.
 pub const COPIED_CHECKPOINT_BYTES: u64 = 4 << 20;
 /// A larger one gets a copy if it has at most this fraction of the bytes of the directory.
 pub const COPIED_CHECKPOINT_DIVISOR: u64 = 16;
 /// Bytes of old payloads that are verified each half second.
 pub const VERIFIED_PER_STEP_BYTES: u64 = 4 << 20;
+/// While memory is short, the outcomes, results and errors of jobs may use this fraction of it.
+pub const JOBS_DIVISOR: u64 = 8;
 /// The payloads of stored queues may use this fraction of the memory budget.
 pub const CACHE_DIVISOR: u64 = 4;
 /// Bytes of such payloads that a shard keeps at most. Memory that is used again needs no page

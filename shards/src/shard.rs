@@ -144,6 +144,8 @@ pub struct Shard<W: World> {
     pub(crate) spare_inboxes: Vec<Vec<u8>>,
     /// When the inboxes may be counted again, while the memory budget is exceeded.
     count_inboxes_ns: u64,
+    /// When outcomes of jobs are next forgotten, while memory is short.
+    forget_jobs_ns: u64,
     /// When the memory for the next checkpoint is estimated again, and the last estimate.
     reserve: (u64, u64),
     /// Reused buffers for the decrypted and the encrypted bytes of one TLS connection at a time.
@@ -213,6 +215,7 @@ impl<W: World> Shard<W> {
             stalled: VecDeque::new(),
             spare_inboxes: Vec::new(),
             count_inboxes_ns: 0,
+            forget_jobs_ns: 0,
             reserve: (0, 0),
             decrypted: Vec::new(),
             encrypted: Vec::new(),

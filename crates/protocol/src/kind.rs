@@ -191,7 +191,7 @@ kinds! {
     /// which, and so what permission it needs.
     Workflow = 36, Queue, [], true,
         [NoSuchQueue, Conflict, InvalidName, InvalidOption, TooLarge, Unsupported, Draining,
-         TooManyWaits, ResourceExhausted, Overloaded, NoSuchInstance];
+         TooManyWaits, ResourceExhausted, QuotaExceeded, Overloaded, NoSuchInstance];
     /// End the delivery of a job with its outcome.
     Finish = 37, Queue, [Take], true,
         [NoSuchQueue, Conflict, InvalidOption, QueueFull, TooLarge, ResourceExhausted, Paused,

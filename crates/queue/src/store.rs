@@ -69,6 +69,8 @@ pub struct Store {
     pub(crate) uses: Uses,
     pub(crate) schedule: Schedule,
     pub(crate) short_of_memory: bool,
+    /// The bytes that the jobs of each queue may have then.
+    pub(crate) jobs_share: Option<usize>,
     /// Working memory for puts. `None` before the first use, and while a put uses it.
     pub(crate) scratch: Option<Box<Scratch>>,
     /// Random numbers for back-offs.
@@ -120,6 +122,7 @@ impl Store {
             uses: Uses::default(),
             schedule: Schedule::new(),
             short_of_memory: false,
+            jobs_share: None,
             scratch: None,
             random: Random::new(seed),
             selection: Selection::default(),

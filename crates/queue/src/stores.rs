@@ -284,6 +284,15 @@ impl Stores {
         requests
     }
 
+    /// Divides so many bytes among the queues that track jobs, as long as memory is short. Each
+    /// forgets some of its oldest outcomes if it has more.
+    pub fn limit_jobs(&mut self, bytes: usize) {
+        let queues: usize = self.iter().map(Store::tracking_queues).sum();
+        if let Some(share) = bytes.checked_div(queues) {
+            self.iter_mut().for_each(|store| store.limit_jobs(share));
+        }
+    }
+
     /// Frees the buffers that resting stores have left for reuse.
     pub fn release_buffers(&mut self) {
         self.spare_buffers = SpareBuffers::default();

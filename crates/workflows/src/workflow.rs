@@ -76,6 +76,8 @@ pub enum Change<'a> {
 
 /// Bytes that most encoded parts of an instance fit, so that their buffer is allocated once.
 const USUAL_PART_BYTES: usize = 256;
+/// Bytes for which an instance counts beside its input and its results.
+const INSTANCE_BYTES: usize = 512;
 
 /// Where changes are recorded.
 pub type Recorder<'r> = &'r mut dyn FnMut(Change<'_>);
@@ -126,6 +128,8 @@ struct Marks {
     is_stuck: bool,
     is_watched: bool,
     withdraws: bool,
+    /// See [`Workflow::open_bytes`].
+    open_bytes: u64,
 }
 
 impl Marks {
@@ -139,7 +143,9 @@ impl Marks {
             withdraws: instance.withdrawals.iter().any(|withdrawal| !withdrawal.is_asked),
             ..Self::default()
         };
+        let mut bytes = INSTANCE_BYTES + instance.input.len();
         for task in instance.steps.iter().flat_map(|step| &step.tasks) {
+            bytes += task.text.len();
             if task.progress != Progress::Done {
                 let (ms, wall_ms) = task.times_ms();
                 marks.wake_ms = earlier(marks.wake_ms, ms);
@@ -148,7 +154,7 @@ impl Marks {
                 marks.is_stuck |= is_stuck(instance.status, task);
             }
         }
-        marks
+        Self { open_bytes: if instance.status.is_open() { bytes as u64 } else { 0 }, ..marks }
     }
 }
 
@@ -177,10 +183,16 @@ pub struct Workflow {
     /// Answers for callers that have no instance. They are not stored.
     rebuffs: Vec<Send>,
     counts: [u64; Status::ALL.len()],
+    open_bytes: u64,
     awaited: awaiting::Awaited,
 }
 
 impl Workflow {
+    /// Returns the bytes of the instances that run or have failed, with their inputs and results.
+    pub fn open_bytes(&self) -> u64 {
+        self.open_bytes
+    }
+
     fn find(&self, id: &str) -> Result<(&Instance, &Definition), Refused> {
         let instance = self.instances.get(id).ok_or_else(|| {
             refused(Code::NoSuchInstance, format!("the workflow has no instance '{id}'"))
@@ -246,6 +258,7 @@ impl Workflow {
 
     /// Updates the tables after the marks of an instance have changed.
     fn mark(&mut self, id: &Rc<str>, before: Marks, after: Marks) {
+        self.open_bytes = (self.open_bytes + after.open_bytes).saturating_sub(before.open_bytes);
         if before.status != after.status {
             before.status.into_iter().for_each(|status| self.counts[status as usize] -= 1);
             after.status.into_iter().for_each(|status| self.counts[status as usize] += 1);

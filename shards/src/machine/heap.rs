@@ -32,6 +32,17 @@ pub fn release_free_memory() {
     }
 }
 
+/// Lets the allocator keep few free bytes at the end of each thread's heap from now on. It keeps
+/// megabytes there otherwise, which [`release_free_memory`] does not reach.
+pub fn keep_little_free() {
+    #[cfg(target_env = "gnu")]
+    {
+        const KEPT_BYTES: libc::c_int = 128 << 10;
+        // SAFETY: this sets a parameter of the allocator.
+        unsafe { libc::mallopt(libc::M_TRIM_THRESHOLD, KEPT_BYTES) };
+    }
+}
+
 /// Lets the calling thread run on all CPUs of the process. It was started by a shard, which is
 /// pinned to one.
 fn leave_cpu() {

@@ -267,6 +267,9 @@ pub trait World: Disk {
     /// Makes the allocator return free memory to the system, without waiting for it.
     fn release_free_memory(&mut self) {}
 
+    /// Makes the allocator keep little free memory from now on.
+    fn keep_little_free(&mut self) {}
+
     /// Returns true if [`World::reap`] has something to do. This must be cheap, because a spinning
     /// shard calls it all the time.
     fn pending(&self) -> bool;

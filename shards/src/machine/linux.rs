@@ -184,6 +184,10 @@ impl World for LinuxWorld {
         super::heap::release_free_memory();
     }
 
+    fn keep_little_free(&mut self) {
+        super::heap::keep_little_free();
+    }
+
     #[inline]
     fn pending(&self) -> bool {
         with!(&self.io, io => io.pending())

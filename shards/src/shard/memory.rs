@@ -4,7 +4,7 @@ use ringway_protocol::{Code, Rejection};
 
 use super::Shard;
 use crate::limits::{
-    MEMORY_LOOK_NS, RESERVE_LOOK_NS, SHED_GROWTH_PERCENT, SMALL_REQUEST_BYTES,
+    JOBS_DIVISOR, MEMORY_LOOK_NS, RESERVE_LOOK_NS, SHED_GROWTH_PERCENT, SMALL_REQUEST_BYTES,
     UNFINISHED_BYTES_MIN, UNFINISHED_PERCENT,
 };
 use crate::shedding::Shed;
@@ -37,9 +37,18 @@ impl<W: World> Shard<W> {
             let is_short = shed > Shed::Nothing;
             let stores = self.performer.stores.iter_mut();
             stores.for_each(|store| store.set_short_of_memory(is_short));
-            self.loader.iter().filter(|_| is_short).for_each(|it| it.archive().drop_abstracts());
+            if is_short {
+                self.loader.iter().for_each(|loader| loader.archive().drop_abstracts());
+                self.world.keep_little_free();
+                self.forget_jobs_ns = 0;
+            }
         }
         if shed > Shed::Nothing {
+            if now_ns >= self.forget_jobs_ns {
+                self.forget_jobs_ns = now_ns + RESERVE_LOOK_NS;
+                let share = budget.bytes() / JOBS_DIVISOR / self.handoffs.local().len() as u64;
+                self.performer.stores.limit_jobs(share as usize);
+            }
             self.log.iter_mut().for_each(Log::release_memory);
             if budget.used() > budget.bytes() && now_ns >= self.count_inboxes_ns {
                 self.count_inboxes_ns = now_ns + MEMORY_LOOK_NS;

@@ -3,7 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ringway_client::{Batch, Client, GroupFlags, GroupId, NewMessage, Options, Start, TakeOptions};
+use ringway_client::{
+    Batch, Client, GroupFlags, GroupId, NewMessage, Options, Outcome, QueuePatch, Start,
+    TakeOptions,
+};
 
 use super::Data;
 use crate::command::Server;
@@ -119,4 +122,20 @@ fn the_buffers_of_many_shards_do_not_keep_memory_short() {
     for queue in Vec::from_iter(queues).repeat(3) {
         within("a put is accepted", Duration::from_secs(30), || client.put(queue, &batch).is_ok());
     }
+}
+
+#[test]
+fn the_results_of_many_queues_together_stay_within_the_memory() {
+    let data = Data::new();
+    let server = data.serve(&["--shards=1", "--memory=64MiB", "--spin=0s"]);
+    let (client, tracked) = (server.client(), QueuePatch::new().with("track_ms", 3_600_000));
+    let declare = |it: u32| client.declare_with(&it.to_string(), &tracked).expect("declared").0;
+    let queues = Vec::from_iter((0..40).map(declare));
+    queues.iter().for_each(|queue| _ = client.put(*queue, &["job"; 40]).expect("put"));
+    let one = TakeOptions { messages_max: 1, ..TakeOptions::default() };
+    for queue in queues.repeat(40) {
+        let taken = client.take(queue, &one).expect("taken");
+        client.finish(&taken, taken.all(), &Outcome::Done(&[7; 60_000])).expect("finished");
+    }
+    within("a put is accepted", Duration::from_secs(30), || client.put(queues[0], &["x"]).is_ok());
 }

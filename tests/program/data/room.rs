@@ -7,10 +7,10 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime};
 
-use ringway_client::{Client, Code, Error, NewMessage, QueueId, Retry, TakeOptions};
+use ringway_client::{Client, Code, Error, NewMessage, Outcome, QueueId, Retry, TakeOptions};
 
 use super::{Data, drain};
-use crate::cluster::ask;
+use crate::cluster::{ask, curl};
 use crate::command::{Finished, Server, free_address, without_settings};
 use crate::waiting::within;
 
@@ -111,6 +111,27 @@ fn dead_letters_do_not_stop_a_server_whose_disk_is_full() {
         letters == 8 * puts
     });
     within("the disk has room", PATIENCE, || put(&client, queue));
+}
+
+#[ignore = "needs namespaces"]
+#[test]
+fn a_disk_that_fills_up_lets_a_step_end() {
+    let data = Data::new();
+    let server = Server::start_as(on_volume(&data, "size=32m"), &["--shards=2", "--spin=0s"]);
+    let client = server.client();
+    let [steps, other] = ["steps", "other"].map(|it| client.declare(it, None).expect("declared"));
+    let order = client.workflow("order");
+    order.define("[a]\nqueue = 'steps'\n").expect("defined");
+    order.start("1", b"").expect("started");
+    let taken = client.take(steps, &TakeOptions { wait: PATIENCE, ..Default::default() }).unwrap();
+    // Another program takes the rest, so that no room returns.
+    while put(&client, other) {}
+    let filler = format!("/proc/{}/root{}/filler", server.pid(), data.path().display());
+    fs::write(filler, vec![0; 2 << 20]).expect("puts leave room");
+    let url = format!("http://{}/readyz", server.address);
+    within("the server says so", PATIENCE, || curl(&url, &[]).contains("the disk is full"));
+    client.finish(&taken, taken.all(), &Outcome::Done(b"paid")).expect("finished");
+    assert_eq!(order.wait("1", PATIENCE).expect("it ends").result.as_deref(), Some("paid"));
 }
 
 #[ignore = "needs namespaces"]

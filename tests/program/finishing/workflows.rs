@@ -227,3 +227,28 @@ fn a_step_that_has_arrived_unnoticed_is_adopted_or_withdrawn_after_a_restart() {
         (["adopted", "later"].map(String::from), 2)
     );
 }
+
+#[test]
+fn instances_count_for_a_quota_and_end_although_it_is_used_up() {
+    for (quota, input) in [("app/=20,0", &[][..]), ("app/=0,1MiB", &[b'x'; 50_000])] {
+        let server = Server::start(&["--shards", "2", "--quota", quota]);
+        let client = server.client();
+        let steps = "[a]\nqueue = 'app/a'\n[b]\nqueue = 'app/b'\nafter = ['a']\n";
+        let order = defined(&client, "app/order", steps);
+        let refused = |id: &usize| order.start(&id.to_string(), input).err()?.code();
+        let (count, code) = (0..1_000).find_map(|id| Some((id, refused(&id)?))).expect("a limit");
+        assert!(code == Code::QuotaExceeded && count < 50, "{code:?} after {count}");
+        let one = TakeOptions { messages_max: 1, ..TakeOptions::default() };
+        let mut left = 2 * count;
+        until("all steps have ended", || {
+            for queue in ["app/a", "app/b"].into_iter().flat_map(|name| client.open(name)) {
+                while let Some(taken) = client.take(queue, &one).ok().filter(|it| !it.is_empty()) {
+                    assert_eq!(finish(&client, &taken, Outcome::Done(b"paid")), Ok(1));
+                    left -= 1;
+                }
+            }
+            left == 0
+        });
+        until("the quota has room", || refused(&1_000).is_none());
+    }
+}

@@ -74,7 +74,7 @@ impl Store {
         else {
             return self.store_placed(put, now, scratch);
         };
-        jobs.forget_excess(self.short_of_memory, &mut self.segments.changes);
+        jobs.forget_excess(self.jobs_share, &mut self.segments.changes);
         jobs.make_room(put.records.count(), now.wall_ms, &mut self.segments.changes);
         let mut claims = std::mem::take(&mut scratch.claims);
         let outcome = claims.claim(jobs, put.records, putting, next, scratch).and_then(|()| {
@@ -97,6 +97,29 @@ impl Store {
         scratch.claims = claims;
         self.watch_control(slot, now);
         outcome
+    }
+}
+
+/// Keeps the outcomes of all queues together within the memory.
+impl Store {
+    /// Returns the number of queues that keep outcomes.
+    pub(crate) fn tracking_queues(&self) -> usize {
+        self.catalog
+            .iter()
+            .filter_map(|queue| queue.known_jobs())
+            .filter(|it| it.track_ms > 0)
+            .count()
+    }
+
+    /// Sets the bytes that the jobs of each queue may have while memory is short.
+    pub(crate) fn limit_jobs(&mut self, share: usize) {
+        self.jobs_share = self.jobs_share.and(Some(share));
+        if self.segments.changes.follows {
+            return;
+        }
+        for queue in self.catalog.iter_mut().filter(|queue| queue.known_jobs().is_some()) {
+            queue.jobs().forget_excess(self.jobs_share, &mut self.segments.changes);
+        }
     }
 }
 
@@ -127,10 +150,10 @@ impl Store {
             && let Some(jobs) = self.catalog.at_mut(finish.queue.slot() as u32).jobs_in(Some(group))
             && let Some(slot) = jobs.of_message(self.segments.traits_of(&one).id(), one.sequence)
         {
-            jobs.forget_excess(self.short_of_memory, &mut self.segments.changes);
+            jobs.forget_excess(self.jobs_share, &mut self.segments.changes);
             // A result ends its job, and can then be forgotten.
             if matches!(report.what, noted::ERROR | noted::PROGRESS)
-                && jobs.has_too_many_notes(self.short_of_memory)
+                && jobs.has_too_many_notes(self.jobs_share)
             {
                 return;
             }
@@ -142,7 +165,7 @@ impl Store {
                 &report.bytes,
                 &mut self.segments.changes,
             );
-            jobs.forget_excess(self.short_of_memory, &mut self.segments.changes);
+            jobs.forget_excess(self.jobs_share, &mut self.segments.changes);
         }
     }
 
@@ -170,7 +193,7 @@ impl Store {
         }
         queue.mark_moving(&self.segments, group, &piece, false);
         if let (End::Lost(_), Some(jobs)) = (end, queue.jobs_in(Some(group)))
-            && !jobs.has_too_many_notes(self.short_of_memory)
+            && !jobs.has_too_many_notes(self.jobs_share)
         {
             note_error(
                 jobs,

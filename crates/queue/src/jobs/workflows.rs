@@ -6,7 +6,7 @@
 
 use ringway_protocol::request::{Put, Take};
 use ringway_protocol::{Code, FullPolicy, GroupId, QueueId, Record, Rejection};
-use ringway_workflows::words::{Ask, Wait};
+use ringway_workflows::words::{Ask, Start, Wait};
 use ringway_workflows::{
     Change as Part, Inquiry, Now as Clocks, Question, Refused, SUFFIX, Send, Shed, Stored, Ticket,
     Trouble, Workflow,
@@ -18,8 +18,10 @@ use crate::log::changes::Change;
 use crate::log::timers::{Timer, arm_earlier};
 use crate::operations::put::PAUSED;
 use crate::origin::Origin;
+use crate::state::caller::is_progress;
 use crate::state::groups::GroupSlot;
 use crate::state::placements::Stored as Receipt;
+use crate::state::quota::Leeway;
 use crate::state::waits::Asks;
 use crate::state::workflows::change;
 use crate::store::Store;
@@ -170,9 +172,36 @@ impl Store {
         let pause = &mut self.catalog.get_mut(put.queue)?.pause;
         let is_paused = pause.puts;
         pause.puts &= !has_workflow;
+        // No quota keeps a job from ending.
+        self.uses.leeway = if is_progress(put.records) { Leeway::None } else { Leeway::Unlimited };
         let outcome = self.put_at_once(put, now, stored);
+        self.uses.leeway = Leeway::None;
         self.catalog.get_mut(put.queue)?.pause.puts = is_paused;
         outcome
+    }
+
+    /// Appends the steps of a workflow to a queue. Instances may have used up its quota, and only
+    /// their steps can end them.
+    pub fn put_steps(
+        &mut self,
+        put: &Put<'_>,
+        now: Now,
+        stored: &mut Receipt,
+    ) -> Result<(), Rejection> {
+        let is_empty = self.catalog.get(put.queue)?.logs.live() == 0;
+        self.uses.leeway = if is_empty { Leeway::Unlimited } else { Leeway::Twice };
+        let outcome = self.put_at_once(put, now, stored);
+        self.uses.leeway = Leeway::None;
+        outcome
+    }
+
+    /// Refuses a new instance that would exceed a quota of its workflow's queue.
+    pub fn check_start(&mut self, queue: QueueId, start: &Start) -> Result<(), Rejection> {
+        let bytes = start.input.iter().chain(&start.input_base64).map(String::len).sum::<usize>();
+        match self.has_running_instance(queue, &start.id) {
+            true => Ok(()),
+            false => self.check_quotas(queue, 0, bytes.max(1) as u64),
+        }
     }
 
     /// Removes and returns the queue of a workflow that has something to do. The caller passes it
@@ -304,6 +333,7 @@ impl Store {
     /// Wakes a workflow now if it has work, and arms its timer for the next deadline of an
     /// instance.
     fn watch_workflow(&mut self, slot: u32, now: Now) {
+        self.note_held(self.catalog.at(slot).id);
         let Some(entry) = self.workflows.all.get_mut(&slot) else { return };
         let workflow = &entry.workflow;
         let has_work = entry.is_resumed && workflow.has_due()

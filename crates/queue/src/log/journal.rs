@@ -59,6 +59,11 @@ impl Journal {
         self.room_bytes.get() != Some(0)
     }
 
+    /// Uses some of them for the result of a job. Returns false if none are left.
+    pub fn claim_room(&self, bytes: usize) -> bool {
+        self.has_room().then(|| self.use_room(bytes)).is_some()
+    }
+
     pub(crate) fn use_room(&self, bytes: usize) {
         self.room_bytes.update(|room| room.map(|room| room.saturating_sub(bytes)));
     }

@@ -333,6 +333,7 @@ impl Store {
     /// Sets whether unused memory is returned to the system without delay.
     pub fn set_short_of_memory(&mut self, short: bool) {
         self.short_of_memory = short;
+        self.jobs_share = short.then(|| self.jobs_share.unwrap_or(usize::MAX));
     }
 
     /// Returns true if deleted queues and segments have freed so much memory that it is worth

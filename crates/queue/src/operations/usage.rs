@@ -133,7 +133,9 @@ impl Store {
             let Ok(queue) = self.catalog.get_mut(id) else { continue };
             queue.rare().stirred = false;
             let scheduled = queue.control.as_ref().map_or(0, |it| it.schedules.bytes());
-            let held = (queue.logs.live(), queue.used_bytes() + scheduled);
+            let flow = self.workflows.all.get(&(id.slot() as u32));
+            let instances = flow.map_or(0, |entry| entry.workflow.open_bytes());
+            let held = (queue.logs.live(), queue.used_bytes() + scheduled + instances);
             ledger.publish(queue, held);
         }
         ledger.changed = changed;

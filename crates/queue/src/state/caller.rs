@@ -7,7 +7,7 @@ use ringway_protocol::bytes::Append;
 use ringway_protocol::limits::{FRAME_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use ringway_protocol::name::REPLIES_PREFIX;
 use ringway_protocol::record::{CORRELATION, PART, PARTS, REPLY_TO, RESTRICTED, RUN};
-use ringway_protocol::{Attribute, Code, QueueId, QueueName, Record, Rejection, record};
+use ringway_protocol::{Attribute, Code, QueueId, QueueName, Record, Records, Rejection, record};
 use ringway_workflows::SUFFIX;
 
 use crate::log::dead_letter::{LastError, shortened};
@@ -88,7 +88,7 @@ impl<'a> Caller<'a> {
         if message.len() > PAYLOAD_BYTES_MAX {
             return Err(Rejection::new(Code::TooLarge, "the progress is longer than 64 KiB"));
         }
-        Ok(self.accepts_parts.then(|| self.part(b"progress", message)))
+        Ok(self.accepts_parts.then(|| self.part(PROGRESS, message)))
     }
 
     /// Returns the message with the error that has ended the job. Returns `None` for a caller that
@@ -121,6 +121,14 @@ impl<'a> Caller<'a> {
         record::write(&mut posting.records, &attributes, payload);
         posting.count += 1;
     }
+}
+
+/// The value of the header [`PART`] in a report of progress.
+const PROGRESS: &[u8] = b"progress";
+
+/// Returns true if the records of a posting report progress.
+pub(crate) fn is_progress(records: Records<'_>) -> bool {
+    records.iter().take(1).any(|first| first.headers().any(|header| header == (PART, PROGRESS)))
 }
 
 /// A message of a group: its queue, the index of the group, and its sequence.

@@ -6,8 +6,8 @@
 //! first partition. A put adds up the figures of all shards. So a quota is exact with one
 //! partition. With several partitions, it may be exceeded by the messages that they accept within
 //! the same turn. A quota counts the same messages and bytes as the limits of each queue, and
-//! the bytes of schedules. Users can have such a limit for the queues to which they may put, so the
-//! quotas change when the users do.
+//! the bytes of schedules and of open workflow instances. Users can have such a limit for the
+//! queues to which they may put, so the quotas change when the users do.
 //!
 //! A queue is deleted if it has not been used for `idle_ms`. It is in use while a group needs one
 //! of its messages, or a request or subscription waits for it. The time starts again with each put
@@ -80,9 +80,11 @@ impl Scope {
 pub(crate) enum Leeway {
     #[default]
     None,
-    /// For a dead letter whose message stays. New groups could make any number of these.
+    /// For a dead letter whose message stays. New groups could make any number of these. Also for
+    /// the step of a workflow, whose instance has been admitted.
     Twice,
-    /// For a dead letter that takes the place of its message.
+    /// For a dead letter that takes the place of its message, and for whatever else work needs to
+    /// end.
     Unlimited,
 }
 

@@ -266,15 +266,29 @@ impl Performer {
             Post::Step => {
                 match self.stores.of(queue).find_resent(queue, records.as_bytes(), self.now) {
                     Some(sequence) => sequence,
-                    None => self.enqueue(UserId::PROCESS, queue, records)?,
+                    None => self.put_steps(&Put::new(queue, records))?,
                 }
             }
         };
         Ok(Stored { queue, sequence })
     }
 
+    fn put_steps(&mut self, put: &Put<'_>) -> Result<u64, Rejection> {
+        self.may_add_to(put.queue)?;
+        self.may_refer(UserId::PROCESS, put)?;
+        self.stores.of(put.queue).put_steps(put, self.now, &mut self.stored)?;
+        self.note_put(put);
+        Ok(self.stored.first_sequence())
+    }
+
     fn put_answer(&mut self, put: &Put<'_>) -> Result<u64, Rejection> {
-        self.may_store_in(put.queue)?;
+        // Like a dead letter, it may use the room that puts have left on a full disk.
+        if let Err(why) = self.may_store_in(put.queue)
+            && (why.code != Code::ResourceExhausted
+                || !self.stores.journal().claim_room(put.records.as_bytes().len()))
+        {
+            return Err(why);
+        }
         self.stores.of(put.queue).put_answer(put, self.now, &mut self.stored)?;
         self.note_put(put);
         Ok(self.stored.first_sequence())

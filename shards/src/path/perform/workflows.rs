@@ -53,6 +53,9 @@ impl Performer {
                 self.may_ask_workflow(asker.origin.identity.user, queue, &ask)?;
                 self.stores.get(queue).check_instance(queue, &ask)?;
                 let store = self.stores.of(queue);
+                if let Ask::Start(start) = &ask {
+                    store.check_start(queue, start)?;
+                }
                 match (store.ask_workflow(queue, &ask, self.now), &ask) {
                     (Ok(state), Ask::Wait(wait)) => {
                         match store.wait_for_instance(queue, wait, state, asker.origin, self.now)? {

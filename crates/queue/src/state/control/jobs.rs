@@ -416,20 +416,24 @@ impl Jobs {
 
     /// Returns true if the notes of unfinished jobs alone exceed the limit, so that forgetting
     /// outcomes makes no room.
-    pub fn has_too_many_notes(&self, is_short_of_memory: bool) -> bool {
-        let divisor = if is_short_of_memory { SHORT_DIVISOR } else { 1 };
-        self.notes_bytes > JOB_NOTES_BYTES_MAX / divisor && self.finished.is_empty()
+    pub fn has_too_many_notes(&self, share: Option<usize>) -> bool {
+        self.is_over(share) && self.finished.is_empty()
+    }
+
+    /// Returns true if there are too many outcomes or notes. `share` is set while memory is short.
+    fn is_over(&self, share: Option<usize>) -> bool {
+        let divisor = if share.is_some() { SHORT_DIVISOR } else { 1 };
+        self.finished_count > OUTCOMES_MAX / divisor
+            || self.notes_bytes > JOB_NOTES_BYTES_MAX / divisor
+            || share.is_some_and(|share| self.stored_bytes() > share)
     }
 
     /// Forgets notes without a job, and some of the oldest outcomes if there are too many.
-    pub fn forget_excess(&mut self, is_short_of_memory: bool, changes: &mut Changes) {
+    pub fn forget_excess(&mut self, share: Option<usize>, changes: &mut Changes) {
         while let Some(id) = self.orphans.pop() {
             self.mark(id, noted::FORGOTTEN, changes);
         }
-        let divisor = if is_short_of_memory { SHORT_DIVISOR } else { 1 };
-        let (count_max, bytes_max) = (OUTCOMES_MAX / divisor, JOB_NOTES_BYTES_MAX / divisor);
-        let is_over = |it: &Self| it.finished_count > count_max || it.notes_bytes > bytes_max;
-        self.forget(2 * TOGETHER_MAX, is_over, changes);
+        self.forget(2 * TOGETHER_MAX, |it| it.is_over(share), changes);
     }
 
     fn forget(&mut self, most: usize, goes_on: impl Fn(&Self) -> bool, changes: &mut Changes) {
