@@ -114,6 +114,13 @@ class Server:
         ticks = (self.folder / "stat").read_text().split()[13:15]
         return sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK")
 
+    def wait_until_quiet(self) -> None:
+        """Waits for the checkpoints that a load has caused, which a short run would leave out."""
+        before = -1.0
+        while (cpu := self.cpu_seconds()) - before > 0.015:
+            before = cpu
+            time.sleep(2)
+
 
 @contextmanager
 def serve(arguments: argparse.Namespace, folder: Path) -> Iterator[Server]:
@@ -201,6 +208,7 @@ def measure(arguments: argparse.Namespace, shape: str, folder: Path) -> tuple[fl
         read, cpu = server.figure("io", "read_bytes"), server.cpu_seconds()
         retries = count // 2 if shape == "retries" else 0
         delivered, size = consume(server.connection, left, retries, arguments.takes)
+        server.wait_until_quiet()
         read, cpu = server.figure("io", "read_bytes") - read, server.cpu_seconds() - cpu
         return read / size, cpu / delivered, max(peak, server.figure("status", "VmHWM")) >> 10
 

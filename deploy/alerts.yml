@@ -169,6 +169,12 @@ groups:
           summary: "Messages of {{ $labels.queue }} have failed for good: see {{ $labels.queue }}.dead"
 
       # ---- Pools, workflows and bridges ----
+      - alert: RingwayScheduleLeavesOutRuns
+        expr: ringway_schedules_failing > 0 unless on (job, instance) ringway:repeats
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A schedule of {{ $labels.queue }} has left out its last run: see `ringway schedule ls`"
       - alert: RingwayWorkflowStuck
         expr: ringway_workflow_stuck > 0 unless on (job, instance) ringway:repeats
         for: 2m

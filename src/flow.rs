@@ -73,7 +73,13 @@ enum Verb {
         step: Option<String>,
     },
     /// End an instance; results that still arrive are ignored
-    Cancel(Instance),
+    Cancel {
+        #[command(flatten)]
+        instance: Instance,
+        /// Let pools also stop the steps that they have begun
+        #[arg(long)]
+        stop: bool,
+    },
     /// Give a step that waits for a signal its result
     Signal(StepResult),
     /// Give any step its result, for example one that has failed
@@ -114,12 +120,13 @@ pub fn run(arguments: FlowArguments) -> Outcome {
         }
         Verb::Ls { workflow: None, stuck: false } => list(session),
         Verb::Retry { instance, step } => {
-            let workflow = find(session, instance)?.0;
+            let workflow = workflow_of(session, instance)?;
             workflow.retry(&instance.id, step.as_deref()).map_err(failure)?;
             session.answer(&json!({ "retried": instance.id }), "its steps run again")
         }
-        Verb::Cancel(instance) => {
-            find(session, instance)?.0.cancel(&instance.id).map_err(failure)?;
+        Verb::Cancel { instance, stop } => {
+            let end = if *stop { Workflow::stop } else { Workflow::cancel };
+            end(&workflow_of(session, instance)?, &instance.id).map_err(failure)?;
             session.answer(&json!({ "cancelled": instance.id }), "it was cancelled")
         }
         Verb::Signal(given) => settle(session, given, true),
@@ -192,9 +199,17 @@ fn find(session: &Session, wanted: &Instance) -> Result<(Workflow, WorkflowState
     })
 }
 
+/// Returns the workflow of an instance. A user who may only put can name it, but cannot search.
+fn workflow_of(session: &Session, wanted: &Instance) -> Result<Workflow, Failure> {
+    let named = wanted.workflow.as_ref().map(|name| session.client.workflow(name));
+    let is_hidden =
+        |it: &Workflow| it.state(&wanted.id).is_err_and(|why| why.code() == Some(Code::Forbidden));
+    named.filter(is_hidden).map_or_else(|| Ok(find(session, wanted)?.0), Ok)
+}
+
 fn settle(session: &mut Session, given: &StepResult, is_signal: bool) -> Outcome {
     let StepResult { instance, step, result } = given;
-    let (workflow, result) = (find(session, instance)?.0, payload(result)?);
+    let (workflow, result) = (workflow_of(session, instance)?, payload(result)?);
     match is_signal {
         true => workflow.signal(&instance.id, step, &result),
         false => workflow.complete(&instance.id, step, &result),

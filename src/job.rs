@@ -1,10 +1,13 @@
-//! `ringway job`: shows, cancels, retries, awaits and deletes one job by its id.
+//! `ringway job`: lists jobs, and shows, cancels, retries, awaits and deletes one by its id.
+
+mod list;
 
 use clap::{Args, Subcommand};
-use ringway_client::{Error, Job, JobState, QueueId};
+use ringway_client::{Error, Job, JobState, LabelledJob, QueueId};
 use ringway_command::remedy::failure;
 use ringway_shell::moment::Moment;
 use ringway_shell::{Session, SessionArguments, in_session};
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::failure::{Failure, Outcome};
@@ -17,6 +20,7 @@ const EXAMPLES: &str = "\
 Examples:
   ringway queue declare api --track 1d            keeps the outcome of each job for a day
   ringway queue put api '{\"order\": 7}' --id order-7
+  ringway job ls api --state dead --tenant acme
   ringway job show api order-7                    state, attempts, errors, progress, result
   ringway job wait api order-7 --timeout 1m       prints the result
   ringway job cancel api order-7
@@ -37,6 +41,14 @@ pub struct JobArguments {
 
 #[derive(Subcommand)]
 enum Verb {
+    /// List the unfinished jobs of a queue, and then the finished ones, the latest first
+    Ls(list::ListArguments),
+    #[command(flatten)]
+    OfJob(JobVerb),
+}
+
+#[derive(Subcommand)]
+enum JobVerb {
     /// Show the state of a job, with its attempts, errors, progress and result
     Show(Named),
     /// Wait until a job has ended, and print its result; code 1 unless it is done
@@ -71,41 +83,53 @@ struct Named {
 /// Carries out one verb.
 pub fn run(arguments: JobArguments) -> Outcome {
     let JobArguments { session, verb } = arguments;
-    let (Verb::Show(named)
-    | Verb::Wait { job: named, .. }
-    | Verb::Cancel(named)
-    | Verb::Retry(named)
-    | Verb::Delete(named)) = &verb;
-    in_session(session, |session| {
-        let (queue, id) = (session.open(&named.queue)?, &named.id);
-        let client = &session.client;
-        let answer = |job: &Job, news: &str| {
-            session.answer(&named.document(job), &format!("job {id} {news}"))
-        };
-        match verb {
-            Verb::Show(_) => named.show(session, &client.job(queue, id).map_err(failure)?),
-            Verb::Wait { timeout, raw, .. } => named.wait(session, queue, timeout, raw),
-            Verb::Cancel(_) => {
-                let job = client.cancel_job(queue, id).map_err(failure)?;
-                match job.state {
-                    JobState::Cancelled => answer(&job, "is cancelled"),
-                    JobState::Cancelling => answer(&job, "is cancelling: a consumer still has it"),
-                    _ => named.fail(session, &job, "Conflict", " already"),
-                }
-            }
-            Verb::Retry(_) => {
-                let job = client.retry_job(queue, id).map_err(failure)?;
-                answer(&job, &format!("is {}", job.state.as_str()))
-            }
-            Verb::Delete(_) => {
-                answer(&client.delete_job(queue, id).map_err(failure)?, "is deleted")
-            }
-        }
+    in_session(session, |session| match &verb {
+        Verb::Ls(arguments) => list::run(session, arguments),
+        Verb::OfJob(verb) => act(session, verb),
     })
 }
 
+fn act(session: &mut Session, verb: &JobVerb) -> Outcome {
+    let (JobVerb::Show(named)
+    | JobVerb::Wait { job: named, .. }
+    | JobVerb::Cancel(named)
+    | JobVerb::Retry(named)
+    | JobVerb::Delete(named)) = verb;
+    let (queue, id) = (session.open(&named.queue)?, &named.id);
+    let client = &session.client;
+    let answer =
+        |job: &Job, news: &str| session.answer(&named.document(job), &format!("job {id} {news}"));
+    match *verb {
+        JobVerb::Show(_) => named.show(session, &client.labelled_job(queue, id).map_err(failure)?),
+        JobVerb::Wait { timeout, raw, .. } => named.wait(session, queue, timeout, raw),
+        JobVerb::Cancel(_) => {
+            let job = client.cancel_job(queue, id).map_err(failure)?;
+            match job.state {
+                JobState::Cancelled => answer(&job, "is cancelled"),
+                JobState::Cancelling => answer(&job, "is cancelling: a consumer still has it"),
+                _ => named.fail(session, &job, "Conflict", " already"),
+            }
+        }
+        JobVerb::Retry(_) => {
+            let job = client.retry_job(queue, id).map_err(failure)?;
+            answer(&job, &format!("is {}", job.state.as_str()))
+        }
+        JobVerb::Delete(_) => answer(&client.delete_job(queue, id).map_err(failure)?, "is deleted"),
+    }
+}
+
+/// The sequence is a text, as in all documents of commands.
+fn document(queue: &str, job: &impl Serialize) -> Value {
+    let mut document = json!(job);
+    document["queue"] = queue.into();
+    if let Some(sequence) = document["sequence"].as_u64() {
+        document["sequence"] = sequence.to_string().into();
+    }
+    document
+}
+
 impl Named {
-    fn show(&self, session: &Session, job: &Job) -> Outcome {
+    fn show(&self, session: &Session, job: &LabelledJob) -> Outcome {
         if session.json {
             return session.document(&self.document(job));
         }
@@ -114,7 +138,9 @@ impl Named {
             ("id", Some(job.id.clone())),
             ("state", Some(job.state.as_str().to_owned())),
             ("attempts", Some(job.attempts.to_string())),
+            ("task", job.task.as_ref().map(|it| one_line(it.as_bytes()))),
             ("tenant", job.tenant.clone()),
+            ("owner", job.owner.clone()),
             ("sequence", job.sequence.map(|it| it.to_string())),
             ("put", Some(moment(job.put_ms))),
             ("due", job.due_ms.map(moment)),
@@ -160,7 +186,9 @@ impl Named {
         let sentence = terminal::line(&format!("job {id} is {}{detail}", job.state.as_str()));
         let remedy = match job.state {
             JobState::Dead => format!("`ringway queue redrive {queue}` runs dead jobs again"),
-            JobState::Done => "let the job store a long result elsewhere".to_owned(),
+            JobState::Done if code == "TooLarge" => {
+                "let the job store a long result elsewhere".to_owned()
+            }
             JobState::Removed => "if it was moved, wait for it in its new queue".to_owned(),
             state if state.is_finished() => "put it again if it should run once more".to_owned(),
             _ => format!("see `ringway job show {queue} {id}`"),
@@ -174,13 +202,7 @@ impl Named {
         Err(failure)
     }
 
-    /// The sequence is a text, as in all documents of commands.
-    fn document(&self, job: &Job) -> Value {
-        let mut document = json!(job);
-        document["queue"] = self.queue.as_str().into();
-        if let Some(sequence) = job.sequence {
-            document["sequence"] = sequence.to_string().into();
-        }
-        document
+    fn document(&self, job: &impl Serialize) -> Value {
+        document(&self.queue, job)
     }
 }

@@ -39,7 +39,7 @@ use crate::users::{Registry, Table};
 
 /// Hosts only form a plane if they have the same version. It has to grow with each change of these
 /// messages, of the requests between shards, of the figures, or of [`Partitions::across`].
-pub const VERSION: u32 = 5;
+pub const VERSION: u32 = 6;
 /// Bytes of a header.
 pub const HEADER_BYTES: usize = 8;
 
@@ -250,6 +250,7 @@ fn write_handoff(
         Handoff::Late(late) => {
             ([6, late.consumer.0.into(), late.messages.into()], Some(late.queue))
         }
+        Handoff::Spared(peer) => ([8, peer, 0], None),
         Handoff::Settled(lease, messages) => ([7, lease.0, messages.into()], None),
     };
     write(out, SIGNAL, shards, |out| {
@@ -432,6 +433,7 @@ fn signal(body: &[u8]) -> Result<Handoff<LinuxSocket>, Rejection> {
             Handoff::Late(Box::new(Late { consumer, queue, messages: second as u32 }))
         }
         7 => Handoff::Settled(LeaseId(first), second as u32),
+        8 => Handoff::Spared(first),
         _ => return Err(UNKNOWN),
     })
 }

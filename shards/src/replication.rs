@@ -36,7 +36,7 @@ struct Shared {
     /// free, so it must not become visible before their removal from the ring.
     committed: AtomicU64,
     is_full: AtomicBool,
-    has_old_readers: AtomicBool,
+    format: AtomicU64,
     must_stop: AtomicBool,
     is_deposed: AtomicBool,
     doorbell: OnceLock<Arc<Doorbell>>,
@@ -94,7 +94,7 @@ impl Proposer {
             on_commit(proposal.proposed_ns);
         }
         stores.journal().commit(committed);
-        stores.journal().set_old_readers(self.shared.has_old_readers.load(Relaxed));
+        stores.journal().set_format(self.shared.format.load(Relaxed) as u32);
     }
 
     /// Takes the changes that the stores of a shard have recorded, and proposes them. While earlier
@@ -187,11 +187,11 @@ impl Proposals {
         }
     }
 
-    /// Sets [`has_old_readers`](crate::queue::journal::Journal::has_old_readers) for the next turn
-    /// of the shard.
-    pub fn set_old_readers(&self, has_old_readers: bool) {
-        if self.shared.has_old_readers.load(Relaxed) != has_old_readers {
-            self.shared.has_old_readers.store(has_old_readers, Relaxed);
+    /// Sets the storage format that all members read, for the next turn of the shard.
+    pub fn set_format(&self, format: u32) {
+        let format = u64::from(format);
+        if self.shared.format.load(Relaxed) != format {
+            self.shared.format.store(format, Relaxed);
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
-use ringway_client::{Code, Error, Workflow, WorkflowState};
+use ringway_client::{Code, Error, Workflow, WorkflowStart, WorkflowState};
 use ringway_command::remedy::failure;
 use ringway_shell::Session;
 use ringway_shell::input::payload;
@@ -17,7 +17,7 @@ use super::{no_workflow, result};
 use crate::failure::{Failure, Outcome};
 use crate::output::print;
 use crate::terminal;
-use crate::units::Span;
+use crate::units::{Span, count_within};
 
 /// The time between two looks at whether the instance is stuck.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -32,6 +32,12 @@ pub struct StartArguments {
     /// Id of the instance [default: a random one]
     #[arg(long)]
     id: Option<String>,
+    /// Tenant of its steps, for the limits of their queues
+    #[arg(long, value_name = "NAME")]
+    tenant: Option<String>,
+    /// Priority of its steps, 0 to 7
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = count_within::<u8>(0..=7))]
+    priority: u8,
     /// Wait until it has ended, and print its result; code 1 if it has failed or was cancelled
     #[arg(long)]
     wait: bool,
@@ -46,9 +52,11 @@ pub struct StartArguments {
 pub fn run(session: &mut Session, arguments: &StartArguments) -> Outcome {
     let name = &arguments.workflow;
     let (workflow, input) = (session.client.workflow(name), payload(&arguments.input)?);
+    let mut options = WorkflowStart::default();
+    (options.tenant, options.priority) = (arguments.tenant.clone(), arguments.priority);
     let started = match &arguments.id {
-        Some(id) => workflow.start(id, &input).map(|started| (id.clone(), started)),
-        None => workflow.start_new(&input).map(|id| (id, true)),
+        Some(id) => workflow.start_with(id, &input, &options).map(|started| (id.clone(), started)),
+        None => workflow.start_new_with(&input, &options).map(|id| (id, true)),
     };
     let (id, started) = started.map_err(no_workflow(name))?;
     if !arguments.wait {

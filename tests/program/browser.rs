@@ -149,6 +149,9 @@ fn an_operator_looks_into_queues_and_empties_them() {
     browser.click("orders/eu");
     browser.wait("document.querySelector('#messages')?.textContent.includes('second')");
     browser.click("Return dead letters");
+    browser.sees("#actions", "Run all dead letters again?");
+    assert_eq!(client.stat_queue(orders).expect("its figures").get(0, "ready"), 1);
+    browser.click("Yes");
     browser.wait("document.querySelector('#messages')?.textContent.includes('<b>first</b>')");
     browser.click("Pause puts");
     browser.wait("document.querySelector('#actions').textContent.includes('Resume puts')");
@@ -412,4 +415,63 @@ fn charts_show_the_time_before_the_page_was_opened() {
     browser.wait("$('#queues [title*=\"peak 30/min\"] path') !== null");
     browser.click("jobs");
     browser.sees("#figures", "peak 37/min");
+}
+
+#[ignore = "needs Chromium"]
+#[test]
+fn an_operator_lists_jobs_and_sees_the_limit_that_holds_them_back() {
+    let server = Server::start(&["--shards", "2"]);
+    let client = server.client();
+    let jobs = client.declare("shop", None).expect("made");
+    ask(&server, "POST controls/shop", &json!({ "track_ms": 3_600_000, "concurrency": 1 }));
+    for (id, tenant) in [("declined", "ann"), ("<b>running", "bob"), ("waiting", "bob")] {
+        let job = json!({ "id": id, "tenant": tenant, "payload": "" });
+        ask(&server, "POST queues/shop/messages", &job);
+    }
+    let browser = Browser::open(&format!("http://{}/", server.address));
+    browser.sees("#queues", "shop");
+    reject(&client, "shop", "no card", "");
+    let long = TakeOptions { lease: PATIENCE * 5, messages_max: 1, ..TakeOptions::default() };
+    let _running = client.take(jobs, &long).expect("taken");
+    browser.sees("#queues", "held back by the limit: concurrency");
+    browser.click("messages fail for good");
+    browser.sees("#messages", "no card");
+
+    ["Close", "shop", "Its jobs"].iter().for_each(|text| browser.click(text));
+    let shows = |ids: &[&str]| {
+        let shown = "[...document.querySelectorAll('#jobs a')].map((it) => it.textContent).join()";
+        browser.wait(&format!("{shown} === {}", json!(ids.join(","))));
+    };
+    shows(&["<b>running", "waiting", "declined"]);
+    browser.fits();
+    browser.click("dead");
+    shows(&["declined"]);
+    browser.sees("#jobs", "no card");
+    browser.click("all");
+    shows(&["<b>running", "waiting", "declined"]);
+    browser.value("$('#actions input').focus()");
+    browser.write("bob");
+    shows(&["<b>running", "waiting"]);
+}
+
+#[ignore = "needs Chromium"]
+#[test]
+fn no_edge_of_a_workflow_passes_behind_a_step() {
+    let server = Server::start(&["--shards", "1"]);
+    let flow = server.client().workflow("order");
+    let after = ["", "a", "a", "a", "b c", "a e", "a d f", "b g"];
+    let steps = ('a'..).zip(after).map(|(name, after)| {
+        let after = json!(Vec::from_iter(after.split_whitespace()));
+        format!("[{name}]\nsignal = true\nafter = {after}\n")
+    });
+    flow.define(&String::from_iter(steps)).expect("defined");
+    flow.start("1", b"").expect("started");
+    let browser = Browser::open(&format!("http://{}/#workflow=order&id=1", server.address));
+    browser.wait("document.querySelectorAll('#graph path').length === 12");
+    let hidden = "[...document.querySelectorAll('#graph path')].filter((path) => \
+        Array.from({ length: path.getTotalLength() }, (_, at) => path.getPointAtLength(at))\
+        .some(({ x, y }) => [...document.querySelectorAll('#graph button')].some((it) => \
+        x > it.offsetLeft && x < it.offsetLeft + it.offsetWidth && \
+        y > it.offsetTop + 1 && y < it.offsetTop + it.offsetHeight - 1))).length";
+    assert_eq!(browser.value(hidden), 0);
 }

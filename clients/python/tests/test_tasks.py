@@ -199,7 +199,7 @@ def test_tracking_and_permissions(tmp_path: Path, caplog: pytest.LogCaptureFixtu
         assert tracked(token=boss, track=None) is None
         with closing(ringway.Tasks("jobs", address, token=shop)) as app:
             assert app.task(retries=16)(lambda: 0).put().cancel() == "cancelled"
-        assert "--track 1d" in caplog.text and "only 15 retries" in caplog.text
+        assert "--track 1d" in caplog.text and "retries" not in caplog.text
         assert tracked(token=boss, track="1m") == tracked(token=boss) == 60
         with ringway.connect(address, token=shop) as client:
             client.declare("jobs", track=60, rate=0)

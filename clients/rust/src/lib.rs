@@ -102,8 +102,9 @@ pub use requests::{
 pub use ringway_jobs::definition::{Patch as QueuePatch, Value as OptionValue};
 /// The values of job control.
 pub use ringway_jobs::words::{
-    Controls, Failure as JobFailure, Job, Refusal as ScheduleRefusal, Rule as ScheduleRule,
-    Run as ScheduleRun, Schedule, State as JobState, Watched,
+    Begin as JobBegin, Begun as JobBegun, Controls, Failure as JobFailure, Job, JobList, JobPage,
+    LabelledJob, Refusal as ScheduleRefusal, Rule as ScheduleRule, Run as ScheduleRun, Schedule,
+    State as JobState, Watched,
 };
 pub use ringway_protocol::greeting::Welcome;
 pub use ringway_protocol::record::{CORRELATION, PART, PARTS, REPLY_TO, SESSION};
@@ -126,7 +127,7 @@ pub use taken::{Message, Taken};
 pub use wire::inbox::Inbox;
 pub use wire::outbox::{Outbox, Template};
 pub use wire::socket::Socket;
-pub use workflow::Workflow;
+pub use workflow::{StartOptions as WorkflowStart, Workflow};
 
 /// Compiles the examples of `docs/client.md`.
 #[cfg(all(doctest, feature = "tokio"))]

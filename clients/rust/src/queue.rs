@@ -22,7 +22,7 @@ use crate::requests::{
     SubscribeOptions, TakeOptions, Transferred, is_unknown, methods_of_both,
 };
 use crate::taken::{Message, Taken};
-use crate::{Controls, Job, PlacedJob, Schedule, ScheduleRule, Watched};
+use crate::{Controls, Job, JobList, JobPage, PlacedJob, Schedule, ScheduleRule, Watched};
 
 /// A queue's name and id.
 #[derive(Debug)]
@@ -264,6 +264,9 @@ of_queue! {
     /// Describes a job.
     fn job = job(id: &str) -> Result<Job, Error>;
 
+    /// Returns one page of the jobs that have an id.
+    fn jobs = jobs(wanted: &JobList) -> Result<JobPage, Error>;
+
     /// Removes a waiting job, or marks a running one as cancelling.
     fn cancel_job = cancel_job(id: &str) -> Result<Job, Error>;
 
@@ -312,6 +315,9 @@ of_delivery! {
     /// Returns ranges of a delivery to the queue, and sets when they are delivered again. With
     /// [`Retry::Never`] they become dead letters.
     fn nack_with(taken: &Taken, ranges: &[Range], retry: Retry) -> Result<Settlement, Error>;
+
+    /// Lets a message of a delivery run again after a delay, without using an attempt.
+    fn postpone(taken: &Taken, index: u32, delay: Duration) -> Result<Settlement, Error>;
 
     /// Extends the lease of a delivery to `lease` from now; zero for the queue's lease time.
     fn extend(taken: &Taken, lease: Duration) -> Result<Extended, Error>;

@@ -20,6 +20,16 @@ use crate::requests::control::understood;
 use crate::requests::methods_of_both;
 use crate::requests::waiting::Waiting;
 
+/// The attributes that all steps of an instance inherit.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[non_exhaustive]
+pub struct StartOptions {
+    /// The tenant, for the limits of the steps' queues.
+    pub tenant: Option<String>,
+    /// The priority.
+    pub priority: u8,
+}
+
 /// A workflow, as its queue.
 #[derive(Debug)]
 pub(crate) struct Flow<L: Link> {
@@ -72,13 +82,28 @@ impl<L: Link> Flow<L> {
     }
 
     async fn start(&self, id: &str, input: &[u8]) -> Result<bool, Error> {
-        let started: Started = self.ask(&Ask::Start(Start::new(id.into(), input))).await?;
+        self.start_with(id, input, &StartOptions::default()).await
+    }
+
+    async fn start_with(
+        &self,
+        id: &str,
+        input: &[u8],
+        options: &StartOptions,
+    ) -> Result<bool, Error> {
+        let StartOptions { tenant, priority } = options.clone();
+        let start = Start { tenant, priority, ..Start::new(id.into(), input) };
+        let started: Started = self.ask(&Ask::Start(start)).await?;
         Ok(started.started)
     }
 
     async fn start_new(&self, input: &[u8]) -> Result<String, Error> {
+        self.start_new_with(input, &StartOptions::default()).await
+    }
+
+    async fn start_new_with(&self, input: &[u8], options: &StartOptions) -> Result<String, Error> {
         let id = format!("{:016x}", random::number());
-        self.start(&id, input).await?;
+        self.start_with(&id, input, options).await?;
         Ok(id)
     }
 
@@ -109,7 +134,12 @@ impl<L: Link> Flow<L> {
     }
 
     async fn cancel(&self, id: &str) -> Result<(), Error> {
-        let Done {} = self.ask(&Ask::Cancel(Cancel { id: id.into() })).await?;
+        let Done {} = self.ask(&Ask::Cancel(Cancel { id: id.into(), stop: false })).await?;
+        Ok(())
+    }
+
+    async fn stop(&self, id: &str) -> Result<(), Error> {
+        let Done {} = self.ask(&Ask::Cancel(Cancel { id: id.into(), stop: true })).await?;
         Ok(())
     }
 
@@ -168,8 +198,14 @@ methods_of_both! {
     /// Starts an instance. Returns false if there is one with this id.
     fn start(&self, id: &str, input: &[u8]) -> Result<bool, Error>;
 
+    /// Starts an instance whose steps have a tenant or a priority.
+    fn start_with(&self, id: &str, input: &[u8], options: &StartOptions) -> Result<bool, Error>;
+
     /// Starts an instance with a random id, and returns the id.
     fn start_new(&self, input: &[u8]) -> Result<String, Error>;
+
+    /// Like `start_new`, with a tenant or a priority.
+    fn start_new_with(&self, input: &[u8], options: &StartOptions) -> Result<String, Error>;
 
     /// The state of an instance.
     fn state(&self, id: &str) -> Result<State, Error>;
@@ -191,4 +227,7 @@ methods_of_both! {
 
     /// Ends an instance. Results that still arrive are ignored.
     fn cancel(&self, id: &str) -> Result<(), Error>;
+
+    /// Like `cancel`, and pools also stop the steps that they have begun.
+    fn stop(&self, id: &str) -> Result<(), Error>;
 }

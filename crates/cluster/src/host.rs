@@ -40,7 +40,7 @@ use ringway_shards::plane::data::{PARTITIONS, open_archive};
 use ringway_shards::plane::{Plane, PlaneConfig, Ports, StartError};
 use ringway_shards::storage::files::FileSizes;
 use ringway_shards::storage::folder::{Folder, random};
-use ringway_shards::storage::format::JOBS_VERSION;
+use ringway_shards::storage::format::OWNERS_VERSION;
 use ringway_shards::users::User;
 use std::io;
 use std::net::SocketAddr;
@@ -131,7 +131,7 @@ impl Host {
             clients: advertised.unwrap_or_else(|| address.to_string()),
             hosts: config.hosts,
             shards: ports.advertised(&plane),
-            format: JOBS_VERSION.into(),
+            format: OWNERS_VERSION.into(),
             piece_bytes: PIECE_BYTES,
             run: random()[0],
         })?;
@@ -225,6 +225,14 @@ impl Cluster for Handle {
 impl dispatch::Proxy for Handle {
     fn client(&self, peer: SocketAddr) -> Option<SocketAddr> {
         self.clients.behind(peer)
+    }
+
+    fn is_cut_off(&self, peer: SocketAddr) -> bool {
+        self.clients.is_cut_off(peer)
+    }
+
+    fn unready(&self, peer: SocketAddr) -> Option<Rejection> {
+        self.clients.unready(peer)
     }
 
     fn cluster(&self) -> ClusterId {

@@ -191,7 +191,7 @@ impl Queues {
             return Err(Refused::new(Code::Draining, "the server is going down"));
         }
         self.check_leader()?;
-        self.session.turned_away().map_or(Ok(()), |why| Err(why.into()))
+        self.session.turned_away().or(self.session.unready()).map_or(Ok(()), |why| Err(why.into()))
     }
 
     /// Finds out which user makes the request. Refuses requests of unknown users, and those of

@@ -70,6 +70,10 @@ operations! {
     Ask::Schedules(_) => "schedules", ANY, AGAIN, None;
     Ask::AllSchedules(_) => "all_schedules", ANY, AGAIN, None;
     Ask::History {} => "history", ANY, AGAIN, None;
+    Ask::Jobs(_) => "jobs", ANY, AGAIN, None;
+    Ask::Summary {} => "summary", ANY, AGAIN, None;
+    Ask::Begin(_) => "begin", TAKE, AGAIN, None;
+    Ask::Postpone(_) => "postpone", TAKE, AGAIN, None;
     Ask::Queue(OfQueue::Definition {}) => "queue.definition", ANY, AGAIN, None;
     Ask::Queue(OfQueue::Define(_)) => "queue.define", ADMIN, ONCE, Some("define");
     Ask::Queue(OfQueue::Create(..)) => "queue.create", ADMIN, ONCE, Some("create");

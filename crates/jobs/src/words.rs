@@ -62,6 +62,148 @@ pub enum Ask {
     AllSchedules(List),
     /// Returns the figures of the queue in the last hour. Reply: [`History`].
     History {},
+    /// Lists jobs. Reply: [`JobPage`].
+    Jobs(JobList),
+    /// Returns the figures of job control. Reply: [`Summary`].
+    Summary {},
+    /// Tells the server that a pool begins a leased job. Reply: [`Begun`].
+    Begin(Begin),
+    /// Lets a leased job run again later, without using an attempt. Reply: false if its lease has
+    /// ended.
+    Postpone(Postpone),
+}
+
+impl Ask {
+    /// Returns the lease of a request about a leased job.
+    pub fn lease(&self) -> Option<u64> {
+        match self {
+            Self::Begin(Begin { lease, .. }) | Self::Postpone(Postpone { lease, .. }) => {
+                Some(*lease)
+            }
+            _ => None,
+        }
+    }
+}
+
+/// A job that a pool begins.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Begin {
+    /// Its lease.
+    pub lease: u64,
+    /// Its index in the delivery.
+    pub index: u32,
+    /// The number of the pool's workers.
+    pub workers: u32,
+    /// The limit of attempts that its task or pool has; 0 for that of the queue.
+    #[serde(default)]
+    pub attempts_max: u32,
+    /// Whether it has waited in the pool for so long that the rates have to allow it again.
+    #[serde(default, rename = "late")]
+    pub is_late: bool,
+    /// Whether it runs already.
+    #[serde(default, rename = "running")]
+    pub is_running: bool,
+}
+
+/// Whether a pool may begin a job.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Begun {
+    /// Yes. The delivery counts as an attempt.
+    Noted,
+    /// No, its lease has ended.
+    Stale,
+    /// No, it was cancelled: return it as not begun.
+    Cancelled,
+    /// No, it would exceed a rate: return it as not begun.
+    Limited,
+}
+
+/// A leased job that runs again later.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Postpone {
+    /// Its lease.
+    pub lease: u64,
+    /// Its index in the delivery.
+    pub index: u32,
+    /// Milliseconds until it is ready again.
+    pub delay_ms: u32,
+}
+
+/// Selects jobs.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct JobList {
+    /// Only those in this state.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub state: Option<State>,
+    /// Only those of this tenant.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
+    /// Where to continue: see [`JobPage::next`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub after: Option<String>,
+    /// Most jobs to return; 0 for 100, which is the most.
+    pub limit: u32,
+}
+
+impl JobList {
+    /// Most jobs of a page.
+    pub const LIMIT_MAX: u32 = 100;
+}
+
+/// Some jobs: unfinished ones in the order of their sequences, and then finished ones, the latest
+/// first. A page can be empty although more follow.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct JobPage {
+    /// The jobs, without their results and with only their last error.
+    pub jobs: Vec<LabelledJob>,
+    /// The value of [`JobList::after`] for the next page, unless this is the last one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+}
+
+/// A job with its task and its owner.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LabelledJob {
+    /// The job.
+    #[serde(flatten)]
+    pub job: Job,
+    /// The name of its task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub task: Option<String>,
+    /// The user who has put it, if that user may only put.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
+}
+
+impl std::ops::Deref for LabelledJob {
+    type Target = Job;
+
+    fn deref(&self) -> &Job {
+        &self.job
+    }
+}
+
+/// The figures of a queue's job control. Counters begin at the start of the server.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Summary {
+    /// How many jobs have ended, by the name of their state; empty if the queue has had no ids.
+    pub ended: std::collections::BTreeMap<String, u64>,
+    /// The option whose limit holds back all ready messages now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limit: Option<String>,
+    /// The number of schedules.
+    pub schedules: u64,
+    /// Those whose last run has put no message.
+    pub failing_schedules: u64,
+    /// Runs that were left out or refused.
+    pub left_out_runs: u64,
 }
 
 /// A queue that is to exist.
@@ -203,6 +345,18 @@ pub enum State {
     Removed,
 }
 
+impl std::str::FromStr for State {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, String> {
+        from_json(&to_json(&name.trim().to_ascii_lowercase())).map_err(|_| {
+            "a state is scheduled, waiting, running, retrying, cancelling, done, dead, cancelled, \
+             expired or removed"
+                .to_owned()
+        })
+    }
+}
+
 impl State {
     /// Returns true if the job has left its queue.
     #[inline]
@@ -239,7 +393,7 @@ pub struct Job {
     /// The sequence of an unfinished job in its queue, or of a dead one in the dead-letter queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sequence: Option<u64>,
-    /// The tenant of an unfinished job.
+    /// Its tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
     /// When the job was put or replayed, or its delay ended.

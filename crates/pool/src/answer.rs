@@ -12,11 +12,13 @@ use ringway_client::Retry;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
+use super::attempts::TaskLimits;
+
 /// A line of a worker. The numbers name jobs; without one, the current job is meant.
 #[derive(PartialEq, Debug)]
 pub enum Line {
-    /// The worker can begin.
-    Ready,
+    /// The worker can begin, and its tasks have these limits of attempts.
+    Ready(Option<TaskLimits>),
     /// A message to the caller before the result.
     Progress(Option<u64>, Vec<u8>),
     /// The end of a job.
@@ -37,6 +39,8 @@ pub struct JobError {
     pub deliveries_max: u32,
     /// Whether SIGTERM or SIGINT has reached the job.
     pub is_interrupted: bool,
+    /// Whether the job has only asked to run later, which uses no attempt.
+    pub is_postponed: bool,
 }
 
 impl JobError {
@@ -62,7 +66,9 @@ struct Fields<'a> {
     #[serde(borrow, default, deserialize_with = "also_null")]
     progress: Option<&'a RawValue>,
     progress_base64: Option<String>,
+    postpone: Option<f64>,
     ready: Option<bool>,
+    task_attempts: Option<TaskLimits>,
     interrupted: Option<bool>,
 }
 
@@ -113,7 +119,7 @@ impl Fields<'_> {
     fn meaning(self) -> Line {
         let has_result = self.payload.is_some() || self.payload_base64.is_some();
         if self.ready == Some(true) {
-            return Line::Ready;
+            return Line::Ready(self.task_attempts);
         }
         let progress = self.progress.filter(|progress| progress.get() != "null");
         if progress.is_some() || self.progress_base64.is_some() {
@@ -130,7 +136,13 @@ impl Fields<'_> {
             };
             return Line::Answer(self.job, Err(error));
         }
+        if let Some(seconds) = self.postpone.filter(|_| !has_result) {
+            let error = JobError::new("the job was postponed");
+            let error = JobError { retry: after(seconds), is_postponed: true, ..error };
+            return Line::Answer(self.job, Err(error));
+        }
         let is_unclear = self.progress.is_some()
+            || self.task_attempts.is_some()
             || self.ready.is_some()
             || self.traceback.is_some()
             || self.retry.is_some()
@@ -170,11 +182,13 @@ fn readable(value: &RawValue) -> String {
 fn retry(value: &serde_json::Value) -> Retry {
     match (value.as_bool(), value.as_f64()) {
         (Some(false), _) => Retry::Never,
-        (_, Some(seconds)) => {
-            Retry::After(Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(Duration::MAX))
-        }
+        (_, Some(seconds)) => after(seconds),
         _ => Retry::BackOff,
     }
+}
+
+fn after(seconds: f64) -> Retry {
+    Retry::After(Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(Duration::MAX))
 }
 
 #[cfg(test)]

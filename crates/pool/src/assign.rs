@@ -10,7 +10,7 @@ use super::worker::Worker;
 /// the queue.
 pub const WAIT_MAX: Duration = Duration::from_millis(500);
 /// How long a job of a queue with limits may wait: as long as the burst of a rate.
-const LIMITED_WAIT_MAX: Duration = Duration::from_millis(50);
+pub const LIMITED_WAIT_MAX: Duration = Duration::from_millis(50);
 /// How long a job waits for the worker of its session.
 const SESSION_WAIT_MAX: Duration = Duration::from_secs(1);
 
@@ -18,11 +18,12 @@ impl Pool {
     /// Gives waiting jobs to workers that have room.
     pub fn assign(&mut self) {
         if self.ending.is_some() {
-            return self.returning.extend(self.waiting.drain(..));
+            let asking = self.stop_asking(|_| true).into_iter().map(|(_, job)| job);
+            return self.returning.extend(asking.chain(self.waiting.drain(..)));
         }
         let now = Instant::now();
         self.return_overdue(now);
-        let mut passed_over: Vec<Job> = Vec::new();
+        let (mut passed_over, mut awaited) = (Vec::<Job>::new(), Vec::new());
         // Looking further would cost more with each job than it gains.
         while passed_over.len() < 2 * self.workers.len() + 64
             && let Some(free) = self.waiting.front().and_then(|job| self.least_loaded(job))
@@ -33,11 +34,23 @@ impl Pool {
                 passed_over.push(job);
                 continue;
             };
+            let must_ask = self.must_ask(&job, now);
+            if must_ask && !self.workers[number].jobs.is_empty() {
+                // It gets no other job, so that it becomes idle.
+                self.workers[number].is_reserved = true;
+                awaited.push(number);
+                passed_over.push(job);
+                continue;
+            }
             if let Some(session) = &job.session {
                 self.sessions.bind(session, number, &mut self.workers);
             }
-            passed_over.extend(self.workers[number].offer(job));
+            match must_ask {
+                true => self.ask(number, job, now),
+                false => passed_over.extend(self.workers[number].offer(job)),
+            }
         }
+        awaited.into_iter().for_each(|number| self.workers[number].is_reserved = false);
         passed_over.into_iter().rev().for_each(|job| self.waiting.push_front(job));
     }
 
@@ -56,15 +69,16 @@ impl Pool {
         found
     }
 
-    /// Whether a worker may get a job now. With limits, no job waits behind another one.
+    /// Whether a worker may get a job now. While a limit is reached, no job waits behind another.
     fn may_give(&self, worker: &Worker) -> bool {
-        worker.has_room() && (!self.credit.is_limited || worker.jobs.is_empty())
+        worker.has_room() && (self.credit.limit_reached.is_none() || worker.jobs.is_empty())
     }
 
     /// The worker that gets a job now; `None` if the job has to wait. `free` has room for it.
     fn choose(&self, job: &Job, free: usize, now: Instant) -> Option<usize> {
         if job.key.is_some() || job.session.is_some() || self.has_detached {
-            let mut running = self.workers.iter().flat_map(|worker| &worker.jobs);
+            let asking = self.attempts.asking.iter().map(|(_, job)| job);
+            let mut running = self.workers.iter().flat_map(|worker| &worker.jobs).chain(asking);
             if running.any(|running| job.must_follow(running)) {
                 return None;
             }
@@ -74,7 +88,7 @@ impl Pool {
         let worker = &self.workers[own];
         let waited = worker.busy().unwrap_or_default().max(now - job.arrived);
         let can_begin = self.may_give(worker) && !worker.is_deaf;
-        let may_move = self.credit.is_limited || waited >= SESSION_WAIT_MAX;
+        let may_move = self.credit.limit_reached.is_some() || waited >= SESSION_WAIT_MAX;
         if !can_begin && may_move && self.workers[free].jobs.is_empty() {
             return Some(free);
         }
@@ -85,8 +99,12 @@ impl Pool {
     /// stays.
     fn return_overdue(&mut self, now: Instant) {
         let late = self.waiting.iter().take_while(|job| now - job.arrived >= WAIT_MAX);
-        let mut is_overdue = self.credit.is_limited
-            && self.waiting.front().is_some_and(|job| now - job.arrived >= LIMITED_WAIT_MAX);
+        // A job that waits for the worker of its session asks the server again before it begins.
+        let may_ask = self.credit.limit_reached.is_none() && self.attempts.are_reported();
+        let mut over_burst =
+            self.waiting.iter().take_while(|job| now - job.arrived >= LIMITED_WAIT_MAX);
+        let mut is_overdue =
+            self.credit.is_limited && over_burst.any(|job| job.session.is_none() || !may_ask);
         for job in late {
             // A session gets a moment beyond its limit in which it can move to an idle worker.
             is_overdue |=

@@ -12,9 +12,10 @@ use super::worker::State;
 
 /// Most jobs that the pool has in advance.
 const PREFETCH_MAX: u32 = 4_096;
-/// With this limit of deliveries or a lower one, the pool has no jobs in advance: a lost connection
-/// counts as a delivery of each, and would make dead letters of them.
-const FEW_DELIVERIES: u32 = 2;
+/// With limits it has only this part of them, so that they begin within the burst of a rate.
+const LIMITED_PREFETCH_PART: u32 = 8;
+/// How long the pool keeps no job waiting after a rate has held one back.
+const LIMIT_REACHED: Duration = Duration::from_secs(10);
 /// How long a new subscription has credit for the jobs that are running since an earlier one, so
 /// that the server can deliver them here again.
 const REDELIVERY: Duration = Duration::from_secs(2);
@@ -26,14 +27,14 @@ pub struct Credit {
     pub granted: HashMap<usize, u32>,
     /// When the subscription to the pool's queue began.
     pub attached: Option<Instant>,
-    /// The queue's limit, once it is known; 0 for none.
-    pub deliveries_max: Option<u32>,
     /// Whether the first question about limits is over. An old server ends the connection because
     /// of it, so the pool takes no job before.
     pub is_watched: bool,
     /// Whether the queue has a rate or a concurrency. These count deliveries, so each delivered job
-    /// has to begin at once.
+    /// has to begin soon.
     pub is_limited: bool,
+    /// When a rate last held back a job that had waited here, if that was recently.
+    pub limit_reached: Option<Instant>,
     /// Jobs that were done since the last look: the fast ones, and the others.
     pub fast: u32,
     pub slow: u32,
@@ -46,15 +47,15 @@ pub struct Credit {
 
 impl Credit {
     pub fn new(wanted: watch::Sender<u32>) -> Self {
-        let (granted, attached, deliveries_max, is_watched, is_limited) = Default::default();
+        let (granted, attached, is_watched, is_limited, limit_reached) = Default::default();
         let (fast, slow, prefetch, held, blocked) = Default::default();
         Self {
             wanted,
             granted,
             attached,
-            deliveries_max,
             is_watched,
             is_limited,
+            limit_reached,
             fast,
             slow,
             prefetch,
@@ -69,6 +70,12 @@ impl Credit {
         self.granted.values().all(|granted| *granted <= wanted)
     }
 
+    /// Lets no job wait in the pool for a while.
+    pub fn note_limit_reached(&mut self) {
+        self.limit_reached = Some(Instant::now());
+        self.stop_prefetch();
+    }
+
     /// Asks for no jobs in advance until the workers have shown again that they are fast.
     pub fn stop_prefetch(&mut self) {
         (self.prefetch, self.blocked, self.fast) = (0, 0, 0);
@@ -79,13 +86,14 @@ impl Pool {
     /// Measures what changes too often to follow it with each job.
     pub fn look_at_credit(&mut self, now: Instant) {
         let credit = &mut self.credit;
-        let is_low = |limit: u32| (1..=FEW_DELIVERIES).contains(&limit);
-        let may_wait = !credit.is_limited
-            && !credit.deliveries_max.is_none_or(is_low)
-            && !is_low(self.options.deliveries_max);
+        credit.limit_reached.take_if(|at| now - *at >= LIMIT_REACHED);
+        // Otherwise the loss of the pool would cost these jobs an attempt.
+        let is_known = self.attempts.are_reported() && self.attempts.is_known();
+        let may_wait = is_known && credit.limit_reached.is_none();
         let (fast, slow) = (std::mem::take(&mut credit.fast), std::mem::take(&mut credit.slow));
         // As many as the workers do until the next look. Slightly fewer are not worth a request.
-        let prefetch = fast.next_power_of_two().min(PREFETCH_MAX);
+        let part = if credit.is_limited { LIMITED_PREFETCH_PART } else { 1 };
+        let prefetch = (fast.next_power_of_two() / part).min(PREFETCH_MAX);
         if !may_wait || fast <= slow {
             credit.prefetch = 0;
         } else if prefetch > credit.prefetch || prefetch < credit.prefetch / 2 {

@@ -8,8 +8,8 @@ use std::time::Instant;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use ringway_client::{Message, QueueId, Range, Taken, WORKFLOW_SUFFIX};
-use ringway_protocol::record::{PARTS, REPLY_TO, SESSION};
+use ringway_client::{Message, QueueId, Range, Taken};
+use ringway_protocol::record::{CORRELATION, PARTS, REPLY_TO, RUN, SESSION};
 use ringway_shards::storage::checksum::{crc32c, crc32c_append};
 use serde::Serialize;
 
@@ -21,12 +21,15 @@ pub struct Job {
     pub identity: Identity,
     pub lease: Lease,
     pub deliveries: u32,
+    /// The limit of attempts that the message has, and otherwise that of its task or pool, or 0.
+    pub own_attempts_max: Option<u32>,
+    pub attempts_max: u32,
+    /// Whether the server knows that it has begun.
+    pub is_reported: bool,
     pub key: Option<Box<[u8]>>,
     pub session: Option<Box<[u8]>>,
     /// Whether a caller or a workflow waits for the result.
     pub has_caller: bool,
-    /// Whether the caller is a workflow.
-    pub is_step: bool,
     /// Whether the caller accepts messages before the result.
     pub accepts_progress: bool,
     /// Whether the server follows the job, so that it wants its result and can cancel it.
@@ -102,16 +105,17 @@ impl Job {
             sequence: message.sequence,
             checksum: headers.chain(key).fold(crc32c(payload), crc32c_append),
         };
-        let is_workflow = |queue: &[u8]| queue.ends_with(WORKFLOW_SUFFIX.as_bytes());
         Self {
             number,
             identity,
             lease,
             deliveries: message.deliveries,
+            own_attempts_max: message.record.attempts_max(),
+            attempts_max: 0,
+            is_reported: false,
             key: key.map(Box::from),
             session: message.header(SESSION).filter(|session| !session.is_empty()).map(Box::from),
             has_caller: message.header(REPLY_TO).is_some(),
-            is_step: message.header(REPLY_TO).is_some_and(is_workflow),
             accepts_progress: message.header(PARTS).is_some(),
             has_id: message.id().is_some(),
             is_cancelled: false,
@@ -161,7 +165,7 @@ fn line(number: u64, message: &Message<'_>, payload: &[u8]) -> Vec<u8> {
     let key = message.record.traits().key;
     let text = std::str::from_utf8(payload).ok().filter(|text| is_plain(text));
     let mut fields = Fields {
-        deliveries: message.deliveries,
+        deliveries: attempt_of_step(message).unwrap_or(message.deliveries),
         id: message.id(),
         job: number,
         key: key.map(String::from_utf8_lossy),
@@ -182,6 +186,12 @@ fn line(number: u64, message: &Message<'_>, payload: &[u8]) -> Vec<u8> {
     let mut line = serde_json::to_vec(&fields).expect("texts and numbers are valid JSON");
     line.push(b'\n');
     line
+}
+
+/// Returns the attempt of a step with `retries`, whose workflow sends a message for each one.
+fn attempt_of_step(message: &Message<'_>) -> Option<u32> {
+    message.header(RUN).and(message.record.attempts_max())?;
+    str::from_utf8(message.header(CORRELATION)?).ok()?.rsplit('/').nth(1)?.parse().ok()
 }
 
 /// Whether a text has at most twice its length in JSON.

@@ -17,6 +17,7 @@ use tokio::sync::mpsc::unbounded_channel;
 use tokio::time::timeout;
 
 use super::answer::Line;
+use super::attempts::TaskLimits;
 use super::family::Doomed;
 use super::process::{Channels, Happening, Process};
 use super::template::{Import, Template};
@@ -25,6 +26,10 @@ use super::template::{Import, Template};
 pub const WORKS_AFTER: Duration = Duration::from_secs(1);
 /// How long a process that has tried the code may take to end.
 const TRIAL_ENDS_WITHIN: Duration = Duration::from_secs(5);
+
+/// Names the pool's queue, and tells the Python package that the pool reads the limits of tasks
+/// and postponements.
+pub const QUEUE_VARIABLE: &str = "RINGWAY_POOL_QUEUE";
 
 /// What the workers run.
 #[derive(Clone, Debug)]
@@ -90,6 +95,11 @@ impl Launcher {
         self.template.as_ref().map(|template| template.pid)
     }
 
+    /// The limits of attempts of its tasks, if it has imported them.
+    pub fn task_limits(&self) -> Option<&TaskLimits> {
+        self.template.as_ref().map(|template| &template.task_limits)
+    }
+
     /// The files whose change makes the workers outdated. Python workers add to them whenever they
     /// import a module of the program.
     pub fn files(&self) -> Vec<PathBuf> {
@@ -136,7 +146,7 @@ impl Launcher {
                 for line in lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
                     match Line::parse(line) {
                         Line::Answer(_, Err(failed)) => return Err(failed.error),
-                        Line::Ready | Line::Answer(..) => return Ok(()),
+                        Line::Ready(_) | Line::Answer(..) => return Ok(()),
                         _ => process.log.add_line(line),
                     }
                 }

@@ -7,6 +7,7 @@
 //! | `watch` | cancelled jobs, and whether the queue has limits |
 //! | `pool` | the state of a pool, the order of its stages, and its end |
 //! | `assign`, `sessions`, `worker` | which worker gets which job |
+//! | `attempts` | the limit of attempts of a job, and when the server hears that it begins |
 //! | `supervise` | starts and ends workers |
 //! | `lines`, `unread` | which job a worker's line ends, and workers that read no job |
 //! | `reload` | loads new code, and replaces the workers with it |
@@ -22,6 +23,7 @@
 
 mod answer;
 mod assign;
+mod attempts;
 mod credit;
 mod family;
 mod guard;
@@ -60,7 +62,6 @@ use ringway_command::patience::Patience;
 use ringway_command::remedy::failure;
 use ringway_command::text::several;
 use ringway_command::units::{Size, Span, count, count_within};
-use ringway_protocol::name::DEAD_LETTER_SUFFIX;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -69,9 +70,8 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
 use self::credit::Credit;
-use self::launch::Work;
+use self::launch::{QUEUE_VARIABLE, Work};
 use self::pool::{Event, Events, Pool, PoolOptions};
-use self::settle::Settler;
 use self::source::{LEASE, MAIN, Source, is_wrong_setting};
 use self::watch::Watcher;
 
@@ -133,7 +133,7 @@ pub struct WorkArguments {
     #[arg(long, value_name = "SIZE")]
     memory_max: Option<Size>,
 
-    /// Deliveries after which a job that fails becomes a dead letter; at most those of the queue
+    /// Attempts of a job that has no limit of its own; by default those of the queue
     #[arg(long, value_name = "N",
         value_parser = count::<u32>)]
     deliveries_max: Option<u32>,
@@ -268,14 +268,15 @@ async fn work(arguments: WorkArguments) -> Outcome {
         workers: arguments.workers.map_or(cpus, usize::from),
         work: match arguments.python {
             Some(target) => {
-                Work::Python { target, fresh: arguments.fresh, variables: server.variables() }
+                let mut variables = server.variables();
+                variables.push((QUEUE_VARIABLE, name.clone().into()));
+                Work::Python { target, fresh: arguments.fresh, variables }
             }
             None => Work::Program(arguments.command),
         },
         deadline: arguments.deadline.map(|deadline| deadline.0),
         memory_max: arguments.memory_max.map(|size| size.0),
         deliveries_max: arguments.deliveries_max.unwrap_or_default(),
-        has_dead_letters: name.ends_with(DEAD_LETTER_SUFFIX),
         drain: arguments.drain.0,
         cancel_grace: arguments.cancel_grace.0,
         reload: arguments.reload,
@@ -292,8 +293,7 @@ async fn work(arguments: WorkArguments) -> Outcome {
         events: events.clone(),
         job_numbers: Arc::default(),
     };
-    let settler = Settler::new(client.clone(), events.clone());
-    let mut pool = Pool::new(options, settler, Credit::new(credit), events).map_err(unable)?;
+    let mut pool = Pool::new(options, &client, Credit::new(credit), events).map_err(unable)?;
     let mut sources = JoinSet::new();
     sources.spawn(source.clone().run());
     let (address, wanted) = (server.address.clone(), Arc::clone(&pool.watch));

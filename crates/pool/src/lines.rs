@@ -70,16 +70,22 @@ impl Pool {
         let worker = &mut self.workers[number];
         let is_starting = worker.state == State::Starting;
         let is_numbered = worker.manner.get() == Manner::Numbered;
-        let hint = match Line::parse(line) {
+        let mut parsed = Line::parse(line);
+        if let Line::Ready(limits) = &mut parsed
+            && let Some(limits) = limits.take().filter(|_| is_starting && !worker.is_outdated)
+        {
+            self.attempts.task_limits = limits;
+        }
+        let hint = match parsed {
             Line::Answer(_, Err(failed)) if is_starting => {
                 worker.verdict = Some(Verdict::Fault(failed.error));
                 return;
             }
-            Line::Ready | Line::Answer(..) if is_starting => {
+            Line::Ready(_) | Line::Answer(..) if is_starting => {
                 self.code.works |= !worker.is_outdated;
                 return worker.begin();
             }
-            Line::Ready => return,
+            Line::Ready(_) => return,
             Line::Progress(meant, message) => {
                 let is_meant = |job: &&Job| meant.is_none_or(|number| number == job.number);
                 if let Some(job) = worker.jobs.iter().find(is_meant) {
@@ -131,13 +137,15 @@ impl Pool {
         };
         self.code.works |= !worker.is_outdated;
         self.crashes = 0;
-        worker.figures.errors += u64::from(outcome.is_err() && !job.is_cancelled);
+        let has_failed = outcome.as_ref().is_err_and(|error| !error.is_postponed);
+        worker.figures.done += u64::from(outcome.is_ok());
+        worker.figures.errors += u64::from(has_failed && !job.is_cancelled);
         if worker.manner.get() == Manner::Repeating {
             self.retire(number);
         }
         match outcome {
             Ok(result) => self.settler.finish(job, Ok(result)),
-            Err(error) if job.is_cancelled => self.fail(job, error),
+            Err(error) if job.is_cancelled || error.is_postponed => self.fail(job, error),
             Err(error) => self.note_error(job, error),
         }
         Ok(())

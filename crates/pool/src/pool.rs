@@ -5,12 +5,15 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ringway_client::{Error, QueueId};
+use ringway_client::tokio::Client;
+use ringway_client::{Error, JobBegun, QueueId};
 use ringway_command::text::several;
 use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedSender;
 
+use super::LOOK_EVERY;
 use super::answer::JobError;
+use super::attempts::Attempts;
 use super::credit::Credit;
 use super::family::Families;
 use super::guard::Guard;
@@ -36,10 +39,8 @@ pub struct PoolOptions {
     pub work: Work,
     pub deadline: Option<Duration>,
     pub memory_max: Option<u64>,
-    /// A lower limit of deliveries than that of the queue; 0 for none.
+    /// The attempts of jobs without a limit of their own; 0 for those of the queue.
     pub deliveries_max: u32,
-    /// Whether its queue is one of dead letters.
-    pub has_dead_letters: bool,
     pub drain: Duration,
     pub cancel_grace: Duration,
     pub reload: bool,
@@ -67,6 +68,8 @@ pub enum Event {
     Jobs(Vec<Job>),
     /// The long payload of a job could not be read.
     Unreadable(Box<Job>, Error),
+    /// The server has replied whether the job with this number may begin.
+    Begun(u64, Result<JobBegun, Error>),
     Settled(Settled),
     /// The load of the user's code with this number has ended.
     Loaded(u64, Box<Result<Launcher, String>>),
@@ -103,6 +106,7 @@ pub struct Ending {
 pub struct Pool {
     pub options: PoolOptions,
     pub workers: Vec<Worker>,
+    pub attempts: Attempts,
     pub settler: Settler,
     pub credit: Credit,
     pub code: Code,
@@ -135,7 +139,7 @@ pub struct Pool {
 impl Pool {
     pub fn new(
         options: PoolOptions,
-        settler: Settler,
+        client: &Client,
         credit: Credit,
         events: Events,
     ) -> io::Result<Self> {
@@ -144,7 +148,8 @@ impl Pool {
         let mut pool = Self {
             workers: (0..options.workers).map(|_| Worker::new()).collect(),
             options,
-            settler,
+            attempts: Attempts::new(client.clone()),
+            settler: Settler::new(client.clone(), events.clone()),
             credit,
             code: Code::new(),
             guard: Guard::start()?,
@@ -182,7 +187,7 @@ impl Pool {
                 self.refusal = Some(error);
                 self.end();
             }
-            Event::Described(deliveries_max) => self.credit.deliveries_max = Some(deliveries_max),
+            Event::Described(limit) => self.attempts.queue_limit = Some(limit),
             Event::Attached(MAIN) => self.credit.attached = Some(Instant::now()),
             Event::Attached(_) => {}
             Event::Detached(source) => self.detach(source),
@@ -195,6 +200,7 @@ impl Pool {
                 log::warn!("the payload of job {} cannot be read: {error}", job.identity.sequence);
                 self.returning.push(*job);
             }
+            Event::Begun(job, reply) => self.note_begun(job, reply),
             Event::Settled(settled) => self.settler.note(settled),
             Event::Loaded(number, launcher) => self.note_loaded(number, *launcher),
             Event::Started(number, process) => self.note_started(number, process),
@@ -224,13 +230,14 @@ impl Pool {
         self.settle_interrupted(now);
         self.look_at_code(now);
         self.look_at_credit(now);
+        self.report_running(LOOK_EVERY);
         self.stop_cancelled();
         self.end_families();
     }
 
     /// Reports that a job has failed.
     pub fn fail(&mut self, job: Job, error: JobError) {
-        let limits = [self.options.deliveries_max, error.deliveries_max];
+        let limits = [job.attempts_max, error.deliveries_max];
         let deliveries_max = limits.into_iter().filter(|limit| *limit > 0).min().unwrap_or(0);
         self.settler.finish(job, Err(JobError { deliveries_max, ..error }));
     }
@@ -239,18 +246,15 @@ impl Pool {
     fn add(&mut self, jobs: Vec<Job>) {
         let now = Instant::now();
         for mut job in jobs {
-            // A function that only reports a failed step must not make it succeed.
-            job.has_caller &= !(self.options.has_dead_letters && job.is_step);
-            job.has_id &= !self.options.has_dead_letters;
             if self.has_detached || job.deliveries > 1 {
                 let mut running = self.workers.iter_mut().flat_map(|worker| &mut worker.jobs);
                 if let Some(first) = running.find(|running| running.identity == job.identity) {
-                    first.lease = job.lease;
+                    (first.lease, first.is_reported) = (job.lease, false);
                     continue;
                 }
             }
             if !self.settler.adopt(&job) {
-                job.arrived = now;
+                (job.arrived, job.attempts_max) = (now, self.attempts_max(&job));
                 self.waiting.push_back(job);
             }
         }
@@ -264,9 +268,11 @@ impl Pool {
             self.credit.attached = None;
         }
         (0..self.workers.len()).for_each(|number| self.take_back(number));
-        let (lost, others): (VecDeque<_>, _) =
+        let (mut lost, others): (VecDeque<_>, _) =
             self.waiting.drain(..).partition(|job| job.lease.source == source);
         self.waiting = others;
+        lost.extend(self.forget_subscriptions(source));
+        self.credit.stop_prefetch();
         self.settler.give_back(lost.into());
         let running = self.workers.iter_mut().flat_map(|worker| &mut worker.jobs);
         self.settler.detach(source, running.map(|job| &mut job.lease));

@@ -34,7 +34,10 @@ pub struct WorkerReport {
     /// Its process; 0 while it has none.
     pub pid: u32,
     pub state: String,
+    /// Jobs that it has answered, and those of them that have a result.
     pub jobs: u64,
+    #[serde(default)]
+    pub done: u64,
     pub errors: u64,
     pub restarts: u64,
     pub memory_bytes: u64,
@@ -128,6 +131,7 @@ impl Pool {
                 pid: process.map_or(0, |process| process.pid.as_raw_pid() as u32),
                 state: state.to_owned(),
                 jobs: figures.jobs,
+                done: figures.done,
                 errors: figures.errors,
                 restarts: figures.restarts,
                 memory_bytes: process.map_or(0, |process| process.memory()),
@@ -157,6 +161,7 @@ mod tests {
             pid,
             state: "busy".to_owned(),
             jobs: u64::MAX,
+            done: u64::MAX,
             errors: u64::MAX,
             restarts: u64::MAX,
             memory_bytes: u64::MAX,

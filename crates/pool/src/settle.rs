@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::answer::JobError;
+use super::attempts::is_too_old;
 use super::credit::Credit;
 use super::job::{Identity, Job, Lease, SequenceHasher};
 use super::pool::{Event, Events};
@@ -328,6 +329,18 @@ impl Settler {
         tokio::spawn(async move {
             if let Some(progress) = progress {
                 progress.await;
+            }
+            if let Err(JobError { is_postponed: true, retry: Retry::After(delay), .. }) = &*outcome
+            {
+                // A server that cannot postpone a job retries it.
+                let reply = client.postpone(&taken, range.first, *delay).await;
+                if !reply.as_ref().is_err_and(is_too_old) {
+                    return events.send(Event::Settled(Settled(
+                        vec![identity],
+                        taken.lease,
+                        reply,
+                    )));
+                }
             }
             let outcome = match &*outcome {
                 Ok(result) => Outcome::Done(result),

@@ -21,6 +21,7 @@ use tokio::process::{Child, Command};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 
+use super::attempts::TaskLimits;
 use super::family::{Doomed, kill_group};
 
 /// Bytes of the longest message of a template: the names of all imported files.
@@ -33,6 +34,7 @@ pub struct Template {
     forks: UnboundedSender<Fork>,
     /// The files whose change makes it outdated.
     pub files: Vec<PathBuf>,
+    pub task_limits: TaskLimits,
 }
 
 /// How the import of the user's module has ended.
@@ -74,8 +76,8 @@ impl Template {
         let Some(count) = receive(&control, &mut message).await else {
             return Ok(Import::Failed(format!("python3 has ended: {}", child.wait().await?)));
         };
-        // Only older versions of the Python package name files here.
-        let mut lines = message[..count].split(|byte| *byte == b'\n');
+        // Limits of tasks follow as JSON. Only older versions of the Python package name files.
+        let mut lines = message[..count].split(|byte| *byte == b'\n').peekable();
         if lines.next() != Some(&b"ready"[..]) {
             // The next import may need the ports and locks of this one.
             if let Err(error) = child.wait().await {
@@ -87,11 +89,13 @@ impl Template {
                 None => Import::Failed(text),
             });
         }
+        let limits = lines.next_if(|line| line.starts_with(b"{")).map(serde_json::from_slice);
+        let task_limits = limits.transpose()?.unwrap_or_default();
         let files = lines.map(|line| PathBuf::from(OsStr::from_bytes(line))).collect();
         doomed.0 = None;
         let (forks, wanted) = unbounded_channel();
         tokio::spawn(run(control, child, wanted));
-        Ok(Import::Ready(Self { pid, forks, files }))
+        Ok(Import::Ready(Self { pid, forks, files, task_limits }))
     }
 
     /// Starts a worker with these ends of its channels. Fails if the template has ended.

@@ -57,21 +57,16 @@ impl Watcher {
         }
     }
 
-    /// Tells the pool of cancelled jobs, unless they are those of another group.
+    /// Tells the pool of cancelled jobs.
     async fn pass_on(&self, sequences: Vec<u64>) -> Result<(), Error> {
-        let Source { client, queue, group, events, .. } = &self.source;
+        let Source { client, queue, events, .. } = &self.source;
         if sequences.is_empty() {
             events.send(Event::Cancelled(None));
             return Ok(());
         }
         // A queue that is only in memory uses its sequences again, under another id.
         let queue = client.open(queue).await?;
-        // The server follows jobs in the oldest group.
-        let groups = client.groups(queue).await?;
-        let oldest = groups.iter().min_by_key(|listed| listed.group.incarnation());
-        if oldest.is_some_and(|oldest| oldest.name == group.as_deref().unwrap_or("default")) {
-            events.send(Event::Cancelled(Some((queue, sequences.into_iter().collect()))));
-        }
+        events.send(Event::Cancelled(Some((queue, sequences.into_iter().collect()))));
         Ok(())
     }
 
@@ -90,13 +85,13 @@ impl Watcher {
 impl Pool {
     /// Notes whether the queue has limits; `None` if the server has not said that.
     pub fn note_watched(&mut self, is_limited: Option<bool>) {
-        self.credit.is_watched = true;
+        (self.credit.is_watched, self.attempts.has_control) = (true, is_limited.is_some());
         let Some(is_limited) = is_limited.filter(|it| *it != self.credit.is_limited) else {
             return;
         };
         (self.credit.is_limited, self.settler.is_limited) = (is_limited, is_limited);
         if is_limited {
-            log::info!("the queue has limits, so the pool fetches no jobs in advance");
+            log::info!("the queue has limits, so the pool fetches few jobs in advance");
             self.credit.stop_prefetch();
             for number in 0..self.workers.len() {
                 if self.workers[number].jobs.len() > 1 {

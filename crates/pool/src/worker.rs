@@ -40,7 +40,9 @@ pub enum Verdict {
 /// What a worker has done.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Figures {
+    /// Jobs that it has answered, and those of them that have a result.
     pub jobs: u64,
+    pub done: u64,
     pub errors: u64,
     pub restarts: u64,
     /// From the end of the last process that failed until the next one could begin.
@@ -71,6 +73,8 @@ pub struct Worker {
     each: Duration,
     /// Whether the process was told that no more jobs follow.
     pub is_finished: bool,
+    /// Whether its next job waits for the server's reply.
+    pub is_reserved: bool,
     /// Whether the process had no room for the last job.
     pub is_full: bool,
     /// Whether the process has left a job unread although it had no other.
@@ -111,6 +115,7 @@ impl Worker {
             since: now,
             each: Duration::from_secs(1),
             is_finished: false,
+            is_reserved: false,
             is_full: false,
             is_deaf: false,
             unread: Duration::ZERO,
@@ -128,9 +133,19 @@ impl Worker {
 
     /// Notes that the next process is being started.
     pub fn restart(&mut self, mark: u64) {
-        let Self { start, each, figures, failed_starts, lost, .. } = *self;
+        let Self { start, each, figures, failed_starts, lost, is_reserved, .. } = *self;
         let (state, start) = (State::Starting, start + 1);
-        *self = Self { state, start, mark, each, figures, failed_starts, lost, ..Self::new() };
+        *self = Self {
+            state,
+            start,
+            mark,
+            each,
+            figures,
+            failed_starts,
+            lost,
+            is_reserved,
+            ..Self::new()
+        };
     }
 
     /// Notes that the process can process jobs.
@@ -152,6 +167,7 @@ impl Worker {
         let may_have_more = || self.jobs.len() < AHEAD_MAX && self.is_fast() && reads_ahead();
         self.state == State::Running
             && !self.is_full
+            && !self.is_reserved
             && self.rests_until.is_none()
             && self.verdict.is_none()
             && (self.jobs.is_empty() || may_have_more())

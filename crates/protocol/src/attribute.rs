@@ -165,6 +165,8 @@ impl Tags {
     pub(crate) const INVALID_LABEL: Tags = Tags(1 << 12);
     /// Attributes in the room that dead letters need. Only puts refuse them.
     pub(crate) const LONG: Tags = Tags(1 << 13);
+    /// A limit of attempts that is not valid. Only puts refuse it.
+    pub(crate) const INVALID_ATTEMPTS: Tags = Tags(1 << 14);
     /// Those that change how a message is queued: all but headers.
     pub const QUEUEING: Tags = Tags(!Tags::HEADER.0 & !Tags::LONG.0 & !1);
     /// Those by which the messages of one batch come to stand in different places.

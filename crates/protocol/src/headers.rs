@@ -31,6 +31,29 @@ pub const CHOSEN: u8 = b'@';
 /// The header with the tenant of a message.
 pub const TENANT: &str = "ringway-tenant";
 
+/// The header with the name of a job's task. Jobs of different tasks are no repeats of each other.
+pub const TASK: &str = "ringway-task";
+
+/// The header with the user who has put a job. The server sets it for users who may only put.
+pub const OWNER: &str = "ringway-owner";
+
+/// The header with a job's own limit of attempts, which replaces those of its pool and queue.
+pub const ATTEMPTS: &str = "ringway-attempts";
+
+/// The header of a step that its workflow sends again if it fails, so it needs no dead letter.
+pub const REPEATS: &str = "ringway-repeats";
+
+/// The header of an error after which a workflow must not send the step again.
+pub const FINAL: &str = "ringway-final";
+
+pub(crate) const INVALID_ATTEMPTS: Rejection =
+    Rejection::new(Code::InvalidOption, "the header ringway-attempts is a whole number from 1");
+
+/// Reads the value of the header [`ATTEMPTS`].
+pub(crate) fn attempts_of(value: &[u8]) -> Option<u32> {
+    str::from_utf8(value).ok()?.parse().ok().filter(|attempts| *attempts > 0)
+}
+
 pub(crate) const INVALID_LABEL: Rejection = Rejection::new(
     Code::InvalidOption,
     "an id or tenant is 1 to 255 bytes of UTF-8 without control characters",
@@ -114,6 +137,11 @@ impl<'a> Record<'a> {
     #[inline]
     pub fn tenant(&self) -> Option<&'a [u8]> {
         self.header(TENANT)
+    }
+
+    /// The job's own limit of attempts.
+    pub fn attempts_max(&self) -> Option<u32> {
+        attempts_of(self.header(ATTEMPTS)?)
     }
 
     /// The session to which the message belongs.

@@ -12,7 +12,7 @@
 use crate::bytes::Reader;
 use crate::code::{Code, Rejection};
 use crate::copy;
-use crate::headers::{INVALID_LABEL, is_only_label};
+use crate::headers::{INVALID_ATTEMPTS, INVALID_LABEL, attempts_of, is_only_label};
 use crate::id::BlobId;
 use crate::limits::{
     ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_BYTES_MAX, DEAD_LETTER_BYTES_MAX, PAYLOAD_BYTES_MAX,
@@ -21,7 +21,8 @@ use crate::limits::{
 
 pub use crate::attribute::{Attribute, Tags, Traits};
 pub use crate::headers::{
-    CHOSEN, CORRELATION, ID, PART, PARTS, REPLY_TO, RESTRICTED, RUN, SESSION, TENANT, check_label,
+    ATTEMPTS, CHOSEN, CORRELATION, FINAL, ID, OWNER, PART, PARTS, REPEATS, REPLY_TO, RESTRICTED,
+    RUN, SESSION, TASK, TENANT, check_label,
 };
 
 /// Every record starts with this many bytes.
@@ -286,6 +287,9 @@ impl<'a> Records<'a> {
         if self.tags.meets(Tags::INVALID_LABEL) {
             return Err(INVALID_LABEL);
         }
+        if self.tags.meets(Tags::INVALID_ATTEMPTS) {
+            return Err(INVALID_ATTEMPTS);
+        }
         if self.tags.meets(Tags::SCATTERING | Tags::ID) && self.count > PUT_STRETCHES_MAX {
             return Err(Rejection::new(
                 Code::TooLarge,
@@ -417,6 +421,9 @@ fn check_rare(word: u64, record: &[u8]) -> Result<Tags, Rejection> {
             Attribute::Header { name: ID | TENANT, value } if check_label(value).is_err() => {
                 Tags::INVALID_LABEL
             }
+            Attribute::Header { name: ATTEMPTS, value } if attempts_of(value).is_none() => {
+                Tags::INVALID_ATTEMPTS
+            }
             Attribute::Header { name: ID, .. } => Tags::ID,
             Attribute::Header { name: TENANT, .. } => Tags::TENANT,
             _ => Tags::NONE,
@@ -427,6 +434,21 @@ fn check_rare(word: u64, record: &[u8]) -> Result<Tags, Rejection> {
         return Err(Rejection::malformed("a message has a delay or a time, not both"));
     }
     Ok(seen)
+}
+
+/// Appends a record in which a header has this value, and no other.
+pub fn write_with_header(out: &mut Vec<u8>, record: &Record<'_>, name: &str, value: &[u8]) {
+    let header = Attribute::Header { name, value };
+    if !record.has_attributes() {
+        return write(out, &[header], record.payload);
+    }
+    let is_other =
+        |it: &Attribute<'_>| !matches!(it, Attribute::Header { name: its, .. } if *its == name);
+    write(
+        out,
+        &Vec::from_iter(record.attributes().filter(is_other).chain([header])),
+        record.payload,
+    );
 }
 
 /// Appends one record. A payload over 64 KiB, or attributes over their limits, make a record that

@@ -1,7 +1,10 @@
 //! What a store does for jobs, schedules, workflows and moves.
 
+pub(crate) mod attempts;
 pub(crate) mod limits;
+pub(crate) mod listing;
 pub(crate) mod moves;
+pub(crate) mod repeats;
 pub(crate) mod schedules;
 pub(crate) mod single;
 pub(crate) mod sleep;

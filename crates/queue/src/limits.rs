@@ -125,6 +125,9 @@ pub const SESSIONS_MAX: usize = 65_536;
 pub const OUTCOMES_MAX: usize = 16 << 20;
 /// Bytes of the results, errors and progress of a queue's jobs, beyond which it does the same.
 pub const JOB_NOTES_BYTES_MAX: usize = 256 << 20;
+/// Milliseconds for which a dead job is known after its letter has moved to another queue, where
+/// its own queue cannot see the letter end.
+pub const MOVED_LETTER_KEPT_MS: u64 = 30 * 86_400_000;
 /// Errors that are kept for a job: the last ones.
 pub const JOB_ERRORS_MAX: usize = 10;
 /// Schedules of one queue.

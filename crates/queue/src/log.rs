@@ -23,6 +23,7 @@ pub(crate) mod job_ends;
 pub mod journal;
 mod kept;
 pub(crate) mod logs;
+pub(crate) mod notices;
 pub(crate) mod piece;
 pub(crate) mod readers;
 pub(crate) mod reading;

@@ -5,6 +5,7 @@ pub(crate) mod catalog;
 pub(crate) mod control;
 pub(crate) mod dedup;
 pub(crate) mod delayed;
+pub(crate) mod ending;
 pub(crate) mod features;
 pub(crate) mod free;
 pub(crate) mod groups;

@@ -68,9 +68,8 @@ pub struct Store {
     pub(crate) sessions: Sessions,
     pub(crate) uses: Uses,
     pub(crate) schedule: Schedule,
-    pub(crate) short_of_memory: bool,
-    /// The bytes that the jobs of each queue may have then.
-    pub(crate) jobs_share: Option<usize>,
+    /// While memory is short, the bytes that the jobs of each queue may have.
+    pub(crate) shortage: Option<usize>,
     /// Working memory for puts. `None` before the first use, and while a put uses it.
     pub(crate) scratch: Option<Box<Scratch>>,
     /// Random numbers for back-offs.
@@ -121,8 +120,7 @@ impl Store {
             sessions: Sessions::default(),
             uses: Uses::default(),
             schedule: Schedule::new(),
-            short_of_memory: false,
-            jobs_share: None,
+            shortage: None,
             scratch: None,
             random: Random::new(seed),
             selection: Selection::default(),

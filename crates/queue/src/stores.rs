@@ -284,6 +284,11 @@ impl Stores {
         requests
     }
 
+    /// Lets a peer keep its pushed messages for a moment: see [`Store::spare`].
+    pub fn spare(&mut self, shard: u8, peer: u64, now: Now) {
+        self.with_peer((shard, peer), |store| store.spare((shard, peer), now));
+    }
+
     /// Divides so many bytes among the queues that track jobs, as long as memory is short. Each
     /// forgets some of its oldest outcomes if it has more.
     pub fn limit_jobs(&mut self, bytes: usize) {

@@ -18,6 +18,7 @@ Examples:
   ringway queue finish jobs 4294967296 0 --failed 'no route' --delay 30s
   ringway queue finish jobs 4294967296 0 --failed 'no such user' --traceback - --reject < log
   ringway queue finish jobs 4294967296 0 --progress '40 %'
+  ringway queue finish jobs 4294967296 0 --postpone 10m
   ringway queue finish jobs 4294967296 1-9 --not-begun
 
 The server passes the result or the error on to the caller or workflow that waits for it, so the \
@@ -43,6 +44,11 @@ pub struct FinishArguments {
     #[arg(long, group = "outcome")]
     not_begun: bool,
 
+    /// The job runs again after this time, and this delivery does not count
+    #[arg(long, value_name = "DURATION", group = "outcome", allow_hyphen_values = true,
+        value_parser = Span::within(0, u32::MAX.into()))]
+    postpone: Option<Span>,
+
     /// The job continues, and its caller gets this message; `-` for stdin
     #[arg(long, value_name = "MESSAGE", group = "outcome", allow_negative_numbers = true)]
     progress: Option<OsString>,
@@ -62,12 +68,17 @@ pub struct FinishArguments {
     reject: bool,
 }
 
-const NO_FAILURE: [&str; 3] = ["done", "not_begun", "progress"];
+const NO_FAILURE: [&str; 4] = ["done", "not_begun", "postpone", "progress"];
 
 pub fn run(session: &mut Session, arguments: &FinishArguments) -> Outcome {
     let LeaseArguments { name, lease, ranges } = &arguments.messages;
     if !arguments.not_begun && !matches!(ranges.0[..], [Range { count: 1, .. }]) {
         return Err(Failure::usage("this outcome is that of one message", "name one index"));
+    }
+    if let Some(Span(delay)) = arguments.postpone {
+        let lease = (session.open(name)?, LeaseId(*lease));
+        let settlement = session.client.postpone_lease(lease, ranges.0[0].first, delay);
+        return report(session, settlement.map_err(failure)?, "postponed");
     }
     let given = [&arguments.done, &arguments.progress, &arguments.traceback];
     let bytes = given.into_iter().flatten().next().map(|given| payload(given)).transpose()?;

@@ -238,6 +238,9 @@ impl Putting<'_> {
         if let Some(PlacedJob { id, existed, .. }) = &self.job {
             self.session.print_id(id)?;
             let sentence = match existed {
+                true if self.arguments.message.dedup_id.is_some() => {
+                    format!("{name} knows job {id} or its --dedup-id, so nothing was stored")
+                }
                 true => format!("job {id} is in {name} already, so nothing was stored"),
                 false => format!("put job {id} to {name}, acknowledged {how}"),
             };

@@ -69,7 +69,8 @@ pub fn run(session: &mut Session, arguments: &RequestArguments) -> Outcome {
         }
         Err(Error::JobFailed { error }) => {
             let sentence = format!("the job has failed: {}", terminal::line(&error));
-            let remedy = format!("see `ringway queue browse {name}.dead --json`");
+            let remedy =
+                format!("if a worker has failed, see `ringway queue browse {name}.dead --json`");
             return Err(Failure::failed(sentence, remedy).named("JobFailed"));
         }
         answer => answer.map_err(failure)?,

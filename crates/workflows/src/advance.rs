@@ -93,7 +93,9 @@ impl Turn<'_> {
     pub(crate) fn begin(&mut self, at: usize, attempt: u32) {
         let count = match self.definition.steps[at].each {
             None => Ok(1),
-            Some(list) => items(self.definition, self.instance, list).map(|items| items.len()),
+            Some(list) => {
+                items(self.definition, self.instance, (list, false)).map(|items| items.len())
+            }
         };
         match count {
             Ok(count @ ..=ITEMS_MAX) => {
@@ -116,7 +118,7 @@ impl Turn<'_> {
             return Task::new(attempt, until_ms);
         }
         // A signal counts during the pause too.
-        let wait_ms = step.timeout_ms + if attempt > 1 { step.pause_ms } else { 0 };
+        let wait_ms = step.timeout_ms + if attempt > 1 { step.pause_ms.unwrap_or(0) } else { 0 };
         let until_ms = if step.timeout_ms == 0 { 0 } else { self.now.ms + wait_ms };
         Task { progress: Progress::Sent, ..Task::new(attempt, until_ms) }
     }

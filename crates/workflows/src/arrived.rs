@@ -1,7 +1,9 @@
 //! What a message means that has arrived in the queue of a workflow.
 
-use ringway_protocol::record::{CORRELATION, PART, REPLY_TO, RESTRICTED};
+use ringway_protocol::record::{CORRELATION, FINAL, PART, REPLY_TO, RESTRICTED};
 use ringway_protocol::{QueueName, Record};
+
+use crate::messages::is_id;
 
 /// A message that has arrived in the queue of a workflow.
 #[derive(PartialEq, Eq, Debug)]
@@ -9,7 +11,7 @@ pub enum Arrived<'a> {
     /// Starts an instance.
     Start {
         /// The id that the producer has chosen.
-        key: Option<&'a [u8]>,
+        id: Option<&'a str>,
         /// Where the result goes, and its correlation.
         caller: Option<(&'a str, &'a [u8])>,
         /// `None` if it is longer than 64 KiB.
@@ -17,6 +19,8 @@ pub enum Arrived<'a> {
     },
     Result(Place<'a>, &'a [u8]),
     Failed(Place<'a>, String),
+    /// The step was cancelled, rejected or removed, so it must not be sent again.
+    Ended(Place<'a>, String),
     /// Progress reports, and answers that belong to nothing.
     Nothing,
 }
@@ -31,11 +35,18 @@ pub struct Place<'a> {
 }
 
 impl<'a> Place<'a> {
-    fn read(correlation: &'a [u8]) -> Option<Self> {
+    pub fn read(correlation: &'a [u8]) -> Option<Self> {
         let mut fields = std::str::from_utf8(correlation).ok()?.rsplitn(4, '/');
         let (task, attempt) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
         Some(Self { step: fields.next()?, id: fields.next()?, attempt, task })
     }
+}
+
+/// Returns the id of the instance that a message starts, if its producer has chosen one: the id of
+/// the message, or else its key.
+pub fn id_of_start<'a>(record: &Record<'a>) -> Option<&'a str> {
+    let chosen = [record.own_id(), record.traits().key].into_iter().flatten();
+    chosen.filter_map(|id| std::str::from_utf8(id).ok()).find(|id| is_id(id))
 }
 
 impl<'a> Arrived<'a> {
@@ -53,7 +64,7 @@ impl<'a> Arrived<'a> {
             let caller = reply_to.filter(|_| find(RESTRICTED).is_none());
             let caller = caller.and_then(|queue| QueueName::check(queue).ok());
             return Self::Start {
-                key: record.traits().key.or(record.own_id()),
+                id: id_of_start(record),
                 caller: caller.map(|queue| (queue, correlation.unwrap_or_default())),
                 input: record.blob().is_none().then_some(record.payload),
             };
@@ -65,7 +76,8 @@ impl<'a> Arrived<'a> {
             }
             None => Self::Result(place, record.payload),
             Some(b"failed") => {
-                Self::Failed(place, String::from_utf8_lossy(record.payload).into_owned())
+                let end = if find(FINAL).is_some() { Self::Ended } else { Self::Failed };
+                end(place, String::from_utf8_lossy(record.payload).into_owned())
             }
             Some(_) => Self::Nothing,
         }
@@ -102,10 +114,11 @@ mod tests {
 
     #[test]
     fn any_other_message_starts_an_instance() {
-        let start = |key, caller| Arrived::Start { key, caller, input: Some(b"payload") };
+        let start = |id, caller| Arrived::Start { id, caller, input: Some(b"payload") };
         check(&[], start(None, None));
-        check(&[Attribute::Key(b"4711")], start(Some(&b"4711"[..]), None));
+        check(&[Attribute::Key(b"4711")], start(Some("4711"), None));
         let header = |name, value| Attribute::Header { name, value };
+        check(&[Attribute::Key(b"ann"), header(record::ID, b"4711")], start(Some("4711"), None));
         let call = [header(REPLY_TO, b"replies"), header(CORRELATION, b"7")];
         check(&call, start(None, Some(("replies", b"7"))));
         check(&[call[0], call[1], header(RESTRICTED, b"1")], start(None, None));

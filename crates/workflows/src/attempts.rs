@@ -1,9 +1,17 @@
 //! Attempts of tasks that end without a result: they fail, take too long, are repeated by hand, or
 //! are cancelled. The message of such an attempt is withdrawn.
 
+use ringway_protocol::{Code, Rejection};
+
 use crate::advance::{LONG_INPUT, Turn};
 use crate::instance::{Part, Stage, Status};
-use crate::task::{Progress, Task, Trouble, Withdrawal};
+use crate::messages::CANCELLED;
+use crate::task::{Progress, Stored, Task, Trouble, Withdrawal};
+
+pub(crate) const NOT_NEEDED: Rejection =
+    Rejection::new(Code::Conflict, "the workflow does not need this step any more");
+const STILL_UNDER_WAY: Rejection =
+    Rejection::new(Code::Paused, "the workflow has not got the failure of this step yet");
 
 impl Turn<'_> {
     /// Notes that the current attempt of a task is not needed any more. Its message leaves its
@@ -35,26 +43,56 @@ impl Turn<'_> {
     /// Notes that a worker or a child instance has reported the failure of an attempt. Returns
     /// false if that attempt is not under way.
     pub fn fail(&mut self, (at, task): (usize, usize), attempt: u32, why: &[u8]) -> bool {
-        let state = self.instance.steps[at].tasks.get(task);
-        if !self.instance.status.is_open()
-            || state.is_none_or(|state| state.attempt != attempt || !state.progress.is_under_way())
-        {
+        if !self.is_under_way((at, task), attempt) {
             return false;
         }
         // The message is about to become a dead letter, so it is not withdrawn. A child that has
         // failed stays if no other one replaces it, so that it can be repaired.
         let step = &self.definition.steps[at];
-        if step.starts_workflow() && attempt <= step.retries {
+        if step.starts_workflow() && step.is_repeated_after(attempt) {
             self.withdraw((at, task));
         }
         self.try_again((at, task), why);
         true
     }
 
+    /// Returns true if the instance waits for this attempt of a task.
+    pub fn is_under_way(&self, (at, task): (usize, usize), attempt: u32) -> bool {
+        let state = self.instance.steps[at].tasks.get(task);
+        self.instance.status.is_open()
+            && state.is_some_and(|state| state.attempt == attempt && state.progress.is_under_way())
+    }
+
+    /// Lets a task wait for the message of its last attempt again, which has returned from the dead
+    /// letters. Refuses any other message with `Conflict`.
+    pub fn adopt(
+        &mut self,
+        (at, task): (usize, usize),
+        attempt: u32,
+        message: Stored,
+    ) -> Result<(), Rejection> {
+        let state = self.instance.steps[at].tasks.get(task).filter(|it| it.attempt == attempt);
+        match state.filter(|_| self.instance.status.is_open()) {
+            Some(state) if state.message() == Some(message) => return Ok(()),
+            Some(state) if is_halted(state) => {}
+            Some(state) if state.progress.is_under_way() => return Err(STILL_UNDER_WAY),
+            _ => return Err(NOT_NEEDED),
+        }
+        let mut state = self.attempt(at, attempt);
+        state.note_sent(Some(message));
+        *self.instance.task((at, task)) = state;
+        self.task_changed(at, task);
+        if self.instance.steps[at].tasks.iter().all(|it| it.progress != Progress::Failed) {
+            self.enter(at, Stage::Running);
+        }
+        self.resume();
+        Ok(())
+    }
+
     /// Begins the next attempt of a task, or fails it if it has none left.
     fn try_again(&mut self, (at, task): (usize, usize), why: &[u8]) {
         let attempt = self.instance.task((at, task)).attempt;
-        if attempt <= self.definition.steps[at].retries {
+        if self.definition.steps[at].is_repeated_after(attempt) {
             *self.instance.task((at, task)) = self.attempt(at, attempt + 1);
             return self.task_changed(at, task);
         }
@@ -146,7 +184,7 @@ impl Turn<'_> {
             self.withdraw_step(at);
             for (index, task) in self.instance.steps[at].tasks.iter_mut().enumerate() {
                 if task.progress.is_under_way() {
-                    task.end(Progress::Failed, b"the workflow was cancelled");
+                    task.end(Progress::Failed, CANCELLED);
                     self.changed.push(Part::Task(at as u16, index as u16));
                 }
             }

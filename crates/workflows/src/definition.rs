@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use ringway_protocol::QueueName;
+use ringway_protocol::name::DEAD_LETTER_SUFFIX;
+use ringway_protocol::record::check_label;
 use ringway_values::{file, lookalike};
 use serde::Deserialize;
 use toml::Value;
@@ -17,6 +19,10 @@ pub const STEPS_MAX: usize = 100;
 const STEP_NAME_BYTES_MAX: usize = 64;
 /// How long finished instances can be looked up, unless the definition sets another time.
 const KEEP_MS: u64 = 7 * 86_400_000;
+
+/// The first and the longest pause before a further attempt, unless the step sets one.
+const PAUSE_MS: u64 = 1_000;
+const PAUSE_MS_MAX: u64 = 30_000;
 
 /// A valid definition.
 #[derive(Clone, PartialEq, Debug)]
@@ -48,9 +54,12 @@ pub struct Step {
     pub at: Option<At>,
     /// How long an attempt may take; 0 for any time.
     pub timeout_ms: u64,
-    pub retries: u32,
+    /// How often it is sent again. If this is given, each of its messages has one delivery.
+    pub retries: Option<u32>,
     /// The pause before each further attempt.
-    pub pause_ms: u64,
+    pub pause_ms: Option<u64>,
+    /// The task of `ringway.Tasks` that it calls.
+    pub task: Option<String>,
 }
 
 /// Who does the work of a step.
@@ -90,9 +99,9 @@ struct Written {
     delay: Option<String>,
     at: Option<String>,
     timeout: Option<String>,
-    #[serde(default)]
-    retries: u32,
+    retries: Option<u32>,
     pause: Option<String>,
+    task: Option<String>,
 }
 
 /// Reads a length of time in milliseconds.
@@ -159,6 +168,29 @@ impl Definition {
         steps.chain(self.finished.as_deref())
     }
 
+    /// Returns true if a step names a task, which earlier versions cannot read.
+    pub fn has_tasks(&self) -> bool {
+        self.steps.iter().any(|step| step.task.is_some())
+    }
+
+    /// Refuses a definition that cannot work for the workflow with this name.
+    pub(crate) fn check_for(&self, name: &str) -> Result<(), String> {
+        if self.finished.as_deref().and_then(|it| it.strip_suffix(crate::SUFFIX)) == Some(name) {
+            return Err("finished: each finished instance would start itself again".into());
+        }
+        let flaw = |step: &Step| {
+            if step.work.queue().is_some_and(|it| it.ends_with(DEAD_LETTER_SUFFIX)) {
+                Some("a queue of dead letters returns no results")
+            } else if step.each.is_some_and(|list| self.steps[list].work == Work::Time) {
+                Some("each: a step that only waits has no list as its result")
+            } else {
+                None
+            }
+        };
+        let flawed = self.steps.iter().find_map(|step| Some((&step.name, flaw(step)?)));
+        flawed.map_or(Ok(()), |(name, flaw)| Err(format!("step '{name}': {flaw}")))
+    }
+
     /// Returns the index of a step.
     pub fn find(&self, name: &str) -> Option<usize> {
         self.steps.iter().position(|step| step.name == name)
@@ -179,6 +211,17 @@ impl Step {
     /// Returns true if a client sends the result as a signal.
     pub fn is_signal(&self) -> bool {
         self.work == Work::Signal
+    }
+
+    /// Returns true if the step is sent again after this attempt has failed.
+    pub fn is_repeated_after(&self, attempt: u32) -> bool {
+        attempt <= self.retries.unwrap_or(0)
+    }
+
+    /// Returns the milliseconds before a further attempt. By default they double, like the pauses
+    /// of other jobs.
+    pub fn pause_before(&self, attempt: u32) -> u64 {
+        self.pause_ms.unwrap_or((PAUSE_MS << attempt.saturating_sub(2).min(16)).min(PAUSE_MS_MAX))
     }
 
     /// Returns true if its messages start instances of another workflow.
@@ -302,6 +345,12 @@ impl Written {
         if self.each.is_some() && self.choose {
             return Err("a step with several results cannot choose the next steps".into());
         }
+        if let Some(task) = &self.task {
+            if work.queue().is_none_or(|queue| queue.ends_with(crate::SUFFIX)) {
+                return Err("a step with a task needs the queue of the pool that runs it".into());
+            }
+            check_label(task.as_bytes()).or(Err("task: a name has 1 to 255 bytes of text"))?;
+        }
         let is_wanted =
             |at: &usize| self.results.as_ref().is_none_or(|names| names.contains(&placed[*at]));
         Ok(Step {
@@ -316,7 +365,8 @@ impl Written {
             at,
             timeout_ms: span("timeout", &self.timeout)?,
             retries: self.retries,
-            pause_ms: span("pause", &self.pause)?,
+            pause_ms: self.pause.is_some().then(|| span("pause", &self.pause)).transpose()?,
+            task: self.task,
         })
     }
 }
@@ -398,6 +448,8 @@ mod tests {
             ("[a]\nqueue = 'q\u{a0}'", "the text has a no-break space"),
             ("[a]\nqueue = 'q'\ntimeout = '200 years'", "longer than 100 years"),
             ("[a]\nqueue = 'q'\nat = 2026-12-24T08:00:00", "write one with its zone"),
+            ("[a]\nsignal = true\ntask = 'mail'", "a step with a task needs the queue"),
+            ("[a]\nqueue = 'q'\ntask = ''", "task: a name has"),
             ("[a]\nqueue = 'q'\nat = 7", "at: '7' is not a time"),
         ] {
             let why = Definition::parse(text).expect_err(text);

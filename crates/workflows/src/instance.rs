@@ -2,7 +2,7 @@
 //! changed.
 
 use ringway_protocol::bytes::{Append, Reader, text};
-use ringway_protocol::{QueueId, Rejection};
+use ringway_protocol::{Code, QueueId, Rejection};
 
 use crate::definition::Definition;
 use crate::task::{Stored, Task, Withdrawal};
@@ -86,6 +86,34 @@ pub struct Caller {
     pub correlation: Box<[u8]>,
 }
 
+/// What an instance has from its start, besides its input. Empty texts stand for none.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Origin {
+    /// The tenant of its steps.
+    pub tenant: Box<str>,
+    /// Their priority.
+    pub priority: u8,
+    /// The user who has started it, if that user may only put.
+    pub owner: Box<str>,
+    /// Whether its cancellation also stops the steps that run.
+    pub(crate) stops: bool,
+}
+
+impl Origin {
+    /// Refuses the start of another tenant or user that has the id of this instance.
+    ///
+    /// # Errors
+    /// `Conflict`.
+    pub fn check_repeat(&self, tenant: &str, owner: &str) -> Result<(), Rejection> {
+        let differs = |old: &str, new: &str| !new.is_empty() && old != new;
+        if differs(&self.tenant, tenant) || differs(&self.owner, owner) {
+            let sentence = "an instance of another tenant or user has this id: choose another one";
+            return Err(Rejection::new(Code::Conflict, sentence));
+        }
+        Ok(())
+    }
+}
+
 /// One run of a workflow.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Instance {
@@ -99,6 +127,8 @@ pub struct Instance {
     pub forget_ms: u64,
     pub caller: Option<Box<Caller>>,
     pub input: Box<[u8]>,
+    /// `None` for the default.
+    pub origin: Option<Box<Origin>>,
     /// After the steps of the definition comes one that tells the end of the instance: its first
     /// task answers the caller, and its second one is for the queue of finished instances.
     pub steps: Box<[StepState]>,
@@ -125,6 +155,8 @@ pub struct Shed {
 pub enum Part {
     Head,
     Input,
+    /// Since format 9.
+    Origin,
     Step(u16),
     Task(u16, u16),
 }
@@ -134,6 +166,7 @@ impl Part {
         match self {
             Self::Head => 0,
             Self::Input => 1,
+            Self::Origin => 2,
             Self::Step(step) => 2 << 32 | u64::from(step) << 16,
             Self::Task(step, task) => 3 << 32 | u64::from(step) << 16 | u64::from(task),
         }
@@ -144,6 +177,7 @@ impl Part {
         match (number >> 32, step, task) {
             (0, 0, 0) => Some(Self::Head),
             (0, 0, 1) => Some(Self::Input),
+            (0, 0, 2) => Some(Self::Origin),
             (2, step, 0) => Some(Self::Step(step)),
             (3, step, task) => Some(Self::Task(step, task)),
             _ => None,
@@ -169,6 +203,7 @@ impl Instance {
             forget_ms: 0,
             caller: caller.map(Box::new),
             input: input.into(),
+            origin: None,
             steps: vec![StepState::default(); definition.steps.len() + 1].into(),
             withdrawals: Vec::new(),
             shed: Vec::new(),
@@ -186,6 +221,7 @@ impl Instance {
             forget_ms: 0,
             caller: None,
             input: Box::default(),
+            origin: None,
             steps: Box::default(),
             withdrawals: Vec::new(),
             shed: Vec::new(),
@@ -204,7 +240,8 @@ impl Instance {
             let tasks = (0..step.tasks.len()).map(move |task| Part::Task(at as u16, task as u16));
             std::iter::once(Part::Step(at as u16)).chain(tasks)
         });
-        [Part::Head, Part::Input].into_iter().chain(steps)
+        let origin = self.origin.is_some().then_some(Part::Origin);
+        [Part::Head, Part::Input].into_iter().chain(origin).chain(steps)
     }
 
     /// Appends the encoding of a part.
@@ -221,6 +258,11 @@ impl Instance {
                 }
             }
             Part::Input => out.extend_from_slice(&self.input),
+            Part::Origin => {
+                let Origin { tenant, priority, owner, stops } = self.origin();
+                out.extend([*priority, u8::from(*stops), tenant.len() as u8]);
+                out.extend(tenant.bytes().chain(owner.bytes()));
+            }
             Part::Step(at) => {
                 let step = &self.steps[usize::from(at)];
                 out.u64s([step.since_ms]);
@@ -259,6 +301,12 @@ impl Instance {
                 }
             }
             Part::Input => self.input = bytes.into(),
+            Part::Origin => {
+                let (priority, stops, length) = (reader.u8()?, reader.u8()? != 0, reader.u8()?);
+                let tenant = text(reader.bytes(length.into())?)?.into();
+                let owner = text(reader.rest())?.into();
+                self.origin = Some(Box::new(Origin { tenant, priority, owner, stops }));
+            }
             Part::Step(at) => {
                 let step = self.steps.get_mut(usize::from(at)).ok_or(UNFIT)?;
                 step.since_ms = reader.u64()?;
@@ -283,6 +331,12 @@ impl Instance {
         Ok(())
     }
 
+    /// Returns its tenant, priority and owner.
+    pub fn origin(&self) -> &Origin {
+        static NONE: std::sync::LazyLock<Origin> = std::sync::LazyLock::new(Origin::default);
+        self.origin.as_deref().unwrap_or(&NONE)
+    }
+
     /// Returns all tasks with the indices of their step and of themselves.
     pub fn tasks(&self) -> impl Iterator<Item = ((usize, usize), &Task)> {
         self.steps.iter().enumerate().flat_map(|(at, step)| {
@@ -299,6 +353,7 @@ impl Instance {
     pub fn has(&self, part: Part) -> bool {
         match part {
             Part::Head | Part::Input => true,
+            Part::Origin => self.origin.is_some(),
             Part::Step(step) => usize::from(step) < self.steps.len(),
             Part::Task(step, task) => {
                 let step = self.steps.get(usize::from(step));
@@ -326,7 +381,7 @@ pub fn replace_queues(
     let (mut reader, mut out) = (Reader::new(bytes), Vec::with_capacity(bytes.len()));
     let replace = |message: Stored| Stored { queue: new_id(message.queue), ..message };
     match Part::from_number(part).ok_or(UNFIT)? {
-        Part::Head | Part::Input => out.extend_from_slice(bytes),
+        Part::Head | Part::Input | Part::Origin => out.extend_from_slice(bytes),
         Part::Step(_) => {
             out.u64s([reader.u64()?]);
             out.u32s([reader.u32()?, reader.u32()?]);
@@ -375,10 +430,10 @@ mod tests {
 
     #[test]
     fn every_part_has_its_number() {
-        for part in [Part::Head, Part::Input, Part::Step(0), Part::Step(99), Part::Task(7, 999)] {
+        for part in [Part::Head, Part::Origin, Part::Step(0), Part::Step(99), Part::Task(7, 999)] {
             assert_eq!(Part::from_number(part.number()), Some(part));
         }
         assert_eq!(Part::from_number(4 << 32), None);
-        assert_eq!(Part::from_number(2), None);
+        assert_eq!(Part::from_number(3), None);
     }
 }

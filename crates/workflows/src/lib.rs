@@ -45,9 +45,11 @@ mod workflow;
 #[cfg(feature = "engine")]
 pub use advance::Now;
 #[cfg(feature = "engine")]
+pub use arrived::id_of_start;
+#[cfg(feature = "engine")]
 pub use definition::{DEFINITION_BYTES_MAX, Definition};
 #[cfg(feature = "engine")]
-pub use instance::{Shed, replace_queues};
+pub use instance::{Origin, Shed, replace_queues};
 #[cfg(feature = "engine")]
 pub use messages::fingerprint;
 #[cfg(feature = "engine")]

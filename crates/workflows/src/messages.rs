@@ -11,19 +11,23 @@ use std::collections::btree_map::Entry;
 use ringway_protocol::limits::{
     ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_BYTES_MAX, PAYLOAD_BYTES_MAX,
 };
-use ringway_protocol::record::{CORRELATION, PART, REPLY_TO, RUN};
+use ringway_protocol::record::{
+    ATTEMPTS, CORRELATION, FINAL, PART, REPEATS, REPLY_TO, RUN, TASK, TENANT,
+};
 use ringway_protocol::{Attribute, record};
 
 use crate::SUFFIX;
 use crate::advance::Now;
 use crate::definition::{At, Definition, Step};
-use crate::instance::{Caller, Instance, Stage, Status};
-use crate::results::{items, outcome, result};
+use crate::instance::{Caller, Instance, Origin, Stage, Status};
+use crate::results::{call_of, items, outcome, result};
 use crate::show::reason;
 use crate::times::moment_ms;
 
 /// Longest id of an instance.
 pub const ID_BYTES_MAX: usize = 128;
+/// The error of a cancelled instance, and of its steps.
+pub const CANCELLED: &[u8] = b"the workflow was cancelled";
 /// Instances that may start each other at once, without other work or a delay between them.
 const NESTED_MAX: u32 = 16;
 /// The beginning of the headers with the results of earlier steps.
@@ -36,6 +40,11 @@ const OMITTED: &str = "ringway-omitted";
 const ATTRIBUTE_BYTES: usize = 3;
 const HEADER_BYTES: usize = ATTRIBUTE_BYTES + 1;
 
+/// Returns true if an instance can have this id.
+pub fn is_id(id: &str) -> bool {
+    (1..=ID_BYTES_MAX).contains(&id.len()) && !id.chars().any(char::is_control)
+}
+
 /// Where a message goes, and the message as a record.
 pub struct Outgoing {
     pub queue: String,
@@ -46,7 +55,7 @@ pub struct Outgoing {
 
 /// The lists of which each item gets a message, by the step that has the list as its result. They
 /// are read once for several messages.
-pub type Lists = BTreeMap<usize, Vec<Vec<u8>>>;
+pub type Lists = BTreeMap<(usize, bool), Vec<Vec<u8>>>;
 
 /// Returns until when an attempt waits before it is sent, by the monotonic clock and by the wall
 /// clock, of which one is 0. Fails if the result that should be its time is none.
@@ -59,11 +68,14 @@ pub fn wait(
     let at_ms = match step.at {
         Some(At::Ms(at_ms)) => at_ms,
         Some(At::Result(step)) => {
-            moment_ms(&String::from_utf8_lossy(&result(definition, instance, step)))?
+            // A task returns its time as JSON.
+            let result = result(definition, instance, step);
+            let text = serde_json::from_slice::<String>(&result);
+            moment_ms(&text.unwrap_or_else(|_| String::from_utf8_lossy(&result).into()))?
         }
         None => 0,
     };
-    let delay_ms = if attempt == 1 { step.delay_ms } else { step.pause_ms };
+    let delay_ms = if attempt == 1 { step.delay_ms } else { step.pause_before(attempt) };
     if at_ms > now.wall_ms {
         return Ok(Some((0, at_ms)));
     }
@@ -78,6 +90,8 @@ pub fn payload(
 ) -> Result<Vec<u8>, String> {
     Ok(match (definition.steps[at].each, definition.steps[at].input) {
         (Some(list), _) => {
+            // A task has to tell the text "3" from the number.
+            let list = (list, definition.steps[at].task.is_some());
             let items = match lists.entry(list) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(new) => new.insert(items(definition, instance, list)?),
@@ -113,8 +127,26 @@ pub fn message(
         Attribute::Header { name: REPLY_TO, value: flow.as_bytes() },
         Attribute::Header { name: RUN, value: run.as_bytes() },
     ];
-    let names = CORRELATION.len() + REPLY_TO.len() + RUN.len();
-    let used = 3 * HEADER_BYTES + names + correlation.len() + flow.len() + run.len();
+    let Origin { tenant, priority, .. } = instance.origin();
+    // The workflow makes the further attempts, so the queue must not multiply them.
+    let retries = step.retries.filter(|_| child.is_none());
+    let headers = [
+        (TENANT, Some(tenant.as_bytes()).filter(|it| !it.is_empty())),
+        (TASK, step.task.as_deref().map(str::as_bytes)),
+        (ATTEMPTS, retries.map(|_| &b"1"[..])),
+        (REPEATS, retries.filter(|retries| attempt <= *retries).map(|_| &b"1"[..])),
+    ];
+    attributes.extend(
+        headers
+            .into_iter()
+            .filter_map(|(name, value)| Some(Attribute::Header { name, value: value? })),
+    );
+    attributes.extend((*priority > 0).then_some(Attribute::Priority(*priority)));
+    let bytes = |attribute: &Attribute<'_>| match attribute {
+        Attribute::Header { name, value } => HEADER_BYTES + name.len() + value.len(),
+        _ => ATTRIBUTE_BYTES + 1,
+    };
+    let used: usize = attributes.iter().map(bytes).sum();
     // An instance gets only the payload of its message.
     let results = match &child {
         None => results((definition, instance), at, ATTRIBUTES_BYTES_MAX - used)?,
@@ -122,7 +154,10 @@ pub fn message(
     };
     attributes.extend(results.iter().map(|(name, value)| Attribute::Header { name, value }));
     attributes.extend(child.as_ref().map(|child| Attribute::Key(child.as_bytes())));
-    let payload = payload((definition, instance), (at, task), lists)?;
+    let mut payload = payload((definition, instance), (at, task), lists)?;
+    if let Some(name) = &step.task {
+        payload = call_of(name, &payload);
+    }
     write(step.work.queue().ok_or("the step has no queue")?, &attributes, &payload)
 }
 
@@ -231,7 +266,7 @@ fn end(
 ) -> Result<Outgoing, String> {
     let (mut payload, mut has_failed) = match instance.status {
         Status::Done => (outcome(definition, instance), false),
-        Status::Cancelled => (b"the workflow was cancelled".to_vec(), true),
+        Status::Cancelled => (CANCELLED.to_vec(), true),
         _ => (reason(definition, instance).unwrap_or_default().into_bytes(), true),
     };
     if payload.len() > PAYLOAD_BYTES_MAX {
@@ -266,5 +301,7 @@ pub fn answer(
     let run = of_parent(id).map(|(run, _)| run.as_bytes());
     attributes.extend(run.map(|value| Attribute::Header { name: RUN, value }));
     attributes.extend(has_failed.then_some(Attribute::Header { name: PART, value: b"failed" }));
+    let is_final = run.is_some() && has_failed && payload == CANCELLED;
+    attributes.extend(is_final.then_some(Attribute::Header { name: FINAL, value: b"1" }));
     Ok(Outgoing { is_answer: true, ..write(&caller.queue, &attributes, payload)? })
 }

@@ -11,18 +11,18 @@ use crate::instance::{Instance, Stage};
 use crate::words::fields;
 
 /// Returns the items of the result of a step, which must be a list. A text is passed as its
-/// characters, every other item as it is written.
+/// characters, every other item as it is written. With `as_json`, so does a text.
 pub fn items(
     definition: &Definition,
     instance: &Instance,
-    step: usize,
+    (step, as_json): (usize, bool),
 ) -> Result<Vec<Vec<u8>>, String> {
     let (list, name) = (result(definition, instance, step), &definition.steps[step].name);
     let list = list.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&list);
     let items: Vec<&RawValue> = serde_json::from_slice(list)
         .map_err(|why| format!("the result of step '{name}' is no list in JSON: {why}"))?;
     let item = |item: &RawValue| match item.get() {
-        text if text.starts_with('"') => serde_json::from_str(text)
+        text if text.starts_with('"') && !as_json => serde_json::from_str(text)
             .map(String::into_bytes)
             .map_err(|why| format!("a text in the result of step '{name}' is invalid: {why}")),
         other => Ok(other.into()),
@@ -54,6 +54,18 @@ pub fn outcome(definition: &Definition, instance: &Instance) -> Vec<u8> {
         |at: usize| (&definition.steps[at].name, Json::of(&result(definition, instance, at)));
     let results: std::collections::BTreeMap<_, _> = last.into_iter().map(named).collect();
     serde_json::to_vec(&results).expect("texts are written to memory")
+}
+
+/// Returns the payload that calls a task of `ringway.Tasks` with one argument, or with none for an
+/// empty payload.
+pub fn call_of(task: &str, payload: &[u8]) -> Vec<u8> {
+    #[derive(Serialize)]
+    struct Call<'a> {
+        task: &'a str,
+        args: Vec<Json>,
+    }
+    let args = Vec::from_iter((!payload.is_empty()).then(|| Json::of(payload)));
+    serde_json::to_vec(&Call { task, args }).expect("texts are written to memory")
 }
 
 /// A result within JSON: as it is if it is JSON, otherwise as a text, or as `{"base64": "…"}` if it

@@ -57,13 +57,27 @@ pub struct Start {
     /// The same if it is no text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub input_base64: Option<String>,
+    /// The tenant of its steps.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
+    /// Their priority.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub priority: u8,
+    /// The user who starts it, if that user may only put. The server sets this.
+    #[serde(skip)]
+    pub owner: Option<String>,
+}
+
+/// Earlier servers refuse fields that they do not know.
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 impl Start {
     /// The start of an instance with any payload.
     pub fn new(id: String, input: &[u8]) -> Self {
         let (input, input_base64) = fields(input);
-        Self { id, input, input_base64 }
+        Self { id, input, input_base64, ..Self::default() }
     }
 }
 
@@ -108,6 +122,9 @@ pub struct Retry {
 pub struct Cancel {
     /// The id of the instance.
     pub id: String,
+    /// Whether pools also stop the steps that they have begun.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub stop: bool,
 }
 
 /// Which instances to list.

@@ -23,16 +23,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::rc::Rc;
 
-use ringway_protocol::record::RUN;
-use ringway_protocol::{Code, Record};
+use ringway_protocol::bytes::Reader;
+use ringway_protocol::record::{CORRELATION, RUN};
+use ringway_protocol::{Code, QueueId, Record, Rejection};
 
+use self::starting::{Beginning, origin_of};
 use crate::advance::{Now, Turn};
 use crate::arrived::{Arrived, Place};
+use crate::attempts::NOT_NEEDED;
 use crate::definition::Definition;
-use crate::instance::{Caller, Instance, Status};
+use crate::instance::{Caller, Instance, Origin, Part, Status};
 use crate::messages::run;
 use crate::show::is_stuck;
-use crate::task::Progress;
+use crate::task::{Progress, Stored};
 
 /// Milliseconds until an instance is looked at again that could not tell its end in time.
 const FORGET_AGAIN_MS: u64 = 60_000;
@@ -165,6 +168,8 @@ impl Marks {
 pub struct Workflow {
     /// Whether finished instances drop their payloads, because the recorded changes are stored.
     pub sheds: bool,
+    /// Whether all hosts can read the [`Origin`] of an instance. Otherwise instances have none.
+    pub stores_origins: bool,
     versions: BTreeMap<u32, Version>,
     instances: BTreeMap<Rc<str>, Instance>,
     /// Instances with messages that are due.
@@ -288,29 +293,85 @@ impl Workflow {
 
     /// Handles a message that has arrived in the queue of the workflow, with this sequence.
     pub fn arrive(&mut self, message: &Record<'_>, sequence: u64, now: Now, record: Recorder<'_>) {
-        let (place, result) = match Arrived::read(message) {
+        let arrived = Arrived::read(message);
+        let place = match arrived {
             Arrived::Nothing => return,
-            Arrived::Start { key, caller, input } => {
+            Arrived::Start { id, caller, input } => {
                 let caller = caller.map(|(queue, correlation)| Caller {
                     queue: queue.into(),
                     correlation: correlation.into(),
                 });
-                return self.start_by_message((key, sequence), input, caller, now, record);
+                let start = Beginning { input, caller, origin: origin_of(message) };
+                return self.start_by_message((id, sequence), start, now, record);
             }
-            Arrived::Result(place, result) => (place, Ok(result)),
-            Arrived::Failed(place, why) => (place, Err(why)),
+            Arrived::Result(place, _) | Arrived::Failed(place, _) | Arrived::Ended(place, _) => {
+                place
+            }
         };
-        let Place { id, step, attempt, task } = place;
-        self.change(id, now, record, |turn| {
-            let Some(at) = turn.definition.find(step) else { return false };
-            if message.header(RUN).is_some_and(|it| it != run(turn.instance).as_bytes()) {
-                return false;
+        self.change_task(place, message, now, record, |turn, task| match arrived {
+            Arrived::Result(_, result) => _ = turn.finish(task, place.attempt, result),
+            Arrived::Failed(_, why) => _ = turn.fail(task, place.attempt, why.as_bytes()),
+            Arrived::Ended(_, why) if turn.is_under_way(task, place.attempt) => {
+                turn.give_up(task, why.as_bytes());
             }
-            match result {
-                Ok(result) => turn.finish((at, task), attempt, result),
-                Err(why) => turn.fail((at, task), attempt, why.as_bytes()),
-            }
+            _ => {}
         });
+    }
+
+    /// Follows a step that has returned from the dead letters to the place in the payload of
+    /// `offer`.
+    ///
+    /// # Errors
+    /// `Conflict` if the step must not run, and another code if that is not known yet.
+    pub fn adopt(
+        &mut self,
+        offer: &Record<'_>,
+        now: Now,
+        record: Recorder<'_>,
+    ) -> Result<(), Rejection> {
+        let place = offer.header(CORRELATION).and_then(Place::read).ok_or(NOT_NEEDED)?;
+        let mut reader = Reader::new(offer.payload);
+        let message = Stored { queue: QueueId(reader.u64()?), sequence: reader.u64()? };
+        let adopt = |turn: &mut Turn<'_>, task| turn.adopt(task, place.attempt, message);
+        self.change_task(place, offer, now, record, adopt).unwrap_or(Err(NOT_NEEDED))
+    }
+
+    /// Changes the task to which an answer belongs, unless its instance is gone.
+    fn change_task<R>(
+        &mut self,
+        place: Place<'_>,
+        answer: &Record<'_>,
+        now: Now,
+        record: Recorder<'_>,
+        act: impl FnOnce(&mut Turn<'_>, (usize, usize)) -> R,
+    ) -> Option<R> {
+        self.change(place.id, now, record, |turn| {
+            let at = turn.definition.find(place.step)?;
+            let is_own = answer.header(RUN).is_none_or(|it| it == run(turn.instance).as_bytes());
+            is_own.then(|| act(turn, (at, place.task)))
+        })?
+    }
+
+    /// Returns the tenant, priority and owner of an instance.
+    pub fn origin(&self, id: &str) -> Option<&Origin> {
+        self.instances.get(id).map(Instance::origin)
+    }
+
+    /// Cancels an instance. With `stops`, the steps that workers have begun are stopped too, also
+    /// if it was cancelled before. Returns false if it is done or unknown.
+    pub fn cancel(&mut self, id: &str, stops: bool, now: Now, record: Recorder<'_>) -> bool {
+        let stops = stops && self.stores_origins;
+        let is_cancelled = self.change(id, now, record, |turn| {
+            turn.cancel();
+            let is_cancelled = turn.instance.status == Status::Cancelled;
+            if is_cancelled && stops && !turn.instance.origin().stops {
+                turn.instance.origin.get_or_insert_default().stops = true;
+                turn.instance.withdrawals.iter_mut().for_each(|it| it.is_asked = false);
+                turn.changed.push(Part::Origin);
+            }
+            is_cancelled
+        });
+        is_cancelled == Some(true)
     }
 
     /// Returns when time changes an instance next, in milliseconds of the monotonic clock. Since an

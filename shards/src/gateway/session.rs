@@ -29,6 +29,8 @@ pub(crate) struct Visitor {
     /// The names in the client's certificate.
     pub names: Vec<String>,
     pub is_encrypted: bool,
+    /// Why the host to which the client has connected is not ready, if that is another one.
+    pub unready: Option<Rejection>,
 }
 
 /// A user whose requests the connection has carried.
@@ -181,6 +183,11 @@ impl Session {
     /// any case.
     pub fn turned_away(&self) -> Option<Rejection> {
         self.state.turned_away
+    }
+
+    /// Returns why the follower is not ready that has passed this connection on.
+    pub fn unready(&self) -> Option<Rejection> {
+        self.state.visitor.unready
     }
 
     /// Returns the handle to the clocks and futures of the shard.

@@ -59,6 +59,8 @@ pub enum Handoff<S> {
     /// A peer of the sender is gone or does not wait any more. Its waiting requests must not take
     /// messages.
     Gone(u64),
+    /// The server is about to end a peer of the sender, which keeps its pushed messages.
+    Spared(u64),
     /// A peer of the receiver is gone, and this many of its waiting requests get no reply.
     Forgotten(u64, u32),
     /// Whether pushes to a peer of the sender are suspended, because it has not read its pending

@@ -6,6 +6,7 @@ mod control;
 pub(crate) mod define;
 mod finish;
 mod moves;
+mod owners;
 mod parking;
 mod prepare;
 mod series;
@@ -315,8 +316,29 @@ impl Performer {
         put: &Put<'_>,
         out: &mut Outgoing,
     ) -> Result<Performed, Rejection> {
-        self.may_add_to(put.queue)?;
-        self.may_refer(asker.origin.identity.user, put)?;
+        match self.check_put(asker.origin.identity.user, put)? {
+            None => self.put_checked(asker, put, out),
+            Some(records) => self.put_owned(asker, &owners::owned(put, &records)?, out),
+        }
+    }
+
+    #[inline(never)]
+    fn put_owned(
+        &mut self,
+        asker: Asker,
+        put: &Put<'_>,
+        out: &mut Outgoing,
+    ) -> Result<Performed, Rejection> {
+        self.put_checked(asker, put, out)
+    }
+
+    #[inline(always)]
+    fn put_checked(
+        &mut self,
+        asker: Asker,
+        put: &Put<'_>,
+        out: &mut Outgoing,
+    ) -> Result<Performed, Rejection> {
         if self.stores.of(put.queue).put(put, asker.origin, self.now, &mut self.stored)?
             == Admission::Held
         {
@@ -590,8 +612,8 @@ impl Performer {
         out: &mut Outgoing,
     ) -> Result<Performed, Rejection> {
         let Transfer { settle, put } = transfer;
-        self.may_add_to(put.queue)?;
-        self.may_refer(asker.origin.identity.user, put)?;
+        let records = self.check_put(asker.origin.identity.user, put)?;
+        let put = &records.as_ref().map_or(Ok(*put), |records| owners::owned(put, records))?;
         let Self { stores, stored, verdicts, now, .. } = self;
         let settlement = if settle.queue.partition() == put.queue.partition() {
             stores.of(put.queue).transfer(settle, put, *now, stored, verdicts)?

@@ -69,10 +69,11 @@ impl Host {
     }
 }
 
-fn signals() -> [Handoff<LinuxSocket>; 7] {
+fn signals() -> [Handoff<LinuxSocket>; 8] {
     let late = Late { consumer: Consumer(9), queue: "jobs".into(), messages: 10 };
     [
         Handoff::Gone(1),
+        Handoff::Spared(1),
         Handoff::Forgotten(2, 3),
         Handoff::Behind(4, true),
         Handoff::Undelivered(QueueId(5), LeaseId(6)),

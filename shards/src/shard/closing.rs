@@ -1,5 +1,7 @@
 //! Closes connections, and shuts the shard down.
 
+use std::sync::Arc;
+
 use ringway_protocol::{Code, Rejection};
 use rtrb::Consumer;
 
@@ -7,6 +9,7 @@ use super::Shard;
 use crate::lane::{Command, Lanes};
 use crate::limits::{CLOSED_PER_TURN_MAX, FIRST_BYTES_NS};
 use crate::path::connection::{ConnectionTimer, Phase, Receiving, Sending, Watch};
+use crate::path::dispatch::Proxy;
 use crate::path::handoff::Handoff;
 use crate::path::perform::{DRAINING, Performer};
 use crate::storage::log::Log;
@@ -123,6 +126,22 @@ impl<W: World> Shard<W> {
         let may_wait_elsewhere =
             std::mem::take(&mut connection.asks_elsewhere) || connection.elsewhere > 0;
         let Performer { stores, now, .. } = &mut self.performer;
+        let is_cut_off = |proxy: &Arc<dyn Proxy>| {
+            self.world.peer_address(&connection.socket).is_some_and(|it| proxy.is_cut_off(it))
+        };
+        // Its consumer has not failed, and may connect again.
+        if self.life >= Life::Stopping
+            || self.config.reception.proxy.as_ref().is_some_and(is_cut_off)
+        {
+            // An operation has the subscriptions to the parts of a spread queue.
+            let operations = connection.holds.idle().map(|operation| (operation, true));
+            for (asker, is_elsewhere) in operations.chain([(peer, may_wait_elsewhere)]) {
+                stores.spare(self.config.shard as u8, asker, *now);
+                if is_elsewhere {
+                    self.handoffs.tell_all(|| Handoff::Spared(asker));
+                }
+            }
+        }
         stores.forget(self.config.shard as u8, peer, *now);
         self.performer.forget_parked(self.config.shard as u8, peer);
         if may_wait_elsewhere {
@@ -239,6 +258,7 @@ impl<W: World> Shard<W> {
         let stores = self.performer.stores.iter();
         let others: Vec<_> = stores.flat_map(|store| store.askers_of_others(here)).collect();
         for (shard, peer) in others {
+            self.performer.stores.spare(shard, peer, self.performer.now);
             self.forget_asker(shard.into(), peer);
         }
     }

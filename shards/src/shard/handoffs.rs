@@ -56,6 +56,9 @@ impl<W: World> Shard<W> {
             Handoff::Buffer(buffer) => self.handoffs.keep(shard, buffer),
             Handoff::Connection(socket) => self.take_on(socket),
             Handoff::Gone(peer) => self.forget_asker(shard, peer),
+            Handoff::Spared(peer) => {
+                self.performer.stores.spare(shard as u8, peer, self.performer.now)
+            }
             Handoff::Forgotten(peer, requests) => self.note_forgotten(peer, requests),
             Handoff::Behind(peer, is_behind) => {
                 self.performer.stores.set_behind(shard, peer, is_behind);

@@ -65,7 +65,8 @@ impl<S> Connection<S> {
         if !is_text(first) && has_gateway {
             self.end_service(Some(ONLY_GATEWAY));
         } else if has_gateway
-            && let Some(session) = sessions.accept(peer, turned_away, self.visitor(sessions))
+            && let Some(session) =
+                sessions.accept(peer, turned_away, self.visitor(world, sessions, config))
         {
             session.receive(&self.inbox.bytes);
             self.inbox = Inbox { bytes: Vec::new(), body_bytes_max: FRAME_BYTES_MAX };
@@ -81,9 +82,16 @@ impl<S> Connection<S> {
         }
     }
 
-    fn visitor(&self, sessions: &Sessions) -> Visitor {
+    fn visitor<W: World<Socket = S>>(
+        &self,
+        world: &W,
+        sessions: &Sessions,
+        config: &ShardConfig,
+    ) -> Visitor {
+        let proxy = config.reception.proxy.as_ref();
+        let unready = proxy.and_then(|proxy| proxy.unready(world.peer_address(&self.socket)?));
         let names = if sessions.gate().is_open() { Vec::new() } else { self.names() };
-        Visitor { address: self.address, names, is_encrypted: self.encryption.is_some() }
+        Visitor { address: self.address, names, is_encrypted: self.encryption.is_some(), unready }
     }
 }
 

@@ -3,7 +3,7 @@
 
 use super::StorageError;
 use super::format::{
-    ALL, BLOCKS_VERSION, BadHeader, FILE_HEADER_BYTES, FileHeader, FileKind, JOBS_VERSION, VERSION,
+    ALL, BadHeader, FILE_HEADER_BYTES, FileHeader, FileKind, OWNERS_VERSION, VERSION,
 };
 use super::manifest::{MANIFEST, Manifest, missing_file};
 use super::private;
@@ -206,8 +206,7 @@ impl Folder {
     pub fn header(&self, kind: FileKind, owner: u16, number: u64) -> FileHeader {
         let version = match kind {
             FileKind::Settings => VERSION,
-            FileKind::Log | FileKind::Records => JOBS_VERSION,
-            FileKind::Checkpoint => BLOCKS_VERSION,
+            FileKind::Log | FileKind::Records | FileKind::Checkpoint => OWNERS_VERSION,
         };
         let created_ms = clock::wall_ns() / 1_000_000;
         FileHeader { version, kind, owner, number, created_ms, ..self.settings }

@@ -40,11 +40,13 @@ pub const CLUSTER_VERSION: u16 = 4;
 pub const OUTLINED_VERSION: u16 = 5;
 /// The first version in which the log files of a single host have changes for series.
 pub const SERIES_VERSION: u16 = 6;
-/// The first version with the changes and record attributes of job control. Logs and files of
-/// records are written in it.
-pub const JOBS_VERSION: u16 = 7;
-/// The newest version, whose extents have blocks. Checkpoints are written in it.
+/// The first version with the changes and record attributes of job control.
+pub const JOBS_VERSION: u16 = crate::queue::journal::JOBS_FORMAT;
+/// The first version whose extents have blocks.
 pub const BLOCKS_VERSION: u16 = 8;
+/// The newest version, with the attempts of pools, the labels of outcomes, and owners. All files
+/// but the settings are written in it.
+pub const OWNERS_VERSION: u16 = crate::queue::journal::OWNERS_FORMAT;
 /// Maximum number of partitions.
 pub const PARTITIONS_MAX: usize = 256;
 /// The owner of a single host's checkpoint, and of files of records.
@@ -152,7 +154,7 @@ impl FileHeader {
         let short = "a header has all of its fields";
         let mut reader = Reader::new(&covered[8..]);
         let version = reader.u16().expect(short);
-        if version > BLOCKS_VERSION {
+        if version > OWNERS_VERSION {
             return Err(BadHeader::Newer(version));
         }
         let kind =

@@ -68,6 +68,7 @@ fn known() -> Vec<(&'static str, u64)> {
         ("UNFINISHED_BYTES_MIN", limits::UNFINISHED_BYTES_MIN as u64),
         ("SMALL_REQUEST_BYTES", limits::SMALL_REQUEST_BYTES as u64),
         ("TOLD_OF_MEMORY_MAX", limits::TOLD_OF_MEMORY_MAX.into()),
+        ("MOVED_LETTER_KEPT_MS", limits::MOVED_LETTER_KEPT_MS * MS),
         ("MOVES_GO_ON_MS", limits::MOVES_GO_ON_MS * MS),
         ("SUSPECT_WAIT_MS", u64::from(limits::SUSPECT_WAIT_MS) * MS),
         ("--connections-max", plane.connections_max as u64),
@@ -111,6 +112,7 @@ fn value(text: &str) -> u64 {
         Some("us") => 1_000,
         Some("ms") => MS,
         Some("s") => 1_000 * MS,
+        Some("days") => 86_400_000 * MS,
         _ => 1,
     };
     if number == "none" { 0 } else { unit * number.parse::<u64>().expect(text) }

@@ -12,7 +12,7 @@ DEFINITIONS = {
         join = { queue = "@jobs", after = ["part"], input = "part" }
     """,
     "retried": """
-        flaky = { queue = "@jobs", retries = 1, pause = "100ms" }
+        flaky = { queue = "@jobs", retries = 2, pause = "100ms" }
         last = { queue = "@scripts", after = ["flaky"], input = "flaky" }
     """,
     "failing": """

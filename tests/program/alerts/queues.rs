@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringway_client::TakeOptions;
+use ringway_client::{ScheduleRule, TakeOptions};
 
 use super::recording::curl;
 use super::{Recording, Scrape};
@@ -84,4 +84,17 @@ fn a_step_that_fails_for_good_in_a_new_queue() {
     let after = Scrape::when(&[&server.address], |it| it.sum("workflow_stuck") > 0.0);
     let recording = Recording::of(&before).then_for_long(&after);
     recording.fires(&["RingwayDeadLetters", "RingwayWorkflowStuck"]);
+}
+
+#[ignore = "needs promtool"]
+#[test]
+fn a_schedule_whose_previous_job_does_not_end() {
+    let server = Server::start(&["--shards=1", "--spin=0s"]);
+    run(&server, &["declare backups", "pause backups takes"]);
+    let (client, before) = (server.client(), Scrape::of(&[&server.address]));
+    let rule =
+        ScheduleRule { name: "tape".into(), cron: "* * * * * *".into(), ..Default::default() };
+    client.queue("backups").set_schedule(&rule).expect("set");
+    let after = Scrape::when(&[&server.address], |it| it.sum("schedules_failing") > 0.0);
+    Recording::of(&before).then_for_long(&after).fires(&["RingwayScheduleLeavesOutRuns"]);
 }

@@ -7,7 +7,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use ringway_client::{
-    Batch, Client, GroupFlags, GroupId, NewMessage, QueueId, QueueOptions, Start, TakeOptions,
+    Batch, Client, GroupFlags, GroupId, NewMessage, Options, QueueId, QueueOptions, Start,
+    TakeOptions, Tls,
 };
 use ringway_shards::storage::inspect::Snapshot;
 use serde_json::Value;
@@ -203,10 +204,37 @@ fn check_return(missed: u32) {
 #[ignore = "needs namespaces"]
 #[test]
 fn a_disk_that_fills_up_keeps_a_host_behind_only_until_messages_are_consumed() {
+    check_full_follower(false);
+}
+
+/// A follower cannot read such a request, so it tells the leader that it is not ready.
+#[ignore = "needs namespaces"]
+#[test]
+fn a_disk_that_fills_up_shows_over_https_too() {
+    check_full_follower(true);
+}
+
+fn check_full_follower(has_tls: bool) {
     let mut cluster = Cluster::new(&[]);
     cluster.log_bytes = LOG_BYTES;
-    cluster.grow_to(2);
-    let client = cluster.client();
+    let (folder, ips) = (cluster.folder.path().to_owned(), [0, 1, 2].map(|host| cluster.ip(host)));
+    let [ca, cert, key] =
+        ["ca.pem", "server.pem", "server-key.pem"].map(|it| folder.join(it).display().to_string());
+    let (mut options, mut secure) = (Options::default(), String::new());
+    if has_tls {
+        let names = ips.each_ref().map(|ip| format!("--name={ip}"));
+        run(&["cert", "dev", &folder.display().to_string(), &names[0], &names[1], &names[2]])
+            .well();
+        cluster.flags = vec![format!("--cert={cert}"), format!("--key={key}")];
+        options.tls = Some(Tls { ca: Some(ca.clone().into()), ..Tls::default() });
+        secure = format!(" --tls --ca {ca}");
+    }
+    let join = format!("join {}{secure}", ips[0]);
+    for (host, words) in [format!("init{secure}"), join.clone()].iter().enumerate() {
+        cluster.start(host);
+        cluster.ask(host, words).well();
+    }
+    let client = Client::new(&ips[0], &options);
     let queue = client.declare("backlog", None).expect("declared");
     (0..80).for_each(|_| _ = client.put(queue, &vec![vec![7; 32 << 10]; 16]).expect("put"));
     until("a checkpoint has most of the backlog", || {
@@ -220,18 +248,24 @@ fn a_disk_that_fills_up_keeps_a_host_behind_only_until_messages_are_consumed() {
     small.arg(env!("CARGO_BIN_EXE_ringway"));
     cluster.start_with(2, |flags| Server::start_as(small, flags));
     let member = || {
-        let status: Value = serde_json::from_str(&cluster.ask(0, "ls --json").stdout).ok()?;
+        let status: Value =
+            serde_json::from_str(&cluster.ask(0, &format!("ls --json{secure}")).stdout).ok()?;
         Some((status["members"][2]["role"].clone(), status["members"][2]["disk"].clone()))
     };
-    let ready = format!("http://{}:7311/readyz", cluster.ip(2));
-    let (host, words) = (cluster.ip(2), format!("join {}", cluster.ip(0)));
-    let joining = std::thread::spawn(move || super::ask(&host, &words).well());
+    let ready = || match has_tls {
+        true => curl(&format!("https://{}:7311/readyz", ips[2]), &["--http1.1", "--cacert", &ca]),
+        false => curl(&format!("http://{}:7311/readyz", ips[2]), &[]),
+    };
+    let host = cluster.ip(2);
+    let joining = std::thread::spawn(move || super::ask(&host, &join).well());
     until("it is shown as full", || member() == Some(("joining".into(), "full".into())));
-    until("it is not ready", || curl(&ready, &[]).contains("full or stalled"));
+    until("it is not ready", || {
+        ready().contains(if has_tls { "cannot write" } else { "full or stalled" })
+    });
     client.purge(queue).expect("purged");
     until("it has caught up", || member() == Some(("follower".into(), "ok".into())));
     joining.join().expect("it has joined");
-    until("it is ready", || curl(&ready, &[]).contains("200 OK"));
+    until("it is ready", || ready().contains("200 OK"));
 }
 
 #[test]

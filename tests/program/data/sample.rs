@@ -9,20 +9,21 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use ringway_client::{
-    Client, Controls, GroupFlags, JobState, NewMessage, Options, Paused, Pipeline, Retry,
-    ScheduleRule, Start, TakeOptions,
+    Client, Controls, GroupFlags, JobBegin, JobList, JobState, NewMessage, Options, Paused,
+    Pipeline, Retry, ScheduleRule, Start, TakeOptions, WorkflowStart,
 };
 use ringway_protocol::limits::DURATION_MS_MAX;
 use ringway_protocol::request::{Range, Take};
 use ringway_protocol::{GroupId, Reply, Request};
 use ringway_shards::storage::folder::{Folder, files};
 use ringway_shards::storage::format::{
-    BLOCKS_VERSION, CLUSTER_VERSION, FileKind, JOBS_VERSION, OUTLINED_VERSION, SERIES_VERSION,
-    VERSION,
+    BLOCKS_VERSION, CLUSTER_VERSION, JOBS_VERSION, OUTLINED_VERSION, OWNERS_VERSION,
+    SERIES_VERSION, VERSION,
 };
 
 use super::{Data, batch_of, drain, wait_for_message, write_checkpoints};
 use crate::cluster::{Cluster, ask};
+use crate::waiting::until;
 
 /// A time that is later than all tests: the year 2100, in seconds since 1970.
 const YEAR_2100: Duration = Duration::from_secs(4_102_444_800);
@@ -144,8 +145,55 @@ fn check_control(client: &Client) {
     }
 }
 
+/// What the sample of version 9 has besides: a dead job of a task in a queue that tracks no jobs,
+/// two jobs of a pool that has begun one of them, and an instance with a tenant.
+fn fill_life_cycle(client: &Client, name: &str) {
+    let queue = client.declare(name, None).expect("declared");
+    for id in ["dead", "begun", "fetched"] {
+        let job = NewMessage::new(id).id(id).tenant("acme").header("ringway-task", "charge");
+        client.put_job(queue, &job).expect("put");
+    }
+    let lease = Duration::from_secs(1);
+    let taken = client.take(queue, &TakeOptions { messages_max: 3, lease, ..Default::default() });
+    let taken = taken.expect("taken");
+    client.nack_with(&taken, &[Range { first: 0, count: 1 }], Retry::Never).expect("rejected");
+    let lease = taken.lease.0;
+    let begin = JobBegin { lease, index: 1, workers: 1, attempts_max: 1, ..Default::default() };
+    client.begin_job(queue, &begin).expect("noted");
+    let (flow, mut start) = (client.workflow(name), WorkflowStart::default());
+    flow.define(&format!("[ok]\nsignal = true\n[pay]\nqueue = '{name}-pay'\nafter = 'ok'\n"))
+        .expect("defined");
+    (start.tenant, start.priority) = (Some("acme".into()), 5);
+    flow.start_with("7", b"", &start).expect("started");
+}
+
+fn check_life_cycle(client: &Client) {
+    for name in ["bills", "notes"] {
+        let queue = client.open(name).expect("it was stored");
+        let begun = client.wait_for_job(queue, "begun", Duration::from_secs(30));
+        assert_eq!(begun.expect("its lease ends").state, JobState::Dead);
+        let jobs = client.jobs(queue, &JobList::default()).expect("listed").jobs;
+        let shown = Vec::from_iter(jobs.iter().map(|it| (&*it.id, it.state.as_str(), it.attempts)));
+        assert_eq!(shown, [("fetched", "waiting", 0), ("begun", "dead", 1), ("dead", "dead", 1)]);
+        for job in jobs {
+            assert_eq!(
+                (job.task.as_deref(), job.tenant.as_deref()),
+                (Some("charge"), Some("acme"))
+            );
+        }
+        let steps = client.declare(&format!("{name}-pay"), None).expect("declared");
+        client.workflow(name).signal("7", "ok", b"").expect("it waits for the signal");
+        let wait = TakeOptions { wait: Duration::from_secs(30), ..TakeOptions::default() };
+        let taken = client.take(steps, &wait).expect("taken");
+        let step = taken.message(0).expect("the step was sent");
+        assert_eq!((step.tenant(), step.record.traits().priority), (Some("acme"), 5));
+    }
+}
+
 fn check_series(client: &Client) {
     let queue = client.open("series").expect("it was stored");
+    let leased = || client.stat_queue(queue).expect("figures").get(0, "leased");
+    until("the leases have had the rest of their time", || leased() == 0);
     let mut left = drain(client, queue, Duration::from_millis(500));
     left.sort();
     assert_eq!(left, ["leased", "leased", "ready"]);
@@ -192,7 +240,7 @@ fn check(client: &Client) {
 
 #[test]
 fn the_directories_of_all_versions_are_opened() {
-    for version in (1..=VERSION).chain(OUTLINED_VERSION..=BLOCKS_VERSION) {
+    for version in (1..=VERSION).chain(OUTLINED_VERSION..=OWNERS_VERSION) {
         let data = Data::new();
         copy(&sample(version), data.path());
         let server = data.serve(&["--shards", "1"]);
@@ -205,6 +253,9 @@ fn the_directories_of_all_versions_are_opened() {
         }
         if version >= JOBS_VERSION {
             check_control(&server.client());
+        }
+        if version >= OWNERS_VERSION {
+            check_life_cycle(&server.client());
         }
         if version >= BLOCKS_VERSION {
             let blocks = server.client().open("blocks").expect("it was stored");
@@ -241,9 +292,7 @@ fn new_logs_and_checkpoints_have_the_newest_version() {
         let id = Folder::read_settings(path).expect("a data directory").folder;
         let mut new = files(path, id).expect("it is readable");
         new.retain(|file| file.header.version > VERSION);
-        let newest =
-            |kind| if kind == FileKind::Checkpoint { BLOCKS_VERSION } else { JOBS_VERSION };
-        assert!(new.iter().all(|it| it.header.version == newest(it.header.kind)), "{new:?}");
+        assert!(new.iter().all(|it| it.header.version == OWNERS_VERSION), "{new:?}");
         new.dedup_by_key(|file| file.header.kind);
         assert!(new.len() >= 2, "{new:?}");
     }
@@ -309,13 +358,14 @@ fn the_sample_of_a_cluster_is_written() {
 #[test]
 #[ignore = "writes the directory of a new version, which must never change"]
 fn the_sample_is_written() {
-    let sample = sample(BLOCKS_VERSION);
+    let sample = sample(OWNERS_VERSION);
     assert!(!sample.exists(), "{} is there and must not change", sample.display());
     let data = Data::new();
     let server = data.serve(&["--shards", "2"]);
     fill_checkpoints(&server.client());
     fill_workflows(&server.client());
     fill_control(&server.client(), "api");
+    fill_life_cycle(&server.client(), "bills");
     let blocks = server.client().declare("blocks", None).expect("declared");
     for number in 0..12 {
         server.client().put(blocks, &[format!("{number:1000}")]).expect("put");
@@ -325,6 +375,7 @@ fn the_sample_is_written() {
     let server = data.serve(&["--shards", "2"]);
     fill_logs(&server.client());
     fill_control(&server.client(), "mail");
+    fill_life_cycle(&server.client(), "notes");
     fill_series(&server.client(), &server.address);
     data.kill(server);
     fs::create_dir_all(&sample).expect("the repository is writable");

@@ -25,12 +25,12 @@ fn a_failed_job_fails_its_step_and_a_pause_loses_no_result() {
         let order = defined(&client, "order", &format!("[a]\nqueue = '{queue}'\nretries = 1\n"));
         order.start(queue, b"").expect("started");
         for _ in 0..2 {
-            let declined = failed("declined", Retry::Never);
+            let declined = failed("declined", Retry::BackOff);
             assert_eq!(finish(&client, &take(&client, queue), declined), Ok(1));
         }
         let state = order.wait(queue, PATIENCE).expect("it ends");
         assert_eq!((&*state.state, state.stuck.as_deref()), ("failed", Some("a: declined")));
-        assert_eq!(figure(&client, &format!("{queue}.dead"), "ready"), 2);
+        assert_eq!(figure(&client, &format!("{queue}.dead"), "ready"), 1);
         order.retry(queue, None).expect("it has failed");
         let (taken, flow) = (take(&client, queue), client.open("order.flow").expect("found"));
         client.pause(flow, Paused::Both).expect("paused");

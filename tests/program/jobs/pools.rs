@@ -47,7 +47,8 @@ fn a_cancelled_job_is_stopped_and_is_no_crash() {
         put(&jobs, id);
     }
     wait("both are busy", || pool.lines("begun").len() == 3);
-    says(&server, "job cancel jobs never", 0, "is cancelled");
+    // The pool may have fetched it in advance.
+    says(&server, "job cancel jobs never", 0, "is cancel");
     says(&server, "job cancel jobs wait", 0, "is cancelling");
     let job = ended(&jobs, "wait");
     assert_eq!((job.state, job.attempts), (JobState::Cancelled, 1));
@@ -109,7 +110,7 @@ fn a_cancelled_job_that_waits_in_the_pool_is_not_begun() {
 }
 
 #[test]
-fn the_pool_of_another_group_continues_a_cancelled_job() {
+fn the_pool_of_another_group_stops_a_cancelled_job_too() {
     let server = serve();
     let jobs = tracked(&server, "");
     jobs.create_group("audit", ringway_client::Start::Earliest, Default::default()).expect("made");
@@ -119,8 +120,7 @@ fn the_pool_of_another_group_continues_a_cancelled_job() {
     wait("it runs", || !pool.lines("begun").is_empty());
     jobs.cancel_job("wait").expect("cancelled");
     assert_eq!(jobs.watch_jobs().expect("a reply").cancelling, [0]);
-    std::thread::sleep(Duration::from_millis(500));
-    assert!(!pool.log().contains("cancelled"));
+    pool.wait_for_log("its job was cancelled");
 }
 
 #[test]

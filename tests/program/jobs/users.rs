@@ -56,7 +56,7 @@ fn requests_and_pools_obey_permissions() {
     assert_eq!(rest.map(allowed), ["show cancel retry run", "show watch", ""]);
     let seen = |client: &Client| client.all_schedules(None).expect("a list").pop();
     let payloads = rest.map(|client| seen(client).map(|it| it.rule.payload));
-    assert_eq!(payloads, [Some(None), Some(secret.payload), None]);
+    assert_eq!(payloads, [None, Some(secret.payload), None]);
 
     let token = format!("--token={}", tokens[2]);
     let pool = Pool::start(&server, CONNECTS, &["-n1", &token, "--python=tasks:handle"]);

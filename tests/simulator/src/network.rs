@@ -43,6 +43,7 @@ pub struct Network {
     clock_ns: u64,
     /// What the wall clock has been set ahead by.
     wall_ahead_ms: i64,
+    has_clock_gone_back: bool,
     chance: Chance,
     faults: Faults,
     canary: Option<Canary>,
@@ -97,6 +98,7 @@ impl Network {
             // A monotonic clock starts anywhere; near zero hides subtractions that underflow.
             clock_ns: chance.between(1, 1 << 40),
             wall_ahead_ms: 0,
+            has_clock_gone_back: false,
             chance,
             faults,
             canary: None,
@@ -140,6 +142,7 @@ impl Network {
 
     /// Sets the wall clock so many milliseconds ahead of its original time.
     pub fn set_wall(&mut self, ahead_ms: i64) {
+        self.has_clock_gone_back |= ahead_ms + 60_000 < self.wall_ahead_ms;
         self.wall_ahead_ms = ahead_ms;
         self.note("wall clock set", 0);
     }
@@ -233,6 +236,10 @@ impl Network {
 impl ClientSide for Network {
     fn now_ns(&self) -> u64 {
         self.clock_ns
+    }
+
+    fn has_clock_gone_back(&self) -> bool {
+        self.has_clock_gone_back
     }
 
     fn wall_ms(&self) -> u64 {

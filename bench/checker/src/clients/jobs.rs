@@ -152,6 +152,10 @@ impl Jobs {
         for (index, (record, sequence)) in records.iter().zip(sequences).enumerate() {
             let id = String::from_utf8_lossy(record.id().unwrap_or_default()).into_owned();
             let is_run = id.starts_with("tick");
+            if is_run && turn.outside.network.has_clock_gone_back() {
+                self.runs.remove(&id);
+                self.ended.remove(&id);
+            }
             let is_new = !is_run || *self.runs.entry(id.clone()).or_insert(sequence) == sequence;
             turn.expect(is_new && record.payload.is_empty(), || {
                 format!("the job {id} was stored twice")

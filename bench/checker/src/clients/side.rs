@@ -9,6 +9,11 @@ pub trait ClientSide {
     /// Returns the wall clock in milliseconds since 1970.
     fn wall_ms(&self) -> u64;
 
+    /// Returns true if the wall clock has been set so far back that schedules repeat times.
+    fn has_clock_gone_back(&self) -> bool {
+        false
+    }
+
     /// Connects to a listener. Returns the connection's number, or `None` if it cannot connect now.
     fn connect(&mut self, listener: usize) -> Option<usize>;
 

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     )
     from ringway.core.control import Controls, Failure, JobDetails, JobState, Schedule
     from ringway.core.flows import RunState, StepState
-    from ringway.core.job import Cancelled, Job, Reject, Retry
+    from ringway.core.job import Cancelled, Job, Postpone, Reject, Retry
     from ringway.core.options import Options
     from ringway.core.parts import Part
     from ringway.core.records import NewMessage
@@ -101,7 +101,7 @@ _HOMES = {
     "connect",
     "ringway.core.control": "Controls Failure JobDetails JobState Schedule",
     "ringway.core.flows": "RunState StepState",
-    "ringway.core.job": "Cancelled Job Reject Retry",
+    "ringway.core.job": "Cancelled Job Postpone Reject Retry",
     "ringway.core.options": "Options",
     "ringway.core.parts": "Part",
     "ringway.core.records": "NewMessage",
@@ -152,6 +152,7 @@ __all__ = [
     "Job",
     "Reject",
     "Retry",
+    "Postpone",
     "Cancelled",
     "Tasks",
     "Task",

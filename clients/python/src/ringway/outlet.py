@@ -34,7 +34,6 @@ class ServerOutlet:
     def __init__(self, app: Tasks, track_ms: int, connection: dict[str, Any]) -> None:
         self.name = app.name
         self.client = connect(**connection)
-        self._app = app
         self._track_ms = track_ms
         self._queue = Queue(self.client, app.name, True, None)
         self._prepared = 0
@@ -91,10 +90,4 @@ class ServerOutlet:
                     "%s keeps no results until an operator runs: ringway queue alter %s --track 1d",
                     self.name,
                     self.name,
-                )
-        most = self._queue.describe().options.deliveries_max
-        for task in list(self._app.tasks.values()):
-            if 0 < most <= (task.retries or 0):
-                log.warning(
-                    "%s gets only %d retries: raise --deliveries-max of its queue", task, most - 1
                 )

@@ -12,11 +12,12 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial, update_wrapper
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, overload
+from weakref import WeakSet
 
 from ringway.core import arguments
 from ringway.core.arguments import Label, Seconds, Text
 from ringway.core.calls import read_call, read_result, to_json, write_call
-from ringway.core.job import Job, Reject
+from ringway.core.job import TASK, Job, Reject
 from ringway.errors import InvalidArgument
 
 if TYPE_CHECKING:
@@ -31,6 +32,8 @@ T = TypeVar("T")
 
 substitutes: list[Callable[[Tasks], Outlet]] = []
 """The last of these replaces the server of all tasks: see :class:`ringway.testing.Pool`."""
+apps: WeakSet[Tasks] = WeakSet()
+"""All of this process, so that a pool also finds the tasks behind a wrapper."""
 _current: ContextVar[Job] = ContextVar("job")
 
 
@@ -87,6 +90,7 @@ class Tasks:
         self._connection = {"address": address, **connection}
         self._outlets: dict[int, ServerOutlet] = {}
         """By the id of their process. A forked child neither uses nor closes its parent's."""
+        apps.add(self)
 
     def __repr__(self) -> str:
         return f"<Tasks of {self.name}>"
@@ -104,8 +108,8 @@ class Tasks:
     ) -> Any:
         """Makes a function a task, which has the function's name unless it gets another.
 
-        After an exception it runs again up to ``retries`` times, within the queue's
-        ``deliveries_max``.
+        It runs again up to ``retries`` times, whatever has ended an attempt. This replaces the
+        limits of its pool and its queue.
         """
         if function is None:
             return partial(self.task, name=name, retries=retries)
@@ -208,13 +212,15 @@ class Task(Generic[P, R, T]):
         return write_call(self.name, args, kwargs)
 
     def job(self, id: Label) -> JobHandle[T]:
-        """Like :meth:`Tasks.job`, with the type of this task's result."""
-        return self.app.job(id)
+        """Like :meth:`Tasks.job`, for a job of this task and with the type of its result."""
+        job = self.app.job(id)
+        job.task = self.name
+        return job
 
     def run(self, job: Job, args: Any, kwargs: Any) -> str | Awaitable[str]:
         """Calls the function for a job, and returns its result as JSON."""
         self._check(args, kwargs, Reject)
-        job.deliveries_max = 0 if self.retries is None else self.retries + 1
+        job.deliveries_max = 0 if self.retries is None or job.has_own_limit else self.retries + 1
         with running(job):
             result = self._function(*args, **kwargs)
         return self._finish(job, result) if inspect.isawaitable(result) else self._encode(result)
@@ -245,8 +251,14 @@ class Prepared(Generic[P, T]):
         self._attributes = attributes
 
     def put(self, /, *args: P.args, **kwargs: P.kwargs) -> JobHandle[T]:
-        """Puts a job. If an unfinished one has its id, this stores nothing and returns that job."""
+        """Puts a job. If an unfinished one has its id, this stores nothing and returns that job.
+
+        :class:`ringway.Conflict` if that job is of another task or tenant, or is being cancelled.
+        """
         payload = self._task.payload(*args, **kwargs)
         job = self._task.job(self._id or os.urandom(12).hex())
-        job.duplicate = self._task.app.outlet().put(payload, job.id, self._attributes)
+        attributes = {**self._attributes, "headers": {TASK: self._task.name}}
+        job.duplicate = self._task.app.outlet().put(payload, job.id, attributes)
+        if (tenant := attributes["tenant"]) is not None:
+            job.tenant = arguments.label(tenant, "tenant")
         return job

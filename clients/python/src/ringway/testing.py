@@ -25,7 +25,7 @@ from ringway.core.calls import read_call
 from ringway.core.control import read_job
 from ringway.core.deadline import Timeout
 from ringway.core.flows import encoded
-from ringway.core.job import ID, SESSION, TENANT, Job, Reject, Retry
+from ringway.core.job import ID, SESSION, TENANT, Job, Postpone, Reject, Retry
 from ringway.core.options import Options
 from ringway.core.records import PAYLOAD_BYTES_MAX, NewMessage
 from ringway.errors import Conflict, NoSuchJob
@@ -127,9 +127,11 @@ class Pool:
         try:
             result = entry.app(delivery)
             entry.complete(result if isinstance(result, str) else self._await(result))
+        except Postpone:
+            entry.postpone()
         except (Exception, SystemExit, asyncio.CancelledError) as error:
             entry.fail(error, delivery.deliveries_max)
-        if entry.shown["state"] == "retrying":
+        if entry.shown["state"] in ("retrying", "scheduled"):
             self._waiting.append(entry)
 
     def _await(self, result: Any) -> str:
@@ -147,6 +149,7 @@ class _Entry:
         self.app, self.message, self.put = app, message, put
         self.shown: dict[str, Any] = {
             "id": put.id,
+            "task": put.task,
             "tenant": put.tenant,
             "state": "scheduled" if put.delay or message.at else "waiting",
             "attempts": 0,
@@ -175,6 +178,12 @@ class _Entry:
         else:
             self.shown["result"] = result
         self.end("done")
+
+    def postpone(self) -> None:
+        if self.shown["state"] == "cancelling":
+            return self.end("cancelled")
+        attempts = self.shown["attempts"] - 1
+        self.shown.update(state="retrying" if attempts else "scheduled", attempts=attempts)
 
     def fail(self, error: BaseException, deliveries_max: int) -> None:
         attempt, text = self.shown["attempts"], "".join(format_exception_only(error)).strip()
@@ -205,12 +214,16 @@ class _Outlet:
     def put(self, payload: str, id: str, attributes: dict[str, Any]) -> bool:
         message = NewMessage(payload, id=id, **attributes)
         message.record()  # refuses wrong attributes
-        old = self._pool._entries.get((self.name, id))
-        if old and not read_job(old.shown).finished:
-            return True
         tenant = None if message.tenant is None else arguments.label(message.tenant, "tenant")
         delay = arguments.forever(message.delay or 0, "delay")
         put = Put(self.name, *read_call(payload.encode()), id, tenant, delay)
+        old = self._pool._entries.get((self.name, id))
+        if old and not read_job(old.shown).finished:
+            if old.shown["state"] == "cancelling":
+                raise Conflict("the job with this id was cancelled, and is about to end")
+            if old.put.task != put.task or tenant not in (None, old.put.tenant):
+                raise Conflict("an unfinished job of another task or tenant has this id")
+            return True
         entry = self._pool._entries[self.name, id] = _Entry(self._app, message, put)
         self._pool.puts.append(put)
         self._pool._waiting.append(entry)

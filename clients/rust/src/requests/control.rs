@@ -18,7 +18,10 @@ use crate::link::hub::{Again, Hub, To};
 use crate::link::{Deadline, Link};
 use crate::wire::mux::Call;
 use crate::wire::outbox::Outbox;
-use crate::{Controls, Job, NewMessage, PlacedJob, Schedule, ScheduleRule, Watched};
+use crate::{
+    Controls, Job, JobList, JobPage, LabelledJob, NewMessage, PlacedJob, Schedule, ScheduleRule,
+    Watched,
+};
 
 /// The longest sleep before a wait learns that it has found its job.
 const FIRST_SLEEP_MS: u32 = 100;
@@ -50,6 +53,16 @@ client_methods! {
     /// Describes a job. [`Code::NoSuchJob`] also for a finished one that is not tracked.
     fn job(&self, queue: QueueId, id: &str) -> Result<Job, Error> {
         self.control(queue, Ask::Show(id.into())).await
+    }
+
+    /// Like [`Client::job`], with the job's task and owner.
+    fn labelled_job(&self, queue: QueueId, id: &str) -> Result<LabelledJob, Error> {
+        self.control(queue, Ask::Show(id.into())).await
+    }
+
+    /// Returns one page of the jobs that have an id, including the finished ones that are tracked.
+    fn jobs(&self, queue: QueueId, wanted: &JobList) -> Result<JobPage, Error> {
+        self.control(queue, Ask::Jobs(wanted.clone())).await
     }
 
     /// Removes a waiting job, or marks a running one as cancelling. A finished job stays as it is.

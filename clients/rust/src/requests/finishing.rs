@@ -1,14 +1,17 @@
 //! Ends the delivery of a job with its outcome. The server decides what follows from it: where the
 //! result goes, when the job runs again, and when it becomes a dead letter.
 
+use std::time::Duration;
+
+use ringway_jobs::words::{Ask, Begin, Begun, Postpone};
 use ringway_protocol::frame::Kind;
 use ringway_protocol::limits::FRAME_BYTES_MAX;
 use ringway_protocol::reply::Settlement;
 use ringway_protocol::request::{self, FINISH_BYTES, Finish, Range};
 use ringway_protocol::{Code, LeaseId, QueueId, Reply, Request};
 
-use super::Retry;
 use super::restoring::is_unknown;
+use super::{Retry, milliseconds};
 #[cfg(doc)]
 use crate::Client;
 use crate::error::{Error, invalid};
@@ -106,6 +109,36 @@ client_methods! {
         let request = Request::Finish(Finish { queue: lease.0, lease: lease.1, range, outcome });
         let write = |outbox: &mut Outbox, number| outbox.request(&request, number);
         self.settle(Kind::Finish, lease, &[range], &write).await
+    }
+
+    /// Lets a message of a delivery run again after a delay. The delivery does not count as an
+    /// attempt. If the settlement has a `stale` message, its lease had ended.
+    fn postpone(&self, taken: &Taken, index: u32, delay: Duration) -> Result<Settlement, Error> {
+        let settlement = self.postpone_lease((taken.queue, taken.lease), index, delay).await?;
+        taken.note(settlement);
+        Ok(settlement)
+    }
+
+    /// Like [`Client::postpone`], for a lease that another connection or program took.
+    fn postpone_lease(
+        &self,
+        lease: (QueueId, LeaseId),
+        index: u32,
+        delay: Duration,
+    ) -> Result<Settlement, Error> {
+        let job = Postpone { lease: lease.1.0, index, delay_ms: milliseconds(delay) };
+        let ask = Ask::Postpone(job);
+        let is_leased: bool = match self.send_control(self.deadline(), lease.0, &ask).await {
+            Err(error) if error.code() == Some(Code::NoSuchQueue) => false,
+            reply => reply?,
+        };
+        Ok(Settlement { settled: is_leased.into(), stale: (!is_leased).into(), unknown: 0 })
+    }
+
+    /// Tells the server that a pool of workers begins a job. From then on, only the jobs that it
+    /// has begun lose an attempt if the pool is lost. `docs/protocol-reference.md` has the rules.
+    fn begin_job(&self, queue: QueueId, job: &Begin) -> Result<Begun, Error> {
+        self.send_control(self.deadline(), queue, &Ask::Begin(*job)).await
     }
 
     /// Makes a message of a delivery a dead letter with an error, as [`Client::finish`] does with

@@ -108,6 +108,10 @@ impl Credentials {
             socket.set_nodelay(true)?;
             SockRef::from(&socket).set_tcp_user_timeout(unconfirmed)?;
             SockRef::from(&socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE))?;
+            if purpose == Purpose::Tunnel {
+                // Also the end of this process then resets the tunnel.
+                SockRef::from(&socket).set_linger(Some(Duration::ZERO))?;
+            }
             self.greet(&mut socket, purpose).await?;
             let Some(certificates) = &self.certificates else {
                 return self.prove(Box::new(socket), [0; 32], true).await;

@@ -2,7 +2,11 @@
 //!
 //! The bytes go through a tunnel to the leader's port for hosts, since its ports for clients may
 //! only be open to its own host. A tunnel begins with the number of the [port](Targets) (u16), and
-//! the client's address after its length (u8). The leader answers with one byte.
+//! the client's address after its length (u8). The leader answers with one byte. If the follower
+//! is not ready, that address has the port 0, and the leader answers `/readyz` accordingly.
+//!
+//! The end of a client passes through a tunnel as an orderly end. Any other end resets the tunnel,
+//! so the leader knows that the client has not failed.
 //!
 //! During an election nothing is accepted. Clients then wait in the backlog of the kernel, and the
 //! shards accept them directly if this host wins. If that takes long, the proxy accepts them, so
@@ -12,7 +16,7 @@ use super::handshake::{Credentials, Purpose, Stream, in_time, send};
 use super::{Handle, runtime, spawn, without_blocking};
 use crate::limits::{MAJORITY_TICKS, PROBES_WAIT, SPARE_CONNECTIONS, STAND_IN_LASTS, TICK};
 use crate::node::Route;
-use ringway_protocol::Rejection;
+use ringway_protocol::{Code, Rejection};
 use ringway_shards::gateway::{GatewayPorts, offers_https};
 use ringway_shards::machine::listeners::Listener;
 use ringway_shards::plane::{Plane, PlaneConfig, Ports};
@@ -36,6 +40,11 @@ const LINGER: Duration = Duration::from_secs(1);
 /// The number of the port of the first shard.
 const FIRST_SHARD: u16 = 2;
 
+const NOT_READY: Rejection = Rejection::new(
+    Code::Overloaded,
+    "this host cannot write its log, or is far behind the leader: see `ringway cluster ls`",
+);
+
 /// Tells the proxy whether it accepts connections, or the shards do.
 #[derive(Debug)]
 pub struct Accepting {
@@ -47,9 +56,16 @@ pub struct Accepting {
 #[derive(Clone, Debug, Default)]
 pub struct Clients {
     /// The client for each local address from which the proxy has connected to a plane.
-    addresses: Arc<Mutex<HashMap<SocketAddr, SocketAddr>>>,
+    addresses: Arc<Mutex<HashMap<SocketAddr, Client>>>,
     /// Clients that the stand-in serves because the proxy has too many.
     surplus: Arc<AtomicUsize>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Client {
+    address: SocketAddr,
+    /// Whether its tunnel was reset.
+    is_cut_off: bool,
 }
 
 /// Keeps an entry of [`Clients`].
@@ -198,7 +214,7 @@ impl Proxy {
     /// to the leader afterwards.
     async fn stand_in_for(&self, socket: TcpStream, from: (u16, SocketAddr)) -> io::Result<()> {
         let (server, _listed) = self.connect_here(&self.stand_in, from).await?;
-        timeout(STAND_IN_LASTS, copy_both(Box::new(socket), server)).await?
+        timeout(STAND_IN_LASTS, copy_both(Box::new(socket), server, || ())).await?
     }
 
     /// Serves a client until it or the server ends the connection, or another host leads. `is_late`
@@ -210,6 +226,7 @@ impl Proxy {
         is_late: bool,
     ) -> io::Result<()> {
         let is_ailing = self.ailment.borrow().is_some();
+        // The stand-in names the reason, and does not depend on the version of the leader.
         if is_ailing && timeout(PROBES_WAIT, asks_readiness(&socket)).await == Ok(true) {
             return self.stand_in_for(socket, from).await;
         }
@@ -239,7 +256,7 @@ impl Proxy {
             let changed = self.until(|now| ![&route, &Route::Wait].contains(&now));
             match connected {
                 Ok((server, _listed)) => {
-                    let mut copied = pin!(copy_both(Box::new(socket), server));
+                    let mut copied = pin!(copy_both(Box::new(socket), server, || ()));
                     return tokio::select! {
                         outcome = &mut copied => outcome,
                         // The answer to the request that has changed the route may be on its way.
@@ -272,7 +289,8 @@ impl Proxy {
         let targets = match route {
             Route::Leader(leader) => {
                 let mut tunnel = self.credentials.connect(leader, Purpose::Tunnel, None).await?;
-                let client = client.to_string().into_bytes();
+                let port_or_0 = if self.ailment.borrow().is_some() { 0 } else { client.port() };
+                let client = SocketAddr::new(client.ip(), port_or_0).to_string().into_bytes();
                 let start = [&port.to_le_bytes()[..], &[client.len() as u8], &client].concat();
                 send(&mut tunnel, &start).await?;
                 in_time(tunnel.read_u8()).await?;
@@ -327,29 +345,44 @@ impl Tunnels {
             tunnel.read_exact(&mut client).await?;
             let client = String::from_utf8_lossy(&client).parse().map_err(Error::other)?;
             timeout(TICK, proxy.until(|route| *route == Route::Here)).await?;
-            let (server, _listed) = proxy.connect(&Route::Here, (port, client)).await?;
+            let (server, listed) = proxy.connect(&Route::Here, (port, client)).await?;
             send(&mut tunnel, &[1]).await?;
-            copy_both(tunnel, server).await
+            copy_both(tunnel, server, || listed.iter().for_each(Listed::cut_off)).await
         });
     }
 }
 
 impl Clients {
     pub fn behind(&self, local: SocketAddr) -> Option<SocketAddr> {
-        self.all().get(&local).copied()
+        self.all().get(&local).map(|client| client.address)
+    }
+
+    pub fn is_cut_off(&self, local: SocketAddr) -> bool {
+        self.all().get(&local).is_some_and(|client| client.is_cut_off)
+    }
+
+    /// Returns a reason if the client has connected to a follower that is not ready.
+    pub fn unready(&self, local: SocketAddr) -> Option<Rejection> {
+        self.behind(local).filter(|client| client.port() == 0).map(|_| NOT_READY)
     }
 
     pub fn is_crowded(&self) -> bool {
         self.surplus.load(Relaxed) > 0
     }
 
-    fn list(&self, local: SocketAddr, client: SocketAddr) -> Listed {
-        self.all().insert(local, client);
+    fn list(&self, local: SocketAddr, address: SocketAddr) -> Listed {
+        self.all().insert(local, Client { address, is_cut_off: false });
         Listed(self.clone(), local)
     }
 
-    fn all(&self) -> MutexGuard<'_, HashMap<SocketAddr, SocketAddr>> {
+    fn all(&self) -> MutexGuard<'_, HashMap<SocketAddr, Client>> {
         self.addresses.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Listed {
+    fn cut_off(&self) {
+        self.0.all().entry(self.1).and_modify(|client| client.is_cut_off = true);
     }
 }
 
@@ -375,10 +408,11 @@ async fn asks_readiness(socket: &TcpStream) -> bool {
 }
 
 /// Copies until the server ends the connection. So its limits for silent clients apply here too.
-async fn copy_both(client: Stream, server: Stream) -> io::Result<()> {
+/// If the client's side fails, `on_reset` is called before the server notices.
+async fn copy_both(client: Stream, server: Stream, on_reset: impl Fn()) -> io::Result<()> {
     let (client, server) = (tokio::io::split(client), tokio::io::split(server));
     let (mut requests, mut replies) =
-        (pin!(copy(client.0, server.1)), pin!(copy(server.0, client.1)));
+        (pin!(copy(client.0, server.1, on_reset)), pin!(copy(server.0, client.1, || ())));
     tokio::select! {
         sent = &mut requests => match sent {
             Ok(()) => replies.await,
@@ -390,7 +424,11 @@ async fn copy_both(client: Stream, server: Stream) -> io::Result<()> {
     }
 }
 
-async fn copy(from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
+async fn copy(
+    from: impl AsyncRead + Unpin,
+    mut to: impl AsyncWrite + Unpin,
+    on_error: impl Fn(),
+) -> io::Result<()> {
     let mut from = BufReader::with_capacity(BUFFER_BYTES, from);
     loop {
         match from.fill_buf().await {
@@ -400,7 +438,7 @@ async fn copy(from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> 
                 to.flush().await?;
                 from.consume(length);
             }
-            end => return end.map(drop).and(to.shutdown().await),
+            end => return end.map(drop).inspect_err(|_| on_error()).and(to.shutdown().await),
         }
     }
 }

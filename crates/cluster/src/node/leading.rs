@@ -84,7 +84,7 @@ impl Node {
             (None, _) => {}
             (Some(leading), Some(layout)) => leading.shards.iter().for_each(|shard| {
                 shard.set_full(layout.is_full);
-                shard.set_old_readers(self.roster.has_old_readers());
+                shard.set_format(self.roster.format);
                 if layout.is_ending {
                     shard.stop();
                 }
@@ -121,7 +121,7 @@ impl Node {
         }
         let connect = |_| replication::connect(waker.clone());
         let (proposers, shards): (_, Vec<_>) = self.config.shards.iter().map(connect).unzip();
-        shards.iter().for_each(|shard| shard.set_old_readers(self.roster.has_old_readers()));
+        shards.iter().for_each(|shard| shard.set_format(self.roster.format));
         let receipt = Receipt { term: layout.term, number: layout.number, ..Receipt::default() };
         let (sent, confirmed_at) = (VecDeque::new(), self.now);
         self.leading = Some(Leading { shards, sent, receipt, confirmed_at, lost: 0 });

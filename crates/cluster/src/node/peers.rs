@@ -124,7 +124,7 @@ impl Node {
         Report {
             last_term: self.core.raft.raft_log.last_term(),
             last_index: self.core.raft.raft_log.last_index(),
-            is_full: self.is_disk_full() || self.lacks_room_for_transfer(),
+            is_full: self.lacks_room(),
             is_stalled: log.files.is_stalled(),
             disk_bytes: self.config.archive.bytes(),
             clients: self.config.clients.clone(),

@@ -104,10 +104,15 @@ impl Node {
         }
     }
 
+    /// Returns true if the disk has no room for the log, or for a copy of the queues.
+    pub(super) fn lacks_room(&self) -> bool {
+        self.is_disk_full() || self.lacks_room_for_transfer()
+    }
+
     /// Returns why a follower is not ready, although it passes its clients on to the leader.
     pub fn ailment(&self) -> Option<Rejection> {
-        let is_full = self.is_disk_full() || self.lacks_room_for_transfer();
-        let cannot_write = (is_full || self.log().files.is_stalled()).then_some(CANNOT_WRITE);
+        let cannot_write =
+            (self.lacks_room() || self.log().files.is_stalled()).then_some(CANNOT_WRITE);
         cannot_write.or(self.is_far_behind().then_some(BEHIND))
     }
 

@@ -29,7 +29,7 @@ pub async fn serve(
         }
         "GetJob" => {
             let proto::GetJobRequest { queue, id, wait_ms } = messages.only().await?;
-            response(&job_of(queues.job(&queue, id, wait_ms.into()).await?))
+            response(&job_of(queues.job(&queue, id, wait_ms.into()).await?.job))
         }
         "WatchJobs" => {
             let proto::WatchJobsRequest { queue } = messages.only().await?;

@@ -69,7 +69,7 @@ pub async fn serve(
         }
         "Cancel" => {
             let proto::CancelRequest { workflow, id } = messages.only().await?;
-            (workflow, Ask::Cancel(Cancel { id }))
+            (workflow, Ask::Cancel(Cancel { id, stop: false }))
         }
         _ => return Err(unknown()),
     };

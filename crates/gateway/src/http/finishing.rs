@@ -22,10 +22,12 @@ pub enum Kind {
     Failed,
     NotBegun,
     Progress,
+    Postponed,
 }
 
 impl Kind {
-    pub const ALL: [Kind; 4] = [Kind::Done, Kind::Failed, Kind::NotBegun, Kind::Progress];
+    pub const ALL: [Kind; 5] =
+        [Kind::Done, Kind::Failed, Kind::NotBegun, Kind::Progress, Kind::Postponed];
 
     pub fn name(&self) -> &'static str {
         match self {
@@ -33,12 +35,14 @@ impl Kind {
             Kind::Failed => "failed",
             Kind::NotBegun => "not_begun",
             Kind::Progress => "progress",
+            Kind::Postponed => "postponed",
         }
     }
 
     /// The outcome to which a field belongs; `None` if it belongs to all.
-    fn of_field(name: &str) -> Option<Self> {
+    fn of_field(self, name: &str) -> Option<Self> {
         match name {
+            "delay_ms" if self == Kind::Postponed => Some(self),
             "lease" | "messages" | "outcome" => None,
             "result" | "result_base64" => Some(Kind::Done),
             "progress" | "progress_base64" => Some(Kind::Progress),
@@ -83,7 +87,10 @@ pub async fn respond(queues: &Queues, name: &str, body: &[u8]) -> Result<Respons
     let mut report = Report::read(&text)?;
     let lease = Named::read(&report.lease)?;
     let ranges = lease.ranges(report.messages.take())?;
-    let it = queues.finish((name, lease), &ranges, report.outcome()?).await?;
+    let it = match report.outcome()? {
+        Some(outcome) => queues.finish((name, lease), &ranges, outcome).await?,
+        None => queues.postpone((name, lease), &ranges, report.delay_ms).await?,
+    };
     Ok(object!(StatusCode::OK, settled: it.settled, stale: it.stale, unknown: it.unknown))
 }
 
@@ -103,7 +110,7 @@ impl<'a> Report<'a> {
             Ok(())
         })?;
         let lease = lease.ok_or_else(|| object.missing("the lease of a take"))?;
-        let kinds = "an outcome: write done, failed, not_begun or progress";
+        let kinds = "an outcome: write done, failed, not_begun, progress or postponed";
         let kind = kind.ok_or_else(|| object.missing(kinds))?;
         let (messages, bytes, error, traceback) = Default::default();
         let (delay_ms, dead_letter, deliveries_max) = Default::default();
@@ -119,7 +126,7 @@ impl<'a> Report<'a> {
             deliveries_max,
         };
         object.each(&FIELDS, |name, field| {
-            if let Some(other) = Kind::of_field(name).filter(|other| *other != kind) {
+            if let Some(other) = kind.of_field(name).filter(|other| *other != kind) {
                 return Err(field.wrong(format!("only for the outcome {}", other.name())));
             }
             match name {
@@ -137,19 +144,24 @@ impl<'a> Report<'a> {
             }
             Ok(())
         })?;
+        if kind == Kind::Postponed && it.delay_ms == 0 {
+            return Err(object.missing("the pause: write \"delay_ms\": 5000"));
+        }
         Ok(it)
     }
 
-    fn outcome(&self) -> Result<Outcome<'_>, Refused> {
+    /// Returns `None` for a postponed job, which has a request of its own.
+    fn outcome(&self) -> Result<Option<Outcome<'_>>, Refused> {
         let bytes = self.bytes.as_deref().unwrap_or_default();
-        match self.kind {
-            Kind::Done => Ok(Outcome::Done(bytes)),
+        Ok(Some(match self.kind {
+            Kind::Done => Outcome::Done(bytes),
             Kind::Failed => {
                 let retry = (self.delay_ms, self.dead_letter);
-                failed((&self.error, &self.traceback), retry, self.deliveries_max)
+                failed((&self.error, &self.traceback), retry, self.deliveries_max)?
             }
-            Kind::NotBegun => Ok(Outcome::NotBegun),
-            Kind::Progress => Ok(Outcome::Progress(bytes)),
-        }
+            Kind::NotBegun => Outcome::NotBegun,
+            Kind::Progress => Outcome::Progress(bytes),
+            Kind::Postponed => return Ok(None),
+        }))
     }
 }

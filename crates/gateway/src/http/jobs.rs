@@ -12,7 +12,9 @@ use crate::response::Body;
 use ::http::{Method, Response, StatusCode};
 use percent_encoding::percent_decode_str;
 use ringway_jobs::definition::QueueOption;
-use ringway_jobs::words::{Ask, Controls, Job, Rule, Watched, from_json, to_json};
+use ringway_jobs::words::{
+    Ask, Controls, JobList, LabelledJob, Rule, State, Watched, from_json, to_json,
+};
 use ringway_workflows::words::fields;
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -20,6 +22,7 @@ use serde_json::value::RawValue;
 /// What is asked about a queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Action {
+    List,
     Show,
     Cancel,
     Retry,
@@ -37,7 +40,8 @@ pub enum Action {
 }
 
 /// A request: its method, the parts of its path before and after the queue, and its action.
-const ROUTES: [(&str, &str, &str, Action); 14] = [
+const ROUTES: [(&str, &str, &str, Action); 15] = [
+    ("GET", "job-list", "", Action::List),
     ("GET", "jobs", "", Action::Show),
     ("POST", "jobs", "/cancel", Action::Cancel),
     ("POST", "jobs", "/retry", Action::Retry),
@@ -95,6 +99,11 @@ pub async fn respond(
             let wait_ms = wait_ms.ok_or(Problem::wrong("'wait_ms' needs a whole number"))?;
             return Ok(shown(queues.job(queue, required("id", id)?, wait_ms).await?));
         }
+        Action::List => {
+            let page = queues.jobs(queue, read_list(query)?).await?;
+            let jobs = Vec::from_iter(page.jobs.into_iter().map(Shown::of));
+            return Ok(object!(ok, jobs: jobs, next_cursor: page.next));
+        }
         Action::Watch => {
             let Watched { cancelling, limited } = queues.control(queue, &Ask::Watch {}).await?;
             let cancelling = Vec::from_iter(cancelling.iter().map(u64::to_string));
@@ -125,17 +134,36 @@ pub async fn respond(
     })
 }
 
-fn shown(job: Job) -> Response<Body> {
-    #[derive(Serialize)]
-    struct Shown {
-        #[serde(flatten)]
-        job: Job,
-        /// For programs whose numbers are exact up to 2^53 only.
-        #[serde(skip_serializing_if = "Option::is_none")]
-        sequence_text: Option<String>,
+#[derive(Serialize)]
+struct Shown {
+    #[serde(flatten)]
+    job: LabelledJob,
+    /// For programs whose numbers are exact up to 2^53 only.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sequence_text: Option<String>,
+}
+
+impl Shown {
+    fn of(job: LabelledJob) -> Self {
+        Self { sequence_text: job.sequence.map(|sequence| sequence.to_string()), job }
     }
-    let sequence_text = job.sequence.map(|sequence| sequence.to_string());
-    json::response(StatusCode::OK, &Shown { job, sequence_text })
+}
+
+fn shown(job: LabelledJob) -> Response<Body> {
+    json::response(StatusCode::OK, &Shown::of(job))
+}
+
+fn read_list(query: &str) -> Result<JobList, Problem> {
+    let given = options(query, ["state", "tenant", "cursor", "limit"])?;
+    let [state, tenant, cursor, limit] = given.map(|value| value.filter(|it| !it.is_empty()));
+    let mut list = JobList::default();
+    (list.tenant, list.after) = (tenant, cursor);
+    list.state = state.map(|name| name.parse::<State>()).transpose().map_err(Problem::wrong)?;
+    if let Some(limit) = limit {
+        let limit = whole(&limit).filter(|it| (1..=JobList::LIMIT_MAX.into()).contains(it));
+        list.limit = limit.ok_or(Problem::wrong("'limit' is 1 to 100"))? as u32;
+    }
+    Ok(list)
 }
 
 /// Reads a query as forms encode it, with `+` for a space. Refuses all other names.

@@ -10,6 +10,7 @@ mod cluster;
 mod durations;
 mod groups;
 mod host;
+mod jobs;
 pub mod spans;
 mod workers;
 mod workflows;
@@ -23,6 +24,7 @@ use crate::response::Body;
 use ::http::{Response, StatusCode};
 use futures_util::future::{Either, select};
 use futures_util::{StreamExt, TryStreamExt, stream};
+use ringway_jobs::words::{Ask, Summary};
 use ringway_protocol::Code;
 use std::fmt::Write;
 use std::pin::pin;
@@ -224,7 +226,8 @@ async fn write_plane(text: &mut String, queues: &Queues, wanted: &Wanted) -> Res
     let figures = stream::iter(&listed).map(async |(name, queue)| {
         let figures = async {
             let figures = queues.stat(*queue).await?;
-            Ok((name, groups::read(queues, *queue, &figures).await?, figures))
+            let summary: Summary = queues.control_of(*queue, &Ask::Summary {}).await?;
+            Ok((name, groups::read(queues, *queue, &figures).await?, figures, summary))
         };
         match in_time(queues, figures).await {
             // It was deleted a moment ago.
@@ -233,8 +236,9 @@ async fn write_plane(text: &mut String, queues: &Queues, wanted: &Wanted) -> Res
         }
     });
     let figures: Vec<_> = figures.buffered(AT_ONCE).try_collect().await?;
-    let (mut of_queues, mut of_groups) = (Vec::new(), Vec::new());
-    for (name, groups, figures) in figures.iter().flatten() {
+    let (mut of_queues, mut of_groups, mut summaries) = (Vec::new(), Vec::new(), Vec::new());
+    for (name, groups, figures, summary) in figures.iter().flatten() {
+        summaries.push((name.as_str(), summary));
         of_queues.push((format!("queue=\"{name}\""), figures));
         for (group, figures) in groups {
             of_groups.push((format!("queue=\"{name}\",group=\"{group}\""), figures));
@@ -242,6 +246,7 @@ async fn write_plane(text: &mut String, queues: &Queues, wanted: &Wanted) -> Res
     }
     Writer { subjects: &of_queues }.write(text, OF_QUEUE, pause).await;
     Writer { subjects: &of_groups }.write(text, groups::ROWS, pause).await;
+    jobs::write(text, &summaries);
     workflows::write(text, queues, &listed).await?;
     workers::write(text, queues).await
 }

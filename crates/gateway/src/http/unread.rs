@@ -26,11 +26,14 @@ pub fn refuse(route: &Route, head: &Parts, body: &[u8]) -> Result<(), Problem> {
             };
         }
         Route::Workflow(_, Flow::Start(_)) => {
-            return match names.find(|name| is_field(name)) {
+            let is_read = |name: &str| is_same(name, "tenant") || is_same(name, "priority");
+            return match names.find(|name| is_field(name) && !is_read(name)) {
                 Some(name) if is_same(&name, "id") => {
                     Err(unknown(&name, "write PUT .../instances/ID"))
                 }
-                Some(name) => Err(unknown(&name, "an instance has only an id and its input")),
+                Some(name) => {
+                    Err(unknown(&name, "an instance has an id, an input, a tenant and a priority"))
+                }
                 None => Ok(()),
             };
         }
@@ -66,7 +69,11 @@ pub fn refuse(route: &Route, head: &Parts, body: &[u8]) -> Result<(), Problem> {
         | Route::Find(_) => None,
         _ => return Ok(()),
     };
-    if let Some(name) = names.next().filter(|_| !matches!(route, Route::Control(..))) {
+    let is_read =
+        |name: &str| matches!(route, Route::Workflow(_, Flow::Cancel(_))) && is_same(name, "stop");
+    if let Some(name) =
+        names.find(|name| !is_read(name)).filter(|_| !matches!(route, Route::Control(..)))
+    {
         return Err(unknown(&name, whole.unwrap_or("this request reads only its body")));
     }
     attributes(head)?;

@@ -117,7 +117,12 @@ pub async fn respond(
             return Ok(json::response(StatusCode::OK, &defined));
         }
         Action::Start(id) => {
-            let ask = Ask::Start(Start::new(id.unwrap_or_else(random_id), body));
+            let start = Start::new(id.unwrap_or_else(random_id), body);
+            let ask = Ask::Start(Start {
+                tenant: option(query, "tenant"),
+                priority: priority(query)?,
+                ..start
+            });
             let started: Started = queues.read_workflow(name, &ask).await?;
             return Ok(json::response(created_or_found(started.started), &started));
         }
@@ -129,7 +134,10 @@ pub async fn respond(
             }
             _ => Ask::Show(id),
         },
-        Action::Cancel(id) => Ask::Cancel(Cancel { id }),
+        Action::Cancel(id) => {
+            let stop = option(query, "stop").map_or(Ok(false), |value| is_on(&value))?;
+            Ask::Cancel(Cancel { id, stop })
+        }
         Action::Signal(id, step) => Ask::Signal(Step::new(id, step, body)),
         Action::Complete(id, step) => Ask::Complete(Step::new(id, step, body)),
         Action::Retry(id, step) => Ask::Retry(Retry { id, step }),
@@ -159,10 +167,24 @@ async fn definition(queues: &Queues, name: &str) -> Result<Response<Body>, Probl
     Ok(json::object!(StatusCode::OK, version: version, definition: &definition, steps: nodes))
 }
 
+fn option(query: &str, wanted: &str) -> Option<String> {
+    let query = query.replace('+', "%20");
+    text::pairs(&query).find(|(name, _)| is_same(name, wanted)).map(|(_, value)| value.into_owned())
+}
+
+/// Reads a switch, which is on if it has no value.
+fn is_on(value: &str) -> Result<bool, Problem> {
+    Ok(value.is_empty() || ringway_values::switch(value).map_err(Problem::wrong)?)
+}
+
+fn priority(query: &str) -> Result<u8, Problem> {
+    let Some(text) = option(query, "priority") else { return Ok(0) };
+    let priority = whole(&text).filter(|it| *it <= 7).map(|it| it as u8);
+    priority.ok_or_else(|| Problem::wrong("'priority' is 0 to 7"))
+}
+
 fn wait_ms(query: &str) -> Result<u32, Problem> {
-    let Some((_, text)) = text::pairs(query).find(|(name, _)| is_same(name, "wait_ms")) else {
-        return Ok(0);
-    };
+    let Some(text) = option(query, "wait_ms") else { return Ok(0) };
     let wait_ms = whole(&text).filter(|it| *it <= WAIT_MS_MAX.into()).map(|it| it as u32);
     wait_ms.ok_or_else(|| Problem::wrong(format!("'wait_ms' is 0 to {WAIT_MS_MAX}")))
 }
@@ -172,10 +194,7 @@ fn wanted(query: &str) -> Result<List, Problem> {
     for (name, value) in text::pairs(query) {
         match (&*name, &*value) {
             ("after", _) => wanted.after = value.into_owned(),
-            ("stuck", "") => wanted.stuck = true,
-            ("stuck", _) => {
-                wanted.stuck = ringway_values::switch(&value).map_err(Problem::wrong)?
-            }
+            ("stuck", _) => wanted.stuck = is_on(&value)?,
             ("limit", _) => match ringway_values::count(&value) {
                 Ok(limit @ 1..=INSTANCES_MAX) => wanted.limit = limit as u32,
                 _ => return Err(Problem::wrong(format!("'limit' is 1 to {INSTANCES_MAX}"))),

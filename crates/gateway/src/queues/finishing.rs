@@ -3,6 +3,7 @@
 use super::settling::in_time;
 use super::{Queues, Refused};
 use crate::leases::Named;
+use ringway_jobs::words::{Ask, Postpone};
 use ringway_protocol::limits::FRAME_BYTES_MAX;
 use ringway_protocol::reply::Settlement;
 use ringway_protocol::request::{DEAD_LETTER, FINISH_BYTES, Failed, Finish, Outcome, Range};
@@ -52,14 +53,30 @@ impl Queues {
         }
         Ok(Settlement { settled, stale: 0, unknown: 0 })
     }
+
+    /// Lets a message of a lease run again after a delay, without using an attempt.
+    pub async fn postpone(
+        &self,
+        (name, lease): (&str, Named),
+        ranges: &[Range],
+        delay_ms: u32,
+    ) -> Result<Settlement, Refused> {
+        let &[Range { first: index, count: 1 }] = ranges else { return Err(not_one()) };
+        let ask = Ask::Postpone(Postpone { lease: lease.id.0, index, delay_ms });
+        let settled = u32::from(self.control::<bool>(name, &ask).await?);
+        self.note_settled(lease, settled);
+        in_time(Settlement { settled, stale: 1 - settled, unknown: 0 })
+    }
+}
+
+fn not_one() -> Refused {
+    Refused::option("this outcome is that of one message: name it in 'messages'")
 }
 
 fn check(ranges: &[Range], outcome: Outcome<'_>) -> Result<(), Refused> {
     match outcome {
         Outcome::NotBegun => Ok(()),
-        _ if !matches!(ranges, [Range { count: 1, .. }]) => {
-            Err(Refused::option("this outcome is that of one message: name it in 'messages'"))
-        }
+        _ if !matches!(ranges, [Range { count: 1, .. }]) => Err(not_one()),
         Outcome::Done(bytes) | Outcome::Progress(bytes)
             if FINISH_BYTES + bytes.len() > FRAME_BYTES_MAX =>
         {

@@ -2,8 +2,8 @@
 
 use super::{Message, Queues, Refused, without_runs};
 use ringway_jobs::words::{
-    Ask, Controls, FIRST_PARTITION, History, Job, List, MINUTE_MS, Next, Page, Schedule, Wait,
-    from_json, to_json,
+    Ask, Controls, FIRST_PARTITION, History, JobList, JobPage, LabelledJob, List, MINUTE_MS, Next,
+    Page, Schedule, Wait, from_json, to_json,
 };
 use ringway_proto::PlacedJob;
 use ringway_protocol::record::{ID, check_label};
@@ -66,7 +66,7 @@ impl Queues {
     }
 
     /// Describes a job when it has finished, the time is over, or the server begins to drain.
-    pub async fn job(&self, name: &str, id: String, wait_ms: u64) -> Result<Job, Refused> {
+    pub async fn job(&self, name: &str, id: String, wait_ms: u64) -> Result<LabelledJob, Refused> {
         if wait_ms > WAIT_MS_MAX {
             return Err(Refused::option("'wait_ms' is at most 3600000: ask again after that"));
         }
@@ -79,6 +79,17 @@ impl Queues {
             Err(why) if why.code == Code::TooManyWaits => self.control(name, &Ask::Show(id)).await,
             job => job,
         }
+    }
+
+    /// Returns a page of jobs. It skips empty pages, but only a limited number.
+    pub async fn jobs(&self, name: &str, mut list: JobList) -> Result<JobPage, Refused> {
+        let mut page: JobPage = self.control(name, &Ask::Jobs(list.clone())).await?;
+        for _ in 1..LOOKS_MAX {
+            let Some(next) = page.next.clone().filter(|_| page.jobs.is_empty()) else { break };
+            list.after = Some(next);
+            page = self.control(name, &Ask::Jobs(list.clone())).await?;
+        }
+        Ok(page)
     }
 
     /// Returns a page of schedules and the cursor of the next one. An empty text stands for all

@@ -1,6 +1,8 @@
 //! Applies, stores and restores the limits of a queue, and runs the timer of its job control.
 
-use ringway_jobs::words::{Controls, State, Watched};
+use std::collections::BTreeSet;
+
+use ringway_jobs::words::{Controls, Watched};
 use ringway_protocol::limits::TAKE_MESSAGES_MAX;
 use ringway_protocol::{Code, QueueId, Rejection};
 
@@ -10,7 +12,12 @@ use crate::log::changes::{Change, UNFIT};
 use crate::log::timers::{Timer, arm_earlier};
 use crate::state::control::jobs::TOGETHER_MAX;
 use crate::state::control::limits::Limits;
+use crate::state::control::tracking;
+use crate::state::ending::Ending;
 use crate::store::Store;
+
+/// Milliseconds between two looks for the letters of dead jobs that are no longer tracked.
+const REVIEW_MS: u64 = 10_000;
 
 /// The refusal of controls and ids for a spread queue.
 pub const NOT_SPREAD: Rejection = Rejection::new(
@@ -70,8 +77,13 @@ impl Store {
     pub fn watch(&self, id: QueueId) -> Result<Watched, Rejection> {
         let queue = self.catalog.get(id)?;
         let cancelling = queue.known_jobs().into_iter().flat_map(|jobs| &jobs.cancelling);
+        let withdrawn = self.steps.withdrawn.range((id, 0)..=(id, u64::MAX));
+        let stopped = withdrawn.filter(|(_, stops)| **stops).map(|((_, sequence), _)| sequence);
+        let stopped = stopped.filter(|it| queue.message(&self.segments, **it).is_some());
+        let cancelling =
+            BTreeSet::from_iter(cancelling.chain(stopped).take(TAKE_MESSAGES_MAX as usize));
         Ok(Watched {
-            cancelling: cancelling.copied().take(TAKE_MESSAGES_MAX as usize).collect(),
+            cancelling: cancelling.into_iter().copied().collect(),
             limited: queue.control.as_ref().is_some_and(|it| it.limits != Limits::default()),
         })
     }
@@ -90,7 +102,10 @@ impl Store {
     pub(crate) fn watch_control(&mut self, slot: u32, now: Now) {
         let control = self.catalog.at_mut(slot).control();
         let forgets = control.jobs.as_ref().and_then(|jobs| jobs.next_look_ms(now.wall_ms));
-        if let Some(in_ms) = forgets.into_iter().chain(control.schedules.next_look_ms(now)).min() {
+        let has_kept = control.jobs.as_ref().is_some_and(|jobs| jobs.has_kept());
+        let reviews = has_kept.then(|| control.review_ms.saturating_sub(now.ms()));
+        let looks = [forgets, reviews, control.schedules.next_look_ms(now)];
+        if let Some(in_ms) = looks.into_iter().flatten().min() {
             self.wake_control_at(slot, deadline_ns(now.ns, in_ms.clamp(1, u32::MAX.into()) as u32));
         }
     }
@@ -110,6 +125,11 @@ impl Store {
         }
         if control.schedules.wake(now) {
             self.controlled.due.push_back(id);
+        }
+        if now.ms() >= control.review_ms {
+            let has_more = self.review_letters(slot, now);
+            self.catalog.at_mut(slot).control().review_ms =
+                now.ms() + if has_more { 1 } else { REVIEW_MS };
         }
         self.watch_control(slot, now);
         self.offer_all(id);
@@ -139,7 +159,7 @@ impl Store {
                     && let Some(one) = queue.message(&self.segments, sequence)
                 {
                     queue.jobs().add(id, sequence);
-                    queue.end_jobs(&mut self.segments, None, &one, State::Removed);
+                    tracking::end(queue.jobs(), &mut self.segments, &one, Ending::GroupDeleted);
                 }
             }
             queue.jobs().review_notes();
@@ -169,7 +189,9 @@ impl Store {
                 queue.control().limiter(group.into()).pace_again(tenant, due_ns, now.ns);
                 Ok(())
             }
-            Change::Scheduled { .. } | Change::ScheduleRan { .. } => {
+            Change::Scheduled { .. }
+            | Change::ScheduleRan { .. }
+            | Change::ScheduleOwned { .. } => {
                 self.controlled.scheduled.insert(slot);
                 queue.control().schedules.apply(change).ok_or(UNFIT)
             }

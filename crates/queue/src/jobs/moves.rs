@@ -23,7 +23,7 @@ use crate::log::events::Event;
 use crate::log::timers::{Timer, arm_earlier};
 use crate::origin::Origin;
 use crate::state::features::{JSON_BYTES_MAX, TOO_LONG};
-use crate::state::leases::PUSHED_NS;
+use crate::state::leases::GRACE_NS;
 use crate::store::Store;
 
 /// The unit of rates, and the pause after a round that could do nothing.
@@ -171,7 +171,7 @@ impl Store {
         let sources = moves.running().flat_map(|it| &it.plan).flat_map(|it| &it.sources);
         if sources.into_iter().any(|source| !is_settled || source.name.is_some()) {
             // By then, the messages of an interrupted round have returned from their lease.
-            moves.tasks_ns = now.ns + PUSHED_NS + SECOND_NS;
+            moves.tasks_ns = now.ns + GRACE_NS + SECOND_NS;
             moves.sqs_ns = moves.tasks_ns;
         }
         self.watch_moves(slot, now);

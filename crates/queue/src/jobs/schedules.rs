@@ -18,7 +18,7 @@ use crate::clock::Now;
 use crate::limits::SCHEDULES_PER_QUEUE_MAX;
 use crate::log::changes::Change;
 use crate::operations::define::invalid;
-use crate::state::control::schedules::{Entry, RUNS_PER_CALL_MAX, counted_bytes};
+use crate::state::control::schedules::{Entry, RUNS_PER_CALL_MAX, STEP_BACK_MS, counted_bytes};
 use crate::state::placements::Stored;
 use crate::state::queue::Queue;
 use crate::store::Store;
@@ -31,6 +31,19 @@ const REFUSED_MS: u64 = 1_000;
 
 /// A time that is this long ago counts as missed.
 const MISSED_MS: u64 = 60_000;
+
+const ID_IN_USE: Rejection =
+    Rejection::new(Code::Conflict, "other jobs have the id of this run: cancel them");
+
+/// A fixed time of the day is not repeated after the clock has gone back by up to this much, as in
+/// cron.
+const FIXED_STEP_BACK_MS: u64 = 3 * 3_600_000;
+
+/// Milliseconds between two lines in the log about the refusals of one schedule.
+const LOGGED_MS: u64 = 600_000;
+
+/// Decides whether the server accepts a message of so many bytes from the owner of a schedule.
+pub type MayRun<'a> = &'a dyn Fn(Option<&str>, usize) -> Result<(), Refused>;
 
 /// Maximum number of schedules and queues that one page examines.
 const LISTED_MAX: usize = 256;
@@ -48,20 +61,28 @@ fn next_ms(rule: &Rule, after_ms: u64) -> Result<u64, Refused> {
     recurrence.next_ms(after_ms).ok_or_else(|| invalid(format!("no day matches {:?}", rule.cron)))
 }
 
-/// Returns the record of a run. A workflow takes the id of its instance from the key.
+/// Returns the next time of a schedule that is planned for a time, unless the clock has gone far
+/// back since then.
+fn corrected(rule: &Rule, planned_ms: u64, now: Now) -> u64 {
+    let Ok(recurrence) = Recurrence::new(&rule.cron, rule.zone.as_deref()) else {
+        return planned_ms;
+    };
+    let step_ms = if recurrence.is_fixed() { FIXED_STEP_BACK_MS } else { STEP_BACK_MS };
+    let is_far = recurrence.next_ms(now.wall_ms + step_ms).is_some_and(|next| next < planned_ms);
+    is_far.then(|| recurrence.next_ms(now.wall_ms)).flatten().unwrap_or(planned_ms)
+}
+
+/// Returns the record of a run.
 fn record_of(rule: &Rule, id: &str, queue: &Queue) -> Result<Vec<u8>, Refused> {
     let payload =
         payload(rule.payload.as_deref(), rule.payload_base64.as_deref()).map_err(invalid)?;
     let tenant = rule.tenant.as_deref().map(str::as_bytes);
     tenant.map(record::check_label).transpose()?;
     let is_workflow = queue.name.as_str().ends_with(SUFFIX);
-    if is_workflow && tenant.is_some() {
-        return Err(invalid("the steps of a workflow have no tenant"));
-    }
-
     let attributes = [
         Some(Attribute::Header { name: ID, value: id.as_bytes() }),
         tenant.map(|value| Attribute::Header { name: TENANT, value }),
+        // An earlier version, which may lead the cluster later, takes the id from the key.
         is_workflow.then_some(Attribute::Key(id.as_bytes())),
     ];
     let mut bytes = Vec::new();
@@ -75,7 +96,7 @@ impl Store {
     pub fn set_schedule(
         &mut self,
         id: QueueId,
-        rule: &Rule,
+        (rule, owner): (&Rule, Option<&str>),
         now: Now,
     ) -> Result<Schedule, Refused> {
         let (queue, slot, name) = (self.catalog.get_mut(id)?, id.slot() as u32, &*rule.name);
@@ -100,7 +121,7 @@ impl Store {
         let schedules = &mut self.catalog.at_mut(slot).control().schedules;
         let next = match schedules.all.get(name) {
             Some(old) if (&old.rule.cron, &old.rule.zone) == (&rule.cron, &rule.zone) => {
-                old.next_ms
+                old.next_ms.map(|planned| corrected(rule, planned, now))
             }
             Some(old) => old.next_ms.map(|_| next),
             None if schedules.all.len() >= SCHEDULES_PER_QUEUE_MAX => return Err(TOO_MANY.into()),
@@ -110,6 +131,11 @@ impl Store {
             Change::Scheduled { queue: slot, name, rule: &to_json(rule) },
             &mut self.segments.changes,
         );
+        if schedules.all[name].owner.as_deref() != owner && self.segments.changes.allow_owners() {
+            let change =
+                Change::ScheduleOwned { queue: slot, name, owner: owner.unwrap_or_default() };
+            schedules.change(change, &mut self.segments.changes);
+        }
         self.controlled.scheduled.insert(slot);
         self.with_schedule(id, name, now, |_, entry| {
             entry.next_ms = next;
@@ -154,13 +180,26 @@ impl Store {
         &mut self,
         id: QueueId,
         name: &str,
+        may_run: MayRun<'_>,
         now: Now,
     ) -> Result<Schedule, Refused> {
         // Regular times are whole seconds, so an odd millisecond gives another id.
         self.with_schedule(id, name, now, |store, entry| {
             entry.manual_ms = (entry.manual_ms + 1).max(now.wall_ms) | 1;
-            store.run(id, entry, entry.manual_ms, now)
+            store.run(id, entry, entry.manual_ms, may_run, now)
         })
+    }
+
+    /// Refuses a schedule of another user as if there were none.
+    pub fn check_schedule_owner(
+        &self,
+        id: QueueId,
+        name: &str,
+        owner: &str,
+    ) -> Result<(), Rejection> {
+        let entry =
+            self.catalog.get(id)?.control.as_ref().and_then(|it| it.schedules.all.get(name));
+        entry.filter(|it| it.owner.as_deref() == Some(owner)).map(drop).ok_or(NO_SUCH_SCHEDULE)
     }
 
     /// Removes and returns a queue for which [`Store::run_due_schedules`] has to be called.
@@ -169,25 +208,27 @@ impl Store {
         self.controlled.due.pop_front()
     }
 
-    /// Runs some due schedules of a queue. `may_put` says whether the server accepts messages for
-    /// it. Returns the number of messages.
-    pub fn run_due_schedules(
-        &mut self,
-        id: QueueId,
-        may_put: Result<(), Rejection>,
-        now: Now,
-    ) -> u64 {
+    /// Runs some due schedules of a queue, or compares their next times with a clock that was set
+    /// back. Returns the number of messages.
+    pub fn run_due_schedules(&mut self, id: QueueId, may_run: MayRun<'_>, now: Now) -> u64 {
         let mut runs = 0;
         for _ in 0..RUNS_PER_CALL_MAX {
             let Ok(queue) = self.catalog.get_mut(id) else { return runs };
             let schedules = &mut queue.control().schedules;
-            let Some(name) = schedules.first_due(now) else {
+            let due = schedules.first_due(now);
+            if due.is_none()
+                && let Some(name) = schedules.next_to_review()
+            {
+                self.review_schedule(id, &name, now);
+                continue;
+            }
+            let Some(name) = due else {
                 schedules.is_woken = false;
                 self.watch_control(id.slot() as u32, now);
                 return runs;
             };
             let ran = self.with_schedule(id, &name, now, |store, entry| {
-                runs += u64::from(store.run_due(id, entry, may_put, now));
+                runs += u64::from(store.run_due(id, entry, may_run, now));
                 Ok(())
             });
             debug_assert!(ran.is_ok(), "a schedule that is due exists");
@@ -196,20 +237,27 @@ impl Store {
         runs
     }
 
+    fn review_schedule(&mut self, id: QueueId, name: &str, now: Now) {
+        let reviewed = self.with_schedule(id, name, now, |store, entry| {
+            let next_ms = entry.next_ms.map(|planned_ms| corrected(&entry.rule, planned_ms, now));
+            if std::mem::replace(&mut entry.next_ms, next_ms) != next_ms {
+                let queue = store.name(id)?;
+                log::warn!("the clock has gone back: schedule {name} of {queue} follows it");
+            }
+            (entry.retry_ms, entry.logged_ms) = (0, 0);
+            Ok(())
+        });
+        debug_assert!(reviewed.is_ok(), "the schedule was just found");
+    }
+
     /// Runs a schedule once for all its times until now. If the message is refused, the schedule
     /// stays due. Returns true if it has put a message.
-    fn run_due(
-        &mut self,
-        id: QueueId,
-        entry: &mut Entry,
-        may_put: Result<(), Rejection>,
-        now: Now,
-    ) -> bool {
+    fn run_due(&mut self, id: QueueId, entry: &mut Entry, may_run: MayRun<'_>, now: Now) -> bool {
         let due_ms = entry.next_ms.expect("a paused schedule is not due");
         let is_missed = entry.rule.skip_missed && now.wall_ms > due_ms + MISSED_MS;
         let outcome = match is_missed {
             true => Err(MISSED.into()),
-            false => may_put.map_err(Refused::from).and_then(|()| self.run(id, entry, due_ms, now)),
+            false => self.run(id, entry, due_ms, may_run, now),
         };
         let mut refusal = outcome.as_ref().err().map(|why| why.sentence.clone());
         if outcome.as_ref().is_err_and(|why| why.code != Code::Conflict) {
@@ -224,6 +272,15 @@ impl Store {
             entry.refused.as_ref().is_some_and(|it| it.at_ms >= due_ms && it.reason == *reason)
         };
         if let Some(reason) = refusal.filter(|reason| !is_known(reason)) {
+            let (queue, name) = (self.catalog.at_mut(id.slot() as u32), &entry.rule.name);
+            queue.control().schedules.left_out += 1;
+            let is_news = entry.refused.as_ref().is_none_or(|it| it.reason != reason);
+            if is_news || now.wall_ms.abs_diff(entry.logged_ms) >= LOGGED_MS {
+                log::warn!("schedule {name} of {} has not run: {reason}", queue.name.as_str());
+                entry.logged_ms = now.wall_ms;
+            }
+            // It must be later than the last run, also if the clock was wrong then.
+            entry.last.iter_mut().for_each(|run| run.at_ms = run.at_ms.min(now.wall_ms - 1));
             entry.refused = Some(Refusal { at_ms: now.wall_ms, reason });
         }
         outcome.is_ok()
@@ -235,6 +292,7 @@ impl Store {
         queue: QueueId,
         entry: &mut Entry,
         time_ms: u64,
+        may_run: MayRun<'_>,
         now: Now,
     ) -> Result<(), Refused> {
         if let Some(Run { id, .. }) = entry.last.as_ref().filter(|_| !entry.rule.overlap)
@@ -243,9 +301,20 @@ impl Store {
         {
             return Err(OVERLAPS.into());
         }
-        let id = format!("{}-{}", entry.rule.name, time_name(time_ms));
+        // A producer may have used the id, and its job must not absorb the run.
+        let first = format!("{}-{}", entry.rule.name, time_name(time_ms));
+        let is_free = |id: &String| {
+            let jobs = self.catalog.get(queue).ok().and_then(Queue::known_jobs);
+            self.origin_of_instance(queue, id).is_none()
+                && jobs.is_none_or(|jobs| !jobs.has_unfinished(jobs.hash(id.as_bytes())))
+        };
+        let mut ids =
+            std::iter::once(first.clone()).chain((2..10).map(|it| format!("{first}.{it}")));
+        let id = ids.find(is_free).ok_or(ID_IN_USE)?;
         let record = record_of(&entry.rule, &id, self.catalog.get(queue)?)?;
+        may_run(entry.owner.as_deref(), record.len())?;
         self.put_at_once(&Put::new(queue, Records::parse(&record, 1)?), now, &mut Stored::new())?;
+        entry.refused.iter_mut().for_each(|it| it.at_ms = it.at_ms.min(now.wall_ms));
         entry.last = Some(Run { at_ms: now.wall_ms, id });
         Ok(())
     }
@@ -275,12 +344,13 @@ impl Store {
     }
 
     /// Returns a page of the schedules of a queue, or with `all` of the queues of this partition
-    /// whose names pass `shows`.
+    /// whose names pass `shows`. `is_own` gets the name of the queue and the owner of a schedule.
     pub fn schedules(
         &self,
         (id, all): (QueueId, bool),
         list: &List,
         shows: impl Fn(&str) -> bool,
+        is_own: impl Fn(&str, Option<&str>) -> bool,
     ) -> Result<Page, Refused> {
         let place = list.after.as_deref().unwrap_or("0/").split_once('/');
         let place = place.and_then(|(slot, name)| Some((slot.parse::<u32>().ok()?, name)));
@@ -289,7 +359,7 @@ impl Store {
             true => first..=u32::MAX,
             false => self.catalog.get(id).map(|_| id.slot() as u32..=id.slot() as u32)?,
         };
-        let (mut page, mut bytes) = (Page::default(), 0);
+        let (mut page, mut bytes, mut examined) = (Page::default(), 0, 0);
         let next = |slot, name: &str| Some(Next { queue: id.0, after: format!("{slot}/{name}") });
         for (looked, slot) in self.controlled.scheduled.range(slots).enumerate() {
             if looked == LISTED_MAX {
@@ -307,10 +377,13 @@ impl Store {
                 None => (Bound::Excluded(after), Bound::Unbounded),
             };
             for (name, entry) in control.schedules.all.range::<str, _>(names) {
-                let shown = entry.show(queue);
-                bytes += to_json(&shown).len();
-                page.schedules.push(shown);
-                if page.schedules.len() == LISTED_MAX || bytes > FRAME_BYTES_MAX / 4 {
+                if is_own(queue.name.as_str(), entry.owner.as_deref()) {
+                    let shown = entry.show(queue);
+                    bytes += to_json(&shown).len();
+                    page.schedules.push(shown);
+                }
+                examined += 1;
+                if examined == LISTED_MAX || bytes > FRAME_BYTES_MAX / 4 {
                     return Ok(Page { next: next(slot, name), ..page });
                 }
             }

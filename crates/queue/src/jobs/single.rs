@@ -5,8 +5,7 @@
 
 use ringway_jobs::moves::{DeadJob, Plan};
 use ringway_jobs::queues::{MOVE_UNFINISHED, MoveState};
-use ringway_jobs::words;
-use ringway_jobs::words::{Moved, State, to_json};
+use ringway_jobs::words::{LabelledJob, Moved, State, to_json};
 use ringway_protocol::{Code, QueueId, Rejection, record};
 use ringway_workflows::SUFFIX;
 
@@ -18,7 +17,9 @@ use crate::log::piece::Piece;
 use crate::operations::moving::Return;
 use crate::origin::Origin;
 use crate::state::control::jobs::noted;
+use crate::state::control::label::Label;
 use crate::state::control::tracking::wall_ms;
+use crate::state::ending::Ending;
 use crate::state::groups::GroupSlot;
 use crate::state::queue::Queue;
 use crate::store::Store;
@@ -46,84 +47,95 @@ const UNFINISHED: Rejection = Rejection::new(Code::Conflict, "the job is not fin
 const LETTER_LEASED: Rejection =
     Rejection::new(Code::Conflict, "a consumer has the dead letter of the job: try again later");
 
+/// A job that has had no attempt, and is delayed for at most this long, counts as waiting.
+const SOON_NS: u64 = 1_000_000_000;
+
 /// The message of an unfinished job.
-struct Standing {
+pub(super) struct Standing {
     one: Piece,
-    state: State,
+    pub state: State,
     due_ms: Option<u64>,
 }
 
 impl Store {
     /// Describes a job. Visits the segments of its log, and the leases of its group.
-    pub fn job(&self, queue: QueueId, id: &str, now: Now) -> Result<words::Job, Rejection> {
-        let (found, job, group) = self.find_job(queue, id)?;
-        let jobs = found.known_jobs().expect("it has this job");
-        let mut shown = jobs.describe(id, &job);
-        if !job.state.is_finished() {
-            let Standing { one, state, due_ms } = self.standing(found, group, job.sequence, now);
-            (shown.state, shown.attempts, shown.due_ms) = (state, one.deliveries, due_ms);
-            shown.put_ms = wall_ms(self.segments[one.segment].put_at_ms(one.sequence), now);
-            let tenant = self.segments.traits_of(&one).tenant();
-            shown.tenant = tenant.map(|it| String::from_utf8_lossy(it).into());
-            if state == State::Running && jobs.cancelling.contains(&job.sequence) {
-                shown.state = State::Cancelling;
-            }
-        }
-        Ok(shown)
+    pub fn job(&self, queue: QueueId, id: &str, now: Now) -> Result<LabelledJob, Rejection> {
+        let (found, slot) = self.find_slot(queue, id)?;
+        Ok(self.describe_job(found, slot, id, now))
     }
 
-    /// Removes a job that no consumer has, or marks a running one so that it does not return.
+    /// Describes the job in a slot of a queue's table.
+    pub(super) fn describe_job(&self, queue: &Queue, slot: u32, id: &str, now: Now) -> LabelledJob {
+        let jobs = queue.known_jobs().expect("it has this job");
+        let job = &jobs[slot];
+        if job.state.is_finished() {
+            return jobs.describe(id, job, jobs.label(slot));
+        }
+        let Standing { one, state, due_ms } = self.standing(queue, jobs.group, job.sequence, now);
+        let mut labelled = jobs.describe(id, job, Label::of(&self.segments.traits_of(&one)));
+        let shown = &mut labelled.job;
+        (shown.state, shown.attempts, shown.due_ms) = (state, one.deliveries, due_ms);
+        shown.put_ms = wall_ms(self.segments[one.segment].put_at_ms(one.sequence), now);
+        if state == State::Running && jobs.cancelling.contains(&job.sequence) {
+            shown.state = State::Cancelling;
+        }
+        labelled
+    }
+
+    /// Refuses a job of another user as if there were none.
+    pub fn check_owner(
+        &self,
+        queue: QueueId,
+        id: &str,
+        owner: &str,
+        now: Now,
+    ) -> Result<(), Rejection> {
+        let is_own = self.job(queue, id, now)?.owner.as_deref() == Some(owner);
+        if is_own { Ok(()) } else { Err(self.catalog.get(queue)?.missing_job()) }
+    }
+
+    /// Removes a job from the groups for which it waits, and marks it in those that run it, so
+    /// that it does not return.
     pub fn cancel_job(
         &mut self,
         queue: QueueId,
         id: &str,
         now: Now,
-    ) -> Result<words::Job, Rejection> {
-        let (shown, slot) = (self.job(queue, id, now)?, queue.slot() as u32);
+    ) -> Result<LabelledJob, Rejection> {
+        let (mut shown, slot) = (self.job(queue, id, now)?, queue.slot() as u32);
         let (found, job, group) = self.find_job(queue, id)?;
         if shown.state.is_finished() || shown.state == State::Cancelling {
             return Ok(shown);
         }
+        let has_others = found.groups.len() > 1;
         if shown.state == State::Running {
             let jobs = self.catalog.at_mut(slot).jobs();
             jobs.mark(job.id, noted::CANCELLED, &mut self.segments.changes);
             jobs.cancelling.insert(job.sequence);
+            if has_others {
+                self.withdraw_leased(queue, job.sequence, true, now);
+            }
             self.announce_watched(queue);
             return self.job(queue, id, now);
         }
         let one = self.standing(found, group, job.sequence, now).one;
         // A removal for all groups visits all messages that wait for their keys.
-        let is_blocked = found.groups.len() == 1
+        let is_blocked = !has_others
             && found.groups.at(group).keys.count > 0
-            && shown.state != State::Scheduled;
-        self.end_cancelled(GroupSlot { slot, group }, &one);
-        if is_blocked || self.remove(queue, [one.sequence].into_iter())?.removed == 0 {
-            self.remove_for(GroupSlot { slot, group }, one.sequence, now);
+            && priority_of(one.sequence) != SCHEDULED;
+        self.callers.told.remove(&(queue, group, one.sequence));
+        self.catalog.at_mut(slot).report_end(&mut self.segments, None, &one, Ending::Cancelled);
+        let sequences = [one.sequence].into_iter();
+        if is_blocked || self.remove_as(queue, sequences, Ending::Withdrawn)?.removed == 0 {
+            match has_others {
+                true => self.withdraw_leased(queue, one.sequence, true, now),
+                false => self.remove_where_waiting(queue, one.sequence, now),
+            }
         }
-        let (state, ended_ms) = (State::Cancelled, Some(now.wall_ms));
-        Ok(words::Job { state, ended_ms, sequence: None, due_ms: None, ..shown })
-    }
-
-    /// Removes a message for one group. Does nothing if a purge has the message.
-    fn remove_for(&mut self, GroupSlot { slot, group }: GroupSlot, sequence: u64, now: Now) {
-        let queue = self.catalog.at_mut(slot);
-        let Some(one) = queue.message(&self.segments, sequence) else { return };
-        let unseen =
-            (sequence + 1).saturating_sub(queue.logs.of_mut(sequence).cursors.at(group).sequence);
-        queue.pass_unseen(&mut self.segments, group, priority_of(sequence), unseen);
-        let (id, holder, segments) = (queue.id, queue.groups.at_mut(group), &self.segments);
-        let returned =
-            queue.logs.of_mut(sequence).cursors.at_mut(group).remove_returned(segments, sequence);
-        let claimed = returned.or_else(|| holder.delayed.as_mut()?.remove(segments, sequence));
-        let key = segments[one.segment].key_of(sequence);
-        if let Some(one) =
-            claimed.or_else(|| holder.keys.remove(key, sequence, usize::MAX, segments))
-        {
-            holder.counters.removed += 1;
-            self.let_die(GroupSlot { slot, group }, &one, claimed.is_some());
-            self.stir(id, now.ns);
-            self.offer(id, group);
-        }
+        let job = &mut shown.job;
+        (job.state, job.ended_ms) = (State::Cancelled, Some(now.wall_ms));
+        (job.sequence, job.due_ms) = (None, None);
+        Ok(shown)
     }
 
     /// Replays the dead letter of a job, or ends its delay.
@@ -132,7 +144,7 @@ impl Store {
         queue: QueueId,
         id: &str,
         now: Now,
-    ) -> Result<words::Job, Rejection> {
+    ) -> Result<LabelledJob, Rejection> {
         let ((found, job, group), slot) = (self.find_job(queue, id)?, queue.slot() as u32);
         if job.state.is_finished() {
             let (dead_letters, one) = self.dead_letter_of(found, &job, id)?.ok_or(NO_MESSAGE)?;
@@ -146,14 +158,15 @@ impl Store {
             return self.job(queue, id, now);
         }
         let Standing { one, state, .. } = self.standing(found, group, job.sequence, now);
-        if state == State::Scheduled {
+        if priority_of(one.sequence) == SCHEDULED {
             self.end_delay(&one, now);
-        } else if state == State::Retrying
+        } else if matches!(state, State::Retrying | State::Scheduled)
             && let Some(delayed) = &mut self.catalog.at_mut(slot).groups.at_mut(group).delayed
             && delayed.dead_letter_reason(one.sequence).is_none()
             && let Some(one) = delayed.remove(&self.segments, one.sequence)
         {
             self.make_ready(GroupSlot { slot, group }, one, now);
+            self.offer(queue, group);
         }
         self.follow_due(slot, now);
         self.job(queue, id, now)
@@ -165,7 +178,7 @@ impl Store {
         queue: QueueId,
         id: &str,
         now: Now,
-    ) -> Result<words::Job, Rejection> {
+    ) -> Result<LabelledJob, Rejection> {
         let (shown, (found, job, _)) = (self.job(queue, id, now)?, self.find_job(queue, id)?);
         if !job.state.is_finished() {
             return Err(UNFINISHED);
@@ -230,13 +243,26 @@ impl Store {
         queue: QueueId,
         id: &str,
     ) -> Result<(&Queue, Job, usize), Rejection> {
+        let (queue, slot) = self.find_slot(queue, id)?;
+        let jobs = queue.known_jobs().expect("it has this job");
+        Ok((queue, jobs[slot], jobs.group))
+    }
+
+    fn find_slot(&self, queue: QueueId, id: &str) -> Result<(&Queue, u32), Rejection> {
         record::check_label(id.as_bytes())?;
         let queue = self.catalog.get(queue)?;
-        let keeps_none = queue.name.is_dead_letter() || queue.name.as_str().ends_with(SUFFIX);
-        let untracked = if keeps_none { ELSEWHERE } else { NOT_TRACKED };
-        let jobs = queue.known_jobs().ok_or(untracked)?;
-        let missing = if jobs.track_ms > 0 { NO_SUCH_JOB } else { untracked };
-        Ok((queue, jobs[jobs.find(jobs.hash(id.as_bytes())).ok_or(missing)?], jobs.group))
+        let slot = queue.known_jobs().and_then(|jobs| jobs.find(jobs.hash(id.as_bytes())));
+        let slot = slot.filter(|slot| self.is_known(queue, *slot));
+        Ok((queue, slot.ok_or_else(|| queue.missing_job())?))
+    }
+
+    /// Returns false for a dead job that is no longer tracked, and whose letter is gone.
+    pub(super) fn is_known(&self, queue: &Queue, slot: u32) -> bool {
+        let (jobs, now) =
+            (queue.known_jobs().expect("it has this job"), self.segments.changes.now());
+        let job = &jobs[slot];
+        let is_untracked = job.state == State::Dead && (job.is_kept || jobs.track_ms == 0);
+        !is_untracked || self.has_letter(queue, job, now)
     }
 
     /// Returns the dead letter of a job and its queue. Refuses one that cannot be removed now.
@@ -257,7 +283,13 @@ impl Store {
         Ok(one.map(|one| (dead_letters.id, one)))
     }
 
-    fn standing(&self, queue: &Queue, group: usize, sequence: u64, now: Now) -> Standing {
+    pub(super) fn standing(
+        &self,
+        queue: &Queue,
+        group: usize,
+        sequence: u64,
+        now: Now,
+    ) -> Standing {
         let one = queue.message(&self.segments, sequence).expect("a job ends with its message");
         let standing = |piece: &Piece, state, due_ms| Standing {
             one: Piece { deliveries: piece.deliveries, ..one },
@@ -281,13 +313,34 @@ impl Store {
             return standing(piece, State::Waiting, None);
         }
         let delayed = holder.delayed.as_ref().and_then(|delayed| delayed.from(sequence).next());
-        if let Some((piece, due_ns)) = delayed.filter(|it| has(it.0) && it.0.deliveries > 0) {
-            return standing(piece, State::Retrying, Some(wall_ms(due_ns / 1_000_000, now)));
+        if let Some((piece, due_ns)) = delayed.filter(|it| has(it.0)) {
+            let due_ms = Some(wall_ms(due_ns / 1_000_000, now));
+            // Without an attempt, it was postponed, or waits a moment for the pool of its session.
+            return match piece.deliveries {
+                0 if due_ns <= now.ns + SOON_NS => standing(piece, State::Waiting, None),
+                0 => standing(piece, State::Scheduled, due_ms),
+                _ => standing(piece, State::Retrying, due_ms),
+            };
         }
         let leases = self.leases.of_group(holder.leases).filter(|lease| lease.pieces().any(has));
         match leases.flat_map(|lease| lease.unsettled_pieces(&self.segments)).find(has) {
             Some(piece) => standing(&piece, State::Running, None),
             None => standing(&one, State::Waiting, None),
         }
+    }
+}
+
+impl Queue {
+    /// Returns the refusal for a job that the queue does not know.
+    pub(super) fn missing_job(&self) -> Rejection {
+        match self.known_jobs() {
+            Some(jobs) if jobs.track_ms > 0 => NO_SUCH_JOB,
+            _ if self.has_no_jobs() => ELSEWHERE,
+            _ => NOT_TRACKED,
+        }
+    }
+
+    pub(super) fn has_no_jobs(&self) -> bool {
+        self.name.is_dead_letter() || self.name.as_str().ends_with(SUFFIX)
     }
 }

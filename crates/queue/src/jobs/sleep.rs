@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use ringway_jobs::words::{Job, Wait as JobWait, WaitWatch, to_json};
+use ringway_jobs::words::{LabelledJob, Wait as JobWait, WaitWatch, to_json};
 use ringway_protocol::options::WAIT_MS_MAX;
 use ringway_protocol::{Code, QueueId, Rejection};
 use ringway_workflows::words::{Ask, Wait as InstanceWait};
@@ -30,18 +30,21 @@ const NO_INSTANCE: Rejection = Rejection::new(Code::NoSuchInstance, "the instanc
 
 /// The methods for requests return the reply, or `None` if it follows as an answer to `origin`.
 impl Store {
-    /// Describes a job at its end.
+    /// Describes a job at its end; with `owner`, only one that this user has put.
     pub fn wait_for_job(
         &mut self,
         queue: QueueId,
-        wait: &JobWait,
+        (wait, owner): (&JobWait, Option<&str>),
         origin: Origin,
         now: Now,
     ) -> Result<Option<String>, Rejection> {
         self.wake_sleepers();
-        if let Some(job) = self.missed_end(queue, wait) {
-            return Ok(Some(to_json(&Job { id: wait.id.clone(), ..job.clone() })));
+        let is_own = |job: &&LabelledJob| owner.is_none() || job.owner.as_deref() == owner;
+        if let Some(mut job) = self.missed_end(queue, wait).filter(is_own).cloned() {
+            job.job.id.clone_from(&wait.id);
+            return Ok(Some(to_json(&job)));
         }
+        owner.map(|owner| self.check_owner(queue, &wait.id, owner, now)).transpose()?;
         let job = self.job(queue, &wait.id, now)?;
         if job.state.is_finished() || wait.wait_ms == 0 {
             return Ok(Some(to_json(&job)));
@@ -53,7 +56,7 @@ impl Store {
 
     /// Returns the end of the job that this wait has found earlier, or else the latest one if the
     /// queue has forgotten the job.
-    fn missed_end(&self, queue: QueueId, wait: &JobWait) -> Option<&Job> {
+    fn missed_end(&self, queue: QueueId, wait: &JobWait) -> Option<&LabelledJob> {
         let jobs = self.catalog.get(queue).ok()?.known_jobs()?;
         let hash = jobs.hash(wait.id.as_bytes());
         let ends = || self.sleepers.job_ends.of(queue, hash);

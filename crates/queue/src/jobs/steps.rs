@@ -1,5 +1,5 @@
 //! Checks whether the messages that workflows have sent to the queues of their steps still exist,
-//! and withdraws them.
+//! and withdraws them. A redriven step runs only if its workflow needs it.
 //!
 //! None of this state is stored on disk. A workflow repeats a withdrawal until its message is gone.
 
@@ -9,11 +9,17 @@ use ringway_protocol::record::{CORRELATION, REPLY_TO, RUN};
 use ringway_protocol::{QueueId, Record, record};
 use ringway_workflows::{Stored, Trouble, fingerprint};
 
-use crate::clock::Now;
+use crate::clock::{Now, deadline_ns};
+use crate::log::dead_letter::Reason;
 use crate::log::logs::priority_of;
+use crate::log::notices::{Condemned, Notice};
 use crate::log::piece::Piece;
 use crate::log::segments::Segments;
+use crate::operations::settle::returning::REFUSED_MS;
+use crate::state::caller::Caller;
+use crate::state::ending::Ending;
 use crate::state::groups::GroupSlot;
+use crate::state::leases::End;
 use crate::state::queue::Queue;
 use crate::store::Store;
 
@@ -59,14 +65,15 @@ impl Store {
         let withdrawn: Vec<_> = withdrawn.filter(|it| !self.is_condemned(*it)).collect();
         for messages in withdrawn.chunk_by(|one, other| one.queue == other.queue) {
             // If the queue is gone, so are the messages.
-            self.remove(messages[0].queue, messages.iter().map(|message| message.sequence)).ok();
+            let sequences = messages.iter().map(|message| message.sequence);
+            self.remove_as(messages[0].queue, sequences, Ending::Withdrawn).ok();
         }
         let held = self.held(questions.iter().filter_map(|question| question.message));
         let mut answer = |question: &StepQuestion<'_>| {
             let message = question.message.map(|message| (message.queue, message.sequence));
             if let Some(message) = message.filter(|message| held.contains(message)) {
-                if question.withdraws {
-                    self.steps.withdrawn.insert(message);
+                if question.withdraws && !self.is_condemned(question.message?) {
+                    self.withdraw_leased(message.0, message.1, question.stops, now);
                 }
                 if question.child.is_some() && self.is_undefined(message.0) {
                     return Some(Trouble::Undefined);
@@ -75,11 +82,25 @@ impl Store {
             }
             message.iter().for_each(|message| _ = self.steps.withdrawn.remove(message));
             match (question.child, self.open(name)) {
-                (Some(id), Ok(flow)) => self.ask_child(flow, id, question.withdraws, now),
+                (Some(id), Ok(flow)) => self.ask_child(flow, id, question, now),
                 _ => Some(Trouble::Gone),
             }
         };
         questions.iter().map(&mut answer).collect()
+    }
+
+    /// Removes a message from the groups for which it waits, and lets it end when it returns from
+    /// the others. With `stops`, the pools that have it are told to stop it.
+    pub(crate) fn withdraw_leased(&mut self, queue: QueueId, sequence: u64, stops: bool, now: Now) {
+        if self.catalog.at(queue.slot() as u32).groups.len() > 1 {
+            self.remove_where_waiting(queue, sequence, now);
+        }
+        if self.catalog.at(queue.slot() as u32).message(&self.segments, sequence).is_some() {
+            let is_stopping = self.steps.withdrawn.entry((queue, sequence)).or_default();
+            if stops && !std::mem::replace(is_stopping, true) {
+                self.announce_watched(queue);
+            }
+        }
     }
 
     /// Returns true if the default group of a queue gets no messages, because of a pause.
@@ -120,31 +141,76 @@ impl Store {
         held
     }
 
-    /// Ends the withdrawn messages among those that return to a group, and passes the remaining
-    /// messages to `keep`.
+    /// Ends messages that have left their lease, of which some were withdrawn.
     #[cold]
-    pub(crate) fn end_withdrawn(
-        &mut self,
-        GroupSlot { slot, group }: GroupSlot,
-        mut piece: Piece,
-        keep: &mut dyn FnMut(&mut Self, Piece),
-    ) {
+    pub(crate) fn end_withdrawn(&mut self, holder: GroupSlot, mut piece: Piece, end: End) {
+        let id = self.catalog.at(holder.slot).id;
         while piece.count > 0 {
-            let one = piece.split_front(1, self.segments[piece.segment].span(piece.offset, 1));
-            let queue = self.catalog.at_mut(slot);
-            if self.steps.has_withdrawn(queue.id, &one) {
-                queue.groups.at_mut(group).counters.removed += 1;
-                self.let_die(GroupSlot { slot, group }, &one, true);
+            let mut one = piece.split_front(1, self.segments[piece.segment].span(piece.offset, 1));
+            if !self.steps.has_withdrawn(id, &one)
+                || matches!(end, End::Acknowledged | End::Deleted(_))
+            {
+                self.end_as_asked(holder, one, end);
             } else {
-                keep(self, one);
+                self.catalog.at_mut(holder.slot).groups.at_mut(holder.group).counters.removed += 1;
+                self.callers.told.remove(&(id, holder.group, one.sequence));
+                one.deliveries -= u32::from(matches!(end, End::Undelivered(_)));
+                self.end(holder, &one, true, Ending::Withdrawn);
+            }
+            if self.catalog.at(holder.slot).message(&self.segments, one.sequence).is_none() {
+                self.steps.withdrawn.remove(&(id, one.sequence));
             }
         }
+    }
+
+    /// Holds a dead letter back that has just returned to its group, if it is a step.
+    pub(crate) fn hold_replayed_step(&mut self, holder: GroupSlot, sequence: u64, now: Now) {
+        let queue = self.catalog.at(holder.slot);
+        let Some(one) = queue.message(&self.segments, sequence) else { return };
+        let caller = Caller::in_queue(&self.segments.traits_of(&one), queue.name.as_str());
+        if caller.is_some_and(|it| it.is_workflow() && !it.is_restricted)
+            && queue.answers(holder.group)
+            && self.segments.changes.allow_owners()
+            && self.segments.traits_of(&one).ordered_by().is_none()
+            && let Some((one, _)) = self.take_out(holder, sequence)
+        {
+            self.offer_steps(holder, one, now);
+        }
+    }
+
+    /// Asks the workflows of such steps whether they need them. This repeats until
+    /// [`Store::note_offered`] is called.
+    pub(crate) fn offer_steps(&mut self, holder: GroupSlot, piece: Piece, now: Now) {
+        let id = self.catalog.at(holder.slot).id;
+        self.segments.slots[piece.segment].for_each_traits(piece, |one, traits| {
+            let offer = Caller::of(&traits).map(|caller| caller.offer(id, one.sequence));
+            let step = (id, holder.group, one.sequence);
+            self.segments.notices.extend(offer.map(|posting| Notice::Replayed(posting, step)));
+        });
+        self.delay_dead_letter(holder, piece, Reason::Replayed, deadline_ns(now.ns, REFUSED_MS));
+    }
+
+    /// Makes a step ready that its workflow has accepted, or removes one that it has refused.
+    pub fn note_offered(&mut self, step: Condemned, is_needed: bool, now: Now) {
+        let Some((one, _)) = self.take_condemned(step) else { return };
+        let (id, holder) = (step.0, GroupSlot { slot: step.0.slot() as u32, group: step.1 });
+        if is_needed {
+            self.make_ready(holder, one, now);
+        } else {
+            let queue = self.catalog.at_mut(holder.slot);
+            let name = queue.name.as_str();
+            log::info!("a dead letter of {name} does not run again: its workflow does not need it");
+            queue.groups.at_mut(holder.group).counters.removed += 1;
+            self.end(holder, &one, true, Ending::Withdrawn);
+        }
+        self.stir(id, now.ns);
+        self.offer(id, holder.group);
     }
 
     /// Removes the state of the steps' messages in a queue that is deleted.
     pub(crate) fn forget_messages(&mut self, id: QueueId) {
         self.steps.earlier.remove(&id);
-        self.steps.withdrawn.retain(|(queue, _)| *queue != id);
+        self.steps.withdrawn.retain(|(queue, _), _| *queue != id);
         self.callers.told.retain(|(queue, ..), _| *queue != id);
     }
 }
@@ -158,17 +224,21 @@ pub struct StepQuestion<'a> {
     pub child: Option<&'a str>,
     /// Whether the attempt is withdrawn.
     pub withdraws: bool,
+    /// Whether a worker that has begun it should stop.
+    pub stops: bool,
 }
 
 impl Queue {
     /// Returns the sequences of the newest messages that are steps, by their fingerprints.
     fn steps(&self, segments: &Segments) -> BTreeMap<u64, u64> {
-        let slots: Vec<u32> = self.logs.first.slots(segments).collect();
-        let newest = slots.iter().rev().flat_map(|slot| {
-            let segment = &segments[*slot];
-            (segment.first_sequence..segment.end()).rev().map(move |sequence| (segment, sequence))
+        let newest = self.logs.urgent_first().flat_map(|priority| {
+            let slots = Vec::from_iter(self.logs.at(priority).slots(segments)).into_iter().rev();
+            let newest = slots.map(|slot| &segments[slot]).flat_map(|segment| {
+                (segment.first_sequence..segment.end()).rev().map(move |at| (segment, at))
+            });
+            newest.take(RESENT_AMONG_MAX)
         });
-        let held = newest.take(RESENT_AMONG_MAX).filter(|(segment, at)| !segment.is_gone(*at));
+        let held = newest.filter(|(segment, at)| !segment.is_gone(*at));
         held.filter_map(|(segment, sequence)| {
             let record = segment.traits_of(segment.index(sequence), segment.offset_of(sequence));
             Some((fingerprint_of(&record)?, sequence))

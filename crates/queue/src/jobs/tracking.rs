@@ -2,21 +2,28 @@
 
 use ringway_jobs::words::State;
 use ringway_protocol::limits::PAYLOAD_BYTES_MAX;
-use ringway_protocol::request::{Finish, Outcome, Put};
-use ringway_protocol::{Records, Rejection, Tags};
+use ringway_protocol::request::{Finish, Outcome, Put, Settle};
+use ringway_protocol::{QueueId, Records, Rejection, Tags};
 
+use super::repeats::Obstacle;
 use crate::clock::Now;
+use crate::limits::MOVED_LETTER_KEPT_MS;
+use crate::log::changes::job::Job;
 use crate::log::dead_letter::shortened;
 use crate::log::piece::Piece;
 use crate::state::control::jobs::{Jobs, noted};
 use crate::state::control::tracking::{Putting, note_error};
+use crate::state::ending::Ending;
 use crate::state::groups::GroupSlot;
 use crate::state::leases::End;
 use crate::state::placements::{Scratch, Stored};
+use crate::state::queue::Queue;
 use crate::store::Store;
 
 /// Errors and progress are shortened to this many bytes.
 const NOTE_BYTES: usize = 1_000;
+/// Dead jobs whose letters one call looks for.
+const REVIEWED_PER_CALL_MAX: usize = 256;
 
 /// What a worker has reported about a job with an id.
 #[derive(Clone, Debug)]
@@ -42,6 +49,13 @@ impl Store {
         outcome
     }
 
+    /// Returns true if messages with these attributes become jobs or instances in a queue, so that
+    /// they need their owner.
+    pub fn needs_owner(&self, queue: QueueId, tags: Tags) -> bool {
+        let jobs = self.catalog.get(queue).ok().and_then(Queue::known_jobs);
+        tags.meets(Tags::ID) || jobs.is_some_and(|it| it.track_ms > 0) || self.has_workflow(queue)
+    }
+
     /// Stores the placed records of a put to a queue with job control: all new ones or none.
     pub(crate) fn store_jobs(
         &mut self,
@@ -49,7 +63,13 @@ impl Store {
         now: Now,
         scratch: &mut Scratch,
     ) -> Result<(), Rejection> {
-        self.store_claimed(put, now, scratch)?;
+        let mut outcome = self.store_claimed(put, now, scratch);
+        if let Err(Obstacle::Stale(sequences)) = &outcome {
+            self.end_stale(put.queue, sequences, now);
+            scratch.claims.undo(&mut scratch.placements);
+            outcome = self.store_claimed(put, now, scratch);
+        }
+        outcome?;
         // A replay stays ahead of the cursors, where it is reserved for its group.
         if !matches!(self.controlled.putting, Putting::Replayed(_)) {
             self.catalog
@@ -64,7 +84,7 @@ impl Store {
         put: &Put<'_>,
         now: Now,
         scratch: &mut Scratch,
-    ) -> Result<(), Rejection> {
+    ) -> Result<(), Obstacle> {
         let (slot, putting) = (put.queue.slot() as u32, self.controlled.putting);
         let queue = self.catalog.at_mut(slot);
         let next = std::array::from_fn(|log| queue.logs.next_sequence(log));
@@ -72,17 +92,23 @@ impl Store {
         let has_ids = |jobs: &&mut Jobs| jobs.track_ms > 0 || put.records.tags().meets(Tags::ID);
         let Some(jobs) = queue.jobs_in(group).filter(has_ids).filter(|_| putting != Putting::Dead)
         else {
-            return self.store_placed(put, now, scratch);
+            return self.store_placed(put, now, scratch).map_err(Obstacle::Refused);
         };
-        jobs.forget_excess(self.jobs_share, &mut self.segments.changes);
+        jobs.forget_excess(self.shortage, &mut self.segments.changes);
         jobs.make_room(put.records.count(), now.wall_ms, &mut self.segments.changes);
         let mut claims = std::mem::take(&mut scratch.claims);
-        let outcome = claims.claim(jobs, put.records, putting, next, scratch).and_then(|()| {
+        let claimed = claims.claim(jobs, put.records, putting, next, scratch);
+        let outcome = claimed.map_err(Obstacle::Refused).and_then(|()| {
+            if !claims.known.is_empty() {
+                self.check_known(put, &claims, now)?;
+            }
             let records = match claims.records.is_empty() {
-                true => put.records,
-                false => Records::parse(&claims.records, put.records.count())?,
+                true => Ok(put.records),
+                false => Records::parse(&claims.records, put.records.count()),
             };
-            self.store_placed(&Put { records, ..*put }, now, scratch)
+            let stored = records
+                .and_then(|records| self.store_placed(&Put { records, ..*put }, now, scratch));
+            stored.map_err(Obstacle::Refused)
         });
         let jobs = self.catalog.at_mut(slot).jobs();
         if outcome.is_ok() {
@@ -113,12 +139,12 @@ impl Store {
 
     /// Sets the bytes that the jobs of each queue may have while memory is short.
     pub(crate) fn limit_jobs(&mut self, share: usize) {
-        self.jobs_share = self.jobs_share.and(Some(share));
+        self.shortage = self.shortage.and(Some(share));
         if self.segments.changes.follows {
             return;
         }
         for queue in self.catalog.iter_mut().filter(|queue| queue.known_jobs().is_some()) {
-            queue.jobs().forget_excess(self.jobs_share, &mut self.segments.changes);
+            queue.jobs().forget_excess(self.shortage, &mut self.segments.changes);
         }
     }
 }
@@ -150,10 +176,10 @@ impl Store {
             && let Some(jobs) = self.catalog.at_mut(finish.queue.slot() as u32).jobs_in(Some(group))
             && let Some(slot) = jobs.of_message(self.segments.traits_of(&one).id(), one.sequence)
         {
-            jobs.forget_excess(self.jobs_share, &mut self.segments.changes);
+            jobs.forget_excess(self.shortage, &mut self.segments.changes);
             // A result ends its job, and can then be forgotten.
             if matches!(report.what, noted::ERROR | noted::PROGRESS)
-                && jobs.has_too_many_notes(self.jobs_share)
+                && jobs.has_too_many_notes(self.shortage)
             {
                 return;
             }
@@ -165,7 +191,7 @@ impl Store {
                 &report.bytes,
                 &mut self.segments.changes,
             );
-            jobs.forget_excess(self.jobs_share, &mut self.segments.changes);
+            jobs.forget_excess(self.shortage, &mut self.segments.changes);
         }
     }
 
@@ -180,7 +206,7 @@ impl Store {
     ) {
         let queue = self.catalog.at_mut(slot);
         queue.discharge(&self.segments, group, &piece);
-        if matches!(end, End::Acknowledged | End::Deleted) {
+        if matches!(end, End::Acknowledged | End::Deleted(_)) {
             return self.end_unleased(GroupSlot { slot, group }, piece, end);
         }
         if let End::Undelivered(now) = end {
@@ -192,8 +218,8 @@ impl Store {
             );
         }
         queue.mark_moving(&self.segments, group, &piece, false);
-        if let (End::Lost(_), Some(jobs)) = (end, queue.jobs_in(Some(group)))
-            && !jobs.has_too_many_notes(self.jobs_share)
+        if let (End::Lost(_) | End::Abandoned(..), Some(jobs)) = (end, queue.jobs_in(Some(group)))
+            && !jobs.has_too_many_notes(self.shortage)
         {
             note_error(
                 jobs,
@@ -212,21 +238,63 @@ impl Store {
                 self.end_unleased(GroupSlot { slot, group }, before, end);
             }
             one.deliveries -= u32::from(matches!(end, End::Undelivered(_)));
-            self.end_cancelled(GroupSlot { slot, group }, &one);
-            self.let_die(GroupSlot { slot, group }, &one, true);
+            let id = self.catalog.at(slot).id;
+            self.callers.told.remove(&(id, group, sequence));
+            self.end(GroupSlot { slot, group }, &one, true, Ending::Cancelled);
             self.catalog.at_mut(slot).groups.at_mut(group).counters.removed += 1;
         }
         if piece.count > 0 {
             self.end_unleased(GroupSlot { slot, group }, piece, end);
         }
     }
+}
 
-    /// Ends a job as cancelled, and tells its caller. Its message must be ended next.
-    pub(crate) fn end_cancelled(&mut self, GroupSlot { slot, group }: GroupSlot, one: &Piece) {
-        let queue = self.catalog.at_mut(slot);
-        queue.end_jobs(&mut self.segments, None, one, State::Cancelled);
-        if self.callers.told.remove(&(queue.id, group, one.sequence)).is_none() {
-            self.send_error(GroupSlot { slot, group }, one, || "it was cancelled".into());
+/// Keeps dead jobs for as long as their letters exist.
+impl Store {
+    /// Returns false if the letter of a dead job is gone, as far as this store can tell.
+    pub(crate) fn has_letter(&self, queue: &Queue, job: &Job, now: Now) -> bool {
+        if job.is_moving || queue.trail().is_some_and(|it| !it.former_names.is_empty()) {
+            return now.wall_ms < job.ended_ms + MOVED_LETTER_KEPT_MS;
+        }
+        let renamed = || self.catalog.get(queue.dead_letters?).ok();
+        let letters = self.dead_letter_queue(queue).into_iter().chain(renamed());
+        let ids = letters.filter_map(|it| {
+            self.segments.traits_of(&it.message(&self.segments, job.sequence)?).id()
+        });
+        queue.known_jobs().is_some_and(|jobs| ids.into_iter().any(|id| jobs.hash(id) == job.id))
+    }
+
+    /// Forgets some dead jobs whose letters are gone. Returns true if it has found any.
+    pub(crate) fn review_letters(&mut self, slot: u32, now: Now) -> bool {
+        let Some(jobs) = self.catalog.at_mut(slot).jobs_in(None) else { return false };
+        let (slots, queue) = (jobs.next_to_review(REVIEWED_PER_CALL_MAX), self.catalog.at(slot));
+        let kept = slots.into_iter().filter_map(|slot| Some(queue.known_jobs()?[slot]));
+        let gone = Vec::from_iter(kept.filter(|job| !self.has_letter(queue, job, now)));
+        let jobs = self.catalog.at_mut(slot).jobs();
+        gone.iter().for_each(|job| jobs.mark(job.id, noted::FORGOTTEN, &mut self.segments.changes));
+        !gone.is_empty()
+    }
+
+    /// Notes for their jobs that dead letters leave `NAME.dead` by a move.
+    pub(crate) fn note_letters_moved(&mut self, moved: &Settle<'_>) {
+        let Ok(base) = self.base_of(moved.queue) else { return };
+        let Some(lease) = self.leases.slot(moved.lease) else { return };
+        let jobs = self.catalog.at_mut(base.slot() as u32).jobs_in(None);
+        let Some(jobs) = jobs.filter(|_| self.segments.changes.allow_owners()) else { return };
+        let (lease, mut pieces) = (&self.leases[lease], Vec::new());
+        for range in moved.ranges.iter().filter(|it| lease.has_unsettled(it.first, it.count)) {
+            lease.pieces_of(&self.segments, &[(range.first, range.count)], &mut pieces);
+            for piece in pieces.drain(..) {
+                self.segments.slots[piece.segment].for_each_traits(piece, |one, traits| {
+                    let job =
+                        traits.id().and_then(|id| jobs.find(jobs.hash(id))).map(|it| jobs[it]);
+                    if let Some(job) =
+                        job.filter(|it| (it.state, it.sequence) == (State::Dead, one.sequence))
+                    {
+                        jobs.mark(job.id, noted::MOVED_ON, &mut self.segments.changes);
+                    }
+                });
+            }
         }
     }
 }

@@ -8,10 +8,11 @@ use ringway_protocol::request::{Put, Take};
 use ringway_protocol::{Code, FullPolicy, GroupId, QueueId, Record, Rejection};
 use ringway_workflows::words::{Ask, Start, Wait};
 use ringway_workflows::{
-    Change as Part, Inquiry, Now as Clocks, Question, Refused, SUFFIX, Send, Shed, Stored, Ticket,
-    Trouble, Workflow,
+    Change as Part, Inquiry, Now as Clocks, Origin as InstanceOrigin, Question, Refused, SUFFIX,
+    Send, Shed, Stored, Ticket, Trouble, Workflow,
 };
 
+use super::steps::StepQuestion;
 use crate::clock::Now;
 use crate::log::cache::{COLD, Key, Load, StoredRun, Want};
 use crate::log::changes::Change;
@@ -19,6 +20,7 @@ use crate::log::timers::{Timer, arm_earlier};
 use crate::operations::put::PAUSED;
 use crate::origin::Origin;
 use crate::state::caller::is_progress;
+use crate::state::catalog::NO_SUCH_QUEUE;
 use crate::state::groups::GroupSlot;
 use crate::state::placements::Stored as Receipt;
 use crate::state::quota::Leeway;
@@ -47,7 +49,8 @@ impl Store {
         self.workflows.all.contains_key(&(queue.slot() as u32)) && self.catalog.get(queue).is_ok()
     }
 
-    /// Returns true if the workflow of a queue has a running instance with this id.
+    /// Returns true if the workflow of a queue has an instance with this id that may still end
+    /// by itself.
     pub(crate) fn has_running_instance(&self, queue: QueueId, id: &str) -> bool {
         self.workflows.all.get(&(queue.slot() as u32)).is_some_and(|it| it.workflow.is_running(id))
     }
@@ -173,9 +176,8 @@ impl Store {
         let is_paused = pause.puts;
         pause.puts &= !has_workflow;
         // No quota keeps a job from ending.
-        self.uses.leeway = if is_progress(put.records) { Leeway::None } else { Leeway::Unlimited };
-        let outcome = self.put_at_once(put, now, stored);
-        self.uses.leeway = Leeway::None;
+        let leeway = if is_progress(put.records) { Leeway::None } else { Leeway::Unlimited };
+        let outcome = self.put_with(leeway, put, now, stored);
         self.catalog.get_mut(put.queue)?.pause.puts = is_paused;
         outcome
     }
@@ -189,19 +191,34 @@ impl Store {
         stored: &mut Receipt,
     ) -> Result<(), Rejection> {
         let is_empty = self.catalog.get(put.queue)?.logs.live() == 0;
-        self.uses.leeway = if is_empty { Leeway::Unlimited } else { Leeway::Twice };
-        let outcome = self.put_at_once(put, now, stored);
-        self.uses.leeway = Leeway::None;
-        outcome
+        self.put_with(if is_empty { Leeway::Unlimited } else { Leeway::Twice }, put, now, stored)
     }
 
     /// Refuses a new instance that would exceed a quota of its workflow's queue.
     pub fn check_start(&mut self, queue: QueueId, start: &Start) -> Result<(), Rejection> {
         let bytes = start.input.iter().chain(&start.input_base64).map(String::len).sum::<usize>();
-        match self.has_running_instance(queue, &start.id) {
-            true => Ok(()),
-            false => self.check_quotas(queue, 0, bytes.max(1) as u64),
+        match self.origin_of_instance(queue, &start.id) {
+            Some(_) => Ok(()),
+            None => self.check_quotas(queue, 0, bytes.max(1) as u64),
         }
+    }
+
+    /// Returns the tenant, priority and owner of an instance, if the queue's workflow has it.
+    pub fn origin_of_instance(&self, queue: QueueId, id: &str) -> Option<&InstanceOrigin> {
+        self.workflows.all.get(&(queue.slot() as u32))?.workflow.origin(id)
+    }
+
+    /// Lets a workflow follow a step that has returned from the dead letters, or refuses the step.
+    pub fn offer_step(
+        &mut self,
+        queue: QueueId,
+        offer: &Record<'_>,
+        now: Now,
+    ) -> Result<(), Rejection> {
+        let outcome = self.with_workflow(queue, now, |workflow, changed| {
+            workflow.adopt(offer, clocks(now), changed)
+        });
+        outcome.unwrap_or(Err(NO_SUCH_QUEUE))
     }
 
     /// Removes and returns the queue of a workflow that has something to do. The caller passes it
@@ -308,11 +325,15 @@ impl Store {
         &mut self,
         queue: QueueId,
         id: &str,
-        withdraws: bool,
+        &StepQuestion { withdraws, stops, .. }: &StepQuestion<'_>,
         now: Now,
     ) -> Option<Trouble> {
         let answer = self.with_workflow(queue, now, |workflow, changed| {
-            workflow.answer_parent(id, withdraws, clocks(now), changed)
+            if withdraws {
+                workflow.cancel(id, stops, clocks(now), changed);
+                return Some(Trouble::Gone);
+            }
+            workflow.answer_parent(id)
         });
         answer.unwrap_or(Some(Trouble::Gone))
     }

@@ -22,7 +22,7 @@ use ringway_protocol::{
 };
 
 use self::job::Job;
-use super::journal::Journal;
+use super::journal::{Journal, OWNERS_FORMAT};
 use super::piece::Piece;
 use crate::clock::Now;
 use crate::containers::slab::NIL;
@@ -184,6 +184,15 @@ changes! {
     52 Moves { queue: u32, tasks: &'a str }
     /// The newest move task has moved so many messages in all.
     53 MoveAdvanced { queue: u32, moved: u64 }
+    /// Like `Pushed`, for the subscription of a pool. This change and the following ones are made
+    /// only if all hosts read format 9.
+    54 Pooled { queue: u32, lease: LeaseId }
+    /// A pool has begun a job, for which it has this limit of attempts, or 0.
+    55 Begun { queue: u32, lease: LeaseId, sequence: u64, attempts_max: u32 }
+    /// The labels of the newest `count` outcomes, oldest first.
+    56 JobsLabelled { queue: u32, count: u32, labels: &'a [u8] }
+    /// The user who has set a schedule; empty for a client that may do everything.
+    57 ScheduleOwned { queue: u32, name: &'a str, owner: &'a str }
 }
 
 impl<'a> Change<'a> {
@@ -319,6 +328,12 @@ impl Changes {
         self.journal.has_old_readers()
     }
 
+    /// Returns true if all hosts know the changes from `Pooled` on.
+    #[inline]
+    pub fn allow_owners(&self) -> bool {
+        self.journal.allows(OWNERS_FORMAT)
+    }
+
     #[inline]
     pub fn now(&self) -> Now {
         self.now
@@ -365,6 +380,10 @@ impl Change<'_> {
             | Change::Acknowledged { queue, .. }
             | Change::Released { queue, .. }
             | Change::Pushed { queue, .. }
+            | Change::Pooled { queue, .. }
+            | Change::Begun { queue, .. }
+            | Change::JobsLabelled { queue, .. }
+            | Change::ScheduleOwned { queue, .. }
             | Change::Bound { queue, .. }
             | Change::Unbound { queue, .. }
             | Change::Spread { queue, .. }
@@ -410,6 +429,7 @@ impl Change<'_> {
                 | Change::Paced { .. }
                 | Change::Scheduled { .. }
                 | Change::ScheduleRan { .. }
+                | Change::ScheduleOwned { .. }
                 | Change::Settings { .. }
                 | Change::Moves { .. }
                 | Change::MoveAdvanced { .. }

@@ -50,12 +50,17 @@ pub enum Reason {
     Expired,
     /// The consumer rejected the message, without a retry.
     Rejected,
+    /// It is a step that has returned from the dead letters, and waits for its workflow to accept
+    /// it. It becomes no dead letter again.
+    Replayed,
 }
 
 impl Reason {
     /// Returns the reason for which `reason as u8` is `number`.
     pub fn from_number(number: u8) -> Option<Self> {
-        [Reason::Deliveries, Reason::Expired, Reason::Rejected].get(usize::from(number)).copied()
+        [Reason::Deliveries, Reason::Expired, Reason::Rejected, Reason::Replayed]
+            .get(usize::from(number))
+            .copied()
     }
 
     fn as_str(self) -> &'static str {
@@ -63,6 +68,7 @@ impl Reason {
             Reason::Deliveries => "deliveries",
             Reason::Expired => "expired",
             Reason::Rejected => "rejected",
+            Reason::Replayed => "replayed",
         }
     }
 }

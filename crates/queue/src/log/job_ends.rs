@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use ringway_jobs::words::Job;
+use ringway_jobs::words::LabelledJob;
 use ringway_protocol::QueueId;
 
 use crate::limits::{JOB_END_KEPT_NS, JOB_ENDS_BYTES_MAX};
@@ -14,7 +14,7 @@ pub(crate) struct JobEnd {
     /// The hash of its id.
     pub hash: u128,
     /// Its id is empty if no wait has named it yet.
-    pub job: Job,
+    pub job: LabelledJob,
     /// The tokens of the waits that have found this job.
     pub tokens: Vec<u64>,
     /// Whether it came so soon after a start or a failover that some waits may be unknown.
@@ -77,7 +77,12 @@ mod tests {
     fn the_oldest_ends_go_for_room_and_all_after_their_time() {
         let (mut ends, queue) = (JobEnds::default(), QueueId(1));
         for token in 0..3 {
-            let end = JobEnd { hash: 7, job: Job::default(), tokens: vec![token], is_early: false };
+            let end = JobEnd {
+                hash: 7,
+                job: LabelledJob::default(),
+                tokens: vec![token],
+                is_early: false,
+            };
             ends.keep(queue, Box::new(end), JOB_ENDS_BYTES_MAX / 3, token);
         }
         assert_eq!([ends.forget_one(3), ends.forget_one(3)], [Some((queue, 7)), None]);

@@ -7,6 +7,11 @@
 
 use std::cell::Cell;
 
+/// The first storage format with job control.
+pub const JOBS_FORMAT: u16 = 7;
+/// The first one with the attempts of pools, the labels of outcomes, and owners.
+pub const OWNERS_FORMAT: u16 = 9;
+
 /// The positions of the last change of a shard and of its last committed change.
 ///
 /// Invariant: `committed <= appended`.
@@ -14,7 +19,8 @@ use std::cell::Cell;
 pub struct Journal {
     appended: Cell<u64>,
     committed: Cell<u64>,
-    has_old_readers: Cell<bool>,
+    /// The storage format that all members of the cluster read; `None` on a single host.
+    format: Cell<Option<u32>>,
     /// The bytes of dead letters for which the log has room in this turn, if it has said so.
     room_bytes: Cell<Option<usize>>,
 }
@@ -73,11 +79,17 @@ impl Journal {
     /// it stays false, and on a single host it is never true.
     #[inline]
     pub fn has_old_readers(&self) -> bool {
-        self.has_old_readers.get()
+        !self.allows(JOBS_FORMAT)
     }
 
-    /// Sets the result of [`Journal::has_old_readers`].
-    pub fn set_old_readers(&self, has_old_readers: bool) {
-        self.has_old_readers.set(has_old_readers);
+    /// Returns true if all members read the changes of this storage format.
+    #[inline]
+    pub fn allows(&self, format: u16) -> bool {
+        self.format.get().is_none_or(|of_all| of_all >= format.into())
+    }
+
+    /// Sets the storage format that all members read.
+    pub fn set_format(&self, format: u32) {
+        self.format.set(Some(format));
     }
 }

@@ -23,6 +23,7 @@ use super::cache::{Cache, Cached, WindowId};
 use super::changes::Changes;
 use super::compaction::Lingering;
 use super::events::News;
+use super::notices::Notice;
 use super::piece::Piece;
 use super::segment::Segment;
 use super::segment::windows::Window;
@@ -65,6 +66,8 @@ pub(crate) struct Segments {
     pub room: VecDeque<u32>,
     /// Events that have not reached their sleeping requests yet.
     pub news: Vec<News>,
+    /// What the ends of messages have left for their callers.
+    pub notices: Vec<Notice>,
     /// The changes that a journal has to store.
     pub changes: Changes,
     pub partition: u8,
@@ -91,6 +94,7 @@ impl Segments {
             watched: 0,
             room: VecDeque::new(),
             news: Vec::new(),
+            notices: Vec::new(),
             changes: Changes::default(),
             partition: shard,
             cache: None,

@@ -419,7 +419,7 @@ impl Store {
         if let Ok(queue) = self.catalog.get_mut(queue) {
             queue.rare().waiting_blob_bytes -= counted;
         }
-        if self.short_of_memory
+        if self.shortage.is_some()
             || blobs.uploads.abandoned_bytes.total() as u64 > ABANDONED_BYTES_MAX
         {
             let wait = self.end_blob_wait(slot).expect("it waited a moment ago");

@@ -1,11 +1,11 @@
 //! Removes the messages that a purge leaves in a queue: leased, delayed and scheduled ones. Also
 //! makes all scheduled messages ready.
 
-use ringway_jobs::words::State;
 use ringway_protocol::{QueueId, QueueOptions, Rejection};
 
 use crate::clock::Now;
 use crate::log::logs::SCHEDULED;
+use crate::state::ending::Ending;
 use crate::state::groups::GroupSlot;
 use crate::state::leases::End;
 use crate::store::Store;
@@ -69,17 +69,14 @@ impl Store {
         let first = queue.groups.at(group).leases;
         if let Some(lease) = self.leases.slots.get(first) {
             let count = lease.unsettled;
-            for piece in lease.unsettled_pieces(&self.segments) {
-                queue.end_jobs(&mut self.segments, Some(group), &piece, State::Removed);
-            }
-            self.end_lease(first, End::Deleted);
+            self.end_lease(first, End::Deleted(Ending::Purged));
             return Some(count);
         }
         let piece = queue.groups.at_mut(group).delayed.as_mut()?.take_first(u64::MAX)?.piece;
         for sequence in piece.sequence..piece.end() {
             self.callers.told.remove(&(queue.id, group, sequence));
         }
-        self.let_die(GroupSlot { slot, group }, &piece, true);
+        self.end(GroupSlot { slot, group }, &piece, true, Ending::Purged);
         Some(piece.count)
     }
 }

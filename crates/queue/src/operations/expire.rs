@@ -25,7 +25,7 @@ impl Store {
             self.take_apart(slot);
         }
         self.go_on_purging();
-        if self.short_of_memory {
+        if self.shortage.is_some() {
             self.segments.shrink_all();
         }
         if self.segments.shrinks_at().is_some_and(|at| at <= now.ns) {
@@ -68,7 +68,7 @@ impl Store {
     #[inline]
     pub fn has_upkeep(&self) -> bool {
         !self.segments.lingering.is_empty()
-            || self.short_of_memory
+            || self.shortage.is_some()
             || self.dead_letters_left < DEAD_LETTERS_PER_CALL_MAX
     }
 
@@ -84,7 +84,7 @@ impl Store {
             && self.workflows.woken.is_empty()
             && self.controlled.due.is_empty()
             && self.due_moves.is_empty()
-            && self.callers.notices.is_empty()
+            && self.segments.notices.is_empty()
             && self.leases.late.is_none()
     }
 

@@ -10,6 +10,7 @@ use crate::log::changes::{Change, List};
 use crate::log::logs::{SCHEDULED, priority_of};
 use crate::log::segment::{NO_KEY, Revival};
 use crate::log::segments::Segments;
+use crate::state::ending::Ending;
 use crate::state::groups::GroupSlot;
 use crate::state::keys::Keys;
 use crate::state::purges::Going;
@@ -157,7 +158,8 @@ impl Store {
         self.segments.changes.record(|| change);
         let mut going = Going::default();
         queue.take_cursors(&self.segments, index, &mut going);
-        while !queue.end_going(&mut self.segments, &mut going, &mut { u32::MAX }, true) {}
+        let ending = Ending::GroupDeleted;
+        while !queue.end_going(&mut self.segments, &mut going, &mut { u32::MAX }, ending) {}
         self.end_leases(GroupSlot { slot, group: index }, &mut { u32::MAX });
         self.end_delayed(GroupSlot { slot, group: index });
         self.refuse_waits(GroupSlot { slot, group: index }, GROUP_GONE, &mut { u32::MAX });

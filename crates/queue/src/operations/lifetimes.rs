@@ -7,7 +7,6 @@
 //! done with it. A leased message does not expire, but it does when it returns and would be
 //! delivered again.
 
-use ringway_jobs::words::State;
 use ringway_protocol::Rejection;
 
 use super::settle::returning::{LOADED_MS, NO_ROOM_MS};
@@ -18,6 +17,7 @@ use crate::log::logs::{SCHEDULED, priority_of};
 use crate::log::piece::{Budget, Piece};
 use crate::log::segment::NO_KEY;
 use crate::log::timers::Timer;
+use crate::state::ending::Ending;
 use crate::state::groups::GroupSlot;
 use crate::store::Store;
 
@@ -111,9 +111,12 @@ impl Store {
         let queue = self.catalog.at_mut(slot);
         if queue.keeps_expired() {
             self.send_dead_letters(slot, groups, &piece, Reason::Expired, None, now)?;
+        } else {
+            for group in groups {
+                queue.report_end(&mut self.segments, Some(*group), &piece, Ending::Expired);
+            }
         }
         let queue = self.catalog.at_mut(slot);
-        queue.end_jobs(&mut self.segments, None, &piece, State::Expired);
         let key = self.segments[piece.segment].key_of(piece.sequence);
         for group in groups {
             let group = queue.groups.at_mut(*group);
@@ -158,8 +161,7 @@ impl Store {
             self.dead_letter(GroupSlot { slot, group }, piece, Reason::Expired, claimed, now);
         } else {
             queue.groups.at_mut(group).counters.expired += u64::from(piece.count);
-            queue.end_jobs(&mut self.segments, Some(group), &piece, State::Expired);
-            self.let_die(GroupSlot { slot, group }, &piece, claimed);
+            self.end(GroupSlot { slot, group }, &piece, claimed, Ending::Expired);
         }
         self.stir(id, now.ns);
         if keyed && claimed {
@@ -168,20 +170,8 @@ impl Store {
         }
     }
 
-    /// Records that a group is done with messages, and does not keep them for groups that are
-    /// created later. `claimed` tells whether they keep their keys busy.
-    pub(crate) fn let_die(
-        &mut self,
-        GroupSlot { slot, group }: GroupSlot,
-        piece: &Piece,
-        claimed: bool,
-    ) {
-        self.catalog.at_mut(slot).drop_for(&mut self.segments, group, piece, claimed);
-        self.record_done(GroupSlot { slot, group }, piece, false);
-    }
-
-    /// Ends those messages of a group that have expired or were withdrawn, and passes the remaining
-    /// messages to `keep`. The messages must not be leased, and must keep their keys busy.
+    /// Ends those messages of a group that have expired, and passes the remaining messages to
+    /// `keep`. The messages must not be leased, and must keep their keys busy.
     #[inline]
     pub(crate) fn sift_returned(
         &mut self,
@@ -191,10 +181,6 @@ impl Store {
         mut keep: impl FnMut(&mut Self, Piece),
     ) {
         let queue = self.catalog.at(slot);
-        if self.steps.has_withdrawn(queue.id, &piece) {
-            // The remaining messages are checked for expiry when they are taken.
-            return self.end_withdrawn(GroupSlot { slot, group }, piece, &mut keep);
-        }
         if !queue.is_mortal() {
             return keep(self, piece);
         }
@@ -332,8 +318,7 @@ impl Store {
 
     /// Sets whether unused memory is returned to the system without delay.
     pub fn set_short_of_memory(&mut self, short: bool) {
-        self.short_of_memory = short;
-        self.jobs_share = short.then(|| self.jobs_share.unwrap_or(usize::MAX));
+        self.shortage = short.then(|| self.shortage.unwrap_or(usize::MAX));
     }
 
     /// Returns true if deleted queues and segments have freed so much memory that it is worth

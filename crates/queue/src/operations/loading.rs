@@ -14,6 +14,7 @@ use crate::log::piece::{Budget, FreeRun, Piece};
 use crate::log::segment::Place;
 use crate::log::segment::cold::Arrangement;
 use crate::log::segment::windows::{Wanted, Window};
+use crate::state::ending::Ending;
 use crate::store::Store;
 
 /// Nanoseconds for which a loaded window waits for the timer that has demanded it.
@@ -176,7 +177,7 @@ impl Store {
             if !segments[slot].is_gone(sequence) {
                 removed.push(sequence);
                 let run = FreeRun { sequence, slot, count: 1 };
-                found.remove_all(segments, &[run], |group, count| {
+                found.remove_all(segments, &[run], Ending::Damaged, |group, count| {
                     group.counters.removed += u64::from(count);
                 });
             } else if segments[slot].done.is_kept(segments[slot].index(sequence)) {

@@ -16,6 +16,7 @@ use ringway_protocol::{Attribute, QueueId, Record, Records, Rejection, record};
 use crate::clock::Now;
 use crate::log::dead_letter::{DEAD_LETTER_HEADERS, LastError, QUEUE_HEADER, begins_death, deaths};
 use crate::state::control::tracking::Putting;
+use crate::state::groups::GroupSlot;
 use crate::state::placements::Stored;
 use crate::store::Store;
 
@@ -36,6 +37,9 @@ impl Store {
         now: Now,
     ) -> Result<(), Rejection> {
         let group = self.group_of_return(target, record, how)?;
+        if group.is_some() && self.catalog.get_mut(target)?.jobs_in(group).is_none() {
+            self.check_not_cancelled(target, record)?;
+        }
         let mut copy = Vec::new();
         let name = self.name(target)?;
         let there = deaths(record).zip(1..).filter(|(death, _)| death.queue == Some(name));
@@ -86,6 +90,8 @@ impl Store {
             let queue = self.catalog.at_mut(target.slot() as u32);
             queue.leave_to(&mut self.segments, group, stored.first_sequence());
             queue.check();
+            let holder = GroupSlot { slot: target.slot() as u32, group };
+            self.hold_replayed_step(holder, stored.first_sequence(), now);
         }
         Ok(())
     }

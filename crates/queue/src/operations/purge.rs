@@ -16,13 +16,18 @@ use crate::containers::slab::NIL;
 use crate::limits::{DELETED_PER_CALL_MAX, PURGED_PER_CALL_MAX};
 use crate::log::changes::Change;
 use crate::log::logs::SCHEDULED;
+use crate::log::piece::Piece;
 use crate::origin::Origin;
 use crate::state::catalog::NO_SUCH_QUEUE;
+use crate::state::ending::Ending;
 use crate::state::groups::GroupSlot;
 use crate::state::leases::End;
 use crate::state::purges::{Going, Purge};
 use crate::state::waits::Asks;
 use crate::store::Store;
+
+/// Messages of a deleted queue that one call searches for callers.
+const TOLD_PER_CALL_MAX: usize = 1_024;
 
 impl Store {
     /// Drops all ready messages of a queue, for every group. They are not kept for groups that are
@@ -58,7 +63,8 @@ impl Store {
         let queue = self.catalog.get_mut(purge.queue)?;
         let before = queue.logs.live();
         let mut left = PURGED_PER_CALL_MAX;
-        let is_over = queue.end_going(&mut self.segments, &mut purge.going, &mut left, false);
+        let is_over =
+            queue.end_going(&mut self.segments, &mut purge.going, &mut left, Ending::Purged);
         purge.purged += before - queue.logs.live();
         queue.check();
         self.stir(purge.queue, self.uses.clock_ns);
@@ -152,14 +158,35 @@ impl Store {
             self.refuse_waits(GroupSlot { slot, group }, NO_SUCH_QUEUE, &mut left);
             self.end_leases(GroupSlot { slot, group }, &mut left);
         }
-        for log in self.catalog.at_mut(slot).logs.iter_mut() {
-            log.discard(&mut self.segments, &mut left);
+        self.segments.changes.follows = changes.follows;
+        if self.tell_deleted(slot, &mut left) {
+            for log in self.catalog.at_mut(slot).logs.iter_mut() {
+                log.discard(&mut self.segments, &mut left);
+            }
         }
         self.segments.changes = changes;
         if left > 0 {
             self.catalog.free(slot);
             self.segments.note_freed();
         }
+    }
+
+    /// Tells the callers of some messages of a deleted queue. Returns false if more follow, and
+    /// then sets `left` to 0.
+    fn tell_deleted(&mut self, slot: u32, left: &mut u32) -> bool {
+        let queue = self.catalog.at_mut(slot);
+        if !queue.has_headers || self.segments.changes.follows {
+            return true;
+        }
+        let from = queue.rare().told_until;
+        let ones =
+            Vec::from_iter(queue.messages_from(&self.segments, from).take(TOLD_PER_CALL_MAX));
+        ones.iter()
+            .for_each(|one| queue.tell_callers(&mut self.segments, one, Ending::QueueDeleted));
+        queue.rare().told_until = ones.last().map_or(from, Piece::end);
+        queue.has_headers = ones.len() == TOLD_PER_CALL_MAX;
+        *left = if queue.has_headers { 0 } else { *left };
+        !queue.has_headers
     }
 
     /// Ends leases of a group without returning their messages, at most `left` of them in this
@@ -171,7 +198,7 @@ impl Store {
                 return;
             }
             *left -= 1;
-            self.end_lease(lease, End::Deleted);
+            self.end_lease(lease, End::Deleted(Ending::GroupDeleted));
         }
     }
 }

@@ -213,11 +213,14 @@ impl Store {
         let position = subscription.spend(taken.count, bytes);
         let (first, slots) = (&mut subscription.leases, &mut self.leases.slots);
         prepend(first, slots, lease, |lease| &mut lease.of_subscription);
-        let lease = &mut self.leases[lease];
-        (lease.subscription, lease.position, lease.progress_from_ns) = (index, position, 0);
-        let change = Change::Pushed { queue: lease.queue, lease: lease.id };
-        self.segments.changes.record(|| change);
-        if subscription.bucket.available(now.ns) == 0 {
+        let pushed = &mut self.leases[lease];
+        (pushed.subscription, pushed.position, pushed.progress_from_ns) = (index, position, 0);
+        let change = Change::Pushed { queue: pushed.queue, lease: pushed.id };
+        match subscription.workers {
+            0 => self.segments.changes.record(|| change),
+            _ => self.give_to_pool(lease),
+        }
+        if self.subscriptions[index].bucket.available(now.ns) == 0 {
             self.rest(turn.slot, index, now);
         }
         self.end_turn(turn);

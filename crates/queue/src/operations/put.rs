@@ -25,6 +25,7 @@ use crate::state::dedup::producers::Seen;
 use crate::state::free::{FULL, Wanted, make_room};
 use crate::state::placements::{Admission, Part, Placement, Scratch, Stored};
 use crate::state::queue::Queue;
+use crate::state::quota::Leeway;
 use crate::store::Store;
 
 const TOO_LARGE: Rejection =
@@ -69,6 +70,20 @@ impl Store {
         outcome.or_else(|why| self.hold_or_refuse(put, None, now, why).map(|_| ()))
     }
 
+    /// Like [`Store::put_at_once`], for messages that may exceed quotas.
+    pub(crate) fn put_with(
+        &mut self,
+        leeway: Leeway,
+        put: &Put<'_>,
+        now: Now,
+        stored: &mut Stored,
+    ) -> Result<(), Rejection> {
+        self.uses.leeway = leeway;
+        let outcome = self.put_at_once(put, now, stored);
+        self.uses.leeway = Leeway::None;
+        outcome
+    }
+
     /// Returns how many more messages without attributes, and how many bytes, fit into a queue now.
     /// Returns `None` if a put needs more checks than the queue's limits.
     pub fn room(&self, queue: QueueId) -> Option<Wanted> {
@@ -101,6 +116,7 @@ impl Store {
             make_room(found, &mut self.segments, wanted, !self.controlled.is_redriving)?;
         }
         found.append(&mut self.segments, 0, records, now);
+        found.has_headers |= records.tags().meets(Tags::HEADER);
         found.counters.puts += wanted.messages;
         found.puts.add(now.ns, records.count());
         found.used_ns = now.ns;
@@ -390,7 +406,8 @@ impl Store {
         queue.rest(&mut self.discarded);
         queue.decide(put.records, now, scratch);
         queue.note_tags(put.records.tags());
-        match queue.control {
+        self.place_starts(put, scratch)?;
+        match self.catalog.at(put.queue.slot() as u32).control {
             None => self.store_placed(put, now, scratch)?,
             Some(_) => self.store_jobs(put, now, scratch)?,
         }

@@ -4,16 +4,18 @@
 //! All removable messages are found before the first one is removed. Otherwise, removing a message
 //! could make the next message with its key ready, although that message is to be removed as well.
 
-use ringway_jobs::words::State;
 use ringway_protocol::reply::Removal;
 use ringway_protocol::{QueueId, Rejection};
 
+use crate::clock::Now;
 use crate::log::changes::Change;
 use crate::log::logs::{LOGS, SCHEDULED, priority_of};
 use crate::log::piece::{FreeRun, Piece};
 use crate::log::segment::NO_KEY;
 use crate::log::segments::Segments;
-use crate::state::groups::Group;
+use crate::state::control::tracking;
+use crate::state::ending::Ending;
+use crate::state::groups::{Group, GroupSlot};
 use crate::state::queue::Queue;
 use crate::store::Store;
 
@@ -25,6 +27,16 @@ impl Store {
         id: QueueId,
         sequences: impl Iterator<Item = u64>,
     ) -> Result<Removal, Rejection> {
+        self.remove_as(id, sequences, Ending::Removed)
+    }
+
+    /// Like [`Store::remove`], for any reason.
+    pub(crate) fn remove_as(
+        &mut self,
+        id: QueueId,
+        sequences: impl Iterator<Item = u64>,
+        ending: Ending,
+    ) -> Result<Removal, Rejection> {
         let queue = self.catalog.get_mut(id)?;
         let mut wanted: Vec<u64> = sequences.collect();
         let named = wanted.len();
@@ -32,7 +44,7 @@ impl Store {
         wanted.dedup();
         let places = queue.removable(&self.segments, &wanted);
         if !places.is_empty() {
-            queue.remove_all(&mut self.segments, &places, |group: &mut Group, count| {
+            queue.remove_all(&mut self.segments, &places, ending, |group: &mut Group, count| {
                 group.counters.removed += u64::from(count);
             });
             queue.check();
@@ -41,6 +53,39 @@ impl Store {
         }
         let removed = places.len() as u32;
         Ok(Removal { removed, missing: named as u32 - removed })
+    }
+
+    /// Takes a message out of a group for which it waits, and tells whether it keeps its key busy.
+    /// Returns `None` if a lease or a purge has it, or the group is done with it.
+    pub(crate) fn take_out(&mut self, holder: GroupSlot, sequence: u64) -> Option<(Piece, bool)> {
+        let (queue, group) = (self.catalog.at_mut(holder.slot), holder.group);
+        let one = queue
+            .message(&self.segments, sequence)
+            .filter(|_| priority_of(sequence) != SCHEDULED)?;
+        let unseen =
+            (sequence + 1).saturating_sub(queue.logs.of_mut(sequence).cursors.at(group).sequence);
+        queue.pass_unseen(&mut self.segments, group, priority_of(sequence), unseen);
+        let (holder, segments) = (queue.groups.at_mut(group), &self.segments);
+        let returned =
+            queue.logs.of_mut(sequence).cursors.at_mut(group).remove_returned(segments, sequence);
+        let claimed = returned.or_else(|| holder.delayed.as_mut()?.remove(segments, sequence));
+        let key = segments[one.segment].key_of(sequence);
+        let one = claimed.or_else(|| holder.keys.remove(key, sequence, usize::MAX, segments))?;
+        Some((one, claimed.is_some()))
+    }
+
+    /// Removes a message whose end was reported from each group for which it waits.
+    pub(crate) fn remove_where_waiting(&mut self, id: QueueId, sequence: u64, now: Now) {
+        let slot = id.slot() as u32;
+        for group in self.catalog.at(slot).groups.indices() {
+            if let Some((one, claimed)) = self.take_out(GroupSlot { slot, group }, sequence) {
+                self.catalog.at_mut(slot).groups.at_mut(group).counters.removed += 1;
+                self.callers.told.remove(&(id, group, sequence));
+                self.end(GroupSlot { slot, group }, &one, claimed, Ending::Withdrawn);
+                self.stir(id, now.ns);
+                self.offer(id, group);
+            }
+        }
     }
 }
 
@@ -79,6 +124,7 @@ impl Queue {
         &mut self,
         segments: &mut Segments,
         places: &[FreeRun],
+        ending: Ending,
         count: impl Fn(&mut Group, u32),
     ) {
         let named = |piece: &Piece| {
@@ -91,9 +137,10 @@ impl Queue {
             count(group, aside);
         }
         for place in places {
-            if self.control.is_some() {
+            if self.control.is_some() || self.has_headers && ending != Ending::Withdrawn {
                 let piece = segments.piece(place.slot, place.sequence, place.count);
-                self.end_jobs(segments, None, &piece, State::Removed);
+                self.end_tried_jobs(segments, &piece, ending);
+                self.report_end(segments, None, &piece, ending);
             }
             if priority_of(place.sequence) == SCHEDULED {
                 self.counters.removed += u64::from(place.count);
@@ -104,6 +151,29 @@ impl Queue {
         }
         if !self.logs.is_single() {
             self.logs.shrink(segments);
+        }
+    }
+
+    /// Ends the jobs among these messages that have had attempts, which only their group knows.
+    fn end_tried_jobs(&mut self, segments: &mut Segments, piece: &Piece, ending: Ending) {
+        let (first, priority) = (piece.sequence, priority_of(piece.sequence));
+        let Some(jobs) = self.known_jobs().filter(|_| priority != SCHEDULED) else { return };
+        let is_within = |it: &&Piece| it.sequence < piece.end();
+        let returned = self.logs.at(priority).cursors.at(jobs.group).returned_from(first);
+        let delayed = self.groups.at(jobs.group).delayed.iter().flat_map(|it| it.from(first));
+        let tried =
+            returned.take_while(is_within).chain(delayed.map(|it| it.0).take_while(is_within));
+        for it in Vec::from_iter(tried.copied()) {
+            let (from, until) = (it.sequence.max(first), it.end().min(piece.end()));
+            if from < until {
+                let part = segments.piece(piece.segment, from, (until - from) as u32);
+                tracking::end(
+                    self.jobs(),
+                    segments,
+                    &Piece { deliveries: it.deliveries, ..part },
+                    ending,
+                );
+            }
         }
     }
 

@@ -15,8 +15,9 @@ use crate::clock::{Now, deadline_ns};
 use crate::containers::slab::NIL;
 use crate::log::changes::Change;
 use crate::log::piece::{Piece, SUSPECT};
+use crate::state::ending::Ending;
 use crate::state::groups::GroupSlot;
-use crate::state::leases::{End, Found, Lease};
+use crate::state::leases::{End, Found, Lease, Taker};
 use crate::state::queue::Queue;
 use crate::store::Store;
 
@@ -100,6 +101,7 @@ impl Store {
 
     /// Ends the lease of a move. The named messages are in their new queue, and the rest return.
     pub fn settle_moved(&mut self, moved: &Settle<'_>, now: Now) {
+        self.note_letters_moved(moved);
         let outcome = self.settle(moved, now, &mut Vec::new(), End::Acknowledged);
         let Ok((Settlement { settled, .. }, Some(group))) = outcome else { return };
         let queue = self.catalog.at_mut(moved.queue.slot() as u32);
@@ -125,7 +127,7 @@ impl Store {
 
     /// Ends messages of a lease that their consumer does not acknowledge.
     #[inline]
-    fn end_unacknowledged(
+    pub(crate) fn end_unacknowledged(
         &mut self,
         settle: &Settle<'_>,
         end: End,
@@ -135,7 +137,7 @@ impl Store {
         let (settlement, group) = self.settle(settle, now, verdicts, end)?;
         let queue = self.catalog.get_mut(settle.queue)?;
         if let Some(group) = group {
-            if !matches!(end, End::Undelivered(_)) {
+            if !matches!(end, End::Undelivered(_) | End::Postponed(..)) {
                 queue.groups.at_mut(group).counters.nacks += u64::from(settlement.settled);
             }
             queue.check();
@@ -270,11 +272,17 @@ impl Store {
             self.leases[slot].pieces_of(&self.segments, &self.claimed, &mut ending);
         }
         self.refund(slot, &ending);
+        let is_of_pool = self.leases[slot].taker == Taker::Pool;
         if count == self.leases[slot].messages || self.leases[slot].unsettled == 0 {
             self.close_lease(slot);
         }
         for piece in ending.drain(..) {
-            self.end_piece(holder, piece, end);
+            match end {
+                End::Lost(now) | End::GivenBack(now) if is_of_pool => {
+                    self.end_for_pool(slot, holder, piece, now);
+                }
+                _ => self.end_piece(holder, piece, end),
+            }
         }
         self.ending = ending;
     }
@@ -295,7 +303,12 @@ impl Store {
 
     /// Ends messages of a group that have just left their lease. Does nothing if the queue is
     /// deleted, since its messages are gone already.
-    fn end_piece(&mut self, GroupSlot { slot, group }: GroupSlot, piece: Piece, end: End) {
+    pub(crate) fn end_piece(
+        &mut self,
+        GroupSlot { slot, group }: GroupSlot,
+        piece: Piece,
+        end: End,
+    ) {
         let holder = GroupSlot { slot, group };
         let Some(queue) = self.catalog.find_mut(slot) else { return };
         let owner = queue.groups.at_mut(group);
@@ -316,17 +329,38 @@ impl Store {
 
     /// Ends messages of a group that no longer count as leased.
     #[inline]
-    pub(crate) fn end_unleased(&mut self, holder: GroupSlot, mut piece: Piece, end: End) {
+    pub(crate) fn end_unleased(&mut self, holder: GroupSlot, piece: Piece, end: End) {
+        match self.steps.has_withdrawn(self.catalog.at(holder.slot).id, &piece) {
+            true => self.end_withdrawn(holder, piece, end),
+            false => self.end_as_asked(holder, piece, end),
+        }
+    }
+
+    /// Like [`Store::end_unleased`], for messages that may return to their group.
+    #[inline]
+    pub(crate) fn end_as_asked(&mut self, holder: GroupSlot, mut piece: Piece, end: End) {
         match end {
-            End::Acknowledged | End::Deleted => self.finish(holder, &piece, true),
-            End::GivenBack(now) => self.come_back(holder, piece, None, now),
+            End::Acknowledged => self.finish(holder, &piece, true),
+            End::Deleted(ending) => self.end(holder, &piece, true, ending),
+            End::GivenBack(now) => self.come_back(holder, piece, None, 0, now),
             End::Lost(now) => {
                 if !self.catalog.at(holder.slot).retries_by_timeout() {
                     piece.losses = piece.losses.saturating_add(1).min(SUSPECT);
                 }
-                self.come_back(holder, piece, None, now);
+                self.come_back(holder, piece, None, 0, now);
             }
-            End::Nacked(delay_ms, now) => self.come_back(holder, piece, Some(delay_ms), now),
+            End::Nacked(delay_ms, now) => self.come_back(holder, piece, Some(delay_ms), 0, now),
+            End::Abandoned(attempts_max, now) => {
+                // The pauses differ, which parts a job that ends its pool from the other jobs.
+                let pause_ms =
+                    (piece.deliveries > 1).then(|| self.pause_ms(holder.slot, piece.deliveries));
+                self.come_back(holder, piece, pause_ms, attempts_max, now);
+            }
+            End::Retried(delay_ms, now) => self.return_after(holder, piece, delay_ms, now),
+            End::Postponed(delay_ms, now) => {
+                piece.deliveries -= 1;
+                self.return_after(holder, piece, delay_ms, now);
+            }
             End::Dead(reason, now) => self.dead_letter(holder, piece, reason, true, now),
             End::Undelivered(now) => {
                 piece.deliveries -= 1;
@@ -335,16 +369,18 @@ impl Store {
         }
     }
 
-    /// Records that a group is done with messages that are neither leased nor ready. `claimed`
+    /// Like [`Store::end`], for messages that are acknowledged.
+    pub(crate) fn finish(&mut self, holder: GroupSlot, piece: &Piece, claimed: bool) {
+        self.catalog.at_mut(holder.slot).settle(&mut self.segments, holder.group, piece, claimed);
+        self.record_done(holder, piece, true);
+    }
+
+    /// Ends messages of a group that are neither leased nor ready, and records that. `claimed`
     /// tells whether they keep their keys busy.
-    pub(crate) fn finish(
-        &mut self,
-        GroupSlot { slot, group }: GroupSlot,
-        piece: &Piece,
-        claimed: bool,
-    ) {
-        self.catalog.at_mut(slot).settle(&mut self.segments, group, piece, claimed);
-        self.record_done(GroupSlot { slot, group }, piece, true);
+    pub(crate) fn end(&mut self, holder: GroupSlot, piece: &Piece, claimed: bool, ending: Ending) {
+        let queue = self.catalog.at_mut(holder.slot);
+        queue.end(&mut self.segments, holder.group, piece, claimed, ending);
+        self.record_done(holder, piece, ending.is_kept());
     }
 
     /// Makes a lease end `lease_ms` milliseconds from now, or after the queue's default duration if

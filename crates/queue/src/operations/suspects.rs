@@ -13,6 +13,8 @@
 //! that were acknowledged in a row, up to [`TOGETHER_MAX`]. After the next loss, suspects are
 //! delivered alone again.
 //!
+//! A pool runs each job in a process of its own, so it gets suspects like other messages.
+//!
 //! None of these methods does any work while the partition has no suspects.
 
 use ringway_protocol::Rejection;
@@ -119,6 +121,10 @@ impl Store {
         }
     }
 
+    fn is_pool(&self, asks: Asks) -> bool {
+        matches!(asks, Asks::Subscription(index) if self.subscriptions[index].workers > 0)
+    }
+
     /// Returns when the suspects of a group may go to busy consumers.
     fn overdue_ns(&self, GroupSlot { slot, group }: GroupSlot) -> u64 {
         let since_ns = self.catalog.at(slot).groups.at(group).waits.suspects_since_ns;
@@ -136,6 +142,9 @@ impl Store {
         let turn = self.catalog.at(slot).groups.at(group).waits.turn;
         let mut busy = None;
         for wait in self.waits.slots_of(turn).take(WAITS_LOOKED_AT_MAX) {
+            if self.is_pool(self.waits[wait].asks) {
+                return Some((wait, Meanwhile::Others));
+            }
             match self.terms(self.waits[wait].origin, is_overdue) {
                 Some(Meanwhile::Nothing) => return Some((wait, Meanwhile::Nothing)),
                 Some(meanwhile) => busy = busy.or(Some((wait, meanwhile))),
@@ -173,6 +182,9 @@ impl Store {
         let outcome = self.deliver_suspect(&take, turn.group, Some(origin), meanwhile, now, taken);
         if outcome.is_ok() && taken.count == 0 {
             return None;
+        }
+        if let Some(lease) = self.leases.slot(taken.lease).filter(|_| self.is_pool(asks)) {
+            self.end_suspect(lease);
         }
         match asks {
             Asks::Subscription(index) => self.end_push(turn, index, now, taken),

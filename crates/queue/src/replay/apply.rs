@@ -15,9 +15,10 @@ use crate::log::logs::{LOGS, SCHEDULED, priority_of};
 use crate::log::piece::{Budget, FreeRun, Piece};
 use crate::log::segment::NO_KEY;
 use crate::log::segments::{Segments, Spot};
+use crate::state::ending::Ending;
 use crate::state::groups::GroupSlot;
 use crate::state::keys::KeyStates;
-use crate::state::leases::{Consumer, Leases, Terms};
+use crate::state::leases::{Consumer, Leases, Taker, Terms};
 use crate::state::purges::Going;
 use crate::state::queue::Queue;
 use crate::store::Store;
@@ -49,7 +50,10 @@ impl Store {
             self.catalog.find(queue).ok_or(UNFIT)?;
         }
         match change {
-            Change::Time { ns, wall_ms } => self.tell_time(Now { ns, wall_ms }),
+            Change::Time { ns, wall_ms } => {
+                self.tell_time(Now { ns, wall_ms });
+                self.leases.applied_ns = ns;
+            }
             Change::Began { number, ns, slots } => self.catalog.begin_again((number, ns), slots),
             Change::Declared { queue, part, options, name } => {
                 self.catalog.create_again(queue, QueueName::new(name)?, options, part)?;
@@ -133,7 +137,14 @@ impl Store {
             }
             Change::Pushed { lease, .. } => {
                 let slot = self.leases.slot(lease).ok_or(UNFIT)?;
-                self.leases[slot].is_pushed = true;
+                self.leases[slot].taker = Taker::Departed;
+            }
+            Change::Pooled { lease, .. } => {
+                self.leases.give_to_pool(self.leases.slot(lease).ok_or(UNFIT)?);
+            }
+            Change::Begun { lease, sequence, attempts_max, .. } => {
+                let slot = self.leases.slot(lease).ok_or(UNFIT)?;
+                self.leases.begun.insert((slot, sequence), attempts_max);
             }
             Change::Extended { lease, ends_ns, .. } => {
                 let slot = self.leases.slot(lease).ok_or(UNFIT)?;
@@ -200,7 +211,7 @@ impl Store {
                 for piece in self.take_waiting(holder, sequence, count)? {
                     match kept {
                         true => self.finish(holder, &piece, false),
-                        false => self.let_die(holder, &piece, false),
+                        false => self.end(holder, &piece, false, Ending::Withdrawn),
                     }
                 }
             }
@@ -228,6 +239,8 @@ impl Store {
             Change::Paced { queue, .. }
             | Change::JobsEnded { queue, .. }
             | Change::JobNoted { queue, .. }
+            | Change::JobsLabelled { queue, .. }
+            | Change::ScheduleOwned { queue, .. }
             | Change::JobsForgotten { queue, .. }
             | Change::Scheduled { queue, .. }
             | Change::ScheduleRan { queue, .. } => self.apply_control(queue, change, now)?,
@@ -266,7 +279,8 @@ impl Store {
         let queue = self.catalog.at_mut(slot);
         let mut going = Going::default();
         queue.take_cursors(&self.segments, group.into(), &mut going);
-        while !queue.end_going(&mut self.segments, &mut going, &mut { u32::MAX }, kept) {}
+        let ending = if kept { Ending::GroupDeleted } else { Ending::Purged };
+        while !queue.end_going(&mut self.segments, &mut going, &mut { u32::MAX }, ending) {}
     }
 
     /// Stores records in the log of their first sequence, even if they exceed the queue's limits.
@@ -445,7 +459,7 @@ impl Store {
             places.push(FreeRun { sequence: at, slot, count });
             at += u64::from(count);
         }
-        queue.remove_all(&mut self.segments, &places, |_, _| ());
+        queue.remove_all(&mut self.segments, &places, Ending::Withdrawn, |_, _| ());
     }
 
     fn forget_again(&mut self, slot: u32, sequence: u64, end: u64) {

@@ -9,7 +9,7 @@ use ringway_protocol::QueueId;
 
 use crate::clock::Now;
 use crate::containers::slab::NIL;
-use crate::state::leases::PUSHED_NS;
+use crate::state::leases::{GRACE_NS, Taker};
 use crate::store::Store;
 
 impl Store {
@@ -25,7 +25,7 @@ impl Store {
             // at the time in microseconds, which is higher than the number of messages so far.
             queue.logs.begin_at(now.ns / 1_000);
         }
-        self.end_pushed(now);
+        self.await_consumers(now);
         // The other store computed the due times of scheduled messages from its own wall clock.
         self.schedule.place_again(now);
         let all: Vec<QueueId> = self.catalog.iter().map(|queue| queue.id).collect();
@@ -50,15 +50,20 @@ impl Store {
         self.lead_control(now);
     }
 
-    /// Shortens the leases of subscriptions, and of operations that moved messages, because these
-    /// ended with the other store. Consumers have a moment to acknowledge the messages that they
-    /// have processed.
-    fn end_pushed(&mut self, now: Now) {
-        let ends_ns = now.ns.saturating_add(PUSHED_NS);
-        let leases = self.leases.iter_from(0);
-        let pushed = leases.filter(|(_, lease)| lease.queue != NIL && lease.is_pushed);
-        let late = pushed.filter(|(_, lease)| lease.ends_ns > ends_ns).map(|(slot, _)| slot);
-        for slot in late.collect::<Vec<_>>() {
+    /// Gives the consumers of the other store time to connect again, and to settle or extend their
+    /// leases, however long the server was away. The leases of subscriptions and of moves last no
+    /// longer than that, because these ended with the other store.
+    fn await_consumers(&mut self, now: Now) {
+        let leases = self.leases.iter_from(0).filter(|(_, lease)| lease.queue != NIL);
+        let ends = leases.filter_map(|(slot, lease)| {
+            let left_ns = lease.ends_ns.saturating_sub(self.leases.applied_ns);
+            let ends_ns = match lease.taker {
+                Taker::Consumer => lease.ends_ns.max(now.ns.saturating_add(left_ns.min(GRACE_NS))),
+                Taker::Departed | Taker::Pool => now.ns.saturating_add(GRACE_NS),
+            };
+            (ends_ns != lease.ends_ns).then_some((slot, ends_ns))
+        });
+        for (slot, ends_ns) in ends.collect::<Vec<_>>() {
             self.leases.end_at(slot, ends_ns, &mut self.wheel);
         }
     }

@@ -246,9 +246,7 @@ impl Store {
                 ends_ns: lease.ends_ns,
                 messages: List::Values(pieces),
             })?;
-            if lease.is_pushed {
-                writer.add(&Change::Pushed { queue: slot, lease: lease.id })?;
-            }
+            self.leases.write_taker(lease, |change| writer.add(change))?;
         }
         for (messages, (due_ns, may_expire, reason)) in delayed {
             let group = group_number;

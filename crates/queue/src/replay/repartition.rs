@@ -309,7 +309,7 @@ impl Repartition {
                     Change::Ready { queue, group, messages }.encode(out);
                 }
             }
-            Change::Pushed { .. } => {}
+            Change::Pushed { .. } | Change::Pooled { .. } | Change::Begun { .. } => {}
             Change::Spread { per_key, parts, .. } => {
                 let parts = Vec::from_iter(parts.iter().map(|part| self.queue_id(QueueId(part)).0));
                 Change::Spread { queue, per_key, parts: List::Values(&parts) }.encode(out);
@@ -328,6 +328,8 @@ impl Repartition {
             | Change::Paced { .. }
             | Change::JobsEnded { .. }
             | Change::JobNoted { .. }
+            | Change::JobsLabelled { .. }
+            | Change::ScheduleOwned { .. }
             | Change::JobsForgotten { .. }
             | Change::Scheduled { .. }
             | Change::ScheduleRan { .. }

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 
 use ringway_protocol::bytes::Append;
 use ringway_protocol::limits::{FRAME_BYTES_MAX, PAYLOAD_BYTES_MAX};
-use ringway_protocol::name::REPLIES_PREFIX;
-use ringway_protocol::record::{CORRELATION, PART, PARTS, REPLY_TO, RESTRICTED, RUN};
+use ringway_protocol::name::{DEAD_LETTER_SUFFIX, REPLIES_PREFIX};
+use ringway_protocol::record::{CORRELATION, FINAL, PART, PARTS, REPLY_TO, RESTRICTED, RUN};
 use ringway_protocol::{Attribute, Code, QueueId, QueueName, Record, Records, Rejection, record};
 use ringway_workflows::SUFFIX;
 
-use crate::log::dead_letter::{LastError, shortened};
+use crate::log::dead_letter::{LastError, QUEUE_HEADER, shortened};
+use crate::log::notices::{Condemned, Posting};
 
 /// Maximum bytes of one part of a result.
 const PART_BYTES_MAX: usize = 60_000;
@@ -37,17 +38,6 @@ pub struct Caller<'a> {
     ttl_ms: u64,
 }
 
-/// Messages that the server itself puts into a queue, which is identified by its name.
-#[derive(Clone, Debug)]
-pub struct Posting {
-    /// The name of the queue.
-    pub queue: String,
-    /// The messages in wire format.
-    pub records: Vec<u8>,
-    /// The number of messages.
-    pub count: u32,
-}
-
 impl<'a> Caller<'a> {
     /// Returns the caller of a message, if it has one.
     pub fn of(record: &Record<'a>) -> Option<Self> {
@@ -59,6 +49,25 @@ impl<'a> Caller<'a> {
             run: record.header(RUN),
             ttl_ms: record.traits().ttl_ms,
         })
+    }
+
+    /// Returns the caller of a message in the queue with this name. The dead letter of another
+    /// queue has none, since its job has ended.
+    pub fn in_queue(record: &Record<'a>, queue: &str) -> Option<Self> {
+        let is_letter = queue.ends_with(DEAD_LETTER_SUFFIX)
+            || record.header(QUEUE_HEADER).is_some_and(|died_in| died_in != queue.as_bytes());
+        Self::of(record).filter(|_| !is_letter)
+    }
+
+    /// Returns true if the caller is a workflow.
+    pub fn is_workflow(&self) -> bool {
+        self.queue.ends_with(SUFFIX) && self.correlation.is_some()
+    }
+
+    /// Returns true if the job expires with the caller's own deadline, and not by the queue's time
+    /// to live.
+    pub(crate) fn has_given_up(&self, queue_ttl_ms: u64) -> bool {
+        self.ttl_ms > 0 && !(1..self.ttl_ms).contains(&queue_ttl_ms)
     }
 
     /// Returns true if the caller is known to be gone when its queue does not exist. This is so for
@@ -92,12 +101,22 @@ impl<'a> Caller<'a> {
     }
 
     /// Returns the message with the error that has ended the job. Returns `None` for a caller that
-    /// would mistake it for a result.
-    pub fn failure(&self, error: &str) -> Option<Posting> {
-        let is_workflow = self.queue.ends_with(SUFFIX) && self.correlation.is_some();
-        let bytes = if is_workflow { STEP_ERROR_BYTES_MAX } else { PART_BYTES_MAX };
-        (is_workflow || self.accepts_parts)
-            .then(|| self.part(b"failed", shortened(error, bytes).as_bytes()))
+    /// would mistake it for a result. After a final error, a workflow does not send the step again.
+    pub fn failure(&self, error: &str, is_final: bool) -> Option<Posting> {
+        let bytes = if self.is_workflow() { STEP_ERROR_BYTES_MAX } else { PART_BYTES_MAX };
+        let posting = (self.is_workflow() || self.accepts_parts)
+            .then(|| self.part(b"failed", shortened(error, bytes).as_bytes()))?;
+        if !is_final || !self.is_workflow() {
+            return Some(posting);
+        }
+        let (mut records, (failure, _)) = (Vec::new(), record::first(&posting.records)?);
+        record::write_with_header(&mut records, &failure, FINAL, b"1");
+        Some(Posting { records, ..posting })
+    }
+
+    /// Returns the message that offers a workflow its step, which is stored at this place again.
+    pub(crate) fn offer(&self, queue: QueueId, sequence: u64) -> Posting {
+        self.part(b"replayed", [queue.0, sequence].map(u64::to_le_bytes).as_flattened())
     }
 
     fn posting(&self) -> Posting {
@@ -131,14 +150,9 @@ pub(crate) fn is_progress(records: Records<'_>) -> bool {
     records.iter().take(1).any(|first| first.headers().any(|header| header == (PART, PROGRESS)))
 }
 
-/// A message of a group: its queue, the index of the group, and its sequence.
-pub type Condemned = (QueueId, usize, u64);
-
-/// The pending notices to callers about dead letters.
+/// What the callers of dying messages know.
 #[derive(Debug, Default)]
 pub(crate) struct Callers {
-    /// Errors that have to be sent, each with the message that waits for [`Store::note_told`].
-    pub notices: Vec<(Posting, Condemned)>,
     /// Messages that can become dead letters because their callers were notified, with their
     /// errors.
     pub told: BTreeMap<Condemned, LastError>,
@@ -154,6 +168,8 @@ pub enum Post {
     Answer,
     /// The report of a pool.
     Report,
+    /// A step that has returned from the dead letters. Its workflow accepts or refuses it at once.
+    Replayed,
 }
 
 impl Posting {

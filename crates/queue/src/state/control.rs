@@ -6,6 +6,7 @@
 //! does with keys.
 
 pub(crate) mod jobs;
+pub(crate) mod label;
 pub(crate) mod limits;
 pub(crate) mod names;
 pub(crate) mod schedules;
@@ -46,6 +47,8 @@ pub(crate) struct Control {
     pub limiters: Vec<Option<Box<Limiter>>>,
     pub jobs: Option<Box<Jobs>>,
     pub schedules: Schedules,
+    /// When the letters of dead jobs are looked for next, in milliseconds of the monotonic clock.
+    pub review_ms: u64,
     /// The armed timer and its time.
     pub timer: Option<(u64, TimerId)>,
 }
@@ -105,6 +108,7 @@ impl Queue {
     /// their order, and can have the same id.
     #[inline]
     pub fn note_tags(&mut self, tags: Tags) {
+        self.has_headers |= tags.meets(Tags::HEADER);
         if tags.meets(Tags::TENANT | Tags::ID) && !self.name.is_dead_letter() {
             self.control().has_tenants |= tags.meets(Tags::TENANT);
             if tags.meets(Tags::ID) {
@@ -135,6 +139,13 @@ impl Queue {
                 let limiter = control.limiters.get(index).and_then(Option::as_ref);
                 limiter.is_some_and(|limiter| limiter.holds_back(group.leased, now.ns))
             })
+    }
+
+    /// Returns the option whose limit holds back all ready messages now.
+    pub fn limit_reached(&self, now: Now) -> Option<&'static str> {
+        let limiters = &self.control.as_ref().filter(|_| self.is_limited(now))?.limiters;
+        let (index, group) = self.groups.iter().find(|(at, it)| self.ready_for(*at, it) > 0)?;
+        Some(limiters.get(index)?.as_ref()?.reached(group.leased, now.ns))
     }
 
     /// Returns true if the limits of a group and of the message's tenant allow its delivery.

@@ -12,6 +12,7 @@
 
 use ringway_protocol::{Code, FullPolicy, Records, Rejection};
 
+use super::ending::Ending;
 use super::groups::Group;
 use super::queue::Queue;
 use crate::containers::slab::NIL;
@@ -321,7 +322,7 @@ pub(crate) fn make_room(
     if !may_drop && !oldest.is_empty() {
         return Err(FULL);
     }
-    queue.remove_all(segments, &oldest, |group: &mut Group, count| {
+    queue.remove_all(segments, &oldest, Ending::Dropped, |group: &mut Group, count| {
         group.counters.dropped += u64::from(count);
         group.untold_drops = group.untold_drops.saturating_add(count);
     });

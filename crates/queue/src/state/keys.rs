@@ -20,7 +20,6 @@ pub(crate) mod followers;
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 
-use ringway_jobs::words::State as Outcome;
 use ringway_protocol::Record;
 
 use super::groups::Group;
@@ -201,31 +200,15 @@ impl Table for Keys {
 }
 
 impl Queue {
-    /// Marks messages as done for a group. `claimed` is true if they keep their keys busy, because
-    /// they were leased or returned.
+    /// Marks messages as done for a group, and releases their keys.
     #[inline(always)]
-    pub fn settle(&mut self, segments: &mut Segments, group: usize, piece: &Piece, claimed: bool) {
-        self.end_jobs(segments, Some(group), piece, Outcome::Done);
-        self.finish(segments, group, piece, claimed);
-        self.trim_kept(segments);
-    }
-
-    /// Marks messages as done for a group, without keeping them for later groups.
-    pub fn drop_for(
+    pub(super) fn finish(
         &mut self,
         segments: &mut Segments,
         group: usize,
         piece: &Piece,
         claimed: bool,
     ) {
-        self.end_jobs(segments, Some(group), piece, Outcome::Removed);
-        self.finish(segments, group, piece, claimed);
-        self.logs.of_mut(piece.sequence).erase(segments, piece);
-        self.trim_kept(segments);
-    }
-
-    #[inline(always)]
-    fn finish(&mut self, segments: &mut Segments, group: usize, piece: &Piece, claimed: bool) {
         if self.keys.is_some() {
             self.release_keys(segments, group, piece, claimed);
         }

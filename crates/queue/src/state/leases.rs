@@ -10,6 +10,7 @@ use std::rc::Rc;
 use ringway_protocol::LeaseId;
 use ringway_protocol::request::Settle;
 
+use super::ending::Ending;
 use super::waits::AskerName;
 use crate::clock::Now;
 use crate::containers::bits::{alike, fill, has};
@@ -17,6 +18,7 @@ use crate::containers::ids::Ids;
 use crate::containers::slab::{Links, NIL, Slab, bypass, index_by_slot, prepend};
 use crate::containers::tally::{Tally, Total};
 use crate::containers::wheel::{TimerId, Wheel};
+use crate::log::changes::Change;
 use crate::log::dead_letter::Reason;
 use crate::log::piece::{Piece, Position};
 use crate::log::segments::Segments;
@@ -24,9 +26,9 @@ use crate::log::timers::Timer;
 use crate::origin::Origin;
 use crate::state::groups::GroupSlot;
 
-/// Nanoseconds after which leases end at the latest, if their messages were pushed or being moved
-/// when the other store ended.
-pub(crate) const PUSHED_NS: u64 = 5_000_000_000;
+/// Nanoseconds in which a consumer can settle or extend a lease after the server has ended its
+/// connection, or has started again.
+pub(crate) const GRACE_NS: u64 = 5_000_000_000;
 
 /// Maximum number of empty vectors that are kept for later leases. It applies separately to vectors
 /// of pieces and of bits.
@@ -45,9 +47,7 @@ pub(crate) struct Lease {
     /// The slot of the queue, and the index of the group.
     pub queue: u32,
     pub group: u16,
-    /// Whether the lease belongs to a subscription or operation that this store does not know,
-    /// because it only applies the changes of another store.
-    pub is_pushed: bool,
+    pub taker: Taker,
     pub(crate) consumer: Consumer,
     /// The slot of the subscription that got the messages, or `NIL`.
     pub subscription: u32,
@@ -72,6 +72,17 @@ pub(crate) struct Lease {
     pub position: u64,
     /// Settlements of earlier messages extend this lease only if they happen at this time or later.
     pub progress_from_ns: u64,
+}
+
+/// What has taken the messages of a lease.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Taker {
+    /// A take, or a subscription of this store.
+    Consumer,
+    /// A subscription or an operation of the store whose changes this one has applied.
+    Departed,
+    /// The subscription of a pool, of which only the jobs in [`Leases::begun`] have begun.
+    Pool,
 }
 
 /// Who gets a new lease, and until when.
@@ -127,7 +138,7 @@ impl Lease {
             id: LeaseId::NONE,
             queue: NIL,
             group: 0,
-            is_pushed: false,
+            taker: Taker::Consumer,
             consumer: Consumer::NONE,
             subscription: NIL,
             ends_ns: 0,
@@ -263,6 +274,11 @@ pub(crate) struct Leases {
     pub late: Option<Late>,
     /// The earliest time at which the next late consumer is noted.
     pub(crate) late_again_ns: u64,
+    /// The jobs that pools have begun, by the slot of their lease and their sequence, with the
+    /// pool's limit of attempts or 0. An entry stays until a pool gets the slot again.
+    pub begun: BTreeMap<(u32, u64), u32>,
+    /// The time of the last change that the store has applied.
+    pub applied_ns: u64,
 }
 
 impl Leases {
@@ -280,6 +296,8 @@ impl Leases {
             spare_bits,
             late,
             late_again_ns,
+            begun: BTreeMap::new(),
+            applied_ns: 0,
         }
     }
 
@@ -347,7 +365,7 @@ impl Leases {
         (lease.queue, lease.group, lease.consumer) = (queue, group as u16, consumer);
         (lease.messages, lease.unsettled) = (messages, messages);
         lease.first = first;
-        (lease.settled, lease.subscription, lease.is_pushed) = (0, NIL, false);
+        (lease.settled, lease.subscription, lease.taker) = (0, NIL, Taker::Consumer);
         lease.end_at(slot, ends_ns, wheel);
         (id, slot)
     }
@@ -467,6 +485,39 @@ impl Leases {
         let lease = &mut self[slot];
         lease.timer = None;
         lease.queue != NIL
+    }
+}
+
+/// Knows which jobs pools have begun.
+impl Leases {
+    /// Notes that a lease belongs to a pool, which has begun none of its jobs.
+    pub fn give_to_pool(&mut self, slot: u32) {
+        self[slot].taker = Taker::Pool;
+        self.begun.extract_if((slot, 0)..=(slot, u64::MAX), |_, _| true).for_each(drop);
+    }
+
+    /// Returns the pool's limit of attempts for a job, or 0, if a pool has begun it.
+    pub fn begun_with(&self, slot: u32, sequence: u64) -> Option<u32> {
+        self.begun.get(&(slot, sequence)).copied().filter(|_| self[slot].taker == Taker::Pool)
+    }
+
+    /// Passes the taker of a lease and its begun jobs on as changes.
+    pub fn write_taker<E>(
+        &self,
+        &Lease { queue, id: lease, taker, .. }: &Lease,
+        mut write: impl FnMut(&Change<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        match taker {
+            Taker::Consumer => return Ok(()),
+            Taker::Departed => return write(&Change::Pushed { queue, lease }),
+            Taker::Pool => write(&Change::Pooled { queue, lease })?,
+        }
+        let slot = self.slot(lease).expect("the lease exists");
+        self.begun.range((slot, 0)..=(slot, u64::MAX)).try_for_each(
+            |(&(_, sequence), &attempts_max)| {
+                write(&Change::Begun { queue, lease, sequence, attempts_max })
+            },
+        )
     }
 }
 
@@ -625,12 +676,19 @@ pub(crate) enum End {
     Lost(Now),
     /// Like `GivenBack`, but after the delay that the consumer requested: see [`Settle::delay_ms`].
     Nacked(u32, Now),
+    /// Like `GivenBack`, for a job whose pool is lost after beginning it with this limit of
+    /// attempts, or 0.
+    Abandoned(u32, Now),
+    /// A job has failed, has attempts left, and is ready again after so many milliseconds.
+    Retried(u32, Now),
+    /// A job is ready again after so many milliseconds, and this delivery does not count.
+    Postponed(u32, Now),
     /// The messages become dead letters.
     Dead(Reason, Now),
     /// The messages become ready again at once, and this delivery does not count.
     Undelivered(Now),
-    /// The group or the queue was deleted, and its messages with it.
-    Deleted,
+    /// The messages end without their consumer.
+    Deleted(Ending),
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use ringway_protocol::QueueId;
 
+use super::ending::Ending;
 use super::queue::Queue;
 use crate::log::cursor::Pieces;
 use crate::log::logs::{SCHEDULED, priority_of};
@@ -55,14 +56,13 @@ impl Queue {
     }
 
     /// Ends messages that were taken out of cursors, and subtracts them from `left`, the limit of
-    /// this call. Returns true if none remain. If `kept` is true, the queue may keep them for
-    /// groups that are created later.
+    /// this call. Returns true if none remain.
     pub fn end_going(
         &mut self,
         segments: &mut Segments,
         going: &mut Going,
         left: &mut u32,
-        kept: bool,
+        ending: Ending,
     ) -> bool {
         while *left > 0 {
             let Some((group, claimed, piece)) = self.next_going(segments, going, *left) else {
@@ -71,10 +71,7 @@ impl Queue {
             *left -= piece.count;
             self.rare().purging -= u64::from(piece.count);
             self.groups.at_mut(group).counters.purged += u64::from(piece.count);
-            match kept {
-                true => self.settle(segments, group, &piece, claimed),
-                false => self.drop_for(segments, group, &piece, claimed),
-            }
+            self.end(segments, group, &piece, claimed, ending);
         }
         false
     }

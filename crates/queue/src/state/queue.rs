@@ -16,7 +16,7 @@ use crate::clock::Now;
 use crate::containers::rarely::Rarely;
 use crate::containers::rate::Meter;
 use crate::containers::wheel::TimerId;
-use crate::log::logs::{Logs, SCHEDULED, priority_of};
+use crate::log::logs::{LOGS, Logs, SCHEDULED, priority_of};
 use crate::log::piece::Piece;
 use crate::log::segments::Segments;
 
@@ -43,6 +43,8 @@ pub(crate) struct Queue {
     pub seed: u64,
     /// Whether a message with its own time to live may be in the queue.
     pub mortal: bool,
+    /// Whether a message may have a header, and so a caller or a limit of attempts.
+    pub has_headers: bool,
     /// Whether a put may have to check more than the limits: see [`Queue::is_careful`].
     special: bool,
     pub pause: Pause,
@@ -84,6 +86,8 @@ pub(crate) struct Rare {
     pub idle: Option<TimerId>,
     /// The timer that makes the queue forget earlier puts.
     pub memory: Option<TimerId>,
+    /// In a deleted queue, the sequence up to which the callers of its messages were told.
+    pub told_until: u64,
     /// Where the last request to move messages stopped, if there were more to examine.
     pub stopped_move: Option<Box<StoppedMove>>,
     /// The counters of all deleted groups together.
@@ -145,6 +149,7 @@ impl Queue {
             control: None,
             seed,
             mortal: false,
+            has_headers: false,
             special: false,
             pause: Pause::default(),
             quotas: 0,
@@ -390,6 +395,20 @@ impl Queue {
         let is_there =
             segments[slot].first_sequence <= sequence && !segments[slot].is_gone(sequence);
         is_there.then(|| segments.piece(slot, sequence, 1))
+    }
+
+    /// Returns the messages from a sequence on that some group needs, in the order of their
+    /// sequences. Scheduled ones come last.
+    pub fn messages_from(&self, segments: &Segments, from: u64) -> impl Iterator<Item = Piece> {
+        let logs = (priority_of(from)..LOGS).filter_map(|priority| self.logs.get(priority));
+        let slots = logs.flat_map(|log| log.slots(segments));
+        let slots =
+            slots.filter(move |slot| segments[*slot].live > 0 && segments[*slot].end() > from);
+        slots.flat_map(move |slot| {
+            let sequences = segments[slot].first_sequence.max(from)..segments[slot].end();
+            let live = sequences.filter(move |sequence| !segments[slot].is_gone(*sequence));
+            live.map(move |sequence| segments.piece(slot, sequence, 1))
+        })
     }
 }
 

@@ -36,6 +36,8 @@ pub(crate) struct Subscription {
     pub bucket: TokenBucket,
     /// True while the connection must read pending replies before it gets more messages.
     pub is_behind: bool,
+    /// The number of workers if the subscription is that of a pool, and otherwise 0.
+    pub workers: u32,
     /// The first of the subscription's leases.
     pub leases: u32,
     /// The number of messages pushed so far, which is the position of the next one.
@@ -118,6 +120,7 @@ impl Subscriptions {
             lease_ms: subscribe.lease_ms,
             bucket,
             is_behind: false,
+            workers: 0,
             leases: NIL,
             pushed: 0,
             progress: Progress::new(lease_ms, now_ns),

@@ -1,6 +1,6 @@
 //! The workflows of a store, and the messages that they have sent to the queues of their steps.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use ringway_jobs::words::to_json;
@@ -80,6 +80,7 @@ impl Entry {
         act: impl FnOnce(&mut Workflow, &mut dyn FnMut(Part<'_>)) -> R,
     ) -> R {
         self.workflow.sheds = segments.cache.is_some() && segments.changes.is_stored(slot);
+        self.workflow.stores_origins = segments.changes.allow_owners();
         // Only checkpoints need more of the queue's id than its slot.
         let queue = QueueId(slot.into());
         let outcome =
@@ -102,8 +103,9 @@ impl Entry {
 /// The state of the messages of workflow steps in a store.
 #[derive(Debug, Default)]
 pub(crate) struct Steps {
-    /// Messages that were withdrawn while a worker had them. They end if they return.
-    pub withdrawn: BTreeSet<(QueueId, u64)>,
+    /// Messages that were withdrawn or cancelled while a worker had them. They end if they return.
+    /// The value tells whether their workers should stop.
+    pub withdrawn: BTreeMap<(QueueId, u64), bool>,
     /// The time until which workflows may repeat their messages.
     pub resent_until_ns: u64,
     /// For each queue that has got a step since the start, the sequences of the steps that it had

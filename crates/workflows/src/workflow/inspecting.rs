@@ -13,7 +13,7 @@ use super::{Recorder, Workflow};
 use crate::advance::{Now, Turn};
 use crate::instance::Status;
 use crate::messages::{child_id, correlation, fingerprint, run};
-use crate::task::{Progress, Stored, Trouble};
+use crate::task::{Progress, Stored, Task, Trouble};
 
 /// Milliseconds between two inspections, and between two parts of one.
 const INSPECTION_MS: u64 = 1_000;
@@ -41,6 +41,8 @@ pub struct Question {
     pub child: Option<String>,
     /// Whether the message has to be withdrawn, and the instance to be cancelled.
     pub withdraws: bool,
+    /// Whether a worker that has begun it should stop.
+    pub stops: bool,
     id: Rc<str>,
     place: (usize, usize),
     attempt: u32,
@@ -134,28 +136,19 @@ impl Workflow {
         });
     }
 
-    /// Returns true if an instance has not ended, and no step of it has failed for good.
+    /// Returns true if an instance has not ended, and none of its steps needs an operator. A pause
+    /// or a full queue ends by itself.
     pub fn is_running(&self, id: &str) -> bool {
-        self.instances.get(id).is_some_and(|instance| {
-            let mut tasks = instance.steps.iter().flat_map(|step| &step.tasks);
-            instance.status == Status::Running
-                && tasks.all(|task| task.progress != Progress::Failed)
-        })
+        let may_end = |task: &Task| {
+            task.progress != Progress::Failed
+                && matches!(task.trouble, None | Some(Trouble::Paused | Trouble::Stopped))
+        };
+        let instance = self.instances.get(id).filter(|it| it.status == Status::Running);
+        instance.is_some_and(|it| it.tasks().all(|(_, task)| may_end(task)))
     }
 
-    /// Answers a question about an instance that a step of another workflow has started, and
-    /// cancels the instance if the step is withdrawn.
-    pub fn answer_parent(
-        &mut self,
-        id: &str,
-        withdraws: bool,
-        now: Now,
-        record: Recorder<'_>,
-    ) -> Option<Trouble> {
-        if withdraws {
-            self.change(id, now, record, |turn| turn.cancel());
-            return Some(Trouble::Gone);
-        }
+    /// Answers a question about an instance that a step of another workflow has started.
+    pub fn answer_parent(&self, id: &str) -> Option<Trouble> {
         let Some(instance) = self.instances.get(id) else { return Some(Trouble::Gone) };
         let answer = instance.steps.last().and_then(|step| step.tasks.first());
         let has_answered = answer.is_some_and(|task| task.progress == Progress::Sent);
@@ -186,8 +179,17 @@ impl Turn<'_> {
             },
             |_| 0,
         );
-        let question =
-            Question { message, fingerprint, child, withdraws, id: id.clone(), place, attempt };
+        let stops = withdraws && self.instance.origin().stops;
+        let question = Question {
+            message,
+            fingerprint,
+            child,
+            withdraws,
+            stops,
+            id: id.clone(),
+            place,
+            attempt,
+        };
         match questions.get_mut(queue) {
             Some(known) => known.push(question),
             None => _ = questions.insert(queue.into(), vec![question]),

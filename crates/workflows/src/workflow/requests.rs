@@ -5,11 +5,13 @@ use std::rc::Rc;
 
 use ringway_protocol::Code;
 use ringway_protocol::limits::PAYLOAD_BYTES_MAX;
+use ringway_protocol::record::check_label;
 
+use super::starting::Beginning;
 use super::{Change, Recorder, Refused, Version, Workflow, refused};
 use crate::advance::Now;
 use crate::definition::Definition;
-use crate::instance::Status;
+use crate::instance::Origin;
 use crate::show;
 use crate::task::Progress;
 use crate::words::{self, Ask, Counts};
@@ -41,13 +43,15 @@ impl Workflow {
         };
         match ask {
             Ask::Define(text) => {
-                self.define(text, record)?;
+                self.define(name, text, record)?;
                 Ok(json(serde_json::to_vec(&self.defined()?)))
             }
             Ask::Definition {} => Ok(json(serde_json::to_vec(&self.defined()?))),
             Ask::Start(start) => {
                 let input = payload(&start.input, &start.input_base64)?;
-                let started = self.start(&start.id, Some(&input), None, now, record)?;
+                let beginning =
+                    Beginning { input: Some(&input), caller: None, origin: origin(start)? };
+                let started = self.start(&start.id, beginning, now, record)?;
                 Ok(json(serde_json::to_vec(&words::Started { id: start.id.clone(), started })))
             }
             Ask::Show(id) | Ask::Wait(words::Wait { id, .. }) => {
@@ -93,21 +97,19 @@ impl Workflow {
                 done(is_done == Some(true), "no such step has failed or is under way")
             }
             Ask::Cancel(cancel) => {
-                let is_cancelled = self.find(&cancel.id)?.0.status == Status::Cancelled;
-                let is_done = is_cancelled
-                    || self.change(&cancel.id, now, record, |turn| turn.cancel()) == Some(true);
-                done(is_done, "the instance is done")
+                self.find(&cancel.id)?;
+                done(self.cancel(&cancel.id, cancel.stop, now, record), "the instance is done")
             }
         }
     }
 
-    fn define(&mut self, text: &str, record: Recorder<'_>) -> Result<(), Refused> {
+    fn define(&mut self, name: &str, text: &str, record: Recorder<'_>) -> Result<(), Refused> {
         let last = self.versions.last_key_value();
         if last.is_some_and(|(_, version)| &*version.text == text) {
             return Ok(());
         }
-        let definition =
-            Definition::parse(text).map_err(|why| refused(Code::InvalidOption, why))?;
+        let definition = Definition::parse(text).and_then(|it| it.check_for(name).map(|()| it));
+        let definition = definition.map_err(|why| refused(Code::InvalidOption, why))?;
         let version = last.map_or(1, |(version, _)| version + 1);
         record(Change::Defined { version, text });
         let definition = Some(Rc::new(definition));
@@ -154,4 +156,15 @@ impl Workflow {
             more: ids.next().is_some(),
         }
     }
+}
+
+/// Returns the origin of the instance that a request starts.
+fn origin(start: &words::Start) -> Result<Origin, Refused> {
+    start.tenant.iter().try_for_each(|tenant| check_label(tenant.as_bytes()))?;
+    if start.priority > 7 {
+        return Err(refused(Code::InvalidOption, "a priority is 0 to 7"));
+    }
+    let [tenant, owner] =
+        [&start.tenant, &start.owner].map(|it| it.as_deref().unwrap_or_default().into());
+    Ok(Origin { tenant, priority: start.priority, owner, stops: false })
 }

@@ -271,12 +271,13 @@ fn a_cancelled_instance_ignores_results() {
     let mut plane = Plane::new(&ORDER.replace("'payments'", "'payments'\ntimeout = '1m'"));
     plane.start("1", "");
     let begun = plane.take("payments");
-    plane.ask(Ask::Cancel(Cancel { id: "1".into() })).expect("it runs");
+    plane.ask(Ask::Cancel(Cancel { id: "1".into(), stop: false })).expect("it runs");
     plane.answer(&begun, None, "paid");
     assert!(plane.jobs.is_empty());
     assert_eq!(plane.show("1").state, "cancelled");
     assert_eq!(plane.workflow.next_wake_ms(plane.now), Some(plane.now.ms + 7 * 86_400_000));
-    let unknown = plane.ask(Ask::Cancel(Cancel { id: "2".into() })).expect_err("there is none");
+    let unknown =
+        plane.ask(Ask::Cancel(Cancel { id: "2".into(), stop: false })).expect_err("there is none");
     assert_eq!(unknown.sentence, "the workflow has no instance '2'");
 }
 
@@ -334,7 +335,7 @@ proptest! {
                     let result = Some(result.into());
                     _ = plane.ask(Ask::Complete(Step { id, step, result, ..Step::default() }));
                 }
-                12 if how == 0 => _ = plane.ask(Ask::Cancel(Cancel { id })),
+                12 if how == 0 => _ = plane.ask(Ask::Cancel(Cancel { id, stop: false })),
                 13 => plane.inspect(),
                 14 => _ = plane.jobs.pop_front(),
                 _ => {}
@@ -358,6 +359,7 @@ proptest! {
         plane.workflow.try_again(plane.now);
         plane.deliver();
         for _ in 0..100 {
+            plane.wait(1_000);
             plane.inspect();
             for id in ["0", "1", "2"] {
                 _ = plane.ask(Ask::Retry(Retry { id: id.into(), step: None }));

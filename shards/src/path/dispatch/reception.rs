@@ -48,6 +48,17 @@ pub trait Proxy: std::fmt::Debug + Send + Sync {
     /// Returns the reason for refusing all greetings, if the plane only stands in for a leader.
     fn refusal(&self) -> Option<Rejection>;
 
+    /// Returns true if the connection from `peer` ends because the way to its client has failed,
+    /// and not the client.
+    fn is_cut_off(&self, _peer: SocketAddr) -> bool {
+        false
+    }
+
+    /// Returns why the host is not ready through which the connection from `peer` has come.
+    fn unready(&self, _peer: SocketAddr) -> Option<Rejection> {
+        None
+    }
+
     /// Returns the cluster whose queues the plane has.
     fn cluster(&self) -> ClusterId {
         ClusterId::default()

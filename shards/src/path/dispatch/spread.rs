@@ -27,10 +27,10 @@ const IS_A_PART: Rejection = Rejection::new(
     "that is a part of a spread queue: use the id that an open of its name returns",
 );
 
-/// Returns true for the one request of job control that each part answers for itself.
-fn asks_for_history(frame: Frame<'_>) -> bool {
-    let Ok(Request::Control { ask, .. }) = Request::decode(frame) else { return false };
-    matches!(from_json(ask), Ok(Ask::History {}))
+/// Returns the request of job control in a frame.
+fn control_of(frame: Frame<'_>) -> Option<Ask> {
+    let Ok(Request::Control { ask, .. }) = Request::decode(frame) else { return None };
+    from_json(ask).ok()
 }
 
 impl<S> Dispatcher<'_, S> {
@@ -62,7 +62,8 @@ impl<S> Dispatcher<'_, S> {
             let any = from.is_some_and(is_spread) || to.is_some_and(is_spread);
             return any.then(|| self.begin(connection, peer, frame));
         }
-        if self.administers_part(kind, || number(0)) && !asks_for_history(frame) {
+        // Each part has a history of its own.
+        if self.administers_part(kind, || number(0)) && control_of(frame) != Some(Ask::History {}) {
             return Some(self.refuse(connection, peer, frame, IS_A_PART));
         }
         if kind.target() != Target::Queue {
@@ -104,8 +105,10 @@ impl<S> Dispatcher<'_, S> {
                 let part = self.performer.spreads.leased(queue, LeaseId(number(8)?));
                 self.serve_part(connection, peer, part, frame)
             }
-            Kind::Finish => {
-                let part = self.performer.spreads.leased(spread.parts[0], LeaseId(number(8)?));
+            Kind::Finish | Kind::Control => {
+                let lease =
+                    if kind == Kind::Finish { number(8)? } else { control_of(frame)?.lease()? };
+                let part = self.performer.spreads.leased(spread.parts[0], LeaseId(lease));
                 match self.performer.stores.partitions().shard_of(part) {
                     shard if shard == here => self.serve(connection, peer, frame),
                     shard => self.forward(connection, peer, (shard, Some(part)), frame),
@@ -114,7 +117,7 @@ impl<S> Dispatcher<'_, S> {
             Kind::Upload => self.refuse(connection, peer, frame, NO_BLOBS),
             // The options are in the first part, which has the id of the queue. A download is
             // routed by the id of its blob.
-            Kind::Describe | Kind::Report | Kind::Control | Kind::Download => return None,
+            Kind::Describe | Kind::Report | Kind::Download => return None,
             _ => self.begin(connection, peer, frame),
         })
     }

@@ -60,7 +60,7 @@ impl Performer {
     /// read such a blob by taking the new message.
     #[inline]
     pub(super) fn may_refer(&self, user: UserId, put: &Put<'_>) -> Result<(), Rejection> {
-        let refers = user.number().is_some() && put.records.tags().meets(Tags::BLOB);
+        let refers = put.records.tags().meets(Tags::BLOB);
         if refers { self.check_references(user, put) } else { Ok(()) }
     }
 

@@ -1,13 +1,17 @@
 //! Carries out the requests of job control, and runs schedules that are due.
 
+use std::rc::Rc;
+
 use ringway_jobs::operations::Operation;
 use ringway_jobs::words::{Ask, List, Next, Page, Schedule, from_json, to_json};
-use ringway_protocol::{Code, Kind, Permission, QueueId, Rejection, Reply};
+use ringway_protocol::{Code, Kind, LeaseId, Permission, QueueId, Rejection, Reply};
 use ringway_workflows::Refused;
 
 use super::define::Patching;
+use super::owners::{owner, pay_for_run};
 use super::{Asker, Performed, Performer};
 use crate::origin::UserId;
+use crate::queue::journal::OWNERS_FORMAT;
 use crate::queue::{NOT_SPREAD, Store};
 
 pub(super) const OLD_HOSTS: Rejection = Rejection::new(
@@ -24,7 +28,7 @@ impl Performer {
         ask: &str,
         out: &mut Vec<u8>,
     ) -> Result<Performed, Rejection> {
-        let ask = match from_json(ask) {
+        let ask: Ask = match from_json(ask) {
             Ok(ask) => ask,
             Err(why) => {
                 let sentence = format!("the request is not understood: {why:.500}");
@@ -34,10 +38,14 @@ impl Performer {
             }
         };
         let (origin, now) = (asker.origin, self.now);
+        let queue = ask.lease().map_or(queue, |lease| self.spreads.leased(queue, LeaseId(lease)));
         self.may_control(origin.identity.user, queue, &ask)?;
+        let owner = self.owner_in(origin.identity.user, queue);
         let store = self.stores.of(queue);
         let reply = match ask {
-            Ask::Wait(wait) => Ok(store.wait_for_job(queue, &wait, origin, now)?),
+            Ask::Wait(wait) => {
+                Ok(store.wait_for_job(queue, (&wait, owner.as_deref()), origin, now)?)
+            }
             Ask::WaitWatch(wait) => Ok(store.wait_for_watch(queue, &wait, origin, now)?),
             Ask::Move(wanted) => self.begin_move(origin, queue, wanted),
             Ask::Retry(id) if store.follow_letter(queue, &id, false, origin, now)? => Ok(None),
@@ -61,8 +69,15 @@ impl Performer {
         queue: QueueId,
         ask: Ask,
     ) -> Result<String, Refused> {
+        let (owner, gate) = (self.owner_in(user, queue), Rc::clone(&self.gate));
         let (now, store) = (self.now, self.stores.of(queue));
         let mut schedule = match ask {
+            Ask::Begin(job) => return Ok(to_json(&store.begin(queue, &job, now)?)),
+            Ask::Postpone(job) => return Ok(to_json(&store.postpone(queue, &job, now)?)),
+            Ask::Jobs(list) => {
+                return Ok(to_json(&store.list_jobs(queue, &list, owner.as_deref(), now)?));
+            }
+            Ask::Summary {} => return Ok(to_json(&store.summary(queue, now)?)),
             Ask::Declare(declare) => return self.patch(user, &Patching::Declare(declare)),
             Ask::Alter(patch) => return self.patch(user, &Patching::Alter(queue, patch)),
             Ask::Options {} => return Ok(self.defined(queue, false)?),
@@ -90,12 +105,18 @@ impl Performer {
                 return Ok(to_json(&history));
             }
             Ask::Queue(ask) => return self.answer_about_queue(user, queue, ask),
-            Ask::SetSchedule(rule) => store.set_schedule(queue, &rule, now)?,
+            Ask::SetSchedule(rule) => {
+                store.set_schedule(queue, (&rule, gate.name_of(user).as_deref()), now)?
+            }
             Ask::RemoveSchedule(name) => store.remove_schedule(queue, &name, now)?,
             Ask::PauseSchedule(name) => store.pause_schedule(queue, &name, true, now)?,
             Ask::ResumeSchedule(name) => store.pause_schedule(queue, &name, false, now)?,
             Ask::RunSchedule(name) => {
-                store.run_schedule_now(queue, &name, now).inspect(|_| self.stats().puts.add(1))?
+                let of_queue = store.name(queue)?.to_owned();
+                let may_run =
+                    |owner: Option<&str>, bytes| pay_for_run(&gate, owner, &of_queue, bytes);
+                let ran = store.run_schedule_now(queue, &name, &may_run, now);
+                ran.inspect(|_| self.stats().puts.add(1))?
             }
         };
         self.hide_payload(user, &mut schedule);
@@ -110,8 +131,24 @@ impl Performer {
         if changes_state && !checks_itself && self.stores.journal().has_old_readers() {
             return Err(OLD_HOSTS);
         }
+        let knows_pools = self.stores.journal().allows(OWNERS_FORMAT);
+        if let Some(owner) = self
+            .owner_in(user, queue)
+            .filter(|_| !self.spreads.has(queue) || matches!(ask, Ask::RunSchedule(_)))
+        {
+            let store = self.stores.get(queue);
+            match ask {
+                Ask::Show(id) | Ask::Cancel(id) | Ask::Retry(id) => {
+                    store.check_owner(queue, id, &owner, self.now)?;
+                }
+                Ask::RunSchedule(name) => store.check_schedule_owner(queue, name, &owner)?,
+                _ => {}
+            }
+        }
         match ask {
+            Ask::Begin(_) if !knows_pools => Err(OLD_HOSTS),
             Ask::Configure(_)
+            | Ask::Jobs(_)
             | Ask::Wait(_)
             | Ask::Show(_)
             | Ask::Cancel(_)
@@ -141,7 +178,10 @@ impl Performer {
         list: &List,
     ) -> Result<Page, Refused> {
         let shows = |name: &str| self.gate.shows(user, name);
-        let mut page = self.stores.get(queue).schedules((queue, all), list, shows)?;
+        let is_own = |queue: &str, of_schedule: Option<&str>| {
+            owner(&self.gate, user, queue).is_none_or(|name| Some(&*name) == of_schedule)
+        };
+        let mut page = self.stores.get(queue).schedules((queue, all), list, shows, is_own)?;
         page.schedules.iter_mut().for_each(|schedule| self.hide_payload(user, schedule));
         let next = queue.partition() + 1;
         if all && page.next.is_none() && self.stores.partitions().has(next) {
@@ -164,7 +204,12 @@ impl Performer {
             return false;
         };
         let may_put = self.may_add_to(queue);
-        let runs = self.stores.of(queue).run_due_schedules(queue, may_put, self.now);
+        let name = self.name_of(queue).unwrap_or_default();
+        let may_run = |owner: Option<&str>, bytes| {
+            may_put?;
+            pay_for_run(&self.gate, owner, &name, bytes)
+        };
+        let runs = self.stores.of(queue).run_due_schedules(queue, &may_run, self.now);
         self.stats().puts.add(runs);
         true
     }

@@ -15,7 +15,7 @@ use super::administer::report_options;
 use super::{Asker, Performed, Performer};
 use crate::origin::UserId;
 pub use crate::queue::Post;
-use crate::queue::{AfterFailure, Caller, Condemned, Posting, Report, Store};
+use crate::queue::{AfterFailure, Condemned, Notice, Posting, Report, Store};
 
 /// Milliseconds until the job of a lane runs again if the posting to its caller was refused.
 const REFUSED_MS: u32 = 1_000;
@@ -66,8 +66,7 @@ impl Performer {
     /// Returns true if a finish concerns the queue of a caller on another shard.
     pub fn finishes_elsewhere(&self, finish: &Finish<'_>) -> bool {
         let finish = self.of_part(finish);
-        let record = self.stores.get(finish.queue).leased(&finish).ok().flatten();
-        let caller = record.as_ref().and_then(Caller::of);
+        let caller = self.stores.get(finish.queue).caller(&finish);
         finish.outcome != Outcome::NotBegun
             && caller.is_some_and(|caller| self.shard_named(caller.queue) != self.shard)
     }
@@ -130,8 +129,9 @@ impl Performer {
         };
         let report = self.stores.get(queue).report_of(&finish, self.now);
         let mut ending = Ending { queue, lease, range, end, report, may_miss: true };
-        let record = self.stores.get(queue).leased(&finish)?;
-        let Some(caller) = record.as_ref().and_then(Caller::of) else { return Ok((None, ending)) };
+        let Some(caller) = self.stores.get(queue).caller(&finish) else {
+            return Ok((None, ending));
+        };
         let may_answer =
             !caller.is_restricted || self.gate.may(user, Permission::Put, caller.queue);
         let posting = match (outcome, &ending.end) {
@@ -141,8 +141,8 @@ impl Performer {
                 Some(caller.result(result)?)
             }
             (Outcome::Progress(message), _) => caller.progress(message)?,
-            (Outcome::Failed(failed), End::Fail(AfterFailure::Dead(..))) => {
-                caller.failure(failed.error)
+            (Outcome::Failed(failed), End::Fail(dead @ AfterFailure::Dead(..))) => {
+                caller.failure(failed.error, dead.is_rejection())
             }
             _ => None,
         };
@@ -197,13 +197,17 @@ impl Performer {
         partitions.shard(partitions.named(name))
     }
 
-    /// Tells callers and workflows which of their messages become dead letters. Returns their
-    /// number.
+    /// Tells callers and workflows what has become of their messages. Returns the number of
+    /// these.
     pub fn send_notices(&mut self) -> usize {
         let notices: Vec<_> = self.stores.active_mut().flat_map(Store::take_notices).collect();
         let count = notices.len();
-        for (posting, message) in notices {
-            self.send(posting, Sender::DeadLetter(message));
+        for notice in notices {
+            match notice {
+                Notice::Ended(posting) => self.send(posting, Sender::Ended),
+                Notice::Dying(posting, message) => self.send(posting, Sender::DeadLetter(message)),
+                Notice::Replayed(posting, step) => self.send(posting, Sender::Replayed(step)),
+            }
         }
         count
     }
@@ -220,6 +224,7 @@ impl Performer {
 
     /// Tells the sender of a posting where it is stored, or why it is not.
     pub fn note_posted(&mut self, sender: &Sender, outcome: Result<Stored, (Code, &str)>) {
+        let is_refused = matches!(outcome, Err((Code::NoSuchQueue | Code::Conflict, _)));
         let outcome = match outcome {
             // A caller whose queue is gone no longer waits for the answer.
             Err((Code::NoSuchQueue, _)) if sender.post() == Post::Answer => Ok(None),
@@ -233,9 +238,13 @@ impl Performer {
             Sender::DeadLetter(message) if outcome.is_ok() => {
                 self.stores.of(message.0).note_told(*message, self.now);
             }
-            // The message tries again later to become a dead letter, and its caller is then
-            // notified again.
-            Sender::DeadLetter(_) | Sender::Pool => {}
+            Sender::Replayed(step) if outcome.is_ok() || is_refused => {
+                self.stores.of(step.0).note_offered(*step, !is_refused, self.now);
+            }
+            // The message waits, and its posting is repeated later.
+            Sender::DeadLetter(_) | Sender::Replayed(_) => {}
+            // A workflow also finds out by itself that its message is gone.
+            Sender::Ended | Sender::Pool => {}
         }
     }
 
@@ -247,7 +256,9 @@ impl Performer {
     /// Puts a posting that another shard has [encoded](Posting::encode).
     pub fn post_encoded(&mut self, body: &[u8]) -> Result<Stored, Rejection> {
         let mut reader = Reader::new(body);
-        let post = [Post::Step, Post::Answer, Post::Report].get(usize::from(reader.u8()?)).copied();
+        let post = [Post::Step, Post::Answer, Post::Report, Post::Replayed]
+            .get(usize::from(reader.u8()?))
+            .copied();
         let post = post.ok_or(Rejection::malformed("a shard sends an unknown kind of posting"))?;
         let (length, count) = (reader.u8()?, reader.u32()?);
         let name = text(reader.bytes(length.into())?)?;
@@ -263,6 +274,11 @@ impl Performer {
         let sequence = match post {
             Post::Answer => self.put_answer(&Put::new(queue, records))?,
             Post::Report => self.enqueue(UserId::PROCESS, queue, records)?,
+            Post::Replayed => {
+                let store = self.stores.of(queue);
+                records.iter().try_for_each(|offer| store.offer_step(queue, &offer, self.now))?;
+                0
+            }
             Post::Step => {
                 match self.stores.of(queue).find_resent(queue, records.as_bytes(), self.now) {
                     Some(sequence) => sequence,
@@ -275,7 +291,6 @@ impl Performer {
 
     fn put_steps(&mut self, put: &Put<'_>) -> Result<u64, Rejection> {
         self.may_add_to(put.queue)?;
-        self.may_refer(UserId::PROCESS, put)?;
         self.stores.of(put.queue).put_steps(put, self.now, &mut self.stored)?;
         self.note_put(put);
         Ok(self.stored.first_sequence())
@@ -302,6 +317,10 @@ pub enum Sender {
     Workflow(QueueId, Ticket),
     /// A message that becomes a dead letter.
     DeadLetter(Condemned),
+    /// A job that has ended.
+    Ended,
+    /// A step that has returned from the dead letters.
+    Replayed(Condemned),
     /// The job of a thread of this process. The job ends when the posting is stored.
     Lane(Ending),
     /// A worker pool. It needs no outcome, because its next report follows soon.
@@ -322,7 +341,8 @@ impl Sender {
     pub fn post(&self) -> Post {
         match self {
             Self::Workflow(_, ticket) if !ticket.is_answer => Post::Step,
-            Self::Workflow(..) | Self::DeadLetter(_) | Self::Lane(_) => Post::Answer,
+            Self::Workflow(..) | Self::DeadLetter(_) | Self::Ended | Self::Lane(_) => Post::Answer,
+            Self::Replayed(_) => Post::Replayed,
             Self::Pool => Post::Report,
         }
     }

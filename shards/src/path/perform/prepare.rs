@@ -6,6 +6,7 @@ use ringway_protocol::bytes::Reader;
 use ringway_protocol::request::Put;
 use ringway_protocol::{Frame, Header, Kind, Level, QueueId, Records, Rejection, Request};
 
+use super::owners::owned;
 use super::{Asker, Performed, Performer};
 use crate::origin::UserId;
 use crate::path::operations::among::answer;
@@ -16,8 +17,8 @@ impl Performer {
     /// never waits for room. The result is in `self.stored`.
     #[inline]
     fn admit(&mut self, user: UserId, put: &Put<'_>) -> Result<(), Rejection> {
-        self.may_add_to(put.queue)?;
-        self.may_refer(user, put)?;
+        let records = self.check_put(user, put)?;
+        let put = &records.as_ref().map_or(Ok(*put), |records| owned(put, records))?;
         self.stores.of(put.queue).put_at_once(put, self.now, &mut self.stored)?;
         self.note_put(put);
         Ok(())

@@ -4,12 +4,14 @@ use ringway_protocol::bytes::{Append, Reader, text};
 use ringway_protocol::frame::{self, Split};
 use ringway_protocol::limits::FRAME_BYTES_MAX;
 use ringway_protocol::{Code, Kind, Permission, QueueId, Records, Rejection, Reply};
-use ringway_workflows::words::Ask;
+use ringway_workflows::words::{Ask, Cancel, Retry, Step};
 use ringway_workflows::{Definition, Inquiry, Refused, Send, Stored, Trouble};
 
+use super::control::OLD_HOSTS;
 use super::finish::{Forward, Sender};
 use super::{Asker, Performed, Performer};
 use crate::origin::{Origin, UserId};
+use crate::queue::journal::OWNERS_FORMAT;
 use crate::queue::{Answer, Asked, Posting, StepQuestion};
 use crate::world::Outgoing;
 
@@ -19,6 +21,9 @@ const WORKFLOWS: u64 = 1 << 61;
 
 const SPREAD: Rejection =
     Rejection::new(Code::Unsupported, "the queue of a workflow is not spread over shards");
+
+const NOT_OWN: Rejection =
+    Rejection::new(Code::NoSuchInstance, "this user has started no instance with this id");
 
 /// The answers to questions about steps. Shards send each other the index in this array.
 const FINDINGS: [Option<Trouble>; 5] = [
@@ -49,7 +54,10 @@ impl Performer {
         }
         self.stores.get(queue).name(queue)?;
         let reply = match Ask::parse(ask) {
-            Ok(ask) => {
+            Ok(mut ask) => {
+                if let Ask::Start(start) = &mut ask {
+                    start.owner = self.owner_in(asker.origin.identity.user, queue);
+                }
                 self.may_ask_workflow(asker.origin.identity.user, queue, &ask)?;
                 self.stores.get(queue).check_instance(queue, &ask)?;
                 let store = self.stores.of(queue);
@@ -95,10 +103,28 @@ impl Performer {
     /// Checks the conditions of a request other than the permission for the workflow's queue. A
     /// user who defines a workflow must be allowed to put messages into the queues of its steps.
     fn may_ask_workflow(&self, user: UserId, queue: QueueId, ask: &Ask) -> Result<(), Rejection> {
+        let knows_origins = self.stores.journal().allows(OWNERS_FORMAT);
         match ask {
+            Ask::Start(start)
+                if !knows_origins && (start.tenant.is_some() || start.priority > 0) =>
+            {
+                Err(OLD_HOSTS)
+            }
+            Ask::Cancel(Cancel { stop: true, .. }) if !knows_origins => Err(OLD_HOSTS),
+            // A signal comes from another service, as a rule.
+            Ask::Cancel(Cancel { id, .. })
+            | Ask::Retry(Retry { id, .. })
+            | Ask::Complete(Step { id, .. }) => {
+                let origin = self.stores.get(queue).origin_of_instance(queue, id);
+                let is_own = |owner: String| origin.is_some_and(|it| *it.owner == owner);
+                self.owner_in(user, queue).is_none_or(is_own).then_some(()).ok_or(NOT_OWN)
+            }
             Ask::Define(text) => {
                 self.may_add_to(queue)?;
                 let definition = Definition::parse(text);
+                if !knows_origins && definition.as_ref().is_ok_and(Definition::has_tasks) {
+                    return Err(OLD_HOSTS);
+                }
                 let mut queues = definition.iter().flat_map(Definition::queues);
                 queues.try_for_each(|to| self.gate.check(user, Some(Permission::Put), to))
             }
@@ -182,13 +208,13 @@ impl Performer {
         let store = self.stores.at(partition);
         while !reader.is_empty() {
             let (queue, sequence) = (QueueId(reader.u64()?), reader.u64()?);
-            let (withdraws, length) = (reader.u8()? != 0, reader.u8()?);
+            let (wish, length) = (reader.u8()?, reader.u8()?);
             let child = Some(text(reader.bytes(length.into())?)?).filter(|id| !id.is_empty());
             let message = match queue.0 {
                 0 => store.find_earlier(name, sequence, now),
                 _ => Some(Stored { queue, sequence }),
             };
-            questions.push(StepQuestion { message, child, withdraws });
+            questions.push(StepQuestion { message, child, withdraws: wish > 0, stops: wish > 1 });
         }
         let findings = store.inquire(name, &questions, now);
         let number = |finding| FINDINGS.iter().position(|it| *it == finding).unwrap_or(0) as u8;
@@ -211,7 +237,7 @@ pub fn encode_inquiry(inquiry: &Inquiry, out: &mut Vec<u8>) {
         let child = question.child.as_deref().unwrap_or_default();
         let place = question.message.map(|message| [message.queue.0, message.sequence]);
         out.u64s(place.unwrap_or([0, question.fingerprint]));
-        out.extend([u8::from(question.withdraws), child.len() as u8]);
+        out.extend([u8::from(question.withdraws) + u8::from(question.stops), child.len() as u8]);
         out.extend_from_slice(child.as_bytes());
     }
 }

@@ -103,7 +103,7 @@ impl Shop {
     }
 
     fn job(&self, id: &str) -> Option<Job> {
-        self.stage.store.job(self.queue, id, self.stage.now).ok()
+        self.stage.store.job(self.queue, id, self.stage.now).ok().map(|it| it.job)
     }
 
     fn state(&self, id: &str) -> Option<State> {

@@ -221,5 +221,14 @@ fn play(flags: [bool; 5], steps: &[(u8, u32)]) {
         }
     }
     assert_eq!(stage.figure(queue, "messages"), 0);
+    // A dead job is known for as long as its letter exists, and for 30 days after a move.
+    if let Ok(dead_letters) = stage.store.open("q.dead") {
+        while stage.figure(dead_letters, "messages") > 0 {
+            let (lease, _) = stage.take_for_group(dead_letters, GroupId::DEFAULT, 9);
+            stage.ack(dead_letters, lease, &[(0, 9)]);
+            stage.advance(2_000);
+        }
+    }
+    stage.advance(ringway_shards::limits::MOVED_LETTER_KEPT_MS);
     assert_eq!(NAMES.map(|id| run.shop.state(id)), [None; 8]);
 }

@@ -18,21 +18,30 @@ fn hourly() -> Rule {
 
 impl Shop {
     fn set(&mut self, rule: &Rule) -> Result<Schedule, Code> {
-        self.stage.store.set_schedule(self.queue, rule, self.stage.now).map_err(|why| why.code)
+        self.stage
+            .store
+            .set_schedule(self.queue, (rule, None), self.stage.now)
+            .map_err(|why| why.code)
     }
 
     /// Lets time pass, and returns the number of runs.
     fn pass(&mut self, ms: u64) -> u64 {
         self.stage.advance(ms);
         let (store, now) = (&mut self.stage.store, self.stage.now);
-        let run = || store.next_due_schedules().map(|it| store.run_due_schedules(it, Ok(()), now));
+        let run = || {
+            store.next_due_schedules().map(|it| store.run_due_schedules(it, &|_, _| Ok(()), now))
+        };
         std::iter::from_fn(run).sum()
     }
 
     fn schedules(&self) -> Vec<Schedule> {
         let (mut all, mut list) = (Vec::new(), List::default());
         loop {
-            let page = self.stage.store.schedules((self.queue, true), &list, |_| true).unwrap();
+            let page = self
+                .stage
+                .store
+                .schedules((self.queue, true), &list, |_| true, |_, _| true)
+                .unwrap();
             all.extend(page.schedules);
             let Some(next) = page.next else { return all };
             list.after = Some(next.after);
@@ -114,7 +123,7 @@ fn runs_by_hand_in_one_millisecond_are_different_jobs() {
     let mut shop = Shop::new("");
     shop.set(&Rule { overlap: true, ..hourly() }).unwrap();
     for _ in 0..3 {
-        shop.stage.store.run_schedule_now(shop.queue, "h", shop.stage.now).unwrap();
+        shop.stage.store.run_schedule_now(shop.queue, "h", &|_, _| Ok(()), shop.stage.now).unwrap();
     }
     assert_eq!(shop.take(9).1, "xxx");
 }

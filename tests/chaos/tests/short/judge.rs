@@ -136,6 +136,7 @@ fn a_repeat_needs_a_fault_that_has_hit_the_job() {
     for other in ["kill-worker 3", "kill-pool 3", "stop-server", "drain-pool 1", "pause-queue"] {
         twice("seconds 0", other, &["Duplicate"]);
     }
+    twice("seconds 0", "drain-server", &["Duplicate"]);
     twice("kill-server, seconds 6", "ended 1", &["Duplicate"]);
     let later = "began 1, ended 1, began 2, ended 2, kill-server, done plain(shop-1)";
     check("plain", later, &["Duplicate"]);

@@ -16,6 +16,7 @@ from ringway.errors import (
     Fate,
     JobCancelled,
     JobFailed,
+    NoSuchJob,
     RingwayError,
     TooLarge,
 )
@@ -49,6 +50,9 @@ class JobHandle(Generic[T_co]):
         self.id = arguments.label(id, "id")
         self.duplicate = False
         """Whether the put of a task stored nothing, because this job was there."""
+        self.task: str | None = None
+        self.tenant: str | None = None
+        """If these are set, a job of another task or tenant with this id is not taken for it."""
         self._queue = queue
         self._decode = decode
 
@@ -79,7 +83,7 @@ class JobHandle(Generic[T_co]):
                 if not waiting.outlasts(error):
                     raise
             else:
-                if job.finished:
+                if self._check(job).finished:
                     return job
                 if waiting.is_over():
                     why = f", after {job.errors[-1].error}" if job.errors else ""
@@ -123,4 +127,12 @@ class JobHandle(Generic[T_co]):
         await self._ask("delete")
 
     async def _ask(self, name: str, timeout: Timeout = None) -> JobDetails:
-        return read_job(await self._queue.control(name, self.id, timeout))
+        if name != "show" and (self.task or self.tenant):
+            await self._ask("show", timeout)
+        return self._check(read_job(await self._queue.control(name, self.id, timeout)))
+
+    def _check(self, job: JobDetails) -> JobDetails:
+        for what, own, found in ("task", self.task, job.task), ("tenant", self.tenant, job.tenant):
+            if own and found and own != found:
+                raise NoSuchJob(f"the id of {self!r} now belongs to the {what} {found!r}")
+        return job

@@ -20,7 +20,14 @@ from ringway.aio.schedules import Scheduled
 from ringway.aio.source import Source
 from ringway.core import arguments, requests
 from ringway.core.arguments import Label, Seconds, Text
-from ringway.core.control import FIRST_PARTITION, Controls, read_controls
+from ringway.core.control import (
+    FIRST_PARTITION,
+    Controls,
+    JobDetails,
+    JobState,
+    read_controls,
+    read_job,
+)
 from ringway.core.deadline import Deadline, Timeout
 from ringway.core.job import SESSION
 from ringway.core.options import Options, OptionValues, only, options_of, patch_of, values_of
@@ -153,6 +160,23 @@ class Queue(Source, Scheduled):
     def job(self, id: Label) -> JobHandle[bytes]:
         """The job with this id. The server is not asked."""
         return JobHandle(self, id, bytes)
+
+    async def jobs(
+        self, *, state: JobState | None = None, tenant: Label | None = None, limit: int = 100
+    ) -> list[JobDetails]:
+        """Up to ``limit`` jobs, without their results: unfinished ones, and then finished ones,
+        the latest first."""
+        limit = arguments.whole(limit, "limit", arguments.U32)
+        tenant = None if tenant is None else arguments.label(tenant, "tenant")
+        wanted: dict[str, object] = {"state": state, "tenant": tenant}
+        found: list[JobDetails] = []
+        while len(found) < limit:
+            page = await self.control("jobs", {**wanted, "limit": limit - len(found)})
+            found += map(read_job, page["jobs"])
+            if "next" not in page:
+                break
+            wanted["after"] = page["next"]
+        return found
 
     async def controls(self) -> Controls:
         """The queue's limits, and how long it tracks jobs."""

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from ringway.blocking.queue import Queue
 from ringway.blocking.schedules import Scheduled
 from ringway.core import arguments, requests
-from ringway.core.arguments import Seconds, Text
+from ringway.core.arguments import Label, Seconds, Text
 from ringway.core.deadline import Timeout
 from ringway.core.flows import SUFFIX, RunState, ask, encoded, read_state
 from ringway.core.waiting import Waiting
@@ -37,10 +37,25 @@ class Flow(Scheduled):
         version: int = (self.ask("define", definition))["version"]
         return version
 
-    def start(self, payload: Text = b"", *, id: str | None = None) -> Run:
-        """Starts a run, or finds the one with this id. Without an id, it gets a random one."""
+    def start(
+        self,
+        payload: Text = b"",
+        *,
+        id: str | None = None,
+        tenant: Label | None = None,
+        priority: int = 0,
+    ) -> Run:
+        """Starts a run, or finds the one with this id. Without an id, it gets a random one.
+
+        All its steps have this tenant and this priority.
+        """
         run = self.run(secrets.token_hex(8) if id is None else id)
-        started = self.ask("start", {"id": run.id, **encoded("input", payload)})
+        start: dict[str, object] = {"id": run.id, **encoded("input", payload)}
+        if tenant is not None:
+            start["tenant"] = arguments.label(tenant, "tenant")
+        if priority:
+            start["priority"] = arguments.whole(priority, "priority", 7)
+        started = self.ask("start", start)
         run.was_started = started["started"]
         return run
 
@@ -127,6 +142,10 @@ class Run:
         """Runs all failed steps again, or one step that has failed or is under way."""
         self.flow.ask("retry", {"id": self.id, **({"step": step} if step else {})})
 
-    def cancel(self) -> None:
-        """Ends the run. Results that still arrive are ignored."""
-        self.flow.ask("cancel", {"id": self.id})
+    def cancel(self, *, stop: bool = False) -> None:
+        """Ends the run. Results that still arrive are ignored.
+
+        With ``stop``, pools also stop the steps that they have begun.
+        """
+        stops = {"stop": True} if arguments.switch(stop, "stop") else {}
+        self.flow.ask("cancel", {"id": self.id, **stops})

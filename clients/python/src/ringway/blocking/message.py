@@ -166,6 +166,15 @@ class Message:
         count."""
         self._settle("nack", not_begun)
 
+    def postpone(self, delay: Seconds | str) -> None:
+        """Returns it to the queue, to be delivered after ``delay``. The delivery does not count."""
+
+        def how(queue: int, lease: int, _: Iterable[int]) -> Request[Settled]:
+            delay_ms = arguments.milliseconds(delay, "delay", arguments.U32)
+            return requests.postpone(queue, lease, self._position, delay_ms)
+
+        self._settle("nack", how)
+
     def fail(
         self, error: str | BaseException, *, delay: Seconds | None = None, retry: bool = True
     ) -> None:

@@ -66,11 +66,10 @@ class JobDetails:
     id: str
     state: JobState
     attempts: int
-    """The deliveries since it was put or replayed."""
+    """The attempts since it was put or replayed."""
     sequence: int | None
     """The sequence of an unfinished job in its queue, or of its dead letter."""
     tenant: str | None
-    """The tenant of an unfinished job."""
     put: float
     due: float | None
     """When a scheduled or retrying job is ready."""
@@ -81,6 +80,9 @@ class JobDetails:
     result: bytes | None
     dropped_result_bytes: int | None
     """The length of a result that was too long to be kept."""
+    task: str | None = None
+    owner: str | None = None
+    """The user who has put it, if that user may only put."""
 
     @property
     def finished(self) -> bool:
@@ -140,6 +142,8 @@ def read_job(fields: dict[str, Any]) -> JobDetails:
         fields.get("progress"),
         decoded(fields, "result"),
         fields.get("dropped_result_bytes"),
+        fields.get("task"),
+        fields.get("owner"),
     )
 
 

@@ -12,6 +12,8 @@ if TYPE_CHECKING:
 SESSION = "ringway-session"
 ID = "ringway-id"
 TENANT = "ringway-tenant"
+TASK = "ringway-task"
+ATTEMPTS = "ringway-attempts"
 
 
 class Reject(Exception):
@@ -33,6 +35,19 @@ class Retry(Exception):
 
         super().__init__(reason)
         self.delay = None if delay is None else float(seconds(delay, "delay"))
+
+
+class Postpone(Exception):
+    """Raised by a pool's function: the job runs again in ``delay`` seconds, and uses no attempt.
+
+    The delay may also be a ``timedelta`` or a text such as ``"5s"``.
+    """
+
+    def __init__(self, delay: float | timedelta | str) -> None:
+        from ringway.core.arguments import seconds  # workers start faster without it
+
+        super().__init__(delay)
+        self.delay = float(seconds(delay, "delay"))
 
 
 class Cancelled(BaseException):
@@ -113,6 +128,11 @@ class Job:
     def tenant(self) -> str | None:
         """The tenant to which the job belongs."""
         return text_of(self.headers.get(TENANT))
+
+    @property
+    def has_own_limit(self) -> bool:
+        """Whether the message has a limit of attempts, which replaces those of task and pool."""
+        return any(ATTEMPTS in self._fields.get(it, ()) for it in ("headers", "headers_base64"))
 
     @property
     def cancelled(self) -> bool:

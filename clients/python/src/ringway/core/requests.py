@@ -402,6 +402,12 @@ def workflow(queue: int, ask: str) -> Request[str]:
     return _about(Kind.WORKFLOW, queue, lambda fields: fields.rest().decode(), ask.encode(), inf)
 
 
+def postpone(queue: int, lease: int, position: int, delay_ms: int) -> Request[replies.Settled]:
+    """Lets a message run again after a delay, without counting its delivery."""
+    request = control(queue, "postpone", {"lease": lease, "index": position, "delay_ms": delay_ms})
+    return request.then(lambda is_leased: replies.Settled(int(is_leased), int(not is_leased), 0))
+
+
 def control(queue: int, name: str, value: object) -> Request[Any]:
     """Asks about the jobs, limits or schedules of a queue; returns the reply's JSON value."""
     body = json.dumps({name: value}, separators=(",", ":")).encode()

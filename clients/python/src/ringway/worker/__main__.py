@@ -38,8 +38,9 @@ def import_afresh(pool: socket.socket, program: Program) -> Worker:
         pool.sendall(json.dumps({"error": answers.complaint(error)}).encode() + b"\n")
         raise SystemExit(1) from None
     signals.protect()
-    pool.sendall(b'{"ready":true}\n')
-    return Worker(pool, handle, program.pool_is_current)
+    limits = program.task_limits and f',"task_attempts":{program.task_limits}'
+    pool.sendall(f'{{"ready":true{limits}}}\n'.encode())
+    return Worker(pool, handle, program)
 
 
 def import_once(pool: socket.socket, program: Program) -> Worker | None:
@@ -65,12 +66,13 @@ def import_once(pool: socket.socket, program: Program) -> Worker | None:
         importlib.import_module("ringway.worker.loop")  # once, and not in each worker
     inherited.prepare(descriptors)
     files = [] if program.pool_is_current else program.files()
-    pool.sendall(os.fsencode("\n".join(["ready", *files]))[:PACKET_BYTES])
+    lines = filter(None, ["ready", program.task_limits, *files])
+    pool.sendall(os.fsencode("\n".join(lines))[:PACKET_BYTES])
     jobs = template.fork_workers(pool)
     if jobs is None:
         return None
     inherited.separate()
-    return Worker(jobs, handle, program.pool_is_current)
+    return Worker(jobs, handle, program)
 
 
 def main() -> None:

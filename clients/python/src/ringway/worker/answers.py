@@ -10,7 +10,7 @@ from json.encoder import encode_basestring_ascii as quote
 from types import AsyncGeneratorType, GeneratorType
 from typing import Any
 
-from ringway.core.job import Reject, Retry
+from ringway.core.job import Postpone, Reject, Retry
 from ringway.worker import streams
 
 TEXT_CHARACTERS_MAX = 8_000
@@ -51,13 +51,11 @@ def failure(error: BaseException, **more: object) -> str:
     """The fields for an exception of the function, which is also logged, and further ones."""
     told = explain(error)
     whole = "".join(told.format())
-    # A task group wraps the exception of its task.
-    while type(error).__name__ == "ExceptionGroup" and len(error.args[-1]) == 1:
-        error = error.args[-1][0]
-        told = explain(error)
+    if (single := inner(error)) is not error:
+        error, told = single, explain(single)
     text = "".join(told.format_exception_only()).strip()
     fields: dict[str, Any] = {}
-    if isinstance(error, Reject | Retry):
+    if isinstance(error, Reject | Retry | Postpone):
         text = text.partition(": ")[2] or type(error).__name__
         streams.log(f"{type(error).__name__}: {text}\n")
         retry = False if isinstance(error, Reject) else getattr(error, "delay", None)
@@ -69,6 +67,13 @@ def failure(error: BaseException, **more: object) -> str:
     if told.stack:
         fields["traceback"] = printable(whole)[-TEXT_CHARACTERS_MAX:]
     return json.dumps(fields | more)[1:-1]
+
+
+def inner(error: BaseException) -> BaseException:
+    """The exception without the groups in which task groups have wrapped it."""
+    while type(error).__name__ == "ExceptionGroup" and len(error.args[-1]) == 1:
+        error = error.args[-1][0]
+    return error
 
 
 def complaint(error: BaseException) -> str:

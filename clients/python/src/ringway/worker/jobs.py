@@ -15,9 +15,9 @@ import struct
 from _thread import RLock
 from typing import TYPE_CHECKING, Any
 
-from ringway.core.job import Cancelled, Job
+from ringway.core.job import Cancelled, Job, Postpone
 from ringway.worker import answers, signals, streams
-from ringway.worker.program import Function
+from ringway.worker.program import Function, Program
 
 if TYPE_CHECKING:
     from ringway.worker.loop import Loop
@@ -37,10 +37,11 @@ PLAIN = (bytes, str, type(None))
 class Worker:
     """Calls a function for each job of a socket."""
 
-    def __init__(self, jobs: socket.socket, handle: Function, pool_is_current: bool) -> None:
+    def __init__(self, jobs: socket.socket, handle: Function, program: Program) -> None:
         self._jobs = jobs
         self._handle = handle
-        self._pool_is_current = pool_is_current
+        self._pool_is_current = program.pool_is_current
+        self._pool_postpones = program.queue is not None
         self._loop: Loop | None = None
         self._sending = RLock()  # a signal handler may report progress
         self._current: int | None = None
@@ -108,6 +109,9 @@ class Worker:
                 raise
             if job.cancelled and not isinstance(error, Exception | SystemExit):
                 return self._answer(number, '"error":"it was cancelled"')
+            if self._pool_postpones and isinstance(postponed := answers.inner(error), Postpone):
+                signals.renew()
+                return self._answer(number, f'"postpone":{postponed.delay}')
             limit: dict[str, object] = {}
             if 0 < job.deliveries_max <= job.deliveries:
                 # Only a pool that sends ids is known to read the first of these fields.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import json
 import os
 import sys
 from collections.abc import Callable
@@ -14,6 +15,10 @@ from ringway.core.job import Job
 
 LIST_VARIABLE = "RINGWAY_PROGRAM_FILES"
 """Names the file in which the pool collects the paths of own files. Each ends with a zero byte."""
+QUEUE_VARIABLE = "RINGWAY_POOL_QUEUE"
+"""Names the queue of a pool that reads the limits of tasks, and postponements."""
+LIMITS_BYTES_MAX = 90_000
+"""The limits of all tasks fit into one packet."""
 INSTALLED = (os.path.dirname(os.__file__) + "/", os.path.dirname(os.path.dirname(__file__)) + "/")
 """The folders of the standard library and of this package."""
 
@@ -36,6 +41,9 @@ class Program:
         self._list = os.environ.pop(LIST_VARIABLE, None)
         self.pool_is_current = self._list is not None
         """Older pools can neither change to fresh workers nor read progress that is no text."""
+        self.queue = os.environ.pop(QUEUE_VARIABLE, None)
+        self.task_limits = ""
+        """The attempts of each task that has a limit, as JSON; empty for an older pool."""
         self._listed: set[bytes] = set()
         self._list_offset = 0
         self._folder = self._named_folder = os.getcwd()
@@ -58,7 +66,18 @@ class Program:
         if not callable(found):
             raise SystemExit(f"{self._target} is a {type(found).__name__}, not a function")
         handle: Function = found
+        if self.queue is not None:
+            self.task_limits = self._limits(handle)
         return handle
+
+    def _limits(self, handle: Any) -> str:
+        apps = getattr(sys.modules.get("ringway.tasks"), "apps", ())
+        own = [it for it in apps if it is handle] or [it for it in apps if it.name == self.queue]
+        tasks = (task for app in own for task in app.tasks.values())
+        limits = {task.name: task.retries + 1 for task in tasks if task.retries is not None}
+        if len(text := json.dumps(limits, separators=(",", ":"))) > LIMITS_BYTES_MAX:
+            raise SystemExit(f"{len(limits)} tasks have retries, which is too many for one pool")
+        return text
 
     def files(self) -> list[str]:
         """The own files of all imported modules."""

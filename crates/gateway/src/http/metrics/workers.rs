@@ -30,7 +30,9 @@ struct Pool {
 #[derive(Deserialize)]
 struct Worker {
     state: String,
+    /// Jobs that it has answered. Earlier pools do not say how many of them are done.
     jobs: u64,
+    done: Option<u64>,
     errors: u64,
     restarts: u64,
     memory_bytes: u64,
@@ -48,7 +50,9 @@ const ROWS: &[Row] = &[
         pool.sum(|worker| (!["starting", "pausing"].contains(&&*worker.state)).into())
     }),
     ("ringway_pool_waiting", "Jobs that wait in the pool for a worker.", |pool| pool.waiting),
-    ("ringway_pool_jobs_total", "Jobs done.", |pool| pool.sum(|worker| worker.jobs)),
+    ("ringway_pool_jobs_total", "Jobs done.", |pool| {
+        pool.sum(|worker| worker.done.unwrap_or(worker.jobs))
+    }),
     ("ringway_pool_errors_total", "Jobs that failed.", |pool| pool.sum(|worker| worker.errors)),
     ("ringway_pool_restarts_total", "Workers that were replaced after a failure.", |pool| {
         pool.sum(|worker| worker.restarts)

@@ -4,7 +4,9 @@ use super::endpoint::*;
 use super::queues::options;
 use super::schema::*;
 use ringway_jobs::definition::QueueOption;
-use ringway_jobs::words::{Failure, Job, Minute, Refusal, Rule, Run, Schedule, State, Watched};
+use ringway_jobs::words::{
+    Failure, Job, JobList, Minute, Refusal, Rule, Run, Schedule, State, Watched,
+};
 use ringway_protocol::options::WAIT_MS_MAX;
 use utoipa::openapi::path::ParameterIn;
 use utoipa::openapi::{ComponentsBuilder, ObjectBuilder};
@@ -23,7 +25,17 @@ pub fn endpoints() -> Vec<Endpoint> {
         .field("done", unsigned())
         .mirrors::<Minute>();
     let history = object().field("minutes", array(minute));
+    let selection = object()
+        .property("state", choice(names_of::<State>()))
+        .property("tenant", label())
+        .property("limit", range(1, JobList::LIMIT_MAX).about("Most jobs."))
+        .property("cursor", cursor());
+    let jobs = object().field("jobs", array(named("Job"))).field("next_cursor", next_cursor());
     vec![
+        endpoint("listJobs", "GET /v1/job-list/{queue}")
+            .summary("List jobs without their results: unfinished ones, then the latest finished")
+            .query(selection)
+            .ok("A page, which can be empty although more follow.", jobs),
         of_job("showJob", "GET /v1/jobs/{queue}")
             .summary("Describe a job")
             .query(object().property("wait_ms", wait))
@@ -117,6 +129,8 @@ fn job() -> ObjectBuilder {
         .property("result_base64", base64())
         .property("dropped_result_bytes", unsigned().about(dropped))
         .mirrors::<Job>()
+        .property("task", text())
+        .property("owner", text().about("The user who has put it, if that user may only put."))
 }
 
 fn rule() -> ObjectBuilder {

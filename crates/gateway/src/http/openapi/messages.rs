@@ -172,7 +172,7 @@ fn outcome() -> ObjectBuilder {
         .property("result_base64", base64().about("With done: a result that is not text."))
         .property("error", text().about("With failed: for the caller and the dead letter."))
         .property("traceback", text().about("With failed: for the dead letter."))
-        .property("delay_ms", unsigned().about("With failed: the pause before the next attempt."))
+        .property("delay_ms", unsigned().about("With failed or postponed: the pause."))
         .property("dead_letter", boolean().about("With failed: do not try again."))
         .property("deliveries_max", unsigned().about("With failed: a limit below the queue's."))
         .property("progress", any().about(&format!("With progress. {value}")))

@@ -20,6 +20,11 @@ pub fn endpoints() -> Vec<Endpoint> {
         .property("after", text().about("Only ids that sort after this one."))
         .property("limit", range(1, INSTANCES_MAX).about("Most instances."))
         .property("stuck", boolean().about("Only those that are stuck."));
+    let inherited = || {
+        let tenant = label().about("The tenant of its steps.");
+        object().property("tenant", tenant).property("priority", range(0, 7))
+    };
+    let stop = boolean().about("Pools also stop the steps that they have begun.");
     let started = || object().field("id", text()).field("started", boolean()).mirrors::<Started>();
     vec![
         endpoint("listWorkflows", "GET /v1/workflows")
@@ -38,6 +43,7 @@ pub fn endpoints() -> Vec<Endpoint> {
             .ok("A part of the instances.", page()),
         endpoint("startAny", "POST /v1/workflows/{workflow}/instances")
             .summary("Start an instance with a new id")
+            .query(inherited())
             .body(raw("The input.", BYTES))
             .created("It runs.", started()),
         endpoint("instance", "GET /v1/workflows/{workflow}/instances/{instance}")
@@ -46,11 +52,13 @@ pub fn endpoints() -> Vec<Endpoint> {
             .ok("The state.", named("WorkflowState")),
         endpoint("start", "PUT /v1/workflows/{workflow}/instances/{instance}")
             .summary("Start an instance, or find the one with this id")
+            .query(inherited())
             .body(raw("The input.", BYTES))
             .ok("It was there.", started())
             .created("It runs.", started()),
         endpoint("cancelInstance", "DELETE /v1/workflows/{workflow}/instances/{instance}")
             .summary("Cancel an instance")
+            .query(object().property("stop", stop))
             .ok("It was cancelled.", object()),
         endpoint("retryInstance", "POST /v1/workflows/{workflow}/instances/{instance}/retry")
             .summary("Run failed steps again")

@@ -64,7 +64,8 @@ function update(element, ...children) {
 }
 
 /** The headings of the columns that have words instead of numbers. */
-const WORDS = "Queue Workflow Instance Process State Job Reason Shard Schedule Times".split(" ");
+const WORDS =
+  "Queue Workflow Instance Process State Job Task Tenant Reason Shard Schedule Times".split(" ");
 
 /** Fills a table. On a narrow screen each row is a card, whose cells repeat their headings. */
 function fill(table, headings, rows, head = (text, kind) => make("th", kind, text)) {

@@ -1,4 +1,4 @@
-// ---- One job, the search for its id, and the limits of a queue ----
+// ---- The jobs of a queue, one job, the search for its id, and the limits of a queue ----
 
 /** For each state of a job with a message: the states in which a browse can find that message. */
 const PLACES = {
@@ -9,6 +9,10 @@ const PLACES = {
   retrying: ["delayed"],
   dead: ["ready", "blocked"],
 };
+
+const FINISHED = ["done", "dead", "cancelled", "expired", "removed"];
+/** Jobs of a page. */
+const JOBS = 50;
 
 /** The view of the job with an id, or of the instance if the queue is that of a workflow. */
 const viewOfId = (queue, id) =>
@@ -47,6 +51,34 @@ async function showSearch({ id }) {
   $("#content").replaceChildren(make("ol", { class: "cards" }, ...items));
 }
 
+/** Lists the jobs of a queue. The field `jobs` of the view is their state, or "all". */
+async function showJobs({ queue, jobs: state, tenant = "", cursor = "" }) {
+  const wanted = { state: state === "all" ? "" : state, tenant, cursor, limit: JOBS };
+  const page = await attempt(() => askFor(["job-list", queue], {}, wanted), leaveOnly(queue));
+  if (!page) return;
+  const view = { queue, jobs: state, tenant };
+  const choose = (tenant) => (location.hash = addressOf({ ...view, tenant: tenant.trim() }));
+  const form = formOf("Tenant", "Show", choose);
+  $("input", form).value = tenant;
+  showActions(form, button("Refresh", showView), link({ queue }, "Its queue"));
+  const rows = page.jobs.map((job) => [
+    marked(link({ queue, id: job.id }, job.id), job.state !== "done" && job.errors.at(-1)?.error),
+    job.state,
+    job.task ?? "–",
+    job.tenant ?? "–",
+    job.attempts,
+    fromNow(job.ended_ms ?? job.put_ms),
+  ]);
+  if (page.next_cursor) rows.push([link({ ...view, cursor: page.next_cursor }, "Next jobs")]);
+  const table = make("table", { id: "jobs" });
+  fill(table, ["Job", "State", "Task", "Tenant", "Attempts", "Put or ended"], rows);
+  const none = "There is no such job. Only a queue that tracks jobs knows finished ones.";
+  $("#content").replaceChildren(
+    tabs(view, "jobs", ["all", ...Object.keys(PLACES).slice(0, -1), ...FINISHED]),
+    rows.length ? make("div", { class: "wide" }, table) : make("p", {}, none),
+  );
+}
+
 async function showJob({ queue, id }) {
   const request = (method, ...verb) => askFor(["jobs", queue, ...verb], { method }, { id });
   const job = await attempt(async () => {
@@ -83,6 +115,8 @@ async function showJob({ queue, id }) {
     newest,
     card("Payload", message && payloadOf(message)),
     card("Progress", job.progress),
+    card("Task", job.task),
+    card("Owner", job.owner),
     card("Tenant", job.tenant ?? message?.tenant),
     card("Traceback", message && tracebackOf(message)),
     ...earlier,

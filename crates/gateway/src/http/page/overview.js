@@ -4,6 +4,7 @@
 const QUEUES = 200;
 /** For how long a queue or a pool is marked after a failure. */
 const FAILING_MS = 60_000;
+const FAILS_FOR_GOOD = "messages fail for good";
 
 let order = { column: "Waiting", ascending: false };
 let shownQueues = [];
@@ -35,12 +36,15 @@ function showSummary(before, now) {
 function judge(queues, now) {
   const earlier = growths;
   growths = new Map();
+  const reached = now.samples.filter(({ name }) => name === "queue_limit_reached");
+  const limits = new Map(reached.map(({ labels }) => [labels.queue, labels.limit]));
   for (const queue of queues) {
     const { name, figures, rate } = queue;
     const grewAt = earlier.get(name) ?? {};
     for (const figure of Object.keys(figures)) if (rate(figure) > 0) grewAt[figure] = now.at;
     growths.set(name, grewAt);
     queue.finding = findingOf(queue, (figure) => now.at - grewAt[figure] < FAILING_MS);
+    queue.limit = LIMITS.find(([option]) => option === limits.get(name))?.[1].toLowerCase();
   }
 }
 
@@ -55,8 +59,19 @@ function findingOf({ name, figures, hasRates }, hasGrown) {
     const hasConsumers = figures.waiting_takes + figures.subscriptions > 0;
     return hasConsumers ? "stuck" : "no consumer takes messages";
   }
-  return hasGrown("dead_letters_total") ? "messages fail for good" : "";
+  return hasGrown("dead_letters_total") ? FAILS_FOR_GOOD : "";
 }
+
+/** The name of a queue with its finding, and with the limit that holds back its jobs. */
+function nameOfQueue({ name, finding, limit }) {
+  const cell = marked(link({ queue: name }, name), finding && linkedFinding(name, finding));
+  if (limit) cell.append(make("div", {}, make("small", {}, heldBackBy(limit))));
+  return cell;
+}
+
+const linkedFinding = (name, finding) =>
+  finding === FAILS_FOR_GOOD ? link({ queue: `${name}.dead` }, finding) : finding;
+const heldBackBy = (limit) => `held back by the limit: ${limit}`;
 
 /** The columns of the queues: heading, value to sort by, text. */
 const COLUMNS = [
@@ -83,7 +98,7 @@ function showQueues(queues) {
       (one.name < other.name ? -1 : 1),
   );
   const rows = queues.map((queue) => [
-    marked(link({ queue: queue.name }, queue.name), queue.finding),
+    nameOfQueue(queue),
     ...COLUMNS.slice(1).map(([, read, format]) => format(read(queue))),
     smallBars(queue.name, "waiting"),
     smallBars(queue.name, "done"),

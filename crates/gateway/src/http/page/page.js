@@ -31,7 +31,8 @@ function openView() {
 
 async function showView() {
   const view = currentView();
-  if (view.queue) await (view.id ? showJob : view.schedule ? showSchedule : showQueue)(view);
+  if (view.queue && view.jobs) await showJobs(view);
+  else if (view.queue) await (view.id ? showJob : view.schedule ? showSchedule : showQueue)(view);
   else if (view.workflow) await (view.id ? showInstance : showInstances)(view);
   else if (view.id) await showSearch(view);
 }
@@ -99,8 +100,8 @@ async function refresh() {
 
 function showQueuesAndOpenOne(queues) {
   showQueues(queues);
-  const { queue, id, schedule } = currentView();
-  if (queue && !id && !schedule) showQueueFigures(queue);
+  const { queue, id, schedule, jobs } = currentView();
+  if (queue && !id && !schedule && !jobs) showQueueFigures(queue);
 }
 
 function tell(text, kind) {

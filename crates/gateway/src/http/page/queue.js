@@ -17,24 +17,32 @@ async function showQueue(view) {
     () => ofQueue(name, "redrive"),
     ({ moved, refused }) => `${moved} returned, ${refused} refused.`,
   );
-  $("#actions").replaceChildren(
+  const hasDead = shownQueues.some((it) => it.name === `${name}.dead` && it.figures.messages > 0);
+  const hasJobs = !/\.(dead|flow)$/.test(name) && queue.parts < 2;
+  showActions(
     button(puts ? "Resume puts" : "Pause puts", alter({ puts_paused: !puts })),
     button(takes ? "Resume takes" : "Pause takes", alter({ takes_paused: !takes })),
-    button("Return dead letters", redrive),
+    askingButton("Return dead letters", "Run all dead letters again?", redrive),
     button("Empty …", () => confirmPurge(name)),
     button("Refresh", showView),
+    hasJobs && link({ queue: name, jobs: "all" }, "Its jobs"),
+    hasDead && link({ queue: `${name}.dead` }, "Its dead letters"),
   );
   const groups = queue.groups.map(({ group }) => group);
   const wanted = { queue: name, state: view.state ?? "ready", group: view.group ?? groups[0] };
   const states = ["ready", "leased", "delayed", "scheduled", "blocked"];
   const choices = [tabs(wanted, "state", states)];
   if (groups.length > 1) choices.push(tabs(wanted, "group", groups));
-  if (!/\.(dead|flow)$/.test(name) && queue.parts < 2) {
+  if (hasJobs) {
     const controls = await attempt(() => askFor(["controls", name]));
     if (!controls) return;
     const find = (id) => id && (location.hash = addressOf({ queue: name, id }));
     choices.unshift(limitsOf(name, controls), formOf("Id of a job", "Find", find));
   }
+  const base = name.replace(/\.dead$/, "");
+  const { dead_letters: target } = await askFor(["controls", base]).catch(() => ({}));
+  const moved = target && make("p", {}, "Dead letters go to ", link({ queue: target }, target));
+  if (moved) choices.unshift(moved);
   const messages = await attempt(() => messagesOf(wanted, view.cursor));
   if (messages) $("#content").replaceChildren(...choices, messages);
 }
@@ -50,12 +58,13 @@ function tabs(view, field, values) {
 
 function showQueueFigures(name) {
   const queue = shownQueues.find((queue) => queue.name === name);
-  $("#finding").textContent = queue?.finding ?? "";
+  update($("#finding"), make("span", {}, linkedFinding(name, queue?.finding ?? "")));
   if (!queue) return update($("#figures"));
-  const { figures, rate } = queue;
+  const { figures, rate, limit } = queue;
+  const held = limit && make("small", {}, heldBackBy(limit));
   return update(
     $("#figures"),
-    tile("Waiting", number(figures.ready), ...bars(name, "waiting")),
+    tile("Waiting", number(figures.ready), held, ...bars(name, "waiting")),
     tile("Put", `${number(rate("put_total"))}/s`, ...bars(name, "put")),
     tile("Done", `${number(rate("acknowledged_total"))}/s`, ...bars(name, "done")),
   );

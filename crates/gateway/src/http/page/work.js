@@ -100,6 +100,9 @@ function findingOfPool({ workers }, sinceFailureMs) {
   return sinceFailureMs < FAILING_MS ? "jobs fail" : "";
 }
 
+/** The jobs of a worker that have succeeded. Earlier pools count all that it has answered. */
+const doneBy = ({ done, jobs = 0, errors = 0 }) => Number(done ?? Math.max(0, jobs - errors));
+
 /** Returns the number of pools that fail. */
 async function showPools(now) {
   const pools = await readPools();
@@ -110,6 +113,7 @@ async function showPools(now) {
     const sum = (figure) => pool.workers.reduce((all, it) => all + Number(it[figure] ?? 0), 0);
     const [errors, then] = [sum("errors"), earlier.get(key)];
     const hasFailed = then ? errors > then.errors : errors > sum("jobs");
+    const done = pool.workers.reduce((all, it) => all + doneBy(it), 0);
     const at = hasFailed ? now.at : (then?.at ?? -Infinity);
     failures.set(key, { errors, at });
     const finding = findingOfPool(pool, now.at - at);
@@ -117,7 +121,7 @@ async function showPools(now) {
     return [
       marked(link({ queue: pool.queue }, pool.queue), finding),
       `${pool.host}, ${pool.pid}`,
-      ...[pool.workers.length, sum("jobs"), errors, sum("restarts")].map(number),
+      ...[pool.workers.length, done, errors, sum("restarts")].map(number),
     ];
   });
   showTable($("#pools"), ["Queue", "Process", "Workers", "Done", "Failed", "Restarts"], rows);
@@ -130,7 +134,7 @@ async function showPools(now) {
         `${pool.host}, ${worker.pid}`,
         String(worker.state),
         worker.job ? `${worker.job} for ${time(worker.busy_ms / 1000)}` : "–",
-        number(worker.jobs),
+        number(doneBy(worker)),
         number(worker.errors),
         number(worker.restarts),
         bytes(worker.memory_bytes),

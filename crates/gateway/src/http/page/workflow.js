@@ -57,7 +57,7 @@ async function showInstance({ workflow, id }) {
   }
   const isOpen = ["running", "failed"].includes(instance.state);
   const post = (more, body) => acting(() => askFor([...path, ...more], { method: "POST", body }));
-  const cancel = acting(() => askFor(path, { method: "DELETE" }));
+  const cancel = (stop) => acting(() => askFor(path, { method: "DELETE" }, { stop }));
   $("#finding").textContent = asLine(instance.stuck ?? "");
   const seconds = ((instance.ended_ms ?? Date.now()) - instance.started_ms) / 1000;
   update(
@@ -67,7 +67,8 @@ async function showInstance({ workflow, id }) {
     tile("Version", instance.version),
   );
   showActions(
-    isOpen && askingButton("Cancel", "End this instance?", cancel),
+    isOpen && askingButton("Cancel", "End this instance?", cancel(false)),
+    isOpen && askingButton("Stop", "End it, and stop its running steps?", cancel(true)),
     button("Refresh", showView),
     link({ workflow }, "All instances"),
   );
@@ -79,28 +80,52 @@ async function showInstance({ workflow, id }) {
   );
 }
 
-/** Draws each step below those that it waits for. A click on it leads to its card. */
-function graphOf(steps, cards) {
+/**
+ * Gives each step a row below those that it waits for. The edges that skip a row pass it in a lane
+ * beside the steps. Each step's place has its lanes, by their rows.
+ */
+function layoutOf(steps) {
   const [rows, places] = [[], new Map()];
   for (const { name, after } of steps) {
     const row = Math.max(-1, ...after.map((earlier) => places.get(earlier).row)) + 1;
-    places.set(name, { row, column: (rows[row] ??= []).push(name) - 1 });
+    places.set(name, { row, width: STEP_WIDTH, lanes: [] });
+    (rows[row] ??= []).push(places.get(name));
   }
-  const [across, down] = [STEP_WIDTH + GAP_ACROSS, STEP_HEIGHT + GAP_DOWN];
-  const columns = Math.max(...rows.map((row) => row.length));
-  for (const place of places.values()) {
-    place.x = (place.column + (columns - rows[place.row].length) / 2) * across;
-    place.y = place.row * down;
+  for (const { name, after } of steps) {
+    for (const { row: first, lanes } of after.map((earlier) => places.get(earlier))) {
+      for (let row = first + 1; row < places.get(name).row; row++) {
+        if (!lanes[row]) rows[row].push((lanes[row] = { width: 0 }));
+      }
+    }
   }
-  const edge = (from, to) => {
-    const [x1, y1, x2] = [from.x + STEP_WIDTH / 2, from.y + STEP_HEIGHT, to.x + STEP_WIDTH / 2];
-    // An edge that skips rows bends aside, so that the steps in between do not hide it.
-    const bend = to.row - from.row > 1 && x1 === x2 ? across * 0.75 : 0;
-    const controls = `${x1 + bend},${y1 + GAP_DOWN / 2} ${x2 + bend},${to.y - GAP_DOWN / 2}`;
-    return make("path", { d: `M${x1},${y1}C${controls} ${x2},${to.y}` });
-  };
+  const widthOf = (row) => row.reduce((all, { width }) => all + width + GAP_ACROSS, -GAP_ACROSS);
+  const [width, down] = [Math.max(...rows.map(widthOf)), STEP_HEIGHT + GAP_DOWN];
+  rows.forEach((row, at) => {
+    let x = (width - widthOf(row)) / 2;
+    for (const place of row) {
+      Object.assign(place, { x, y: at * down });
+      x += place.width + GAP_ACROSS;
+    }
+  });
+  return { places, size: { width, height: rows.length * down - GAP_DOWN } };
+}
+
+/** An edge. It changes its column only between two rows. */
+function edgeOf(from, to) {
+  const middle = ({ x, width }) => x + width / 2;
+  const stops = [from, ...from.lanes.slice(from.row + 1, to.row), to];
+  const curves = stops.slice(1).map((next, at) => {
+    const [x1, x2, between] = [middle(stops[at]), middle(next), next.y - GAP_DOWN / 2];
+    return `V${next.y - GAP_DOWN}C${x1},${between} ${x2},${between} ${x2},${next.y}`;
+  });
+  return make("path", { d: `M${middle(from)},${from.y + STEP_HEIGHT}${curves.join("")}` });
+}
+
+/** Draws the steps and their edges. A click on a step leads to its card. */
+function graphOf(steps, cards) {
+  const { places, size } = layoutOf(steps);
   const edges = steps.flatMap(({ name, after }) =>
-    after.map((earlier) => edge(places.get(earlier), places.get(name))),
+    after.map((earlier) => edgeOf(places.get(earlier), places.get(name))),
   );
   const boxes = steps.map(({ name, state, reason }, at) => {
     const kind = { class: reason ? "failed" : state, title: asLine(name) };
@@ -109,7 +134,6 @@ function graphOf(steps, cards) {
     const { x, y } = places.get(name);
     return sized(box, { left: x, top: y, width: STEP_WIDTH, height: STEP_HEIGHT });
   });
-  const size = { width: columns * across - GAP_ACROSS, height: rows.length * down - GAP_DOWN };
   const drawing = make("div", {}, make("svg", { "aria-hidden": "true" }, ...edges), ...boxes);
   return make("div", { id: "graph", class: "wide" }, sized(drawing, size));
 }

@@ -7,7 +7,7 @@ use ringway_protocol::bytes::Reader;
 use super::{Field, UNFIT};
 
 /// The states of finished jobs. Changes contain their index.
-const OUTCOMES: [State; 5] =
+pub(crate) const OUTCOMES: [State; 5] =
     [State::Done, State::Dead, State::Cancelled, State::Expired, State::Removed];
 
 /// A job. All unfinished jobs have the state `Waiting` and no times; their messages tell the rest.
@@ -20,8 +20,11 @@ pub(crate) struct Job {
     pub ended_ms: u64,
     pub attempts: u32,
     pub state: State,
-    /// Whether its lease belongs to a move to another shard, which acknowledges it.
+    /// Whether its lease belongs to a move to another shard, which acknowledges it. For a dead job,
+    /// whether its letter has moved on.
     pub is_moving: bool,
+    /// Whether it is dead, and known for longer than it is tracked, because its letter exists.
+    pub is_kept: bool,
 }
 
 /// Only finished jobs are encoded.
@@ -42,6 +45,7 @@ impl Field<'_> for Job {
             attempts: reader.u32()?,
             state: *OUTCOMES.get(usize::from(reader.u8()?)).ok_or(UNFIT)?,
             is_moving: false,
+            is_kept: false,
         })
     }
 }

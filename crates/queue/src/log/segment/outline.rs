@@ -5,16 +5,30 @@
 //! delivering, showing and copying a message needs its record.
 
 use ringway_protocol::record::{
-    CORRELATION, ID, PARTS, RECORD_HEADER_BYTES, REPLY_TO, RESTRICTED, RUN, SESSION, TENANT,
+    ATTEMPTS, CORRELATION, ID, OWNER, PARTS, RECORD_HEADER_BYTES, REPLY_TO, RESTRICTED, RUN,
+    SESSION, TASK, TENANT,
 };
 use ringway_protocol::{Attribute, Record, record};
 
 use crate::containers::varint::{read_lengths, write_lengths};
+use crate::log::dead_letter::QUEUE_HEADER;
 use crate::log::piece::Budget;
 
 /// The headers that the server itself reads.
-const KEPT_HEADERS: [&str; 8] =
-    [REPLY_TO, CORRELATION, RUN, RESTRICTED, PARTS, SESSION, ID, TENANT];
+const KEPT_HEADERS: [&str; 12] = [
+    REPLY_TO,
+    CORRELATION,
+    RUN,
+    RESTRICTED,
+    PARTS,
+    SESSION,
+    ID,
+    TENANT,
+    TASK,
+    OWNER,
+    ATTEMPTS,
+    QUEUE_HEADER,
+];
 /// The stub of a message without such attributes.
 pub const PLAIN: &[u8] = &[0; RECORD_HEADER_BYTES];
 /// Bytes of encoded lengths between two marks.

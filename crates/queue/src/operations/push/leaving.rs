@@ -19,11 +19,12 @@ use ringway_protocol::QueueId;
 use crate::clock::Now;
 use crate::containers::slab::NIL;
 use crate::limits::ENDINGS_PER_CALL_MAX;
+use crate::log::changes::Change;
 use crate::origin::Origin;
 use crate::state::groups::GroupSlot;
-use crate::state::leases::End;
+use crate::state::leases::{End, GRACE_NS, Lease};
 use crate::state::subscriptions::Leaving;
-use crate::state::waits::{Asks, Place, Wait};
+use crate::state::waits::{AskerName, Asks, Place, Wait};
 use crate::store::Store;
 
 /// Ending this many messages of a lease counts as much work as ending one more lease.
@@ -44,6 +45,13 @@ impl Store {
         let wait = self.subscriptions[index].wait;
         let Wait { queue, group, origin, .. } = self.waits[wait];
         let group = usize::from(group);
+        self.presume_begun(index);
+        if self.subscriptions[index].workers > 0 && matches!(end(now), End::Lost(_)) {
+            // If only the connection is lost, the pool can still report the outcome.
+            for slot in self.leases_with_last_attempts(index) {
+                self.spare_lease(index, slot, now);
+            }
+        }
         self.leave_group(wait);
         self.waits.remove(wait);
         let (messages, promised) = self.subscriptions.leave(index);
@@ -61,6 +69,35 @@ impl Store {
             self.leave_activity(queue, group);
         }
         (messages, promised)
+    }
+
+    /// Lets a consumer keep the messages that were pushed to it, because the server ends its
+    /// connection. It can settle them or extend their leases on another one, as after a crash.
+    pub fn spare(&mut self, asker: AskerName, now: Now) {
+        for wait in Vec::from_iter(self.waits.of_asker(asker)) {
+            if let Asks::Subscription(index) = self.waits[wait].asks {
+                self.spare_subscription(index, now);
+            }
+        }
+    }
+
+    fn spare_subscription(&mut self, index: u32, now: Now) {
+        while let slot = self.subscriptions[index].leases
+            && slot != NIL
+        {
+            self.spare_lease(index, slot, now);
+        }
+    }
+
+    fn spare_lease(&mut self, index: u32, slot: u32, now: Now) {
+        for piece in self.leases[slot].unsettled_pieces(&self.segments) {
+            self.subscriptions[index].refund(piece.count, piece.bytes.into());
+        }
+        self.detach(slot);
+        let Lease { queue, id: lease, .. } = self.leases[slot];
+        let ends_ns = now.ns + GRACE_NS;
+        self.leases.end_at(slot, ends_ns, &mut self.wheel);
+        self.segments.changes.record(|| Change::Extended { queue, lease, ends_ns });
     }
 
     /// Ends a subscription whose group or queue is deleted. If it has leases, they end in later

@@ -8,15 +8,18 @@
 //!
 //! [`Store::send_dead_letters`] makes every dead letter, whatever its cause.
 
+use ringway_protocol::record::REPEATS;
 use ringway_protocol::request::Put;
-use ringway_protocol::{Code, FullPolicy, QueueId, QueueOptions, Records, Rejection};
+use ringway_protocol::{Code, FullPolicy, QueueId, QueueOptions, Records, Rejection, record};
 
 use super::returning::REFUSED_MS;
 use crate::clock::{Now, deadline_ns};
 use crate::log::dead_letter::{DeadLetter, LastError, Reason};
 use crate::log::logs::priority_of;
+use crate::log::notices::{Condemned, Notice};
 use crate::log::piece::Piece;
-use crate::state::caller::{Caller, Condemned, Posting};
+use crate::state::caller::Caller;
+use crate::state::ending::Ending;
 use crate::state::free::FULL;
 use crate::state::groups::GroupSlot;
 use crate::state::placements::Stored;
@@ -46,6 +49,9 @@ impl Store {
         now: Now,
     ) {
         let GroupSlot { slot, group } = holder;
+        if reason == Reason::Replayed {
+            return self.offer_steps(holder, piece, now);
+        }
         while piece.count > 0 {
             if self.dead_letters_left == 0
                 || self.segments.changes.lacks_room(slot)
@@ -69,6 +75,18 @@ impl Store {
                 piece = rest;
                 continue;
             }
+            let record = record::first(self.segments[message.segment].record(message.offset));
+            if reason == Reason::Deliveries
+                && self.catalog.at(slot).answers(group)
+                && record.is_some_and(|(record, _)| record.header(REPEATS).is_some())
+            {
+                self.catalog.at_mut(slot).groups.at_mut(group).counters.removed += 1;
+                self.end(holder, &message, claimed, Ending::Repeated);
+                // The other groups get the next attempt.
+                self.remove_where_waiting(key.0, message.sequence, now);
+                piece = rest;
+                continue;
+            }
             match self.send_dead_letters(slot, &[group], &message, reason, told.as_ref(), now) {
                 Err(_) if told.is_some() => {
                     // The job has ended for its worker or its caller, so it must not run again.
@@ -77,7 +95,7 @@ impl Store {
                 }
                 Ok(()) if reason == Reason::Expired => {
                     self.catalog.at_mut(slot).groups.at_mut(group).counters.expired += 1;
-                    self.let_die(holder, &message, claimed);
+                    self.end(holder, &message, claimed, Ending::Withdrawn);
                 }
                 Ok(()) => self.finish(holder, &message, claimed),
                 Err(why) if why.code == Code::TooLarge => {
@@ -128,19 +146,14 @@ impl Store {
         self.segments.changes.journal.use_room(dead_letters.len());
         self.dead_letter = dead_letters;
         let outcome = outcome.map(|first| {
-            self.catalog.at_mut(slot).end_dead_job(
-                &mut self.segments,
-                groups,
-                first,
-                message,
-                reason,
-            );
+            let queue = self.catalog.at_mut(slot);
+            for (group, letter) in groups.iter().zip(first..) {
+                queue.report_death(&mut self.segments, *group, message, reason, letter);
+            }
+            if queue.known_jobs().is_some() {
+                self.watch_control(slot, now);
+            }
         });
-        if let Some(group) = groups.iter().min().filter(|_| reason == Reason::Expired)
-            && outcome.is_ok()
-        {
-            self.tell_caller(GroupSlot { slot, group: *group }, message, reason);
-        }
         for group in groups {
             let counters = &mut self.catalog.at_mut(slot).groups.at_mut(*group).counters;
             match outcome {
@@ -200,12 +213,9 @@ impl Store {
         })?;
         let mut stored = Stored::new();
         // A quota of the dead-letter queue alone has not counted the message yet.
-        if self.catalog.get(id)?.quotas & !self.catalog.at(slot).quotas == 0 {
-            self.uses.leeway = leeway;
-        }
-        let outcome = self.put_at_once(&Put::new(id, records), now, &mut stored);
-        self.uses.leeway = Leeway::None;
-        outcome?;
+        let is_counted = self.catalog.get(id)?.quotas & !self.catalog.at(slot).quotas == 0;
+        let leeway = if is_counted { leeway } else { Leeway::None };
+        self.put_with(leeway, &Put::new(id, records), now, &mut stored)?;
         self.watch_moves(slot, now);
         Ok(stored.first_sequence())
     }
@@ -241,50 +251,39 @@ impl Store {
     /// Schedules the notice to the caller of a message that becomes a dead letter. Returns false if
     /// there is no caller to notify.
     fn tell_caller(&mut self, holder: GroupSlot, message: &Piece, reason: Reason) -> bool {
-        self.send_error(holder, message, || match reason {
-            Reason::Rejected => "a worker rejected it".to_owned(),
-            Reason::Expired => "no worker had time for it before it expired".to_owned(),
-            Reason::Deliveries => {
-                format!("{} workers got it, and none acknowledged it", message.deliveries)
-            }
-        })
-    }
-
-    /// Schedules an error for the caller of a message. Returns false if there is none.
-    ///
-    /// Groups other than the default group get copies of the message. The end of such a copy does
-    /// not concern the caller, unless the queue has no default group.
-    pub(crate) fn send_error(
-        &mut self,
-        GroupSlot { slot, group }: GroupSlot,
-        message: &Piece,
-        error: impl FnOnce() -> String,
-    ) -> bool {
-        let queue = self.catalog.at(slot);
-        if group > 0 && queue.groups.get(0).is_some() {
-            return false;
-        }
-        let caller = Caller::of(&self.segments.traits_of(message)).filter(|it| !it.is_restricted);
-        let Some(posting) = caller.and_then(|it| it.failure(&error())) else { return false };
-        self.callers.notices.push((posting, (queue.id, group, message.sequence)));
+        let (queue, record) = (self.catalog.at(holder.slot), self.segments.traits_of(message));
+        let caller = Caller::in_queue(&record, queue.name.as_str());
+        let caller = caller.filter(|it| !it.is_restricted && queue.answers(holder.group));
+        let error = || match (reason, message.deliveries) {
+            (Reason::Rejected, _) => "a worker rejected it".to_owned(),
+            (_, 1) => "a worker got it, and did not acknowledge it".to_owned(),
+            (_, deliveries) => format!("{deliveries} workers got it, and none acknowledged it"),
+        };
+        let Some(posting) = caller.and_then(|it| it.failure(&error(), false)) else { return false };
+        let condemned = (queue.id, holder.group, message.sequence);
+        self.segments.notices.push(Notice::Dying(posting, condemned));
         true
     }
 
-    /// Removes and returns the errors that must be sent to callers.
-    pub fn take_notices(&mut self) -> Vec<(Posting, Condemned)> {
-        std::mem::take(&mut self.callers.notices)
+    /// Removes and returns what must be sent to callers and workflows.
+    pub fn take_notices(&mut self) -> Vec<Notice> {
+        std::mem::take(&mut self.segments.notices)
+    }
+
+    /// Takes a message out of those that wait for their caller, and returns it with the reason.
+    pub(crate) fn take_condemned(&mut self, message: Condemned) -> Option<(Piece, Reason)> {
+        let (id, group, sequence) = message;
+        let groups = &mut self.catalog.get_mut(id).ok()?.groups;
+        groups.get(group)?;
+        let delayed = groups.at_mut(group).delayed.as_deref_mut()?;
+        let reason = delayed.dead_letter_reason(sequence)?;
+        Some((delayed.remove(&self.segments, sequence)?, reason))
     }
 
     /// Makes a message a dead letter, now that its caller has the error or is gone.
     pub fn note_told(&mut self, message: Condemned, now: Now) {
-        let (id, group, sequence) = message;
-        let Ok(queue) = self.catalog.get_mut(id) else { return };
-        if queue.groups.get(group).is_none() {
-            return;
-        }
-        let Some(delayed) = queue.groups.at_mut(group).delayed.as_deref_mut() else { return };
-        let Some(reason) = delayed.dead_letter_reason(sequence) else { return };
-        let piece = delayed.remove(&self.segments, sequence).expect("it was found a moment ago");
+        let (id, group, _) = message;
+        let Some((piece, reason)) = self.take_condemned(message) else { return };
         self.callers.told.entry(message).or_default();
         self.dead_letter(GroupSlot { slot: id.slot() as u32, group }, piece, reason, true, now);
         self.catalog.at(id.slot() as u32).check();

@@ -1,24 +1,20 @@
 //! Brings messages back that were not acknowledged: at once, or after a delay.
 
-use ringway_protocol::reply::{RangeVerdict, Settlement};
-use ringway_protocol::request::{BACK_OFF, DEAD_LETTER, Failed, Finish, Settle};
-use ringway_protocol::{Record, Rejection};
+use ringway_protocol::request::{BACK_OFF, DEAD_LETTER};
 
 use crate::clock::{Now, deadline_ns};
 use crate::log::changes::Change;
-use crate::log::dead_letter::{LastError, Reason};
+use crate::log::dead_letter::Reason;
 use crate::log::piece::{Piece, SUSPECT};
+use crate::log::segments::Segments;
 use crate::log::timers::{Timer, arm_earlier};
 use crate::state::delayed::{Delayed, DelayedPiece};
+use crate::state::ending::Ending;
 use crate::state::groups::GroupSlot;
-use crate::state::leases::{Consumer, End, Found, Late};
+use crate::state::leases::{Consumer, End, Late};
 use crate::state::queue::Queue;
 use crate::store::Store;
 
-/// The first and the longest pause after a failure, if the queue has no back-off. With 16
-/// deliveries, a job survives an outage of five minutes.
-const PAUSE_MS: u32 = 1_000;
-const PAUSE_MS_MAX: u32 = 30_000;
 /// Minimum milliseconds until the next attempt for a message whose dead letter was refused.
 pub(crate) const REFUSED_MS: u32 = 1_000;
 /// Milliseconds until the next attempt to make dead letters that exceeded the limit of one turn:
@@ -35,113 +31,6 @@ const LATE_NS: u64 = 500_000_000;
 /// one of them expires, all of them are checked.
 const TOGETHER_MAX: u32 = 64;
 
-/// Handles the outcome of a job: a failed job runs again or becomes a dead letter, and a job that
-/// was not begun returns to its queue.
-impl Store {
-    /// Returns the first message that a finish names, or `None` if it is not leased any more. It
-    /// has the attributes that name its caller, but perhaps no others and no payload.
-    pub fn leased(&self, finish: &Finish<'_>) -> Result<Option<Record<'_>>, Rejection> {
-        self.catalog.get(finish.queue)?;
-        Ok(self.leased_piece(finish).map(|(_, piece)| self.segments.traits_of(&piece)))
-    }
-
-    /// Returns the index of the lease's group, and the first message that a finish names.
-    pub(crate) fn leased_piece(&self, finish: &Finish<'_>) -> Option<(usize, Piece)> {
-        let Found::Live(slot) = self.leases.find(finish.queue.slot() as u32, finish.lease) else {
-            return None;
-        };
-        let (lease, mut found) = (&self.leases[slot], Vec::new());
-        if lease.has_unsettled(finish.range.first, 1) {
-            lease.pieces_of(&self.segments, &[(finish.range.first, 1)], &mut found);
-        }
-        Some((lease.group.into(), found.pop()?))
-    }
-
-    /// Decides whether a failed job runs again or becomes a dead letter, and changes nothing.
-    /// Returns `None` if the job is not leased any more.
-    ///
-    /// If a job would expire before its next delivery, this delivery counts as its last one. So its
-    /// caller gets the error instead of a timeout.
-    pub fn after_failure(
-        &mut self,
-        finish: &Finish<'_>,
-        failed: &Failed<'_>,
-        now: Now,
-    ) -> Option<AfterFailure> {
-        let ((_, piece), slot) = (self.leased_piece(finish)?, finish.queue.slot() as u32);
-        let delay_ms = match failed.delay_ms {
-            BACK_OFF | DEAD_LETTER => self.pause_ms(slot, piece.deliveries),
-            delay_ms => delay_ms,
-        };
-        let queue = self.catalog.at(slot);
-        let limits = [queue.options.deliveries_max, failed.deliveries_max];
-        let expires_ms = queue.expires_at_ms(&self.segments, &piece);
-        let is_last = limits.iter().any(|limit| (1..=piece.deliveries).contains(limit))
-            || expires_ms.is_some_and(|at_ms| at_ms <= now.ms() + u64::from(delay_ms));
-        let reason = match failed.delay_ms {
-            DEAD_LETTER => Some(Reason::Rejected),
-            _ => is_last.then_some(Reason::Deliveries),
-        };
-        Some(match reason.filter(|_| queue.has_dead_letters()) {
-            Some(reason) => AfterFailure::Dead(reason, LastError::of(failed)),
-            None => AfterFailure::Retry(delay_ms),
-        })
-    }
-
-    /// Returns the pause in milliseconds before a failed job runs again, which is the queue's
-    /// back-off. If the queue has none, the pause doubles with each delivery, and is up to a
-    /// quarter longer at random, so that jobs that failed together do not return together.
-    fn pause_ms(&mut self, slot: u32, deliveries: u32) -> u32 {
-        if self.catalog.at(slot).options.backoff_ms > 0 {
-            return self.back_off_ms(slot, deliveries).max(1);
-        }
-        let pause_ms = (PAUSE_MS << deliveries.saturating_sub(1).min(16)).min(PAUSE_MS_MAX);
-        pause_ms + (self.random.next() % u64::from(pause_ms / 4)) as u32
-    }
-
-    /// Ends the delivery of a failed job. If it becomes a dead letter, its caller must have been
-    /// notified already. `settle` names the same message as `finish`.
-    pub fn fail(
-        &mut self,
-        (finish, settle): (&Finish<'_>, &Settle<'_>),
-        after_failure: AfterFailure,
-        now: Now,
-        verdicts: &mut Vec<RangeVerdict>,
-    ) -> Result<Settlement, Rejection> {
-        self.catalog.get(settle.queue)?;
-        let end = match after_failure {
-            AfterFailure::Retry(delay_ms) => End::Nacked(delay_ms, now),
-            AfterFailure::Dead(reason, error) => {
-                if let Some((group, piece)) = self.leased_piece(finish) {
-                    self.callers.told.insert((settle.queue, group, piece.sequence), error);
-                }
-                End::Dead(reason, now)
-            }
-        };
-        self.end_unacknowledged(settle, end, now, verdicts)
-    }
-
-    /// Makes messages ready again that their consumer did not begin to process. Their delivery does
-    /// not count.
-    pub fn return_unbegun(
-        &mut self,
-        settle: &Settle<'_>,
-        now: Now,
-        verdicts: &mut Vec<RangeVerdict>,
-    ) -> Result<Settlement, Rejection> {
-        self.end_unacknowledged(settle, End::Undelivered(now), now, verdicts)
-    }
-}
-
-/// The next step for a job that has failed.
-#[derive(Clone, Debug)]
-pub enum AfterFailure {
-    /// The job is ready again after this many milliseconds.
-    Retry(u32),
-    /// The job becomes a dead letter.
-    Dead(Reason, LastError),
-}
-
 /// Decides what happens to messages that their consumer did not acknowledge: they become ready
 /// again, at once or later, or they become dead letters.
 ///
@@ -149,6 +38,7 @@ pub enum AfterFailure {
 /// |---|---|
 /// | the delivery never reached the consumer | at once, and the delivery does not count |
 /// | the lease ran out, or the subscription ended | at once |
+/// | the pool that had begun the job is lost | at once the first time, then after a pause |
 /// | the consumer rejected the message | after the queue's back-off or the requested delay |
 ///
 /// Returned messages are delivered before new ones. A message becomes a dead letter if it has
@@ -156,17 +46,36 @@ pub enum AfterFailure {
 /// meanwhile ends.
 impl Store {
     /// Returns messages to their group after a delivery that counts. `delay_ms` is the delay that
-    /// the consumer requested, or `None` if it did not return the messages itself.
+    /// the consumer requested, or `None` if it did not return the messages itself. `pool_limit` is
+    /// their pool's limit of attempts, or 0.
     #[inline]
     pub(crate) fn come_back(
+        &mut self,
+        holder: GroupSlot,
+        mut piece: Piece,
+        delay_ms: Option<u32>,
+        pool_limit: u32,
+        now: Now,
+    ) {
+        while piece.count > 0 {
+            let (count, limit) =
+                self.catalog.at(holder.slot).attempts_max(&self.segments, &piece, pool_limit);
+            let end = piece.sequence + u64::from(count);
+            let alike = self.segments.split(&mut piece, end);
+            self.come_back_alike(holder, alike, delay_ms, limit, now);
+        }
+    }
+
+    #[inline]
+    fn come_back_alike(
         &mut self,
         GroupSlot { slot, group }: GroupSlot,
         mut piece: Piece,
         delay_ms: Option<u32>,
+        limit: u32,
         now: Now,
     ) {
         let queue = self.catalog.at(slot);
-        let limit = queue.options.deliveries_max;
         if delay_ms == Some(DEAD_LETTER) && queue.has_dead_letters() {
             return self.dead_letter(GroupSlot { slot, group }, piece, Reason::Rejected, true, now);
         }
@@ -189,6 +98,18 @@ impl Store {
             Some(BACK_OFF | DEAD_LETTER) => self.back_off_ms(slot, piece.deliveries),
             Some(delay_ms) => delay_ms,
         };
+        self.return_after(GroupSlot { slot, group }, piece, delay_ms, now);
+    }
+
+    /// Makes messages that have left their lease ready again after so many milliseconds.
+    #[inline]
+    pub(crate) fn return_after(
+        &mut self,
+        GroupSlot { slot, group }: GroupSlot,
+        piece: Piece,
+        delay_ms: u32,
+        now: Now,
+    ) {
         if delay_ms == 0 {
             return self.make_ready(GroupSlot { slot, group }, piece, now);
         }
@@ -199,7 +120,7 @@ impl Store {
     }
 
     /// Returns the queue's back-off in milliseconds for a message with this number of deliveries.
-    fn back_off_ms(&mut self, slot: u32, deliveries: u32) -> u32 {
+    pub(crate) fn back_off_ms(&mut self, slot: u32, deliveries: u32) -> u32 {
         let options = &self.catalog.at(slot).options;
         if options.backoff_ms == 0 {
             return 0;
@@ -459,7 +380,7 @@ impl Store {
     pub(crate) fn end_delayed(&mut self, GroupSlot { slot, group }: GroupSlot) {
         let Some(delayed) = self.take_delayed(GroupSlot { slot, group }) else { return };
         for entry in delayed.pieces.into_values() {
-            self.finish(GroupSlot { slot, group }, &entry.piece, true);
+            self.end(GroupSlot { slot, group }, &entry.piece, true, Ending::GroupDeleted);
         }
     }
 
@@ -473,6 +394,25 @@ impl Store {
             self.wheel.disarm(timer);
         }
         Some(delayed)
+    }
+}
+
+impl Queue {
+    /// Returns how many messages at the front of a piece have the same limit of attempts, and that
+    /// limit or 0. A job's own limit comes first, then that of its pool, then that of the queue.
+    #[inline]
+    pub fn attempts_max(&self, segments: &Segments, piece: &Piece, pool_limit: u32) -> (u32, u32) {
+        let queue_limit = self.options.deliveries_max;
+        if !self.has_headers && pool_limit == 0 || !self.has_dead_letters() {
+            return (piece.count, queue_limit);
+        }
+        let own = segments.traits_of(piece).attempts_max();
+        let (mut count, mut is_alike) = (0, true);
+        segments[piece.segment].for_each_traits(*piece, |_, traits| {
+            is_alike = is_alike && traits.attempts_max() == own;
+            count += u32::from(is_alike);
+        });
+        (count, own.unwrap_or(if pool_limit > 0 { pool_limit } else { queue_limit }))
     }
 }
 

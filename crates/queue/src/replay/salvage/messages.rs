@@ -131,7 +131,10 @@ impl Salvage {
                 Counted { first, count }.ids().for_each(|lease| self.acknowledge(lease));
             }
             Change::Released { lease, first, count, .. } => self.release(lease, first, count),
-            Change::Extended { .. } | Change::Pushed { .. } => {}
+            Change::Extended { .. }
+            | Change::Pushed { .. }
+            | Change::Pooled { .. }
+            | Change::Begun { .. } => {}
             Change::Ready { queue, group, messages }
             | Change::Delayed { queue, group, messages, .. }
             | Change::Condemned { queue, group, messages, .. } => {

@@ -8,10 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use ringway_jobs::words;
-use ringway_jobs::words::{Failure, State, to_json};
+use ringway_jobs::words::{Failure, LabelledJob, State, to_json};
 use ringway_memory::prefetch;
+use ringway_protocol::Record;
 use ringway_workflows::words::fields;
 
+use super::label::Label;
 use crate::containers::index::Index;
 use crate::containers::pages::Table;
 use crate::containers::slab::{Links, List, NIL, Slab};
@@ -19,12 +21,14 @@ use crate::limits::{
     FIRST_ENDS_MAX, JOB_ERRORS_MAX, JOB_NOTES_BYTES_MAX, OUTCOMES_MAX, WAIT_TOKENS_MAX,
 };
 use crate::log::changes;
-use crate::log::changes::job::Job;
+use crate::log::changes::job::{Job, OUTCOMES};
 use crate::log::changes::{Change, Changes};
 use crate::log::events::{Event, News};
 use crate::log::job_ends::JobEnd;
 
-/// Maximum number of outcomes that one call forgets, or that one change of a checkpoint has.
+/// A job that ends this much later than now has ended while the clock was wrong.
+const WRONG_CLOCK_MS: u64 = 60_000;
+/// Maximum number of outcomes that one call forgets. One change of a checkpoint has an eighth.
 pub(crate) const TOGETHER_MAX: usize = 4_096;
 /// A put forgets at least so many, when the oldest is overdue by this time.
 const TOGETHER_MIN: usize = 64;
@@ -50,6 +54,10 @@ pub(crate) mod noted {
     pub const FORGOTTEN: u8 = 5;
     /// The outcome is forgotten, and the errors stay.
     pub const REPLAYED: u8 = 6;
+    /// A dead job is no longer tracked, but stays known. This and the next one need format 9.
+    pub const KEPT: u8 = 7;
+    /// The letter of a dead job has moved to another queue.
+    pub const MOVED_ON: u8 = 8;
 }
 
 /// What workers and users have said about a job.
@@ -70,6 +78,8 @@ impl Notes {
     }
 }
 
+type Slot = (Job, Links, Vec<u8>);
+
 /// The jobs of one queue.
 #[derive(Debug)]
 pub(crate) struct Jobs {
@@ -82,13 +92,22 @@ pub(crate) struct Jobs {
     pub track_ms: u64,
     index: Index,
     /// An unfinished job is linked to the one that was added after it, which may be gone by now.
-    slots: Slab<(Job, Links)>,
+    /// A finished one has its encoded [`Label`], whose memory the next job of the slot reuses.
+    slots: Slab<Slot>,
     last_added: u32,
     /// The finished jobs, oldest first.
     finished: List,
+    /// The dead jobs that are only known because their letters exist, oldest first.
+    kept: List,
+    /// The slot of the kept job whose letter is looked for next.
+    reviewed: u32,
+    /// The jobs in both lists, and the bytes of their labels.
     finished_count: usize,
-    /// Outcomes that [`Jobs::record_ends`] has not recorded yet.
-    unrecorded: Vec<Job>,
+    label_bytes: usize,
+    /// How many jobs have ended in this process with each of the [`OUTCOMES`].
+    pub ended: [u64; OUTCOMES.len()],
+    /// Outcomes that [`Jobs::record_ends`] has not recorded yet, and their labels.
+    unrecorded: (Vec<Job>, Vec<u8>),
     notes: BTreeMap<u128, Notes>,
     notes_bytes: usize,
     /// The ids of notes without a job, which a purge leaves if a restart interrupts it. A store
@@ -115,7 +134,7 @@ struct Awaited {
 impl Jobs {
     /// Estimates the bytes of the outcomes and notes, with their index.
     pub fn stored_bytes(&self) -> usize {
-        self.finished_count * (size_of::<(Job, Links)>() + 24) + self.notes_bytes
+        self.finished_count * (size_of::<Slot>() + 40) + self.label_bytes + self.notes_bytes
     }
 
     pub fn new(queue: u32, seed: u64, group: usize) -> Self {
@@ -130,7 +149,11 @@ impl Jobs {
             index,
             slots,
             finished,
+            kept: List::EMPTY,
+            reviewed: NIL,
             finished_count: 0,
+            label_bytes: 0,
+            ended: Default::default(),
             unrecorded,
             notes,
             notes_bytes: 0,
@@ -165,7 +188,7 @@ impl Jobs {
     /// Returns the job of the message after that of an unfinished job, if it was added next.
     #[inline]
     pub fn following(&self, slot: u32) -> Option<u32> {
-        let (job, links) = &self.slots[slot];
+        let (job, links, _) = &self.slots[slot];
         self.prefetch_slots(slot, links.next);
         Some(links.next).filter(|next| self.is_unfinished(*next, job.sequence + 1))
     }
@@ -181,7 +204,7 @@ impl Jobs {
     fn is_unfinished(&self, slot: u32, sequence: u64) -> bool {
         self.slots
             .get(slot)
-            .is_some_and(|(job, _)| job.sequence == sequence && !job.state.is_finished())
+            .is_some_and(|(job, ..)| job.sequence == sequence && !job.state.is_finished())
     }
 
     pub fn is_empty(&self) -> bool {
@@ -189,16 +212,18 @@ impl Jobs {
     }
 
     /// Describes a job, without the facts that only the message of an unfinished one tells.
-    pub fn describe(&self, id: &str, job: &Job) -> words::Job {
+    pub fn describe(&self, id: &str, job: &Job, label: Label<'_>) -> LabelledJob {
         let Job { state, attempts, put_ms, .. } = *job;
         let none = Notes::default();
         let notes = self.notes.get(&job.id).unwrap_or(&none);
         let (result, result_base64) = notes.result.as_deref().map(fields).unwrap_or_default();
-        words::Job {
+        let mut shown = LabelledJob::default();
+        let has_message = state == State::Dead || !state.is_finished();
+        shown.job = words::Job {
             id: id.into(),
             state,
             attempts,
-            sequence: (state == State::Dead || !state.is_finished()).then_some(job.sequence),
+            sequence: has_message.then_some(job.sequence),
             put_ms,
             ended_ms: state.is_finished().then_some(job.ended_ms),
             errors: notes.errors.clone(),
@@ -207,15 +232,36 @@ impl Jobs {
             result_base64,
             dropped_result_bytes: Some(notes.dropped_result_bytes).filter(|it| *it > 0),
             ..Default::default()
-        }
+        };
+        label.describe(&mut shown);
+        shown
+    }
+
+    /// Returns the labels of a finished job.
+    pub fn label(&self, slot: u32) -> Label<'_> {
+        Label::read(&self.slots[slot].2).map(|(label, _)| label).unwrap_or_default()
+    }
+
+    /// Returns the slots of the finished jobs, the latest first. With `after`, only those that
+    /// follow the job in this slot.
+    pub fn latest_first(&self, after: Option<u32>) -> impl Iterator<Item = u32> {
+        let some = |slot: u32| Some(slot).filter(|slot| *slot != NIL);
+        let earlier = move |slot: &u32| {
+            let (job, links, _) = &self.slots[*slot];
+            some(links.previous).or(some(self.kept.last).filter(|_| !job.is_kept))
+        };
+        let first =
+            after.map_or(some(self.finished.last).or(some(self.kept.last)), |it| earlier(&it));
+        std::iter::successors(first, earlier)
     }
 
     /// Adds an unfinished job with a new id.
     #[inline(always)]
     pub fn add(&mut self, id: u128, sequence: u64) -> u32 {
         // `Slab::insert` would copy the job through the stack, which stalls the CPU.
-        let slot = self.slots.reuse(|| (Job::default(), Links::NONE));
-        self.slots[slot] = (Job { id, sequence, ..Job::default() }, Links::NONE);
+        let slot = self.slots.reuse(|| (Job::default(), Links::NONE, Vec::new()));
+        let (job, links, _) = &mut self.slots[slot];
+        (*job, *links) = (Job { id, sequence, ..Job::default() }, Links::NONE);
         self.index.insert(id as u32, slot);
         let before = std::mem::replace(&mut self.last_added, slot);
         if self.is_unfinished(before, sequence.wrapping_sub(1)) {
@@ -229,8 +275,14 @@ impl Jobs {
     pub fn remove(&mut self, slot: u32) {
         self.index.remove(self[slot].id as u32, slot);
         if self[slot].state.is_finished() {
-            self.finished.unlink(&mut self.slots, slot, |it| &mut it.1);
+            if self.reviewed == slot {
+                self.reviewed = self.slots[slot].1.next;
+            }
+            let list = if self[slot].is_kept { &mut self.kept } else { &mut self.finished };
+            list.unlink(&mut self.slots, slot, |it| &mut it.1);
             self.finished_count -= 1;
+            self.label_bytes -= self.slots[slot].2.len();
+            self.slots[slot].2.clear();
         }
         self[slot].state = State::Removed;
         self.slots.free(slot);
@@ -263,7 +315,7 @@ impl Jobs {
 
     /// Gives an unfinished job its outcome. [`Jobs::record_ends`] must follow.
     #[inline(always)]
-    pub fn end(&mut self, slot: u32, outcome: Job, changes: &mut Changes) {
+    pub fn end(&mut self, slot: u32, outcome: Job, message: &Record<'_>, changes: &mut Changes) {
         let Job { id, sequence, is_moving, .. } = self[slot];
         let state = if is_moving { State::Removed } else { outcome.state };
         let is_cancelled = !self.cancelling.is_empty() && self.cancelling.remove(&sequence);
@@ -271,13 +323,17 @@ impl Jobs {
         // The lease of a move is no attempt.
         let attempts = outcome.attempts.saturating_sub(is_moving.into());
         let outcome = Job { id, state, attempts, ..outcome };
+        self.ended[OUTCOMES.iter().position(|it| *it == state).expect("it is finished")] += 1;
         if self.announces_ends() {
-            self.announce(outcome, is_moving);
+            self.announce(outcome, Label::of(message), is_moving);
         }
-        if self.track_ms > 0 {
+        let has_letter = state == State::Dead;
+        if self.track_ms > 0 || has_letter && changes.allow_owners() {
             self.keep(slot, outcome);
+            self.set_label(slot, Label::of(message));
             if changes.are_recorded() {
-                self.unrecorded.push(outcome);
+                self.unrecorded.0.push(outcome);
+                self.unrecorded.1.extend_from_slice(&self.slots[slot].2);
             }
         } else if self.notes.contains_key(&outcome.id) {
             self.mark(outcome.id, noted::FORGOTTEN, changes);
@@ -287,7 +343,7 @@ impl Jobs {
     }
 
     #[cold]
-    fn announce(&mut self, outcome: Job, has_moved: bool) {
+    fn announce(&mut self, outcome: Job, label: Label<'_>, has_moved: bool) {
         let is_early = self.unawaited_ends > 0;
         if is_early {
             self.unawaited_ends -= 1;
@@ -295,11 +351,11 @@ impl Jobs {
         }
         let Some(Awaited { id, tokens }) = self.awaited.get_mut(&outcome.id) else { return };
         let (id, tokens) = (id.clone(), std::mem::take(tokens));
-        let mut job = self.describe(&id, &outcome);
+        let mut job = self.describe(&id, &outcome, label);
         if has_moved {
             let error = "it was moved to another queue, or its queue was renamed";
-            job.errors.push(Failure {
-                attempt: job.attempts,
+            job.job.errors.push(Failure {
+                attempt: outcome.attempts,
                 at_ms: outcome.ended_ms,
                 error: error.into(),
             });
@@ -352,12 +408,25 @@ impl Jobs {
         self.finished_count += 1;
     }
 
-    /// Records the outcomes since the last call as one change.
+    #[inline]
+    fn set_label(&mut self, slot: u32, label: Label<'_>) {
+        let bytes = &mut self.slots[slot].2;
+        self.label_bytes -= bytes.len();
+        bytes.clear();
+        label.write(bytes);
+        self.label_bytes += bytes.len();
+    }
+
+    /// Records the outcomes since the last call, and their labels.
     pub fn record_ends(&mut self, changes: &mut Changes) {
-        if !self.unrecorded.is_empty() {
-            let jobs = changes::List::Values(&self.unrecorded);
-            changes.record(|| Change::JobsEnded { queue: self.queue, jobs });
-            self.unrecorded.clear();
+        let (queue, (jobs, labels)) = (self.queue, &mut self.unrecorded);
+        if !jobs.is_empty() {
+            changes.record(|| Change::JobsEnded { queue, jobs: changes::List::Values(jobs) });
+            if changes.allow_owners() {
+                changes.record(|| Change::JobsLabelled { queue, count: jobs.len() as u32, labels });
+            }
+            jobs.clear();
+            labels.clear();
         }
     }
 
@@ -389,21 +458,57 @@ impl Jobs {
         self.apply(change).expect("this store made the change");
     }
 
-    fn oldest_first(&self) -> impl Iterator<Item = &Job> {
-        let first = self.slots.get(self.finished.first);
-        std::iter::successors(first, |it| self.slots.get(it.1.next)).map(|it| &it.0)
+    fn oldest_first(&self, list: List) -> impl Iterator<Item = &Slot> {
+        std::iter::successors(self.slots.get(list.first), |it| self.slots.get(it.1.next))
     }
 
     /// Returns the milliseconds until an outcome may have to be forgotten.
     pub fn next_look_ms(&self, wall_ms: u64) -> Option<u64> {
         let later = (self.track_ms > 0 && !self.slots.is_empty()).then_some(wall_ms);
-        let ended_ms = self.oldest_first().next().map(|job| job.ended_ms).or(later)?;
-        Some((ended_ms + self.track_ms + FORGET_MS).saturating_sub(wall_ms))
+        let ended_ms = self.oldest_first(self.finished).next().map(|it| it.0.ended_ms).or(later)?;
+        Some((ended_ms.min(wall_ms) + self.track_ms + FORGET_MS).saturating_sub(wall_ms))
     }
 
-    /// Forgets at most so many outcomes whose time is over.
-    pub fn forget_old(&mut self, most: usize, wall_ms: u64, changes: &mut Changes) {
-        self.forget(most, |it| it[it.finished.first].ended_ms + it.track_ms <= wall_ms, changes);
+    /// Forgets at most so many outcomes whose time is over. Dead jobs are kept instead, until
+    /// their letters are found to be gone.
+    pub fn forget_old(&mut self, mut most: usize, wall_ms: u64, changes: &mut Changes) {
+        self.correct_times(wall_ms);
+        let is_old = |it: &Self| it[it.finished.first].ended_ms + it.track_ms <= wall_ms;
+        let keeps = changes.allow_owners();
+        let stays = |it: &Self| keeps && it[it.finished.first].state == State::Dead;
+        while most > 0 && !self.finished.is_empty() && is_old(self) {
+            if stays(self) {
+                self.mark(self[self.finished.first].id, noted::KEPT, changes);
+                most -= 1;
+            } else {
+                most -= self.forget(most, |it| is_old(it) && !stays(it), changes);
+            }
+        }
+    }
+
+    /// Moves the ends of jobs back that lie in the future, because the clock was wrong. The oldest
+    /// one would keep all later ones from being forgotten.
+    fn correct_times(&mut self, wall_ms: u64) {
+        let mut slot = self.finished.first;
+        while self.slots.get(slot).is_some_and(|it| it.0.ended_ms > wall_ms + WRONG_CLOCK_MS) {
+            self[slot].ended_ms = wall_ms;
+            slot = self.slots[slot].1.next;
+        }
+    }
+
+    /// Returns true if dead jobs are kept for their letters.
+    pub fn has_kept(&self) -> bool {
+        !self.kept.is_empty()
+    }
+
+    /// Returns the slots of the next kept jobs whose letters should be looked for.
+    pub fn next_to_review(&mut self, most: usize) -> Vec<u32> {
+        let first = if self.reviewed == NIL { self.kept.first } else { self.reviewed };
+        let some = |slot: u32| Some(slot).filter(|slot| *slot != NIL);
+        let slots = std::iter::successors(some(first), |slot| some(self.slots[*slot].1.next));
+        let slots = Vec::from_iter(slots.take(most));
+        self.reviewed = slots.last().map_or(NIL, |last| self.slots[*last].1.next);
+        slots
     }
 
     /// Forgets old outcomes before a put, since the timer alone falls behind a busy queue. The new
@@ -417,7 +522,7 @@ impl Jobs {
     /// Returns true if the notes of unfinished jobs alone exceed the limit, so that forgetting
     /// outcomes makes no room.
     pub fn has_too_many_notes(&self, share: Option<usize>) -> bool {
-        self.is_over(share) && self.finished.is_empty()
+        self.is_over(share) && self.finished_count == 0
     }
 
     /// Returns true if there are too many outcomes or notes. `share` is set while memory is short.
@@ -433,13 +538,28 @@ impl Jobs {
         while let Some(id) = self.orphans.pop() {
             self.mark(id, noted::FORGOTTEN, changes);
         }
+        // Jobs that are only kept for their letters are the oldest ones.
+        for _ in 0..TOGETHER_MAX {
+            if self.kept.is_empty() || !self.is_over(share) {
+                break;
+            }
+            self.mark(self[self.kept.first].id, noted::FORGOTTEN, changes);
+        }
         self.forget(2 * TOGETHER_MAX, |it| it.is_over(share), changes);
     }
 
-    fn forget(&mut self, most: usize, goes_on: impl Fn(&Self) -> bool, changes: &mut Changes) {
-        if let count @ 1.. = self.remove_oldest(most, goes_on) as u32 {
-            changes.record(|| Change::JobsForgotten { queue: self.queue, count });
+    /// Like [`Jobs::remove_oldest`], and records that.
+    fn forget(
+        &mut self,
+        most: usize,
+        goes_on: impl Fn(&Self) -> bool,
+        changes: &mut Changes,
+    ) -> usize {
+        let count = self.remove_oldest(most, goes_on);
+        if count > 0 {
+            changes.record(|| Change::JobsForgotten { queue: self.queue, count: count as u32 });
         }
+        count
     }
 
     /// Removes the oldest outcomes with their notes while `goes_on` holds. Returns their number.
@@ -447,7 +567,7 @@ impl Jobs {
         let (mut ahead, mut count) = (self.finished.first, 0);
         while count < most && !self.finished.is_empty() && goes_on(self) {
             for _ in 0..if count == 0 { PREFETCHED.min(most) } else { 1 } {
-                let Some((job, links)) = self.slots.get(ahead) else { break };
+                let Some((job, links, _)) = self.slots.get(ahead) else { break };
                 self.index.prefetch_two(job.id as u32);
                 self.prefetch_slots(ahead, links.next);
                 ahead = links.next;
@@ -477,6 +597,24 @@ impl Jobs {
                     self.find(job.id).is_none().then_some(())?;
                     let slot = self.add(job.id, job.sequence);
                     self.keep(slot, job);
+                }
+            }
+            Change::JobsLabelled { count, mut labels, .. } => {
+                let slots = Vec::from_iter(self.latest_first(None).take(count as usize));
+                (slots.len() == count as usize).then_some(())?;
+                for slot in slots.into_iter().rev() {
+                    let label;
+                    (label, labels) = Label::read(labels)?;
+                    self.set_label(slot, label);
+                }
+            }
+            Change::JobNoted { id, what: what @ (noted::KEPT | noted::MOVED_ON), .. } => {
+                let slot = self.find(id).filter(|slot| self[*slot].state == State::Dead)?;
+                if what == noted::MOVED_ON {
+                    self[slot].is_moving = true;
+                } else if !std::mem::replace(&mut self[slot].is_kept, true) {
+                    self.finished.unlink(&mut self.slots, slot, |it| &mut it.1);
+                    self.kept.append(&mut self.slots, slot, |it| &mut it.1);
                 }
             }
             Change::JobsForgotten { count, .. } => {
@@ -514,10 +652,29 @@ impl Jobs {
 
     /// Passes the outcomes and notes on as changes.
     pub fn write<E>(&self, mut write: impl FnMut(&Change<'_>) -> Result<(), E>) -> Result<(), E> {
-        let (queue, mut rest) = (self.queue, self.oldest_first().copied().peekable());
+        let queue = self.queue;
+        let mut rest =
+            self.oldest_first(self.kept).chain(self.oldest_first(self.finished)).peekable();
         while rest.peek().is_some() {
-            let jobs = Vec::from_iter(rest.by_ref().take(TOGETHER_MAX));
+            let slots = Vec::from_iter(rest.by_ref().take(TOGETHER_MAX / 8));
+            let jobs = Vec::from_iter(slots.iter().map(|it| it.0));
             write(&Change::JobsEnded { queue, jobs: changes::List::Values(&jobs) })?;
+            // An outcome has labels only if all hosts know them.
+            if slots.iter().any(|it| !it.2.is_empty()) {
+                let labels = &mut Vec::new();
+                for (.., label) in slots {
+                    Label::read(label).unwrap_or_default().0.write(labels);
+                }
+                write(&Change::JobsLabelled { queue, count: jobs.len() as u32, labels })?;
+            }
+            for Job { id, is_kept, is_moving, .. } in jobs {
+                for (what, _) in [(noted::KEPT, is_kept), (noted::MOVED_ON, is_moving)]
+                    .into_iter()
+                    .filter(|it| it.1)
+                {
+                    write(&Change::JobNoted { queue, id, what, attempt: 0, at_ms: 0, bytes: &[] })?;
+                }
+            }
         }
         for (id, notes) in &self.notes {
             let errors = notes.errors.iter();

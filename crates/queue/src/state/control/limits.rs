@@ -185,6 +185,39 @@ impl Limiter {
         self.allowance(leased, now_ns) == 0 || !has_rested && self.subqueues.are_limited()
     }
 
+    /// Returns the name of the option for which [`Limiter::holds_back`] is true.
+    pub fn reached(&self, leased: u64, now_ns: u64) -> &'static str {
+        if (1..=leased).contains(&self.limit.leased_max.into()) {
+            "concurrency"
+        } else if self.due_ns > now_ns {
+            "rate"
+        } else if self.tenants.resting.is_empty() {
+            "tenant_concurrency"
+        } else {
+            "tenant_rate"
+        }
+    }
+
+    /// Counts a leased job against the rates once more, because it begins long after its delivery.
+    /// Returns false if they do not allow that now.
+    pub fn charge_late(
+        &mut self,
+        segments: &mut Segments,
+        place: GroupSlot,
+        one: &Piece,
+        now_ns: u64,
+    ) -> bool {
+        let slot = self.subqueues.names.of(&segments.traits_of(one));
+        let tenant = self.tenants.usage.get(slot as usize).filter(|_| slot != NO_TENANT);
+        // Its own delivery does not hold it back.
+        let waits = |due_ns: u64, last: u64| due_ns > now_ns && last != one.sequence;
+        if waits(self.due_ns, self.last) || tenant.is_some_and(|it| waits(it.due_ns, it.last)) {
+            return false;
+        }
+        self.charge(segments, place, &[*one], false, now_ns);
+        true
+    }
+
     /// Returns true if the tenant of a message may get it now.
     pub fn allows(&mut self, segments: &Segments, one: &Piece, now_ns: u64) -> bool {
         self.begin(now_ns);

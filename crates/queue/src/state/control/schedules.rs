@@ -1,6 +1,7 @@
 //! The schedules of one queue, by their names and their next times.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 use ringway_jobs::words::{Refusal, Rule, Run, Schedule, from_json, to_json};
 
@@ -11,6 +12,9 @@ use crate::state::queue::Queue;
 
 /// The longest time until a step of the wall clock is noticed.
 const LOOK_MS: u64 = 10_000;
+
+/// A clock that goes back by at most this much lets schedules wait for their next times.
+pub(crate) const STEP_BACK_MS: u64 = 60_000;
 
 /// Maximum number of schedules that one call runs.
 pub(crate) const RUNS_PER_CALL_MAX: usize = 16;
@@ -32,6 +36,10 @@ pub(crate) struct Entry {
     pub next_ms: Option<u64>,
     pub last: Option<Run>,
     pub refused: Option<Refusal>,
+    /// The user who has set it, unless that was a client that may do everything.
+    pub owner: Option<String>,
+    /// When a refusal was last logged, which is not stored.
+    pub logged_ms: u64,
     /// A refused run is not tried again before this time, which is not stored.
     pub retry_ms: u64,
     /// The time in the id of the last run by hand, which is not stored either.
@@ -41,6 +49,12 @@ pub(crate) struct Entry {
 impl Entry {
     fn key(&self) -> Option<(u64, String)> {
         self.next_ms.map(|ms| (ms.max(self.retry_ms), self.rule.name.clone()))
+    }
+
+    /// Returns true if it should run, and its last run has put no message.
+    pub(crate) fn is_failing(&self) -> bool {
+        let ran_ms = self.last.as_ref().map(|run| run.at_ms);
+        self.next_ms.is_some() && self.refused.as_ref().is_some_and(|it| Some(it.at_ms) > ran_ms)
     }
 
     pub(crate) fn state(&self) -> String {
@@ -68,6 +82,14 @@ pub(crate) struct Schedules {
     /// Whether the queue waits for [`Store::run_due_schedules`].
     pub is_woken: bool,
     bytes: u64,
+    /// The number of those that [are failing](Entry::is_failing).
+    pub failing: u64,
+    /// The runs that this process has left out.
+    pub left_out: u64,
+    /// The largest difference between the wall clock and the monotonic one since the last review.
+    clock_offset_ms: Option<i64>,
+    /// While the next times are compared with the clock, the name after which this continues.
+    reviewed: Option<String>,
 }
 
 impl Schedules {
@@ -88,7 +110,21 @@ impl Schedules {
 
     /// Returns true if a schedule is due, and the queue does not wait to run it yet.
     pub fn wake(&mut self, now: Now) -> bool {
-        self.first_due(now).is_some() && !std::mem::replace(&mut self.is_woken, true)
+        let offset_ms = now.wall_ms.wrapping_sub(now.ms()) as i64;
+        // The clock may also have been set before this store took over.
+        if self.clock_offset_ms.is_none_or(|known| offset_ms < known - STEP_BACK_MS as i64) {
+            (self.reviewed, self.clock_offset_ms) = (Some(String::new()), None);
+        }
+        self.clock_offset_ms = self.clock_offset_ms.max(Some(offset_ms));
+        let has_work = self.first_due(now).is_some() || self.reviewed.is_some() && !self.is_empty();
+        has_work && !std::mem::replace(&mut self.is_woken, true)
+    }
+
+    /// Returns the name of the next schedule whose time has to be compared with the clock.
+    pub(crate) fn next_to_review(&mut self) -> Option<String> {
+        let after = (Bound::Excluded(self.reviewed.take()?), Bound::Unbounded);
+        self.reviewed = self.all.range(after).next().map(|(name, _)| name.clone());
+        self.reviewed.clone()
     }
 
     pub(crate) fn first_due(&self, now: Now) -> Option<String> {
@@ -102,11 +138,13 @@ impl Schedules {
     pub(crate) fn take(&mut self, name: &str) -> Option<Box<Entry>> {
         let entry = self.all.remove(name)?;
         entry.key().map(|key| self.due.remove(&key));
+        self.failing -= u64::from(entry.is_failing());
         Some(entry)
     }
 
     pub(crate) fn insert(&mut self, entry: Box<Entry>) {
         self.due.extend(entry.key());
+        self.failing += u64::from(entry.is_failing());
         self.all.insert(entry.rule.name.clone(), entry);
     }
 
@@ -133,6 +171,9 @@ impl Schedules {
                 (entry.next_ms, entry.last, entry.refused) = from_json(state).ok()?;
                 self.insert(entry);
             }
+            Change::ScheduleOwned { name, owner, .. } => {
+                self.all.get_mut(name)?.owner = Some(owner.to_owned()).filter(|it| !it.is_empty());
+            }
             _ => return None,
         }
         Some(())
@@ -146,6 +187,9 @@ impl Schedules {
     ) -> Result<(), E> {
         self.all.iter().try_for_each(|(name, entry)| {
             write(&Change::Scheduled { queue, name, rule: &to_json(&entry.rule) })?;
+            if let Some(owner) = &entry.owner {
+                write(&Change::ScheduleOwned { queue, name, owner })?;
+            }
             write(&Change::ScheduleRan { queue, name, state: &entry.state() })
         })
     }

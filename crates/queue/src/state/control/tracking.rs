@@ -1,14 +1,11 @@
 //! Follows jobs from their put to their end.
 //!
-//! A job ends when its message is done for the oldest group of the queue. The code that ends
-//! messages reports `Done` or `Removed`. A caller that knows better ends the job before that, and
-//! the second report changes nothing.
+//! A job ends when its message [ends](crate::state::ending) for the oldest group of the queue.
 
 use std::collections::BTreeMap;
 
-use ringway_jobs::words::State;
 use ringway_protocol::record::{CHOSEN, ID};
-use ringway_protocol::{Attribute, Code, Record, Records, Rejection, record};
+use ringway_protocol::{Code, Record, Records, Rejection, record};
 
 use super::jobs::{Jobs, noted};
 use crate::clock::Now;
@@ -17,6 +14,7 @@ use crate::log::dead_letter::{Reason, decimal};
 use crate::log::logs::{LOGS, SCHEDULED};
 use crate::log::piece::Piece;
 use crate::log::segments::Segments;
+use crate::state::ending::Ending;
 use crate::state::leases::Leases;
 use crate::state::placements::{Placement, Scratch};
 use crate::state::queue::Queue;
@@ -47,6 +45,11 @@ pub(crate) struct Claims {
     pub added: Vec<u32>,
     /// The ids of finished jobs that begin again, and their new sequences.
     pub reused: BTreeMap<u128, u64>,
+    /// The messages with the id of a known job: their index, the slot of that job, and for an
+    /// unfinished one or one of this put its sequence.
+    pub known: Vec<(usize, u32, Option<u64>)>,
+    /// The duplicates among them: their index, and the log to which they would have gone.
+    duplicates: Vec<(usize, usize)>,
     /// The records with the ids that the server has chosen. Empty if it has chosen none.
     pub records: Vec<u8>,
 }
@@ -107,35 +110,25 @@ impl Queue {
         }
     }
 
-    /// Ends the jobs of messages that are about to be done for a group, or for all groups.
-    #[inline(always)]
-    pub fn end_jobs(
+    /// Reports that a message has become the dead letter with this sequence for a group. The caller
+    /// of an expired one is told now, and any other caller has been told.
+    pub fn report_death(
         &mut self,
         segments: &mut Segments,
-        group: Option<usize>,
-        piece: &Piece,
-        state: State,
-    ) {
-        if let Some(jobs) = self.jobs_in(group) {
-            end(jobs, segments, piece, state, 0);
-        }
-    }
-
-    /// Ends the job of a message for which these groups have made dead letters from `first` on.
-    pub fn end_dead_job(
-        &mut self,
-        segments: &mut Segments,
-        groups: &[usize],
-        first: u64,
+        group: usize,
         one: &Piece,
         reason: Reason,
+        letter: u64,
     ) {
-        let Some(jobs) = self.jobs_in(None) else { return };
-        let Some(at) = groups.iter().position(|group| *group == jobs.group) else { return };
         if reason == Reason::Expired {
-            note_error(jobs, segments, one, "its time to live has ended");
+            if let Some(jobs) = self.jobs_in(Some(group)) {
+                note_error(jobs, segments, one, "its time to live has ended");
+            }
+            if self.answers(group) {
+                self.tell_callers(segments, one, Ending::Expired);
+            }
         }
-        end(jobs, segments, one, State::Dead, first + at as u64);
+        self.report_end(segments, Some(group), one, Ending::Dead(letter));
     }
 
     /// Notes whether the lease of messages belongs to a move.
@@ -196,15 +189,9 @@ impl Queue {
     }
 }
 
-/// Ends the jobs of messages with a state, and the sequence of a dead letter.
+/// Ends the jobs of messages.
 #[inline(never)]
-pub(crate) fn end(
-    jobs: &mut Jobs,
-    segments: &mut Segments,
-    piece: &Piece,
-    state: State,
-    sequence: u64,
-) {
+pub(crate) fn end(jobs: &mut Jobs, segments: &mut Segments, piece: &Piece, ending: Ending) {
     if segments.changes.follows {
         return;
     }
@@ -212,34 +199,24 @@ pub(crate) fn end(
     let (first_ms, last_ms) =
         (segment.put_at_ms(piece.sequence), segment.put_at_ms(piece.end() - 1));
     let outcome = Job {
-        sequence,
+        sequence: if let Ending::Dead(letter) = ending { letter } else { 0 },
         ended_ms: now.wall_ms,
         attempts: piece.deliveries,
-        state,
+        state: ending.state(),
         ..Job::default()
     };
     let put_ms = |sequence| {
         wall_ms(if first_ms == last_ms { first_ms } else { segment.put_at_ms(sequence) }, now)
     };
-    // Jobs that were put together are found without their records.
-    let (mut next, mut message) =
-        (jobs.of_message(segments.traits_of(piece).id(), piece.sequence), piece.sequence);
-    while let Some(slot) = next.filter(|_| message < piece.end()) {
-        next = jobs.following(slot);
-        jobs.end(slot, Job { put_ms: put_ms(message), ..outcome }, &mut segments.changes);
-        message += 1;
-    }
-    if message < piece.end() {
-        segment.for_each_traits(*piece, |one, traits| {
-            if let Some(slot) = jobs.of_message(traits.id(), one.sequence) {
-                jobs.end(
-                    slot,
-                    Job { put_ms: put_ms(one.sequence), ..outcome },
-                    &mut segments.changes,
-                );
-            }
-        });
-    }
+    // Jobs that were put together are found without their ids.
+    let mut next = None;
+    segment.for_each_traits(*piece, |one, traits| {
+        if let Some(slot) = next.take().or_else(|| jobs.of_message(traits.id(), one.sequence)) {
+            next = jobs.following(slot);
+            let outcome = Job { put_ms: put_ms(one.sequence), ..outcome };
+            jobs.end(slot, outcome, &traits, &mut segments.changes);
+        }
+    });
     jobs.record_ends(&mut segments.changes);
     if !jobs.news.is_empty() {
         segments.news.append(&mut jobs.news);
@@ -268,17 +245,14 @@ pub(crate) fn note_error(jobs: &mut Jobs, segments: &mut Segments, piece: &Piece
     });
 }
 
-/// Appends a record with another id.
-fn write_with_id(record: &Record<'_>, id: &[u8], out: &mut Vec<u8>) {
-    let header = Attribute::Header { name: ID, value: id };
-    if !record.has_attributes() {
-        return record::write(out, &[header], record.payload);
-    }
-    let kept = record.attributes().filter(|it| !matches!(it, Attribute::Header { name: ID, .. }));
-    record::write(out, &Vec::from_iter(kept.chain([header])), record.payload);
-}
-
 impl Claims {
+    /// Gives the duplicates of the last claim their places back, so that it can be repeated.
+    pub(crate) fn undo(&self, placements: &mut [Placement]) {
+        self.duplicates
+            .iter()
+            .for_each(|(index, log)| placements[*index] = Placement::Priority(*log));
+    }
+
     /// Adds a job for each new id, and places the remaining messages as duplicates. `next` has the
     /// next sequence of each log.
     #[inline(never)]
@@ -293,6 +267,8 @@ impl Claims {
         self.hashes.clear();
         self.added.clear();
         self.reused.clear();
+        self.known.clear();
+        self.duplicates.clear();
         self.records.clear();
         let is_replay = matches!(putting, Putting::Replayed(_));
         let ids = records.iter().map(|it| if is_replay { it.id() } else { it.own_id() });
@@ -302,20 +278,22 @@ impl Claims {
             scratch.placements.resize(self.hashes.len(), Placement::Priority(log));
         }
         let mut rest = records.as_bytes();
-        for (placement, mut id) in scratch.placements.iter_mut().zip(self.hashes.iter().copied()) {
+        let messages = scratch.placements.iter_mut().zip(self.hashes.iter().copied());
+        for (index, (placement, mut id)) in messages.enumerate() {
             if chooses && let Some((record, after)) = record::first(rest) {
                 if let (None, Placement::Priority(log)) = (id, *placement) {
                     let mut text = [CHOSEN; 21];
                     let digits = decimal(next[log], text.last_chunk_mut().expect("20 of 21")).len();
                     id = Some(jobs.hash(&text[20 - digits..]));
-                    write_with_id(&record, &text[20 - digits..], &mut self.records);
+                    record::write_with_header(&mut self.records, &record, ID, &text[20 - digits..]);
                 } else {
                     self.records.extend_from_slice(&rest[..rest.len() - after.len()]);
                 }
                 rest = after;
             }
             let Placement::Priority(log) = *placement else { continue };
-            let sequence = match id.map(|id| (id, jobs.find(id))) {
+            let found = id.map(|id| (id, jobs.find(id)));
+            let sequence = match found {
                 None => next[log],
                 Some((id, None)) => {
                     self.added.push(jobs.add(id, next[log]));
@@ -326,10 +304,14 @@ impl Claims {
                 }
                 Some((_, Some(slot))) => jobs[slot].sequence,
             };
+            if let Some((_, Some(slot))) = found {
+                self.known.push((index, slot, Some(sequence).filter(|it| *it != next[log])));
+            }
             if sequence == next[log] {
                 next[log] += 1;
             } else if putting == Putting::New {
                 (*placement, scratch.together) = (Placement::Job(sequence), None);
+                self.duplicates.push((index, log));
             } else {
                 return Err(ID_IN_USE);
             }

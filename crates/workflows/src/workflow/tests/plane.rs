@@ -50,7 +50,7 @@ impl Plane {
     }
 
     pub fn start(&mut self, id: &str, input: &str) {
-        let start = Start { id: id.into(), input: Some(input.into()), input_base64: None };
+        let start = Start { id: id.into(), input: Some(input.into()), ..Start::default() };
         self.ask(Ask::Start(start)).expect("a valid start");
     }
 

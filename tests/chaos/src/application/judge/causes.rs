@@ -1,8 +1,8 @@
 //! Which fault explains that a job ran again, or that a case did not end as usual.
 //!
-//! Only faults that end a process or a connection explain anything. Pauses, reloads, drained pools
-//! and processes that stand still do not, except for the hosts of a cluster, which are replaced,
-//! and for a program whose job fails just when its pool gets SIGTERM.
+//! Only faults that kill a process or end a connection explain a repeat. Planned stops, pauses,
+//! reloads and processes that stand still do not, except for the hosts of a cluster, which are
+//! replaced, and for a program whose job fails just when its pool gets SIGTERM.
 
 use super::{Case, DELIVERIES_MAX, Entry, Line, Run};
 use crate::application::ledger::Blow;
@@ -46,7 +46,7 @@ impl<'l> Causes<'l> {
             // A step that is on its way to another shard when the server ends is sent twice. So is
             // a call, whose step has the name of its kind, if the reply to its put is lost.
             let is_call = first.begin.job.step == case.kind;
-            let mut blows = self.between(case.asked_us, until_us).map(|(blow, _)| blow.fault);
+            let mut blows = self.unplanned(case.asked_us, until_us).map(|(blow, _)| blow.fault);
             return blows
                 .find(|fault| ends_connections(*fault) && (is_call || *fault != Fault::Cut));
         }
@@ -62,7 +62,7 @@ impl<'l> Causes<'l> {
             }
             None => true,
         };
-        self.between(first.began_us, until_us).find(has_hit).map(|(blow, _)| blow.fault)
+        self.unplanned(first.began_us, until_us).find(has_hit).map(|(blow, _)| blow.fault)
     }
 
     /// Returns true if the connection of a caller may have ended while it sent a call.
@@ -76,6 +76,18 @@ impl<'l> Causes<'l> {
             Some((pool, _)) => blow.fault == Fault::KillPool && *pool == run.begin.pool,
             None => true,
         })
+    }
+
+    /// Returns true if a fault may have ended an attempt of a job of this case.
+    pub fn lost_attempt(&self, case: &Case<'_>) -> bool {
+        self.unplanned(case.asked_us, case.ended_us()).next().is_some()
+    }
+
+    /// Returns true if a pool may have been lost with the last attempt of a job of this case.
+    pub fn died_with_pool(&self, case: &Case<'_>) -> bool {
+        let blows = || self.unplanned(case.asked_us, case.ended_us()).map(|(blow, _)| blow.fault);
+        let attempts = blows().count() + case.runs.iter().filter(|run| run.failed).count();
+        attempts >= DELIVERIES_MAX as usize && blows().any(|fault| fault != Fault::KillWorker)
     }
 
     /// Returns true if a killed worker may have had the last delivery of a job of this case.
@@ -104,6 +116,11 @@ impl<'l> Causes<'l> {
                 && blow.since_us <= failed_us + ANSWERING_US
         };
         run.begin.pool.contains(".scripts.") && self.drains.iter().any(has_hit)
+    }
+
+    /// Like [`Causes::between`], without planned stops.
+    fn unplanned(&self, from_us: u64, until_us: u64) -> impl Iterator<Item = (&'l Blow, u64)> {
+        self.between(from_us, until_us).filter(|(blow, _)| blow.fault != Fault::DrainServer)
     }
 
     /// The faults that had effects at some time between these two, with their ends.

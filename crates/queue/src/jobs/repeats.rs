@@ -1,0 +1,205 @@
+//! Decides whether a message with a known id repeats a job or an instance.
+//!
+//! A put that is confirmed as a duplicate has to repeat a job that will run. So it is refused if
+//! the job is another one with the same id, or is about to end without running.
+
+use std::collections::BTreeMap;
+
+use ringway_jobs::words::State;
+use ringway_protocol::record::{CORRELATION, OWNER, REPLY_TO};
+use ringway_protocol::request::Put;
+use ringway_protocol::{Code, QueueId, Record, Rejection};
+
+use crate::clock::Now;
+use crate::log::dead_letter::Reason;
+use crate::log::logs::{SCHEDULED, priority_of};
+use crate::log::piece::Piece;
+use crate::state::control::label::Label;
+use crate::state::control::tracking::{Claims, Putting};
+use crate::state::groups::GroupSlot;
+use crate::state::placements::{Placement, Scratch};
+use crate::store::Store;
+
+const fn conflict(sentence: &'static str) -> Rejection {
+    Rejection::new(Code::Conflict, sentence)
+}
+
+const OTHER_TASK: Rejection =
+    conflict("an unfinished job of another task has this id: add the task to your ids");
+const OTHER_TENANT: Rejection =
+    conflict("the id is in use for another tenant: add the tenant to your ids");
+const OTHER_OWNER: Rejection = conflict("the id is in use for another user: choose another one");
+const OTHER_CALLER: Rejection = conflict(
+    "an unfinished job has the id of this call, and answers only its own caller: wait for that job",
+);
+const ENDING: Rejection = conflict(
+    "the job with this id was cancelled, has expired or has failed, and is about to end: wait for \
+     that job, and put this one again",
+);
+const SUPERSEDED: Rejection =
+    conflict("the job with the id of this dead letter is done or cancelled: delete that job first");
+
+/// Why the messages of a put cannot have their ids.
+#[derive(Debug)]
+pub(crate) enum Obstacle {
+    Refused(Rejection),
+    /// The jobs with these sequences are over, but have not been ended yet.
+    Stale(Vec<u64>),
+}
+
+impl From<Obstacle> for Rejection {
+    fn from(obstacle: Obstacle) -> Self {
+        if let Obstacle::Refused(why) = obstacle { why } else { ENDING }
+    }
+}
+
+impl Store {
+    /// Checks the messages of a put whose ids the queue knows.
+    #[cold]
+    pub(crate) fn check_known(
+        &self,
+        put: &Put<'_>,
+        claims: &Claims,
+        now: Now,
+    ) -> Result<(), Obstacle> {
+        let queue = self.catalog.at(put.queue.slot() as u32);
+        let jobs = queue.known_jobs().expect("it knows these ids");
+        let records = Vec::from_iter(put.records.iter());
+        let (mut firsts, mut stale) = (BTreeMap::new(), Vec::new());
+        for (index, slot, sequence) in claims.known.iter().copied() {
+            let new = &records[index];
+            let Some(sequence) = sequence else {
+                self.check_reuse(new, jobs[slot].state, jobs.label(slot))?;
+                continue;
+            };
+            let is_stored = sequence < queue.logs.next_sequence(priority_of(sequence));
+            let Some(one) = is_stored.then(|| queue.message(&self.segments, sequence)).flatten()
+            else {
+                if firsts.is_empty() {
+                    firsts = records.iter().rev().map(|record| (record.id(), record)).collect();
+                }
+                check_same(firsts[&new.id()], new).map_err(Obstacle::Refused)?;
+                continue;
+            };
+            if self.is_over(put.queue, jobs.group, &one, now) {
+                stale.push(sequence);
+                continue;
+            }
+            let delayed = queue.groups.at(jobs.group).delayed.as_ref();
+            let reason = delayed.and_then(|delayed| delayed.dead_letter_reason(sequence));
+            if jobs.cancelling.contains(&sequence)
+                || reason.is_some_and(|it| it != Reason::Replayed)
+            {
+                return Err(Obstacle::Refused(ENDING));
+            }
+            check_same(&self.segments.traits_of(&one), new).map_err(Obstacle::Refused)?;
+        }
+        if stale.is_empty() { Ok(()) } else { Err(Obstacle::Stale(stale)) }
+    }
+
+    /// Checks a message whose job replaces the outcome of an earlier one.
+    fn check_reuse(&self, new: &Record<'_>, state: State, old: Label<'_>) -> Result<(), Obstacle> {
+        if matches!(self.controlled.putting, Putting::Replayed(_)) {
+            let of_letter = Label::of(new);
+            let is_same = (old.tenant, old.owner) == (of_letter.tenant, of_letter.owner)
+                && (old.task.is_empty() || old.task == of_letter.task);
+            let is_settled = is_same && matches!(state, State::Done | State::Cancelled);
+            return if is_settled { Err(Obstacle::Refused(SUPERSEDED)) } else { Ok(()) };
+        }
+        match new.header(OWNER) {
+            Some(owner) if !old.id.is_empty() && owner != old.owner => {
+                Err(Obstacle::Refused(OTHER_OWNER))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Refuses the dead letter of another group than the oldest one, if its job was cancelled.
+    pub(crate) fn check_not_cancelled(
+        &self,
+        queue: QueueId,
+        letter: &Record<'_>,
+    ) -> Result<(), Rejection> {
+        let jobs = self.catalog.get(queue)?.known_jobs();
+        let job = jobs.and_then(|jobs| Some(jobs[jobs.find(jobs.hash(letter.id()?))?]));
+        if job.is_some_and(|job| job.state == State::Cancelled) { Err(SUPERSEDED) } else { Ok(()) }
+    }
+
+    /// Returns true if a job that no consumer has will not be delivered, because it has expired or
+    /// a purge has it.
+    fn is_over(&self, id: QueueId, group: usize, one: &Piece, now: Now) -> bool {
+        let (queue, priority) = (self.catalog.at(id.slot() as u32), priority_of(one.sequence));
+        priority != SCHEDULED
+            && (one.sequence < self.purged_until(id)[priority]
+                || queue.has_expired(&self.segments, one, now))
+            && self.standing(queue, group, one.sequence, now).state != State::Running
+    }
+
+    /// Ends such jobs now.
+    pub(crate) fn end_stale(&mut self, id: QueueId, sequences: &[u64], now: Now) {
+        self.finish_purges(id);
+        let slot = id.slot() as u32;
+        let holder = GroupSlot { slot, group: self.catalog.at_mut(slot).jobs().group };
+        for sequence in sequences.iter().copied() {
+            let queue = self.catalog.at(slot);
+            let one = queue.message(&self.segments, sequence);
+            if one.is_some_and(|one| queue.has_expired(&self.segments, &one, now))
+                && let Some((one, claimed)) = self.take_out(holder, sequence)
+            {
+                self.end_expired(holder, one, claimed, now);
+            }
+        }
+    }
+
+    /// Places the messages of a put as duplicates that would start an instance which exists.
+    pub(crate) fn place_starts(
+        &self,
+        put: &Put<'_>,
+        scratch: &mut Scratch,
+    ) -> Result<(), Rejection> {
+        if self.workflows.all.is_empty() || !self.has_workflow(put.queue) {
+            return Ok(());
+        }
+        for (index, record) in put.records.iter().enumerate() {
+            // The workflow itself answers callers.
+            let id = ringway_workflows::id_of_start(&record).filter(|_| {
+                record.header(CORRELATION).is_none() && record.header(REPLY_TO).is_none()
+            });
+            let Some(old) = id.and_then(|id| self.origin_of_instance(put.queue, id)) else {
+                continue;
+            };
+            let text = |bytes| std::str::from_utf8(bytes).ok();
+            let new = Label::of(&record);
+            old.check_repeat(
+                text(new.tenant).unwrap_or_default(),
+                text(new.owner).unwrap_or_default(),
+            )?;
+            if let Some(log) = scratch.together.take() {
+                scratch.placements.resize(put.records.count() as usize, Placement::Priority(log));
+            }
+            if matches!(scratch.placements[index], Placement::Priority(log) if log != SCHEDULED) {
+                scratch.placements[index] = Placement::Job(0);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Refuses a message that is another job than the unfinished one with its id. A message that names
+/// no task, tenant or owner can repeat any job.
+fn check_same(old: &Record<'_>, new: &Record<'_>) -> Result<(), Rejection> {
+    let (of_old, of_new) = (Label::of(old), Label::of(new));
+    let differs = |old: &[u8], new: &[u8]| !new.is_empty() && old != new;
+    let is_other = |name| old.header(name) != new.header(name);
+    if differs(of_old.owner, of_new.owner) {
+        Err(OTHER_OWNER)
+    } else if differs(of_old.tenant, of_new.tenant) {
+        Err(OTHER_TENANT)
+    } else if differs(of_old.task, of_new.task) && !of_old.task.is_empty() {
+        Err(OTHER_TASK)
+    } else if new.header(REPLY_TO).is_some() && (is_other(REPLY_TO) || is_other(CORRELATION)) {
+        Err(OTHER_CALLER)
+    } else {
+        Ok(())
+    }
+}

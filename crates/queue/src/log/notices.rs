@@ -1,0 +1,28 @@
+//! What the server has to tell the callers and workflows of jobs, until the shard sends it.
+
+use ringway_protocol::QueueId;
+
+/// Messages that the server itself puts into a queue, which is identified by its name.
+#[derive(Clone, Debug)]
+pub struct Posting {
+    /// The name of the queue.
+    pub queue: String,
+    /// The messages in wire format.
+    pub records: Vec<u8>,
+    /// The number of messages.
+    pub count: u32,
+}
+
+/// A message of a group: its queue, the index of the group, and its sequence.
+pub type Condemned = (QueueId, usize, u64);
+
+/// A posting for the caller or workflow of a job.
+#[derive(Clone, Debug)]
+pub enum Notice {
+    /// The error of a job that has ended.
+    Ended(Posting),
+    /// The error of a message that becomes a dead letter when its caller has it.
+    Dying(Posting, Condemned),
+    /// Asks a workflow whether it needs a step that has returned from the dead letters.
+    Replayed(Posting, Condemned),
+}

@@ -1,0 +1,140 @@
+//! Ends messages. Every path that ends one names its reason here, which gives the job its outcome,
+//! frees its id, and tells its caller or workflow.
+
+use ringway_jobs::words::State;
+
+use super::caller::Caller;
+use super::control::tracking;
+use super::queue::Queue;
+use crate::log::logs::priority_of;
+use crate::log::notices::Notice;
+use crate::log::piece::Piece;
+use crate::log::segments::Segments;
+
+/// Why a message ends for a group.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Ending {
+    /// It was acknowledged, or moved to another queue.
+    Done,
+    /// It has failed for good, and its caller knows. Its dead letter has this sequence.
+    Dead(u64),
+    Expired,
+    Cancelled,
+    /// Its workflow does not need it any more, or its end was reported already.
+    Withdrawn,
+    /// It has failed, and its workflow knows that and sends the step again.
+    Repeated,
+    Purged,
+    Removed,
+    Dropped,
+    Damaged,
+    GroupDeleted,
+    QueueDeleted,
+}
+
+impl Ending {
+    /// Returns true if the queue may keep the message for groups that are created later.
+    #[inline(always)]
+    pub fn is_kept(self) -> bool {
+        matches!(self, Self::Done | Self::GroupDeleted)
+    }
+
+    #[inline(always)]
+    pub fn state(self) -> State {
+        match self {
+            Self::Done => State::Done,
+            Self::Dead(_) => State::Dead,
+            Self::Expired => State::Expired,
+            Self::Cancelled | Self::Withdrawn => State::Cancelled,
+            _ => State::Removed,
+        }
+    }
+
+    /// Returns the error for the caller, unless the caller gets its answer in another way.
+    #[inline(always)]
+    fn error(self) -> Option<&'static str> {
+        Some(match self {
+            Self::Done | Self::Dead(_) | Self::Withdrawn | Self::Repeated => return None,
+            Self::Expired => "no worker had time for it before it expired",
+            Self::Cancelled => "it was cancelled",
+            Self::Purged => "it was purged",
+            Self::Removed => "it was removed from its queue",
+            Self::Dropped => "it was dropped, because its queue was full",
+            Self::Damaged => "it was damaged on the disk",
+            Self::GroupDeleted => "its group of consumers was deleted",
+            Self::QueueDeleted => "its queue was deleted",
+        })
+    }
+}
+
+impl Queue {
+    /// Marks messages as acknowledged by a group.
+    #[inline(always)]
+    pub fn settle(&mut self, segments: &mut Segments, group: usize, piece: &Piece, claimed: bool) {
+        self.end(segments, group, piece, claimed, Ending::Done);
+    }
+
+    /// Ends messages for a group. `claimed` is true if they keep their keys busy, because they were
+    /// leased or returned.
+    #[inline(always)]
+    pub fn end(
+        &mut self,
+        segments: &mut Segments,
+        group: usize,
+        piece: &Piece,
+        claimed: bool,
+        ending: Ending,
+    ) {
+        self.report_end(segments, Some(group), piece, ending);
+        self.finish(segments, group, piece, claimed);
+        if !ending.is_kept() {
+            self.logs.of_mut(piece.sequence).erase(segments, piece);
+        }
+        self.trim_kept(segments);
+    }
+
+    /// Reports that messages are about to end for a group, or for all groups. A job has only its
+    /// first end.
+    #[inline(always)]
+    pub fn report_end(
+        &mut self,
+        segments: &mut Segments,
+        group: Option<usize>,
+        piece: &Piece,
+        ending: Ending,
+    ) {
+        if let Some(jobs) = self.jobs_in(group) {
+            tracking::end(jobs, segments, piece, ending);
+        }
+        if ending.error().is_some() && self.has_headers && group.is_none_or(|it| self.answers(it)) {
+            self.tell_callers(segments, piece, ending);
+        }
+    }
+
+    /// Returns true if the end of a message in a group concerns its caller. Other groups than the
+    /// default group only get copies, unless the queue has no default group.
+    pub fn answers(&self, group: usize) -> bool {
+        group == 0 || self.groups.get(0).is_none()
+    }
+
+    /// Schedules an error for the caller of each of these messages.
+    #[cold]
+    pub fn tell_callers(&self, segments: &mut Segments, piece: &Piece, ending: Ending) {
+        let Some(error) = ending.error().filter(|_| !segments.changes.follows) else { return };
+        let segment = &segments.slots[piece.segment];
+        segment.for_each_traits(*piece, |one, traits| {
+            let caller = Caller::in_queue(&traits, self.name.as_str());
+            let Some(caller) = caller.filter(|it| !it.is_restricted) else { return };
+            let is_told = match ending {
+                Ending::Expired => !caller.has_given_up(self.options.ttl_ms),
+                // Another group can still answer.
+                Ending::GroupDeleted => {
+                    self.logs.at(priority_of(one.sequence)).needing(segment, one.sequence) == 1
+                }
+                _ => true,
+            };
+            let posting = caller.failure(error, ending != Ending::Expired).filter(|_| is_told);
+            segments.notices.extend(posting.map(Notice::Ended));
+        });
+    }
+}
