@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 from operating import client_fixture, command, http, take  # noqa: F401
 from pools import PATIENCE, Mode, Pool, both_modes, is_running, pool_fixture  # noqa: F401
-from server import free_port, serving, until
+from server import Proxy, free_port, serving, until
 
 import ringway
 from ringway import testing
@@ -341,3 +341,23 @@ def test_a_unit_test_runs_a_postponed_task_again() -> None:
         assert (job.state(), job.details().attempts) == ("scheduled", 0)
         pool.run()
         assert (job.state(), attempts, pool.puts[0].exceptions) == ("done", [1, 1, 1], [])
+
+
+def test_a_last_attempt_outlasts_a_lost_connection(
+    client: ringway.Client, address: str, name: str, tmp_path: Path
+) -> None:
+    with closing(Proxy(address)) as proxy:
+        pool = Pool(client, proxy.address, name, tmp_path)
+        pool.queue.alter(track="1h")
+        pool.start(HOLDS)
+        try:
+            pool.queue.put("long", id="pay")
+            pool.wait(lambda: pool.read("begun"))
+            connections = proxy.connections
+            proxy.break_connections()
+            pool.wait(lambda: proxy.connections > connections)
+            (tmp_path / "finish").touch()
+            assert pool.queue.job("pay").result(PATIENCE) == b"fine"
+            assert pool.read("begun").split() == ["pay"]
+        finally:
+            pool.stop()

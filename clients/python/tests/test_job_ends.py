@@ -162,3 +162,25 @@ def test_the_metrics_name_the_limit_that_holds_jobs_back(
         none: dict[str, Any] = {limit: 0}
         queue.alter(**none)
         wait_for_metric(address, "ringway_queue_limit_reached", None, queue=queue.name, limit=limit)
+
+
+def test_a_payload_names_its_task_without_a_header(client: ringway.Client, name: str) -> None:
+    queue = client.declare(name)
+    queue.put('{"task": "charge", "args": [7]}', id="order-7")
+    assert queue.put('{"args": [7], "task": "charge"}', id="order-7").duplicate
+    with pytest.raises(ringway.Conflict):
+        queue.put('{"task": "refund", "args": [7]}', id="order-7")
+    assert queue.job("order-7").details().task == "charge"
+
+
+def test_a_cancelled_job_does_not_return_to_another_group(
+    client: ringway.Client, name: str
+) -> None:
+    queue = client.declare(name, track="1h")
+    audit = queue.group("audit")
+    queue.put(id="job")
+    audit.take(wait=PATIENCE)[0].reject()
+    until(lambda: queue.stat()["dead_lettered"], PATIENCE)
+    assert queue.job("job").cancel() == "cancelled"
+    redriven = queue.redrive()
+    assert (redriven.moved, redriven.refused) == (0, 1)

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from operating import take
+from operating import command, take
 from pools import PATIENCE
 from server import PROGRAM, serving, until
 
@@ -30,6 +30,8 @@ class Users:
     """The clients of a server. ``ann`` and ``bob`` may only put into the queues of the tests."""
 
     file: Path
+    flags_of_bob: tuple[str, str]
+    """The address of the server, and the flag with his token."""
     boss: ringway.Client
     ann: ringway.Client
     bob: ringway.Client
@@ -51,7 +53,7 @@ def users(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Users]:
             name: stack.enter_context(ringway.connect(address, token=it))
             for name, it in tokens.items()
         }
-        yield Users(file, **clients)
+        yield Users(file, (address, f"--token={tokens['bob']}"), **clients)
 
 
 def test_a_user_who_may_only_put_has_only_its_own_jobs(users: Users, name: str) -> None:
@@ -155,3 +157,11 @@ def test_a_schedule_counts_for_the_rates_of_its_owner(users: Users, name: str) -
     with pytest.raises(ringway.QuotaExceeded):
         slow.put("x" * 1000)
     queue.remove_schedule("often")
+
+
+def test_the_command_cancels_an_own_instance(users: Users, name: str) -> None:
+    users.boss.flow(name).define("[a]\nsignal = true")
+    users.bob.flow(name).start(id="own")
+    address, login = users.flags_of_bob
+    command(address, "flow", "cancel", "own", "--workflow", name, login)
+    assert users.boss.flow(name).run("own").state().state == "cancelled"

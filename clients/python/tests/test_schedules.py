@@ -101,3 +101,13 @@ def test_a_schedule_follows_a_corrected_clock(
     with serving(tmp_path, *flags) as address, ringway.connect(address) as client:
         queue = client.open("jobs")
         until(lambda: not has_run_ahead(queue), PATIENCE)
+
+
+def test_a_job_with_the_id_of_a_run_does_not_absorb_it(client: ringway.Client, name: str) -> None:
+    queue, now = client.declare(name), int(time.time())
+    times = (time.gmtime(now + later) for later in range(600))
+    ids = [time.strftime("tick-%Y%m%dT%H%M%SZ", it) for it in times]
+    queue.put_many([ringway.NewMessage("", id=it, delay=3600) for it in ids])
+    queue.set_schedule("tick", "run", cron=EACH_SECOND)
+    run = take(queue)
+    assert run.payload == b"run" and run.id in [f"{it}.2" for it in ids]

@@ -188,6 +188,32 @@ def test_steps_name_tasks(client: ringway.Client, pool: Pool) -> None:
         flow.define("[a]\nsignal = true\ntask = 'wrap'")
 
 
+def test_tasks_give_and_get_lists_and_times(client: ringway.Client, pool: Pool) -> None:
+    name = pool.queue.name
+    pool.start(
+        f"import ringway\nhandle = ringway.Tasks({name!r})\n"
+        "handle.task(name='list')(lambda: ['3', 3, ''])\n"
+        "handle.task(name='plan')(lambda: '2026-01-01T00:00:00Z')\n"
+        "handle.task(name='show')(lambda it: repr(it))"
+    )
+    flow = client.flow(name)
+    flow.define(
+        "".join(f"[{task}]\nqueue = '{name}'\ntask = '{task}'\n" for task in ("list", "plan"))
+        + f"[show]\nqueue = '{name}'\ntask = 'show'\nafter = ['list', 'plan']\n"
+        "each = 'list'\nat = 'plan'"
+    )
+    assert flow.start().wait(PATIENCE).result == b"""["'3'","3","''"]"""
+    with pytest.raises(ringway.InvalidOption, match="only waits"):
+        flow.define(f"[a]\ndelay = '1s'\n[b]\nqueue = '{name}'\nafter = 'a'\neach = 'a'")
+
+
+def test_a_step_with_retries_knows_its_attempt(client: ringway.Client, pool: Pool) -> None:
+    pool.start("def handle(job):\n    assert job.deliveries == 3\n    return 'third'")
+    flow = client.flow(pool.queue.name)
+    flow.define(f"[a]\nqueue = '{pool.queue.name}'\nretries = 2\npause = '1ms'")
+    assert flow.start().wait(PATIENCE).result == b"third"
+
+
 STOPPABLE = """
 import os, time, ringway
 

@@ -234,7 +234,7 @@ fn check_full_follower(has_tls: bool) {
         cluster.start(host);
         cluster.ask(host, words).well();
     }
-    let client = Client::new(&ips[0], &options);
+    let client = Client::new(&format!("{}:7311", ips[0]), &options);
     let queue = client.declare("backlog", None).expect("declared");
     (0..80).for_each(|_| _ = client.put(queue, &vec![vec![7; 32 << 10]; 16]).expect("put"));
     until("a checkpoint has most of the backlog", || {
