@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 
 from ringway.core.job import Cancelled, Job, Postpone
 from ringway.worker import answers, signals, streams
-from ringway.worker.program import Function, Program
+from ringway.worker.program import Function
 
 if TYPE_CHECKING:
     from ringway.worker.loop import Loop
@@ -37,11 +37,17 @@ PLAIN = (bytes, str, type(None))
 class Worker:
     """Calls a function for each job of a socket."""
 
-    def __init__(self, jobs: socket.socket, handle: Function, program: Program) -> None:
+    def __init__(
+        self,
+        jobs: socket.socket,
+        handle: Function,
+        pool_is_current: bool,
+        pool_postpones: bool = False,
+    ) -> None:
         self._jobs = jobs
         self._handle = handle
-        self._pool_is_current = program.pool_is_current
-        self._pool_postpones = program.queue is not None
+        self._pool_is_current = pool_is_current
+        self._pool_postpones = pool_postpones
         self._loop: Loop | None = None
         self._sending = RLock()  # a signal handler may report progress
         self._current: int | None = None
