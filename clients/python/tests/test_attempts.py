@@ -15,6 +15,7 @@ import pytest
 from operating import client_fixture, command, http, take  # noqa: F401
 from pools import PATIENCE, Mode, Pool, both_modes, is_running, pool_fixture  # noqa: F401
 from server import Proxy, free_port, serving, until
+from test_cluster import start_hosts
 
 import ringway
 from ringway import testing
@@ -361,3 +362,28 @@ def test_a_last_attempt_outlasts_a_lost_connection(
             assert pool.read("begun").split() == ["pay"]
         finally:
             pool.stop()
+
+
+def test_a_change_of_leader_costs_waiting_jobs_no_attempt(tmp_path: Path) -> None:
+    with ExitStack() as stack:
+        hosts, _ = start_hosts(stack, tmp_path, "abc")
+        command(hosts[0], "cluster", "init")
+        members = json.loads(command(hosts[0], "cluster", "ls", "--json"))["members"]
+        for host in hosts[1:]:
+            command(host, "cluster", "join", members[0]["address"])
+        members = json.loads(command(hosts[0], "cluster", "ls", "--json"))["members"]
+        client = stack.enter_context(ringway.connect(",".join(hosts)))
+        pools = [Pool(client, it, f"via-{at}", tmp_path / "abc"[at]) for at, it in enumerate(hosts)]
+        for pool in pools:
+            pool.queue.alter(track="1h")
+            pool.queue.put_many([ringway.NewMessage("long", id=id) for id in "123"])
+            pool.start(HOLDS)
+            stack.callback(pool.stop)
+        until(lambda: all(pool.read("begun") for pool in pools), PATIENCE)
+        for member in members[::-1] * 2:
+            command(",".join(hosts), "cluster", "lead", member["address"])
+            time.sleep(0.3)
+        for pool in pools:
+            (pool.folder / "finish").touch()
+            assert [pool.queue.job(id).result(PATIENCE) for id in "123"] == [b"fine"] * 3
+            assert sorted(pool.read("begun").split()) == ["1", "2", "3"]

@@ -34,7 +34,7 @@ pub struct Attempts {
     pub has_control: bool,
     /// When the server last said that it takes no reports.
     refused: Option<Instant>,
-    /// The sources and partitions whose subscriptions the server knows to be those of a pool.
+    /// The sources and partitions whose subscriptions have begun a job.
     known: HashSet<(usize, usize)>,
     /// The jobs that wait for a reply, each with the worker that is reserved for it.
     pub asking: Vec<(usize, Job)>,
@@ -51,7 +51,7 @@ impl Attempts {
         self.has_control && self.refused.is_none_or(|at| at.elapsed() >= UPGRADE_EVERY)
     }
 
-    /// Whether the server has heard on this connection that a pool takes the jobs.
+    /// Whether the server has accepted a report on this connection.
     pub fn is_known(&self) -> bool {
         !self.known.is_empty()
     }

@@ -57,6 +57,8 @@ pub enum Event {
     Described(u32),
     /// Whether the queue has limits; `None` if the question has failed.
     Watched(Option<bool>),
+    /// The server has no job control.
+    TooOld,
     /// The jobs with these sequences were cancelled.
     Cancelled(Option<(QueueId, HashSet<u64>)>),
     /// A source has subscribed to its queue.
@@ -179,6 +181,7 @@ impl Pool {
                 self.watch.notify_one();
             }
             Event::Watched(is_limited) => self.note_watched(is_limited),
+            Event::TooOld => (self.credit.is_watched, self.attempts.has_control) = (true, false),
             Event::Cancelled(cancelled) => {
                 self.cancelled = cancelled;
                 self.stop_cancelled();

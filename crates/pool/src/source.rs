@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use ringway_client::tokio::{Client, Subscription};
 use ringway_client::{Code, Error, GroupId, QueueId, SubscribeOptions, Taken};
+use ringway_protocol::options::POOL_LEASE_MS;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -155,7 +156,7 @@ impl Source {
             }
         };
         self.events.send(Event::Credit(self.number, messages));
-        let (bytes, lease) = (self.bytes(), LEASE);
+        let (bytes, lease) = (self.bytes(), Duration::from_millis(POOL_LEASE_MS.into()));
         let options = SubscribeOptions { group, messages, bytes, lease, ..Default::default() };
         Ok((self.client.subscribe(queue, &options).await?, messages))
     }

@@ -34,8 +34,9 @@ impl Watcher {
         self.wanted.notified().await;
         loop {
             let Err(error) = self.follow().await;
-            self.source.events.send(Event::Watched(None));
-            if error.code() == Some(Code::Unsupported) {
+            let is_too_old = error.code() == Some(Code::Unsupported);
+            self.source.events.send(if is_too_old { Event::TooOld } else { Event::Watched(None) });
+            if is_too_old {
                 self.await_upgrade().await;
             } else {
                 // The source logs a missing server, queue or permission.
@@ -85,7 +86,7 @@ impl Watcher {
 impl Pool {
     /// Notes whether the queue has limits; `None` if the server has not said that.
     pub fn note_watched(&mut self, is_limited: Option<bool>) {
-        (self.credit.is_watched, self.attempts.has_control) = (true, is_limited.is_some());
+        (self.credit.is_watched, self.attempts.has_control) = (true, true);
         let Some(is_limited) = is_limited.filter(|it| *it != self.credit.is_limited) else {
             return;
         };

@@ -95,6 +95,9 @@ pub struct QueueOptions {
 pub const OPTIONS_BYTES: usize = 96;
 /// Longest lease, in milliseconds: twelve hours.
 pub const LEASE_MS_MAX: u32 = 12 * 3600 * 1000;
+/// The lease with which a pool subscribes. It tells the server before the first delivery that the
+/// consumer reports which jobs begin. Earlier servers accept it, but would refuse a new field.
+pub const POOL_LEASE_MS: u32 = LEASE_MS_MAX - 1;
 /// Longest wait that can be allowed, in milliseconds: one hour.
 pub const WAIT_MS_MAX: u32 = 3600 * 1000;
 /// Longest back-off, in milliseconds: one day.

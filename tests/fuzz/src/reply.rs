@@ -2,6 +2,7 @@
 //! gives the same bytes.
 
 use ringway_protocol::frame::REPLY;
+use ringway_protocol::greeting::Welcome;
 use ringway_protocol::reply::{Delivery, Receipt, Settlement};
 use ringway_protocol::{Kind, Reply};
 
@@ -24,6 +25,12 @@ pub fn check(input: &[u8]) {
     let kind = Kind::from_number(frame.header.kind & !REPLY).expect("its reply was accepted");
     let mut written = Vec::new();
     reply.encode(kind, (frame.header.stream, frame.header.request), &mut written);
+    // A `Reply` does not have the cluster that ends a welcome.
+    if let Reply::Welcome(welcome) = &reply {
+        let (_, cluster) = Welcome::decode_with_cluster(frame.body).expect("it was accepted");
+        written.truncate(written.len() - frame.body.len());
+        welcome.encode_with_cluster(cluster.unwrap_or_default(), &mut written);
+    }
     assert_eq!(written, bytes_of(frame), "{reply:?}");
     match reply {
         Reply::Figures(figures) => {

@@ -214,7 +214,7 @@ impl Proxy {
     /// to the leader afterwards.
     async fn stand_in_for(&self, socket: TcpStream, from: (u16, SocketAddr)) -> io::Result<()> {
         let (server, _listed) = self.connect_here(&self.stand_in, from).await?;
-        timeout(STAND_IN_LASTS, copy_both(Box::new(socket), server, || ())).await?
+        timeout(STAND_IN_LASTS, copy_both(Box::new(socket), server, |_| true)).await?
     }
 
     /// Serves a client until it or the server ends the connection, or another host leads. `is_late`
@@ -255,8 +255,15 @@ impl Proxy {
             let Some(connected) = connected else { continue };
             let changed = self.until(|now| ![&route, &Route::Wait].contains(&now));
             match connected {
-                Ok((server, _listed)) => {
-                    let mut copied = pin!(copy_both(Box::new(socket), server, || ()));
+                Ok((server, listed)) => {
+                    // While the leader changes, a tunnel can lead here, and its reset has to pass.
+                    let peer = socket.peer_addr()?;
+                    let at_end = |_| {
+                        let is_cut_off = self.clients.is_cut_off(peer);
+                        listed.iter().filter(|_| is_cut_off).for_each(Listed::cut_off);
+                        !is_cut_off || listed.is_some()
+                    };
+                    let mut copied = pin!(copy_both(Box::new(socket), server, at_end));
                     return tokio::select! {
                         outcome = &mut copied => outcome,
                         // The answer to the request that has changed the route may be on its way.
@@ -347,7 +354,11 @@ impl Tunnels {
             timeout(TICK, proxy.until(|route| *route == Route::Here)).await?;
             let (server, listed) = proxy.connect(&Route::Here, (port, client)).await?;
             send(&mut tunnel, &[1]).await?;
-            copy_both(tunnel, server, || listed.iter().for_each(Listed::cut_off)).await
+            let at_end = |is_reset| {
+                listed.iter().filter(|_| is_reset).for_each(Listed::cut_off);
+                true
+            };
+            copy_both(tunnel, server, at_end).await
         });
     }
 }
@@ -408,27 +419,35 @@ async fn asks_readiness(socket: &TcpStream) -> bool {
 }
 
 /// Copies until the server ends the connection. So its limits for silent clients apply here too.
-/// If the client's side fails, `on_reset` is called before the server notices.
-async fn copy_both(client: Stream, server: Stream, on_reset: impl Fn()) -> io::Result<()> {
+/// `at_end` is told whether the client's side has ended with a reset, before the server notices. It
+/// returns false if the server has to get a reset in place of an orderly end.
+async fn copy_both(
+    client: Stream,
+    server: Stream,
+    at_end: impl Fn(bool) -> bool,
+) -> io::Result<()> {
     let (client, server) = (tokio::io::split(client), tokio::io::split(server));
     let (mut requests, mut replies) =
-        (pin!(copy(client.0, server.1, on_reset)), pin!(copy(server.0, client.1, || ())));
+        (pin!(copy(client.0, server.1, at_end)), pin!(copy(server.0, client.1, |_| true)));
     tokio::select! {
         sent = &mut requests => match sent {
-            Ok(()) => replies.await,
+            Ok(true) => replies.await,
+            Ok(false) => Ok(true),
             // The server may have said why it has closed the connection.
             Err(_) => timeout(LINGER, replies).await?,
         },
         // Closing a socket with unread requests would destroy the last replies.
         _ = &mut replies => timeout(LINGER, requests).await?,
     }
+    .map(drop)
 }
 
+/// Copies one direction. Returns whether it has passed the end on.
 async fn copy(
     from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
-    on_error: impl Fn(),
-) -> io::Result<()> {
+    at_end: impl Fn(bool) -> bool,
+) -> io::Result<bool> {
     let mut from = BufReader::with_capacity(BUFFER_BYTES, from);
     loop {
         match from.fill_buf().await {
@@ -438,7 +457,8 @@ async fn copy(
                 to.flush().await?;
                 from.consume(length);
             }
-            end => return end.map(drop).inspect_err(|_| on_error()).and(to.shutdown().await),
+            ref end if !at_end(end.is_err()) => return Ok(false),
+            end => return end.map(drop).and(to.shutdown().await).map(|()| true),
         }
     }
 }

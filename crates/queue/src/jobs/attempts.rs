@@ -186,17 +186,18 @@ impl Store {
 
 /// Follows the jobs that pools begin.
 impl Store {
-    /// Notes that a pool begins a job, unless the reply says that it must not. The first call makes
-    /// the subscription of the job that of a pool.
+    /// Notes that a pool begins a job, unless the reply says that it must not. This makes the
+    /// subscription of the job that of a pool, if it has begun before the cluster was upgraded.
     pub fn begin(&mut self, queue: QueueId, job: &Begin, now: Now) -> Result<Begun, Rejection> {
         self.catalog.get(queue)?;
         let Some((slot, one)) = self.leased_job(queue, LeaseId(job.lease), job.index) else {
             return Ok(Begun::Stale);
         };
         let Lease { subscription: index, id: lease, .. } = self.leases[slot];
-        if index != NIL
-            && std::mem::replace(&mut self.subscriptions[index].workers, job.workers.max(1)) == 0
-        {
+        if index != NIL {
+            self.subscriptions[index].workers = job.workers.max(1);
+        }
+        if index != NIL && !std::mem::replace(&mut self.subscriptions[index].is_pool, true) {
             for slot in self.leases_of(index) {
                 self.give_to_pool(slot);
                 self.end_suspect(slot);

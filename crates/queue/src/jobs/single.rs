@@ -12,6 +12,7 @@ use ringway_workflows::SUFFIX;
 use crate::clock::Now;
 use crate::log::cache::COLD;
 use crate::log::changes::job::Job;
+use crate::log::dead_letter::Reason;
 use crate::log::logs::{SCHEDULED, priority_of};
 use crate::log::piece::Piece;
 use crate::operations::moving::Return;
@@ -46,6 +47,12 @@ const LETTER_REFUSED: Rejection = Rejection::new(
 const UNFINISHED: Rejection = Rejection::new(Code::Conflict, "the job is not finished: cancel it");
 const LETTER_LEASED: Rejection =
     Rejection::new(Code::Conflict, "a consumer has the dead letter of the job: try again later");
+
+const AWAITS_LETTER: Rejection = Rejection::new(
+    Code::Conflict,
+    "the job has failed for good, and its dead letter waits for room: make room in the queue of \
+     dead letters or on the disk, and retry it then",
+);
 
 /// A job that has had no attempt, and is delayed for at most this long, counts as waiting.
 const SOON_NS: u64 = 1_000_000_000;
@@ -158,6 +165,11 @@ impl Store {
             return self.job(queue, id, now);
         }
         let Standing { one, state, .. } = self.standing(found, group, job.sequence, now);
+        let delayed = found.groups.at(group).delayed.as_ref();
+        let reason = delayed.and_then(|delayed| delayed.dead_letter_reason(one.sequence));
+        if reason.is_some_and(|reason| reason != Reason::Replayed) {
+            return Err(AWAITS_LETTER);
+        }
         if priority_of(one.sequence) == SCHEDULED {
             self.end_delay(&one, now);
         } else if matches!(state, State::Retrying | State::Scheduled)

@@ -16,6 +16,7 @@
 pub(crate) mod leaving;
 pub(crate) mod sessions;
 
+use ringway_protocol::options::POOL_LEASE_MS;
 use ringway_protocol::request::{Credit, Subscribe, Take};
 use ringway_protocol::{Code, QueueId, Rejection, SubscriptionId};
 
@@ -77,6 +78,8 @@ impl Store {
         let index = self.subscriptions.open(subscribe, lease_ms, now.ns);
         let wait = self.waits.create(Asks::Subscription(index), place, origin);
         self.subscriptions[index].wait = wait;
+        self.subscriptions[index].is_pool =
+            subscribe.lease_ms == POOL_LEASE_MS && self.segments.changes.allow_owners();
         self.arrange(wait);
         Ok(self.subscriptions.id(index))
     }
@@ -216,9 +219,9 @@ impl Store {
         let pushed = &mut self.leases[lease];
         (pushed.subscription, pushed.position, pushed.progress_from_ns) = (index, position, 0);
         let change = Change::Pushed { queue: pushed.queue, lease: pushed.id };
-        match subscription.workers {
-            0 => self.segments.changes.record(|| change),
-            _ => self.give_to_pool(lease),
+        match subscription.is_pool {
+            false => self.segments.changes.record(|| change),
+            true => self.give_to_pool(lease),
         }
         if self.subscriptions[index].bucket.available(now.ns) == 0 {
             self.rest(turn.slot, index, now);

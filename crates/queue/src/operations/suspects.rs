@@ -122,7 +122,7 @@ impl Store {
     }
 
     fn is_pool(&self, asks: Asks) -> bool {
-        matches!(asks, Asks::Subscription(index) if self.subscriptions[index].workers > 0)
+        matches!(asks, Asks::Subscription(index) if self.subscriptions[index].is_pool)
     }
 
     /// Returns when the suspects of a group may go to busy consumers.

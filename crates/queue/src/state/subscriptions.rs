@@ -36,7 +36,8 @@ pub(crate) struct Subscription {
     pub bucket: TokenBucket,
     /// True while the connection must read pending replies before it gets more messages.
     pub is_behind: bool,
-    /// The number of workers if the subscription is that of a pool, and otherwise 0.
+    /// Whether the consumer is a pool, and the number of its workers once it has begun a job.
+    pub is_pool: bool,
     pub workers: u32,
     /// The first of the subscription's leases.
     pub leases: u32,
@@ -120,6 +121,7 @@ impl Subscriptions {
             lease_ms: subscribe.lease_ms,
             bucket,
             is_behind: false,
+            is_pool: false,
             workers: 0,
             leases: NIL,
             pushed: 0,

@@ -46,7 +46,7 @@ impl Store {
         let Wait { queue, group, origin, .. } = self.waits[wait];
         let group = usize::from(group);
         self.presume_begun(index);
-        if self.subscriptions[index].workers > 0 && matches!(end(now), End::Lost(_)) {
+        if self.subscriptions[index].is_pool && matches!(end(now), End::Lost(_)) {
             // If only the connection is lost, the pool can still report the outcome.
             for slot in self.leases_with_last_attempts(index) {
                 self.spare_lease(index, slot, now);
