@@ -65,6 +65,13 @@ fn check(plane: &Plane, document: &Value, request: &str, operation: &Value) {
             let response = send(plane, &format!("{request}?{name}=soon"), JSON, "");
             assert!(response.contains(&format!("'{name}' is")), "{name}: {response}");
         }
+    } else if id == "start" || id == "startAny" {
+        // A webhook may add parameters of its own.
+        send(plane, "PUT /v1/workflows/workflow", JSON, "[step]\nsignal = true");
+        for name in &query {
+            let response = send(plane, &format!("{request}?{name}=%01"), JSON, "");
+            assert!(response.contains("InvalidOption") && response.contains(name), "{response}");
+        }
     } else {
         compare(id, &query, |it| send(plane, &format!("{request}?{it}=1&{UNKNOWN}=1"), JSON, ""));
     }

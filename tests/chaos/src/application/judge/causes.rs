@@ -85,7 +85,10 @@ impl<'l> Causes<'l> {
 
     /// Returns true if a pool may have been lost with the last attempt of a job of this case.
     pub fn died_with_pool(&self, case: &Case<'_>) -> bool {
-        let blows = || self.unplanned(case.asked_us, case.ended_us()).map(|(blow, _)| blow.fault);
+        let last = case.runs.last().filter(|run| run.begin.deliveries >= DELIVERIES_MAX);
+        let reported_us = last.and_then(|run| run.ended_us).map(|at_us| at_us + 2 * ANSWERING_US);
+        let until_us = reported_us.unwrap_or(case.ended_us());
+        let blows = || self.unplanned(case.asked_us, until_us).map(|(blow, _)| blow.fault);
         let attempts = blows().count() + case.runs.iter().filter(|run| run.failed).count();
         attempts >= DELIVERIES_MAX as usize && blows().any(|fault| fault != Fault::KillWorker)
     }
