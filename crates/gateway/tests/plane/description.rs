@@ -70,7 +70,7 @@ fn check(plane: &Plane, document: &Value, request: &str, operation: &Value) {
         send(plane, "PUT /v1/workflows/workflow", JSON, "[step]\nsignal = true");
         for name in &query {
             let response = send(plane, &format!("{request}?{name}=%01"), JSON, "");
-            assert!(response.contains("InvalidOption") && response.contains(name), "{response}");
+            assert!(response.contains(":400,") && response.contains(name), "{response}");
         }
     } else {
         compare(id, &query, |it| send(plane, &format!("{request}?{it}=1&{UNKNOWN}=1"), JSON, ""));
