@@ -177,7 +177,7 @@ pub struct LabelledJob {
     /// The name of its task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub task: Option<String>,
-    /// The user who has put it, if that user may only put.
+    /// The name of its producer, if that user has only the permission to put.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
 }

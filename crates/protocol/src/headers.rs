@@ -34,7 +34,7 @@ pub const TENANT: &str = "ringway-tenant";
 /// The header with the name of a job's task. Jobs of different tasks are no repeats of each other.
 pub const TASK: &str = "ringway-task";
 
-/// The header with the user who has put a job. The server sets it for users who may only put.
+/// The header with a job's owner. The server sets it for users with only the permission to put.
 pub const OWNER: &str = "ringway-owner";
 
 /// The header with a job's own limit of attempts, which replaces those of its pool and queue.

@@ -93,7 +93,7 @@ pub struct Origin {
     pub tenant: Box<str>,
     /// Their priority.
     pub priority: u8,
-    /// The user who has started it, if that user may only put.
+    /// The name of its owner, if a user with only the permission to put has started it.
     pub owner: Box<str>,
     /// Whether its cancellation also stops the steps that run.
     pub(crate) stops: bool,

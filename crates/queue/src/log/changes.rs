@@ -191,7 +191,7 @@ changes! {
     55 Begun { queue: u32, lease: LeaseId, sequence: u64, attempts_max: u32 }
     /// The labels of the newest `count` outcomes, oldest first.
     56 JobsLabelled { queue: u32, count: u32, labels: &'a [u8] }
-    /// The user who has set a schedule; empty for a client that may do everything.
+    /// The name of a schedule's owner; empty if an unrestricted client has set the schedule.
     57 ScheduleOwned { queue: u32, name: &'a str, owner: &'a str }
 }
 

@@ -82,7 +82,7 @@ class JobDetails:
     """The length of a result that was too long to be kept."""
     task: str | None = None
     owner: str | None = None
-    """The user who has put it, if that user may only put."""
+    """The name of its producer, if that user has only the permission to put."""
 
     @property
     def finished(self) -> bool:

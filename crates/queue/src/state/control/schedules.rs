@@ -36,7 +36,7 @@ pub(crate) struct Entry {
     pub next_ms: Option<u64>,
     pub last: Option<Run>,
     pub refused: Option<Refusal>,
-    /// The user who has set it, unless that was a client that may do everything.
+    /// The name of its owner; `None` if an unrestricted client has set the schedule.
     pub owner: Option<String>,
     /// When a refusal was last logged, which is not stored.
     pub logged_ms: u64,
