@@ -64,9 +64,9 @@ enum JobVerb {
     },
     /// Remove a waiting job, or tell its consumer to stop it; code 1 if it is too late
     Cancel(Named),
-    /// Replay the dead letter of a job, or end its delay
+    /// Replay the dead letters of a job, or end its delay
     Retry(Named),
-    /// Forget a finished job, and delete its dead letter
+    /// Forget a finished job, and delete all dead letters with its id
     #[command(visible_alias = "rm")]
     Delete(Named),
 }
@@ -141,6 +141,12 @@ impl Named {
             ("task", job.task.as_ref().map(|it| one_line(it.as_bytes()))),
             ("tenant", job.tenant.clone()),
             ("owner", job.owner.clone()),
+            ("group", job.group.clone()),
+            ("replaced", job.replaced.then(|| "it was cancelled or put anew".to_owned())),
+            (
+                "other-letters",
+                Some(job.other_letters).filter(|it| *it > 0).map(|it| it.to_string()),
+            ),
             ("sequence", job.sequence.map(|it| it.to_string())),
             ("put", Some(moment(job.put_ms))),
             ("due", job.due_ms.map(moment)),

@@ -50,11 +50,27 @@ pub fn run(session: &mut Session, arguments: &ListArguments) -> Outcome {
         return session.document(&json!({ "jobs": jobs, "more": has_more }));
     }
     let heading = ["job", "state", "task", "tenant", "attempts", "put or ended", "last error"];
-    print_rows(&heading, heading.len(), jobs.iter().map(row))?;
+    let notes = jobs.iter().map(note);
+    if notes.clone().all(|note| note.is_none()) {
+        print_rows(&heading, heading.len(), jobs.iter().map(row))?;
+    } else {
+        let heading = [&heading[..], &["note"]].concat();
+        let noted = |(job, note): (_, Option<String>)| {
+            [row(job), vec![note.unwrap_or("-".into())]].concat()
+        };
+        print_rows(&heading, heading.len(), jobs.iter().zip(notes).map(noted))?;
+    }
     if has_more {
         ringway_command::remark!("more jobs follow: raise --count, or use --state and --tenant");
     }
     Ok(())
+}
+
+/// Tells the dead letters of one id apart.
+fn note(job: &LabelledJob) -> Option<String> {
+    let group = job.group.as_ref().map(|group| format!("group {}", one_line(group.as_bytes())));
+    let notes = Vec::from_iter(group.into_iter().chain(job.replaced.then(|| "replaced".into())));
+    (!notes.is_empty()).then(|| notes.join(", "))
 }
 
 fn row(job: &LabelledJob) -> Vec<String> {

@@ -171,30 +171,3 @@ def test_a_payload_names_its_task_without_a_header(client: ringway.Client, name:
     with pytest.raises(ringway.Conflict):
         queue.put('{"task": "refund", "args": [7]}', id="order-7")
     assert queue.job("order-7").details().task == "charge"
-
-
-def test_a_cancelled_job_does_not_return_to_another_group(
-    client: ringway.Client, name: str
-) -> None:
-    queue = client.declare(name, track="1h")
-    audit = queue.group("audit")
-    queue.put(id="job")
-    audit.take(wait=PATIENCE)[0].reject()
-    until(lambda: queue.stat()["dead_lettered"], PATIENCE)
-    assert queue.job("job").cancel() == "cancelled"
-    redriven = queue.redrive()
-    assert (redriven.moved, redriven.refused) == (0, 1)
-
-
-def test_a_job_whose_dead_letter_has_no_room_is_not_retried(
-    client: ringway.Client, name: str
-) -> None:
-    queue = client.declare(name, track="1h")
-    letters = client.declare(f"{name}.dead", messages_max=1)
-    letters.put("earlier")
-    queue.put(id="job")
-    take(queue).fail("no paper", retry=False)
-    with pytest.raises(ringway.Conflict, match="waits for room"):
-        queue.job("job").retry()
-    letters.purge()
-    assert queue.job("job").wait(PATIENCE).state == "dead"

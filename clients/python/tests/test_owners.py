@@ -21,6 +21,8 @@ PERMISSIONS = {
     "ann": ("--put=*", *REPLIES),
     "bob": ("--put=*",),
     "leaver": ("--put=*", "--administer=*"),
+    "gone": ("--put=*", "--administer=*"),
+    "steady": ("--put=*", "--administer=*", "--messages-per-second=1"),
     "slow": ("--put=*", "--administer=*", "--bytes-per-second=1"),
 }
 
@@ -36,6 +38,8 @@ class Users:
     ann: ringway.Client
     bob: ringway.Client
     leaver: ringway.Client
+    gone: ringway.Client
+    steady: ringway.Client
     slow: ringway.Client
 
 
@@ -148,6 +152,26 @@ def test_a_schedule_stops_visibly_when_its_owner_is_revoked(users: Users, name: 
     queue.set_schedule("often", cron="* * * * * *", overlap=True)
     take(queue)
     queue.remove_schedule("often")
+
+
+def test_a_revoked_owner_shows_before_the_next_run(users: Users, name: str) -> None:
+    queue = users.boss.declare(name)
+    users.gone.open(name).set_schedule("rare", cron="0 0 29 2 *")
+    token(users.file, "revoke", "gone")
+    until(lambda: "its owner gone may no longer put" in refusal(queue), PATIENCE)
+    queue.set_schedule("rare", cron="0 0 29 2 *")
+    assert refusal(queue) == ""
+
+
+def test_the_schedules_of_an_owner_share_its_rate(users: Users, name: str) -> None:
+    queue, names = users.boss.declare(name), ["a", "b", "c"]
+    for it in names:
+        users.steady.open(name).set_schedule(it, cron="* * * * * *", overlap=True)
+    # The first runs may be a burst, which the rate allows.
+    runs = [take(queue).headers["ringway-id"].decode()[0] for _ in range(7)]
+    for it in names:
+        queue.remove_schedule(it)
+    assert sorted(set(runs[3:])) == names, runs
 
 
 def test_a_schedule_counts_for_the_rates_of_its_owner(users: Users, name: str) -> None:

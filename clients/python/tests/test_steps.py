@@ -256,6 +256,17 @@ def test_a_cancellation_can_stop_running_steps(
     assert run.state().state == "cancelled"
 
 
+def test_a_step_can_be_stopped_by_its_timeout(client: ringway.Client, pool: Pool) -> None:
+    name = pool.queue.name
+    pool.start(STOPPABLE, "--cancel-grace=1m")
+    flow = client.flow(name)
+    flow.define(f"[a]\nqueue = '{name}'\ntimeout = '1s'\nretries = 100\npause = '1ms'\nstop = true")
+    run = flow.start()
+    pool.wait(lambda: "stopped" in pool.read("events"))
+    (pool.folder / "finish").touch()
+    assert run.wait(PATIENCE).state == "done"
+
+
 def test_a_start_can_be_repeated_under_a_full_quota(tmp_path: Path) -> None:
     flags = "--shard-ports", "0", "--quota", "order.flow=0,64KiB"
     with serving(tmp_path, *flags) as address, ringway.connect(address) as client:

@@ -180,6 +180,20 @@ pub struct LabelledJob {
     /// The name of its producer, if that user has only the permission to put.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
+    /// The group in which it has this state, if its queue has several.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group: Option<String>,
+    /// Whether it is dead and cannot run again, because it was cancelled or put anew.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replaced: bool,
+    /// How many more dead letters have its id, up to 100: those of other groups and of earlier
+    /// jobs. Lists have 0 here, and show each such letter as a dead job.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub other_letters: u32,
+}
+
+fn is_zero(number: &u32) -> bool {
+    *number == 0
 }
 
 impl std::ops::Deref for LabelledJob {
@@ -204,6 +218,9 @@ pub struct Summary {
     pub failing_schedules: u64,
     /// Runs that were left out or refused.
     pub left_out_runs: u64,
+    /// The queue to which its dead letters move on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dead_letters: Option<String>,
 }
 
 /// A queue that is to exist.

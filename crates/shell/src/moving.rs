@@ -255,8 +255,8 @@ fn report(session: &Session, moved: MovedAll, how: &str) -> Outcome {
             "their queue is full or paused, it or their group is gone, or an earlier message of \
              their key is leased or delayed: see `ringway queue stat` \
              and `ringway queue group ls`; a user needs permission for both queues, and no \
-             job there with the same id may be unfinished, done or cancelled; a redrive \
-             leaves messages that are no dead letters",
+             job there with the same id may be unfinished; a redrive leaves messages that are no \
+             dead letters, and those that `ringway job ls --state dead` shows as replaced",
         ));
     }
     Ok(())

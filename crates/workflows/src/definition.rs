@@ -54,6 +54,8 @@ pub struct Step {
     pub at: Option<At>,
     /// How long an attempt may take; 0 for any time.
     pub timeout_ms: u64,
+    /// Whether pools stop an attempt that is withdrawn, such as one that has taken too long.
+    pub stops: bool,
     /// How often it is sent again. If this is given, each of its messages has one delivery.
     pub retries: Option<u32>,
     /// The pause before each further attempt.
@@ -99,6 +101,8 @@ struct Written {
     delay: Option<String>,
     at: Option<String>,
     timeout: Option<String>,
+    #[serde(default)]
+    stop: bool,
     retries: Option<u32>,
     pause: Option<String>,
     task: Option<String>,
@@ -168,9 +172,9 @@ impl Definition {
         steps.chain(self.finished.as_deref())
     }
 
-    /// Returns true if a step names a task, which earlier versions cannot read.
-    pub fn has_tasks(&self) -> bool {
-        self.steps.iter().any(|step| step.task.is_some())
+    /// Returns true if a step has `task` or `stop`, which earlier versions cannot read.
+    pub fn has_new_settings(&self) -> bool {
+        self.steps.iter().any(|step| step.task.is_some() || step.stops)
     }
 
     /// Refuses a definition that cannot work for the workflow with this name.
@@ -342,6 +346,9 @@ impl Written {
         if self.each.is_some() && !matches!(work, Work::Queue(_)) {
             return Err("only a step with a queue can have a message for each item".into());
         }
+        if self.stop && !matches!(work, Work::Queue(_)) {
+            return Err("only a step with a queue has work that can be stopped".into());
+        }
         if self.each.is_some() && self.choose {
             return Err("a step with several results cannot choose the next steps".into());
         }
@@ -364,6 +371,7 @@ impl Written {
             delay_ms,
             at,
             timeout_ms: span("timeout", &self.timeout)?,
+            stops: self.stop,
             retries: self.retries,
             pause_ms: self.pause.is_some().then(|| span("pause", &self.pause)).transpose()?,
             task: self.task,

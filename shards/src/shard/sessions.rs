@@ -133,6 +133,8 @@ impl<W: World> Shard<W> {
         users.quotas.iter().for_each(|quotas| self.performer.stores.set_quotas(quotas));
         let gate = Rc::clone(&self.performer.gate);
         let before = gate.replace(users);
+        let now = self.performer.now;
+        self.performer.stores.iter_mut().for_each(|store| store.review_owners(now));
         let slots: Vec<u32> = self.connections.slots().collect();
         for slot in slots {
             let Some(connection) = self.connections.at(slot) else { continue };

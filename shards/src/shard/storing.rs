@@ -72,11 +72,10 @@ impl<W: World> Shard<W> {
             if let Some(archive) = self.loader.as_ref().map(|loader| loader.archive()) {
                 // If only other hosts are full, their room is not known.
                 let is_known = archive.is_full() || !proposer.is_full();
-                let room = if is_known { archive.moved_bytes_max() } else { 0 };
-                self.performer
-                    .stores
-                    .journal()
-                    .set_room(room.saturating_sub(proposer.waiting_bytes()));
+                let [letters, answers] = archive.moved_bytes_max();
+                let room = [if is_known { letters } else { 0 }, answers];
+                let room = room.map(|bytes| bytes.saturating_sub(proposer.waiting_bytes()));
+                self.performer.stores.journal().set_room(room);
             }
             self.handoffs.note_renames(self.performer.stats().renames.get());
             return;
@@ -91,7 +90,7 @@ impl<W: World> Shard<W> {
         }
         log.advance(world, performer.now.ns);
         performer.not_stored = refusal(log.is_full(), log.is_behind());
-        let room = log.archive().moved_bytes_max().saturating_sub(log.waiting_bytes());
+        let room = log.archive().moved_bytes_max().map(|it| it.saturating_sub(log.waiting_bytes()));
         performer.stores.journal().set_room(room);
     }
 

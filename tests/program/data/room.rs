@@ -7,7 +7,9 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime};
 
-use ringway_client::{Client, Code, Error, NewMessage, Outcome, QueueId, Retry, TakeOptions};
+use ringway_client::{
+    Client, Code, Error, JobState, NewMessage, Outcome, QueueId, Retry, TakeOptions,
+};
 
 use super::{Data, drain};
 use crate::cluster::{ask, curl};
@@ -111,6 +113,53 @@ fn dead_letters_do_not_stop_a_server_whose_disk_is_full() {
         letters == 8 * puts
     });
     within("the disk has room", PATIENCE, || put(&client, queue));
+}
+
+#[ignore = "needs namespaces"]
+#[test]
+fn jobs_end_although_the_disk_has_no_room_for_their_letters() {
+    let data = Data::new();
+    let server = Server::start_as(on_volume(&data, "size=32m"), &["--shards=1", "--spin=0s"]);
+    let client = server.client();
+    let [jobs, other] = ["jobs", "other"].map(|it| client.declare(it, None).expect("declared"));
+    let order = client.workflow("order");
+    order.define("[a]\nqueue = 'jobs'\n").expect("defined");
+    let ids = Vec::from_iter((0..100).map(|number| number.to_string()));
+    for id in &ids {
+        let job = NewMessage::new(vec![b'x'; 60_000]).id(id).key("customer");
+        client.put_job(jobs, &job).expect("stored");
+        // These keep the files of the jobs from being deleted.
+        client.put(other, &[vec![b'x'; 60_000]]).expect("stored");
+    }
+    order.start("1", b"").expect("started");
+    let filler = format!("/proc/{}/root{}/filler", server.pid(), data.path().display());
+    fs::write(&filler, vec![0; 32 << 20]).expect_err("the disk fills up");
+    let url = format!("http://{}/readyz", server.address);
+    within("the server says so", PATIENCE, || curl(&url, &[]).contains("the disk is full"));
+    let one = TakeOptions { messages_max: 1, wait: PATIENCE, ..TakeOptions::default() };
+    let mut step = None;
+    for _ in 0..=ids.len() {
+        let taken = client.take(jobs, &one).expect("the key is free");
+        let is_step = taken.messages().next().expect("one is ready").record.payload.is_empty();
+        match is_step {
+            true => step = Some(taken),
+            false => _ = client.nack_with(&taken, &[taken.all()], Retry::Never).expect("rejected"),
+        }
+    }
+    let step = step.expect("it was taken");
+    client.nack_with(&step, &[step.all()], Retry::Never).expect("rejected");
+    assert_eq!(order.wait("1", PATIENCE).expect("it ends").state, "failed");
+    for id in &ids {
+        let job = client.wait_for_job(jobs, id, PATIENCE).expect("it has ended");
+        assert_eq!(job.state, JobState::Dead);
+    }
+    assert!(client.stat_queue(jobs).expect("it exists").get(0, "delayed") > 0, "some letters wait");
+    fs::remove_file(filler).expect("it was written");
+    let (dead, mut letters) = (client.open("jobs.dead").expect("it has letters"), 0);
+    within("all letters have been made", PATIENCE, || {
+        letters += drain(&client, dead, Duration::ZERO).len();
+        letters == ids.len() + 1
+    });
 }
 
 #[ignore = "needs namespaces"]

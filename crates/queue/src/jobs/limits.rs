@@ -23,7 +23,7 @@ const REVIEW_MS: u64 = 10_000;
 pub const NOT_SPREAD: Rejection = Rejection::new(
     Code::Unsupported,
     "a spread queue has no limits, ids, key batches or other queue for its dead letters, because \
-     these need one shard",
+     these need one shard; tasks use ids, so give them a queue that is not spread",
 );
 
 impl Store {
@@ -110,7 +110,7 @@ impl Store {
         }
     }
 
-    fn wake_control_at(&mut self, slot: u32, at_ns: u64) {
+    pub(super) fn wake_control_at(&mut self, slot: u32, at_ns: u64) {
         let timer = &mut self.catalog.at_mut(slot).control().timer;
         arm_earlier(&mut self.wheel, timer, at_ns, Timer::Control(slot));
     }

@@ -166,7 +166,10 @@ impl Store {
     /// Returns the figures of a queue's job control.
     pub fn summary(&self, id: QueueId, now: Now) -> Result<Summary, Rejection> {
         let queue = self.catalog.get(id)?;
-        let Some(control) = &queue.control else { return Ok(Summary::default()) };
+        let dead_letters = queue.features().and_then(|it| it.dead_letters.clone());
+        let Some(control) = &queue.control else {
+            return Ok(Summary { dead_letters, ..Summary::default() });
+        };
         let jobs = queue.known_jobs().filter(|_| !queue.has_no_jobs());
         let ended = jobs.iter().flat_map(|jobs| OUTCOMES.iter().zip(jobs.ended));
         Ok(Summary {
@@ -175,6 +178,7 @@ impl Store {
             schedules: control.schedules.all.len() as u64,
             failing_schedules: control.schedules.failing,
             left_out_runs: control.schedules.left_out,
+            dead_letters,
         })
     }
 }

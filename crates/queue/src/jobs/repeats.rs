@@ -10,6 +10,7 @@ use ringway_protocol::record::{CORRELATION, OWNER, REPLY_TO};
 use ringway_protocol::request::Put;
 use ringway_protocol::{Code, QueueId, Record, Rejection};
 
+use super::letters::REPLACED;
 use crate::clock::Now;
 use crate::log::dead_letter::Reason;
 use crate::log::logs::{SCHEDULED, priority_of};
@@ -36,8 +37,6 @@ const ENDING: Rejection = conflict(
     "the job with this id was cancelled, has expired or has failed, and is about to end: wait for \
      that job, and put this one again",
 );
-const SUPERSEDED: Rejection =
-    conflict("the job with the id of this dead letter is done or cancelled: delete that job first");
 
 /// Why the messages of a put cannot have their ids.
 #[derive(Debug)]
@@ -100,11 +99,11 @@ impl Store {
     /// Checks a message whose job replaces the outcome of an earlier one.
     fn check_reuse(&self, new: &Record<'_>, state: State, old: Label<'_>) -> Result<(), Obstacle> {
         if matches!(self.controlled.putting, Putting::Replayed(_)) {
-            let of_letter = Label::of(new);
-            let is_same = (old.tenant, old.owner) == (of_letter.tenant, of_letter.owner)
-                && (old.task.is_empty() || old.task == of_letter.task);
-            let is_settled = is_same && matches!(state, State::Done | State::Cancelled);
-            return if is_settled { Err(Obstacle::Refused(SUPERSEDED)) } else { Ok(()) };
+            // Earlier versions have not noted which letters are replaced.
+            let is_settled = matches!(state, State::Done | State::Cancelled)
+                && !self.controlled.returns_other_letter
+                && Label::of(new).is_same_job(&old);
+            return if is_settled { Err(Obstacle::Refused(REPLACED)) } else { Ok(()) };
         }
         match new.header(OWNER) {
             Some(owner) if !old.id.is_empty() && owner != old.owner => {
@@ -112,17 +111,6 @@ impl Store {
             }
             _ => Ok(()),
         }
-    }
-
-    /// Refuses the dead letter of another group than the oldest one, if its job was cancelled.
-    pub(crate) fn check_not_cancelled(
-        &self,
-        queue: QueueId,
-        letter: &Record<'_>,
-    ) -> Result<(), Rejection> {
-        let jobs = self.catalog.get(queue)?.known_jobs();
-        let job = jobs.and_then(|jobs| Some(jobs[jobs.find(jobs.hash(letter.id()?))?]));
-        if job.is_some_and(|job| job.state == State::Cancelled) { Err(SUPERSEDED) } else { Ok(()) }
     }
 
     /// Returns true if a job that no consumer has will not be delivered, because it has expired or

@@ -5,7 +5,7 @@
 
 use std::ops::Bound;
 
-use ringway_jobs::words::{List, Next, Page, Refusal, Rule, Run, Schedule, to_json};
+use ringway_jobs::words::{List, Next, Page, Rule, Run, Schedule, to_json};
 use ringway_jobs::{Recurrence, time_name};
 use ringway_protocol::limits::FRAME_BYTES_MAX;
 use ringway_protocol::record::{ID, TENANT};
@@ -26,7 +26,8 @@ use crate::store::Store;
 /// A name and a time together must fit the id of a workflow's instance.
 const NAME_BYTES_MAX: usize = 100;
 
-/// Milliseconds until a refused run is tried again.
+/// A refused run is tried again at the next multiple of so many milliseconds. It is then due
+/// together with other runs, and comes before them.
 const REFUSED_MS: u64 = 1_000;
 
 /// A time that is this long ago counts as missed.
@@ -43,7 +44,8 @@ const FIXED_STEP_BACK_MS: u64 = 3 * 3_600_000;
 const LOGGED_MS: u64 = 600_000;
 
 /// Decides whether the server accepts a message of so many bytes from the owner of a schedule.
-pub type MayRun<'a> = &'a dyn Fn(Option<&str>, usize) -> Result<(), Refused>;
+/// Without a length, it only checks the owner's permission.
+pub type MayRun<'a> = &'a dyn Fn(Option<&str>, Option<usize>) -> Result<(), Refused>;
 
 /// Maximum number of schedules and queues that one page examines.
 const LISTED_MAX: usize = 256;
@@ -139,6 +141,7 @@ impl Store {
         self.controlled.scheduled.insert(slot);
         self.with_schedule(id, name, now, |_, entry| {
             entry.next_ms = next;
+            entry.forget_refused_owner();
             Ok(())
         })
     }
@@ -208,8 +211,8 @@ impl Store {
         self.controlled.due.pop_front()
     }
 
-    /// Runs some due schedules of a queue, or compares their next times with a clock that was set
-    /// back. Returns the number of messages.
+    /// Runs some due schedules of a queue, or reviews them after the clock was set back or the
+    /// users were replaced. Returns the number of messages.
     pub fn run_due_schedules(&mut self, id: QueueId, may_run: MayRun<'_>, now: Now) -> u64 {
         let mut runs = 0;
         for _ in 0..RUNS_PER_CALL_MAX {
@@ -219,7 +222,7 @@ impl Store {
             if due.is_none()
                 && let Some(name) = schedules.next_to_review()
             {
-                self.review_schedule(id, &name, now);
+                self.review_schedule(id, &name, may_run, now);
                 continue;
             }
             let Some(name) = due else {
@@ -237,7 +240,15 @@ impl Store {
         runs
     }
 
-    fn review_schedule(&mut self, id: QueueId, name: &str, now: Now) {
+    /// Lets all schedules check whether their owners may still put.
+    pub fn review_owners(&mut self, now: Now) {
+        for slot in self.controlled.scheduled.clone() {
+            self.catalog.at_mut(slot).control().schedules.review();
+            self.wake_control_at(slot, now.ns);
+        }
+    }
+
+    fn review_schedule(&mut self, id: QueueId, name: &str, may_run: MayRun<'_>, now: Now) {
         let reviewed = self.with_schedule(id, name, now, |store, entry| {
             let next_ms = entry.next_ms.map(|planned_ms| corrected(&entry.rule, planned_ms, now));
             if std::mem::replace(&mut entry.next_ms, next_ms) != next_ms {
@@ -245,6 +256,14 @@ impl Store {
                 log::warn!("the clock has gone back: schedule {name} of {queue} follows it");
             }
             (entry.retry_ms, entry.logged_ms) = (0, 0);
+            match may_run(entry.owner.as_deref(), None).map_err(|why| why.sentence) {
+                Ok(()) => entry.forget_refused_owner(),
+                Err(reason) if entry.is_failing() && entry.has_refusal(&reason) => {}
+                Err(reason) => {
+                    log::warn!("schedule {name} of {} will not run: {reason}", store.name(id)?);
+                    entry.refuse(reason, now);
+                }
+            }
             Ok(())
         });
         debug_assert!(reviewed.is_ok(), "the schedule was just found");
@@ -261,7 +280,7 @@ impl Store {
         };
         let mut refusal = outcome.as_ref().err().map(|why| why.sentence.clone());
         if outcome.as_ref().is_err_and(|why| why.code != Code::Conflict) {
-            entry.retry_ms = now.wall_ms + REFUSED_MS;
+            entry.retry_ms = (now.wall_ms + 1).next_multiple_of(REFUSED_MS);
         } else {
             let after_ms = now.wall_ms - if is_missed { MISSED_MS } else { 0 };
             // A later version may lack the zone. The schedule is then paused, and says why.
@@ -279,9 +298,7 @@ impl Store {
                 log::warn!("schedule {name} of {} has not run: {reason}", queue.name.as_str());
                 entry.logged_ms = now.wall_ms;
             }
-            // It must be later than the last run, also if the clock was wrong then.
-            entry.last.iter_mut().for_each(|run| run.at_ms = run.at_ms.min(now.wall_ms - 1));
-            entry.refused = Some(Refusal { at_ms: now.wall_ms, reason });
+            entry.refuse(reason, now);
         }
         outcome.is_ok()
     }
@@ -312,7 +329,7 @@ impl Store {
             std::iter::once(first.clone()).chain((2..10).map(|it| format!("{first}.{it}")));
         let id = ids.find(is_free).ok_or(ID_IN_USE)?;
         let record = record_of(&entry.rule, &id, self.catalog.get(queue)?)?;
-        may_run(entry.owner.as_deref(), record.len())?;
+        may_run(entry.owner.as_deref(), Some(record.len()))?;
         self.put_at_once(&Put::new(queue, Records::parse(&record, 1)?), now, &mut Stored::new())?;
         entry.refused.iter_mut().for_each(|it| it.at_ms = it.at_ms.min(now.wall_ms));
         entry.last = Some(Run { at_ms: now.wall_ms, id });

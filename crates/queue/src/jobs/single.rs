@@ -1,22 +1,18 @@
-//! Shows, cancels, retries and deletes one job.
+//! Shows, cancels and retries one job.
 //!
 //! The table of jobs has only the sequence of an unfinished job. Its state is looked up among the
 //! messages of its group, so deliveries need not report it.
 
-use ringway_jobs::moves::{DeadJob, Plan};
-use ringway_jobs::queues::{MOVE_UNFINISHED, MoveState};
-use ringway_jobs::words::{LabelledJob, Moved, State, to_json};
+use ringway_jobs::words::{LabelledJob, State};
 use ringway_protocol::{Code, QueueId, Rejection, record};
 use ringway_workflows::SUFFIX;
 
+use super::letters::{AWAITS_LETTER, NO_MESSAGE, REPLACED};
 use crate::clock::Now;
-use crate::log::cache::COLD;
 use crate::log::changes::job::Job;
 use crate::log::dead_letter::Reason;
 use crate::log::logs::{SCHEDULED, priority_of};
 use crate::log::piece::Piece;
-use crate::operations::moving::Return;
-use crate::origin::Origin;
 use crate::state::control::jobs::noted;
 use crate::state::control::label::Label;
 use crate::state::control::tracking::wall_ms;
@@ -36,23 +32,6 @@ const ELSEWHERE: Rejection = Rejection::new(
     "the queues of dead letters and of workflows have no jobs: name the queue in which the job \
      ran, or ask the workflow for its instance",
 );
-const NO_MESSAGE: Rejection = Rejection::new(
-    Code::Conflict,
-    "the job has ended without a dead letter, or that was deleted or consumed",
-);
-const LETTER_REFUSED: Rejection = Rejection::new(
-    Code::Conflict,
-    "the queue is full or paused, or has a new job with this id: the dead letter stays",
-);
-const UNFINISHED: Rejection = Rejection::new(Code::Conflict, "the job is not finished: cancel it");
-const LETTER_LEASED: Rejection =
-    Rejection::new(Code::Conflict, "a consumer has the dead letter of the job: try again later");
-
-const AWAITS_LETTER: Rejection = Rejection::new(
-    Code::Conflict,
-    "the job has failed for good, and its dead letter waits for room: make room in the queue of \
-     dead letters or on the disk, and retry it then",
-);
 
 /// A job that has had no attempt, and is delayed for at most this long, counts as waiting.
 const SOON_NS: u64 = 1_000_000_000;
@@ -68,18 +47,25 @@ impl Store {
     /// Describes a job. Visits the segments of its log, and the leases of its group.
     pub fn job(&self, queue: QueueId, id: &str, now: Now) -> Result<LabelledJob, Rejection> {
         let (found, slot) = self.find_slot(queue, id)?;
-        Ok(self.describe_job(found, slot, id, now))
+        let mut shown = self.describe_job(found, slot, id, now);
+        let hash = found.known_jobs().expect("it has this job").hash(id.as_bytes());
+        shown.other_letters =
+            self.other_letters(found, hash).filter(|it| *it != slot).count() as u32;
+        Ok(shown)
     }
 
     /// Describes the job in a slot of a queue's table.
     pub(super) fn describe_job(&self, queue: &Queue, slot: u32, id: &str, now: Now) -> LabelledJob {
         let jobs = queue.known_jobs().expect("it has this job");
         let job = &jobs[slot];
+        let mut labelled = jobs.describe(id, job, self.label_of(queue, slot));
+        let group = queue.group_of_letter(slot).filter(|_| queue.groups.len() > 1);
+        labelled.group = group.map(|group| queue.groups.at(group).name().to_owned());
+        labelled.replaced = jobs.is_replaced(slot);
         if job.state.is_finished() {
-            return jobs.describe(id, job, jobs.label(slot));
+            return labelled;
         }
         let Standing { one, state, due_ms } = self.standing(queue, jobs.group, job.sequence, now);
-        let mut labelled = jobs.describe(id, job, Label::of(&self.segments.traits_of(&one)));
         let shown = &mut labelled.job;
         (shown.state, shown.attempts, shown.due_ms) = (state, one.deliveries, due_ms);
         shown.put_ms = wall_ms(self.segments[one.segment].put_at_ms(one.sequence), now);
@@ -87,6 +73,16 @@ impl Store {
             shown.state = State::Cancelling;
         }
         labelled
+    }
+
+    /// Returns the labels of the job in a slot of a queue's table.
+    pub(super) fn label_of<'a>(&'a self, queue: &'a Queue, slot: u32) -> Label<'a> {
+        let jobs = queue.known_jobs().expect("it has this job");
+        if jobs[slot].state.is_finished() {
+            return jobs.label(slot);
+        }
+        let one = queue.message(&self.segments, jobs[slot].sequence);
+        Label::of(&self.segments.traits_of(&one.expect("a job ends with its message")))
     }
 
     /// Refuses a job of another user as if there were none.
@@ -115,6 +111,10 @@ impl Store {
             return Ok(shown);
         }
         let has_others = found.groups.len() > 1;
+        let mut labels = Vec::new();
+        self.label_of(found, self.find_slot(queue, id)?.1).write(&mut labels);
+        let (label, _) = Label::read(&labels).expect("they were just written");
+        self.catalog.at_mut(slot).jobs().replace_letters(&label, &mut self.segments.changes);
         if shown.state == State::Running {
             let jobs = self.catalog.at_mut(slot).jobs();
             jobs.mark(job.id, noted::CANCELLED, &mut self.segments.changes);
@@ -125,6 +125,7 @@ impl Store {
             self.announce_watched(queue);
             return self.job(queue, id, now);
         }
+        let found = self.catalog.at(slot);
         let one = self.standing(found, group, job.sequence, now).one;
         // A removal for all groups visits all messages that wait for their keys.
         let is_blocked = !has_others
@@ -145,23 +146,22 @@ impl Store {
         Ok(shown)
     }
 
-    /// Replays the dead letter of a job, or ends its delay.
+    /// Replays the dead letters of a job, and ends its delay.
     pub fn retry_job(
         &mut self,
         queue: QueueId,
         id: &str,
         now: Now,
     ) -> Result<LabelledJob, Rejection> {
-        let ((found, job, group), slot) = (self.find_job(queue, id)?, queue.slot() as u32);
+        let (shown, slot) = (self.job(queue, id, now)?, queue.slot() as u32);
+        let replayed = self.replay_letters(queue, id, now)?;
+        if shown.state.is_finished() {
+            let group = replayed.ok_or(if shown.replaced { REPLACED } else { NO_MESSAGE })?;
+            return Ok(self.replayed_job(queue, id, group, now));
+        }
+        // The replay may have pushed it out of a full queue.
+        let (found, job, group) = self.find_job(queue, id)?;
         if job.state.is_finished() {
-            let (dead_letters, one) = self.dead_letter_of(found, &job, id)?.ok_or(NO_MESSAGE)?;
-            if !self.segments.is_ready(&one) {
-                return Err(COLD);
-            }
-            let copy = self.segments[one.segment].record(one.offset).to_vec();
-            let (dead_letter, _) = record::first(&copy).expect("a stored record is whole");
-            self.put_moved(queue, &dead_letter, Return { redrive: true, to_origin: true }, now)?;
-            self.remove(dead_letters, [one.sequence].into_iter())?;
             return self.job(queue, id, now);
         }
         let Standing { one, state, .. } = self.standing(found, group, job.sequence, now);
@@ -184,71 +184,6 @@ impl Store {
         self.job(queue, id, now)
     }
 
-    /// Forgets a finished job, and deletes its dead letter.
-    pub fn delete_job(
-        &mut self,
-        queue: QueueId,
-        id: &str,
-        now: Now,
-    ) -> Result<LabelledJob, Rejection> {
-        let (shown, (found, job, _)) = (self.job(queue, id, now)?, self.find_job(queue, id)?);
-        if !job.state.is_finished() {
-            return Err(UNFINISHED);
-        }
-        if let Some((dead_letters, one)) = self.dead_letter_of(found, &job, id)? {
-            self.remove(dead_letters, [one.sequence].into_iter())?;
-        }
-        self.catalog.get_mut(queue)?.jobs().mark(
-            job.id,
-            noted::FORGOTTEN,
-            &mut self.segments.changes,
-        );
-        Ok(shown)
-    }
-
-    /// Begins to retry or delete a dead job whose letter may have been moved. Returns false if
-    /// there is no such job. Otherwise the answer to `origin` follows.
-    pub fn follow_letter(
-        &mut self,
-        queue: QueueId,
-        id: &str,
-        deletes: bool,
-        origin: Origin,
-        now: Now,
-    ) -> Result<bool, Rejection> {
-        let (found, job, group) = self.find_job(queue, id)?;
-        let is_near = || matches!(self.dead_letter_of(found, &job, id), Ok(Some(_)));
-        if job.state != State::Dead || is_near() {
-            return Ok(false);
-        }
-        let group = found.groups.at(group).name().to_owned();
-        let job = DeadJob { id: id.to_owned(), group, died_ms: job.ended_ms };
-        self.reach_letter(queue, job, deletes, origin, now).map(|()| true)
-    }
-
-    /// Returns the reply to such a request, after the move that has searched the letter.
-    pub(crate) fn finish_with_letter(
-        &mut self,
-        queue: QueueId,
-        plan: &Plan,
-        result: Moved,
-        now: Now,
-    ) -> Result<String, Rejection> {
-        let DeadJob { id, died_ms, .. } = plan.filter.job.as_ref().expect("it was for a job");
-        let job = self.job(queue, id, now)?;
-        match result.moved {
-            0 if result.state != MoveState::Completed => Err(MOVE_UNFINISHED),
-            0 if plan.has_missed => Err(LETTER_LEASED),
-            0 if result.refused > 0 => Err(LETTER_REFUSED),
-            // Another request may have retried it meanwhile.
-            0 if !plan.deletes && job.state.is_finished() => Err(NO_MESSAGE),
-            _ if plan.deletes && job.ended_ms == Some(*died_ms) => self.delete_job(queue, id, now),
-            0 if plan.deletes => Err(UNFINISHED),
-            _ => Ok(job),
-        }
-        .map(|job| to_json(&job))
-    }
-
     /// Returns a job with its queue, and the index of the group in which it is followed.
     pub(crate) fn find_job(
         &self,
@@ -260,11 +195,15 @@ impl Store {
         Ok((queue, jobs[slot], jobs.group))
     }
 
-    fn find_slot(&self, queue: QueueId, id: &str) -> Result<(&Queue, u32), Rejection> {
+    /// Returns the slot of the latest job with an id, or else that of another of its letters.
+    pub(super) fn find_slot(&self, queue: QueueId, id: &str) -> Result<(&Queue, u32), Rejection> {
         record::check_label(id.as_bytes())?;
         let queue = self.catalog.get(queue)?;
-        let slot = queue.known_jobs().and_then(|jobs| jobs.find(jobs.hash(id.as_bytes())));
-        let slot = slot.filter(|slot| self.is_known(queue, *slot));
+        let slot = queue.known_jobs().and_then(|jobs| {
+            let hash = jobs.hash(id.as_bytes());
+            let latest = jobs.find(hash).filter(|slot| self.is_known(queue, *slot));
+            latest.or_else(|| self.other_letters(queue, hash).next())
+        });
         Ok((queue, slot.ok_or_else(|| queue.missing_job())?))
     }
 
@@ -274,25 +213,7 @@ impl Store {
             (queue.known_jobs().expect("it has this job"), self.segments.changes.now());
         let job = &jobs[slot];
         let is_untracked = job.state == State::Dead && (job.is_kept || jobs.track_ms == 0);
-        !is_untracked || self.has_letter(queue, job, now)
-    }
-
-    /// Returns the dead letter of a job and its queue. Refuses one that cannot be removed now.
-    fn dead_letter_of(
-        &self,
-        queue: &Queue,
-        job: &Job,
-        id: &str,
-    ) -> Result<Option<(QueueId, Piece)>, Rejection> {
-        let dead_letters = self.dead_letter_queue(queue).filter(|_| job.state == State::Dead);
-        let Some(dead_letters) = dead_letters else { return Ok(None) };
-        // The dead-letter queue may have been replaced, and its sequences with it.
-        let is_it = |one: &Piece| self.segments.traits_of(one).id() == Some(id.as_bytes());
-        let one = dead_letters.message(&self.segments, job.sequence).filter(is_it);
-        if one.is_some() && dead_letters.removable(&self.segments, &[job.sequence]).is_empty() {
-            return Err(LETTER_LEASED);
-        }
-        Ok(one.map(|one| (dead_letters.id, one)))
+        !is_untracked || self.has_letter(queue, slot, now)
     }
 
     pub(super) fn standing(

@@ -1,17 +1,18 @@
 //! Gives the messages of a put their jobs, and follows the jobs that are leased.
 
-use ringway_jobs::words::State;
+use std::collections::BTreeMap;
+
 use ringway_protocol::limits::PAYLOAD_BYTES_MAX;
-use ringway_protocol::request::{Finish, Outcome, Put, Settle};
+use ringway_protocol::request::{Finish, Outcome, Put};
 use ringway_protocol::{QueueId, Records, Rejection, Tags};
 
 use super::repeats::Obstacle;
 use crate::clock::Now;
-use crate::limits::MOVED_LETTER_KEPT_MS;
-use crate::log::changes::job::Job;
 use crate::log::dead_letter::shortened;
+use crate::log::logs::{LOGS, priority_of};
 use crate::log::piece::Piece;
 use crate::state::control::jobs::{Jobs, noted};
+use crate::state::control::label::Label;
 use crate::state::control::tracking::{Putting, note_error};
 use crate::state::ending::Ending;
 use crate::state::groups::GroupSlot;
@@ -22,8 +23,6 @@ use crate::store::Store;
 
 /// Errors and progress are shortened to this many bytes.
 const NOTE_BYTES: usize = 1_000;
-/// Dead jobs whose letters one call looks for.
-const REVIEWED_PER_CALL_MAX: usize = 256;
 
 /// What a worker has reported about a job with an id.
 #[derive(Clone, Debug)]
@@ -31,6 +30,18 @@ pub struct Report {
     what: u8,
     number: u64,
     bytes: Box<[u8]>,
+}
+
+impl Report {
+    /// Returns the bytes that it adds to the log.
+    pub fn bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// Returns true unless it is an error or a report of progress.
+    pub fn is_result(&self) -> bool {
+        !matches!(self.what, noted::ERROR | noted::PROGRESS)
+    }
 }
 
 /// Gives the messages of a put their jobs.
@@ -110,19 +121,49 @@ impl Store {
                 .and_then(|records| self.store_placed(&Put { records, ..*put }, now, scratch));
             stored.map_err(Obstacle::Refused)
         });
-        let jobs = self.catalog.at_mut(slot).jobs();
         if outcome.is_ok() {
-            let what = if group.is_some() { noted::REPLAYED } else { noted::FORGOTTEN };
-            for (id, sequence) in &claims.reused {
-                jobs.mark(*id, what, &mut self.segments.changes);
-                jobs.add(*id, *sequence);
-            }
+            self.reuse_ids(put, &claims.reused, next, now);
         } else {
+            let jobs = self.catalog.at_mut(slot).jobs();
             claims.added.iter().for_each(|slot| jobs.remove(*slot));
         }
         scratch.claims = claims;
         self.watch_control(slot, now);
         outcome
+    }
+
+    /// Gives the ids of finished jobs to the messages of a put, which have these sequences. A new
+    /// job replaces the dead letters of the same job. `next` has the sequences before the put.
+    fn reuse_ids(
+        &mut self,
+        put: &Put<'_>,
+        reused: &BTreeMap<u128, u64>,
+        next: [u64; LOGS],
+        now: Now,
+    ) {
+        let slot = put.queue.slot() as u32;
+        let is_replay = matches!(self.controlled.putting, Putting::Replayed(_));
+        for (id, sequence) in reused {
+            let is_revived = is_replay && !self.controlled.returns_other_letter;
+            if !is_revived {
+                self.keep_letter(slot, *id, now);
+            }
+            let jobs = self.catalog.at_mut(slot).jobs();
+            let what = if is_revived { noted::REPLAYED } else { noted::FORGOTTEN };
+            jobs.mark(*id, what, &mut self.segments.changes);
+            jobs.add(*id, *sequence);
+        }
+        let jobs = self.catalog.at_mut(slot).jobs();
+        if jobs.has_other_letters() && !is_replay {
+            for record in put.records.iter().filter(|record| record.own_id().is_some()) {
+                let label = Label::of(&record);
+                // A duplicate replaces nothing, since other groups do not get it either.
+                let job = jobs.find(jobs.hash(label.id)).map(|slot| jobs[slot].sequence);
+                if job.is_some_and(|sequence| sequence >= next[priority_of(sequence)]) {
+                    jobs.replace_letters(&label, &mut self.segments.changes);
+                }
+            }
+        }
     }
 }
 
@@ -178,9 +219,7 @@ impl Store {
         {
             jobs.forget_excess(self.shortage, &mut self.segments.changes);
             // A result ends its job, and can then be forgotten.
-            if matches!(report.what, noted::ERROR | noted::PROGRESS)
-                && jobs.has_too_many_notes(self.shortage)
-            {
+            if !report.is_result() && jobs.has_too_many_notes(self.shortage) {
                 return;
             }
             jobs.note(
@@ -245,56 +284,6 @@ impl Store {
         }
         if piece.count > 0 {
             self.end_unleased(GroupSlot { slot, group }, piece, end);
-        }
-    }
-}
-
-/// Keeps dead jobs for as long as their letters exist.
-impl Store {
-    /// Returns false if the letter of a dead job is gone, as far as this store can tell.
-    pub(crate) fn has_letter(&self, queue: &Queue, job: &Job, now: Now) -> bool {
-        if job.is_moving || queue.trail().is_some_and(|it| !it.former_names.is_empty()) {
-            return now.wall_ms < job.ended_ms + MOVED_LETTER_KEPT_MS;
-        }
-        let renamed = || self.catalog.get(queue.dead_letters?).ok();
-        let letters = self.dead_letter_queue(queue).into_iter().chain(renamed());
-        let ids = letters.filter_map(|it| {
-            self.segments.traits_of(&it.message(&self.segments, job.sequence)?).id()
-        });
-        queue.known_jobs().is_some_and(|jobs| ids.into_iter().any(|id| jobs.hash(id) == job.id))
-    }
-
-    /// Forgets some dead jobs whose letters are gone. Returns true if it has found any.
-    pub(crate) fn review_letters(&mut self, slot: u32, now: Now) -> bool {
-        let Some(jobs) = self.catalog.at_mut(slot).jobs_in(None) else { return false };
-        let (slots, queue) = (jobs.next_to_review(REVIEWED_PER_CALL_MAX), self.catalog.at(slot));
-        let kept = slots.into_iter().filter_map(|slot| Some(queue.known_jobs()?[slot]));
-        let gone = Vec::from_iter(kept.filter(|job| !self.has_letter(queue, job, now)));
-        let jobs = self.catalog.at_mut(slot).jobs();
-        gone.iter().for_each(|job| jobs.mark(job.id, noted::FORGOTTEN, &mut self.segments.changes));
-        !gone.is_empty()
-    }
-
-    /// Notes for their jobs that dead letters leave `NAME.dead` by a move.
-    pub(crate) fn note_letters_moved(&mut self, moved: &Settle<'_>) {
-        let Ok(base) = self.base_of(moved.queue) else { return };
-        let Some(lease) = self.leases.slot(moved.lease) else { return };
-        let jobs = self.catalog.at_mut(base.slot() as u32).jobs_in(None);
-        let Some(jobs) = jobs.filter(|_| self.segments.changes.allow_owners()) else { return };
-        let (lease, mut pieces) = (&self.leases[lease], Vec::new());
-        for range in moved.ranges.iter().filter(|it| lease.has_unsettled(it.first, it.count)) {
-            lease.pieces_of(&self.segments, &[(range.first, range.count)], &mut pieces);
-            for piece in pieces.drain(..) {
-                self.segments.slots[piece.segment].for_each_traits(piece, |one, traits| {
-                    let job =
-                        traits.id().and_then(|id| jobs.find(jobs.hash(id))).map(|it| jobs[it]);
-                    if let Some(job) =
-                        job.filter(|it| (it.state, it.sequence) == (State::Dead, one.sequence))
-                    {
-                        jobs.mark(job.id, noted::MOVED_ON, &mut self.segments.changes);
-                    }
-                });
-            }
         }
     }
 }

@@ -323,6 +323,11 @@ impl Changes {
         !self.journal.has_room() && self.is_stored(queue)
     }
 
+    /// Returns true if not even errors and short results have room.
+    pub fn lacks_last_room(&mut self, queue: u32) -> bool {
+        !self.journal.has_last_room() && self.is_stored(queue)
+    }
+
     /// Returns true if some host of the cluster does not know the changes of job control.
     pub fn has_old_readers(&self) -> bool {
         self.journal.has_old_readers()

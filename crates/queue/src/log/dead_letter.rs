@@ -226,6 +226,11 @@ pub struct LastError {
 }
 
 impl LastError {
+    /// Returns the error without its traceback.
+    pub fn sentence(&self) -> &str {
+        &self.error
+    }
+
     /// Copies as much of an error as fits into a dead letter.
     pub fn of(failed: &Failed<'_>) -> Self {
         let traceback =

@@ -12,6 +12,9 @@ pub const JOBS_FORMAT: u16 = 7;
 /// The first one with the attempts of pools, the labels of outcomes, and owners.
 pub const OWNERS_FORMAT: u16 = 9;
 
+/// A result or error of up to so many bytes is short.
+const SHORT_BYTES: usize = 4 << 10;
+
 /// The positions of the last change of a shard and of its last committed change.
 ///
 /// Invariant: `committed <= appended`.
@@ -23,6 +26,8 @@ pub struct Journal {
     format: Cell<Option<u32>>,
     /// The bytes of dead letters for which the log has room in this turn, if it has said so.
     room_bytes: Cell<Option<usize>>,
+    /// The same for errors and short results, which get room for longer.
+    last_room_bytes: Cell<Option<usize>>,
 }
 
 impl Journal {
@@ -53,25 +58,33 @@ impl Journal {
         self.committed.set(position.max(self.committed.get()));
     }
 
-    /// Sets the bytes of dead letters that may be recorded until the next call. Unlike a put, a
-    /// dead letter cannot be refused, so it waits for room.
+    /// Sets the bytes that the ends of jobs may record until the next call: dead letters and long
+    /// results, and errors and short results. Unlike puts, they wait for room.
     #[inline]
-    pub fn set_room(&self, bytes: usize) {
+    pub fn set_room(&self, [bytes, last_bytes]: [usize; 2]) {
         self.room_bytes.set(Some(bytes));
+        self.last_room_bytes.set(Some(last_bytes));
     }
 
-    /// Returns true if some of these bytes are left.
+    /// Returns true if there is room for a dead letter.
     pub(crate) fn has_room(&self) -> bool {
         self.room_bytes.get() != Some(0)
     }
 
-    /// Uses some of them for the result of a job. Returns false if none are left.
+    pub(crate) fn has_last_room(&self) -> bool {
+        self.last_room_bytes.get() != Some(0)
+    }
+
+    /// Uses room for a result or an error. Returns false if there is none.
     pub fn claim_room(&self, bytes: usize) -> bool {
-        self.has_room().then(|| self.use_room(bytes)).is_some()
+        let has_room = if bytes <= SHORT_BYTES { self.has_last_room() } else { self.has_room() };
+        has_room.then(|| self.use_room(bytes)).is_some()
     }
 
     pub(crate) fn use_room(&self, bytes: usize) {
-        self.room_bytes.update(|room| room.map(|room| room.saturating_sub(bytes)));
+        for room in [&self.room_bytes, &self.last_room_bytes] {
+            room.update(|room| room.map(|room| room.saturating_sub(bytes)));
+        }
     }
 
     /// Returns true while a member of the cluster may run a program that cannot read the changes

@@ -26,6 +26,7 @@ use crate::log::logs::{SCHEDULED, priority_of, turned};
 use crate::log::piece::{Piece, Position};
 use crate::log::segment::NO_KEY;
 use crate::log::segments::Segments;
+use crate::state::delayed::PENDING_NS;
 use crate::state::groups::Group;
 use crate::state::keys::KeyStates;
 use crate::state::queue::Queue;
@@ -329,6 +330,7 @@ impl Queue {
     fn show_delayed(&self, group: usize, from: u64, page: &mut Page<'_>) -> Result<(), u64> {
         let Some(delayed) = self.groups.at(group).delayed.as_deref() else { return Ok(()) };
         delayed.from(from).try_for_each(|(piece, due_ns)| {
+            let due_ns = if due_ns == PENDING_NS { delayed.retry_ns } else { due_ns };
             let due_ms = page.wall_ms(due_ns / 1_000_000);
             page.add(*piece, from, Some(due_ms))
         })

@@ -14,7 +14,10 @@ use ringway_protocol::request::Put;
 use ringway_protocol::{Attribute, QueueId, Record, Records, Rejection, record};
 
 use crate::clock::Now;
-use crate::log::dead_letter::{DEAD_LETTER_HEADERS, LastError, QUEUE_HEADER, begins_death, deaths};
+use crate::log::dead_letter::{
+    DEAD_LETTER_HEADERS, Death, LastError, QUEUE_HEADER, begins_death, deaths,
+};
+use crate::state::control::jobs::noted;
 use crate::state::control::tracking::Putting;
 use crate::state::groups::GroupSlot;
 use crate::state::placements::Stored;
@@ -36,18 +39,26 @@ impl Store {
         how: Return,
         now: Now,
     ) -> Result<(), Rejection> {
-        let group = self.group_of_return(target, record, how)?;
-        if group.is_some() && self.catalog.get_mut(target)?.jobs_in(group).is_none() {
-            self.check_not_cancelled(target, record)?;
-        }
+        let death = self.death_in(target, record, how)?;
+        let groups = &self.catalog.get(target)?.groups;
+        let group = death.group.map(|group| groups.named(group)).transpose()?;
+        let other = self.check_return(target, record, death)?;
         let mut copy = Vec::new();
         let name = self.name(target)?;
         let there = deaths(record).zip(1..).filter(|(death, _)| death.queue == Some(name));
         let undone = there.last().map_or(usize::MAX, |(_, deaths)| deaths);
         rewrite(record, if how.redrive { undone } else { 0 }, &mut copy);
         self.controlled.is_redriving = how.redrive;
+        self.controlled.returns_other_letter = other.is_some();
         let outcome = self.put_for_group(target, group, &copy, now);
-        self.controlled.is_redriving = false;
+        (self.controlled.is_redriving, self.controlled.returns_other_letter) = (false, false);
+        if let Some(id) = other.filter(|_| outcome.is_ok()) {
+            self.catalog.get_mut(target)?.jobs().mark(
+                id,
+                noted::FORGOTTEN,
+                &mut self.segments.changes,
+            );
+        }
         if let Some((stored, _)) = record::first(&copy).filter(|_| outcome.is_ok()) {
             for origin in deaths(&stored).filter_map(|death| death.queue) {
                 self.note_origin(target.slot() as u32, origin);
@@ -56,21 +67,19 @@ impl Store {
         outcome
     }
 
-    /// Returns the index of the only group that gets a moved message, or `None` if all groups get
-    /// it.
-    fn group_of_return(
+    /// Returns the death that a message undoes by its move, which is empty if there is none. Only
+    /// the group of that death gets the message.
+    fn death_in<'a>(
         &self,
         target: QueueId,
-        record: &Record<'_>,
+        record: &Record<'a>,
         how: Return,
-    ) -> Result<Option<usize>, Rejection> {
+    ) -> Result<Death<'a>, Rejection> {
         let queue = self.catalog.get(target)?;
         // A redrive can pass over the queues in which the letter has died since.
         let mut known = deaths(record).take(if how.redrive { usize::MAX } else { 1 });
         let death = known.find(|it| it.queue == Some(queue.name.as_str()));
-        let death = death.or_else(|| deaths(record).next().filter(|_| how.to_origin));
-        let group = death.and_then(|it| it.group);
-        group.map(|group| queue.groups.named(group)).transpose()
+        Ok(death.or_else(|| deaths(record).next().filter(|_| how.to_origin)).unwrap_or_default())
     }
 
     /// Stores one message for one group, or for all groups if `group` is `None`.

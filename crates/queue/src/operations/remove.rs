@@ -225,11 +225,10 @@ impl Queue {
             return false;
         }
         let key = segments[slot].key_of(sequence);
-        if key != NO_KEY {
-            group.keys.finish(key);
-            if let Some(next) = group.keys.release_one(key, sequence, segments) {
-                self.logs.of_mut(next.sequence).cursors.at_mut(index).give_back(next);
-            }
+        if key != NO_KEY
+            && let Some(next) = group.keys.finish_claimed(key, sequence, segments)
+        {
+            self.logs.of_mut(next.sequence).cursors.at_mut(index).give_back(next);
         }
         true
     }

@@ -1,7 +1,8 @@
 //! Ends the delivery of leased messages: they are acknowledged here, come back in `returning`, or
-//! become dead letters in `dying`.
+//! become dead letters in `dying` and `pending`.
 
 pub(crate) mod dying;
+mod pending;
 pub(crate) mod returning;
 
 use ringway_protocol::limits::NAME_BYTES_MAX;
@@ -354,6 +355,7 @@ impl Store {
                 // The pauses differ, which parts a job that ends its pool from the other jobs.
                 let pause_ms =
                     (piece.deliveries > 1).then(|| self.pause_ms(holder.slot, piece.deliveries));
+                self.note_abandoned(holder, &piece, attempts_max);
                 self.come_back(holder, piece, pause_ms, attempts_max, now);
             }
             End::Retried(delay_ms, now) => self.return_after(holder, piece, delay_ms, now),

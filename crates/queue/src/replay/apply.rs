@@ -600,7 +600,12 @@ impl Queue {
         let Self { logs, groups, .. } = self;
         let holder = groups.at_mut(group);
         let leased = leases.of_group(holder.leases).flat_map(|it| it.unsettled_pieces(segments));
-        let delayed = holder.delayed.iter().flat_map(|it| it.from(0)).map(|(piece, _)| *piece);
+        for (piece, _) in holder.delayed.iter().flat_map(|it| it.pending_from(0)) {
+            for sequence in piece.sequence..piece.end() {
+                holder.keys.note_passed(segments[piece.segment].key_of(sequence), sequence);
+            }
+        }
+        let delayed = holder.delayed.iter().flat_map(|it| it.unended());
         let mut passed = Vec::from_iter(leased.chain(delayed).map(|piece| (piece, true)));
         for priority in logs.urgent_first() {
             let cursor = logs.at_mut(priority).cursors.at_mut(group);

@@ -10,6 +10,9 @@ use crate::log::dead_letter::Reason;
 use crate::log::piece::Piece;
 use crate::log::segments::Segments;
 
+/// The time until which messages with [pending](crate::operations::settle) letters are delayed.
+pub(crate) const PENDING_NS: u64 = 1 << 63;
+
 /// Adjacent messages that are delayed until the same time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DelayedPiece {
@@ -52,6 +55,9 @@ pub(crate) struct Delayed {
     pub(crate) messages: u64,
     /// The armed timer and its time. There is one while any message is delayed.
     pub(crate) timer: Option<(u64, TimerId)>,
+    /// When pending letters are tried again, and from which sequence on.
+    pub(crate) retry_ns: u64,
+    pub(crate) retry_from: u64,
 }
 
 impl Delayed {
@@ -82,7 +88,26 @@ impl Delayed {
 
     /// Returns the time of the earliest check.
     pub(crate) fn next_wake_ns(&self) -> Option<u64> {
-        self.wakes.first().map(|(wake_ns, _)| *wake_ns)
+        let (wake_ns, _) = *self.wakes.first()?;
+        Some(if self.has_pending() { wake_ns.min(self.retry_ns) } else { wake_ns })
+    }
+
+    pub(crate) fn has_pending(&self) -> bool {
+        self.wakes.last().is_some_and(|(wake_ns, _)| *wake_ns == PENDING_NS)
+    }
+
+    /// Returns true if the letter of a message is pending.
+    pub(crate) fn is_pending(&self, sequence: u64) -> bool {
+        self.pending_from(sequence).next().is_some_and(|(piece, _)| piece.sequence <= sequence)
+    }
+
+    /// Returns the pieces with pending letters that end after `sequence`, in order.
+    pub(crate) fn pending_from(&self, sequence: u64) -> impl Iterator<Item = (Piece, Reason)> {
+        let first = self.pieces.range(..=sequence).next_back().map_or(sequence, |(at, _)| *at);
+        let entries = self.wakes.range((PENDING_NS, first)..).map(|(_, at)| &self.pieces[at]);
+        entries
+            .filter(move |entry| entry.piece.end() > sequence)
+            .filter_map(|entry| Some((entry.piece, entry.dead_letter_reason?)))
     }
 
     /// Removes and returns the entry with the earliest check, if it is due.
@@ -125,6 +150,11 @@ impl Delayed {
             let may_expire = entry.wake_ns < entry.due_ns;
             (entry.piece, (entry.due_ns, may_expire, entry.dead_letter_reason))
         })
+    }
+
+    /// Returns the pieces whose letters are not pending.
+    pub fn unended(&self) -> impl Iterator<Item = Piece> {
+        self.pieces.values().filter(|it| it.due_ns != PENDING_NS).map(|it| it.piece)
     }
 
     /// Returns the pieces that end after `sequence`, in order, each with the time at which its

@@ -230,9 +230,10 @@ impl Queue {
                 continue;
             }
             let states = &mut self.groups.at_mut(group).keys;
-            states.finish(*slot);
             let sequence = segment.first_sequence + u64::from(index);
-            if claimed && let Some(next) = states.release_one(*slot, sequence, segments) {
+            if !claimed {
+                states.finish(*slot);
+            } else if let Some(next) = states.finish_claimed(*slot, sequence, segments) {
                 // The next message with this key may have another priority.
                 self.logs.of_mut(next.sequence).cursors.at_mut(group).give_back(next);
             }
@@ -439,6 +440,8 @@ pub(crate) struct KeyStates {
     /// For some keys, a place near which a move has taken or returned a message. Without these, a
     /// move would pass all earlier messages of a key for each one.
     hints: Vec<u32>,
+    /// The sequences of messages with pending letters. Their keys do not count them.
+    passed: BTreeSet<u64>,
 }
 
 impl Nothing for KeyStates {
@@ -451,6 +454,7 @@ impl Nothing for KeyStates {
         followers: BTreeSet::new(),
         recent: VecDeque::new(),
         hints: Vec::new(),
+        passed: BTreeSet::new(),
     };
 }
 
@@ -470,6 +474,33 @@ impl KeyStates {
         let state = self.states.known(slot);
         state.needed -= 1;
         self.blocked_messages -= u64::from(state.needed > 0 && !self.are_ignored);
+    }
+
+    /// Like [`KeyStates::finish`] and [`KeyStates::release_one`], for a message in flight.
+    #[inline]
+    pub fn finish_claimed(
+        &mut self,
+        slot: u32,
+        sequence: u64,
+        segments: &Segments,
+    ) -> Option<Piece> {
+        if !self.passed.is_empty() && self.passed.remove(&sequence) {
+            return None;
+        }
+        self.finish(slot);
+        self.release_one(slot, sequence, segments)
+    }
+
+    /// Like [`KeyStates::finish_claimed`], for a message that stays until its letter has room.
+    pub fn let_pass(&mut self, slot: u32, sequence: u64, segments: &Segments) -> Option<Piece> {
+        let next = (slot != NO_KEY).then(|| self.finish_claimed(slot, sequence, segments))?;
+        self.note_passed(slot, sequence);
+        next
+    }
+
+    /// Notes that the key of a message does not count it.
+    pub fn note_passed(&mut self, slot: u32, sequence: u64) {
+        self.passed.extend(Some(sequence).filter(|_| slot != NO_KEY));
     }
 
     /// Returns true if a message with this key is in flight, or is the next one to be delivered.

@@ -179,7 +179,7 @@ impl Turn<'_> {
             },
             |_| 0,
         );
-        let stops = withdraws && self.instance.origin().stops;
+        let stops = withdraws && (step.stops || self.instance.origin().stops);
         let question = Question {
             message,
             fingerprint,

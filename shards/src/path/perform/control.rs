@@ -205,8 +205,8 @@ impl Performer {
         };
         let may_put = self.may_add_to(queue);
         let name = self.name_of(queue).unwrap_or_default();
-        let may_run = |owner: Option<&str>, bytes| {
-            may_put?;
+        let may_run = |owner: Option<&str>, bytes: Option<usize>| {
+            bytes.map_or(Ok(()), |_| may_put)?;
             pay_for_run(&self.gate, owner, &name, bytes)
         };
         let runs = self.stores.of(queue).run_due_schedules(queue, &may_run, self.now);

@@ -127,7 +127,19 @@ impl Performer {
             }
             Outcome::Done(_) | Outcome::Progress(_) => End::Acknowledge,
         };
-        let report = self.stores.get(queue).report_of(&finish, self.now);
+        let mut report = self.stores.get(queue).report_of(&finish, self.now);
+        if let Some(noted) = report.as_ref().filter(|_| is_leased && user != UserId::PROCESS)
+            && let Some(why) = self.not_stored.filter(|it| it.code == Code::ResourceExhausted)
+            && self.stores.get(queue).is_recorded(queue)
+            && noted.bytes() > 0
+            && !self.stores.journal().claim_room(noted.bytes())
+        {
+            // It would use the room that acknowledgements and purges need.
+            if noted.is_result() {
+                return Err(why);
+            }
+            report = None;
+        }
         let mut ending = Ending { queue, lease, range, end, report, may_miss: true };
         let Some(caller) = self.stores.get(queue).caller(&finish) else {
             return Ok((None, ending));

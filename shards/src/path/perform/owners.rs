@@ -8,6 +8,7 @@ use ringway_workflows::Refused;
 
 use super::Performer;
 use crate::origin::UserId;
+use crate::queue::OWNER_REFUSED;
 use crate::users::Gate;
 
 impl Performer {
@@ -59,15 +60,13 @@ pub(super) fn pay_for_run(
     gate: &Gate,
     owner: Option<&str>,
     queue: &str,
-    bytes: usize,
+    bytes: Option<usize>,
 ) -> Result<(), Refused> {
     let Some(name) = owner.filter(|_| gate.has_users()) else { return Ok(()) };
     let user = gate.user_named(owner);
     if !gate.may(user, Permission::Put, queue) {
-        let sentence = format!(
-            "its owner {name} may no longer put into the queue: set it again as another user"
-        );
+        let sentence = format!("its owner {name} {OWNER_REFUSED}");
         return Err(Refused { code: Code::Forbidden, sentence });
     }
-    Ok(gate.pay(user, 1, bytes)?)
+    Ok(bytes.map_or(Ok(()), |bytes| gate.pay(user, 1, bytes))?)
 }

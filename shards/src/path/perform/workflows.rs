@@ -122,7 +122,7 @@ impl Performer {
             Ask::Define(text) => {
                 self.may_add_to(queue)?;
                 let definition = Definition::parse(text);
-                if !knows_origins && definition.as_ref().is_ok_and(Definition::has_tasks) {
+                if !knows_origins && definition.as_ref().is_ok_and(Definition::has_new_settings) {
                     return Err(OLD_HOSTS);
                 }
                 let mut queues = definition.iter().flat_map(Definition::queues);

@@ -54,7 +54,7 @@ pub(super) struct Growth {
     is_due: AtomicBool,
     steps: AtomicU64,
     behind_bytes_max: AtomicUsize,
-    moved_bytes_max: AtomicUsize,
+    moved_bytes_max: [AtomicUsize; 2],
     /// Whether all logs are quiet, and the bytes in the current files of those that are.
     is_quiet: AtomicBool,
     quiet_bytes: AtomicU64,
@@ -71,7 +71,7 @@ impl Default for Growth {
             is_due: AtomicBool::new(false),
             steps: AtomicU64::new(0),
             behind_bytes_max: AtomicUsize::new(LOG_BEHIND_BYTES_MAX),
-            moved_bytes_max: AtomicUsize::new(LOG_BEHIND_BYTES_MAX),
+            moved_bytes_max: [LOG_BEHIND_BYTES_MAX; 2].map(AtomicUsize::new),
             is_quiet: AtomicBool::new(true),
             quiet_bytes: AtomicU64::new(0),
             thread: OnceLock::new(),
@@ -165,12 +165,13 @@ impl Archive {
         self.growth.behind_bytes_max.load(Relaxed)
     }
 
-    /// Returns up to how many waiting bytes a log accepts dead letters. They may use the room that
-    /// puts have left, since a checkpoint frees their originals. They leave half of the reserve to
-    /// takes, acknowledgements and purges.
+    /// Returns up to how many waiting bytes a log accepts dead letters, and short answers to
+    /// callers. They may use the room that puts have left, since a checkpoint frees their originals.
+    /// Letters leave half of the reserve, and answers a quarter, to takes, acknowledgements and
+    /// purges.
     #[inline]
-    pub(crate) fn moved_bytes_max(&self) -> usize {
-        self.growth.moved_bytes_max.load(Relaxed)
+    pub(crate) fn moved_bytes_max(&self) -> [usize; 2] {
+        self.growth.moved_bytes_max.each_ref().map(|bytes| bytes.load(Relaxed))
     }
 
     /// Names the doorbells of the shards, which are rung when their logs can continue.
@@ -453,11 +454,17 @@ impl Archive {
         state.loses_freed_room &= room.free_bytes == 0;
         let behind_bytes_max = room.behind_bytes_max(busy(state), self.budget());
         self.growth.behind_bytes_max.store(behind_bytes_max, Relaxed);
-        let kept =
-            self.wanted_log_reserve() / 2 + borrowed_before.map_or(0, |it| it.max(borrowed()));
-        let left = (room.free_bytes + self.log_reserve_bytes()).saturating_sub(kept);
-        let share = if state.failure.is_some() { 0 } else { left / 2 / busy(state).max(1) as u64 };
-        self.growth.moved_bytes_max.store(share.min(behind_bytes_max as u64) as usize, Relaxed);
+        let (wanted, reserve) = (self.wanted_log_reserve(), self.log_reserve_bytes());
+        let owed = borrowed_before.map_or(0, |it| it.max(borrowed()));
+        let left = |kept| (room.free_bytes + reserve).saturating_sub(kept + owed);
+        let (letters, answers) = match state.failure {
+            None => (left(wanted / 2), left(wanted / 4).max(reserve.saturating_sub(wanted / 4))),
+            Some(_) => (0, reserve.saturating_sub(wanted / 4)),
+        };
+        for (most, left) in self.growth.moved_bytes_max.iter().zip([letters, answers]) {
+            let share = left / 2 / busy(state).max(1) as u64;
+            most.store(share.min(behind_bytes_max as u64) as usize, Relaxed);
+        }
         let to_resume = borrowed_before.map_or(0, |before| margin / 8 + before.max(borrowed()));
         let is_short = room.free_bytes < margin + to_resume;
         let missing = state.logs.values().find_map(|log| log.missing.as_ref());

@@ -83,6 +83,12 @@ class JobDetails:
     task: str | None = None
     owner: str | None = None
     """The name of its producer, if that user has only the permission to put."""
+    group: str | None = None
+    """The group in which it has this state, if its queue has several."""
+    replaced: bool = False
+    """Whether it is dead and cannot run again, because it was cancelled or put anew."""
+    other_letters: int = 0
+    """How many more dead letters have its id, up to 100. It is 0 in lists."""
 
     @property
     def finished(self) -> bool:
@@ -144,6 +150,9 @@ def read_job(fields: dict[str, Any]) -> JobDetails:
         fields.get("dropped_result_bytes"),
         fields.get("task"),
         fields.get("owner"),
+        fields.get("group"),
+        fields.get("replaced", False),
+        fields.get("other_letters", 0),
     )
 
 

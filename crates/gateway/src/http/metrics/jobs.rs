@@ -33,6 +33,13 @@ pub fn write(text: &mut String, queues: &[(&str, &Summary)]) {
             add(text, format_args!("{name}{{queue=\"{queue}\",limit=\"{limit}\"}} 1\n"));
         }
     }
+    let name = "ringway_queue_dead_letter_target";
+    describe(text, name, "gauge", "1 for the queue to which dead letters move on.");
+    for (queue, summary) in queues {
+        if let Some(target) = &summary.dead_letters {
+            add(text, format_args!("{name}{{queue=\"{queue}\",target=\"{target}\"}} 1\n"));
+        }
+    }
     for (name, help, value) in OF_SCHEDULES {
         describe(text, name, if name.ends_with("_total") { "counter" } else { "gauge" }, help);
         for (queue, summary) in queues.iter().filter(|(_, summary)| summary.schedules > 0) {

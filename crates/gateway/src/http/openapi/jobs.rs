@@ -131,6 +131,9 @@ fn job() -> ObjectBuilder {
         .mirrors::<Job>()
         .property("task", text())
         .property("owner", text().about("The user who has put it, if that user may only put."))
+        .property("group", text().about("The group that has this state, if there are several."))
+        .property("replaced", boolean().about("Whether it is dead, and was cancelled or put anew."))
+        .property("other_letters", unsigned().about("More dead letters with this id, up to 100."))
 }
 
 fn rule() -> ObjectBuilder {

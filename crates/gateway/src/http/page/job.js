@@ -91,7 +91,7 @@ async function showJob({ queue, id }) {
   const remove = acting(() => request("DELETE"), () => "The job was deleted.");
   const mayCancel = !ended && state !== "cancelling";
   showActions(
-    state === "dead" && button("Retry", act("POST", "retry")),
+    (state === "dead" ? !job.replaced : job.other_letters > 0) && button("Retry", act("POST", "retry")),
     job.due_ms && button("Run now", act("POST", "retry")),
     mayCancel && askingButton("Cancel", "Cancel this job?", act("POST", "cancel")),
     ended && askingButton("Delete", "Forget it, with its result or dead letter?", remove),
@@ -117,6 +117,9 @@ async function showJob({ queue, id }) {
     card("Progress", job.progress),
     card("Task", job.task),
     card("Owner", job.owner),
+    card("Group", job.group),
+    card("Replaced", job.replaced && "It was cancelled or put anew, and does not run again."),
+    card("Other dead letters", job.other_letters && String(job.other_letters)),
     card("Tenant", job.tenant ?? message?.tenant),
     card("Traceback", message && tracebackOf(message)),
     ...earlier,
@@ -132,7 +135,8 @@ const leaveOnly = (queue) => () => {
 
 /** Looks for the message of a job. That of a running job is found only among the first leases. */
 async function messageOf(queue, job) {
-  for (const state of PLACES[job.state] ?? []) {
+  // A dead job has no sequence while its letter waits for room.
+  for (const state of (job.sequence_text && PLACES[job.state]) ?? []) {
     // A cursor is a sequence. For ready messages, the bits of its priority are inverted.
     const cursor = String(BigInt(job.sequence_text) ^ (state === "ready" ? 7n << 60n : 0n));
     const wanted = state === "leased" ? { state, max: 1024 } : { state, cursor, max: 1 };

@@ -10,6 +10,11 @@ let order = { column: "Waiting", ascending: false };
 let shownQueues = [];
 /** For each queue: when each of its counters last grew. */
 let growths = new Map();
+/** For each queue whose dead letters move on: the queue that gets them. */
+let letterTargets = new Map();
+
+const lettersOf = (name) => letterTargets.get(name) ?? `${name}.dead`;
+const holdsLetters = (name) => name.endsWith(".dead") || [...letterTargets.values()].includes(name);
 
 function showSummary(before, now) {
   const shards = withRates("shard", before, now);
@@ -38,6 +43,8 @@ function judge(queues, now) {
   growths = new Map();
   const reached = now.samples.filter(({ name }) => name === "queue_limit_reached");
   const limits = new Map(reached.map(({ labels }) => [labels.queue, labels.limit]));
+  const moves = now.samples.filter(({ name }) => name === "queue_dead_letter_target");
+  letterTargets = new Map(moves.map(({ labels }) => [labels.queue, labels.target]));
   for (const queue of queues) {
     const { name, figures, rate } = queue;
     const grewAt = earlier.get(name) ?? {};
@@ -54,7 +61,7 @@ function findingOf({ name, figures, hasRates }, hasGrown) {
   if (paused) return paused;
   if (hasGrown("refused_total")) return "full: refuses messages";
   if (hasGrown("expired_leases_total")) return "leases run out: consumers are slow";
-  const isOld = figures.ready > 0 && figures.oldest_seconds > 60 && !name.endsWith(".dead");
+  const isOld = figures.ready > 0 && figures.oldest_seconds > 60 && !holdsLetters(name);
   if (isOld && hasRates && !figures.limited && !hasGrown("delivered_total")) {
     const hasConsumers = figures.waiting_takes + figures.subscriptions > 0;
     return hasConsumers ? "stuck" : "no consumer takes messages";
@@ -70,7 +77,7 @@ function nameOfQueue({ name, finding, limit }) {
 }
 
 const linkedFinding = (name, finding) =>
-  finding === FAILS_FOR_GOOD ? link({ queue: `${name}.dead` }, finding) : finding;
+  finding === FAILS_FOR_GOOD ? link({ queue: lettersOf(name) }, finding) : finding;
 const heldBackBy = (limit) => `held back by the limit: ${limit}`;
 
 /** The columns of the queues: heading, value to sort by, text. */

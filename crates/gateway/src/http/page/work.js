@@ -13,7 +13,7 @@ let failures = new Map();
 
 /** Returns the number of dead letters. */
 async function showDeadLetters(queues) {
-  const dead = queues.filter(({ name, figures }) => name.endsWith(".dead") && figures.messages > 0);
+  const dead = queues.filter(({ name, figures }) => holdsLetters(name) && figures.messages > 0);
   const known = new Map();
   for (const { name } of dead.slice(0, REASONS)) {
     const page = await ofQueue(name, "browse", { max: 1 }).catch(() => ({ messages: [] }));

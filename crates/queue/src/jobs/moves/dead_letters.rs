@@ -29,12 +29,24 @@ impl Store {
     ) -> Result<(), Rejection> {
         let Origin { shard, peer, stream, request, .. } = origin;
         let task = format!("{:x}-{shard:x}-{peer:x}-{stream:x}-{request:x}", now.ns);
+        self.search_letter(id, &task, job, deletes, now)?;
+        self.sleep(id, Event::DeadLetterHandled(task.into()), WAIT_MS_MAX, origin, now)
+    }
+
+    /// Begins the move with the name `task` that fetches or deletes such a letter.
+    pub(crate) fn search_letter(
+        &mut self,
+        id: QueueId,
+        task: &str,
+        job: DeadJob,
+        deletes: bool,
+        now: Now,
+    ) -> Result<(), Rejection> {
         let (name, mut plan) = (self.name(id)?.to_owned(), self.plan_for_dead_letters(id));
         plan.filter.job = Some(job);
         let plan = Plan { redrive: true, deletes, messages_left: Some(1), ..plan };
-        let order = Order { id: task.clone(), to: Some(name), ..Order::default() };
-        self.add_task(id, Task::unlisted(order, plan, now.wall_ms), now)?;
-        self.sleep(id, Event::DeadLetterHandled(task.into()), WAIT_MS_MAX, origin, now)
+        let order = Order { id: task.to_owned(), to: Some(name), ..Order::default() };
+        self.add_task(id, Task::unlisted(order, plan, now.wall_ms), now)
     }
 
     /// Returns a plan that fetches the dead letters of a queue, those of the oldest place first.

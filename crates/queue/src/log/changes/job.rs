@@ -10,6 +10,9 @@ use super::{Field, UNFIT};
 pub(crate) const OUTCOMES: [State; 5] =
     [State::Done, State::Dead, State::Cancelled, State::Expired, State::Removed];
 
+/// The sequence of a dead job whose letter is pending is that of its message, with this bit.
+pub(crate) const PENDING: u64 = 1 << 63;
+
 /// A job. All unfinished jobs have the state `Waiting` and no times; their messages tell the rest.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Job {
@@ -25,6 +28,13 @@ pub(crate) struct Job {
     pub is_moving: bool,
     /// Whether it is dead, and known for longer than it is tracked, because its letter exists.
     pub is_kept: bool,
+}
+
+impl Job {
+    /// Returns the sequence of its message, if it is dead and its letter is pending.
+    pub fn pending(&self) -> Option<u64> {
+        (self.state == State::Dead && self.sequence >= PENDING).then(|| self.sequence - PENDING)
+    }
 }
 
 /// Only finished jobs are encoded.

@@ -4,7 +4,7 @@
 //! record with additional headers before its attributes. They tell why the message became a dead
 //! letter, and how often, where and when it was delivered: see [`DeadLetter`]. If the dead-letter
 //! queue refuses a message, this is counted and the message is tried again later, so it is never
-//! lost.
+//! lost. The letter of a job is [pending](super::pending) meanwhile.
 //!
 //! [`Store::send_dead_letters`] makes every dead letter, whatever its cause.
 
@@ -23,6 +23,7 @@ use crate::state::ending::Ending;
 use crate::state::free::FULL;
 use crate::state::groups::GroupSlot;
 use crate::state::placements::Stored;
+use crate::state::queue::Queue;
 use crate::state::quota::Leeway;
 use crate::store::Store;
 
@@ -36,9 +37,8 @@ impl Store {
     /// Turns messages of a group into dead letters, one by one. They must be neither leased nor
     /// ready. `claimed` tells whether they keep their keys busy.
     ///
-    /// Messages over the limits of this turn or of the disk follow later. A message that is too
-    /// large for the dead-letter queue is tried again later. After any other refusal, the remaining
-    /// messages are tried again later together with the refused one.
+    /// Messages over the limits of this turn or of the disk follow later. One that is refused and
+    /// is no job returns to its group. So do the remaining ones, unless it was only too large.
     #[cold]
     pub(crate) fn dead_letter(
         &mut self,
@@ -53,6 +53,9 @@ impl Store {
             return self.offer_steps(holder, piece, now);
         }
         while piece.count > 0 {
+            if reason != Reason::Expired && self.must_be_pending(holder) {
+                return self.keep_all_pending(holder, piece, reason, now);
+            }
             if self.dead_letters_left == 0
                 || self.segments.changes.lacks_room(slot)
                 || !self.segments.is_ready(&piece)
@@ -62,43 +65,25 @@ impl Store {
             self.dead_letters_left -= 1;
             let mut rest = piece;
             let message = rest.split_front(1, self.segments[piece.segment].span(piece.offset, 1));
+            // The caller of an expired message is notified afterwards.
+            if reason != Reason::Expired && !self.needs_letter_now(holder, &message, reason, now) {
+                piece = rest;
+                continue;
+            }
             let key = (self.catalog.at(slot).id, group, message.sequence);
             let told = self.callers.told.remove(&key);
-            let later_ns = deadline_ns(now.ns, REFUSED_MS);
-            // An expired message becomes a dead letter at once, and its caller is notified
-            // afterwards.
-            if told.is_none()
-                && reason != Reason::Expired
-                && self.tell_caller(holder, &message, reason)
-            {
-                self.delay_dead_letter(holder, message, reason, later_ns);
-                piece = rest;
-                continue;
-            }
-            let record = record::first(self.segments[message.segment].record(message.offset));
-            if reason == Reason::Deliveries
-                && self.catalog.at(slot).answers(group)
-                && record.is_some_and(|(record, _)| record.header(REPEATS).is_some())
-            {
-                self.catalog.at_mut(slot).groups.at_mut(group).counters.removed += 1;
-                self.end(holder, &message, claimed, Ending::Repeated);
-                // The other groups get the next attempt.
-                self.remove_where_waiting(key.0, message.sequence, now);
-                piece = rest;
-                continue;
-            }
             match self.send_dead_letters(slot, &[group], &message, reason, told.as_ref(), now) {
-                Err(_) if told.is_some() => {
-                    // The job has ended for its worker or its caller, so it must not run again.
+                // A job has ended for its worker, its caller or its waits, and must not run again.
+                Err(_) if told.is_some() || reason != Reason::Expired && self.has_id(&message) => {
                     self.callers.told.extend(told.map(|error| (key, error)));
-                    self.delay_dead_letter(holder, message, reason, later_ns);
+                    self.keep_pending(holder, message, reason, now);
                 }
                 Ok(()) if reason == Reason::Expired => {
                     self.catalog.at_mut(slot).groups.at_mut(group).counters.expired += 1;
                     self.end(holder, &message, claimed, Ending::Withdrawn);
                 }
                 Ok(()) => self.finish(holder, &message, claimed),
-                Err(why) if why.code == Code::TooLarge => {
+                Err(why) if why.code == Code::TooLarge || self.has_callers_or_ids(&rest) => {
                     self.try_again(holder, message, claimed, now);
                 }
                 Err(why) => {
@@ -107,6 +92,61 @@ impl Store {
                 }
             }
             piece = rest;
+        }
+    }
+
+    fn has_id(&self, one: &Piece) -> bool {
+        self.segments.traits_of(one).id().is_some()
+    }
+
+    fn has_callers_or_ids(&self, piece: &Piece) -> bool {
+        let mut has_any = false;
+        self.segments[piece.segment].for_each_traits(*piece, |_, traits| {
+            has_any |= traits.id().is_some() || Caller::of(&traits).is_some();
+        });
+        has_any
+    }
+
+    /// Returns false if a message that has failed for good waits until its caller has been told, or
+    /// ends without a letter because its workflow repeats it. It must keep its key busy, and its
+    /// record must be in memory if it has headers.
+    pub(super) fn needs_letter_now(
+        &mut self,
+        holder: GroupSlot,
+        one: &Piece,
+        reason: Reason,
+        now: Now,
+    ) -> bool {
+        let queue = self.catalog.at(holder.slot);
+        let key = (queue.id, holder.group, one.sequence);
+        if !queue.has_headers || !queue.answers(holder.group) {
+            return true;
+        }
+        if !self.callers.told.contains_key(&key) && self.tell_caller(holder, one, reason) {
+            self.delay_dead_letter(holder, *one, reason, deadline_ns(now.ns, REFUSED_MS));
+            return false;
+        }
+        let record = record::first(self.segments[one.segment].record(one.offset));
+        if reason != Reason::Deliveries || record.is_none_or(|it| it.0.header(REPEATS).is_none()) {
+            return true;
+        }
+        self.callers.told.remove(&key);
+        self.catalog.at_mut(holder.slot).groups.at_mut(holder.group).counters.removed += 1;
+        self.end(holder, one, true, Ending::Repeated);
+        // The other groups get the next attempt.
+        self.remove_where_waiting(key.0, one.sequence, now);
+        false
+    }
+
+    /// Keeps a job from running again, whatever becomes of its letter, if its pool was lost with
+    /// its last attempt. A job with a caller gets this mark when that has been told.
+    pub(super) fn note_abandoned(&mut self, holder: GroupSlot, one: &Piece, pool_limit: u32) {
+        let queue = self.catalog.at(holder.slot);
+        let (_, limit) = queue.attempts_max(&self.segments, one, pool_limit);
+        if (1..=one.deliveries).contains(&limit)
+            && Caller::of(&self.segments.traits_of(one)).is_none()
+        {
+            self.callers.told.entry((queue.id, holder.group, one.sequence)).or_default();
         }
     }
 
@@ -143,12 +183,13 @@ impl Store {
         let is_last = log.kept.is_none() && log.needing(segment, message.sequence) == 1;
         let leeway = if is_last { Leeway::Unlimited } else { Leeway::Twice };
         let outcome = self.put_dead_letters(slot, &dead_letters, groups.len() as u32, leeway, now);
-        self.segments.changes.journal.use_room(dead_letters.len());
+        let bytes = dead_letters.len();
         self.dead_letter = dead_letters;
         let outcome = outcome.map(|first| {
+            self.segments.changes.journal.use_room(bytes);
             let queue = self.catalog.at_mut(slot);
             for (group, letter) in groups.iter().zip(first..) {
-                queue.report_death(&mut self.segments, *group, message, reason, letter);
+                queue.report_death(&mut self.segments, *group, message, (reason, error), letter);
             }
             if queue.known_jobs().is_some() {
                 self.watch_control(slot, now);
@@ -283,6 +324,14 @@ impl Store {
     /// Makes a message a dead letter, now that its caller has the error or is gone.
     pub fn note_told(&mut self, message: Condemned, now: Now) {
         let (id, group, _) = message;
+        let is_pending = |queue: &Queue| {
+            let delayed = queue.groups.get(group).and_then(|it| it.delayed.as_deref());
+            delayed.is_some_and(|delayed| delayed.is_pending(message.2))
+        };
+        // The caller may have been told twice.
+        if self.catalog.get(id).is_ok_and(is_pending) {
+            return;
+        }
         let Some((piece, reason)) = self.take_condemned(message) else { return };
         self.callers.told.entry(message).or_default();
         self.dead_letter(GroupSlot { slot: id.slot() as u32, group }, piece, reason, true, now);

@@ -19,7 +19,7 @@ use crate::store::Store;
 pub(crate) const REFUSED_MS: u32 = 1_000;
 /// Milliseconds until the next attempt to make dead letters that exceeded the limit of one turn:
 /// one tick of the timing wheel.
-const PUT_OFF_MS: u32 = 1;
+pub(super) const PUT_OFF_MS: u32 = 1;
 /// Milliseconds until the next attempt to make a dead letter whose record is being loaded.
 pub(crate) const LOADED_MS: u32 = 10;
 /// Milliseconds until the next attempt to make a dead letter for which the log has no room.
@@ -341,14 +341,18 @@ impl Store {
         left: &mut u32,
         now: Now,
     ) {
-        self.delayed_of(GroupSlot { slot, group }).timer = None;
+        let delayed = self.delayed_of(GroupSlot { slot, group });
+        delayed.timer = None;
+        if delayed.has_pending() && delayed.retry_ns <= now.ns {
+            self.send_pending(GroupSlot { slot, group }, left, now);
+        }
         while *left > 0 {
             let first = self.delayed_of(GroupSlot { slot, group }).take_first(now.ns);
             let Some(entry @ DelayedPiece { piece, due_ns, dead_letter_reason, .. }) = first else {
                 break;
             };
             *left = left.saturating_sub(piece.count);
-            if dead_letter_reason.is_some() && self.segments.changes.lacks_room(slot) {
+            if dead_letter_reason.is_some() && self.segments.changes.lacks_last_room(slot) {
                 // The log has the first attempt, and needs no change for each further one.
                 let wake_ns = deadline_ns(now.ns, NO_ROOM_MS);
                 self.delayed_of(GroupSlot { slot, group })
@@ -372,7 +376,7 @@ impl Store {
     }
 
     /// Returns the delayed messages of a group. Creates the empty table on first use.
-    fn delayed_of(&mut self, GroupSlot { slot, group }: GroupSlot) -> &mut Delayed {
+    pub(super) fn delayed_of(&mut self, GroupSlot { slot, group }: GroupSlot) -> &mut Delayed {
         self.catalog.at_mut(slot).groups.at_mut(group).delayed.get_or_insert_default()
     }
 

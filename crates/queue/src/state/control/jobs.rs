@@ -4,6 +4,8 @@
 //! An id is identified by a hash of 128 bits. Each change of an outcome or a note is a [`Change`],
 //! which [`Jobs::apply`] carries out in the store that leads and in those that follow.
 
+mod letters;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
@@ -15,7 +17,7 @@ use ringway_workflows::words::fields;
 
 use super::label::Label;
 use crate::containers::index::Index;
-use crate::containers::pages::Table;
+use crate::containers::pages::{ENTRIES, Table};
 use crate::containers::slab::{Links, List, NIL, Slab};
 use crate::limits::{
     FIRST_ENDS_MAX, JOB_ERRORS_MAX, JOB_NOTES_BYTES_MAX, OUTCOMES_MAX, WAIT_TOKENS_MAX,
@@ -49,6 +51,7 @@ pub(crate) mod noted {
     pub const RESULT: u8 = 2;
     /// The result was too long. The change has its length in place of a time.
     pub const DROPPED_RESULT: u8 = 3;
+    /// For an [other letter](super::letters), that it is replaced.
     pub const CANCELLED: u8 = 4;
     /// The outcome and the notes are forgotten.
     pub const FORGOTTEN: u8 = 5;
@@ -101,6 +104,8 @@ pub(crate) struct Jobs {
     kept: List,
     /// The slot of the kept job whose letter is looked for next.
     reviewed: u32,
+    /// The [other letters](letters) among them.
+    letters: BTreeSet<letters::Entry>,
     /// The jobs in both lists, and the bytes of their labels.
     finished_count: usize,
     label_bytes: usize,
@@ -134,7 +139,11 @@ struct Awaited {
 impl Jobs {
     /// Estimates the bytes of the outcomes and notes, with their index.
     pub fn stored_bytes(&self) -> usize {
-        self.finished_count * (size_of::<Slot>() + 40) + self.label_bytes + self.notes_bytes
+        let letters = self.letters.len() * 2 * size_of::<letters::Entry>();
+        self.finished_count * (size_of::<Slot>() + 40)
+            + letters
+            + self.label_bytes
+            + self.notes_bytes
     }
 
     pub fn new(queue: u32, seed: u64, group: usize) -> Self {
@@ -151,6 +160,7 @@ impl Jobs {
             finished,
             kept: List::EMPTY,
             reviewed: NIL,
+            letters: BTreeSet::new(),
             finished_count: 0,
             label_bytes: 0,
             ended: Default::default(),
@@ -218,7 +228,7 @@ impl Jobs {
         let notes = self.notes.get(&job.id).unwrap_or(&none);
         let (result, result_base64) = notes.result.as_deref().map(fields).unwrap_or_default();
         let mut shown = LabelledJob::default();
-        let has_message = state == State::Dead || !state.is_finished();
+        let has_message = state == State::Dead && job.pending().is_none() || !state.is_finished();
         shown.job = words::Job {
             id: id.into(),
             state,
@@ -275,6 +285,9 @@ impl Jobs {
     pub fn remove(&mut self, slot: u32) {
         self.index.remove(self[slot].id as u32, slot);
         if self[slot].state.is_finished() {
+            if self.has_other_letters() && self[slot].state == State::Dead {
+                self.unlist_letter(slot);
+            }
             if self.reviewed == slot {
                 self.reviewed = self.slots[slot].1.next;
             }
@@ -606,6 +619,7 @@ impl Jobs {
                     let label;
                     (label, labels) = Label::read(labels)?;
                     self.set_label(slot, label);
+                    self.list_letter(slot);
                 }
             }
             Change::JobNoted { id, what: what @ (noted::KEPT | noted::MOVED_ON), .. } => {
@@ -644,6 +658,9 @@ impl Jobs {
                 }
                 self.notes_bytes += notes.bytes();
                 self.notes.insert(id, notes);
+                if let Some(slot) = self.find(id).filter(|_| what == noted::CANCELLED) {
+                    self.list_letter(slot);
+                }
             }
             _ => return None,
         }
@@ -712,6 +729,9 @@ impl std::ops::IndexMut<u32> for Jobs {
 
 impl Table for Jobs {
     fn free_some(&mut self) -> bool {
-        self.notes.free_some()
+        for _ in 0..ENTRIES {
+            self.letters.pop_first();
+        }
+        self.notes.free_some() || self.has_other_letters()
     }
 }

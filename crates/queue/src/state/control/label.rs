@@ -50,6 +50,12 @@ impl<'a> Label<'a> {
         }
     }
 
+    /// Returns true if a later message with the same id is the same job again.
+    pub fn is_same_job(&self, later: &Label<'_>) -> bool {
+        (self.tenant, self.owner) == (later.tenant, later.owner)
+            && (self.task.is_empty() || later.task.is_empty() || self.task == later.task)
+    }
+
     /// Gives the description of a job its tenant, task and owner.
     pub fn describe(&self, shown: &mut LabelledJob) {
         let text =

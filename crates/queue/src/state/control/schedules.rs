@@ -16,6 +16,9 @@ const LOOK_MS: u64 = 10_000;
 /// A clock that goes back by at most this much lets schedules wait for their next times.
 pub(crate) const STEP_BACK_MS: u64 = 60_000;
 
+/// The end of the reason for which a schedule does not run after its owner was revoked.
+pub const OWNER_REFUSED: &str = "may no longer put into the queue: set it again as another user";
+
 /// Maximum number of schedules that one call runs.
 pub(crate) const RUNS_PER_CALL_MAX: usize = 16;
 
@@ -47,14 +50,30 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
-    fn key(&self) -> Option<(u64, String)> {
-        self.next_ms.map(|ms| (ms.max(self.retry_ms), self.rule.name.clone()))
+    /// Of the schedules that are due together, the one that has waited longest comes first.
+    fn key(&self) -> Option<(u64, u64, String)> {
+        self.next_ms.map(|ms| (ms.max(self.retry_ms), ms, self.rule.name.clone()))
     }
 
     /// Returns true if it should run, and its last run has put no message.
     pub(crate) fn is_failing(&self) -> bool {
         let ran_ms = self.last.as_ref().map(|run| run.at_ms);
         self.next_ms.is_some() && self.refused.as_ref().is_some_and(|it| Some(it.at_ms) > ran_ms)
+    }
+
+    pub(crate) fn has_refusal(&self, reason: &str) -> bool {
+        self.refused.as_ref().is_some_and(|it| it.reason == reason)
+    }
+
+    pub(crate) fn refuse(&mut self, reason: String, now: Now) {
+        // It must be later than the last run, also if the clock was wrong then.
+        self.last.iter_mut().for_each(|run| run.at_ms = run.at_ms.min(now.wall_ms - 1));
+        self.refused = Some(Refusal { at_ms: now.wall_ms, reason });
+    }
+
+    /// Forgets the refusal of an owner, because the schedule has one that may put.
+    pub(crate) fn forget_refused_owner(&mut self) {
+        self.refused.take_if(|it| it.reason.ends_with(OWNER_REFUSED));
     }
 
     pub(crate) fn state(&self) -> String {
@@ -78,7 +97,7 @@ impl Entry {
 pub(crate) struct Schedules {
     pub all: BTreeMap<String, Box<Entry>>,
     /// The key of each schedule that is not paused.
-    due: BTreeSet<(u64, String)>,
+    due: BTreeSet<(u64, u64, String)>,
     /// Whether the queue waits for [`Store::run_due_schedules`].
     pub is_woken: bool,
     bytes: u64,
@@ -88,7 +107,7 @@ pub(crate) struct Schedules {
     pub left_out: u64,
     /// The largest difference between the wall clock and the monotonic one since the last review.
     clock_offset_ms: Option<i64>,
-    /// While the next times are compared with the clock, the name after which this continues.
+    /// While the times and owners are reviewed, the name after which this continues.
     reviewed: Option<String>,
 }
 
@@ -104,7 +123,7 @@ impl Schedules {
 
     /// Returns the milliseconds until the schedules have to be checked.
     pub fn next_look_ms(&self, now: Now) -> Option<u64> {
-        let (at_ms, _) = self.due.first().filter(|_| !self.is_woken)?;
+        let (at_ms, ..) = self.due.first().filter(|_| !self.is_woken)?;
         Some(at_ms.saturating_sub(now.wall_ms).min(LOOK_MS - now.ms() % LOOK_MS))
     }
 
@@ -120,7 +139,12 @@ impl Schedules {
         has_work && !std::mem::replace(&mut self.is_woken, true)
     }
 
-    /// Returns the name of the next schedule whose time has to be compared with the clock.
+    /// Lets all schedules be reviewed from the next wake on.
+    pub(crate) fn review(&mut self) {
+        self.reviewed = Some(String::new());
+    }
+
+    /// Returns the name of the next schedule whose time and owner have to be reviewed.
     pub(crate) fn next_to_review(&mut self) -> Option<String> {
         let after = (Bound::Excluded(self.reviewed.take()?), Bound::Unbounded);
         self.reviewed = self.all.range(after).next().map(|(name, _)| name.clone());
@@ -128,7 +152,7 @@ impl Schedules {
     }
 
     pub(crate) fn first_due(&self, now: Now) -> Option<String> {
-        self.due.first().filter(|first| first.0 <= now.wall_ms).map(|first| first.1.clone())
+        self.due.first().filter(|first| first.0 <= now.wall_ms).map(|first| first.2.clone())
     }
 
     pub(crate) fn contains(&self, name: &str) -> bool {

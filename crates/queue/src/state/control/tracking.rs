@@ -4,13 +4,15 @@
 
 use std::collections::BTreeMap;
 
+use ringway_jobs::words::State;
 use ringway_protocol::record::{CHOSEN, ID};
 use ringway_protocol::{Code, Record, Records, Rejection, record};
 
 use super::jobs::{Jobs, noted};
+use super::label::Label;
 use crate::clock::Now;
-use crate::log::changes::job::Job;
-use crate::log::dead_letter::{Reason, decimal};
+use crate::log::changes::job::{Job, PENDING};
+use crate::log::dead_letter::{LastError, Reason, decimal};
 use crate::log::logs::{LOGS, SCHEDULED};
 use crate::log::piece::Piece;
 use crate::log::segments::Segments;
@@ -110,16 +112,20 @@ impl Queue {
         }
     }
 
-    /// Reports that a message has become the dead letter with this sequence for a group. The caller
-    /// of an expired one is told now, and any other caller has been told.
+    /// Reports that a message has become the dead letter with this sequence for a group, or that
+    /// its letter is [`PENDING`]. The caller of an expired one is told now, and any other caller
+    /// has been told.
     pub fn report_death(
         &mut self,
         segments: &mut Segments,
         group: usize,
         one: &Piece,
-        reason: Reason,
+        (reason, error): (Reason, Option<&LastError>),
         letter: u64,
     ) {
+        if self.known_jobs().is_some() && segments.changes.allow_owners() {
+            self.note_letter(segments, group, one, error, letter);
+        }
         if reason == Reason::Expired {
             if let Some(jobs) = self.jobs_in(Some(group)) {
                 note_error(jobs, segments, one, "its time to live has ended");
@@ -129,6 +135,41 @@ impl Queue {
             }
         }
         self.report_end(segments, Some(group), one, Ending::Dead(letter));
+    }
+
+    /// Notes a letter that was pending, or that belongs to another group than the oldest one.
+    fn note_letter(
+        &mut self,
+        segments: &mut Segments,
+        group: usize,
+        one: &Piece,
+        error: Option<&LastError>,
+        letter: u64,
+    ) {
+        let Some(jobs) = self.control.as_mut().and_then(|it| it.jobs.as_mut()) else { return };
+        let (segment, changes) = (&segments.slots[one.segment], &mut segments.changes);
+        let (name, pending) = (self.groups.at(group).name(), PENDING | one.sequence);
+        segment.for_each_traits(*one, |_, traits| {
+            let Some(id) = traits.id().map(|id| jobs.hash(id)) else { return };
+            let is_oldest = group == jobs.group;
+            let latest =
+                jobs.find(id).filter(|it| is_oldest && jobs[*it].pending() == Some(one.sequence));
+            if let Some(slot) = latest.or_else(|| jobs.other_letter(id, name, pending)) {
+                jobs.note_letter(slot, name, letter, changes);
+            } else if !is_oldest {
+                let job = Job {
+                    id,
+                    sequence: letter,
+                    put_ms: wall_ms(segment.put_at_ms(one.sequence), changes.now()),
+                    ended_ms: changes.now().wall_ms,
+                    attempts: one.deliveries,
+                    state: State::Dead,
+                    ..Job::default()
+                };
+                let error = error.map(LastError::sentence).filter(|it| !it.is_empty());
+                jobs.add_other_letter(job, (name, Label::of(&traits)), error, changes);
+            }
+        });
     }
 
     /// Notes whether the lease of messages belongs to a move.
@@ -172,7 +213,7 @@ impl Queue {
             .of_group(group.leases)
             .flat_map(|it| it.unsettled_pieces(segments))
             .for_each(&mut add);
-        group.delayed.iter().flat_map(|it| it.from(0)).for_each(|(piece, _)| add(*piece));
+        group.delayed.iter().flat_map(|it| it.unended()).for_each(&mut add);
         group.keys.pieces().copied().for_each(&mut add);
         for log in self.logs.urgent_first().map(|priority| self.logs.at(priority)) {
             log.cursors.at(index).returned_from(0).copied().for_each(&mut add);

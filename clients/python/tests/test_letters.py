@@ -1,0 +1,190 @@
+"""Dead letters that have no room, that belong to other groups, or whose ids were used again."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from operating import client_fixture, command, take, wait_for_metric  # noqa: F401
+from pools import PATIENCE
+from server import serving, until
+
+import ringway
+
+
+def kill(queue: ringway.Queue, error: str = "no paper") -> None:
+    take(queue).fail(error, retry=False)
+
+
+def take_and_ack(queue: ringway.Queue) -> bytes:
+    message = take(queue)
+    message.ack()
+    return bytes(message.payload)
+
+
+def payloads(queue: ringway.Queue) -> list[bytes]:
+    """Takes and acknowledges all that is ready."""
+    found = []
+    while messages := queue.take():
+        found += [bytes(it.payload) for it in messages]
+        for message in messages:
+            message.ack()
+    return found
+
+
+def with_full_letters(client: ringway.Client, name: str) -> tuple[ringway.Queue, ringway.Queue]:
+    queue = client.declare(name, deliveries_max=1)
+    letters = client.declare(f"{name}.dead", messages_max=1)
+    letters.put("earlier")
+    return queue, letters
+
+
+@pytest.fixture
+def far(request: pytest.FixtureRequest, client: ringway.Client, name: str) -> str:
+    """The name of the queue in which the dead letters of `name` end up."""
+    if request.param:
+        client.declare(f"{name}-failed")
+    client.declare(name, **({"dead_letters": f"{name}-failed"} if request.param else {}))
+    return f"{name}-failed" if request.param else f"{name}.dead"
+
+
+def wait_for_letters(client: ringway.Client, name: str, count: int) -> None:
+    until(lambda: client.open(name).stat()["messages"] == count, PATIENCE)
+
+
+@pytest.mark.parametrize("end", ["fail", "nack"])
+def test_a_job_ends_although_its_letter_has_no_room(
+    client: ringway.Client, name: str, end: str
+) -> None:
+    queue, letters = with_full_letters(client, name)
+    for payload in "a", "b":
+        queue.put(payload, id=payload, key="customer")
+    queue.put("behind", key="customer")
+    for payload in "a", "b":
+        message = take(queue)
+        message.fail("no paper") if end == "fail" else message.nack()
+        assert queue.job(payload).wait(PATIENCE).state == "dead"
+    assert payloads(queue) == [b"behind"]
+    with pytest.raises(ringway.Conflict, match="waits for room"):
+        queue.job("a").retry()
+    assert [take_and_ack(letters) for _ in range(2)] == [b"earlier", b"a"]
+    until(lambda: queue.stat()["messages"] == 0, PATIENCE)
+    assert queue.job("b").retry() == "waiting"
+    assert payloads(queue) == [b"b"]
+
+
+def test_a_job_whose_letter_has_no_room_can_be_deleted(client: ringway.Client, name: str) -> None:
+    queue, _ = with_full_letters(client, name)
+    queue.put(id="job", key="customer")
+    kill(queue)
+    queue.job("job").delete()
+    assert (queue.stat()["messages"], list(queue.jobs())) == (0, [])
+
+
+def test_a_letter_without_room_outlasts_a_crash(tmp_path: Path) -> None:
+    flags = "--data", str(tmp_path / "data")
+    with serving(tmp_path, *flags) as address, ringway.connect(address) as client:
+        queue, _ = with_full_letters(client, "jobs")
+        queue.put("old", id="job", key="customer")
+        kill(queue)
+        queue.put("new", id="job", key="customer")
+        queue.put("behind", key="customer")
+    with serving(tmp_path, *flags) as address, ringway.connect(address) as client:
+        queue, letters = client.open("jobs"), client.open("jobs.dead")
+        assert [(it.state, it.replaced) for it in queue.jobs()] == [
+            ("waiting", False),
+            ("dead", True),
+        ]
+        assert payloads(queue) == [b"new", b"behind"]
+        assert take_and_ack(letters) == b"earlier"
+        until(lambda: queue.stat()["messages"] == 0, PATIENCE)
+        assert queue.redrive().refused == 1
+    with serving(tmp_path, *flags) as address, ringway.connect(address) as client:
+        assert client.open("jobs").redrive().refused == 1
+        client.open("jobs").job("job").delete()
+        assert client.open("jobs.dead").stat()["messages"] == 0
+
+
+@pytest.mark.parametrize("far", [False, True], indirect=True)
+@pytest.mark.parametrize("verb", ["retry", "delete"])
+def test_a_command_reaches_the_letters_of_all_groups(
+    client: ringway.Client, name: str, far: str, verb: str
+) -> None:
+    queue = client.open(name)
+    groups = [queue, queue.group("audit"), queue.group("mail")]
+    queue.put("x", id="job")
+    for group in groups:
+        kill(group)
+    wait_for_letters(client, far, 3)
+    assert sorted(str(it.group) for it in queue.jobs(state="dead")) == ["audit", "default", "mail"]
+    getattr(queue.job("job"), verb)()
+    assert client.open(far).stat()["messages"] == 0
+    assert list(queue.jobs(state="dead")) == []
+    assert [payloads(it) for it in groups] == [[b"x"] * (verb == "retry")] * 3
+
+
+@pytest.mark.parametrize("far", [False, True], indirect=True)
+def test_a_death_in_another_group_is_found_after_the_job_is_done(
+    client: ringway.Client, address: str, name: str, far: str
+) -> None:
+    queue = client.open(name)
+    audit = queue.group("audit")
+    queue.put("x", id="job")
+    take(queue).ack()
+    kill(audit, "no ledger")
+    wait_for_letters(client, far, 1)
+    (dead,) = queue.jobs()
+    assert (dead.state, dead.group, dead.errors[0].error) == ("dead", "audit", "no ledger")
+    assert "group audit" in command(address, "job", "ls", name)
+    assert queue.job("job").retry() == "waiting"
+    assert (payloads(queue), payloads(audit), list(queue.jobs())) == ([], [b"x"], [])
+
+
+@pytest.mark.parametrize("far", [False, True], indirect=True)
+def test_only_the_latest_job_of_an_id_is_redriven(
+    client: ringway.Client, name: str, far: str
+) -> None:
+    queue = client.open(name)
+    for count, payload in enumerate(["first", "second", "third"], 1):
+        queue.put(payload, id="job")
+        kill(queue)
+        wait_for_letters(client, far, count)
+    assert [it.replaced for it in queue.jobs()] == [False, True, True]
+    assert queue.redrive().moved == 1
+    assert payloads(queue) == [b"third"]
+    # The queue does not track jobs, so it has forgotten that this one is done.
+    assert queue.redrive().moved == 0
+    with pytest.raises(ringway.Conflict, match="put again"):
+        queue.job("job").retry()
+    queue.job("job").delete()
+    assert (client.open(far).stat()["messages"], list(queue.jobs())) == (0, [])
+
+
+def test_the_job_of_another_tenant_replaces_no_letter(client: ringway.Client, name: str) -> None:
+    queue = client.declare(name, track="1h")
+    queue.put("a", id="daily", tenant="a")
+    kill(queue)
+    queue.put("b", id="daily", tenant="b")
+    take(queue).ack()
+    assert [(it.tenant, it.state) for it in queue.jobs()] == [("b", "done"), ("a", "dead")]
+    assert queue.redrive().moved == 1
+    assert payloads(queue) == [b"a"]
+    assert [(it.tenant, it.state) for it in queue.jobs()] == [("a", "done")]
+
+
+def test_a_cancellation_outlasts_the_outcome(client: ringway.Client, name: str) -> None:
+    queue = client.declare(name)
+    audit = queue.group("audit")
+    queue.put(id="job")
+    kill(audit)
+    assert queue.job("job").cancel() == "cancelled"
+    redriven = queue.redrive()
+    assert (redriven.moved, redriven.refused) == (0, 1)
+
+
+def test_the_metrics_name_the_queue_of_the_letters(
+    client: ringway.Client, address: str, name: str
+) -> None:
+    target = client.declare(f"{name}-failed").name
+    client.declare(name, dead_letters=target)
+    wait_for_metric(address, "ringway_queue_dead_letter_target", 1, queue=name, target=target)

@@ -1,0 +1,157 @@
+//! Keeps dead letters *pending* while the dead-letter queue or the disk has no room for them.
+//!
+//! Such a message has ended in all other respects: its job is dead, its caller knows, and its key is
+//! free. It stays among the delayed messages of its group, until a time that never comes.
+
+use ringway_protocol::Code;
+
+use super::returning::{LOADED_MS, NO_ROOM_MS, PUT_OFF_MS, REFUSED_MS};
+use crate::clock::{Now, deadline_ns};
+use crate::log::changes::job::PENDING;
+use crate::log::dead_letter::Reason;
+use crate::log::piece::Piece;
+use crate::log::segments::Segments;
+use crate::state::delayed::PENDING_NS;
+use crate::state::groups::GroupSlot;
+use crate::state::queue::Queue;
+use crate::store::Store;
+
+/// The records of so many pieces are loaded together.
+const LOADED_TOGETHER: usize = 256;
+/// A refusal is logged if no letter has been pending for so long.
+const LOGGED_NS: u64 = 60_000_000_000;
+
+impl Store {
+    /// Returns true if new dead letters of a group become pending at once. In a queue with keys
+    /// they must not pass earlier ones.
+    pub(super) fn must_be_pending(&mut self, GroupSlot { slot, group }: GroupSlot) -> bool {
+        let queue = self.catalog.at(slot);
+        let delayed = queue.groups.at(group).delayed.as_deref().filter(|_| queue.keys.is_some());
+        (delayed.is_some_and(|it| it.has_pending()) || self.segments.changes.lacks_room(slot))
+            && self.segments.changes.allow_owners()
+    }
+
+    /// Makes the letters of messages pending, each after its caller has been told.
+    pub(super) fn keep_all_pending(
+        &mut self,
+        holder: GroupSlot,
+        mut piece: Piece,
+        reason: Reason,
+        now: Now,
+    ) {
+        if self.catalog.at(holder.slot).has_headers && !self.segments.is_ready(&piece) {
+            return self.postpone_dead_letter(holder, piece, reason, true, now);
+        }
+        let mut run = None::<Piece>;
+        while piece.count > 0 {
+            let next = piece.sequence + 1;
+            let one = self.segments.split(&mut piece, next);
+            if self.needs_letter_now(holder, &one, reason, now)
+                && !run.as_mut().is_some_and(|run| run.join(&one))
+                && let Some(before) = run.replace(one)
+            {
+                self.keep_pending(holder, before, reason, now);
+            }
+        }
+        run.into_iter().for_each(|run| self.keep_pending(holder, run, reason, now));
+    }
+
+    /// Makes the letters of messages pending whose callers know. They must keep their keys busy.
+    pub(super) fn keep_pending(
+        &mut self,
+        holder: GroupSlot,
+        piece: Piece,
+        reason: Reason,
+        now: Now,
+    ) {
+        let later_ns = deadline_ns(now.ns, REFUSED_MS);
+        if !self.segments.changes.allow_owners() {
+            // An earlier version may lead later, which would wait for the time that never comes.
+            return self.delay_dead_letter(holder, piece, reason, later_ns);
+        }
+        let (queue, mut rest) = (self.catalog.at_mut(holder.slot), piece);
+        queue.free_keys(&self.segments, holder.group, &piece);
+        while rest.count > 0 && queue.known_jobs().is_some() {
+            let next = rest.sequence + 1;
+            let one = self.segments.split(&mut rest, next);
+            let error = self.callers.told.get(&(queue.id, holder.group, one.sequence));
+            let letter = PENDING | one.sequence;
+            queue.report_death(&mut self.segments, holder.group, &one, (reason, error), letter);
+        }
+        if queue.known_jobs().is_some() {
+            self.watch_control(holder.slot, now);
+        }
+        let delayed = self.delayed_of(holder);
+        if !delayed.has_pending() {
+            let last_ns = std::mem::replace(&mut delayed.retry_ns, deadline_ns(now.ns, NO_ROOM_MS));
+            // A full disk is in the log already.
+            if last_ns + LOGGED_NS <= now.ns && !self.segments.changes.lacks_room(holder.slot) {
+                let name = self.catalog.at(holder.slot).name.as_str();
+                log::warn!("dead letters of {name} wait, because {name}.dead refuses them");
+            }
+        }
+        self.delay_dead_letter(holder, piece, reason, PENDING_NS);
+    }
+
+    /// Sends the pending letters of a group in their order, until one is refused. Subtracts their
+    /// number from `left`.
+    pub(super) fn send_pending(&mut self, holder: GroupSlot, left: &mut u32, now: Now) {
+        let GroupSlot { slot, group } = holder;
+        let pause_ms = loop {
+            let delayed = self.delayed_of(holder);
+            let from = delayed.retry_from;
+            let Some((mut piece, reason)) = delayed.pending_from(from).next() else {
+                break REFUSED_MS;
+            };
+            if *left == 0 || self.dead_letters_left == 0 {
+                break PUT_OFF_MS;
+            }
+            if self.segments.changes.lacks_room(slot) {
+                break NO_ROOM_MS;
+            }
+            let first = from.max(piece.sequence);
+            self.segments.split(&mut piece, first);
+            if !self.segments.is_ready(&piece) {
+                let later = self.delayed_of(holder).pending_from(piece.end()).take(LOADED_TOGETHER);
+                Vec::from_iter(later).iter().for_each(|(it, _)| _ = self.segments.is_ready(it));
+                break LOADED_MS;
+            }
+            (*left, self.dead_letters_left) = (*left - 1, self.dead_letters_left - 1);
+            let one = self.segments.split(&mut piece, first + 1);
+            let key = (self.catalog.at(slot).id, group, first);
+            let error = self.callers.told.remove(&key);
+            let Err(why) =
+                self.send_dead_letters(slot, &[group], &one, reason, error.as_ref(), now)
+            else {
+                let (one, _) = self.take_condemned(key).expect("it is pending");
+                self.finish(holder, &one, true);
+                continue;
+            };
+            self.callers.told.extend(error.map(|error| (key, error)));
+            if why.code != Code::TooLarge {
+                break REFUSED_MS;
+            }
+            self.delayed_of(holder).retry_from = one.end();
+        };
+        let delayed = self.delayed_of(holder);
+        delayed.retry_ns = deadline_ns(now.ns, pause_ms);
+        if pause_ms == REFUSED_MS {
+            delayed.retry_from = 0;
+        }
+    }
+}
+
+impl Queue {
+    /// Lets the next messages of their keys pass these messages.
+    fn free_keys(&mut self, segments: &Segments, group: usize, piece: &Piece) {
+        if self.keys.is_none() {
+            return;
+        }
+        for sequence in piece.sequence..piece.end() {
+            let key = segments[piece.segment].key_of(sequence);
+            if let Some(next) = self.groups.at_mut(group).keys.let_pass(key, sequence, segments) {
+                self.logs.of_mut(next.sequence).cursors.at_mut(group).give_back(next);
+            }
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! Knows the dead letters that do not belong to the latest job of their id: those of earlier jobs,
+//! and those of other groups than the oldest one.
+//!
+//! Each such **other letter** is a dead job that is only kept for its letter. Its hash covers the
+//! id, the group and the time of its death, so it needs no changes of its own kind.
+
+use ringway_jobs::words::{Failure, State};
+
+use super::{Jobs, Label, Notes, noted};
+use crate::log::changes::job::Job;
+use crate::log::changes::{Change, Changes, List};
+
+/// The hash of the id, whether the letter is replaced, its sequence, and its slot.
+pub(super) type Entry = (u128, bool, u64, u32);
+
+/// A put examines at most so many letters with its id.
+const EXAMINED_MAX: usize = 1_024;
+
+/// Returns the hash of an other letter. `mark` is the time of its death, or its sequence while it
+/// is pending.
+fn hash_of_letter(id: u128, group: &str, mark: u64) -> u128 {
+    let bytes = [&id.to_le_bytes(), group.as_bytes()].concat();
+    xxhash_rust::xxh3::xxh3_128_with_seed(&bytes, mark)
+}
+
+fn mark_of(job: &Job) -> u64 {
+    if job.pending().is_some() { job.sequence } else { job.ended_ms }
+}
+
+impl Jobs {
+    /// Returns the slots of the other letters with an id, the latest first.
+    pub fn other_letters(&self, id: u128, are_replaced: bool) -> impl Iterator<Item = u32> {
+        let all = (id, are_replaced, 0, 0)..=(id, are_replaced, u64::MAX, u32::MAX);
+        self.letters.range(all).rev().map(|entry| entry.3)
+    }
+
+    #[inline]
+    pub fn has_other_letters(&self) -> bool {
+        !self.letters.is_empty()
+    }
+
+    /// Returns the slot of an other letter: see [`hash_of_letter`].
+    pub fn other_letter(&self, id: u128, group: &str, mark: u64) -> Option<u32> {
+        self.has_other_letters().then(|| self.find(hash_of_letter(id, group, mark)))?
+    }
+
+    /// Returns the slot of the dead job with an id whose letter has this sequence.
+    pub fn of_letter(&self, id: u128, sequence: u64) -> Option<u32> {
+        let latest = self.find(id).filter(|it| self[*it].state == State::Dead);
+        let others = [false, true].into_iter().flat_map(|is_replaced| {
+            self.letters
+                .range((id, is_replaced, sequence, 0)..=(id, is_replaced, sequence, u32::MAX))
+        });
+        latest.filter(|it| self[*it].sequence == sequence).or(others.map(|it| it.3).next())
+    }
+
+    /// Returns the hash of the id of a finished job.
+    pub fn id_of(&self, slot: u32) -> u128 {
+        let Label { id, .. } = self.label(slot);
+        if id.is_empty() { self[slot].id } else { self.hash(id) }
+    }
+
+    pub fn is_other_letter(&self, slot: u32) -> bool {
+        self[slot].state == State::Dead && self.id_of(slot) != self[slot].id
+    }
+
+    /// Returns true if an other letter has died in this group.
+    pub fn has_died_in(&self, slot: u32, group: &str) -> bool {
+        hash_of_letter(self.id_of(slot), group, mark_of(&self[slot])) == self[slot].id
+    }
+
+    /// Returns true if a later job or a cancellation has made an other letter obsolete.
+    pub fn is_replaced(&self, slot: u32) -> bool {
+        self[slot].state == State::Dead
+            && self.notes.get(&self[slot].id).is_some_and(|notes| notes.is_cancelled)
+            && self.is_other_letter(slot)
+    }
+
+    /// Adds the letter of another group than the oldest one.
+    pub fn add_other_letter(
+        &mut self,
+        job: Job,
+        (group, label): (&str, Label<'_>),
+        error: Option<&str>,
+        changes: &mut Changes,
+    ) {
+        let failure = |error: &str| Failure {
+            attempt: job.attempts,
+            at_ms: job.ended_ms,
+            error: error.into(),
+        };
+        let notes = Notes { errors: Vec::from_iter(error.map(failure)), ..Notes::default() };
+        let (id, mut labels) = (hash_of_letter(job.id, group, mark_of(&job)), Vec::new());
+        label.write(&mut labels);
+        self.add_dead(Job { id, is_kept: true, ..job }, &labels, notes, changes);
+    }
+
+    /// Turns a dead job of this group into an other letter, which frees its id.
+    pub fn set_aside(&mut self, slot: u32, group: &str, changes: &mut Changes) {
+        let job = self[slot];
+        // An outcome of an earlier version has no labels, so its id is not known.
+        if self.label(slot).id.is_empty() {
+            return;
+        }
+        let id = hash_of_letter(job.id, group, mark_of(&job));
+        self.rewrite(slot, Job { id, is_kept: true, ..job }, changes);
+    }
+
+    /// Notes that the pending letter of a job in this group has been made.
+    pub fn note_letter(&mut self, slot: u32, group: &str, letter: u64, changes: &mut Changes) {
+        let ended_ms = changes.now().wall_ms;
+        let id = match self.is_other_letter(slot) {
+            true => hash_of_letter(self.id_of(slot), group, ended_ms),
+            false => self[slot].id,
+        };
+        self.rewrite(slot, Job { id, sequence: letter, ended_ms, ..self[slot] }, changes);
+    }
+
+    /// Marks the other letters as replaced that are the same job as a message.
+    pub fn replace_letters(&mut self, label: &Label<'_>, changes: &mut Changes) {
+        let letters = self.other_letters(self.hash(label.id), false).take(EXAMINED_MAX);
+        for slot in Vec::from_iter(letters.filter(|it| self.label(*it).is_same_job(label))) {
+            self.mark(self[slot].id, noted::CANCELLED, changes);
+        }
+    }
+
+    fn rewrite(&mut self, slot: u32, job: Job, changes: &mut Changes) {
+        let (old, labels) = (self[slot].id, self.slots[slot].2.clone());
+        let mut notes = self.take_notes(old);
+        notes.is_cancelled &= self.is_other_letter(slot);
+        self.mark(old, noted::FORGOTTEN, changes);
+        self.add_dead(job, &labels, notes, changes);
+    }
+
+    fn add_dead(&mut self, job: Job, labels: &[u8], notes: Notes, changes: &mut Changes) {
+        let (queue, id) = (self.queue, job.id);
+        if self.find(id).is_some() {
+            self.mark(id, noted::FORGOTTEN, changes);
+        }
+        let jobs = [Job { is_kept: false, is_moving: false, ..job }];
+        self.change(Change::JobsEnded { queue, jobs: List::Values(&jobs) }, changes);
+        self.change(Change::JobsLabelled { queue, count: 1, labels }, changes);
+        for Failure { attempt, at_ms, error } in notes.errors {
+            self.note(id, noted::ERROR, attempt, at_ms, error.as_bytes(), changes);
+        }
+        let marks = [noted::KEPT, noted::MOVED_ON, noted::CANCELLED];
+        for (what, is_set) in
+            marks.into_iter().zip([job.is_kept, job.is_moving, notes.is_cancelled])
+        {
+            if is_set {
+                self.mark(id, what, changes);
+            }
+        }
+    }
+
+    /// Enters a job into `letters` if it is an other letter, or brings its entry up to date.
+    pub(super) fn list_letter(&mut self, slot: u32) {
+        if self.is_other_letter(slot) {
+            self.unlist_letter(slot);
+            let (id, is_replaced) = (self.id_of(slot), self.is_replaced(slot));
+            self.letters.insert((id, is_replaced, self[slot].sequence, slot));
+        }
+    }
+
+    #[cold]
+    pub(super) fn unlist_letter(&mut self, slot: u32) {
+        let (id, sequence) = (self.id_of(slot), self[slot].sequence);
+        for is_replaced in [false, true] {
+            self.letters.remove(&(id, is_replaced, sequence, slot));
+        }
+    }
+}
