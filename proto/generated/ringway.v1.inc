@@ -951,7 +951,7 @@ pub struct FinishRequest {
     #[prost(uint32, repeated, tag = "3")]
     pub messages: ::prost::alloc::vec::Vec<u32>,
     /// The outcome, which is required.
-    #[prost(oneof = "finish_request::Outcome", tags = "4, 5, 6, 7")]
+    #[prost(oneof = "finish_request::Outcome", tags = "4, 5, 6, 7, 8")]
     pub outcome: ::core::option::Option<finish_request::Outcome>,
 }
 /// Nested message and enum types in `FinishRequest`.
@@ -971,6 +971,9 @@ pub mod finish_request {
         /// A message about the progress, for the caller. The job stays leased.
         #[prost(bytes, tag = "7")]
         Progress(::prost::bytes::Bytes),
+        /// The job runs again after so many milliseconds, and its delivery does not count.
+        #[prost(uint32, tag = "8")]
+        PostponedMs(u32),
     }
 }
 /// Why a job has failed, and whether it is tried again.
@@ -2647,6 +2650,12 @@ pub struct StartRequest {
     /// The payload of its steps, up to 64 KiB.
     #[prost(bytes = "bytes", tag = "3")]
     pub input: ::prost::bytes::Bytes,
+    /// The tenant of its steps; empty for none.
+    #[prost(string, tag = "4")]
+    pub tenant: ::prost::alloc::string::String,
+    /// The priority of its steps, 0 to 7.
+    #[prost(uint32, tag = "5")]
+    pub priority: u32,
 }
 /// The instance runs.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2788,6 +2797,9 @@ pub struct CancelRequest {
     /// The id of the instance.
     #[prost(string, tag = "2")]
     pub id: ::prost::alloc::string::String,
+    /// Whether pools also stop the steps that they have begun.
+    #[prost(bool, tag = "3")]
+    pub stop: bool,
 }
 /// The instance was changed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4572,6 +4584,35 @@ pub struct GetJobRequest {
     #[prost(uint32, tag = "3")]
     pub wait_ms: u32,
 }
+/// Selects jobs.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListJobsRequest {
+    /// The queue's name.
+    #[prost(string, tag = "1")]
+    pub queue: ::prost::alloc::string::String,
+    /// Only those in this state; unspecified for all.
+    #[prost(enumeration = "JobState", tag = "2")]
+    pub state: i32,
+    /// Only those of this tenant; empty for all.
+    #[prost(string, tag = "3")]
+    pub tenant: ::prost::alloc::string::String,
+    /// Empty for the first page, and then the `next_cursor` of the last page.
+    #[prost(string, tag = "4")]
+    pub cursor: ::prost::alloc::string::String,
+    /// Most jobs, up to 100; 0 for 100.
+    #[prost(uint32, tag = "5")]
+    pub limit: u32,
+}
+/// A page of jobs. It can be empty although more follow.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListJobsResponse {
+    /// The jobs, without their results and with only their last errors.
+    #[prost(message, repeated, tag = "1")]
+    pub jobs: ::prost::alloc::vec::Vec<Job>,
+    /// Where the next page starts; empty after the last.
+    #[prost(string, tag = "2")]
+    pub next_cursor: ::prost::alloc::string::String,
+}
 /// Names a job.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct JobRequest {
@@ -4597,7 +4638,7 @@ pub struct Job {
     /// The sequence of an unfinished job in its queue, or of a dead one in the dead-letter queue.
     #[prost(uint64, optional, tag = "4")]
     pub sequence: ::core::option::Option<u64>,
-    /// The tenant of an unfinished job.
+    /// Its tenant.
     #[prost(string, optional, tag = "5")]
     pub tenant: ::core::option::Option<::prost::alloc::string::String>,
     /// When the job was put or replayed, or its delay ended.
@@ -4621,6 +4662,21 @@ pub struct Job {
     /// The length of a result that was too long to be kept.
     #[prost(uint64, optional, tag = "12")]
     pub dropped_result_bytes: ::core::option::Option<u64>,
+    /// The name of its task.
+    #[prost(string, optional, tag = "13")]
+    pub task: ::core::option::Option<::prost::alloc::string::String>,
+    /// The user who has put it, if that user may only put.
+    #[prost(string, optional, tag = "14")]
+    pub owner: ::core::option::Option<::prost::alloc::string::String>,
+    /// The group in which it has this state, if the queue has several.
+    #[prost(string, optional, tag = "15")]
+    pub group: ::core::option::Option<::prost::alloc::string::String>,
+    /// Whether it is dead and cannot run again, because it was cancelled or put anew.
+    #[prost(bool, tag = "16")]
+    pub replaced: bool,
+    /// How many more dead letters have its id, up to 100. It is 0 in lists.
+    #[prost(uint32, tag = "17")]
+    pub other_letters: u32,
 }
 /// A failed attempt of a job.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -5052,6 +5108,31 @@ pub mod job_service_client {
                 .insert(GrpcMethod::new("ringway.v1.JobService", "GetJob"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns a page of the unfinished jobs, and then of the finished ones, the latest first.
+        pub async fn list_jobs(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListJobsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListJobsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringway.v1.JobService/ListJobs",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("ringway.v1.JobService", "ListJobs"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Removes a waiting job, or marks a running one. A finished job stays as it is.
         pub async fn cancel_job(
             &mut self,
@@ -5423,6 +5504,14 @@ pub mod job_service_server {
             &self,
             request: tonic::Request<super::GetJobRequest>,
         ) -> std::result::Result<tonic::Response<super::Job>, tonic::Status>;
+        /// Returns a page of the unfinished jobs, and then of the finished ones, the latest first.
+        async fn list_jobs(
+            &self,
+            request: tonic::Request<super::ListJobsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListJobsResponse>,
+            tonic::Status,
+        >;
         /// Removes a waiting job, or marks a running one. A finished job stays as it is.
         async fn cancel_job(
             &self,
@@ -5664,6 +5753,51 @@ pub mod job_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetJobSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/ringway.v1.JobService/ListJobs" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListJobsSvc<T: JobService>(pub Arc<T>);
+                    impl<
+                        T: JobService,
+                    > tonic::server::UnaryService<super::ListJobsRequest>
+                    for ListJobsSvc<T> {
+                        type Response = super::ListJobsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListJobsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as JobService>::list_jobs(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListJobsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -14,17 +14,30 @@ use tonic::Status;
 /// Passes the outcome on, and answers like `Ack`.
 pub async fn finish(queues: &Queues, mut messages: Messages) -> Result<Response<Body>, Status> {
     let FinishRequest { queue, lease, messages, outcome } = messages.only().await?;
+    let named = || {
+        let lease = Named::read(&lease)?;
+        let messages = (!messages.is_empty()).then(|| messages.clone());
+        Ok::<_, Refused>((lease, lease.ranges(messages)?))
+    };
+    let answer = |settled| Ok(response(&Settlement { settled, stale: 0, unknown: 0 }));
     let outcome = match &outcome {
+        Some(Given::PostponedMs(delay_ms)) => {
+            let (lease, ranges) = named()?;
+            return answer(queues.postpone((&queue, lease), &ranges, *delay_ms).await?.settled);
+        }
         Some(Given::Done(result)) => Outcome::Done(result),
         Some(Given::Failed(it)) => {
             failed((&it.error, &it.traceback), (it.delay_ms, it.dead_letter), it.deliveries_max)?
         }
         Some(Given::NotBegun(_)) => Outcome::NotBegun,
         Some(Given::Progress(message)) => Outcome::Progress(message),
-        None => return Err(Refused::option("set one of done, failed, not_begun, progress").into()),
+        None => {
+            return Err(Refused::option(
+                "set one of done, failed, not_begun, progress, postponed_ms",
+            )
+            .into());
+        }
     };
-    let lease = Named::read(&lease)?;
-    let ranges = lease.ranges((!messages.is_empty()).then_some(messages))?;
-    let settled = queues.finish((&queue, lease), &ranges, outcome).await?.settled;
-    Ok(response(&Settlement { settled, stale: 0, unknown: 0 }))
+    let (lease, ranges) = named()?;
+    answer(queues.finish((&queue, lease), &ranges, outcome).await?.settled)
 }

@@ -8,7 +8,7 @@ use crate::response::Body;
 use bytes::Bytes;
 use http::Response;
 use ringway_jobs::words::{
-    Ask, Controls, Failure, Job, Refusal, Rule, Run, Schedule, State, Watched,
+    Ask, Controls, Failure, JobList, LabelledJob, Refusal, Rule, Run, Schedule, State, Watched,
 };
 use ringway_proto::{self as proto, JobState};
 use ringway_workflows::words::{fields, payload};
@@ -29,7 +29,15 @@ pub async fn serve(
         }
         "GetJob" => {
             let proto::GetJobRequest { queue, id, wait_ms } = messages.only().await?;
-            response(&job_of(queues.job(&queue, id, wait_ms.into()).await?.job))
+            response(&job_of(queues.job(&queue, id, wait_ms.into()).await?))
+        }
+        "ListJobs" => {
+            let request: proto::ListJobsRequest = messages.only().await?;
+            let page = queues.jobs(&request.queue, read_list(&request)?).await?;
+            response(&proto::ListJobsResponse {
+                jobs: page.jobs.into_iter().map(job_of).collect(),
+                next_cursor: page.next.unwrap_or_default(),
+            })
         }
         "WatchJobs" => {
             let proto::WatchJobsRequest { queue } = messages.only().await?;
@@ -137,19 +145,37 @@ fn schedule_of(schedule: Schedule) -> proto::Schedule {
     }
 }
 
-fn job_of(job: Job) -> proto::Job {
-    let state = match job.state {
-        State::Scheduled => JobState::Scheduled,
-        State::Waiting => JobState::Waiting,
-        State::Running => JobState::Running,
-        State::Retrying => JobState::Retrying,
-        State::Cancelling => JobState::Cancelling,
-        State::Done => JobState::Done,
-        State::Dead => JobState::Dead,
-        State::Cancelled => JobState::Cancelled,
-        State::Expired => JobState::Expired,
-        State::Removed => JobState::Removed,
-    };
+const STATES: [(State, JobState); 10] = [
+    (State::Scheduled, JobState::Scheduled),
+    (State::Waiting, JobState::Waiting),
+    (State::Running, JobState::Running),
+    (State::Retrying, JobState::Retrying),
+    (State::Cancelling, JobState::Cancelling),
+    (State::Done, JobState::Done),
+    (State::Dead, JobState::Dead),
+    (State::Cancelled, JobState::Cancelled),
+    (State::Expired, JobState::Expired),
+    (State::Removed, JobState::Removed),
+];
+
+fn read_list(request: &proto::ListJobsRequest) -> Result<JobList, Refused> {
+    let given = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+    let mut list = JobList::default();
+    (list.tenant, list.after) = (given(&request.tenant), given(&request.cursor));
+    list.state = STATES.iter().find(|it| i32::from(it.1) == request.state).map(|it| it.0);
+    if list.state.is_none() && request.state != 0 {
+        return Err(Refused::option("'state' is no state of a job"));
+    }
+    if request.limit > JobList::LIMIT_MAX {
+        return Err(Refused::option("'limit' is at most 100"));
+    }
+    list.limit = request.limit;
+    Ok(list)
+}
+
+fn job_of(labelled: LabelledJob) -> proto::Job {
+    let LabelledJob { job, task, owner, group, replaced, other_letters, .. } = labelled;
+    let (_, state) = STATES.into_iter().find(|it| it.0 == job.state).expect("it has all states");
     let failure =
         |Failure { attempt, at_ms, error }| proto::FailedAttempt { attempt, at_ms, error };
     proto::Job {
@@ -165,6 +191,11 @@ fn job_of(job: Job) -> proto::Job {
         progress: job.progress,
         result: bytes_of(job.result, job.result_base64),
         dropped_result_bytes: job.dropped_result_bytes,
+        task,
+        owner,
+        group,
+        replaced,
+        other_letters,
     }
 }
 

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::sync::LazyLock;
 
 /// The methods that only read or put. They skip unknown fields, as is usual in gRPC.
-const SKIPPING: [&str; 17] = [
+const SKIPPING: [&str; 18] = [
     "Put",
     "Ingest",
     "IngestStream",
@@ -23,6 +23,7 @@ const SKIPPING: [&str; 17] = [
     "GetClusterStatus",
     "PutJobs",
     "GetJob",
+    "ListJobs",
     "WatchJobs",
     "GetControls",
     "ListSchedules",

@@ -33,8 +33,12 @@ pub async fn serve(
             return Ok(response(&proto::DefineResponse { version: defined.version }));
         }
         "Start" => {
-            let proto::StartRequest { workflow, id, input } = messages.only().await?;
-            let ask = Ask::Start(Start::new(id, &input));
+            let proto::StartRequest { workflow, id, input, tenant, priority } =
+                messages.only().await?;
+            let priority = u8::try_from(priority).ok().filter(|it| *it <= 7);
+            let priority = priority.ok_or_else(|| Refused::option("'priority' is 0 to 7"))?;
+            let tenant = Some(tenant).filter(|tenant| !tenant.is_empty());
+            let ask = Ask::Start(Start { tenant, priority, ..Start::new(id, &input) });
             let Started { started, .. } = queues.read_workflow(&workflow, &ask).await?;
             return Ok(response(&proto::StartResponse { started }));
         }
@@ -68,8 +72,8 @@ pub async fn serve(
             (workflow, Ask::Retry(Retry { id, step: Some(step).filter(|step| !step.is_empty()) }))
         }
         "Cancel" => {
-            let proto::CancelRequest { workflow, id } = messages.only().await?;
-            (workflow, Ask::Cancel(Cancel { id, stop: false }))
+            let proto::CancelRequest { workflow, id, stop } = messages.only().await?;
+            (workflow, Ask::Cancel(Cancel { id, stop }))
         }
         _ => return Err(unknown()),
     };

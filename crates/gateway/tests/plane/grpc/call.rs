@@ -6,10 +6,12 @@ use super::{Ingest, Queues, declare, wanted, with_plane};
 use crate::waiting::until_async;
 use futures_util::future::join;
 use ringway_gateway::proto::finish_request::Outcome;
+use ringway_gateway::proto::job_service_client::JobServiceClient;
 use ringway_gateway::proto::workflow_service_client::WorkflowServiceClient;
 use ringway_gateway::proto::{
-    AckRequest, CallPart, CallRequest, DefineRequest, FinishRequest, GetWorkflowStateRequest,
-    IngestRequest, JobFailure, ListRequest, Message, NotBegun, StartRequest, TakeRequest,
+    AckRequest, CallPart, CallRequest, CancelRequest, DefineRequest, FinishRequest,
+    GetWorkflowStateRequest, IngestRequest, JobFailure, ListRequest, Message, NotBegun,
+    StartRequest, TakeRequest, WatchJobsRequest,
 };
 use tonic::{Code, Status};
 
@@ -156,6 +158,32 @@ fn a_call_that_is_refused_or_cancelled_leaves_no_queue() {
 }
 
 #[test]
+fn a_step_has_the_tenant_of_its_start_and_is_stopped() {
+    with_plane("", |channel| async move {
+        let mut flows = WorkflowServiceClient::new(channel.clone());
+        let (mut queues, mut jobs) = (Queues::new(channel.clone()), JobServiceClient::new(channel));
+        declare(&mut queues, "jobs", None).await;
+        let (workflow, id) = (|| "order".to_owned(), || "1".to_owned());
+        let definition = "[work]\nqueue = 'jobs'\n".into();
+        flows.define(DefineRequest { workflow: workflow(), definition }).await.expect("defined");
+        let start = StartRequest { workflow: workflow(), id: id(), ..StartRequest::default() };
+        let start = StartRequest { tenant: "shop".into(), priority: 3, ..start };
+        flows.start(StartRequest { priority: 8, ..start.clone() }).await.expect_err("too high");
+        flows.start(start).await.expect("started");
+        let step = queues.take(wanted("jobs", 1, 30_000)).await.unwrap().into_inner().messages;
+        let tenant = &step[0].headers["ringway-tenant"];
+        assert_eq!((&tenant[..], step[0].sequence >> 60), (&b"shop"[..], 3));
+        let cancel = CancelRequest { workflow: workflow(), id: id(), stop: true };
+        flows.cancel(cancel).await.expect("cancelled");
+        until_async("the worker is told to stop", tokio::time::sleep, async || {
+            let watched = jobs.watch_jobs(WatchJobsRequest { queue: "jobs".into() }).await;
+            watched.expect("it exists").into_inner().cancelling == [step[0].sequence]
+        })
+        .await;
+    });
+}
+
+#[test]
 fn a_watch_ends_with_the_error_of_a_failed_step() {
     with_plane("", |channel| async move {
         let mut flows = WorkflowServiceClient::new(channel.clone());
@@ -164,7 +192,7 @@ fn a_watch_ends_with_the_error_of_a_failed_step() {
         let (workflow, id) = (|| "order".to_owned(), || "1".to_owned());
         let definition = "[work]\nqueue = 'jobs'\n".into();
         flows.define(DefineRequest { workflow: workflow(), definition }).await.expect("defined");
-        let start = StartRequest { workflow: workflow(), id: id(), input: "".into() };
+        let start = StartRequest { workflow: workflow(), id: id(), ..StartRequest::default() };
         flows.start(start).await.expect("started");
         let watch = flows.watch(GetWorkflowStateRequest { workflow: workflow(), id: id() }).await;
         let (mut watch, mut last) = (watch.expect("it exists").into_inner(), None);

@@ -5,8 +5,8 @@ use ringway_gateway::proto::finish_request::Outcome;
 use ringway_gateway::proto::job_service_client::JobServiceClient;
 use ringway_gateway::proto::{
     Controls, FinishRequest, GetControlsRequest, GetJobRequest, JobFailure, JobRequest, JobState,
-    ListSchedulesRequest, MessageRequest, NewJob, PutJobsRequest, ScheduleRequest, ScheduleRule,
-    SetControlsRequest, SetScheduleRequest, WatchJobsRequest,
+    ListJobsRequest, ListSchedulesRequest, MessageRequest, NewJob, PutJobsRequest, ScheduleRequest,
+    ScheduleRule, SetControlsRequest, SetScheduleRequest, WatchJobsRequest,
 };
 use tonic::Code;
 
@@ -73,6 +73,26 @@ fn jobs_are_put_retried_awaited_cancelled_and_deleted() {
         assert_eq!(cancelled.state(), JobState::Cancelling);
         let watched = jobs.watch_jobs(WatchJobsRequest { queue: "q".into() }).await.unwrap();
         assert_eq!(watched.get_ref().cancelling, [taken.messages[0].sequence]);
+    });
+}
+
+#[test]
+fn jobs_are_postponed_and_listed() {
+    with_plane("", |channel| async move {
+        let (mut queues, mut jobs) = (Queues::new(channel.clone()), JobServiceClient::new(channel));
+        declare(&mut queues, "q", None).await;
+        jobs.put_jobs(put(&["a", "b", "c"])).await.unwrap();
+        finish(&mut queues, Outcome::PostponedMs(600_000)).await;
+        let all = ListJobsRequest { queue: "q".into(), ..ListJobsRequest::default() };
+        let scheduled = ListJobsRequest { state: JobState::Scheduled.into(), ..all.clone() };
+        let found = jobs.list_jobs(scheduled).await.unwrap().into_inner().jobs;
+        assert_eq!(Vec::from_iter(found.iter().map(|it| (&*it.id, it.attempts))), [("a", 0)]);
+        let first = jobs.list_jobs(ListJobsRequest { limit: 2, ..all.clone() }).await.unwrap();
+        let cursor = first.into_inner().next_cursor;
+        let rest = jobs.list_jobs(ListJobsRequest { cursor, ..all.clone() }).await.unwrap();
+        assert_eq!(Vec::from_iter(rest.get_ref().jobs.iter().map(|it| &*it.id)), ["c"]);
+        let wrong = jobs.list_jobs(ListJobsRequest { state: 99, ..all }).await;
+        assert_eq!(code(wrong), Code::InvalidArgument);
     });
 }
 
