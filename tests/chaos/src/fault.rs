@@ -44,6 +44,8 @@ pub enum Fault {
     EraseDisk,
     /// A host leaves, and joins again with an empty disk.
     Leave,
+    /// `cluster lead` lets the next host lead.
+    MoveLeader,
     /// A pool is killed, and another one comes.
     KillPool,
     /// A pool stands still for a while.
@@ -127,6 +129,7 @@ impl Fault {
             Fault::Descriptors => "limits on descriptors lowered",
             Fault::Data => "limits on data lowered",
             Fault::Memory => "limits on memory lowered",
+            Fault::MoveLeader => "planned changes of the leader",
             Fault::KillAll => "whole clusters killed",
             Fault::Unplug => "hosts unplugged",
             Fault::Isolate => "hosts cut off from the others",

@@ -93,7 +93,10 @@ fn possible_faults(settings: &Settings) -> Vec<Fault> {
     if !settings.only.is_empty() {
         return settings.only.clone();
     }
-    let more: &[Fault] =
-        if settings.hosts > 1 { &[Fault::KillAll, Fault::Isolate] } else { &[Fault::Cut] };
+    let more: &[Fault] = if settings.hosts > 1 {
+        &[Fault::KillAll, Fault::Isolate, Fault::MoveLeader]
+    } else {
+        &[Fault::Cut]
+    };
     [&Fault::OF_APPLICATION, more].concat()
 }

@@ -50,6 +50,10 @@ pub fn cause(
             hosts.servers[host] = hosts.serve(host, shards)?;
             if is_new { hosts.ask(host, &format!("join {}", ip(other))).map(drop) } else { Ok(()) }
         }
+        Fault::MoveLeader => {
+            let next = (hosts.whole()? + 1) % count;
+            hosts.ask(host, &format!("lead {}", ip(next))).and_then(|_| last())
+        }
         Fault::KillAll => {
             hosts.servers.iter().for_each(|server| server.signal(Signal::KILL));
             hosts.servers.clear();

@@ -123,7 +123,8 @@ impl<'l> Causes<'l> {
 
     /// Like [`Causes::between`], without planned stops.
     fn unplanned(&self, from_us: u64, until_us: u64) -> impl Iterator<Item = (&'l Blow, u64)> {
-        self.between(from_us, until_us).filter(|(blow, _)| blow.fault != Fault::DrainServer)
+        self.between(from_us, until_us)
+            .filter(|(blow, _)| !matches!(blow.fault, Fault::DrainServer | Fault::MoveLeader))
     }
 
     /// The faults that had effects at some time between these two, with their ends.
@@ -136,6 +137,6 @@ impl<'l> Causes<'l> {
 }
 
 fn ends_connections(fault: Fault) -> bool {
-    matches!(fault, Fault::Cut | Fault::Election | Fault::StopHost)
+    matches!(fault, Fault::Cut | Fault::Election | Fault::StopHost | Fault::MoveLeader)
         || fault != Fault::StopServer && Fault::OF_CLUSTER.contains(&fault)
 }
