@@ -71,7 +71,8 @@ pub struct LoadArguments {
     check: bool,
     /// Play the loads of a scenario one after the other: see below
     #[arg(long, value_name = "NAME or FILE", conflicts_with_all = OF_LOADS,
-          conflicts_with_all = ["check", "connections", "duration", "queue_prefix", "keep"])]
+          conflicts_with_all = ["check", "connections", "duration", "queue_prefix", "keep"],
+          conflicts_with = "seed")]
     scenario: Option<String>,
     /// With --scenario: only print its file
     #[arg(long, requires = "scenario")]
@@ -80,10 +81,6 @@ pub struct LoadArguments {
     #[arg(long, default_value_t = 200_000, value_name = "N", requires = "check",
         value_parser = count::<u64>)]
     messages: u64,
-    /// With --check: what the queues are like and how the clients behave follows from it
-    #[arg(long, default_value_t = 1, value_name = "N", requires = "check",
-        value_parser = count::<u64>)]
-    seed: u64,
     /// Print one JSON document on stdout instead of the report
     #[arg(long)]
     json: bool,
@@ -189,8 +186,8 @@ fn play(
 
 /// Returns whether the server kept its promises.
 fn judge(arguments: &LoadArguments, interrupted: &AtomicBool) -> Result<bool, LoadError> {
-    let LoadArguments { settings, messages, seed, .. } = arguments;
-    let report = check::run(settings, *messages, *seed, interrupted)?;
+    let LoadArguments { settings, messages, .. } = arguments;
+    let report = check::run(settings, *messages, settings.seed, interrupted)?;
     let output = if arguments.json { report.to_json() + "\n" } else { report.to_string() };
     print(&output, &report.warnings);
     Ok(report.is_good())

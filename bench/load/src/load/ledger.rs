@@ -4,12 +4,14 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use ringway_checker::chance::Chance;
 use ringway_client::{Outbox, Request, Take, Template};
 use ringway_protocol::request::Producer;
 use ringway_protocol::{GroupId, QueueId};
 
 use crate::load::books::Account;
 use crate::load::control::{Published, Task};
+use crate::load::draw::{Draw, Trait};
 use crate::load::nacks::Nacks;
 use crate::load::plan::RunQueue;
 use crate::load::puts::Puts;
@@ -65,6 +67,11 @@ pub struct Ledger {
     pub groups: u32,
     /// Whether messages are taken under a lease.
     pub leased: bool,
+    /// Whether a round takes all that it has given back, because the next one uses another group or
+    /// queue.
+    pub pays_at_once: bool,
+    /// Whether puts repeat ids, so that some are duplicates.
+    pub repeats_ids: bool,
     /// Which messages are given back, if any.
     pub nacks: Option<Nacks>,
     /// Whether messages are pushed, and how many may be on their way through the queues then.
@@ -112,6 +119,8 @@ impl Ledger {
             batch: settings.batch,
             groups,
             leased: settings.acknowledge == Acknowledge::Lease,
+            pays_at_once: groups > 1 || settings.work.draw(Trait::Queues) != Draw::InTurn,
+            repeats_ids: settings.work.ids > 0,
             nacks: Nacks::new(settings.work.nack_percent),
             pushed: settings.work.subscribe.then_some(Pushed { under_way: 0, under_way_max }),
             echo: Template::new(&Request::Echo(&payload)),
@@ -119,6 +128,7 @@ impl Ledger {
             take_wait_ms: settings.work.take_wait_ms(),
             size: settings.size,
         };
+        let mut chance = Chance::new(settings.seed);
         for RunQueue { id: queue, shard, groups } in queues {
             let take = |group| Request::Take(ledger.take(*queue, group, settings.batch));
             let groups = groups.iter().map(|group| (*group, Template::new(&take(*group))));
@@ -126,7 +136,7 @@ impl Ledger {
                 queue: *queue,
                 shard: *shard,
                 groups: groups.collect(),
-                puts: Puts::new(settings, *queue)?,
+                puts: Puts::new(settings, (*queue, queues.len()), &mut chance)?,
                 awaited: VecDeque::new(),
                 turn: 0,
             });

@@ -4,7 +4,8 @@
 //! measurement and the end, and returns a [`Report`]. One thread drives any number of connections;
 //! nothing is shared between threads but a few flags and counters ([`control`]). Inside a thread,
 //! [`slots`] decides what each connection sends next, [`worker`] reads and writes, and [`tally`]
-//! counts. [`work`] turns on what queues do beyond put, take and acknowledge.
+//! counts. [`work`] turns on what queues do beyond put, take and acknowledge, and [`draw`]
+//! chooses how messages differ.
 //!
 //! What keeps the figures honest: refusals and failures are never operations; an open loop
 //! measures from the intended time of sending ([`pace`]); what is put must be taken exactly once
@@ -12,6 +13,7 @@
 
 pub mod books;
 pub mod control;
+pub mod draw;
 mod feed;
 pub mod idle;
 pub mod ledger;

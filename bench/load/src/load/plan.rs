@@ -2,13 +2,18 @@
 
 use std::fmt::Display;
 
+use ringway_checker::chance::Chance;
 use ringway_client::{Client, Error, GroupFlags, Options, Pipeline, QueueId, Socket, Start};
 use ringway_protocol::GroupId;
 use ringway_protocol::greeting::Welcome;
 
+use crate::load::draw::{Draw, Trait};
 use crate::load::idle;
 use crate::load::settings::{Operation, Route, Settings};
 use crate::load::slots::{Flow, Slots};
+
+/// The drawn queues of a connection repeat after at least so many rounds.
+const DRAWN_QUEUES: usize = 4_096;
 
 /// Why a run could not begin.
 #[derive(Debug, thiserror::Error)]
@@ -165,7 +170,7 @@ impl Plan {
             let sentence = "--shard-aware: the server gives its shards no addresses of their own";
             return Err(LoadError::Usage(sentence.to_owned()));
         }
-        let mut users = vec![0; self.queues.len()];
+        let (mut users, mut chance) = (vec![0; self.queues.len()], Chance::new(!settings.seed));
         for index in 0..settings.connections {
             let address = match settings.shard_aware {
                 true => &addresses[index % addresses.len()],
@@ -174,7 +179,7 @@ impl Plan {
             let pipeline = Pipeline::connect(address, options)
                 .map_err(|error| LoadError::client(format!("connection {index}"), error))?;
             let home = usize::from(pipeline.welcome().shard);
-            let targets = self.choose(settings, home, &mut users)?;
+            let targets = self.choose(settings, home, &mut users, &mut chance)?;
             let slots = Slots::new(settings, index, targets, home);
             let thread = index % settings.threads;
             self.threads[thread].push(Flow { pipeline: Some(pipeline), slots, ready: false });
@@ -190,12 +195,14 @@ impl Plan {
         Ok(())
     }
 
-    /// The queues of a connection served by shard `home`: those with the fewest users so far.
+    /// The queues of a connection served by shard `home`: those with the fewest users so far, or
+    /// drawn ones in the order of their use.
     fn choose(
         &self,
         settings: &Settings,
         home: usize,
         users: &mut [usize],
+        chance: &mut Chance,
     ) -> Result<Vec<u32>, LoadError> {
         if self.queues.is_empty() {
             return Ok(Vec::new());
@@ -205,6 +212,14 @@ impl Plan {
             (Route::Any, false) => true,
             (Route::Own, _) | (Route::Any, true) => shard == home,
         };
+        let all =
+            Vec::from_iter((0..).zip(&self.queues).filter(|it| allowed(it.1.shard)).map(|it| it.0));
+        let draw = settings.work.draw(Trait::Queues);
+        if draw != Draw::InTurn && !all.is_empty() {
+            let drawn =
+                (0..DRAWN_QUEUES.max(all.len())).map(|_| draw.value(all.len() as u32, 0, chance));
+            return Ok(drawn.map(|at| all[at as usize]).collect());
+        }
         let each = self.queues.len().div_ceil(settings.connections);
         let mut chosen = Vec::new();
         for _ in 0..each {

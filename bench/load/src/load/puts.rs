@@ -1,17 +1,19 @@
 //! The puts of one queue: encoded before the run where only their number changes, and named one by
 //! one where repeated ones would be recognised.
 
+use ringway_checker::chance::Chance;
 use ringway_client::{Batch, Error, Outbox, Request, Template};
 use ringway_protocol::request::{Producer, Put};
 use ringway_protocol::{QueueId, Records};
 
+use crate::load::draw::Trait;
 use crate::load::settings::Settings;
 use crate::load::work::{Deduplication, MESSAGE_ID_BYTES, message_id};
 
 /// The byte of every payload.
 const FILLER: u8 = 0x5a;
 
-/// The puts of one queue, as many as it takes until every key was there.
+/// The puts of one queue, which are repeated after the last one.
 pub struct Puts {
     queue: QueueId,
     count: u32,
@@ -22,46 +24,46 @@ enum Kind {
     Encoded(Vec<Template>),
     /// Batches of records that are sent as their producer's next ones.
     Numbered(Vec<Vec<u8>>),
-    /// Batches whose records get their ids when they are sent: in the last bytes before the
-    /// payload.
-    Named {
-        by: Deduplication,
-        batches: Vec<Vec<u8>>,
-        record_bytes: usize,
-        payload_bytes: usize,
-    },
+    /// Batches whose records get their ids when they are sent, each with the offsets at which these
+    /// ids end.
+    Named(Deduplication, Vec<(Vec<u8>, Vec<u32>)>),
 }
 
 impl Puts {
-    /// Encodes the puts of a run to `queue`.
-    pub fn new(settings: &Settings, queue: QueueId) -> Result<Self, Error> {
+    /// Encodes the puts to one of so many queues of a run.
+    pub fn new(
+        settings: &Settings,
+        (queue, queues): (QueueId, usize),
+        chance: &mut Chance,
+    ) -> Result<Self, Error> {
         let count = settings.put_batch();
-        let turns = settings.work.puts_for_all_keys(count) as u64;
-        let batches = (0..turns).map(|turn| batch(settings, turn * u64::from(count), count));
-        let kind = match settings.work.dedup {
+        let turns = settings.work.different_puts(settings, queues) as u64;
+        let batches =
+            (0..turns).map(|turn| batch(settings, turn * u64::from(count), count, chance));
+        let kind = match settings.work.dedup.filter(|_| settings.work.ids == 0) {
             None => {
-                let encoded = batches.map(|batch| Ok(Template::put(queue, &batch?)));
+                let encoded = batches.map(|batch| Ok(Template::put(queue, &batch?.0)));
                 Kind::Encoded(encoded.collect::<Result<_, Error>>()?)
             }
+            Some(Deduplication::Producer) => {
+                let batches = batches.map(|batch| Ok(batch?.0.as_bytes().to_vec()));
+                Kind::Numbered(batches.collect::<Result<_, Error>>()?)
+            }
             Some(by) => {
-                let batches = batches.map(|batch| Ok(batch?.as_bytes().to_vec()));
-                let batches = batches.collect::<Result<_, Error>>()?;
-                let (record_bytes, payload_bytes) =
-                    (settings.record_bytes() as usize, settings.size);
-                match by {
-                    Deduplication::Producer => Kind::Numbered(batches),
-                    by => Kind::Named { by, batches, record_bytes, payload_bytes },
-                }
+                let batches =
+                    batches.map(|it| it.map(|(batch, ends)| (batch.as_bytes().to_vec(), ends)));
+                Kind::Named(by, batches.collect::<Result<_, Error>>()?)
             }
         };
         Ok(Self { queue, count, kind })
     }
 
-    /// How many there are before the keys come again.
+    /// How many there are before they repeat.
     pub fn turns(&self) -> usize {
         match &self.kind {
             Kind::Encoded(templates) => templates.len(),
-            Kind::Numbered(batches) | Kind::Named { batches, .. } => batches.len(),
+            Kind::Numbered(batches) => batches.len(),
+            Kind::Named(_, batches) => batches.len(),
         }
     }
 
@@ -71,14 +73,13 @@ impl Puts {
         let (records, named) = match &mut self.kind {
             Kind::Encoded(templates) => return outbox.template(&templates[turn], number),
             Kind::Numbered(batches) => (&batches[turn], Some(*producer)),
-            Kind::Named { by, batches, record_bytes, payload_bytes } => {
-                let id_at = *record_bytes - *payload_bytes - MESSAGE_ID_BYTES;
-                let records = batches[turn].chunks_exact_mut(*record_bytes);
-                for (record, sequence) in records.zip(producer.sequence..) {
+            Kind::Named(by, batches) => {
+                let (records, ends) = &mut batches[turn];
+                for (end, sequence) in ends.iter().map(|it| *it as usize).zip(producer.sequence..) {
                     let id = message_id(*by, producer.id, sequence);
-                    record[id_at..id_at + MESSAGE_ID_BYTES].copy_from_slice(&id);
+                    records[end - MESSAGE_ID_BYTES..end].copy_from_slice(&id);
                 }
-                (&batches[turn], None)
+                (&*records, None)
             }
         };
         producer.sequence += u64::from(self.count);
@@ -89,12 +90,21 @@ impl Puts {
     }
 }
 
-/// Messages `first` to `first + count` of a run, through the client's own checks.
-fn batch(settings: &Settings, first: u64, count: u32) -> Result<Batch, Error> {
-    let payload = vec![FILLER; settings.size];
-    let mut batch = Batch::default();
+/// Returns the messages `first` to `first + count` of a run, through the client's own checks, and
+/// the offset at which the attributes of each one end.
+fn batch(
+    settings: &Settings,
+    first: u64,
+    count: u32,
+    chance: &mut Chance,
+) -> Result<(Batch, Vec<u32>), Error> {
+    let filler = vec![FILLER; settings.size_max()];
+    let (mut batch, mut ends) = (Batch::default(), Vec::new());
     for number in first..first + u64::from(count) {
-        settings.work.with_attributes(number, |attributes| batch.push(attributes, &payload))?;
+        let mut value = |of| settings.work.value(of, settings, number, chance);
+        let payload = &filler[..settings.size + value(Trait::Sizes) as usize];
+        settings.work.with_attributes(value, |attributes| batch.push(attributes, payload))?;
+        ends.push((batch.as_bytes().len() - payload.len()) as u32);
     }
-    Ok(batch)
+    Ok((batch, ends))
 }

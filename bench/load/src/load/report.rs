@@ -140,7 +140,7 @@ impl Report {
             seconds,
             messages: window.messages,
             messages_per_second,
-            bytes_per_second: messages_per_second * settings.size as f64,
+            bytes_per_second: messages_per_second * settings.mean_size(),
             requests: window.requests,
             requests_per_second: rate(window.requests),
             offered_per_second: settings.rate,

@@ -13,6 +13,7 @@ use ringway_protocol::reply::{DELIVERY_BYTES, RUN_BYTES};
 use ringway_shards::machine::affinity::{allowed_cpus, format_cpu_list, parse_cpu_list};
 use serde::{Serialize, Serializer};
 
+use crate::load::draw::{Draw, Trait};
 use crate::load::work::WorkOptions;
 
 /// What is done again and again.
@@ -155,6 +156,9 @@ pub struct Settings {
     #[command(flatten)]
     #[serde(flatten)]
     pub work: WorkOptions,
+    /// Decides what --uniform and --zipf draw, and how the queues and clients of --check behave
+    #[arg(long, default_value_t = 1, value_name = "N", value_parser = count_as::<u64>)]
+    pub seed: u64,
     /// Leave the queues on the server afterwards
     #[arg(long)]
     pub keep: bool,
@@ -208,7 +212,7 @@ pub fn read<T: clap::Args>(flags: &[&str]) -> Result<T, clap::Error> {
     command.try_get_matches_from(flags).and_then(|matches| T::from_arg_matches(&matches))
 }
 
-fn size(text: &str) -> Result<usize, String> {
+pub(super) fn size(text: &str) -> Result<usize, String> {
     bytes(text).map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX))
 }
 
@@ -265,7 +269,7 @@ impl Settings {
                 _ => Err("--op echo has no --batch: its body is one message".into()),
             };
         }
-        if self.size > PAYLOAD_BYTES_MAX {
+        if self.size_max() > PAYLOAD_BYTES_MAX {
             return Err(format!("--size is above {PAYLOAD_BYTES_MAX} bytes, the limit of a load"));
         }
         if self.batch > TAKE_MESSAGES_MAX {
@@ -282,7 +286,9 @@ impl Settings {
                 * u64::from(self.pipeline)
                 * u64::from(self.batch)
                 * self.record_bytes();
-            if in_flight > self.queue_bytes / 2 * self.queues.max(1) as u64 {
+            let is_even = self.work.draw(Trait::Queues) != Draw::Zipf;
+            let queues = if is_even { self.queues.max(1) as u64 } else { 1 };
+            if in_flight > self.queue_bytes / 2 * queues {
                 return Err("so many messages in flight would fill the queues: lower --pipeline, \
                             --batch or --connections, or raise --queue-bytes or --queues"
                     .into());
@@ -291,9 +297,19 @@ impl Settings {
         Ok(())
     }
 
-    /// Bytes of one message in wire format.
+    /// Bytes of the longest payload.
+    pub fn size_max(&self) -> usize {
+        self.work.size_max.unwrap_or(self.size)
+    }
+
+    /// Bytes of the average payload.
+    pub fn mean_size(&self) -> f64 {
+        self.size as f64 + self.work.draw(Trait::Sizes).mean(self.work.values(Trait::Sizes, self))
+    }
+
+    /// Bytes of the longest message in wire format.
     pub fn record_bytes(&self) -> u64 {
-        (RECORD_HEADER_BYTES + self.work.attributes_bytes() + self.size) as u64
+        (RECORD_HEADER_BYTES + self.work.attributes_bytes()).saturating_add(self.size_max()) as u64
     }
 
     /// Messages of one put: as asked for, or large batches where puts only fill queues. A multiple

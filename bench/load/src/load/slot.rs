@@ -64,7 +64,12 @@ impl Slot {
     pub(super) fn on_put(&mut self, ledger: &mut Ledger, receipt: &Receipt<'_>) {
         ledger.tally.reply(Measured::Put, self.sent_ns, ledger.now_ns);
         ledger.tally.acknowledged(receipt.level);
+        let mut stored = receipt.count;
         for run in receipt.runs() {
+            if run.outcome == PutOutcome::Duplicate && ledger.repeats_ids {
+                stored -= run.count;
+                continue;
+            }
             for account in ledger.accounts_of(self.target) {
                 account.put.add_run(run.first_sequence, run.count);
             }
@@ -79,11 +84,11 @@ impl Slot {
         match (ledger.task, ledger.operation) {
             (Task::Run, Operation::PutTake) if ledger.pushed.is_some() => {}
             (Task::Run, Operation::PutTake) => {
-                (self.owed, self.put, self.group) = (receipt.count, receipt.count, 0);
+                (self.owed, self.put, self.group) = (stored, stored, 0);
             }
             (Task::Run, _) => {
                 let shard = ledger.targets[self.target as usize].shard;
-                ledger.tally.done(shard, receipt.count);
+                ledger.tally.done(shard, stored);
             }
             _ => {}
         }
@@ -198,7 +203,7 @@ impl Slot {
             return true;
         }
         let has_next_group = self.put > 0 && self.group + 1 < ledger.groups;
-        if self.debt >= ledger.batch || self.debt > 0 && (ledger.groups > 1 || !follows) {
+        if self.debt >= ledger.batch || self.debt > 0 && (ledger.pays_at_once || !follows) {
             self.owed = self.debt.min(ledger.batch);
             self.debt -= self.owed;
             return true;

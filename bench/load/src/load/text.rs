@@ -22,10 +22,14 @@ pub fn render(report: &Report) -> String {
 fn headline(report: &Report) -> String {
     let settings = &report.settings;
     let operation = settings.operation;
+    let sizes = match settings.work.size_max {
+        Some(most) => format!("{} to {most}", settings.size),
+        None => settings.size.to_string(),
+    };
     let mut text = format!(
         "{operation}: {} operations/s of {} B, {} requests/s, {}, over {:.1} s\n",
         count(report.messages_per_second),
-        settings.size,
+        sizes,
         count(report.requests_per_second),
         Figure::BytesPerSecond.show(report.bytes_per_second),
         report.seconds,

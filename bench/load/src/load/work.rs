@@ -4,12 +4,14 @@
 use std::time::Duration;
 
 use clap::ValueEnum;
+use ringway_checker::chance::Chance;
 use ringway_client::Controls;
 use ringway_command::values::{count_as, percent};
 use ringway_protocol::record::{ID, TENANT};
 use ringway_protocol::{Attribute, Level, QueueOptions};
 use serde::Serialize;
 
+use crate::load::draw::{Draw, Trait};
 use crate::load::settings::{Acknowledge, Operation, Settings, defaults, seconds};
 
 /// Most groups of a queue that a load makes.
@@ -23,6 +25,11 @@ const DEDUP_MESSAGES: u32 = 1_000_000;
 const WAIT_BEYOND_DELAY_MS: u32 = 1_000;
 /// Most memory for puts that are encoded before the run, of one thread.
 const ENCODED_BYTES_MAX: u64 = 256 << 20;
+
+/// Drawn messages repeat after at least so many, and after this multiple of their keys, tenants and
+/// ids, if these fit the memory. Processors do not learn so long a pattern.
+const DRAWN_MIN: u64 = 1 << 16;
+const DRAWN_PER_VALUE: u64 = 16;
 
 /// How repeated puts would be recognised.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum, Serialize)]
@@ -67,12 +74,27 @@ pub struct WorkOptions {
     /// Give back so many percent of the messages at their first delivery
     #[arg(long, default_value_t = 0.0, value_name = "PERCENT", value_parser = percent)]
     pub nack_percent: f64,
-    /// Give messages so many keys in turn; 0 for none
+    /// Give messages so many keys; 0 for none
     #[arg(long, default_value_t = 0, value_name = "N", value_parser = count_as::<u32>)]
     pub keys: u32,
-    /// Give messages so many tenants in turn; 0 for none
+    /// Give messages so many tenants; 0 for none
     #[arg(long, default_value_t = 0, value_name = "N", value_parser = count_as::<u32>)]
     pub tenants: u32,
+    /// Give messages so many priorities, up to 8; 0 for none
+    #[arg(long, default_value_t = 0, value_name = "N", value_parser = count_as::<u32>)]
+    pub priorities: u32,
+    /// With --dedup job: use so many ids again and again, instead of a new one for each job
+    #[arg(long, default_value_t = 0, value_name = "N", value_parser = count_as::<u32>)]
+    pub ids: u32,
+    /// Give payloads sizes from --size up to this
+    #[arg(long, value_name = "SIZE", value_parser = super::settings::size)]
+    pub size_max: Option<usize>,
+    /// Draw these at random, instead of using them in turn, like keys,sizes
+    #[arg(long, value_enum, value_name = "LIST", value_delimiter = ',')]
+    pub uniform: Vec<Trait>,
+    /// Draw these so that the second is half as frequent as the first, the third a third, and so on
+    #[arg(long, value_enum, value_name = "LIST", value_delimiter = ',')]
+    pub zipf: Vec<Trait>,
     /// Declare queues that recognise repeated puts, and name each put or each message
     #[arg(long, value_enum, value_name = "BY", num_args = 0..=1,
           default_missing_value = "producer")]
@@ -109,6 +131,7 @@ impl WorkOptions {
         let takes = matches!(operation, Operation::Take | Operation::PutTake);
         let leased = takes && acknowledge == Acknowledge::Lease;
         let gives_back = self.nack_percent != 0.0;
+        let has_rounds = operation != Operation::Take && !self.subscribe;
         let is_plain = *self == Self::default();
         let rules = [
             ((0.0..=100.0).contains(&self.nack_percent), "--nack-percent is 0 to 100"),
@@ -138,10 +161,29 @@ impl WorkOptions {
                 "--delay does not go with --op \
                                                                    take, which fills queues first",
             ),
+            (self.priorities <= 8, "--priorities is at most 8"),
+            (
+                self.ids == 0 || self.dedup == Some(Deduplication::Job) && has_rounds,
+                "--ids wants --dedup job, and --op put or put-take without --subscribe",
+            ),
+            (self.size_max.is_none_or(|it| it >= settings.size), "--size-max is below --size"),
+            (
+                !self.zipf.iter().any(|it| self.uniform.contains(it)),
+                "--uniform and --zipf name the same",
+            ),
+            (
+                self.uniform.iter().chain(&self.zipf).all(|it| self.values(*it, settings) > 1),
+                "--uniform and --zipf need several values to draw from: give --size-max, --keys, \
+                 --tenants, --ids, --priorities or --queues",
+            ),
+            (
+                self.draw(Trait::Queues) == Draw::InTurn || has_rounds,
+                "drawn queues want --op put or put-take without --subscribe",
+            ),
             (is_plain || operation != Operation::Echo, "--op echo knows no queues"),
             (
                 self.encoded_bytes(settings) <= ENCODED_BYTES_MAX,
-                "so many --keys or --tenants do not fit: lower them, --size or --queues",
+                "so many --keys, --tenants or --ids do not fit: lower them, --size or --queues",
             ),
         ];
         match rules.iter().find(|(holds, _)| !holds) {
@@ -177,25 +219,55 @@ impl WorkOptions {
         self.delay.as_millis() as u64
     }
 
+    /// Returns how the values of a trait are chosen.
+    pub fn draw(&self, of: Trait) -> Draw {
+        match (self.uniform.contains(&of), self.zipf.contains(&of)) {
+            (true, _) => Draw::Uniform,
+            (_, true) => Draw::Zipf,
+            _ => Draw::InTurn,
+        }
+    }
+
+    /// Returns how many values a trait has.
+    pub fn values(&self, of: Trait, settings: &Settings) -> u32 {
+        let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+        match of {
+            Trait::Sizes => {
+                count(settings.size_max().saturating_sub(settings.size).saturating_add(1))
+            }
+            Trait::Keys => self.keys,
+            Trait::Tenants => self.tenants,
+            Trait::Ids => self.ids,
+            Trait::Priorities => self.priorities,
+            Trait::Queues => count(settings.queues),
+        }
+    }
+
     /// Bytes of the attributes of one message.
     pub fn attributes_bytes(&self) -> usize {
         let mut bytes = Vec::new();
-        self.with_attributes(0, |attributes| attributes.iter().for_each(|a| a.encode(&mut bytes)));
+        self.with_attributes(
+            |_| 1,
+            |attributes| attributes.iter().for_each(|a| a.encode(&mut bytes)),
+        );
         bytes.len()
     }
 
-    /// Gives `use_them` the attributes of the load's message `number`; an id is the last.
+    /// Gives `use_them` the attributes of a message whose traits have these values. An id is the
+    /// last.
     pub fn with_attributes<T>(
         &self,
-        number: u64,
+        mut value: impl FnMut(Trait) -> u32,
         use_them: impl FnOnce(&[Attribute<'_>]) -> T,
     ) -> T {
-        let key = ((number % u64::from(self.keys.max(1))) as u32).to_le_bytes();
-        let tenant = letters((number % u64::from(self.tenants.max(1))) as u32);
-        let id = self.dedup.map(|by| (by, message_id(by, 0, number)));
+        let (key, tenant) = (value(Trait::Keys).to_le_bytes(), letters(value(Trait::Tenants)));
+        let id = self.dedup.map(|by| (by, message_id(by, 0, value(Trait::Ids).into())));
         let mut attributes = Vec::new();
         if self.keys > 0 {
             attributes.push(Attribute::Key(&key));
+        }
+        if let priority @ 1.. = if self.priorities > 1 { value(Trait::Priorities) } else { 0 } {
+            attributes.push(Attribute::Priority(priority as u8));
         }
         if !self.delay.is_zero() {
             attributes.push(Attribute::DelayMs(self.delay_ms()));
@@ -213,15 +285,35 @@ impl WorkOptions {
         use_them(&attributes)
     }
 
-    /// How many puts of a batch it takes until every key and tenant was there.
-    pub fn puts_for_all_keys(&self, batch: u32) -> usize {
-        self.keys.max(self.tenants).div_ceil(batch.max(1)).max(1) as usize
+    /// Returns how many puts each of so many queues gets before they repeat.
+    pub fn different_puts(&self, settings: &Settings, queues: usize) -> usize {
+        let (in_turn, batch) =
+            (self.puts_in_turn(settings), u64::from(settings.put_batch().max(1)));
+        if self.uniform.iter().chain(&self.zipf).all(|it| *it == Trait::Queues) {
+            return in_turn as usize;
+        }
+        let values = u64::from(self.keys.max(self.tenants).max(self.ids));
+        let wanted = (DRAWN_MIN / queues as u64).max(DRAWN_PER_VALUE * values);
+        let fit = ENCODED_BYTES_MAX / queues as u64 / settings.record_bytes();
+        in_turn.max(wanted.min(fit) / batch) as usize
+    }
+
+    /// Returns how many puts it takes until each value of each trait was there.
+    fn puts_in_turn(&self, settings: &Settings) -> u64 {
+        let traits = [Trait::Sizes, Trait::Keys, Trait::Tenants, Trait::Ids, Trait::Priorities];
+        let in_turn = traits.into_iter().filter(|it| self.draw(*it) == Draw::InTurn);
+        let values = in_turn.map(|it| self.values(it, settings)).max().unwrap_or(1);
+        values.div_ceil(settings.put_batch().max(1)).max(1).into()
     }
 
     fn encoded_bytes(&self, settings: &Settings) -> u64 {
-        let batch = settings.put_batch();
-        let puts = self.puts_for_all_keys(batch) as u64 * settings.queues.max(1) as u64;
-        puts.saturating_mul(u64::from(batch)).saturating_mul(settings.record_bytes())
+        let puts = self.puts_in_turn(settings).saturating_mul(settings.queues.max(1) as u64);
+        puts.saturating_mul(settings.put_batch().into()).saturating_mul(settings.record_bytes())
+    }
+
+    /// Returns the value of a trait for the message with this number.
+    pub fn value(&self, of: Trait, settings: &Settings, number: u64, chance: &mut Chance) -> u32 {
+        self.draw(of).value(self.values(of, settings), number, chance)
     }
 }
 

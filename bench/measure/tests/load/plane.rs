@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ringway_client::{Client, Options, TakeOptions};
-use ringway_measure::load::settings::{Acknowledge, Operation, Route, WaitMode};
+use ringway_measure::load::settings::{Acknowledge, Operation, Route, WaitMode, read};
 use ringway_measure::load::{Report, Settings};
 use ringway_measure::runner::load_run::run_long_enough;
 use ringway_shards::plane::{Plane, PlaneConfig};
@@ -46,6 +46,27 @@ fn every_operation_of_one_and_of_many_messages() {
     let nacked = drive(&plane, |settings| (settings.batch, settings.work.nack_percent) = (64, 5.0));
     assert!(nacked.nacked > 0 && nacked.redelivered == nacked.nacked, "{}", nacked.to_json());
     plane.stop().expect("no shard was lost");
+}
+
+#[test]
+fn drawn_messages_are_each_taken_once() {
+    let plane = plane();
+    for flags in [
+        "--batch=9 --size-max=150 --tenants=100 --dedup=id --uniform=sizes --zipf=tenants",
+        "--keys=1000 --priorities=8 --dedup=job --uniform=keys,priorities",
+        "--batch=20 --dedup=job --ids=300 --zipf=ids",
+        "--batch=20 --queues=10 --nack-percent=5 --zipf=queues",
+        "--op=take --size-max=300 --priorities=3 --zipf=sizes",
+    ] {
+        let given: Settings = read(&Vec::from_iter(flags.split(' '))).expect("they are valid");
+        let report = drive(&plane, |settings| {
+            (settings.operation, settings.size) = (given.operation, given.size);
+            (settings.batch, settings.queues) = (given.batch, given.queues);
+            (settings.work, settings.queue_bytes) = (given.work, 1 << 20);
+        });
+        let bytes = report.bytes_per_second / report.messages_per_second;
+        assert!((100.0..140.0).contains(&bytes.round()), "{flags}: {bytes}");
+    }
 }
 
 #[test]
