@@ -386,7 +386,7 @@ impl Queue {
         }
         // Take turns between the priorities, starting where the last take stopped. Each priority
         // delivers as many messages as its share.
-        let mut unserved = 0;
+        let (mut unserved, mut held_turn) = (0, None);
         while selection.wants_more(limits) && unserved <= SCHEDULED {
             let (priority, left) = self.groups.at(group).turn;
             let priority = usize::from(priority);
@@ -403,6 +403,11 @@ impl Queue {
                 );
             }
             let served = (selection.count - before) as u8;
+            let is_held = served < left
+                && self.has_tenants()
+                && self.logs.get(priority).is_some_and(|log| log.ready(group) > 0);
+            held_turn = held_turn.filter(|_| served == 0);
+            held_turn = held_turn.or(is_held.then(|| (priority as u8, left - served)));
             let turn = &mut self.groups.at_mut(group).turn;
             unserved = if served == 0 { unserved + 1 } else { 0 };
             if served < left && !selection.wants_more(limits) {
@@ -411,6 +416,10 @@ impl Queue {
                 let next = if priority == 0 { SCHEDULED - 1 } else { priority - 1 };
                 *turn = (next as u8, share(next));
             }
+        }
+        // A priority whose tenants are at their limits keeps its turn, unless another has used it.
+        if let Some(turn) = held_turn {
+            self.groups.at_mut(group).turn = turn;
         }
     }
 

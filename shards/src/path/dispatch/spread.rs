@@ -83,8 +83,13 @@ impl<S> Dispatcher<'_, S> {
                 }
             }
             Kind::Take => {
-                let own = self.performer.spreads.on(spread, here).map(|own| spread.parts[own]);
+                let own = self.performer.spreads.on(spread, here).map(|at| (at, spread.parts[at]));
+                let (parts, now_ns) = (spread.parts.len(), self.performer.now.ns);
                 let Ok(Request::Take(take)) = Request::decode(frame) else { return None };
+                let stays = |(at, _): &(usize, QueueId)| {
+                    !self.performer.spreads.begins_visit(take.queue, (*at, parts), now_ns)
+                };
+                let own = own.filter(stays).map(|(_, part)| part);
                 self.take_spread(connection, peer, (take, own), frame)
             }
             Kind::Subscribe => {

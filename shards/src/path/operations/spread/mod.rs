@@ -13,7 +13,7 @@
 //! | request | where it is carried out |
 //! |---|---|
 //! | put | on one part ([`Spreads`] chooses it), or on several (`put`) |
-//! | take | on the part of this shard, then on the others, then wherever messages arrive (`take`) |
+//! | take | mostly on the own part, then on the others, then wherever messages arrive (`take`) |
 //! | ack, nack, extend | on the part in the partition that the lease's id contains |
 //! | stat, purge, pause, groups, remove, delete | on all parts, with one reply (`gather`) |
 //! | declare, alter | on all parts, and every shard is told (`make`) |
@@ -58,6 +58,22 @@ pub struct Spreads {
     wholes: BTreeMap<QueueId, QueueId>,
     /// A counter for choosing the parts in turn.
     turn: usize,
+    /// For each queue whose part on this shard is taken from, the last visit to another part.
+    visits: BTreeMap<QueueId, Visit>,
+    /// The index of the part that the current take asks before that of this shard.
+    visited: Option<usize>,
+}
+
+/// A take *visits* another part after this many takes and this time. Otherwise the messages there
+/// would wait for as long as the own part has some.
+const VISIT_TAKES: u32 = 3;
+const VISIT_NS: u64 = 1_000_000;
+
+#[derive(Debug, Default)]
+struct Visit {
+    part: usize,
+    at_ns: u64,
+    takes_since: u32,
 }
 
 /// The parts of a spread queue.
@@ -82,8 +98,8 @@ pub enum Placing {
 impl Spreads {
     /// Creates a table without spread queues.
     pub fn new(partitions: Partitions) -> Self {
-        let (queues, wholes, turn) = Default::default();
-        Self { partitions, queues, wholes, turn }
+        let (queues, wholes, turn, visits, visited) = Default::default();
+        Self { partitions, queues, wholes, turn, visits, visited }
     }
 
     /// Returns the index of the part of a queue that is on this shard, or `None` if there is none.
@@ -135,6 +151,7 @@ impl Spreads {
 
     /// Removes a queue that was deleted.
     pub fn remove(&mut self, queue: QueueId) {
+        self.visits.remove(&queue);
         if let Some(spread) = self.queues.remove(&queue) {
             spread.parts[1..].iter().for_each(|part| {
                 self.wholes.remove(part);
@@ -162,6 +179,25 @@ impl Spreads {
         let spread = self.queues.get(&put.queue)?.clone();
         let default = self.on(&spread, here).unwrap_or_else(|| self.turn() % spread.parts.len());
         Some(spread.place(put, default))
+    }
+
+    /// Counts a take on the shard of the part with the index `own`, of so many parts. Returns true
+    /// if it visits another part first.
+    pub fn begins_visit(
+        &mut self,
+        queue: QueueId,
+        (own, parts): (usize, usize),
+        now_ns: u64,
+    ) -> bool {
+        let visit = self.visits.entry(queue).or_default();
+        visit.takes_since += 1;
+        self.visited =
+            (visit.takes_since > VISIT_TAKES && now_ns >= visit.at_ns + VISIT_NS).then(|| {
+                let step = if (visit.part + 1) % parts == own { 2 } else { 1 };
+                *visit = Visit { part: (visit.part + step) % parts, at_ns: now_ns, takes_since: 0 };
+                visit.part
+            });
+        self.visited.is_some()
     }
 
     /// Returns the next number of a counter, for choosing parts in turn.

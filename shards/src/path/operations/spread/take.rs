@@ -1,4 +1,5 @@
-//! Takes messages from a spread queue if the part on this shard has none.
+//! Takes messages from a spread queue if the part on this shard has none, or the take visits
+//! another part first.
 //!
 //! The other parts are asked one after the other, and each take begins with another part. The first
 //! part with messages provides the reply. If no part has messages and the take may wait, it waits
@@ -35,6 +36,8 @@ pub(in crate::path::operations) struct SpreadTake {
     own: Option<usize>,
     /// The index of the part that is asked first.
     first: usize,
+    /// In a visit, the index of the part on this shard, which is asked second.
+    second: Option<usize>,
 }
 
 impl Runner<'_> {
@@ -46,9 +49,11 @@ impl Runner<'_> {
     ) -> Result<Begun, Rejection> {
         let spread = self.spread(take.queue)?;
         // If the messages of this shard have to be loaded, it is asked again.
-        let own =
-            self.performer.spreads.on(&spread, self.here()).filter(|_| !self.performer.was_cold());
-        let first = self.performer.spreads.turn() % spread.parts.len();
+        let here = self.performer.spreads.on(&spread, self.here());
+        let visited = self.performer.spreads.visited.take().filter(|_| here.is_some());
+        let own = here.filter(|_| visited.is_none() && !self.performer.was_cold());
+        let first = visited.unwrap_or_else(|| self.performer.spreads.turn()) % spread.parts.len();
+        let second = visited.and(here).filter(|here| *here != first);
         if let Some(shard) = self.full(&spread.parts)? {
             return Ok(Begun::Full(shard));
         }
@@ -59,7 +64,7 @@ impl Runner<'_> {
             if take.wait_ms > 0 {
                 runner.let_idle();
             }
-            Job::Take(SpreadTake { take, spread, own, first })
+            Job::Take(SpreadTake { take, spread, own, first, second })
         }))
     }
 
@@ -72,11 +77,12 @@ impl Runner<'_> {
 pub(crate) async fn take(
     operation: &Operation,
     delivery: &mut Vec<u8>,
-    SpreadTake { take, spread, own, first }: SpreadTake,
+    SpreadTake { take, spread, own, first, second }: SpreadTake,
 ) {
     let parts = &spread.parts;
     let mut left = parts.len() - usize::from(own.is_some());
-    let each = (first..parts.len()).chain(0..first).filter(|part| Some(*part) != own);
+    let later = (first + 1..parts.len()).chain(0..first).filter(|part| Some(*part) != second);
+    let each = [first].into_iter().chain(second).chain(later).filter(|part| Some(*part) != own);
     for part in each {
         left -= 1;
         let goes_on = left > 0 || take.wait_ms > 0;
