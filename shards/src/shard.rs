@@ -148,6 +148,8 @@ pub struct Shard<W: World> {
     forget_jobs_ns: u64,
     /// When the memory for the next checkpoint is estimated again, and the last estimate.
     reserve: (u64, u64),
+    /// On a full disk: the bytes of its outcomes, and whether their loss is logged.
+    outcomes: (u64, bool),
     /// Reused buffers for the decrypted and the encrypted bytes of one TLS connection at a time.
     pub(crate) decrypted: Vec<u8>,
     pub(crate) encrypted: Vec<u8>,
@@ -217,6 +219,7 @@ impl<W: World> Shard<W> {
             count_inboxes_ns: 0,
             forget_jobs_ns: 0,
             reserve: (0, 0),
+            outcomes: (0, false),
             decrypted: Vec::new(),
             encrypted: Vec::new(),
             spare_outboxes: Vec::new(),

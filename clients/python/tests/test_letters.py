@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -73,6 +74,19 @@ def test_a_job_ends_although_its_letter_has_no_room(
     assert payloads(queue) == [b"b"]
 
 
+@pytest.mark.parametrize("of_queue", [False, True])
+def test_an_expired_job_ends_although_its_letter_has_no_room(
+    client: ringway.Client, name: str, of_queue: bool
+) -> None:
+    queue, letters = with_full_letters(client, name)
+    queue.alter(dead_letter_expired=True, ttl=0.05 if of_queue else 600)
+    for it in "a", "b":
+        queue.put(it, id=it, key="customer", ttl=None if of_queue else 0.05)
+    assert [queue.job(it).wait(PATIENCE).state for it in "ab"] == ["dead", "dead"]
+    assert [take_and_ack(letters) for _ in range(3)] == [b"earlier", b"a", b"b"]
+    assert (queue.stat()["messages"], queue.stat()["expired"]) == (0, 2)
+
+
 def test_a_job_whose_letter_has_no_room_can_be_deleted(client: ringway.Client, name: str) -> None:
     queue, _ = with_full_letters(client, name)
     queue.put(id="job", key="customer")
@@ -137,6 +151,10 @@ def test_a_death_in_another_group_is_found_after_the_job_is_done(
     assert (dead.state, dead.group, dead.errors[0].error) == ("dead", "audit", "no ledger")
     assert "group audit" in command(address, "job", "ls", name)
     assert queue.job("job").retry() == "waiting"
+    kill(audit, "no ink")
+    wait_for_letters(client, far, 1)
+    assert [(it.state, it.errors[0].error) for it in queue.jobs()] == [("dead", "no ink")]
+    assert queue.job("job").retry() == queue.job("job").state() == "waiting"
     assert (payloads(queue), payloads(audit), list(queue.jobs())) == ([], [b"x"], [])
 
 
@@ -167,7 +185,7 @@ def test_the_job_of_another_tenant_replaces_no_letter(client: ringway.Client, na
     queue.put("b", id="daily", tenant="b")
     take(queue).ack()
     assert [(it.tenant, it.state) for it in queue.jobs()] == [("b", "done"), ("a", "dead")]
-    assert queue.redrive().moved == 1
+    assert queue.job("daily").retry() == "waiting"
     assert payloads(queue) == [b"a"]
     assert [(it.tenant, it.state) for it in queue.jobs()] == [("a", "done")]
 
@@ -180,6 +198,77 @@ def test_a_cancellation_outlasts_the_outcome(client: ringway.Client, name: str) 
     assert queue.job("job").cancel() == "cancelled"
     redriven = queue.redrive()
     assert (redriven.moved, redriven.refused) == (0, 1)
+
+
+@pytest.mark.parametrize("is_done", [False, True])
+@pytest.mark.parametrize("is_leased", [False, True])
+def test_a_cancellation_reaches_a_letter_that_has_returned(
+    client: ringway.Client, name: str, is_done: bool, is_leased: bool
+) -> None:
+    queue = client.declare(name)
+    audit = queue.group("audit")
+    queue.put(id="job")
+    kill(audit)
+    if is_done:
+        take(queue).ack()
+    assert queue.redrive().moved == 1
+    leased = [take(audit)] if is_leased else []
+    assert queue.job("job").cancel() == ("cancelling" if is_done and is_leased else "cancelled")
+    for message in leased:
+        message.nack()
+    assert (queue.stat()["messages"], list(queue.jobs())) == (0, [])
+
+
+def test_a_cancellation_keeps_a_letter_that_has_no_room(client: ringway.Client, name: str) -> None:
+    queue, letters = with_full_letters(client, name)
+    audit = queue.group("audit")
+    queue.put("x", id="job")
+    kill(audit)
+    assert queue.job("job").cancel() == "cancelled"
+    assert take_and_ack(letters) == b"earlier"
+    wait_for_letters(client, letters.name, 1)
+    assert [(it.state, it.replaced) for it in queue.jobs()] == [("dead", True)]
+
+
+def test_a_full_queue_names_the_letters_that_fill_it(client: ringway.Client, name: str) -> None:
+    queue, _ = with_full_letters(client, name)
+    queue.alter(messages_max=1)
+    queue.put(id="job")
+    kill(queue)
+    with pytest.raises(ringway.QueueFull, match="queue of dead letters"):
+        queue.put()
+
+
+def test_a_new_queue_knows_the_letters_of_its_name(client: ringway.Client, name: str) -> None:
+    queue, ids = client.declare(name), [str(number) for number in range(300)]
+    queue.put("replaced", id="0")
+    kill(queue)
+    queue.put_many([ringway.NewMessage(it.encode(), id=it) for it in ids])
+    while messages := queue.take(100):
+        queue.reject(messages)
+    wait_for_letters(client, f"{name}.dead", len(ids) + 1)
+    queue.delete()
+    queue = client.declare(name)
+    until(lambda: sorted(it.id for it in queue.jobs(limit=1000)) == sorted(ids), PATIENCE)
+    assert client.open(f"{name}.dead").stat()["messages"] == len(ids)
+    assert queue.job("0").retry() == "waiting"
+    assert payloads(queue) == [b"0"]
+
+
+def test_letters_stay_known_through_a_rename(
+    client: ringway.Client, address: str, name: str
+) -> None:
+    """Some of these names belong to other partitions."""
+    queue = client.declare(name)
+    queue.put("x", id="job")
+    kill(queue)
+    names = [name, *(f"{name}-{number}" for number in range(6))]
+    for old, new in pairwise(names):
+        command(address, "queue", "rename", old, new)
+        assert [(it.id, it.state) for it in client.open(new).jobs()] == [("job", "dead")]
+    queue = client.open(names[-1])
+    assert queue.job("job").retry() == "waiting"
+    assert payloads(queue) == [b"x"]
 
 
 def test_the_metrics_name_the_queue_of_the_letters(

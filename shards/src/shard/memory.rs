@@ -7,6 +7,7 @@ use crate::limits::{
     JOBS_DIVISOR, MEMORY_LOOK_NS, RESERVE_LOOK_NS, SHED_GROWTH_PERCENT, SMALL_REQUEST_BYTES,
     UNFINISHED_BYTES_MIN, UNFINISHED_PERCENT,
 };
+use crate::queue::Store;
 use crate::shedding::Shed;
 use crate::storage::log::Log;
 use crate::world::World;
@@ -22,6 +23,7 @@ impl<W: World> Shard<W> {
     pub(crate) fn watch_memory(&mut self) {
         if self.loader.is_some() && self.performer.now.ns >= self.reserve.0 {
             self.reserve_for_checkpoint();
+            self.fit_outcomes_to_disk();
         }
         let (budget, now_ns) = (&self.config.budget, self.performer.now.ns);
         if budget.is_due(now_ns) && budget.note(self.world.memory_bytes(), now_ns) {
@@ -85,6 +87,25 @@ impl<W: World> Shard<W> {
         config
             .budget
             .reserve(own, if is_needed { performer.stores.largest_state_bytes() } else { 0 });
+    }
+
+    /// Forgets the oldest outcomes of jobs while a full disk has no room for a checkpoint with all.
+    #[cold]
+    fn fit_outcomes_to_disk(&mut self) {
+        let Self { loader: Some(loader), performer, outcomes: (counted, is_logged), .. } = self
+        else {
+            return;
+        };
+        let (archive, stores) = (loader.archive(), &mut performer.stores);
+        let bytes =
+            if archive.is_full() { stores.iter().map(Store::outcome_bytes).sum() } else { 0 };
+        *is_logged &= archive.is_full();
+        if let Some(share) = archive.count_outcomes(counted, bytes).filter(|_| bytes > 0) {
+            stores.iter_mut().for_each(|store| store.shrink_outcomes(share));
+            if !std::mem::replace(is_logged, true) {
+                log::warn!("the oldest outcomes of jobs are forgotten, because the disk is full");
+            }
+        }
     }
 
     /// Returns the bytes that unfinished requests may have on this shard. There is no limit while

@@ -72,8 +72,8 @@ impl<W: World> Shard<W> {
             if let Some(archive) = self.loader.as_ref().map(|loader| loader.archive()) {
                 // If only other hosts are full, their room is not known.
                 let is_known = archive.is_full() || !proposer.is_full();
-                let [letters, answers] = archive.moved_bytes_max();
-                let room = [if is_known { letters } else { 0 }, answers];
+                let [copies, answers] = archive.moved_bytes_max();
+                let room = [if is_known { copies } else { 0 }, answers];
                 let room = room.map(|bytes| bytes.saturating_sub(proposer.waiting_bytes()));
                 self.performer.stores.journal().set_room(room);
             }

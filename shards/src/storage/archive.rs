@@ -41,6 +41,8 @@ use crate::machine::heap;
 use crate::queue::cache::{Key, StoredRun};
 use crate::queue::{Payload, Payloads};
 
+/// The unit in which file systems give room.
+const PAGE_BYTES: u64 = 4 << 10;
 /// Maximum number of log files that are kept for reuse: as many as one checkpoint replaces.
 const SPARE_FILES_MAX: usize = 5;
 /// Maximum number of files that one sweep frees, and their bytes. Syncs of the log can wait for
@@ -640,7 +642,7 @@ impl Archive {
     }
 
     /// Writes a checkpoint with `write`. If the disk is full, tries again with the room of the
-    /// reserve and of the spare log files.
+    /// reserves and of the spare log files.
     pub fn with_room<T>(
         &self,
         mut write: impl FnMut() -> Result<T, StorageError>,
@@ -652,14 +654,18 @@ impl Archive {
             }
             let outcome = write();
             if std::mem::take(&mut *lock(&self.lends_reserve)) {
-                self.keep_reserve();
+                self.keep_reserve(false);
             }
             outcome
         };
         self.is_checkpointing.store(true, Relaxed);
-        let outcome = match attempt(self.is_full()) {
+        let was_full = self.is_full();
+        let outcome = match attempt(was_full) {
             Err(error) if error.is_full() => {
                 self.delete_spare(0);
+                if was_full {
+                    self.halve_log_reserve();
+                }
                 attempt(true)
             }
             outcome => outcome,
@@ -709,21 +715,33 @@ impl Archive {
     }
 
     /// Reserves room for a checkpoint and, if there is enough, for the payloads that it copies.
-    /// Without a checkpoint no file is freed, however many messages consumers take.
-    fn keep_reserve(&self) {
+    /// Without a checkpoint no file is freed, however many messages consumers take. Logs that are
+    /// short of room come before all but the bare checkpoint. With `may_shrink`, they get room that
+    /// is reserved already.
+    fn keep_reserve(&self, may_shrink: bool) {
         let is_lent = lock(&self.lends_reserve);
-        if *is_lent {
+        let (least, whole) = (self.least_reserve(), self.whole_reserve());
+        let (reserved, for_logs) = (self.reserved_bytes(), self.bytes_that_logs_lack());
+        let is_whole = (whole - whole / 8..2 * whole).contains(&reserved);
+        if *is_lent || is_whole && for_logs == 0 {
             return;
         }
-        let (least, reserved) = (self.least_reserve(), self.reserved_bytes());
-        let bytes = self.whole_reserve();
-        let is_kept = (bytes - bytes / 8..2 * bytes).contains(&reserved)
-            || bytes <= reserved + self.measure().free_bytes
-                && reserve_in(&self.reserve(), bytes).is_ok();
-        if !is_kept && reserved < least {
+        let room = reserved + self.measure().free_bytes;
+        let most = room.saturating_sub(for_logs).max(self.bare_reserve().min(room));
+        let most = if may_shrink { most } else { most.max(reserved) };
+        let is_kept = is_whole && reserved <= most
+            || whole <= most && reserve_in(&self.reserve(), whole).is_ok();
+        let bytes = least.max(reserved).min(most / PAGE_BYTES * PAGE_BYTES);
+        if !is_kept && bytes.abs_diff(reserved) >= PAGE_BYTES {
             // The next attempt follows with the next step.
-            let _ = reserve_in(&self.reserve(), least);
+            let _ = reserve_in(&self.reserve(), bytes);
         }
+    }
+
+    /// Returns the bytes for a checkpoint that has grown by an eighth.
+    fn bare_reserve(&self) -> u64 {
+        let bytes = self.checkpoint_bytes.load(Relaxed);
+        (bytes + bytes / 8 + LOG_START_BYTES).min(self.least_reserve())
     }
 
     /// Returns the header of the next file of records.

@@ -241,7 +241,10 @@ impl CheckpointWriter {
             }
             Err(error) => {
                 error.end_if_disk_failed();
-                log::warn!("old files stay, because their payloads cannot be copied: {error}");
+                // A full disk is in the log already.
+                if !error.is_full() || !self.archive.is_full() {
+                    log::warn!("old files stay, because their payloads cannot be copied: {error}");
+                }
                 (self.records, has_more) = (None, false);
             }
         }

@@ -8,7 +8,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime};
 
 use ringway_client::{
-    Client, Code, Error, JobState, NewMessage, Outcome, QueueId, Retry, TakeOptions,
+    Client, Code, Controls, Error, Failed, JobState, NewMessage, Outcome, QueueId, Retry,
+    TakeOptions,
 };
 
 use super::{Data, drain};
@@ -160,6 +161,42 @@ fn jobs_end_although_the_disk_has_no_room_for_their_letters() {
         letters += drain(&client, dead, Duration::ZERO).len();
         letters == ids.len() + 1
     });
+}
+
+#[ignore = "needs namespaces"]
+#[test]
+fn errors_and_results_leave_room_for_a_checkpoint() {
+    let text = "e".repeat(990);
+    let failed = Failed { error: &text, traceback: "", retry: Retry::Never, deliveries_max: 0 };
+    let (failed, done) = (Outcome::Failed(failed), Outcome::Done(text.as_bytes()));
+    for (outcome, has_filler) in [(failed, false), (done, false), (failed, true)] {
+        let data = Data::new();
+        let server = Server::start_as(on_volume(&data, "size=32m"), &["--shards=1", "--spin=0s"]);
+        let client = server.client();
+        let [jobs, junk] = ["jobs", "junk"].map(|it| client.declare(it, None).expect("declared"));
+        let tracked = Controls { track_ms: Some(3_600_000), ..Controls::default() };
+        client.configure(jobs, &tracked).expect("configured");
+        (0..8).for_each(|_| _ = client.put(jobs, &vec![[b'x'; 300]; 1_000]).expect("stored"));
+        let filler = format!("/proc/{}/root{}/filler", server.pid(), data.path().display());
+        if has_filler {
+            (0..8).for_each(|_| assert!(put(&client, junk)));
+            fs::write(&filler, vec![0; 32 << 20]).expect_err("the disk fills up");
+        }
+        while put(&client, junk) {}
+        let many = TakeOptions { messages_max: 50, ..TakeOptions::default() };
+        while let Some(taken) = Some(client.take(jobs, &many).unwrap()).filter(|it| !it.is_empty())
+        {
+            for message in taken.messages() {
+                let finish = || client.finish(&taken, message.range(), &outcome).is_ok();
+                within("the job ends", PATIENCE, finish);
+            }
+        }
+        client.purge(junk).expect("purged");
+        if has_filler {
+            fs::remove_file(filler).expect("it was written");
+        }
+        within("the disk has room", PATIENCE, || put(&client, junk));
+    }
 }
 
 #[ignore = "needs namespaces"]

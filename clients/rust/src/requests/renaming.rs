@@ -1,5 +1,6 @@
 //! Renaming a queue, also if another shard owns the new name.
 
+use ringway_jobs::words::{JobList, State};
 use ringway_protocol::name::DEAD_LETTER_SUFFIX;
 use ringway_protocol::{Code, Level, QueueId, QueueOptions};
 
@@ -25,7 +26,10 @@ pub struct Renamed {
 /// State that cannot move to another shard, by the figure that shows it.
 const STAYS: [(&str, &str); 5] = [
     ("leased", "messages of it are leased: settle them first"),
-    ("delayed", "messages of it wait for their back-off: rename it when they are settled"),
+    (
+        "delayed",
+        "messages of it wait for a retry, or for room among the dead letters: rename it later",
+    ),
     ("scheduled", "messages of it are scheduled: rename it when they are due, or remove them"),
     ("held_puts", "puts to it wait for room: take messages first"),
     ("kept_messages", "it keeps messages that are done: alter it to keep none first"),
@@ -42,8 +46,8 @@ client_methods! {
     /// new queue is declared with equal options, and the bindings and messages move to it. The old
     /// queue is deleted if it is empty then, and consumers that wait there get an error. State that
     /// cannot move to another shard is refused in advance with [`Code::OtherShard`]: a spread
-    /// queue, groups other than `default`, messages that are not ready or are kept, and a
-    /// deduplication window.
+    /// queue, groups other than `default`, messages that are not ready or are kept, a
+    /// deduplication window, and replaced dead letters.
     fn rename_or_move(&self, queue: QueueId, name: &str) -> Result<Renamed, Error> {
         match self.rename(queue, name).await {
             Ok(queue) => return Ok(Renamed { queue, moved: 0, left: 0 }),
@@ -98,9 +102,26 @@ impl<L: Link> Hub<L> {
             [group] if group.name == "default" && plain(group.flags) => {}
             _ => return stays("it has groups other than a plain 'default'"),
         }
+        if self.has_replaced_letters(queue).await {
+            return stays("its replaced dead letters would run again: delete their jobs first");
+        }
         let figures = self.stat_queue(queue).await?;
         let present = STAYS.iter().find(|(column, _)| figures.get(0, column) > 0);
         present.map_or(Ok(()), |(_, why)| stays(why))
+    }
+
+    /// Returns false also if the server or the queue cannot list jobs.
+    async fn has_replaced_letters(&self, queue: QueueId) -> bool {
+        let mut list = JobList::default();
+        list.state = Some(State::Dead);
+        while let Ok(page) = self.jobs(queue, &list).await {
+            let has_some = page.jobs.iter().any(|job| job.replaced);
+            if has_some || page.next.is_none() {
+                return has_some;
+            }
+            list.after = page.next;
+        }
+        false
     }
 
     /// Moves a queue to a new name on another shard, and deletes it if it is empty then.

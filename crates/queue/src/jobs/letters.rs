@@ -1,19 +1,17 @@
-//! Retries and deletes the dead letters of an id, and keeps dead jobs for as long as their letters
-//! exist.
+//! Retries and deletes the dead letters of an id.
 //!
 //! A letter is *near* while it is pending or in `NAME.dead`. Any other one is fetched by a move,
 //! which searches all queues that may have it.
 
+mod following;
+
 use ringway_jobs::moves::{DeadJob, Plan};
 use ringway_jobs::queues::{MOVE_UNFINISHED, MoveState};
 use ringway_jobs::words::{LabelledJob, Moved, State, to_json};
-use ringway_protocol::request::Settle;
-use ringway_protocol::{Code, QueueId, Record, Rejection, record};
+use ringway_protocol::{Code, QueueId, Rejection, record};
 
 use crate::clock::Now;
-use crate::limits::MOVED_LETTER_KEPT_MS;
 use crate::log::cache::COLD;
-use crate::log::dead_letter::Death;
 use crate::log::piece::Piece;
 use crate::operations::moving::Return;
 use crate::origin::Origin;
@@ -42,56 +40,41 @@ const LETTER_LEASED: Rejection =
     conflict("a consumer has the dead letter of the job: try again later");
 const UNFINISHED: Rejection = conflict("the job is not finished: cancel it");
 
-/// Dead jobs whose letters one call looks for.
-const REVIEWED_PER_CALL_MAX: usize = 256;
-/// The description of a job counts at most so many letters.
-const COUNTED_MAX: usize = 100;
-
 impl Store {
-    /// Replays the letters of an id that are near and not replaced. Returns the group of the last.
+    /// Replays the letters of an id that are near and not replaced. Returns true if it has any.
     pub(super) fn replay_letters(
         &mut self,
         queue: QueueId,
         id: &str,
         now: Now,
-    ) -> Result<Option<String>, Rejection> {
+    ) -> Result<bool, Rejection> {
         let (found, mut letters) = (self.catalog.get(queue)?, Vec::new());
         for slot in self.letters_of(queue, id, false) {
             if jobs_of(found)[slot].pending().is_some() && self.has_letter(found, slot, now) {
                 return Err(AWAITS_LETTER);
             }
-            let group = found.group_of_letter(slot).map(|it| found.groups.at(it).name().to_owned());
-            letters.extend(self.near_letter(found, slot).map(|(place, one)| (place, one, group)));
+            letters.extend(self.near_letter(found, slot));
         }
-        self.check_removable(letters.iter().map(|(place, one, _)| (*place, one.sequence)))?;
-        if letters.iter().filter(|(_, one, _)| !self.segments.is_ready(one)).count() > 0 {
+        self.check_removable(letters.iter().map(|(place, one)| (*place, one.sequence)))?;
+        if letters.iter().filter(|(_, one)| !self.segments.is_ready(one)).count() > 0 {
             return Err(COLD);
         }
         let copy = |one: &Piece| self.segments[one.segment].record(one.offset).to_vec();
-        let (copies, mut last) = (Vec::from_iter(letters.iter().map(|it| copy(&it.1))), None);
-        for ((place, one, group), copy) in letters.into_iter().zip(copies) {
+        let copies = Vec::from_iter(letters.iter().map(|(_, one)| copy(one)));
+        for ((place, one), copy) in letters.iter().zip(copies) {
             let (letter, _) = record::first(&copy).expect("a stored record is whole");
             self.put_moved(queue, &letter, Return { redrive: true, to_origin: true }, now)?;
-            self.remove(place, [one.sequence].into_iter())?;
-            last = group.or(Some(String::new()));
+            self.remove(*place, [one.sequence].into_iter())?;
         }
-        Ok(last)
+        Ok(!letters.is_empty())
     }
 
-    /// Describes a job after a letter of this group was replayed.
-    pub(super) fn replayed_job(
-        &self,
-        queue: QueueId,
-        id: &str,
-        group: String,
-        now: Now,
-    ) -> LabelledJob {
-        let job = self.job(queue, id, now).ok().filter(|job| !job.state.is_finished());
-        job.unwrap_or_else(|| {
-            // Jobs are not followed in that group.
+    /// Describes a job whose letter was replayed. A consumer may have finished it since.
+    pub(super) fn replayed_job(&self, queue: QueueId, id: &str, now: Now) -> LabelledJob {
+        self.job(queue, id, now).unwrap_or_else(|_| {
             let mut shown = LabelledJob::default();
             (shown.job.id, shown.job.state) = (id.into(), State::Waiting);
-            (shown.job.put_ms, shown.group) = (now.wall_ms, Some(group));
+            shown.job.put_ms = now.wall_ms;
             shown
         })
     }
@@ -187,7 +170,7 @@ impl Store {
             (false, _) => {
                 // The letter of another group stays if it cannot follow now.
                 self.replay_letters(queue, &job.id, now).ok();
-                self.replayed_job(queue, &job.id, job.group.clone(), now)
+                self.replayed_job(queue, &job.id, now)
             }
         };
         Ok(Some(to_json(&shown)))
@@ -199,12 +182,18 @@ impl Store {
         let Ok((found, shown)) = self.find_slot(queue, id) else { return Vec::new() };
         let jobs = jobs_of(found);
         let hash = jobs.hash(id.as_bytes());
-        let label = self.label_of(found, shown);
-        let current = jobs.other_letters(hash, false);
-        let others = current.filter(|slot| all || jobs.label(*slot).is_same_job(&label));
+        let exists = |it: &u32| self.is_known(found, *it) && self.returned(found, *it).is_none();
+        let others = Vec::from_iter(jobs.other_letters(hash, false).filter(exists));
         let replaced = jobs.other_letters(hash, true).take(if all { usize::MAX } else { 0 });
         let latest = jobs.find(hash).filter(|slot| jobs[*slot].state == State::Dead);
-        others.chain(replaced).chain(latest).filter(|slot| self.is_known(found, *slot)).collect()
+        let mut label = self.label_of(found, shown);
+        if jobs[shown].state.is_finished() && jobs[shown].state != State::Dead {
+            // It has nothing to retry, but a job of another task or tenant with its id may have.
+            let mut labels = others.iter().map(|slot| jobs.label(*slot));
+            label = labels.find(|it| it.owner == label.owner).unwrap_or(label);
+        }
+        let others = others.into_iter().filter(|it| all || jobs.label(*it).is_same_job(&label));
+        others.chain(replaced.chain(latest).filter(exists)).collect()
     }
 
     fn far_letters(
@@ -245,105 +234,6 @@ impl Store {
         sequences.sort_unstable();
         let removable = self.catalog.get(*place)?.removable(&self.segments, &sequences);
         if removable.len() == sequences.len() { Ok(()) } else { Err(LETTER_LEASED) }
-    }
-}
-
-/// Follows the letters of dead jobs.
-impl Store {
-    /// Returns false if the letter of a dead job is gone, as far as this store can tell.
-    pub(crate) fn has_letter(&self, queue: &Queue, slot: u32, now: Now) -> bool {
-        let (jobs, job) = (jobs_of(queue), &jobs_of(queue)[slot]);
-        if let Some(sequence) = job.pending() {
-            let group = queue.group_of_letter(slot).map(|group| queue.groups.at(group));
-            let delayed = group.and_then(|group| group.delayed.as_deref());
-            return delayed.is_some_and(|delayed| delayed.is_pending(sequence));
-        }
-        if job.is_moving || queue.trail().is_some_and(|it| !it.former_names.is_empty()) {
-            return now.wall_ms < job.ended_ms + MOVED_LETTER_KEPT_MS;
-        }
-        let renamed = || self.catalog.get(queue.dead_letters?).ok();
-        let mut places = self.dead_letter_queue(queue).into_iter().chain(renamed());
-        places.any(|letters| self.letter_in(letters, jobs, slot).is_some())
-    }
-
-    /// Returns the slots of some other letters of an id that exist, the replaced ones last.
-    pub(super) fn other_letters<'a>(
-        &'a self,
-        queue: &'a Queue,
-        hash: u128,
-    ) -> impl Iterator<Item = u32> {
-        let of_kind = move |are_replaced| jobs_of(queue).other_letters(hash, are_replaced);
-        let all = of_kind(false).chain(of_kind(true));
-        all.filter(|slot| self.is_known(queue, *slot)).take(COUNTED_MAX)
-    }
-
-    /// Returns the hash by which a queue knows a returning letter, if that is an other letter.
-    /// Refuses one that is replaced.
-    pub(crate) fn check_return(
-        &self,
-        queue: QueueId,
-        letter: &Record<'_>,
-        death: Death<'_>,
-    ) -> Result<Option<u128>, Rejection> {
-        let queue = self.catalog.get(queue)?;
-        let (Some(jobs), Some(id), Some(group), Some(died_ms)) =
-            (queue.known_jobs(), letter.id(), death.group, death.died_ms)
-        else {
-            return Ok(None);
-        };
-        let hash = jobs.hash(id);
-        let is_latest = |slot: u32| {
-            (jobs[slot].state, jobs[slot].ended_ms) == (State::Dead, died_ms)
-                && queue.groups.at(jobs.group).name() == group
-        };
-        match jobs.other_letter(hash, group, died_ms) {
-            _ if jobs.find(hash).is_some_and(is_latest) => Ok(None),
-            Some(slot) if jobs.is_replaced(slot) => Err(REPLACED),
-            slot => Ok(slot.map(|slot| jobs[slot].id)),
-        }
-    }
-
-    /// Keeps the letter of a dead job known, whose id a new job is about to get.
-    pub(super) fn keep_letter(&mut self, slot: u32, id: u128, now: Now) {
-        let queue = self.catalog.at(slot);
-        let dead = jobs_of(queue).find(id).filter(|it| jobs_of(queue)[*it].state == State::Dead);
-        if let Some(job) = dead.filter(|it| self.has_letter(queue, *it, now))
-            && self.segments.changes.allow_owners()
-        {
-            let group = queue.groups.at(jobs_of(queue).group).name().to_owned();
-            self.catalog.at_mut(slot).jobs().set_aside(job, &group, &mut self.segments.changes);
-        }
-    }
-
-    /// Forgets some dead jobs whose letters are gone. Returns true if it has found any.
-    pub(crate) fn review_letters(&mut self, slot: u32, now: Now) -> bool {
-        let Some(jobs) = self.catalog.at_mut(slot).jobs_in(None) else { return false };
-        let (kept, queue) = (jobs.next_to_review(REVIEWED_PER_CALL_MAX), self.catalog.at(slot));
-        let gone = kept.into_iter().filter(|job| !self.has_letter(queue, *job, now));
-        let gone = Vec::from_iter(gone.map(|job| jobs_of(queue)[job].id));
-        let jobs = self.catalog.at_mut(slot).jobs();
-        gone.iter().for_each(|id| jobs.mark(*id, noted::FORGOTTEN, &mut self.segments.changes));
-        !gone.is_empty()
-    }
-
-    /// Notes for their jobs that dead letters leave `NAME.dead` by a move.
-    pub(crate) fn note_letters_moved(&mut self, moved: &Settle<'_>) {
-        let Ok(base) = self.base_of(moved.queue) else { return };
-        let Some(lease) = self.leases.slot(moved.lease) else { return };
-        let jobs = self.catalog.at_mut(base.slot() as u32).jobs_in(None);
-        let Some(jobs) = jobs.filter(|_| self.segments.changes.allow_owners()) else { return };
-        let (lease, mut pieces) = (&self.leases[lease], Vec::new());
-        for range in moved.ranges.iter().filter(|it| lease.has_unsettled(it.first, it.count)) {
-            lease.pieces_of(&self.segments, &[(range.first, range.count)], &mut pieces);
-            for piece in pieces.drain(..) {
-                self.segments.slots[piece.segment].for_each_traits(piece, |one, traits| {
-                    let id = traits.id().map(|id| jobs.hash(id));
-                    if let Some(slot) = id.and_then(|id| jobs.of_letter(id, one.sequence)) {
-                        jobs.mark(jobs[slot].id, noted::MOVED_ON, &mut self.segments.changes);
-                    }
-                });
-            }
-        }
     }
 }
 

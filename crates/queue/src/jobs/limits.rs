@@ -211,6 +211,7 @@ impl Store {
             if queue.known_jobs().is_some() {
                 queue.find_jobs(&self.segments, &self.leases, None);
                 queue.jobs().await_first_ends();
+                self.resume_cancellations(slot);
             }
             // The wall clock has moved on since the last change.
             self.wake_control_at(slot, now.ns);

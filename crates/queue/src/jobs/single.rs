@@ -46,12 +46,38 @@ pub(super) struct Standing {
 impl Store {
     /// Describes a job. Visits the segments of its log, and the leases of its group.
     pub fn job(&self, queue: QueueId, id: &str, now: Now) -> Result<LabelledJob, Rejection> {
+        let (found, slot) = self.shown_slot(queue, id)?;
+        Ok(self.describe_with_letters(found, slot, id, now))
+    }
+
+    /// Like [`Store::job`], without the letters that have returned to other groups than the oldest
+    /// one. Their ends are not announced.
+    pub(super) fn awaited_job(
+        &self,
+        queue: QueueId,
+        id: &str,
+        now: Now,
+    ) -> Result<LabelledJob, Rejection> {
         let (found, slot) = self.find_slot(queue, id)?;
-        let mut shown = self.describe_job(found, slot, id, now);
-        let hash = found.known_jobs().expect("it has this job").hash(id.as_bytes());
+        Ok(self.describe_with_letters(found, slot, id, now))
+    }
+
+    fn describe_with_letters(&self, queue: &Queue, slot: u32, id: &str, now: Now) -> LabelledJob {
+        let mut shown = self.describe_job(queue, slot, id, now);
+        let hash = queue.known_jobs().expect("it has this job").hash(id.as_bytes());
         shown.other_letters =
-            self.other_letters(found, hash).filter(|it| *it != slot).count() as u32;
-        Ok(shown)
+            self.other_letters(queue, hash).filter(|it| *it != slot).count() as u32;
+        shown
+    }
+
+    /// Like [`Store::find_slot`], but prefers a letter that has returned to a finished job.
+    fn shown_slot(&self, id: QueueId, job: &str) -> Result<(&Queue, u32), Rejection> {
+        let queue = self.catalog.get(id)?;
+        let returned = queue.known_jobs().filter(|it| it.has_other_letters()).and_then(|jobs| {
+            let hash = Some(jobs.hash(job.as_bytes())).filter(|it| !jobs.has_unfinished(*it))?;
+            self.returned_letters(queue, hash).first().copied()
+        });
+        returned.map_or_else(|| self.find_slot(id, job), |slot| Ok((queue, slot)))
     }
 
     /// Describes the job in a slot of a queue's table.
@@ -61,15 +87,21 @@ impl Store {
         let mut labelled = jobs.describe(id, job, self.label_of(queue, slot));
         let group = queue.group_of_letter(slot).filter(|_| queue.groups.len() > 1);
         labelled.group = group.map(|group| queue.groups.at(group).name().to_owned());
-        labelled.replaced = jobs.is_replaced(slot);
-        if job.state.is_finished() {
+        let unfinished = (!job.state.is_finished()).then_some((jobs.group, job.sequence));
+        let Some((group, sequence)) = unfinished.or_else(|| self.returned(queue, slot)) else {
+            labelled.replaced = jobs.is_replaced(slot);
             return labelled;
-        }
-        let Standing { one, state, due_ms } = self.standing(queue, jobs.group, job.sequence, now);
+        };
+        let Standing { one, state, due_ms } = self.standing(queue, group, sequence, now);
         let shown = &mut labelled.job;
         (shown.state, shown.attempts, shown.due_ms) = (state, one.deliveries, due_ms);
         shown.put_ms = wall_ms(self.segments[one.segment].put_at_ms(one.sequence), now);
-        if state == State::Running && jobs.cancelling.contains(&job.sequence) {
+        (shown.sequence, shown.ended_ms) = (Some(sequence), None);
+        let is_cancelled = match unfinished {
+            Some(_) => jobs.cancelling.contains(&sequence),
+            None => jobs.is_replaced(slot),
+        };
+        if state == State::Running && is_cancelled {
             shown.state = State::Cancelling;
         }
         labelled
@@ -105,16 +137,18 @@ impl Store {
         id: &str,
         now: Now,
     ) -> Result<LabelledJob, Rejection> {
-        let (mut shown, slot) = (self.job(queue, id, now)?, queue.slot() as u32);
-        let (found, job, group) = self.find_job(queue, id)?;
+        let (shown, slot) = (self.job(queue, id, now)?, queue.slot() as u32);
         if shown.state.is_finished() || shown.state == State::Cancelling {
             return Ok(shown);
         }
+        let is_returned = self.cancel_letters(queue, id, now)?;
+        if is_returned && shown.state == State::Running {
+            return self.job(queue, id, now);
+        } else if is_returned {
+            return Ok(cancelled(shown, now));
+        }
+        let (found, job, group) = self.find_job(queue, id)?;
         let has_others = found.groups.len() > 1;
-        let mut labels = Vec::new();
-        self.label_of(found, self.find_slot(queue, id)?.1).write(&mut labels);
-        let (label, _) = Label::read(&labels).expect("they were just written");
-        self.catalog.at_mut(slot).jobs().replace_letters(&label, &mut self.segments.changes);
         if shown.state == State::Running {
             let jobs = self.catalog.at_mut(slot).jobs();
             jobs.mark(job.id, noted::CANCELLED, &mut self.segments.changes);
@@ -125,25 +159,44 @@ impl Store {
             self.announce_watched(queue);
             return self.job(queue, id, now);
         }
-        let found = self.catalog.at(slot);
         let one = self.standing(found, group, job.sequence, now).one;
         // A removal for all groups visits all messages that wait for their keys.
         let is_blocked = !has_others
             && found.groups.at(group).keys.count > 0
             && priority_of(one.sequence) != SCHEDULED;
+        let is_pending = found.groups.iter().any(|(_, it)| it.is_pending(one.sequence));
         self.callers.told.remove(&(queue, group, one.sequence));
         self.catalog.at_mut(slot).report_end(&mut self.segments, None, &one, Ending::Cancelled);
         let sequences = [one.sequence].into_iter();
-        if is_blocked || self.remove_as(queue, sequences, Ending::Withdrawn)?.removed == 0 {
+        if is_blocked
+            || is_pending
+            || self.remove_as(queue, sequences, Ending::Withdrawn)?.removed == 0
+        {
             match has_others {
                 true => self.withdraw_leased(queue, one.sequence, true, now),
                 false => self.remove_where_waiting(queue, one.sequence, now),
             }
         }
-        let job = &mut shown.job;
-        (job.state, job.ended_ms) = (State::Cancelled, Some(now.wall_ms));
-        (job.sequence, job.due_ms) = (None, None);
-        Ok(shown)
+        Ok(cancelled(shown, now))
+    }
+
+    /// Marks the other letters of a job as replaced, and withdraws those that have returned to
+    /// their groups. Returns true if the job consists only of these.
+    fn cancel_letters(&mut self, id: QueueId, job: &str, now: Now) -> Result<bool, Rejection> {
+        let ((queue, slot), mut labels) = (self.shown_slot(id, job)?, Vec::new());
+        let jobs = queue.known_jobs().expect("it has this job");
+        if !jobs.has_other_letters() {
+            return Ok(false);
+        }
+        self.label_of(queue, slot).write(&mut labels);
+        let (label, _) = Label::read(&labels).expect("they were just written");
+        let returned = self.returned_letters(queue, jobs.hash(job.as_bytes())).into_iter();
+        let same = returned.filter(|it| jobs.label(*it).is_same_job(&label));
+        let sequences = Vec::from_iter(same.filter_map(|it| jobs[it].pending()));
+        let is_returned = jobs[slot].state.is_finished();
+        self.catalog.get_mut(id)?.jobs().replace_letters(&label, &[], &mut self.segments.changes);
+        sequences.into_iter().for_each(|sequence| self.withdraw_leased(id, sequence, true, now));
+        Ok(is_returned)
     }
 
     /// Replays the dead letters of a job, and ends its delay.
@@ -154,16 +207,15 @@ impl Store {
         now: Now,
     ) -> Result<LabelledJob, Rejection> {
         let (shown, slot) = (self.job(queue, id, now)?, queue.slot() as u32);
-        let replayed = self.replay_letters(queue, id, now)?;
-        if shown.state.is_finished() {
-            let group = replayed.ok_or(if shown.replaced { REPLACED } else { NO_MESSAGE })?;
-            return Ok(self.replayed_job(queue, id, group, now));
+        if shown.state.is_finished() && self.replay_letters(queue, id, now)? {
+            return Ok(self.replayed_job(queue, id, now));
+        } else if shown.state.is_finished() {
+            return Err(if shown.replaced { REPLACED } else { NO_MESSAGE });
         }
-        // The replay may have pushed it out of a full queue.
-        let (found, job, group) = self.find_job(queue, id)?;
-        if job.state.is_finished() {
-            return self.job(queue, id, now);
-        }
+        self.replay_letters(queue, id, now)?;
+        // It may wait only for another group.
+        let unfinished = self.find_job(queue, id).ok().filter(|it| !it.1.state.is_finished());
+        let Some((found, job, group)) = unfinished else { return self.job(queue, id, now) };
         let Standing { one, state, .. } = self.standing(found, group, job.sequence, now);
         let delayed = found.groups.at(group).delayed.as_ref();
         let reason = delayed.and_then(|delayed| delayed.dead_letter_reason(one.sequence));
@@ -261,6 +313,13 @@ impl Store {
             None => standing(&one, State::Waiting, None),
         }
     }
+}
+
+fn cancelled(mut shown: LabelledJob, now: Now) -> LabelledJob {
+    let job = &mut shown.job;
+    (job.state, job.ended_ms) = (State::Cancelled, Some(now.wall_ms));
+    (job.sequence, job.due_ms) = (None, None);
+    shown
 }
 
 impl Queue {

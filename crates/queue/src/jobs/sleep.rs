@@ -45,7 +45,7 @@ impl Store {
             return Ok(Some(to_json(&job)));
         }
         owner.map(|owner| self.check_owner(queue, &wait.id, owner, now)).transpose()?;
-        let job = self.job(queue, &wait.id, now)?;
+        let job = self.awaited_job(queue, &wait.id, now)?;
         if job.state.is_finished() || wait.wait_ms == 0 {
             return Ok(Some(to_json(&job)));
         }
@@ -175,7 +175,7 @@ impl Store {
         };
         let reply = match &topic.1 {
             Event::Watched => self.watch(queue).map(|watched| to_json(&watched)),
-            Event::JobEnded(id) => self.job(queue, id, now).map(|job| to_json(&job)),
+            Event::JobEnded(id) => self.awaited_job(queue, id, now).map(|job| to_json(&job)),
             Event::MoveEnded(id) => self.describe_move(topic.0, id),
             Event::DeadLetterHandled(_) => Err(STILL_SEARCHING),
             Event::InstanceEnded(id) | Event::InstanceChanged(id) => {

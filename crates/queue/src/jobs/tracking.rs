@@ -153,21 +153,25 @@ impl Store {
             jobs.mark(*id, what, &mut self.segments.changes);
             jobs.add(*id, *sequence);
         }
-        let jobs = self.catalog.at_mut(slot).jobs();
-        if jobs.has_other_letters() && !is_replay {
-            for record in put.records.iter().filter(|record| record.own_id().is_some()) {
-                let label = Label::of(&record);
-                // A duplicate replaces nothing, since other groups do not get it either.
-                let job = jobs.find(jobs.hash(label.id)).map(|slot| jobs[slot].sequence);
-                if job.is_some_and(|sequence| sequence >= next[priority_of(sequence)]) {
-                    jobs.replace_letters(&label, &mut self.segments.changes);
-                }
+        if is_replay || !self.catalog.at_mut(slot).jobs().has_other_letters() {
+            return;
+        }
+        for record in put.records.iter().filter(|record| record.own_id().is_some()) {
+            let (label, jobs) = (Label::of(&record), self.catalog.at_mut(slot).jobs());
+            let hash = jobs.hash(label.id);
+            // A duplicate replaces nothing, since other groups do not get it either.
+            let job = jobs.find(hash).map(|slot| jobs[slot].sequence);
+            if job.is_some_and(|sequence| sequence >= next[priority_of(sequence)]) {
+                // Only a cancellation ends a letter that has returned.
+                let returned = self.returned_letters(self.catalog.at(slot), hash);
+                let jobs = self.catalog.at_mut(slot).jobs();
+                jobs.replace_letters(&label, &returned, &mut self.segments.changes);
             }
         }
     }
 }
 
-/// Keeps the outcomes of all queues together within the memory.
+/// Keeps the outcomes of all queues together within the memory and the disk.
 impl Store {
     /// Returns the number of queues that keep outcomes.
     pub(crate) fn tracking_queues(&self) -> usize {
@@ -176,6 +180,22 @@ impl Store {
             .filter_map(|queue| queue.known_jobs())
             .filter(|it| it.track_ms > 0)
             .count()
+    }
+
+    /// Estimates the bytes that outcomes add to a checkpoint. Visits each queue.
+    pub fn outcome_bytes(&self) -> u64 {
+        let stored = self.catalog.iter().filter(|queue| self.is_recorded(queue.id));
+        stored.filter_map(|queue| queue.known_jobs()).map(|it| it.checkpoint_bytes() as u64).sum()
+    }
+
+    /// Forgets some of the oldest outcomes of each stored queue, down to this share of their bytes.
+    pub fn shrink_outcomes(&mut self, share: f64) {
+        let tracking = self.catalog.iter().filter(|queue| queue.known_jobs().is_some());
+        for id in Vec::from_iter(tracking.map(|it| it.id).filter(|id| self.is_recorded(*id))) {
+            let jobs = self.catalog.at_mut(id.slot() as u32).jobs();
+            let most = (jobs.checkpoint_bytes() as f64 * share) as usize;
+            jobs.forget_while(|it| it.checkpoint_bytes() > most, &mut self.segments.changes);
+        }
     }
 
     /// Sets the bytes that the jobs of each queue may have while memory is short.
@@ -259,6 +279,7 @@ impl Store {
         queue.mark_moving(&self.segments, group, &piece, false);
         if let (End::Lost(_) | End::Abandoned(..), Some(jobs)) = (end, queue.jobs_in(Some(group)))
             && !jobs.has_too_many_notes(self.shortage)
+            && !self.segments.changes.lacks_room(slot)
         {
             note_error(
                 jobs,

@@ -26,7 +26,7 @@ pub struct Journal {
     format: Cell<Option<u32>>,
     /// The bytes of dead letters for which the log has room in this turn, if it has said so.
     room_bytes: Cell<Option<usize>>,
-    /// The same for errors and short results, which get room for longer.
+    /// The same for the errors that callers get and for short results, which get room for longer.
     last_room_bytes: Cell<Option<usize>>,
 }
 
@@ -66,8 +66,8 @@ impl Journal {
         self.last_room_bytes.set(Some(last_bytes));
     }
 
-    /// Returns true if there is room for a dead letter.
-    pub(crate) fn has_room(&self) -> bool {
+    /// Returns true if there is room for a dead letter, and for the errors that a job keeps.
+    pub fn has_room(&self) -> bool {
         self.room_bytes.get() != Some(0)
     }
 

@@ -66,6 +66,7 @@ impl Store {
             let (options, name) = (*options, name.as_str());
             self.segments.changes.record(|| Change::Declared { queue: id, part, options, name });
             self.begin_use(id);
+            self.adopt_letters(id.slot() as u32, 0);
         }
         Ok((id, made))
     }

@@ -67,7 +67,12 @@ impl Store {
         }
         let unseen = self.unseen_by(slot, &piece);
         let needs_record = !unseen.is_empty() && self.catalog.at(slot).keeps_expired();
+        let is_job = needs_record && self.expires_without_room(slot) && self.has_id(&piece);
         if needs_record && self.segments.changes.lacks_room(slot) {
+            unseen
+                .iter()
+                .filter(|_| is_job)
+                .for_each(|it| self.expire_job(slot, *it, sequence, now));
             return self.schedule.insert_expiry(deadline_ns(now.ns, NO_ROOM_MS), place);
         }
         if needs_record && !self.segments.is_ready(&piece) {
@@ -80,12 +85,20 @@ impl Store {
         {
             return self.segments.entry_ended(place);
         }
+        unseen.iter().filter(|_| is_job).for_each(|it| self.expire_job(slot, *it, sequence, now));
         // If only leases hold the message, it expires anyway when it returns. So the next check can
         // wait until the message is twice as old.
         let age_ms = now.ms().saturating_sub(put_ms);
         let again_ms = if unseen.is_empty() { age_ms.max(LOOK_AGAIN_MS) } else { LOOK_AGAIN_MS };
         let again_ns = now.ns.saturating_add(again_ms.saturating_mul(1_000_000));
         self.schedule.insert_expiry(again_ns, place);
+    }
+
+    /// Ends an expired job that a group has not seen, although its letter may have no room.
+    fn expire_job(&mut self, slot: u32, group: usize, sequence: u64, now: Now) {
+        if let Some((one, claimed)) = self.take_out(GroupSlot { slot, group }, sequence) {
+            self.end_expired(GroupSlot { slot, group }, one, claimed, now);
+        }
     }
 
     /// Returns the groups whose cursors have yet to reach a message.
@@ -268,6 +281,7 @@ impl Store {
         left: &mut u32,
         now: Now,
     ) -> Option<u64> {
+        let needs_room = !self.expires_without_room(slot);
         loop {
             let queue = self.catalog.at_mut(slot);
             queue.logs.get(priority)?;
@@ -279,7 +293,7 @@ impl Store {
             let segments = &mut self.segments;
             if count == 0
                 || needs_records
-                    && (segments.changes.lacks_room(slot)
+                    && (needs_room && segments.changes.lacks_room(slot)
                         || log.next_in_memory(segments, group, budget) == 0)
             {
                 return Some(put_ms);

@@ -100,7 +100,10 @@ impl Store {
             queue.leave_to(&mut self.segments, group, stored.first_sequence());
             queue.check();
             let holder = GroupSlot { slot: target.slot() as u32, group };
+            self.note_return(holder, stored.first_sequence(), now);
             self.hold_replayed_step(holder, stored.first_sequence(), now);
+        } else if let Some(base) = self.base_of(target).ok().filter(|_| is_dead) {
+            self.adopt_letters(base.slot() as u32, stored.first_sequence());
         }
         Ok(())
     }

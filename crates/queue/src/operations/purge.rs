@@ -113,10 +113,12 @@ impl Store {
     }
 
     /// Deletes a queue. Returns how many messages it had, leased ones included. Its leases end, its
-    /// waiting requests are refused, and its dead-letter queue stays.
+    /// waiting requests are refused, and its dead-letter queue stays with the letters that are not
+    /// replaced.
     pub fn delete(&mut self, id: QueueId) -> Result<u64, Rejection> {
         let messages = self.catalog.get(id)?.logs.live();
         let slot = id.slot() as u32;
+        self.remove_replaced_letters(slot);
         self.forget_use(slot);
         self.forget_messages(id);
         self.catalog.delete(id)?;

@@ -22,7 +22,7 @@ use crate::log::segments::Segments;
 use crate::log::timers::Timer;
 use crate::origin::Origin;
 use crate::state::dedup::producers::Seen;
-use crate::state::free::{FULL, Wanted, make_room};
+use crate::state::free::{Wanted, make_room};
 use crate::state::placements::{Admission, Part, Placement, Scratch, Stored};
 use crate::state::queue::Queue;
 use crate::state::quota::Leeway;
@@ -320,7 +320,7 @@ impl Queue {
         // With deduplication, it is not known yet how many of the messages are new.
         let all_new = self.options.dedup_ms == 0;
         let size = if all_new { self.could_hold(Wanted::of(&put.records)) } else { Ok(()) };
-        size.err().unwrap_or(FULL)
+        size.err().unwrap_or_else(|| self.full())
     }
 
     /// Returns true if the queue's limits show that a batch does not fit now. Returns false if the

@@ -74,11 +74,14 @@ impl Store {
         Some((one, claimed.is_some()))
     }
 
-    /// Removes a message whose end was reported from each group for which it waits.
+    /// Removes a message whose end was reported from each group for which it waits. A pending
+    /// letter stays.
     pub(crate) fn remove_where_waiting(&mut self, id: QueueId, sequence: u64, now: Now) {
         let slot = id.slot() as u32;
         for group in self.catalog.at(slot).groups.indices() {
-            if let Some((one, claimed)) = self.take_out(GroupSlot { slot, group }, sequence) {
+            if !self.catalog.at(slot).groups.at(group).is_pending(sequence)
+                && let Some((one, claimed)) = self.take_out(GroupSlot { slot, group }, sequence)
+            {
                 self.catalog.at_mut(slot).groups.at_mut(group).counters.removed += 1;
                 self.callers.told.remove(&(id, group, sequence));
                 self.end(GroupSlot { slot, group }, &one, claimed, Ending::Withdrawn);

@@ -49,6 +49,8 @@ pub(crate) struct Control {
     pub schedules: Schedules,
     /// When the letters of dead jobs are looked for next, in milliseconds of the monotonic clock.
     pub review_ms: u64,
+    /// The sequence in `NAME.dead` from which on the queue may not know the letters.
+    pub adopting: Option<u64>,
     /// The armed timer and its time.
     pub timer: Option<(u64, TimerId)>,
 }

@@ -284,6 +284,20 @@ impl Group {
     }
 }
 
+impl Queue {
+    /// Returns the refusal of a put for which the queue has no room.
+    #[cold]
+    pub(crate) fn full(&self) -> Rejection {
+        let mut delayed = self.groups.iter().filter_map(|(_, group)| group.delayed.as_deref());
+        let sentence = "the queue is full, and has failed jobs that wait for room in its queue of \
+                        dead letters or on the disk: make room there";
+        match delayed.any(|it| it.has_pending()) {
+            true => Rejection::new(Code::QueueFull, sentence),
+            false => FULL,
+        }
+    }
+}
+
 /// Finds room for a put. Returns the messages that must be dropped before it is stored. Drops kept
 /// messages if necessary, but none that a group needs.
 pub(crate) fn find_room(
@@ -306,7 +320,7 @@ pub(crate) fn find_room(
     match (over, drops) {
         (Wanted { messages: 0, bytes: 0 }, _) => Ok(Vec::new()),
         (_, true) => queue.oldest_to_drop(segments, over).ok_or(FULL),
-        (_, false) => Err(FULL),
+        (_, false) => Err(queue.full()),
     }
 }
 

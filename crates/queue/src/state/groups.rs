@@ -111,6 +111,11 @@ impl Group {
         self.delayed.as_ref().map_or(0, |delayed| delayed.messages())
     }
 
+    /// Returns true if the dead letter of a message is pending.
+    pub fn is_pending(&self, sequence: u64) -> bool {
+        self.delayed.as_ref().is_some_and(|delayed| delayed.is_pending(sequence))
+    }
+
     /// Returns how many messages the group has that are not ready: leased, delayed, or set aside
     /// because their key is busy.
     #[inline]

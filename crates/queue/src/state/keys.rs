@@ -491,11 +491,18 @@ impl KeyStates {
         self.release_one(slot, sequence, segments)
     }
 
-    /// Like [`KeyStates::finish_claimed`], for a message that stays until its letter has room.
-    pub fn let_pass(&mut self, slot: u32, sequence: u64, segments: &Segments) -> Option<Piece> {
-        let next = (slot != NO_KEY).then(|| self.finish_claimed(slot, sequence, segments))?;
+    /// Lets a key treat a message as done that stays until its letter has room. Returns the next
+    /// message, if this one has kept the key busy.
+    pub fn let_pass(
+        &mut self,
+        slot: u32,
+        sequence: u64,
+        claimed: bool,
+        segments: &Segments,
+    ) -> Option<Piece> {
+        (slot != NO_KEY).then(|| self.finish(slot))?;
         self.note_passed(slot, sequence);
-        next
+        claimed.then(|| self.release_one(slot, sequence, segments))?
     }
 
     /// Notes that the key of a message does not count it.

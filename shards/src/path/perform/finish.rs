@@ -132,9 +132,10 @@ impl Performer {
             && let Some(why) = self.not_stored.filter(|it| it.code == Code::ResourceExhausted)
             && self.stores.get(queue).is_recorded(queue)
             && noted.bytes() > 0
-            && !self.stores.journal().claim_room(noted.bytes())
+            && let journal = self.stores.journal()
+            && !((noted.is_result() || journal.has_room()) && journal.claim_room(noted.bytes()))
         {
-            // It would use the room that acknowledgements and purges need.
+            // It would use the room that acknowledgements, purges and checkpoints need.
             if noted.is_result() {
                 return Err(why);
             }

@@ -55,6 +55,9 @@ pub(super) struct Growth {
     steps: AtomicU64,
     behind_bytes_max: AtomicUsize,
     moved_bytes_max: [AtomicUsize; 2],
+    /// On a full disk: the bytes that the outcomes of jobs may have in a checkpoint, and have.
+    outcome_bytes_max: AtomicU64,
+    outcome_bytes: AtomicU64,
     /// Whether all logs are quiet, and the bytes in the current files of those that are.
     is_quiet: AtomicBool,
     quiet_bytes: AtomicU64,
@@ -72,6 +75,8 @@ impl Default for Growth {
             steps: AtomicU64::new(0),
             behind_bytes_max: AtomicUsize::new(LOG_BEHIND_BYTES_MAX),
             moved_bytes_max: [LOG_BEHIND_BYTES_MAX; 2].map(AtomicUsize::new),
+            outcome_bytes_max: AtomicU64::new(u64::MAX),
+            outcome_bytes: AtomicU64::new(0),
             is_quiet: AtomicBool::new(true),
             quiet_bytes: AtomicU64::new(0),
             thread: OnceLock::new(),
@@ -166,12 +171,21 @@ impl Archive {
     }
 
     /// Returns up to how many waiting bytes a log accepts dead letters, and short answers to
-    /// callers. They may use the room that puts have left, since a checkpoint frees their originals.
-    /// Letters leave half of the reserve, and answers a quarter, to takes, acknowledgements and
-    /// purges.
+    /// callers. They may use the room that puts have left, since a checkpoint frees their
+    /// originals. Letters leave half of the reserve, and answers a quarter, to takes,
+    /// acknowledgements and purges.
     #[inline]
     pub(crate) fn moved_bytes_max(&self) -> [usize; 2] {
         self.growth.moved_bytes_max.each_ref().map(|bytes| bytes.load(Relaxed))
+    }
+
+    /// Replaces the bytes of outcomes that a shard has counted. Returns which share of them fits
+    /// into the next checkpoint, if not all do. Without a checkpoint, no room would ever return.
+    pub(crate) fn count_outcomes(&self, counted: &mut u64, bytes: u64) -> Option<f64> {
+        let more = bytes.wrapping_sub(std::mem::replace(counted, bytes));
+        let all = self.growth.outcome_bytes.fetch_add(more, Relaxed).wrapping_add(more);
+        let most = self.growth.outcome_bytes_max.load(Relaxed);
+        (all > most).then(|| most as f64 / all as f64)
     }
 
     /// Names the doorbells of the shards, which are rung when their logs can continue.
@@ -457,13 +471,23 @@ impl Archive {
         let (wanted, reserve) = (self.wanted_log_reserve(), self.log_reserve_bytes());
         let owed = borrowed_before.map_or(0, |it| it.max(borrowed()));
         let left = |kept| (room.free_bytes + reserve).saturating_sub(kept + owed);
-        let (letters, answers) = match state.failure {
-            None => (left(wanted / 2), left(wanted / 4).max(reserve.saturating_sub(wanted / 4))),
-            Some(_) => (0, reserve.saturating_sub(wanted / 4)),
-        };
+        let for_checkpoint = room.free_bytes + self.reserved_bytes();
+        // Letters can be longer than their originals, so a checkpoint must not depend on them.
+        let is_tight = for_checkpoint < self.least_reserve() && self.is_full();
+        let letters = if is_tight || state.failure.is_some() { 0 } else { left(wanted / 2) };
+        // A quota does not show in the free bytes.
+        let is_known = state.failure.is_none() || room.free_bytes < margin;
+        let spare = for_checkpoint.saturating_sub(self.bare_reserve()).min(room.free_bytes);
+        let answers = (reserve + if is_known { spare } else { 0 }).saturating_sub(wanted / 4);
         for (most, left) in self.growth.moved_bytes_max.iter().zip([letters, answers]) {
             let share = left / 2 / busy(state).max(1) as u64;
             most.store(share.min(behind_bytes_max as u64) as usize, Relaxed);
+        }
+        if !self.is_checkpointing() {
+            let last = self.checkpoint_bytes.load(Relaxed);
+            let most = (for_checkpoint / 2).min(for_checkpoint.saturating_sub(last));
+            // A start can use up the reserve, which must not cost all outcomes.
+            self.growth.outcome_bytes_max.store(most.max(last / 8).max(LOG_START_BYTES), Relaxed);
         }
         let to_resume = borrowed_before.map_or(0, |before| margin / 8 + before.max(borrowed()));
         let is_short = room.free_bytes < margin + to_resume;
@@ -499,10 +523,14 @@ impl Archive {
     /// Fits the reserves to the size of the directory. That of the logs is for takes and
     /// acknowledgements on a disk that another program has filled.
     fn keep_reserves(&self, state: &mut State) {
-        self.keep_reserve();
+        self.keep_reserve(!state.loses_freed_room);
         let (path, reserved) = (self.folder.path().join(LOG_RESERVE), self.log_reserve_bytes());
         let (room, step) = (self.measure(), self.growth.steps.load(Relaxed));
         let margin = room.margin_bytes(false);
+        // A checkpoint also frees the changes of messages that stay, such as their deliveries.
+        if self.is_full() && busy(state) > 0 && reserved < self.wanted_log_reserve() / 2 {
+            self.set_may_free(true);
+        }
         if let Some((_, tried_at)) = &mut state.failure {
             // A quota does not show in the free bytes, so only an attempt can tell.
             if std::mem::replace(tried_at, step) != step
@@ -521,6 +549,27 @@ impl Archive {
         if reserved < wanted - wanted / 4 || is_too_large {
             // The next attempt follows with the next step.
             let _ = reserve_in(&path, wanted.min(reserved + RESIZED_BYTES));
+        }
+    }
+
+    /// Frees half of the logs' reserve for a checkpoint that has found no room. No room would
+    /// return without it.
+    pub(super) fn halve_log_reserve(&self) {
+        let (state, reserved) = (lock(&self.growth.state), self.log_reserve_bytes());
+        if !state.loses_freed_room && reserved > self.wanted_log_reserve() / 2 {
+            let half = (reserved / 2).next_multiple_of(LOG_START_BYTES);
+            // If this fails, so will the checkpoint.
+            let _ = reserve_in(&self.folder.path().join(LOG_RESERVE), half);
+        }
+    }
+
+    /// Returns the bytes that would refill half of the logs' reserve, if little of it is left.
+    pub(super) fn bytes_that_logs_lack(&self) -> u64 {
+        let (wanted, reserved) = (self.wanted_log_reserve(), self.log_reserve_bytes());
+        if reserved <= wanted / 4 {
+            (wanted / 2).max(SLACK_BYTES).saturating_sub(reserved)
+        } else {
+            0
         }
     }
 

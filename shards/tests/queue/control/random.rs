@@ -65,11 +65,10 @@ impl Run {
             }
         }
         for id in NAMES {
-            assert_eq!(
-                self.shop.state(id).is_some_and(|it| !it.is_finished()),
-                present.contains(id),
-                "{id}"
-            );
+            // A letter of the other group is unfinished when it has returned.
+            let job = self.shop.stage.store.job(self.shop.queue, id, self.shop.stage.now).ok();
+            let job = job.filter(|it| it.group.as_deref() != Some("other"));
+            assert_eq!(job.is_some_and(|it| !it.state.is_finished()), present.contains(id), "{id}");
         }
         let leased = self.browse(MessageState::Leased);
         assert!(leased.len() <= 7);

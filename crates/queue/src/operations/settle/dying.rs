@@ -53,8 +53,9 @@ impl Store {
             return self.offer_steps(holder, piece, now);
         }
         while piece.count > 0 {
-            if reason != Reason::Expired && self.must_be_pending(holder) {
-                return self.keep_all_pending(holder, piece, reason, now);
+            let may_pend = reason != Reason::Expired || self.expires_without_room(slot);
+            if may_pend && self.must_be_pending(holder) {
+                return self.keep_all_pending(holder, piece, reason, claimed, now);
             }
             if self.dead_letters_left == 0
                 || self.segments.changes.lacks_room(slot)
@@ -74,9 +75,9 @@ impl Store {
             let told = self.callers.told.remove(&key);
             match self.send_dead_letters(slot, &[group], &message, reason, told.as_ref(), now) {
                 // A job has ended for its worker, its caller or its waits, and must not run again.
-                Err(_) if told.is_some() || reason != Reason::Expired && self.has_id(&message) => {
+                Err(_) if told.is_some() || may_pend && self.has_id(&message) => {
                     self.callers.told.extend(told.map(|error| (key, error)));
-                    self.keep_pending(holder, message, reason, now);
+                    self.keep_pending(holder, message, reason, claimed, now);
                 }
                 Ok(()) if reason == Reason::Expired => {
                     self.catalog.at_mut(slot).groups.at_mut(group).counters.expired += 1;
@@ -95,7 +96,7 @@ impl Store {
         }
     }
 
-    fn has_id(&self, one: &Piece) -> bool {
+    pub(crate) fn has_id(&self, one: &Piece) -> bool {
         self.segments.traits_of(one).id().is_some()
     }
 
@@ -324,10 +325,8 @@ impl Store {
     /// Makes a message a dead letter, now that its caller has the error or is gone.
     pub fn note_told(&mut self, message: Condemned, now: Now) {
         let (id, group, _) = message;
-        let is_pending = |queue: &Queue| {
-            let delayed = queue.groups.get(group).and_then(|it| it.delayed.as_deref());
-            delayed.is_some_and(|delayed| delayed.is_pending(message.2))
-        };
+        let is_pending =
+            |it: &Queue| it.groups.get(group).is_some_and(|it| it.is_pending(message.2));
         // The caller may have been told twice.
         if self.catalog.get(id).is_ok_and(is_pending) {
             return;

@@ -1,7 +1,7 @@
 //! Keeps dead letters *pending* while the dead-letter queue or the disk has no room for them.
 //!
-//! Such a message has ended in all other respects: its job is dead, its caller knows, and its key is
-//! free. It stays among the delayed messages of its group, until a time that never comes.
+//! Such a message has ended in all other respects: its job is dead, its caller knows, and its key
+//! is free. It stays among the delayed messages of its group, until a time that never comes.
 
 use ringway_protocol::Code;
 
@@ -12,6 +12,7 @@ use crate::log::dead_letter::Reason;
 use crate::log::piece::Piece;
 use crate::log::segments::Segments;
 use crate::state::delayed::PENDING_NS;
+use crate::state::ending::Ending;
 use crate::state::groups::GroupSlot;
 use crate::state::queue::Queue;
 use crate::store::Store;
@@ -31,37 +32,46 @@ impl Store {
             && self.segments.changes.allow_owners()
     }
 
+    /// Returns true if the letters of a queue's expired messages can be pending too, so that their
+    /// jobs end in time. In other queues they keep their places.
+    pub(crate) fn expires_without_room(&self, slot: u32) -> bool {
+        self.catalog.at(slot).known_jobs().is_some() && self.segments.changes.allow_owners()
+    }
+
     /// Makes the letters of messages pending, each after its caller has been told.
     pub(super) fn keep_all_pending(
         &mut self,
         holder: GroupSlot,
         mut piece: Piece,
         reason: Reason,
+        claimed: bool,
         now: Now,
     ) {
         if self.catalog.at(holder.slot).has_headers && !self.segments.is_ready(&piece) {
-            return self.postpone_dead_letter(holder, piece, reason, true, now);
+            return self.postpone_dead_letter(holder, piece, reason, claimed, now);
         }
         let mut run = None::<Piece>;
         while piece.count > 0 {
             let next = piece.sequence + 1;
             let one = self.segments.split(&mut piece, next);
-            if self.needs_letter_now(holder, &one, reason, now)
+            if (reason == Reason::Expired || self.needs_letter_now(holder, &one, reason, now))
                 && !run.as_mut().is_some_and(|run| run.join(&one))
                 && let Some(before) = run.replace(one)
             {
-                self.keep_pending(holder, before, reason, now);
+                self.keep_pending(holder, before, reason, claimed, now);
             }
         }
-        run.into_iter().for_each(|run| self.keep_pending(holder, run, reason, now));
+        run.into_iter().for_each(|run| self.keep_pending(holder, run, reason, claimed, now));
     }
 
-    /// Makes the letters of messages pending whose callers know. They must keep their keys busy.
+    /// Makes the letters of messages pending whose callers know. `claimed` tells whether they keep
+    /// their keys busy.
     pub(super) fn keep_pending(
         &mut self,
         holder: GroupSlot,
         piece: Piece,
         reason: Reason,
+        claimed: bool,
         now: Now,
     ) {
         let later_ns = deadline_ns(now.ns, REFUSED_MS);
@@ -70,7 +80,10 @@ impl Store {
             return self.delay_dead_letter(holder, piece, reason, later_ns);
         }
         let (queue, mut rest) = (self.catalog.at_mut(holder.slot), piece);
-        queue.free_keys(&self.segments, holder.group, &piece);
+        queue.free_keys(&self.segments, holder.group, &piece, claimed);
+        if reason == Reason::Expired {
+            queue.groups.at_mut(holder.group).counters.expired += u64::from(piece.count);
+        }
         while rest.count > 0 && queue.known_jobs().is_some() {
             let next = rest.sequence + 1;
             let one = self.segments.split(&mut rest, next);
@@ -124,7 +137,13 @@ impl Store {
                 self.send_dead_letters(slot, &[group], &one, reason, error.as_ref(), now)
             else {
                 let (one, _) = self.take_condemned(key).expect("it is pending");
-                self.finish(holder, &one, true);
+                match reason {
+                    Reason::Expired => self.end(holder, &one, true, Ending::Withdrawn),
+                    _ => self.finish(holder, &one, true),
+                }
+                if self.catalog.at(slot).message(&self.segments, first).is_none() {
+                    self.steps.withdrawn.remove(&(key.0, first));
+                }
                 continue;
             };
             self.callers.told.extend(error.map(|error| (key, error)));
@@ -143,13 +162,14 @@ impl Store {
 
 impl Queue {
     /// Lets the next messages of their keys pass these messages.
-    fn free_keys(&mut self, segments: &Segments, group: usize, piece: &Piece) {
+    fn free_keys(&mut self, segments: &Segments, group: usize, piece: &Piece, claimed: bool) {
         if self.keys.is_none() {
             return;
         }
         for sequence in piece.sequence..piece.end() {
             let key = segments[piece.segment].key_of(sequence);
-            if let Some(next) = self.groups.at_mut(group).keys.let_pass(key, sequence, segments) {
+            let keys = &mut self.groups.at_mut(group).keys;
+            if let Some(next) = keys.let_pass(key, sequence, claimed, segments) {
                 self.logs.of_mut(next.sequence).cursors.at_mut(group).give_back(next);
             }
         }

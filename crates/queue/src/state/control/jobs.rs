@@ -39,6 +39,9 @@ const OVERDUE_MS: u64 = 50;
 /// Outcomes are forgotten up to this much later, so that many share a change.
 const FORGET_MS: u64 = 500;
 
+/// Bytes of an outcome in a checkpoint, without its labels.
+const OUTCOME_BYTES: usize = 48;
+
 /// Memory is prefetched so many jobs ahead.
 const PREFETCHED: usize = 16;
 /// While memory is short, the limits on outcomes are divided by this.
@@ -144,6 +147,11 @@ impl Jobs {
             + letters
             + self.label_bytes
             + self.notes_bytes
+    }
+
+    /// Estimates the bytes of the outcomes and notes in a checkpoint.
+    pub fn checkpoint_bytes(&self) -> usize {
+        self.finished_count * OUTCOME_BYTES + self.label_bytes + self.notes_bytes
     }
 
     pub fn new(queue: u32, seed: u64, group: usize) -> Self {
@@ -551,14 +559,19 @@ impl Jobs {
         while let Some(id) = self.orphans.pop() {
             self.mark(id, noted::FORGOTTEN, changes);
         }
+        self.forget_while(|it| it.is_over(share), changes);
+    }
+
+    /// Forgets some of the oldest outcomes, as long as `is_over` holds.
+    pub fn forget_while(&mut self, is_over: impl Fn(&Self) -> bool, changes: &mut Changes) {
         // Jobs that are only kept for their letters are the oldest ones.
         for _ in 0..TOGETHER_MAX {
-            if self.kept.is_empty() || !self.is_over(share) {
+            if self.kept.is_empty() || !is_over(self) {
                 break;
             }
             self.mark(self[self.kept.first].id, noted::FORGOTTEN, changes);
         }
-        self.forget(2 * TOGETHER_MAX, |it| it.is_over(share), changes);
+        self.forget(2 * TOGETHER_MAX, is_over, changes);
     }
 
     /// Like [`Jobs::remove_oldest`], and records that.

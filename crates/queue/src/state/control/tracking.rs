@@ -126,7 +126,7 @@ impl Queue {
         if self.known_jobs().is_some() && segments.changes.allow_owners() {
             self.note_letter(segments, group, one, error, letter);
         }
-        if reason == Reason::Expired {
+        if reason == Reason::Expired && !self.groups.at(group).is_pending(one.sequence) {
             if let Some(jobs) = self.jobs_in(Some(group)) {
                 note_error(jobs, segments, one, "its time to live has ended");
             }
@@ -154,19 +154,20 @@ impl Queue {
             let is_oldest = group == jobs.group;
             let latest =
                 jobs.find(id).filter(|it| is_oldest && jobs[*it].pending() == Some(one.sequence));
+            let job = Job {
+                id,
+                sequence: letter,
+                put_ms: wall_ms(segment.put_at_ms(one.sequence), changes.now()),
+                ended_ms: changes.now().wall_ms,
+                attempts: one.deliveries,
+                state: State::Dead,
+                ..Job::default()
+            };
+            let error = error.map(LastError::sentence);
+            let error = error.filter(|it| !it.is_empty() && changes.journal.has_room());
             if let Some(slot) = latest.or_else(|| jobs.other_letter(id, name, pending)) {
-                jobs.note_letter(slot, name, letter, changes);
+                jobs.note_letter((slot, name), job, error, changes);
             } else if !is_oldest {
-                let job = Job {
-                    id,
-                    sequence: letter,
-                    put_ms: wall_ms(segment.put_at_ms(one.sequence), changes.now()),
-                    ended_ms: changes.now().wall_ms,
-                    attempts: one.deliveries,
-                    state: State::Dead,
-                    ..Job::default()
-                };
-                let error = error.map(LastError::sentence).filter(|it| !it.is_empty());
                 jobs.add_other_letter(job, (name, Label::of(&traits)), error, changes);
             }
         });

@@ -2,7 +2,9 @@
 //! and those of other groups than the oldest one.
 //!
 //! Each such **other letter** is a dead job that is only kept for its letter. Its hash covers the
-//! id, the group and the time of its death, so it needs no changes of its own kind.
+//! id, the group and the time of its death, so it needs no changes of its own kind. While its
+//! message is in the queue itself, because the letter is pending or has returned to its group, the
+//! sequence of that message takes the place of the time.
 
 use ringway_jobs::words::{Failure, State};
 
@@ -32,6 +34,11 @@ impl Jobs {
     pub fn other_letters(&self, id: u128, are_replaced: bool) -> impl Iterator<Item = u32> {
         let all = (id, are_replaced, 0, 0)..=(id, are_replaced, u64::MAX, u32::MAX);
         self.letters.range(all).rev().map(|entry| entry.3)
+    }
+
+    /// Returns the slots of all letters that are replaced.
+    pub fn replaced_letters(&self) -> impl Iterator<Item = u32> {
+        self.letters.iter().filter(|entry| entry.1).map(|entry| entry.3)
     }
 
     #[inline]
@@ -76,7 +83,17 @@ impl Jobs {
             && self.is_other_letter(slot)
     }
 
-    /// Adds the letter of another group than the oldest one.
+    /// Adds a letter that the queue did not know, as the latest job of its id if there is none.
+    pub fn adopt(&mut self, job: Job, (group, label): (&str, Label<'_>), changes: &mut Changes) {
+        if self.find(job.id).is_some() {
+            return self.add_other_letter(job, (group, label), None, changes);
+        }
+        let mut labels = Vec::new();
+        label.write(&mut labels);
+        self.add_dead(Job { is_kept: true, ..job }, &labels, Notes::default(), changes);
+    }
+
+    /// Adds an other letter.
     pub fn add_other_letter(
         &mut self,
         job: Job,
@@ -106,19 +123,31 @@ impl Jobs {
         self.rewrite(slot, Job { id, is_kept: true, ..job }, changes);
     }
 
-    /// Notes that the pending letter of a job in this group has been made.
-    pub fn note_letter(&mut self, slot: u32, group: &str, letter: u64, changes: &mut Changes) {
-        let ended_ms = changes.now().wall_ms;
+    /// Notes that the message of a job in this group has become a letter, which may be pending.
+    /// `death` has its sequence, time and attempts.
+    pub fn note_letter(
+        &mut self,
+        (slot, group): (u32, &str),
+        death: Job,
+        error: Option<&str>,
+        changes: &mut Changes,
+    ) {
+        let Job { id, is_kept, .. } = self[slot];
+        if let Some(error) = error.filter(|_| is_kept && !self.notes.contains_key(&id)) {
+            self.note(id, noted::ERROR, death.attempts, death.ended_ms, error.as_bytes(), changes);
+        }
         let id = match self.is_other_letter(slot) {
-            true => hash_of_letter(self.id_of(slot), group, ended_ms),
-            false => self[slot].id,
+            true => hash_of_letter(death.id, group, mark_of(&death)),
+            false => id,
         };
-        self.rewrite(slot, Job { id, sequence: letter, ended_ms, ..self[slot] }, changes);
+        self.rewrite(slot, Job { id, is_kept, ..death }, changes);
     }
 
-    /// Marks the other letters as replaced that are the same job as a message.
-    pub fn replace_letters(&mut self, label: &Label<'_>, changes: &mut Changes) {
+    /// Marks the other letters as replaced that are the same job as a message, except for those in
+    /// the `spared` slots.
+    pub fn replace_letters(&mut self, label: &Label<'_>, spared: &[u32], changes: &mut Changes) {
         let letters = self.other_letters(self.hash(label.id), false).take(EXAMINED_MAX);
+        let letters = letters.filter(|slot| !spared.contains(slot));
         for slot in Vec::from_iter(letters.filter(|it| self.label(*it).is_same_job(label))) {
             self.mark(self[slot].id, noted::CANCELLED, changes);
         }
