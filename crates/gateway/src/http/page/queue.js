@@ -40,7 +40,9 @@ async function showQueue(view) {
     choices.unshift(limitsOf(name, controls), formOf("Id of a job", "Find", find));
   }
   const base = name.replace(/\.dead$/, "");
-  const { dead_letters: target } = await askFor(["controls", base]).catch(() => ({}));
+  const ofBase = await attempt(() => askFor(["controls", base]).catch(() => ({})));
+  if (!ofBase) return;
+  const target = ofBase.dead_letters;
   const moved = target && make("p", {}, "Dead letters go to ", link({ queue: target }, target));
   if (moved) choices.unshift(moved);
   const messages = await attempt(() => messagesOf(wanted, view.cursor));
