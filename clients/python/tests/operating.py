@@ -14,6 +14,7 @@ from pools import PATIENCE
 from server import PROGRAM, until
 
 import ringway
+from ringway.blocking.source import Source
 
 
 def command(address: str, *words: str) -> str:
@@ -50,7 +51,7 @@ def wait_for_metric(address: str, name: str, value: float | None, **labels: str)
     )
 
 
-def take(queue: ringway.Queue) -> ringway.Message:
+def take(queue: Source) -> ringway.Message:
     """The next message, under a lease that outlasts the test."""
     taken: list[ringway.Message] = []
 
@@ -58,7 +59,7 @@ def take(queue: ringway.Queue) -> ringway.Message:
         taken.extend(queue.take(wait=1, lease=600))
         return bool(taken)
 
-    until(has_one, PATIENCE, lambda: f"{queue.name} delivers no message: {queue.stat()}")
+    until(has_one, PATIENCE, lambda: f"{queue} delivers no message")
     return taken[0]
 
 

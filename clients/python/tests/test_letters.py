@@ -11,9 +11,10 @@ from pools import PATIENCE
 from server import serving, until
 
 import ringway
+from ringway.blocking.source import Source
 
 
-def kill(queue: ringway.Queue, error: str = "no paper") -> None:
+def kill(queue: Source, error: str = "no paper") -> None:
     take(queue).fail(error, retry=False)
 
 
@@ -23,7 +24,7 @@ def take_and_ack(queue: ringway.Queue) -> bytes:
     return bytes(message.payload)
 
 
-def payloads(queue: ringway.Queue) -> list[bytes]:
+def payloads(queue: Source) -> list[bytes]:
     """Takes and acknowledges all that is ready."""
     found = []
     while messages := queue.take():
@@ -43,10 +44,11 @@ def with_full_letters(client: ringway.Client, name: str) -> tuple[ringway.Queue,
 @pytest.fixture
 def far(request: pytest.FixtureRequest, client: ringway.Client, name: str) -> str:
     """The name of the queue in which the dead letters of `name` end up."""
-    if request.param:
-        client.declare(f"{name}-failed")
-    client.declare(name, **({"dead_letters": f"{name}-failed"} if request.param else {}))
-    return f"{name}-failed" if request.param else f"{name}.dead"
+    queue = client.declare(name)
+    if not request.param:
+        return f"{name}.dead"
+    queue.alter(dead_letters=client.declare(f"{name}-failed").name)
+    return f"{name}-failed"
 
 
 def wait_for_letters(client: ringway.Client, name: str, count: int) -> None:
@@ -81,7 +83,7 @@ def test_an_expired_job_ends_although_its_letter_has_no_room(
     queue, letters = with_full_letters(client, name)
     queue.alter(dead_letter_expired=True, ttl=0.05 if of_queue else 600)
     for it in "a", "b":
-        queue.put(it, id=it, key="customer", ttl=None if of_queue else 0.05)
+        queue.put(it, id=it, key="customer", ttl=0 if of_queue else 0.05)
     assert [queue.job(it).wait(PATIENCE).state for it in "ab"] == ["dead", "dead"]
     assert [take_and_ack(letters) for _ in range(3)] == [b"earlier", b"a", b"b"]
     assert (queue.stat()["messages"], queue.stat()["expired"]) == (0, 2)
