@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import subprocess
 from itertools import pairwise
 from pathlib import Path
 
 import pytest
 from operating import client_fixture, command, take, wait_for_metric  # noqa: F401
 from pools import PATIENCE
-from server import serving, until
+from server import PROGRAM, serving, until
 
 import ringway
 from ringway.blocking.source import Source
@@ -200,6 +201,20 @@ def test_a_cancellation_outlasts_the_outcome(client: ringway.Client, name: str) 
     assert queue.job("job").cancel() == "cancelled"
     redriven = queue.redrive()
     assert (redriven.moved, redriven.refused) == (0, 1)
+
+
+def test_a_redrive_says_why_it_leaves_replaced_letters(
+    client: ringway.Client, address: str, name: str
+) -> None:
+    queue = client.declare(name)
+    for payload in ("old", "new"):
+        queue.put(payload, id="job")
+        kill(queue)
+    line = [PROGRAM, "queue", "redrive", name, "--address", address]
+    done = subprocess.run(line, capture_output=True, text=True, timeout=PATIENCE)
+    assert done.returncode == 1
+    assert "whose jobs were cancelled or put again" in done.stderr
+    assert payloads(queue) == [b"new"]
 
 
 @pytest.mark.parametrize("is_done", [False, True])

@@ -5,7 +5,9 @@ use std::thread;
 use std::time::Duration;
 
 use clap::Args;
-use ringway_client::{Client, Code, Error, HeaderFilter, MoveOptions, MovedAll};
+use ringway_client::{
+    Client, Code, Error, HeaderFilter, JobList, JobState, MoveOptions, MovedAll, QueueId,
+};
 use ringway_command::failure::{Failure, Outcome};
 use ringway_command::units::count;
 use serde_json::json;
@@ -176,7 +178,7 @@ pub fn redrive(session: &mut Session, arguments: &RedriveArguments) -> Outcome {
         );
     }
     let (moved, name) = (moved.map_err(failure)?, target.unwrap_or(name));
-    if let Some(sequence) = sequence
+    if let Some(sequence) = &sequence
         && (moved.moved, moved.refused) == (0, 0)
     {
         return Err(Failure::failed(
@@ -186,7 +188,39 @@ pub fn redrive(session: &mut Session, arguments: &RedriveArguments) -> Outcome {
     }
     // The letters of a queue can be in several places.
     let place = if queue.is_some() { format!("to {given}") } else { format!("from {name}") };
-    report(session, moved, &format!("brought back {place}"))
+    let outcome = report(session, moved, &format!("brought back {place}"));
+    let base = || session.client.open(name.strip_suffix(".dead")?).ok();
+    if moved.refused > 0
+        && filter.is_none()
+        && queue.or_else(base).is_some_and(|it| has_replaced(&session.client, it, moved.refused))
+    {
+        let queue = if queue.is_some() { given } else { name.trim_end_matches(".dead") };
+        return Err(Failure::failed(
+            format!(
+                "{} had to stay, whose jobs were cancelled or put again",
+                counted(moved.refused)
+            ),
+            format!(
+                "such letters never run: `ringway job ls {queue} --state dead` shows them as \
+                 replaced, and `ringway job delete {queue} ID` removes them"
+            ),
+        ));
+    }
+    outcome
+}
+
+/// Returns true if a queue has at least so many replaced letters.
+fn has_replaced(client: &Client, queue: QueueId, mut letters: u64) -> bool {
+    let mut wanted = JobList::default();
+    (wanted.state, wanted.limit) = (Some(JobState::Dead), JobList::LIMIT_MAX);
+    while let Ok(page) = client.jobs(queue, &wanted) {
+        letters = letters.saturating_sub(page.jobs.iter().filter(|it| it.replaced).count() as u64);
+        wanted.after = page.next;
+        if letters == 0 || wanted.after.is_none() {
+            break;
+        }
+    }
+    letters == 0
 }
 
 /// Runs a move, which Ctrl-C and SIGTERM stop in the server before they end this program.

@@ -330,9 +330,8 @@ impl Queue {
     fn show_delayed(&self, group: usize, from: u64, page: &mut Page<'_>) -> Result<(), u64> {
         let Some(delayed) = self.groups.at(group).delayed.as_deref() else { return Ok(()) };
         delayed.from(from).try_for_each(|(piece, due_ns)| {
-            let due_ns = if due_ns == PENDING_NS { delayed.retry_ns } else { due_ns };
-            let due_ms = page.wall_ms(due_ns / 1_000_000);
-            page.add(*piece, from, Some(due_ms))
+            let due_ms = (due_ns != PENDING_NS).then(|| page.wall_ms(due_ns / 1_000_000));
+            page.add(*piece, from, due_ms)
         })
     }
 

@@ -355,7 +355,6 @@ impl Store {
                 // The pauses differ, which parts a job that ends its pool from the other jobs.
                 let pause_ms =
                     (piece.deliveries > 1).then(|| self.pause_ms(holder.slot, piece.deliveries));
-                self.note_abandoned(holder, &piece, attempts_max);
                 self.come_back(holder, piece, pause_ms, attempts_max, now);
             }
             End::Retried(delay_ms, now) => self.return_after(holder, piece, delay_ms, now),

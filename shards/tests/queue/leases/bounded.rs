@@ -163,7 +163,7 @@ fn the_messages_of_a_large_lease_become_dead_letters_over_several_turns() {
 }
 
 #[test]
-fn messages_that_a_full_dead_letter_queue_refuses_are_delayed_together() {
+fn messages_that_a_full_dead_letter_queue_refuses_do_not_return() {
     let mut stage = Stage::new();
     let options = QueueOptions { deliveries_max: 1, ..QueueOptions::default() };
     let queue = stage.declare("q", options);
@@ -173,11 +173,10 @@ fn messages_that_a_full_dead_letter_queue_refuses_are_delayed_together() {
     let (lease, _) = stage.take(queue, LEASE);
     assert_eq!(stage.nack(queue, lease, &[(0, LEASE)]), LEASE);
     let refused = u64::from(LEASE) - 3;
-    let columns = ["dead_lettered", "delayed", "dead_letters_refused"];
-    assert_eq!(stage.figures(queue, columns), [3, refused, refused]);
-    assert_eq!(stage.figure(dead, "refused"), refused);
-    stage.advance(1_100);
-    assert_eq!(stage.figures(queue, ["ready", "delayed"]), [refused, 0]);
+    assert_eq!(stage.figures(queue, ["dead_lettered", "delayed"]), [3, refused]);
+    (0..100).for_each(|_| _ = stage.advance(100));
+    assert_eq!(stage.figures(queue, ["ready", "delayed"]), [0, refused]);
+    assert!(stage.figure(dead, "refused") >= refused);
 }
 
 /// The origin of a client's requests.

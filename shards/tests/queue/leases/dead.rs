@@ -64,7 +64,11 @@ fn no_message_is_lost_while_its_dead_letter_queue_is_full_or_deleted() {
         if round % 20 == 7 {
             // The dead letters are taken, and then their queue is deleted.
             let dead = stage.store.open("q.dead").expect("it was made");
-            found.extend(stage.payloads(dead, 100));
+            while stage.figure(dead, "messages") > 0 {
+                let (lease, dead_letters) = stage.take(dead, 100);
+                stage.ack(dead, lease, &[(0, dead_letters.len() as u32)]);
+                found.extend(dead_letters.into_iter().map(|dead_letter| dead_letter.payload));
+            }
             stage.store.delete(dead).expect("it is there");
         }
         if stage.store.open("q.dead").is_err() {

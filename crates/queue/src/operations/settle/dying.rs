@@ -3,8 +3,8 @@
 //! The dead-letter queue is an ordinary queue on the same shard. A dead letter is the original
 //! record with additional headers before its attributes. They tell why the message became a dead
 //! letter, and how often, where and when it was delivered: see [`DeadLetter`]. If the dead-letter
-//! queue refuses a message, this is counted and the message is tried again later, so it is never
-//! lost. The letter of a job is [pending](super::pending) meanwhile.
+//! queue refuses a message, this is counted and its letter is [pending](super::pending), so it is
+//! neither lost nor delivered again.
 //!
 //! [`Store::send_dead_letters`] makes every dead letter, whatever its cause.
 
@@ -37,8 +37,8 @@ impl Store {
     /// Turns messages of a group into dead letters, one by one. They must be neither leased nor
     /// ready. `claimed` tells whether they keep their keys busy.
     ///
-    /// Messages over the limits of this turn or of the disk follow later. One that is refused and
-    /// is no job returns to its group. So do the remaining ones, unless it was only too large.
+    /// Messages over the limits of this turn or of the disk follow later. An expired one that is
+    /// refused and is no job returns to its group, where a later check finds it.
     #[cold]
     pub(crate) fn dead_letter(
         &mut self,
@@ -74,8 +74,7 @@ impl Store {
             let key = (self.catalog.at(slot).id, group, message.sequence);
             let told = self.callers.told.remove(&key);
             match self.send_dead_letters(slot, &[group], &message, reason, told.as_ref(), now) {
-                // A job has ended for its worker, its caller or its waits, and must not run again.
-                Err(_) if told.is_some() || may_pend && self.has_id(&message) => {
+                Err(_) if reason != Reason::Expired || may_pend && self.has_id(&message) => {
                     self.callers.told.extend(told.map(|error| (key, error)));
                     self.keep_pending(holder, message, reason, claimed, now);
                 }
@@ -137,18 +136,6 @@ impl Store {
         // The other groups get the next attempt.
         self.remove_where_waiting(key.0, one.sequence, now);
         false
-    }
-
-    /// Keeps a job from running again, whatever becomes of its letter, if its pool was lost with
-    /// its last attempt. A job with a caller gets this mark when that has been told.
-    pub(super) fn note_abandoned(&mut self, holder: GroupSlot, one: &Piece, pool_limit: u32) {
-        let queue = self.catalog.at(holder.slot);
-        let (_, limit) = queue.attempts_max(&self.segments, one, pool_limit);
-        if (1..=one.deliveries).contains(&limit)
-            && Caller::of(&self.segments.traits_of(one)).is_none()
-        {
-            self.callers.told.entry((queue.id, holder.group, one.sequence)).or_default();
-        }
     }
 
     /// Puts a copy of a message into the dead-letter queue for each of these groups: all copies or

@@ -154,8 +154,8 @@ impl Store {
         });
     }
 
-    /// Schedules another attempt for messages whose dead letters were refused. They must be neither
-    /// leased nor ready. `claimed` tells whether they keep their keys busy.
+    /// Schedules another attempt for expired messages whose dead letters were refused. They must be
+    /// neither leased nor ready. `claimed` tells whether they keep their keys busy.
     #[cold]
     pub(crate) fn try_again(
         &mut self,

@@ -12,6 +12,8 @@ pub enum Event {
     Due(usize, u64),
     /// The delay of a returned message is over.
     DelayOver(usize, String, u64),
+    /// The waiting dead letters of a group are tried again.
+    Letters(usize, String),
     /// The queue's own time to live has ended for an expired message that kept its place, so that
     /// its dead letter is tried again.
     RetriesExpired(usize, String, u64),
@@ -59,8 +61,11 @@ impl Model {
                 if let Some(at) = until_ns.filter(|at| *at > self.clock.ns) {
                     events.push((at, Event::Suspects(*number, name.clone())));
                 }
+                if !group.letters().is_empty() {
+                    events.push((group.letters_ns, Event::Letters(*number, name.clone())));
+                }
                 for (sequence, pending) in &group.pending {
-                    if let Some(at) = pending.delayed_until_ns {
+                    if let (Some(at), None) = (pending.delayed_until_ns, pending.letter) {
                         events.push((at, Event::DelayOver(*number, name.clone(), *sequence)));
                     }
                     if pending.keeps_place && queue.options.ttl_ms > 0 {
@@ -159,6 +164,7 @@ impl Model {
                 group_state.pending.get_mut(&sequence).expect("the message is pending").end_delay();
                 self.note_suspect(number, &group, sequence);
             }
+            Event::Letters(number, group) => self.send_letters(number, &group),
             Event::RetriesExpired(number, group, sequence) => {
                 let group_state = self.queue_mut(number).group_mut(&group);
                 group_state

@@ -100,7 +100,7 @@ impl Model {
             let due_ms = match message.due {
                 Some(super::queue::Due::WallMs(ms)) => Some(ms),
                 Some(super::queue::Due::Ns(ns)) => Some(self.clock.wall_at(ns)),
-                None if pending.keeps_place => None,
+                None if pending.keeps_place || pending.letter.is_some() => None,
                 None => pending.delayed_until_ns.or(lease).map(|ns| self.clock.wall_at(ns)),
             };
             let due = due_ms
@@ -148,6 +148,7 @@ impl Queue {
         let key = &self.messages[&sequence].spec.key;
         let mut urgent =
             group.pending.keys().filter(|other| priority_of(**other) > priority_of(sequence));
-        key.is_some() && urgent.any(|other| self.messages[other].spec.key == *key)
+        let has_key = |other: &u64| self.messages[other].spec.key == *key;
+        key.is_some() && urgent.any(|other| has_key(other) && group.pending[other].letter.is_none())
     }
 }

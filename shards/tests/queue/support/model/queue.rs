@@ -51,6 +51,8 @@ pub struct Pending {
     pub lease: Option<usize>,
     /// Whether its dead letter was refused, and is tried again after the delay.
     pub retries_dead_letter: bool,
+    /// Why it has failed for good, if its dead letter waits for room.
+    pub letter: Option<&'static str>,
     /// Whether a take has reached it.
     pub was_reached: bool,
     /// Whether it expired before a take reached it, and its dead letter was refused. It keeps its
@@ -123,6 +125,15 @@ pub struct Group {
     pub served_at: u64,
     /// The time since which it has had ready suspects.
     pub suspects_since_ns: u64,
+    /// The time at which waiting dead letters are tried again.
+    pub letters_ns: u64,
+}
+
+impl Group {
+    /// The messages whose dead letters wait for room, with their reasons.
+    pub fn letters(&self) -> Vec<(u64, &'static str)> {
+        self.pending.iter().filter_map(|(sequence, it)| Some((*sequence, it.letter?))).collect()
+    }
 }
 
 /// A batch whose messages have numbers from their producer.
@@ -309,7 +320,9 @@ impl Queue {
         let key = &self.messages[&sequence].spec.key;
         key.is_some()
             && group.pending.iter().any(|(other, pending)| {
-                let same = *other != sequence && self.messages[other].spec.key == *key;
+                let same = *other != sequence
+                    && self.messages[other].spec.key == *key
+                    && pending.letter.is_none();
                 let away = pending.lease.is_some()
                     || pending.delayed_until_ns.is_some()
                     || pending.is_suspect();

@@ -10,6 +10,8 @@ use crate::support::words::{Words, duration_ms};
 
 /// The minimum delay after a refused dead letter.
 const REFUSED_MS: u64 = 1_000;
+/// The delay until the first of a group's waiting dead letters is tried again.
+const FIRST_RETRY_MS: u64 = 100;
 
 /// Why a message returns, which decides when it is ready again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -213,9 +215,9 @@ impl Model {
         }
         let is_suspect = pending.is_suspect();
         if reason == ReturnReason::Rejected {
-            self.make_dead_letter(number, group, sequence, "rejected");
+            self.fail_for_good(number, group, sequence, "rejected");
         } else if worn_out {
-            self.make_dead_letter(number, group, sequence, "deliveries");
+            self.fail_for_good(number, group, sequence, "deliveries");
         } else if expires_ns.is_some_and(|at| at <= clock.ns) {
             self.expire_message(number, group, sequence);
         } else if is_suspect {
@@ -226,7 +228,7 @@ impl Model {
     /// Ends a message for a group because its time to live is over.
     pub(super) fn expire_message(&mut self, number: usize, group: &str, sequence: u64) {
         if self.queue(number).options.dead_letter_expired {
-            return self.make_dead_letter(number, group, sequence, "expired");
+            return self.keep_expired(number, group, sequence);
         }
         let queue = self.queue_mut(number);
         queue.group_mut(group).counts.add("expired", 1);
@@ -239,15 +241,42 @@ impl Model {
         }
     }
 
-    /// Makes a message a dead letter of a group. If that is refused, the message returns after a
-    /// delay.
-    fn make_dead_letter(
+    /// Makes a message that has failed for good a dead letter of a group. If that is refused, or
+    /// would pass a waiting letter in a queue with keys, it waits.
+    fn fail_for_good(&mut self, number: usize, group: &str, sequence: u64, reason: &'static str) {
+        let queue = self.queue(number);
+        let is_first = queue.group(group).letters().is_empty();
+        let has_keys = queue.messages.values().any(|message| message.spec.key.is_some());
+        if (is_first || !has_keys) && self.send_letter(number, group, sequence, reason).is_ok() {
+            return;
+        }
+        let retry_ns = self.clock.in_ms(FIRST_RETRY_MS);
+        let group = self.queue_mut(number).group_mut(group);
+        group.letters_ns = if is_first { retry_ns } else { group.letters_ns };
+        let pending = group.pending.get_mut(&sequence).expect("the message is pending");
+        (pending.letter, pending.retries_dead_letter) = (Some(reason), true);
+        (pending.delayed_until_ns, pending.backoff_range_ns) = (Some(u64::MAX), None);
+    }
+
+    /// Sends the waiting dead letters of a group, until one is refused that would fit later.
+    pub(super) fn send_letters(&mut self, number: usize, group: &str) {
+        for (sequence, reason) in self.queue(number).group(group).letters() {
+            if self.send_letter(number, group, sequence, reason).is_err_and(|it| it != "TooLarge") {
+                break;
+            }
+        }
+        let retry_ns = self.clock.in_ms(REFUSED_MS);
+        self.queue_mut(number).group_mut(group).letters_ns = retry_ns;
+    }
+
+    /// Puts the dead letter of a message, and finishes the message for its group.
+    fn send_letter(
         &mut self,
         number: usize,
         group: &str,
         sequence: u64,
-        reason: &'static str,
-    ) {
+        reason: &str,
+    ) -> Result<()> {
         let spec = self.dead_letter_spec(number, group, sequence, reason);
         let name = format!("{}.dead", self.queue(number).name);
         let dead = self.declare_queue(&name, None).map(|(dead, _)| dead);
@@ -258,22 +287,28 @@ impl Model {
             }
             outcome
         });
+        let queue = self.queue_mut(number);
+        outcome.inspect_err(|_| queue.counts.add("dead_letters_refused", 1))?;
+        queue.group_mut(group).counts.add("dead_lettered", 1);
+        queue.done(group, sequence);
+        Ok(())
+    }
+
+    /// Makes an expired message a dead letter of a group. If that is refused, it is tried again
+    /// after a delay.
+    fn keep_expired(&mut self, number: usize, group: &str, sequence: u64) {
+        if self.send_letter(number, group, sequence, "expired").is_ok() {
+            return self.queue_mut(number).group_mut(group).counts.add("expired", 1);
+        }
         let clock = self.clock;
         let queue = self.queue_mut(number);
         let options = queue.options;
         let own_ttl_ms = queue.messages[&sequence].spec.ttl_ms;
         let by_itself = own_ttl_ms.is_some_and(|ttl| options.ttl_ms == 0 || ttl < options.ttl_ms);
         let group_state = queue.group_mut(group);
-        if outcome.is_ok() {
-            group_state.counts.add("dead_lettered", 1);
-            if reason == "expired" {
-                group_state.counts.add("expired", 1);
-            }
-            return queue.done(group, sequence);
-        }
         let pending = group_state.pending.get_mut(&sequence).expect("the message is pending");
         pending.retries_dead_letter = true;
-        pending.keeps_place = reason == "expired" && !pending.was_reached && by_itself;
+        pending.keeps_place = !pending.was_reached && by_itself;
         if pending.keeps_place {
             pending.delayed_until_ns = Some(clock.in_ms(REFUSED_MS));
         } else {
@@ -282,7 +317,6 @@ impl Model {
             pending.backoff_range_ns =
                 backoff_range_ns(&options, pending.deliveries, REFUSED_MS, &clock);
         }
-        queue.counts.add("dead_letters_refused", 1);
     }
 
     /// The dead letter of a message.
