@@ -157,6 +157,7 @@ groups:
         expr: >
           (
             increase(ringway_queue_dead_letters_total[10m]) > 0
+            or ringway_queue_pending_dead_letters > 0
             or ringway_queue_dead_letters_total > 0
               unless last_over_time(ringway_queue_dead_letters_total[1h] offset 10m)
               unless on (job, instance) (

@@ -98,6 +98,37 @@ def test_a_job_whose_letter_has_no_room_can_be_deleted(client: ringway.Client, n
     assert (queue.stat()["messages"], list(queue.jobs())) == (0, [])
 
 
+def test_a_plain_message_that_waits_for_room_is_seen_and_keeps_its_error(tmp_path: Path) -> None:
+    flags = "--data", str(tmp_path / "data")
+    with serving(tmp_path, *flags) as address, ringway.connect(address) as client:
+        queue, _ = with_full_letters(client, "jobs")
+        queue.put("declined")
+        kill(queue, "no funds")
+    for _ in range(2):
+        with serving(tmp_path, *flags) as address:
+            wait_for_metric(address, "ringway_queue_pending_dead_letters", 1, queue="jobs")
+            line = [PROGRAM, "queue", "redrive", "jobs", "--address", address]
+            done = subprocess.run(line, capture_output=True, text=True, timeout=PATIENCE)
+            assert done.returncode == 1
+            assert "1 message could not be redriven yet" in done.stderr
+    with serving(tmp_path, *flags) as address, ringway.connect(address) as client:
+        letters = client.open("jobs.dead")
+        assert take_and_ack(letters) == b"earlier"
+        assert take(letters).headers["ringway-error"] == b"no funds"
+
+
+def test_an_expired_message_without_room_frees_its_key_and_stays_expired(
+    client: ringway.Client, name: str
+) -> None:
+    queue, _ = with_full_letters(client, name)
+    queue.alter(ttl=0.05, dead_letter_expired=True)
+    queue.put("old", key="customer")
+    until(lambda: queue.stat()["expired"] == 1, PATIENCE)
+    queue.alter(ttl=3600)
+    queue.put("fresh", key="customer")
+    assert payloads(queue) == [b"fresh"]
+
+
 def test_a_letter_without_room_outlasts_a_crash(tmp_path: Path) -> None:
     flags = "--data", str(tmp_path / "data")
     with serving(tmp_path, *flags) as address, ringway.connect(address) as client:

@@ -104,7 +104,7 @@ pub use ringway_jobs::definition::{Patch as QueuePatch, Value as OptionValue};
 pub use ringway_jobs::words::{
     Begin as JobBegin, Begun as JobBegun, Controls, Failure as JobFailure, Job, JobList, JobPage,
     LabelledJob, Refusal as ScheduleRefusal, Rule as ScheduleRule, Run as ScheduleRun, Schedule,
-    State as JobState, Watched,
+    State as JobState, Summary, Watched,
 };
 pub use ringway_protocol::greeting::Welcome;
 pub use ringway_protocol::record::{CORRELATION, PART, PARTS, REPLY_TO, SESSION};

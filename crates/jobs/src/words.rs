@@ -221,6 +221,9 @@ pub struct Summary {
     /// The queue to which its dead letters move on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dead_letters: Option<String>,
+    /// Messages that have failed for good, and whose dead letters wait for room.
+    #[serde(default)]
+    pub pending_letters: u64,
 }
 
 /// A queue that is to exist.

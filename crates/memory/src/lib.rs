@@ -259,6 +259,15 @@ pub fn prefetch<T: ?Sized>(what: &T) {
     prefetch_at(std::ptr::from_ref(what).cast());
 }
 
+/// Prefetches the first bytes, as many as a short record has, and without a branch.
+#[inline(always)]
+pub fn prefetch_bytes(bytes: &[u8]) {
+    let last = bytes.len().saturating_sub(1);
+    for at in [0, LINE_BYTES, 2 * LINE_BYTES, 3 * LINE_BYTES] {
+        prefetch_at(bytes.as_ptr().wrapping_add(at.min(last)));
+    }
+}
+
 /// Prefetches all cache lines of a value.
 #[inline]
 pub fn prefetch_all<T>(what: &T) {

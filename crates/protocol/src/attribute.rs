@@ -41,6 +41,7 @@ impl<'a> Attribute<'a> {
     /// The tag of a key.
     pub(crate) const KEY: u8 = 1;
     /// The tag of a deduplication id.
+    pub(crate) const PRIORITY: u8 = 4;
     pub(crate) const DEDUPLICATION_ID: u8 = 5;
     /// The tag of a header.
     pub(crate) const HEADER: u8 = 6;

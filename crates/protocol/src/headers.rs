@@ -2,7 +2,7 @@
 
 use crate::code::{Code, Rejection};
 use crate::limits::LABEL_BYTES_MAX;
-use crate::record::{Attribute, Record};
+use crate::record::{Attribute, Record, Tags};
 
 /// The header that names the queue of the answer.
 pub const REPLY_TO: &str = "ringway-reply-to";
@@ -93,15 +93,20 @@ fn value_of<'a>(header: &'a [u8], name: &str) -> Option<&'a [u8]> {
     (usize::from(*length) == name.len() && found == name.as_bytes()).then_some(value)
 }
 
-/// Returns true if the only attribute is a header with this name, and a valid label in ASCII.
+/// Returns the tags of an encoded header, if it is plainly valid. Most headers are.
 #[inline(always)]
-pub(crate) fn is_only_label(attributes: &[u8], name: &str) -> bool {
-    let Some((head, label)) = attributes.split_at_checked(4 + name.len()) else { return false };
-    let [low, high] = (attributes.len() as u16).wrapping_sub(3).to_le_bytes();
-    (1..=LABEL_BYTES_MAX).contains(&label.len())
-        && head[..4] == [Attribute::HEADER, low, high, name.len() as u8]
-        && head[4..] == *name.as_bytes()
-        && is_printable(label)
+pub(crate) fn usual_header(header: &[u8]) -> Option<Tags> {
+    let is_label = |it: &[u8]| (1..=LABEL_BYTES_MAX).contains(&it.len()) && is_printable(it);
+    if let Some(tenant) = value_of(header, TENANT) {
+        return is_label(tenant).then_some(Tags::HEADER | Tags::TENANT);
+    }
+    if let Some(id) = value_of(header, ID) {
+        return is_label(id).then_some(Tags::HEADER | Tags::ID);
+    }
+    let (length, rest) = header.split_first()?;
+    let name = rest.get(..usize::from(*length))?;
+    (is_label(name) && name != SESSION.as_bytes() && name != ATTEMPTS.as_bytes())
+        .then_some(Tags::HEADER)
 }
 
 impl<'a> Record<'a> {
@@ -170,26 +175,6 @@ mod tests {
                 let mut label = vec![other; length];
                 label[at] = byte;
                 assert_eq!(check_label(&label).is_ok(), (0x20..0x7f).contains(&byte), "{label:?}");
-            }
-        }
-    }
-
-    #[test]
-    fn a_record_is_judged_alike_alone_and_after_labelled_ones() {
-        use crate::record::{Records, write};
-        let tags = |bytes: &[u8], count| Records::parse(bytes, count).ok().map(|it| it.tags());
-        for (name, before) in [(ID, 1), (ID, 40), (TENANT, 1), (TENANT, 40)] {
-            let mut one = Vec::new();
-            write(&mut one, &[Attribute::Header { name, value: b"customer-7" }], b"payload");
-            for (at, bit) in (0..one.len()).flat_map(|at| (0..8).map(move |bit| (at, bit))) {
-                let mut changed = one.clone();
-                changed[at] ^= 1 << bit;
-                let expected =
-                    tags(&one, 1).zip(tags(&changed, 1)).map(|(first, last)| first | last);
-                assert_eq!(
-                    tags(&[one.repeat(before), changed].concat(), before as u32 + 1),
-                    expected
-                );
             }
         }
     }

@@ -93,7 +93,7 @@ impl<'a> Put<'a> {
     }
 }
 
-/// The most common request: a put of one message without attributes and without a producer.
+/// The most common request: a put of one message without a producer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SinglePut<'a> {
     /// The stream and the number of the request.
@@ -106,22 +106,36 @@ pub struct SinglePut<'a> {
 
 impl<'a> SinglePut<'a> {
     /// Returns the frame at the front of `bytes` and the bytes after it, if it is a complete and
-    /// valid put of this kind. This is much faster than decoding any request.
+    /// valid put of this kind without attributes. This is much faster than decoding any request.
     #[inline]
     pub fn split(bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
+        Self::split_any(bytes).filter(|(put, _)| put.record[4..RECORD_HEADER_BYTES] == [0; 4])
+    }
+
+    /// Like [`SinglePut::split`], with any attributes. The caller has to check the record.
+    #[inline]
+    pub fn split_any(bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
         const START_BYTES: usize = HEADER_BYTES + PUT_PREFIX_BYTES;
         let front = bytes.first_chunk::<{ START_BYTES + RECORD_HEADER_BYTES }>()?;
-        let [start, ids, queue, count, payload_bytes] = words(front);
+        let [start, ids, queue, count, lengths] = words(front);
+        let length = lengths as u32 as usize;
         // Any other field of these words is 0 in such a put.
-        if count != 1 || queue == 0 || payload_bytes > PAYLOAD_BYTES_MAX as u64 {
+        if count != 1 || queue == 0 || length > PAYLOAD_BYTES_MAX {
             return None;
         }
-        let record_bytes = RECORD_HEADER_BYTES + payload_bytes as usize;
+        let record_bytes = RECORD_HEADER_BYTES + length;
         if start != (Kind::Put as u64) << 32 | (PUT_PREFIX_BYTES + record_bytes) as u64 {
             return None;
         }
         let (record, rest) = bytes[START_BYTES..].split_at_checked(record_bytes)?;
         Some((Self { ids: (ids as u32, (ids >> 32) as u32), queue: QueueId(queue), record }, rest))
+    }
+
+    /// Returns true if the message names a queue for its answer.
+    #[inline]
+    pub fn has_caller(&self) -> bool {
+        crate::record::first(self.record)
+            .is_some_and(|(record, _)| record.header(crate::record::REPLY_TO).is_some())
     }
 }
 

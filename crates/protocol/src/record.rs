@@ -12,7 +12,7 @@
 use crate::bytes::Reader;
 use crate::code::{Code, Rejection};
 use crate::copy;
-use crate::headers::{INVALID_ATTEMPTS, INVALID_LABEL, attempts_of, is_only_label};
+use crate::headers::{INVALID_ATTEMPTS, INVALID_LABEL, attempts_of, usual_header};
 use crate::id::BlobId;
 use crate::limits::{
     ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_BYTES_MAX, DEAD_LETTER_BYTES_MAX, PAYLOAD_BYTES_MAX,
@@ -53,6 +53,17 @@ impl<'a> Record<'a> {
     #[inline]
     pub fn traits(&self) -> Traits<'a> {
         Traits::of(self.attributes)
+    }
+
+    /// The key of the message.
+    #[inline(always)]
+    pub fn key(&self) -> Option<&'a [u8]> {
+        match self.attributes {
+            [Attribute::KEY, low, high, rest @ ..] => {
+                rest.get(..u16::from_le_bytes([*low, *high]).into())
+            }
+            _ => self.traits().key,
+        }
     }
 
     /// The blob that the message names, and its length.
@@ -211,17 +222,11 @@ impl<'a> Records<'a> {
         count: u32,
         Stop { mut rest, left, mut milestones }: Stop<'a>,
     ) -> Result<Self, Rejection> {
-        if count > milestones.stride
-            && let Some((each, tags)) = equal_labelled(bytes, count)
-        {
-            milestones.add_equal(count, each);
-            return Ok(Self { bytes, count, tags, milestones });
-        }
         let mut tags = Tags::NONE;
         let mut until = milestones.until_next(count - left);
         for _ in 0..left {
             let (word, record, after) = cut(rest)?;
-            if !is_labelled(word, record, tags) && !is_plain(word, record) {
+            if !is_plain(word, record) {
                 tags = tags | check_attributes(word, record)?;
             }
             rest = after;
@@ -274,7 +279,7 @@ impl<'a> Records<'a> {
     /// Refuses what may be delivered but not put: attributes in the room that dead letters need,
     /// and more messages than a receipt can name one by one.
     #[inline]
-    pub(crate) fn check_put(&self) -> Result<(), Rejection> {
+    pub fn check_put(&self) -> Result<(), Rejection> {
         // A key alone is within every limit, so the batches of keyed queues pass here too.
         if Tags::KEY.contains(self.tags) { Ok(()) } else { self.check_put_attributes() }
     }
@@ -322,35 +327,10 @@ fn equal_length(bytes: &[u8], count: u32) -> Option<usize> {
     (fits && bytes.chunks_exact(each).all(|it| it.starts_with(&header))).then_some(each)
 }
 
-/// Like [`equal_length`] for records that have only a tenant, or only an id. Adds their tags.
-#[inline(never)]
-fn equal_labelled(bytes: &[u8], count: u32) -> Option<(usize, Tags)> {
-    let (word, record, _) = cut(bytes).ok()?;
-    let (each, header) = (RECORD_HEADER_BYTES + record.len(), word.to_le_bytes());
-    let tags = check_attributes(word, record).ok()?;
-    let is_alike =
-        |it: &[u8]| it.starts_with(&header) && is_labelled(word, &it[RECORD_HEADER_BYTES..], tags);
-    let fits = bytes.len() as u64 == each as u64 * u64::from(count);
-    (fits && bytes.chunks_exact(each).all(is_alike)).then_some((each, tags))
-}
-
 /// Whether a record has no attributes, nothing reserved, and a payload in bounds.
 #[inline]
 fn is_plain(word: u64, record: &[u8]) -> bool {
     word >> 32 == 0 && record.len() <= PAYLOAD_BYTES_MAX
-}
-
-/// Whether a record is valid and has only a tenant or only an id, which `tags` have already.
-#[inline(always)]
-fn is_labelled(word: u64, record: &[u8], tags: Tags) -> bool {
-    tags.meets(Tags::TENANT | Tags::ID)
-        && record.len() <= PAYLOAD_BYTES_MAX
-        && record.get(..(word >> 32) as usize).is_some_and(|attributes| {
-            match tags.meets(Tags::ID) {
-                true => is_only_label(attributes, ID),
-                false => is_only_label(attributes, TENANT),
-            }
-        })
 }
 
 const ATTRIBUTES_TOO_LARGE: Rejection =
@@ -378,19 +358,35 @@ pub fn first(bytes: &[u8]) -> Option<(Record<'_>, &[u8])> {
 }
 
 /// Checks a record that has attributes, a reserved bit, or more bytes than a payload may have.
-#[inline]
+#[inline(always)]
 fn check_attributes(word: u64, record: &[u8]) -> Result<Tags, Rejection> {
-    // A key and nothing else is what keyed queues get all day, an id alone what those get that
-    // recognise repeats: a few comparisons for it.
-    if let [tag @ (Attribute::KEY | Attribute::DEDUPLICATION_ID), low, high, ..] = record {
-        let value = usize::from(u16::from_le_bytes([*low, *high]));
-        let attributes = (word >> 32) as usize;
-        let alone = attributes == 3 + value && (1..=ATTRIBUTE_VALUE_BYTES_MAX).contains(&value);
-        if alone && (attributes..=attributes + PAYLOAD_BYTES_MAX).contains(&record.len()) {
-            return Ok(if *tag == Attribute::KEY { Tags::KEY } else { Tags::DEDUPLICATION });
-        }
+    usual_tags(word, record).map_or_else(|| check_rare(word, record), Ok)
+}
+
+/// Returns the tags of a record if it is plainly valid, and has no times and no blob. This takes a
+/// few comparisons for each attribute.
+#[inline(always)]
+fn usual_tags(word: u64, record: &[u8]) -> Option<Tags> {
+    let (mut rest, payload) = record.split_at_checked((word >> 32) as usize)?;
+    // No attribute can be too long then.
+    if rest.len() > ATTRIBUTE_VALUE_BYTES_MAX || payload.len() > PAYLOAD_BYTES_MAX {
+        return None;
     }
-    check_rare(word, record)
+    let mut seen = Tags::NONE;
+    while let [tag, low, high, after @ ..] = rest {
+        let value;
+        (value, rest) = after.split_at_checked(u16::from_le_bytes([*low, *high]).into())?;
+        let once = |tag| Some(tag).filter(|tag| !seen.meets(*tag));
+        seen = seen
+            | match (*tag, value) {
+                (Attribute::HEADER, _) => usual_header(value)?,
+                (Attribute::KEY, [_, ..]) => once(Tags::KEY)?,
+                (Attribute::DEDUPLICATION_ID, [_, ..]) => once(Tags::DEDUPLICATION)?,
+                (Attribute::PRIORITY, [0..=7]) => once(Tags::PRIORITY)?,
+                _ => return None,
+            };
+    }
+    rest.is_empty().then_some(seen)
 }
 
 #[inline(never)]
@@ -473,4 +469,40 @@ fn write_with_attributes(out: &mut Vec<u8>, attributes: &[Attribute<'_>], payloa
     let attributes_length = u16::try_from(attributes_length).unwrap_or(u16::MAX);
     out[start..start + 4].copy_from_slice(&length.to_le_bytes());
     out[start + 4..start + 6].copy_from_slice(&attributes_length.to_le_bytes());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_short_check_of_attributes_agrees_with_the_full_one() {
+        let header = |name, value| Attribute::Header { name, value };
+        let attributes = [
+            Attribute::Key(b"k"),
+            Attribute::Priority(3),
+            Attribute::DeduplicationId(b"d"),
+            header(ID, b"order-7"),
+            header(TENANT, b"customer-7"),
+            header(TASK, b"mail"),
+            header(SESSION, b"s"),
+            header(ATTEMPTS, b"2"),
+        ];
+        let mut usual = 0;
+        for (one, other) in attributes.iter().flat_map(|it| attributes.map(|other| (*it, other))) {
+            let mut bytes = Vec::new();
+            write(&mut bytes, &[one, other], b"payload");
+            for bit in 0..8 * bytes.len() {
+                bytes[bit / 8] ^= 1 << (bit % 8);
+                if let Ok((word, record, _)) = cut(&bytes)
+                    && let Some(tags) = usual_tags(word, record)
+                {
+                    assert_eq!(check_rare(word, record), Ok(tags), "{bytes:?}");
+                    usual += 1;
+                }
+                bytes[bit / 8] ^= 1 << (bit % 8);
+            }
+        }
+        assert!(usual > 1_000, "{usual} records were usual");
+    }
 }

@@ -22,7 +22,9 @@ pub use crate::listing::{ListEntry, page};
 pub use crate::moving::{Moved, moved, transferred};
 pub use crate::put::{PUT_RUN_BYTES, PutOutcome, PutRun, Receipt, put, receipt};
 pub use crate::settle::{RangeVerdict, Settlement, Verdict, Verdicts, settled};
-pub use crate::take::{DELIVERY_BYTES, Delivery, RUN_BYTES, Run, delivery_prefix, single_delivery};
+pub use crate::take::{
+    DELIVERY_BYTES, Delivery, RUN_BYTES, Run, delivery_prefix, single_delivery, single_message,
+};
 
 /// Every reply of version 1.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -245,9 +245,20 @@ pub fn single_delivery(
     (lease, lease_ms): (LeaseId, u32),
     (sequence, record): (u64, &[u8]),
 ) {
+    single_message(out, (stream, request), (lease, lease_ms), (sequence, 1, record));
+}
+
+/// Like [`single_delivery`], for a message with any number of deliveries.
+#[inline]
+pub fn single_message(
+    out: &mut Vec<u8>,
+    (stream, request): (u32, u32),
+    (lease, lease_ms): (LeaseId, u32),
+    (sequence, deliveries, record): (u64, u32, &[u8]),
+) {
     let pair = |low: u32, high: u32| u64::from(low) | u64::from(high) << 32;
     let length = (DELIVERY_BYTES + RUN_BYTES + record.len()) as u32;
     let (start, ids) = (pair(length, (Kind::Take as u8 | REPLY).into()), pair(stream, request));
-    out.u64s([start, ids, lease.0, pair(lease_ms, 1), pair(1, 0), sequence, pair(1, 1)]);
+    out.u64s([start, ids, lease.0, pair(lease_ms, 1), pair(1, 0), sequence, pair(1, deliveries)]);
     out.extend_from_slice(record);
 }

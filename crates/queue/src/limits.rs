@@ -13,12 +13,12 @@ pub const PLANNED_RUNS_MAX: usize = 2_048;
 pub const REQUESTS_IN_FLIGHT_MAX: u32 = 1024;
 /// Bytes that a take returns at most if it sets no limit.
 pub const TAKE_BYTES_DEFAULT: usize = 256 << 10;
-/// Runs in one delivery. A take that finds more gaps between its messages returns early.
-pub const RUNS_PER_TAKE_MAX: usize = 64;
 /// Bytes of single puts or takes that are served as one batch, so that they stay in the L1 cache.
 pub const SERIES_BYTES_MAX: u32 = 16 << 10;
 /// Bytes of a record in such a batch. The limit is low because each record is copied once more.
 pub const SERIES_RECORD_BYTES_MAX: u32 = 1 << 10;
+/// Takes in such a batch.
+pub(crate) const SERIES_TAKES_MAX: u64 = 128;
 /// Timers of one kind that fire in one call. A turn repeats the call while it has time.
 pub const TIMERS_PER_CALL_MAX: usize = 256;
 /// Messages that become due or expire in one call. Each costs up to 8 us if its queue, segment and
@@ -44,6 +44,8 @@ pub const DELETED_PER_CALL_MAX: u32 = 256;
 /// Milliseconds for which a message that may crash its consumer waits for a consumer without other
 /// messages. This gives a supervisor time to restart a crashed worker.
 pub const SUSPECT_WAIT_MS: u32 = 5_000;
+/// Errors of pending letters in one partition that survive a restart.
+pub const STORED_ERRORS_MAX: usize = 1_024;
 /// Moves into one queue whose last round it recognizes after a crash.
 pub const ARRIVALS_MAX: usize = 8;
 /// Nanoseconds for which the end of an awaited job is kept for waits that have missed it.

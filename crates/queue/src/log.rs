@@ -27,6 +27,7 @@ pub(crate) mod notices;
 pub(crate) mod piece;
 pub(crate) mod readers;
 pub(crate) mod reading;
+pub(crate) mod ready;
 pub(crate) mod segment;
 pub(crate) mod segments;
 pub(crate) mod timers;
@@ -70,8 +71,8 @@ pub(crate) struct Log {
     pub kept: Option<Box<Kept>>,
     /// Whether the log is in the list `lingering` of the store's segments.
     pub(crate) is_lingering: bool,
-    /// The capacity of the segment that was opened last.
-    pub(crate) last_capacity: u64,
+    /// The capacity of the segment that was opened last, or a larger one if the log is busy.
+    pub(crate) waste_unit: u64,
 }
 
 impl Log {
@@ -91,7 +92,7 @@ impl Log {
             blob_bytes: 0,
             kept: None,
             is_lingering: false,
-            last_capacity: 0,
+            waste_unit: 0,
         }
     }
 
@@ -199,8 +200,8 @@ impl Log {
         if self.kept.is_some() {
             segments[slot].begin_keeping();
         }
-        self.last_capacity = SEGMENT_BYTES[size] as u64;
-        self.held_bytes += self.last_capacity;
+        self.waste_unit = SEGMENT_BYTES[size] as u64;
+        self.held_bytes += self.waste_unit;
         self.order.append(&mut segments.slots, slot, Segment::order);
         self.cursors.for_each_mut(|cursor| {
             if cursor.segment == NIL {
@@ -590,9 +591,9 @@ impl Log {
         group: usize,
         before_ms: u64,
     ) -> Option<(u64, u32)> {
-        let returned = self.cursors.at(group).returned_from(0).next();
+        let returned = self.cursors.at(group).returned_runs(0).next();
         let (slot, sequence, count) = match returned {
-            Some(piece) => (piece.segment, piece.sequence, piece.count),
+            Some(run) => (run.slot, run.sequence, run.count),
             None => {
                 self.step_over_holes(segments, group)?;
                 let cursor = self.cursors.at(group);

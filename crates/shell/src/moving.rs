@@ -151,6 +151,8 @@ pub fn redrive(session: &mut Session, arguments: &RedriveArguments) -> Outcome {
     };
     let controls = queue.map(|queue| super::options::controls(session, queue)).transpose()?;
     let target = controls.and_then(|it| it.dead_letters).filter(|target| *target != name);
+    let summary = queue.filter(|_| filter.is_none()).and_then(|it| session.client.summary(it).ok());
+    let pending = summary.map_or(0, |it| it.pending_letters);
     let moved = match (queue, &target) {
         (_, Some(target)) if one.is_some() => {
             return Err(Failure::usage(
@@ -189,6 +191,12 @@ pub fn redrive(session: &mut Session, arguments: &RedriveArguments) -> Outcome {
     // The letters of a queue can be in several places.
     let place = if queue.is_some() { format!("to {given}") } else { format!("from {name}") };
     let outcome = report(session, moved, &format!("brought back {place}"));
+    if pending > 0 {
+        return Err(Failure::failed(
+            format!("{} could not be redriven yet: {given}.dead had no room", counted(pending)),
+            "such letters follow within seconds once it has: repeat this command then",
+        ));
+    }
     let base = || session.client.open(name.strip_suffix(".dead")?).ok();
     if moved.refused > 0
         && filter.is_none()

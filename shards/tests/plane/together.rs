@@ -4,7 +4,8 @@
 use crate::peer::{Peer, Received, batch, name_on, plane, take};
 use ringway_protocol::request::{Put, Range, Take, encode_settle};
 use ringway_protocol::{
-    Code, FullPolicy, Kind, LeaseId, QueueId, QueueOptions, Records, Reply, Request,
+    Attribute, Code, FullPolicy, Kind, LeaseId, PriorityOrder, QueueId, QueueOptions, Records,
+    Reply, Request, record,
 };
 use ringway_shards::plane::Plane;
 
@@ -140,6 +141,101 @@ fn takes_and_acknowledgements_have_the_same_results_together_as_one_after_the_ot
                 let both = alone.iter().zip(consumed(options, acknowledged, way));
                 both.for_each(|(alone, together)| assert_eq!(*alone, together, "{way:?}"));
             }
+        }
+    }
+}
+
+/// Returns a record with some of the attributes that the bits of `features` allow.
+fn random_record(features: u32, random: &mut impl FnMut(u64) -> u8) -> Vec<u8> {
+    let is_used = [8, 8, 8, 8, 2, 2].map(|one_in| random(one_in) > 0);
+    let is_used = |bit: &usize| features >> bit & 1 == 1 && is_used[*bit];
+    let priority = random(3) * u8::from(is_used(&3));
+    let [key, tenant, id, repeat] =
+        [20, 5, 200, 200].map(|count| [b'a' + random(count) % 26, b'a' + random(count) / 26]);
+    // A key has no order between priorities, so each has only one.
+    let key = [key[0], priority];
+    let header = |name, value| Attribute::Header { name, value };
+    let all = [
+        Attribute::Key(&key),
+        header(record::TENANT, &tenant[..1]),
+        header(record::ID, &id),
+        Attribute::Priority(priority),
+        Attribute::DeduplicationId(&repeat),
+        Attribute::DelayMs(600_000),
+    ];
+    let attributes = Vec::from_iter((0..6).filter(is_used).map(|bit| all[bit]));
+    let mut bytes = Vec::new();
+    record::write(&mut bytes, &attributes, &vec![random(200); random(100).into()]);
+    bytes
+}
+
+/// Puts, takes and acknowledges messages with attributes in rounds. Returns the replies without
+/// their leases, and with sequences that count from the first one of their priority.
+fn with_attributes(features: u32, priority: PriorityOrder, way: Way) -> Vec<String> {
+    let options =
+        QueueOptions { lease_ms: 300_000, dedup_ms: 600_000, priority, ..QueueOptions::default() };
+    let (_plane, mut peer, queue) = start(options, way);
+    let first = peer.put(queue, &[b"first"]);
+    let shown = |sequence: u64| (sequence >> 60, (sequence & ((1 << 52) - 1)) - first);
+    let (mut state, mut seen) = (u64::from(features), Vec::new());
+    let mut random = |count| {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        ((state >> 33) % count) as u8
+    };
+    let frame = |request: Request<'_>| {
+        let mut frame = Vec::new();
+        request.encode(0, 1, &mut frame);
+        frame
+    };
+    for _ in 0..4 {
+        let puts = Vec::from_iter((0..60).map(|_| {
+            let record = random_record(features, &mut random);
+            frame(Request::Put(Put::new(queue, Records::parse(&record, 1).expect("a record"))))
+        }));
+        for received in exchange(&mut peer, &puts, way) {
+            seen.push(match received.reply() {
+                Reply::Put(it) => {
+                    let outcomes = Vec::from_iter(it.runs().map(|run| run.outcome));
+                    format!("{:?} {outcomes:?} {:?}", shown(it.first_sequence), received.header)
+                }
+                other => format!("{other:?}"),
+            });
+        }
+        let mut settlements = Vec::new();
+        for received in exchange(&mut peer, &vec![frame(Request::Take(take(queue, 1))); 50], way) {
+            let Reply::Delivery(it) = received.reply() else { panic!("{received:?}") };
+            for run in it.runs() {
+                seen.push(format!("{:?}", (shown(run.first_sequence), run.deliveries, it.records)));
+                let (kind, mut frame) =
+                    (if random(9) == 0 { Kind::Nack } else { Kind::Ack }, Vec::new());
+                encode_settle(
+                    kind,
+                    (queue, it.lease),
+                    &[Range { first: 0, count: 1 }],
+                    (0, 1),
+                    &mut frame,
+                );
+                settlements.push(frame);
+            }
+        }
+        seen.extend(exchange(&mut peer, &settlements, way).iter().map(|it| format!("{it:?}")));
+    }
+    let stat = peer.ask(Request::Stat { queue: Some(queue) });
+    let figures =
+        ["ready", "blocked", "scheduled", "duplicates", "refused", "redeliveries", "acks"];
+    seen.push(format!("{:?}", figures.map(|it| stat.figure(it))));
+    seen
+}
+
+#[test]
+fn messages_with_attributes_have_the_same_results_together_as_one_after_the_other() {
+    let each = (0..6).map(|bit| 1 << bit);
+    for features in each.chain([0b11, 0b110, 0b1001, 0b1010, 0b1011, 0b11_0100, 0b11_1111]) {
+        let priority = [PriorityOrder::Weighted, PriorityOrder::Strict][features as usize % 2];
+        let alone = with_attributes(features, priority, Way::Alone);
+        for way in [Way::Together, Way::Forwarded] {
+            let both = alone.iter().zip(with_attributes(features, priority, way));
+            both.for_each(|(alone, together)| assert_eq!(*alone, together, "{features:b} {way:?}"));
         }
     }
 }

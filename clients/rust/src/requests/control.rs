@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use ringway_jobs::operations::Operation;
-use ringway_jobs::words::{Ask, FIRST_PARTITION, List, Page, Wait, WaitWatch, from_json, to_json};
+use ringway_jobs::words::{
+    Ask, FIRST_PARTITION, List, Page, Summary, Wait, WaitWatch, from_json, to_json,
+};
 use ringway_protocol::frame::Kind;
 use ringway_protocol::limits::FRAME_BYTES_MAX;
 use ringway_protocol::{Code, QueueId, Reply, Request};
@@ -63,6 +65,11 @@ client_methods! {
     /// Returns one page of the jobs that have an id, including the finished ones that are tracked.
     fn jobs(&self, queue: QueueId, wanted: &JobList) -> Result<JobPage, Error> {
         self.control(queue, Ask::Jobs(wanted.clone())).await
+    }
+
+    /// Returns figures about the jobs, limits, schedules and dead letters of a queue.
+    fn summary(&self, queue: QueueId) -> Result<Summary, Error> {
+        self.control(queue, Ask::Summary {}).await
     }
 
     /// Removes a waiting job, or marks a running one as cancelling. A finished job stays as it is.

@@ -18,6 +18,7 @@ pub(crate) enum Arrived<'a> {
 
 impl<'a> Arrived<'a> {
     /// The frame, for reading.
+    #[inline]
     pub fn frame(&self) -> Frame<'_> {
         match self {
             Self::Here(frame) => *frame,
@@ -26,6 +27,7 @@ impl<'a> Arrived<'a> {
     }
 
     /// The frame, for as long as its memory is borrowed.
+    #[inline]
     pub fn into_frame(self) -> Frame<'a> {
         match self {
             Self::Here(frame) => frame,

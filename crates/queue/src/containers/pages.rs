@@ -72,12 +72,6 @@ impl<T> Pages<T> {
         }
     }
 
-    /// Frees the last page of a table that is no longer used. Returns true if more pages are left.
-    pub fn free_page(&mut self) -> bool {
-        self.pages.pop();
-        !self.pages.is_empty()
-    }
-
     /// Returns the place of a hash in a hash table of this size.
     #[inline]
     pub fn place_of(&self, hash: u64) -> usize {

@@ -26,6 +26,12 @@ impl<T> Rarely<T> {
     }
 }
 
+impl<T> Default for Rarely<T> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl<T: Nothing> Deref for Rarely<T> {
     type Target = T;
 

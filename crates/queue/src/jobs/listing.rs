@@ -167,8 +167,9 @@ impl Store {
     pub fn summary(&self, id: QueueId, now: Now) -> Result<Summary, Rejection> {
         let queue = self.catalog.get(id)?;
         let dead_letters = queue.features().and_then(|it| it.dead_letters.clone());
+        let pending_letters = queue.pending_letters();
         let Some(control) = &queue.control else {
-            return Ok(Summary { dead_letters, ..Summary::default() });
+            return Ok(Summary { dead_letters, pending_letters, ..Summary::default() });
         };
         let jobs = queue.known_jobs().filter(|_| !queue.has_no_jobs());
         let ended = jobs.iter().flat_map(|jobs| OUTCOMES.iter().zip(jobs.ended));
@@ -179,6 +180,7 @@ impl Store {
             failing_schedules: control.schedules.failing,
             left_out_runs: control.schedules.left_out,
             dead_letters,
+            pending_letters,
         })
     }
 }

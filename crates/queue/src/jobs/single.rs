@@ -293,9 +293,9 @@ impl Store {
         let has = |piece: &Piece| (piece.sequence..piece.end()).contains(&sequence);
         let (cursor, holder) =
             (queue.logs.at(priority_of(sequence)).cursors.at(group), queue.groups.at(group));
-        let returned = cursor.returned_from(sequence).next().filter(|piece| has(piece));
-        if let Some(piece) = returned.or(cursor.awaits(sequence).then_some(&one)) {
-            return standing(piece, State::Waiting, None);
+        let returned = cursor.returned_from(&self.segments, sequence).next().filter(has);
+        if let Some(piece) = returned.or(cursor.awaits(sequence).then_some(one)) {
+            return standing(&piece, State::Waiting, None);
         }
         let delayed = holder.delayed.as_ref().and_then(|delayed| delayed.from(sequence).next());
         if let Some((piece, due_ns)) = delayed.filter(|it| has(it.0)) {

@@ -193,6 +193,8 @@ changes! {
     56 JobsLabelled { queue: u32, count: u32, labels: &'a [u8] }
     /// The name of a schedule's owner; empty if an unrestricted client has set the schedule.
     57 ScheduleOwned { queue: u32, name: &'a str, owner: &'a str }
+    /// The last error of a message whose letter is pending.
+    58 Explained { queue: u32, group: u16, sequence: u64, error: &'a str, traceback: &'a str }
 }
 
 impl<'a> Change<'a> {
@@ -377,6 +379,7 @@ impl Change<'_> {
             | Change::Ready { queue, .. }
             | Change::Delayed { queue, .. }
             | Change::Condemned { queue, .. }
+            | Change::Explained { queue, .. }
             | Change::Done { queue, .. }
             | Change::Removed { queue, .. }
             | Change::Forgotten { queue, .. }

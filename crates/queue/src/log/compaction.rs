@@ -3,8 +3,8 @@
 //!
 //! Dead bytes stay within half of the bytes in use, which are those that a group needs or that are
 //! kept. They may always amount to three segments: the one under the cursor, the tail, and one that
-//! is being settled. With several priorities, the free room in the tail of each log may be added to
-//! this.
+//! is being settled. A busy log counts as one with large segments. With several priorities, the
+//! free room in the tail of each log may be added to this.
 //!
 //! A call compacts a few segments anywhere in the log, but none that a send refers to. The tail is
 //! compacted last, and only if at least a quarter of it is dead.
@@ -98,17 +98,22 @@ impl Log {
         self.live == 0 && self.tail != NIL && self.kept.is_none()
     }
 
+    /// Lets the log waste as much as one with segments of this size, until its next segment.
+    pub fn allow_waste(&mut self, segment_bytes: u64) {
+        self.waste_unit = self.waste_unit.max(segment_bytes);
+    }
+
     /// Returns true if the log holds more memory than the limits for dead bytes allow. Three
     /// segments are always allowed.
     #[inline]
     pub fn is_wasteful(&self) -> bool {
-        self.held_bytes > 3 * self.last_capacity && self.has_much_dead()
+        self.held_bytes > 3 * self.waste_unit && self.has_much_dead()
     }
 
     #[cold]
     fn has_much_dead(&self) -> bool {
         let kept = self.kept.as_ref().map_or(0, |kept| kept.amount.bytes);
-        wastes(self.held_bytes, self.live_bytes + kept, self.last_capacity)
+        wastes(self.held_bytes, self.live_bytes + kept, self.waste_unit)
     }
 
     /// Compacts some sparse segments.
@@ -166,7 +171,7 @@ impl Logs {
     /// does.
     pub fn shrink(&mut self, segments: &mut Segments) {
         let of_use = self.live_bytes() + self.kept().bytes;
-        let segment = self.iter().map(|log| log.last_capacity).max().unwrap_or(0);
+        let segment = self.iter().map(|log| log.waste_unit).max().unwrap_or(0);
         let mut left = COMPACTIONS_PER_CALL_MAX;
         while left > 0 && wastes(self.held_bytes(), of_use, segment) {
             let before = left;

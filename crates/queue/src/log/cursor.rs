@@ -1,20 +1,19 @@
 //! The position of a group in one log, and the messages that were returned to the group.
 //!
 //! A cursor moves over the segments. All messages from the cursor on are new to the group. Messages
-//! before the cursor are leased, done or returned. Returned messages are stored as pieces by
-//! sequence, and are delivered before new ones. A message that is removed before the cursor reaches
+//! before the cursor are leased, done or returned. Returned messages are in the index of
+//! [`Ready`] ones, and are delivered before new ones. A message that is removed before the cursor reaches
 //! it is a hole, over which the cursor steps.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::ops::Range;
+use std::collections::VecDeque;
 
 use super::Log;
-use super::piece::{Budget, Piece};
+use super::piece::{Budget, FreeRun, Piece};
 use super::readers::Way;
 use super::reading::{Next, Plan};
+use super::ready::{Ready, merged};
 use super::segment::Segment;
 use super::segments::Segments;
-use crate::containers::pages::Table;
 use crate::containers::rarely::{Nothing, Rarely};
 use crate::containers::slab::NIL;
 
@@ -35,9 +34,10 @@ pub(crate) struct Cursor {
     pub start: u64,
     pub holes: u64,
     pub skipped: Skipped,
-    returned: Pieces,
+    /// The messages before the cursor that any consumer may get.
+    pub ready: Ready,
     /// Returned messages that are to be delivered alone.
-    suspects: Rarely<Pieces>,
+    suspects: Rarely<Ready>,
     /// The ranges of sequences that have returned, once [`Cursor::next_return`] collects them.
     #[expect(
         clippy::box_collection,
@@ -58,7 +58,7 @@ impl Cursor {
             start: sequence,
             holes: 0,
             skipped: Skipped::default(),
-            returned: Pieces::default(),
+            ready: Ready::default(),
             suspects: Rarely::new(),
             returns: None,
         }
@@ -193,12 +193,13 @@ impl Log {
 
     #[inline(never)]
     fn next_loaded(&mut self, segments: &mut Segments, group: usize, budget: Budget) -> u32 {
-        let returned = &self.cursors.at(group).returned.pieces;
-        if let Some(&Piece { segment: slot, sequence, .. }) = returned.values().next() {
+        let ready = &self.cursors.at(group).ready;
+        if let Some(sequence) = ready.first() {
+            let slot = ready.segment_of(sequence).expect("it is ready");
             let upcoming = |plan: &mut Plan<'_>| {
-                _ = returned.values().all(|piece| {
-                    let first = segments[piece.segment].index(piece.sequence);
-                    plan.add(piece.segment, first..first + piece.count)
+                _ = ready.runs_from(sequence).all(|run| {
+                    let first = segments[run.slot].index(run.sequence);
+                    plan.add(run.slot, first..first + run.count)
                 });
             };
             let next = Next { way: Way::Returned(group), slot, sequence, budget };
@@ -228,7 +229,7 @@ impl Log {
     ) -> Option<Piece> {
         let cursor = self.cursors.at_mut(group);
         if cursor.returned() > 0 {
-            return cursor.next_returned(segments, limits, one);
+            return cursor.ready.take_first(segments, limits, one);
         }
         self.next_ahead(segments, group, limits, one)
     }
@@ -275,16 +276,6 @@ impl Log {
             self.advance(segments, group);
         }
         Some(piece)
-    }
-
-    /// Returns the most messages and bytes that [`Log::only_run`] can return now.
-    pub fn next_run(&self, segments: &Segments, group: usize) -> Option<(u32, u32)> {
-        let cursor = self.cursors.at(group);
-        if cursor.returned() > 0 || cursor.holes > 0 || cursor.segment == NIL {
-            return None;
-        }
-        let segment = Some(&segments[cursor.segment]).filter(|it| it.is_plain())?;
-        Some(((segment.end() - cursor.sequence) as u32, segment.len() - cursor.offset))
     }
 
     /// Takes messages that are new to the group if a single run contains everything that the group
@@ -455,13 +446,13 @@ impl Cursor {
     /// Returns the number of returned messages that any consumer may get. Suspects do not count.
     #[inline]
     pub fn returned(&self) -> u64 {
-        self.returned.messages
+        self.ready.messages()
     }
 
     /// Returns the number of ready messages that are to be delivered alone.
     #[inline]
     pub fn suspects(&self) -> u64 {
-        self.suspects.messages
+        self.suspects.messages()
     }
 
     /// Makes messages ready again, before new ones.
@@ -471,17 +462,8 @@ impl Cursor {
         if piece.is_suspect() {
             self.suspects.insert(piece);
         } else {
-            self.returned.insert(piece);
+            self.ready.insert(piece);
             self.returns.iter_mut().for_each(|it| it.push_back((piece.sequence, piece.end())));
-        }
-    }
-
-    /// Keeps messages ready that the cursor has just passed.
-    pub fn keep_passed(&mut self, piece: Piece) {
-        if self.returned.pieces.last_entry().is_some_and(|mut last| last.get_mut().join(&piece)) {
-            self.returned.messages += u64::from(piece.count);
-        } else {
-            self.returned.insert(piece);
         }
     }
 
@@ -490,25 +472,16 @@ impl Cursor {
         self.returns.get_or_insert_default().pop_front()
     }
 
-    /// Returns the piece of a returned message, unless it is a suspect.
-    pub fn ready_at(&self, sequence: u64) -> Option<&Piece> {
-        let (_, piece) = self.returned.pieces.range(..=sequence).next_back()?;
-        (sequence < piece.end()).then_some(piece)
-    }
-
-    /// Returns the first returned messages in a range, without suspects, and at most `most`.
-    pub fn ready_within(&self, segments: &Segments, range: Range<u64>, most: u32) -> Option<Piece> {
-        let mut piece = *self.returned.from(range.start).next()?;
-        segments.split(&mut piece, range.start);
-        let end = range.end.min(piece.sequence + u64::from(most));
-        Some(segments.split(&mut piece, end)).filter(|piece| piece.count > 0)
+    /// Ends what [`Cursor::next_return`] has begun.
+    pub fn ignore_returns(&mut self) {
+        self.returns = None;
     }
 
     /// Removes and returns all returned messages: first the ordinary ones by sequence, then the
     /// suspects.
-    pub fn drain_returned(&mut self) -> [Pieces; 2] {
+    pub fn drain_returned(&mut self) -> [Ready; 2] {
         let suspects = self.suspects.take().map(|suspects| *suspects);
-        [std::mem::take(&mut self.returned), suspects.unwrap_or_default()]
+        [std::mem::take(&mut self.ready), suspects.unwrap_or_default()]
     }
 
     /// Removes and returns the oldest suspect.
@@ -519,42 +492,8 @@ impl Cursor {
 
     /// Returns true if the oldest returned message is a suspect.
     fn begins_with_suspect(&self) -> bool {
-        let is_first = |suspect| self.returned.first().is_none_or(|other| suspect < other);
+        let is_first = |suspect| self.ready.first().is_none_or(|other| suspect < other);
         self.suspects.first().is_some_and(is_first)
-    }
-
-    /// Removes and returns the oldest returned messages within both limits, without suspects. If
-    /// `one` is true, returns at least one message, whatever its size.
-    #[cold]
-    pub fn next_returned(
-        &mut self,
-        segments: &Segments,
-        Budget { messages_max, bytes_max }: Budget,
-        one: bool,
-    ) -> Option<Piece> {
-        let (_, piece) = self.returned.pieces.first_key_value()?;
-        let (count, bytes) = if piece.count <= messages_max && piece.bytes <= bytes_max {
-            (piece.count, piece.bytes)
-        } else {
-            let segment = &segments[piece.segment];
-            match segment.reach(
-                piece.offset,
-                Budget { messages_max: messages_max.min(piece.count), bytes_max },
-            ) {
-                (0, _) if one && messages_max > 0 => (1, segment.span(piece.offset, 1)),
-                some => some,
-            }
-        };
-        if count == 0 {
-            return None;
-        }
-        let (_, mut rest) = self.returned.pieces.pop_first()?;
-        let front = rest.split_front(count, bytes);
-        if rest.count > 0 {
-            self.returned.pieces.insert(rest.sequence, rest);
-        }
-        self.returned.messages -= u64::from(count);
-        Some(front)
     }
 
     /// Removes and returns one returned message.
@@ -569,7 +508,7 @@ impl Cursor {
         sequence: u64,
         messages_max: u32,
     ) -> Option<Piece> {
-        let found = self.returned.take_out(segments, sequence, messages_max);
+        let found = self.ready.take_out(segments, sequence, messages_max);
         if found.is_some() || self.suspects.is_empty() {
             return found;
         }
@@ -578,18 +517,24 @@ impl Cursor {
 
     /// Returns the sequence of the oldest returned message, suspects included.
     pub fn first_returned(&self) -> Option<u64> {
-        self.returned_from(0).next().map(|piece| piece.sequence)
+        self.ready.first().into_iter().chain(self.suspects.first()).min()
     }
 
-    /// Returns the pieces that end after `sequence`, in order, suspects included.
-    pub fn returned_from(&self, sequence: u64) -> impl Iterator<Item = &Piece> {
-        let mut returned = self.returned.from(sequence).peekable();
-        let mut suspects = self.suspects.from(sequence).peekable();
-        std::iter::from_fn(move || match (returned.peek(), suspects.peek()) {
-            (Some(other), Some(suspect)) if suspect.sequence < other.sequence => suspects.next(),
-            (None, _) => suspects.next(),
-            _ => returned.next(),
-        })
+    /// Returns the runs of returned messages that end after `sequence`, in order, suspects included.
+    pub fn returned_runs(&self, sequence: u64) -> impl Iterator<Item = FreeRun> {
+        let [ready, suspects] = [&self.ready, &*self.suspects].map(|it| it.runs_from(sequence));
+        merged(ready, suspects, |run| run.sequence)
+    }
+
+    /// Like [`Cursor::returned_runs`], with the records and the history of the messages.
+    pub fn returned_from<'a>(
+        &'a self,
+        segments: &'a Segments,
+        sequence: u64,
+    ) -> impl Iterator<Item = Piece> {
+        let [ready, suspects] =
+            [&self.ready, &*self.suspects].map(|it| it.pieces_from(segments, sequence));
+        merged(ready, suspects, |piece| piece.sequence)
     }
 
     /// Exchanges the positions of two cursors, together with the holes ahead of them.
@@ -599,71 +544,6 @@ impl Cursor {
         std::mem::swap(&mut self.sequence, &mut other.sequence);
         std::mem::swap(&mut self.holes, &mut other.holes);
         std::mem::swap(&mut self.skipped, &mut other.skipped);
-    }
-}
-
-/// Pieces by sequence, none of which overlap, and the number of their messages.
-#[derive(Debug, Default)]
-pub(crate) struct Pieces {
-    pieces: BTreeMap<u64, Piece>,
-    messages: u64,
-}
-
-impl Nothing for Pieces {
-    const NOTHING: &'static Self = &Self { pieces: BTreeMap::new(), messages: 0 };
-}
-
-impl Table for Pieces {
-    fn free_some(&mut self) -> bool {
-        self.pieces.free_some()
-    }
-}
-
-impl Pieces {
-    #[inline]
-    pub fn is_empty(&self) -> bool {
-        self.messages == 0
-    }
-
-    pub fn insert(&mut self, piece: Piece) {
-        self.messages += u64::from(piece.count);
-        self.pieces.insert(piece.sequence, piece);
-    }
-
-    /// Returns the lowest sequence.
-    pub fn first(&self) -> Option<u64> {
-        self.pieces.keys().next().copied()
-    }
-
-    /// Removes and returns messages of one piece, starting at `sequence`.
-    pub fn take_out(
-        &mut self,
-        segments: &Segments,
-        sequence: u64,
-        messages_max: u32,
-    ) -> Option<Piece> {
-        let (at, piece) = self.pieces.range(..=sequence).next_back()?;
-        if sequence - at >= u64::from(piece.count) {
-            return None;
-        }
-        let mut rest = self.pieces.remove(&{ *at }).expect("it was found a moment ago");
-        let front = segments.split(&mut rest, sequence);
-        if front.count > 0 {
-            self.pieces.insert(front.sequence, front);
-        }
-        let found = segments.split(&mut rest, sequence + u64::from(messages_max));
-        if rest.count > 0 {
-            self.pieces.insert(rest.sequence, rest);
-        }
-        self.messages -= u64::from(found.count);
-        Some(found)
-    }
-
-    /// Returns the pieces that end after `sequence`, in order.
-    fn from(&self, sequence: u64) -> impl Iterator<Item = &Piece> {
-        let from = self.pieces.range(..=sequence).next_back().map_or(sequence, |(at, _)| *at);
-        let pieces = self.pieces.range(from..).map(|(_, piece)| piece);
-        pieces.filter(move |piece| piece.sequence + u64::from(piece.count) > sequence)
     }
 }
 

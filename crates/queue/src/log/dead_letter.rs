@@ -226,16 +226,24 @@ pub struct LastError {
 }
 
 impl LastError {
+    /// Copies as much of an error as fits into a dead letter.
+    pub(crate) fn new(error: &str, traceback: &str) -> Self {
+        let traceback = shortened(traceback, TRACEBACK_HEADERS.len() * (VALUE_BYTES_MAX - 3));
+        Self { error: shortened(error, VALUE_BYTES_MAX).into(), traceback: traceback.into() }
+    }
+
+    pub(crate) fn traceback(&self) -> &str {
+        &self.traceback
+    }
+
     /// Returns the error without its traceback.
     pub fn sentence(&self) -> &str {
         &self.error
     }
 
-    /// Copies as much of an error as fits into a dead letter.
+    /// Returns the error of a failed job.
     pub fn of(failed: &Failed<'_>) -> Self {
-        let traceback =
-            shortened(failed.traceback, TRACEBACK_HEADERS.len() * (VALUE_BYTES_MAX - 3));
-        Self { error: shortened(failed.error, VALUE_BYTES_MAX).into(), traceback: traceback.into() }
+        Self::new(failed.error, failed.traceback)
     }
 
     /// Returns true for the names of the headers that [`LastError::write`] appends.

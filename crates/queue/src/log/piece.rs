@@ -98,6 +98,11 @@ impl Piece {
         continues
     }
 
+    /// Returns the sequences and the segment of the messages.
+    pub fn run(&self) -> FreeRun {
+        FreeRun { sequence: self.sequence, slot: self.segment, count: self.count }
+    }
+
     /// Returns the position of its first message.
     #[inline]
     pub fn position(&self) -> Position {

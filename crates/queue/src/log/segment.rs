@@ -26,10 +26,14 @@ use self::stamps::Stamps;
 use self::windows::Windows;
 use super::piece::{Budget, Piece, Position, walk};
 use crate::clock::Now;
+use crate::containers::names::NO_NAME;
 use crate::containers::slab::{Links, NIL};
 
 /// The slot that stands for messages without a key.
-pub(crate) const NO_KEY: u32 = 0;
+pub(crate) const NO_KEY: u32 = NO_NAME;
+
+/// Bytes of adjacent records that are prefetched at once. More would leave the cache again.
+const PREFETCHED_BYTES: usize = 64 << 10;
 
 const GONE_TWICE: &str = "no message goes twice";
 
@@ -439,6 +443,15 @@ impl Segment {
     #[inline]
     pub fn prefetch_whole(&self) {
         prefetch_all(self);
+    }
+
+    /// Prefetches the records of a piece, if they are in memory.
+    #[inline]
+    pub fn prefetch_records(&self, piece: &Piece) {
+        if self.is_plain {
+            let records = self.records(piece.offset, piece.bytes);
+            records.iter().take(PREFETCHED_BYTES).step_by(64).for_each(prefetch);
+        }
     }
 
     /// Prefetches the memory for the next record.

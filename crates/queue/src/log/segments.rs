@@ -157,7 +157,10 @@ impl Segments {
     /// Returns adjacent live messages of a segment, without their history of deliveries.
     pub fn piece(&self, slot: u32, sequence: u64, count: u32) -> Piece {
         let offset = self[slot].offset_of(sequence);
-        let bytes = self[slot].span_from(sequence, offset, count);
+        let bytes = match count {
+            1 => self[slot].span(offset, 1),
+            _ => self[slot].span_from(sequence, offset, count),
+        };
         Piece { bytes, ..Piece::unseen(sequence, slot, offset, count) }
     }
 

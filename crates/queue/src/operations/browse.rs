@@ -354,8 +354,8 @@ impl Queue {
             if priority > first {
                 continue;
             }
-            for piece in log.cursors.at(group).returned_from(from) {
-                page.add(*piece, from, None).map_err(turned)?;
+            for piece in log.cursors.at(group).returned_from(page.segments, from) {
+                page.add(piece, from, None).map_err(turned)?;
             }
             match &mut keys {
                 Some(keys) => keys.show(log, from, page, false).map_err(turned)?,

@@ -190,13 +190,13 @@ impl Store {
         self.check_lease_room()?;
         let queue = self.catalog.at_mut(slot);
         let cursor = queue.logs.of_mut(sequence).cursors.at_mut(GROUP);
-        let was_delivered =
-            cursor.returned_from(sequence).next().is_some_and(|it| it.deliveries > 0);
+        let was_delivered = cursor
+            .returned_from(&self.segments, sequence)
+            .next()
+            .is_some_and(|it| it.deliveries > 0);
         if was_delivered && let Some(one) = cursor.remove_returned(&self.segments, sequence) {
             queue.groups.at_mut(GROUP).leased += 1;
-            if queue.control.is_some() {
-                queue.charge(&mut self.segments, GROUP, &[one], true, now);
-            }
+            queue.charge(&mut self.segments, GROUP, &[one], true, now);
             let held = self.lease_alone(GroupSlot { slot, group: GROUP }, Consumer::NONE, one, now);
             self.note_own_lease(held);
             return Ok(Some((self.leases[held].id, 0)));

@@ -206,7 +206,7 @@ impl Queue {
                         return Revival::Erased;
                     }
                     let new = || Box::new(Keys::new(*seed));
-                    let hold = |_| keys.get_or_insert_with(new).hold_record(&record);
+                    let hold = |_| keys.get_or_insert_with(new).slot_of(&record);
                     Revival::Back(record.ordered_by().filter(|_| !follows).map_or(NO_KEY, hold))
                 });
                 log.join(segments, group, first);

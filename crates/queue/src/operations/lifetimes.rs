@@ -23,8 +23,6 @@ use crate::store::Store;
 
 /// Milliseconds between two checks of a queue whose expired messages are all leased.
 const LOOK_AGAIN_MS: u64 = 1_000;
-/// Maximum number of places in which an expired message is searched behind its busy key.
-const ASIDE_LOOKS_MAX: usize = 1_024;
 
 /// Maximum number of logs that one call checks for dead segments whose sends have ended.
 const LINGERING_PER_CALL_MAX: usize = 8;
@@ -53,12 +51,9 @@ impl Store {
             }
             if let Some(piece) = cursors.at_mut(group).remove_returned(&self.segments, sequence) {
                 self.end_expired(GroupSlot { slot, group }, piece, true, now);
-            } else if let Some(piece) = queue.groups.at_mut(group).keys.remove(
-                key,
-                sequence,
-                ASIDE_LOOKS_MAX,
-                &self.segments,
-            ) {
+            } else if let Some(piece) =
+                queue.groups.at_mut(group).keys.remove(key, sequence, &self.segments)
+            {
                 self.end_expired(GroupSlot { slot, group }, piece, false, now);
             }
         }
@@ -137,9 +132,6 @@ impl Store {
             if key != NO_KEY {
                 group.keys.finish(key);
             }
-        }
-        if let Some(keys) = queue.keys.as_deref_mut().filter(|_| key != NO_KEY) {
-            keys.let_go(key);
         }
         let log = queue.logs.of_mut(piece.sequence);
         log.remove(&mut self.segments, piece.segment, piece.sequence);

@@ -17,7 +17,6 @@ use crate::log::changes;
 use crate::log::changes::{Change, Stretch};
 use crate::log::logs::{LOGS, SCHEDULED};
 use crate::log::piece::{Alike, walk};
-use crate::log::segment::NO_KEY;
 use crate::log::segments::Segments;
 use crate::log::timers::Timer;
 use crate::origin::Origin;
@@ -27,6 +26,10 @@ use crate::state::placements::{Admission, Part, Placement, Scratch, Stored};
 use crate::state::queue::Queue;
 use crate::state::quota::Leeway;
 use crate::store::Store;
+
+/// A queue may waste the memory that its puts fill in such a part of a second. Compacting messages
+/// that young would cost more than all else if they leave out of order.
+const SLACKS_PER_SECOND: u64 = 64;
 
 const TOO_LARGE: Rejection =
     Rejection::new(Code::TooLarge, "the batch is larger than the queue could ever hold");
@@ -84,10 +87,17 @@ impl Store {
         outcome
     }
 
-    /// Returns how many more messages without attributes, and how many bytes, fit into a queue now.
-    /// Returns `None` if a put needs more checks than the queue's limits.
-    pub fn room(&self, queue: QueueId) -> Option<Wanted> {
-        let queue = self.catalog.get(queue).ok().filter(|queue| !queue.is_careful())?;
+    /// Appends a batch like [`Store::put_at_once`], but a refusal leaves no trace. So the caller
+    /// can try its messages again one by one.
+    #[inline(always)]
+    pub fn try_put(&mut self, put: &Put<'_>, now: Now, stored: &mut Stored) -> bool {
+        self.store(put, false, now, stored).is_ok()
+    }
+
+    /// Returns how many more messages, and how many bytes, fit the limits of a queue now. Returns
+    /// `None` if a batch does not mean the same as its messages one by one.
+    pub fn room(&self, id: QueueId) -> Option<Wanted> {
+        let queue = self.catalog.get(id).ok().filter(|_| !self.has_workflow(id))?;
         Some(Wanted {
             messages: queue.options.messages_max.saturating_sub(queue.logs.live()),
             bytes: queue.options.bytes_max.saturating_sub(queue.used_bytes()),
@@ -199,7 +209,9 @@ impl Queue {
     ) {
         let wanted = (self.logs.held_bytes() / 4).max(2 * bytes.len() as u64);
         let size = size_for(wanted, self.options.bytes_max);
+        let passing = self.puts.per_second(now.ns) * bytes.len() as u64 / u64::from(left.max(1));
         let (slot, log) = (self.id.slot() as u32, self.logs.at_mut(priority));
+        let slack = SEGMENT_BYTES[size_for(passing / SLACKS_PER_SECOND, self.options.bytes_max)];
         if bytes.len() <= SEGMENT_BYTES[size] && log.tail_room(segments) <= SEGMENT_BYTES[size] / 8
         {
             log.open_tail(segments, size, slot);
@@ -215,7 +227,7 @@ impl Queue {
                 (bytes, left) = (rest, left - count);
             }
             if left == 0 {
-                return;
+                return log.allow_waste(slack as u64);
             }
             // The largest record fits the middle segment.
             let is_large = record_bytes(bytes) > SEGMENT_BYTES[size];
@@ -304,14 +316,6 @@ impl Queue {
             }
         }
         stored.finish();
-    }
-
-    /// Releases the references to keys that were added for a refused batch.
-    fn let_keys_go(&mut self, parts: &[Part]) {
-        let slots = parts.iter().flat_map(|part| &part.keys).filter(|slot| **slot != NO_KEY);
-        for slot in slots {
-            self.keys.as_deref_mut().expect("a key was held").let_go(*slot);
-        }
     }
 
     /// Returns why a put cannot be stored while earlier puts are held: it is too large for the
@@ -406,6 +410,7 @@ impl Store {
         queue.rest(&mut self.discarded);
         queue.decide(put.records, now, scratch);
         queue.note_tags(put.records.tags());
+        queue.review_tenants(&self.segments, put.records.count(), &mut self.discarded);
         self.place_starts(put, scratch)?;
         match self.catalog.at(put.queue.slot() as u32).control {
             None => self.store_placed(put, now, scratch)?,
@@ -466,7 +471,7 @@ impl Store {
         if outcome.is_ok() && !queue.has_room(needed) {
             outcome = make_room(queue, &mut self.segments, needed, !self.controlled.is_redriving);
         }
-        outcome.inspect_err(|_| queue.let_keys_go(&scratch.parts))?;
+        outcome.inspect_err(|_| queue.sweep_keys())?;
         let added = self.append_parts(id, &wanted, now, &mut scratch.firsts);
         self.follow_parts(id, added, now, scratch);
         Ok(())
@@ -511,6 +516,7 @@ impl Store {
         {
             self.follow_up(id, priority, part, now);
         }
+        self.catalog.at_mut(slot).sweep_keys();
         if !scratch.blobs.is_empty() {
             self.name_blobs(id, scratch);
         }

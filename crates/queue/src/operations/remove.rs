@@ -21,7 +21,7 @@ use crate::store::Store;
 
 impl Store {
     /// Removes messages by their sequences. A message counts as missing if it is unknown, gone, or
-    /// leased by some group. Visits segments, and the messages that groups have set aside.
+    /// leased by some group. Visits segments.
     pub fn remove(
         &mut self,
         id: QueueId,
@@ -70,7 +70,7 @@ impl Store {
             queue.logs.of_mut(sequence).cursors.at_mut(group).remove_returned(segments, sequence);
         let claimed = returned.or_else(|| holder.delayed.as_mut()?.remove(segments, sequence));
         let key = segments[one.segment].key_of(sequence);
-        let one = claimed.or_else(|| holder.keys.remove(key, sequence, usize::MAX, segments))?;
+        let one = claimed.or_else(|| holder.keys.remove(key, sequence, segments))?;
         Some((one, claimed.is_some()))
     }
 
@@ -96,10 +96,6 @@ impl Queue {
     /// Returns the locations of the `wanted` messages that can be removed. `wanted` must be in
     /// ascending order.
     pub(crate) fn removable(&self, segments: &Segments, wanted: &[u64]) -> Vec<FreeRun> {
-        let aside = self.aside(|piece| {
-            let first = wanted.get(wanted.partition_point(|sequence| *sequence < piece.sequence));
-            first.is_some_and(|sequence| *sequence < piece.end())
-        });
         let (mut places, mut hint) = (Vec::new(), None);
         for sequence in wanted.iter().copied() {
             let priority = priority_of(sequence);
@@ -114,7 +110,7 @@ impl Queue {
             hint = Some((priority, slot));
             let segment = &segments[slot];
             let there = segment.first_sequence <= sequence && !segment.is_gone(sequence);
-            if there && (priority == SCHEDULED || self.is_free(segment, log, sequence, &aside)) {
+            if there && (priority == SCHEDULED || self.is_free(segment, log, sequence)) {
                 places.push(FreeRun { sequence, slot, count: 1 });
             }
         }
@@ -130,14 +126,15 @@ impl Queue {
         ending: Ending,
         count: impl Fn(&mut Group, u32),
     ) {
-        let named = |piece: &Piece| {
-            let first =
-                places.get(places.partition_point(|place| place.end() <= piece.sequence))?;
-            (first.sequence < piece.end()).then(|| first.sequence..first.end())
-        };
         for group in self.groups.iter_mut().filter(|group| group.keys.count > 0) {
-            let aside = group.keys.drop_where(named, &*segments);
-            count(group, aside);
+            let messages = places.iter().flat_map(|place| {
+                let segment = &segments[place.slot];
+                (place.sequence..).zip(segment.keys(segment.index(place.sequence), place.count))
+            });
+            let dropped =
+                messages.filter(|(at, key)| group.keys.drop_aside(**key, *at, &*segments));
+            let dropped = dropped.count() as u32;
+            count(group, dropped);
         }
         for place in places {
             if self.control.is_some() || self.has_headers && ending != Ending::Withdrawn {
@@ -161,12 +158,12 @@ impl Queue {
     fn end_tried_jobs(&mut self, segments: &mut Segments, piece: &Piece, ending: Ending) {
         let (first, priority) = (piece.sequence, priority_of(piece.sequence));
         let Some(jobs) = self.known_jobs().filter(|_| priority != SCHEDULED) else { return };
-        let is_within = |it: &&Piece| it.sequence < piece.end();
-        let returned = self.logs.at(priority).cursors.at(jobs.group).returned_from(first);
+        let is_within = |it: &Piece| it.sequence < piece.end();
+        let returned = self.logs.at(priority).cursors.at(jobs.group).returned_from(segments, first);
         let delayed = self.groups.at(jobs.group).delayed.iter().flat_map(|it| it.from(first));
         let tried =
-            returned.take_while(is_within).chain(delayed.map(|it| it.0).take_while(is_within));
-        for it in Vec::from_iter(tried.copied()) {
+            returned.take_while(is_within).chain(delayed.map(|it| *it.0).take_while(is_within));
+        for it in Vec::from_iter(tried) {
             let (from, until) = (it.sequence.max(first), it.end().min(piece.end()));
             if from < until {
                 let part = segments.piece(piece.segment, from, (until - from) as u32);
@@ -211,9 +208,6 @@ impl Queue {
                     count(self.groups.at_mut(index), 1);
                 }
             }
-        }
-        if let Some(held) = self.keys.as_deref_mut() {
-            keys().for_each(|key| held.let_go(key));
         }
     }
 

@@ -2,7 +2,7 @@
 //! memory of finished ones is released.
 
 use ringway_memory::{prefetch, prefetch_all};
-use ringway_protocol::{Record, record};
+use ringway_protocol::{Record, Tags, record};
 
 use crate::clock::Now;
 use crate::containers::slab::NIL;
@@ -159,6 +159,7 @@ impl Store {
         let priority = usize::from(traits.priority);
         if queue.control.is_some() {
             queue.move_job(&record, sequence, queue.logs.next_sequence(priority));
+            record.tenant().into_iter().for_each(|_| queue.note_tags(Tags::TENANT));
         }
         if is_cold {
             let one = Alike { count: 1, length: bytes, stub: &copy };
@@ -171,7 +172,7 @@ impl Store {
         }
         let key =
             traits.key.or_else(|| record.session()).filter(|_| !self.segments.changes.follows);
-        let key = key.map_or(NO_KEY, |_| queue.keys().hold_record(&record));
+        let key = key.map_or(NO_KEY, |_| queue.keys().slot_of(&record));
         if key != NO_KEY {
             queue.label(&mut self.segments, priority, &[key]);
         }

@@ -3,95 +3,131 @@
 //! Only the leases are handled one by one. The cursor, the segment and the counters change once for
 //! the whole series. The result is that of single calls of [`Store::take_for`] and [`Store::ack`].
 
-use ringway_memory::prefetch_all;
+use std::slice;
+
+use ringway_memory::{prefetch_all, prefetch_bytes};
+use ringway_protocol::record::record_bytes;
 use ringway_protocol::request::Take;
 use ringway_protocol::{LeaseId, QueueId};
 
 use super::take::{check, settle_at_once};
 use crate::clock::{Now, deadline_ns};
 use crate::containers::slab::NIL;
-use crate::limits::{SERIES_BYTES_MAX, SERIES_RECORD_BYTES_MAX};
+use crate::limits::{SERIES_BYTES_MAX, SERIES_RECORD_BYTES_MAX, SERIES_TAKES_MAX};
 use crate::log::changes::series::Counted;
 use crate::log::piece::{Budget, Piece};
 use crate::origin::Origin;
 use crate::state::leases::{Consumer, Lease, Leases, Terms};
+use crate::state::selection::Selection;
 use crate::store::Store;
 
 /// How far ahead a series of acknowledgements fetches its leases, which have left the cache.
 const PREFETCHED_LEASES: usize = 4;
 
 impl Store {
-    /// Takes one new message for each of the `requests`, as far as that needs no further decision.
+    /// Takes one message for each of the `requests`, as far as that needs no further decision.
     /// `deliver` gets the request, the lease with its milliseconds, and the sequence with the
-    /// record. Returns the number of served requests.
+    /// deliveries and the record. Returns the number of served requests.
     #[inline]
     pub fn take_each<T>(
         &mut self,
         (take, origin): (&Take, Origin),
         mut requests: impl Iterator<Item = T> + Clone,
         now: Now,
-        mut deliver: impl FnMut(T, (LeaseId, u32), (u64, &[u8])),
+        mut deliver: impl FnMut(T, (LeaseId, u32), (u64, u32, &[u8])),
     ) -> u32 {
         let Some((group, most)) = self.ready_for_series(take) else { return 0 };
-        let Self { catalog, segments, leases, wheel, uses, .. } = self;
         let (slot, wanted) = (take.queue.slot() as u32, requests.clone().take(most).count() as u32);
-        let queue = catalog.at_mut(slot);
-        let Some(run) = queue.only_run(
-            group,
-            segments,
-            Budget { messages_max: wanted, bytes_max: SERIES_BYTES_MAX },
-            now,
-        ) else {
+        let budget = Budget { messages_max: wanted, bytes_max: SERIES_BYTES_MAX };
+        let only = self.catalog.at_mut(slot).only_run(group, &mut self.segments, budget, now);
+        if only.is_none() && !self.select_series(take, group, budget, now) {
             return 0;
-        };
+        }
+        let Self { catalog, segments, leases, wheel, uses, selection, .. } = self;
+        let (queue, runs) =
+            (catalog.at_mut(slot), only.as_ref().map_or(&selection.pieces[..], slice::from_ref));
         let lease_ms = if take.lease_ms == 0 { queue.options.lease_ms } else { take.lease_ms };
         let (ends_ns, consumer) = (deadline_ns(now.ns, lease_ms), Consumer::of(origin));
-        let (holder, segment) = (queue.groups.at_mut(group), &segments.slots[run.segment]);
-        let (mut records, changes) =
-            (segment.records(run.offset, run.bytes), &mut segments.changes);
-        let (mut counted, mut unrecorded, mut list) = (Counted::NONE, run, holder.leases);
-        let mut log = |it| changes.record_leased(slot, group as u16, ends_ns, it, &mut unrecorded);
-        segment.for_each_message(run, |piece| {
-            let mut held = (LeaseId::NONE, 0);
-            if !take.acknowledged {
-                let terms = Terms { slot, group, consumer, ends_ns };
-                let (lease, _) = leases.link(terms, &mut list, piece, 1, wheel);
-                counted.add(lease).into_iter().for_each(&mut log);
-                held = (lease, lease_ms);
+        let (holder, mut count) = (queue.groups.at_mut(group), 0);
+        let mut list = holder.leases;
+        for run in runs {
+            let (segment, changes) = (&segments.slots[run.segment], &mut segments.changes);
+            let (mut records, mut left) = (segment.records(run.offset, run.bytes), *run);
+            let (mut counted, mut unrecorded) = (Counted::NONE, *run);
+            let mut log =
+                |it| changes.record_leased(slot, group as u16, ends_ns, it, &mut unrecorded);
+            while !records.is_empty() {
+                let (record, rest) = records.split_at(record_bytes(records));
+                let piece = left.split_front(1, record.len() as u32);
+                let mut held = (LeaseId::NONE, 0);
+                if !take.acknowledged {
+                    let terms = Terms { slot, group, consumer, ends_ns };
+                    let (lease, _) = leases.link(terms, &mut list, piece, 1, wheel);
+                    counted.add(lease).into_iter().for_each(&mut log);
+                    held = (lease, lease_ms);
+                }
+                deliver(
+                    requests.next().expect("they were counted"),
+                    held,
+                    (piece.sequence, piece.deliveries, record),
+                );
+                records = rest;
             }
-            let record = records.split_off(..piece.bytes as usize).expect("it is in the run");
-            deliver(requests.next().expect("they were counted"), held, (piece.sequence, record));
-        });
-        log(counted);
+            log(counted);
+            count += run.count;
+        }
         holder.leases = list;
-        holder.counters.takes += u64::from(run.count);
+        holder.counters.takes += u64::from(count);
         let takes = holder.counters.takes;
         if take.acknowledged {
-            settle_at_once(queue, group, &[run], segments, wheel, now);
+            settle_at_once(queue, group, runs, segments, wheel, now);
         } else {
-            holder.leased += u64::from(run.count);
-            leases.count_granted(consumer, run.count);
+            holder.leased += u64::from(count);
+            leases.count_granted(consumer, count);
         }
-        queue.check_some(takes, run.count);
+        queue.check_some(takes, count);
         uses.note(queue, now.ns);
-        run.count
+        count
+    }
+
+    /// Selects the messages of a series as those of one take. Returns false if there are none.
+    #[inline(never)]
+    fn select_series(&mut self, take: &Take, group: usize, budget: Budget, now: Now) -> bool {
+        let slot = take.queue.slot() as u32;
+        self.catalog.at_mut(slot).collect(
+            group,
+            &mut self.segments,
+            budget,
+            now,
+            &mut self.selection,
+        );
+        if !self.selection.expired.is_empty() {
+            self.end_culled(slot, group, now);
+        }
+        let Self { catalog, segments, selection: Selection { pieces, .. }, .. } = self;
+        pieces
+            .iter()
+            .for_each(|it| prefetch_bytes(segments[it.segment].records(it.offset, it.bytes)));
+        if !pieces.is_empty() {
+            catalog.at_mut(slot).count_selected(segments, group, pieces, take, now);
+        }
+        !pieces.is_empty()
     }
 
     /// Returns the index of a take's group, and how many such takes can be served as a series.
+    #[inline]
     fn ready_for_series(&self, take: &Take) -> Option<(usize, usize)> {
         let queue = self.catalog.get(take.queue).ok()?;
         let (group, holder) = check(take, queue).ok()?;
-        let is_plain = queue.is_taken_in_order()
-            && holder.serves_all()
+        let is_usual = holder.serves_all()
             && holder.untold_drops == 0
             && !queue.pause.takes
+            && !queue.has_key_batches()
+            && queue.logs.live_bytes() <= queue.logs.live() * u64::from(SERIES_RECORD_BYTES_MAX)
             && !self.has_suspects()
             && self.check_consumer(take.queue, take.group).is_ok();
-        let (messages, bytes) =
-            queue.logs.first.next_run(&self.segments, group).filter(|_| is_plain)?;
-        let mean_bytes = bytes.checked_div(messages).filter(|it| *it <= SERIES_RECORD_BYTES_MAX)?;
-        let most = self.leases.room().min(messages.min(SERIES_BYTES_MAX / mean_bytes) as usize);
-        Some((group, most))
+        let most = queue.ready_for(group, holder).min(SERIES_TAKES_MAX) as usize;
+        Some((group, most.min(self.leases.room()))).filter(|(_, most)| is_usual && *most > 0)
     }
 
     /// Acknowledges leases of a queue, as far as they have one message each and belong to the same
@@ -110,7 +146,7 @@ impl Store {
         let (Ok(queue), Some(first)) = (catalog.get_mut(id), first) else { return 0 };
         let Lease { group, consumer, .. } = leases[first];
         let holder = queue.groups.at_mut(group.into());
-        if holder.single_active || queue.control.is_some() {
+        if holder.single_active || !self.steps.has_none_withdrawn() {
             return 0;
         }
         let (mut count, mut counted) = (0, Counted::NONE);
@@ -133,13 +169,11 @@ impl Store {
         }
         log(counted);
         leases.count_ended(consumer, count);
-        holder.leased -= u64::from(count);
-        for piece in self.ending.drain(..).chain([run]) {
-            queue.settle(segments, group.into(), &piece, true);
-        }
-        queue.count_acks(group.into(), count, now);
-        uses.note(queue, now.ns);
-        if queue.keys.is_some() {
+        self.ending.push(run);
+        queue.prefetch_keys(segments, group.into(), &self.ending);
+        let offers = queue.settle_leased(segments, group.into(), &self.ending, uses, now);
+        self.ending.clear();
+        if offers {
             self.offer(id, group.into());
         }
         count

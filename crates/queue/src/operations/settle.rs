@@ -16,10 +16,12 @@ use crate::clock::{Now, deadline_ns};
 use crate::containers::slab::NIL;
 use crate::log::changes::Change;
 use crate::log::piece::{Piece, SUSPECT};
+use crate::log::segments::Segments;
 use crate::state::ending::Ending;
 use crate::state::groups::GroupSlot;
 use crate::state::leases::{End, Found, Lease, Taker};
 use crate::state::queue::Queue;
+use crate::state::quota::Uses;
 use crate::store::Store;
 
 const NO_SUCH_LEASE: Rejection =
@@ -48,18 +50,12 @@ impl Store {
             && let group = usize::from(leases[slot].group)
             && let holder = queue.groups.at_mut(group)
             && !holder.single_active
-            && queue.control.is_none()
+            && self.steps.has_none_withdrawn()
         {
             leases.end(slot, &mut holder.leases);
-            holder.leased -= u64::from(piece.count);
-            holder.counters.acks += u64::from(piece.count);
-            let (all, slot) = (holder.counters.acks, settle.queue.slot() as u32);
+            let slot = settle.queue.slot() as u32;
             segments.changes.record(|| Change::Acknowledged { queue: slot, lease: settle.lease });
-            queue.settle(segments, group, &piece, true);
-            queue.acks.add(now.ns, piece.count);
-            queue.check_some(all, piece.count);
-            uses.note(queue, now.ns);
-            if queue.keys.is_some() {
+            if queue.settle_leased(segments, group, &[piece], uses, now) {
                 self.offer(settle.queue, group);
             }
             return Ok(Settlement { settled: piece.count, stale: 0, unknown: 0 });
@@ -76,15 +72,10 @@ impl Store {
         verdicts: &mut Vec<RangeVerdict>,
     ) -> Result<Settlement, Rejection> {
         if let Some(slot) = self.leases.whole(settle)
-            && let Lease { subscription, position, first, messages, .. } = self.leases[slot]
-            && subscription != NIL
-            && first.count == messages
+            && !self.leases[slot].first.is_suspect()
+            && self.steps.has_none_withdrawn()
         {
-            // Without its subscription, the lease is like that of a take.
-            self.refund(slot, &[first]);
-            self.detach(slot);
-            self.note_settled(subscription, position, now);
-            return self.ack(settle, now, verdicts);
+            return Ok(self.ack_whole(settle.queue, slot, now));
         }
         let (settlement, group) = self.settle(settle, now, verdicts, End::Acknowledged)?;
         if let Some(group) = group {
@@ -98,6 +89,26 @@ impl Store {
             }
         }
         Ok(settlement)
+    }
+
+    /// Acknowledges all messages of a lease, however scattered they are, as one change.
+    fn ack_whole(&mut self, id: QueueId, slot: u32, now: Now) -> Settlement {
+        let Lease { id: lease, queue, group, subscription, position, messages, .. } =
+            self.leases[slot];
+        let (mut pieces, group) = (std::mem::take(&mut self.ending), usize::from(group));
+        pieces.extend(self.leases[slot].pieces());
+        self.catalog.at(queue).prefetch_keys(&self.segments, group, &pieces);
+        self.segments.changes.record(|| Change::Acknowledged { queue, lease });
+        self.refund(slot, &pieces);
+        self.close_lease(slot);
+        self.note_settled(subscription, position, now);
+        let Self { catalog, segments, uses, .. } = self;
+        if catalog.at_mut(queue).settle_leased(segments, group, &pieces, uses, now) {
+            self.offer(id, group);
+        }
+        pieces.clear();
+        self.ending = pieces;
+        Settlement { settled: messages, stale: 0, unknown: 0 }
     }
 
     /// Ends the lease of a move. The named messages are in their new queue, and the rest return.
@@ -430,6 +441,31 @@ impl Lease {
 }
 
 impl Queue {
+    /// Ends messages whose lease was acknowledged. Returns true if others may be delivered now.
+    #[inline(always)]
+    pub fn settle_leased(
+        &mut self,
+        segments: &mut Segments,
+        group: usize,
+        pieces: &[Piece],
+        uses: &mut Uses,
+        now: Now,
+    ) -> bool {
+        let has_limits = self.has_limits();
+        if has_limits {
+            pieces.iter().for_each(|piece| self.discharge(segments, group, piece));
+        }
+        let mut count = 0;
+        for piece in pieces {
+            self.settle(segments, group, piece, true);
+            count += piece.count;
+        }
+        self.groups.at_mut(group).leased -= u64::from(count);
+        self.count_acks(group, count, now);
+        uses.note(self, now.ns);
+        has_limits || self.keys.is_some()
+    }
+
     /// Counts messages that a group has acknowledged.
     #[inline(always)]
     pub fn count_acks(&mut self, group: usize, settled: u32, now: Now) {

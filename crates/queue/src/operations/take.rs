@@ -2,7 +2,7 @@
 
 pub(crate) mod batches;
 
-use ringway_memory::PinnedSlice;
+use ringway_memory::{PinnedSlice, prefetch_bytes};
 use ringway_protocol::options::LEASE_MS_MAX;
 use ringway_protocol::reply::Run;
 use ringway_protocol::request::Take;
@@ -10,7 +10,6 @@ use ringway_protocol::{Code, LeaseId, PriorityOrder, Rejection};
 
 use crate::clock::{Now, deadline_ns};
 use crate::containers::wheel::Wheel;
-use crate::limits::RUNS_PER_TAKE_MAX;
 use crate::log::blobs::Blobs;
 use crate::log::changes::{Change, List};
 use crate::log::logs::SCHEDULED;
@@ -18,6 +17,7 @@ use crate::log::piece::{Budget, Piece, short_ms};
 use crate::log::segments::Segments;
 use crate::log::timers::Timer;
 use crate::origin::Origin;
+use crate::state::control::subqueues::GroupLog;
 use crate::state::groups::{Group, GroupSlot};
 use crate::state::leases::{Consumer, Leases, Terms};
 use crate::state::queue::Queue;
@@ -154,7 +154,7 @@ impl Store {
         }
         let consumer = origin.map_or(Consumer::NONE, Consumer::of);
         // Messages that are set aside would use up the turns of their tenants.
-        if wanted == 0 || self.catalog.at(place.slot).control.is_some() {
+        if wanted == 0 || self.catalog.at(place.slot).controls_takes() {
             return self.deliver_to_take(take, group, messages_max, consumer, now, taken);
         }
         self.check_leases(take)?;
@@ -337,7 +337,22 @@ impl Queue {
     /// Returns true if no message needs to be examined before its delivery.
     #[inline]
     pub fn is_taken_in_order(&self) -> bool {
-        self.logs.is_single() && self.keys.is_none() && !self.is_mortal() && self.control.is_none()
+        self.logs.is_single() && self.keys.is_none() && !self.is_mortal() && !self.controls_takes()
+    }
+
+    /// Counts the redeliveries among selected messages, and all of them against the limits.
+    #[inline]
+    pub(crate) fn count_selected(
+        &mut self,
+        segments: &mut Segments,
+        group: usize,
+        pieces: &[Piece],
+        take: &Take,
+        now: Now,
+    ) {
+        let again = pieces.iter().map(|piece| piece.count * u32::from(piece.deliveries > 1));
+        self.groups.at_mut(group).counters.redeliveries += u64::from(again.sum::<u32>());
+        self.charge(segments, group, pieces, !take.acknowledged, now);
     }
 
     /// Replaces the selection by the next messages for a group.
@@ -354,7 +369,7 @@ impl Queue {
         if self.is_taken_in_order() {
             selection.fill(&mut self.logs.first, group, segments, limits);
         } else {
-            let allowed = if self.control.is_some() {
+            let allowed = if self.controls_takes() {
                 self.begin_turns(segments, group, now)
             } else {
                 u32::MAX
@@ -440,6 +455,16 @@ impl Queue {
         if !keyed && !mortal {
             return selection.fill(self.logs.at_mut(priority), group, segments, limits);
         }
+        if !mortal && segments.outlined == 0 {
+            // These keep their own keys busy, so they need no look.
+            let ready = &mut self.logs.at_mut(priority).cursors.at_mut(group).ready;
+            while !ready.is_empty() && selection.wants_more(limits) {
+                match ready.take_first(segments, selection.left(limits), selection.count == 0) {
+                    Some(piece) => selection.add(piece),
+                    None => return,
+                }
+            }
+        }
         while selection.wants_more(limits) && selection.sifted < SIFTED_PER_TAKE_MAX {
             if !keyed && let Some(piece) = self.next_expired(segments, group, priority, now) {
                 selection.sifted += EXPIRED_TOGETHER;
@@ -447,11 +472,8 @@ impl Queue {
                 continue;
             }
             let claimed = self.logs.at(priority).cursors.at(group).returned() > 0;
-            let Budget { messages_max: messages, bytes_max: bytes } = selection.left(limits);
-            // Every second message may be left out, and each of these ends a run. More messages
-            // could exceed the limit on runs.
-            let mut messages =
-                messages.min(2 * (RUNS_PER_TAKE_MAX - selection.pieces.len()) as u32);
+            let Budget { messages_max: mut messages, bytes_max: bytes } = selection.left(limits);
+            messages = messages.min(SIFTED_PER_TAKE_MAX - selection.sifted);
             if keyed && !claimed {
                 // This limit does not apply to returned messages, since the messages that are set
                 // aside wait for them.
@@ -503,23 +525,21 @@ impl Queue {
         now: Now,
         selection: &mut Selection,
     ) {
-        while selection.wants_more(limits) && selection.sifted < SIFTED_PER_TAKE_MAX {
-            let mut left = selection.left(limits);
-            if self.is_mortal() {
-                let most = 2 * (RUNS_PER_TAKE_MAX - selection.pieces.len()) as u32;
-                left.messages_max = left.messages_max.min(most);
+        let log = GroupLog { group, priority };
+        if !self.is_mortal() {
+            let mut turns = self.turns(log);
+            while let Some(one) = turns.next(segments, limits, selection) {
+                selection.add(one);
             }
-            let Some(piece) = self.next_in_turn(segments, group, priority, left, selection) else {
-                return;
-            };
-            selection.sifted += piece.count;
-            if self.is_mortal() {
-                self.cull(segments, piece, now, |piece, has_expired| match has_expired {
-                    true => selection.expired.push((piece, true)),
-                    false => selection.add(piece),
-                });
-            } else {
-                selection.add(piece);
+            return;
+        }
+        while selection.sifted < SIFTED_PER_TAKE_MAX
+            && let Some(one) = self.turns(log).next(segments, limits, selection)
+        {
+            selection.sifted += 1;
+            match self.has_expired(segments, &one, now) {
+                true => selection.expired.push((one, true)),
+                false => selection.add(one),
             }
         }
     }
@@ -591,12 +611,7 @@ impl Store {
         let Self { catalog, selection, segments, leases, wheel, uses, .. } = self;
         let queue = catalog.get_mut(take.queue)?;
         let pieces = only.as_ref().map_or(&selection.pieces[..], std::slice::from_ref);
-        let again = pieces.iter().filter(|piece| piece.deliveries > 1);
-        queue.groups.at_mut(group).counters.redeliveries +=
-            again.map(|piece| u64::from(piece.count)).sum::<u64>();
-        if queue.control.is_some() {
-            queue.charge(segments, group, pieces, !take.acknowledged, now);
-        }
+        queue.count_selected(segments, group, pieces, take, now);
         let delivery = Delivery { take, group, consumer, now };
         delivery.hand_over(queue, pieces, Tables { segments, leases, wheel, uses }, taken);
         Ok(())
@@ -757,6 +772,10 @@ fn pin(segments: &Segments, pieces: &[Piece], taken: &mut Taken) {
     for piece in pieces {
         let Piece { sequence: first_sequence, count, deliveries, .. } = *piece;
         let slice = segments[piece.segment].pin(piece.offset, piece.bytes);
+        if pieces.len() > 1 {
+            // Scattered records are about to be copied.
+            prefetch_bytes(&slice);
+        }
         taken.runs.push(TakenRun { run: Run { first_sequence, count, deliveries }, slice });
     }
 }

@@ -10,7 +10,7 @@ use ringway_workflows::Change as Part;
 
 use crate::clock::Now;
 use crate::log::changes::{Change, List, UNFIT};
-use crate::log::dead_letter::Reason;
+use crate::log::dead_letter::{LastError, Reason};
 use crate::log::logs::{LOGS, SCHEDULED, priority_of};
 use crate::log::piece::{Budget, FreeRun, Piece};
 use crate::log::segment::NO_KEY;
@@ -171,15 +171,7 @@ impl Store {
                 }
             }
             Change::Ready { queue, group, messages } => {
-                for piece in
-                    self.take_named(GroupSlot { slot: queue, group: group.into() }, messages)?
-                {
-                    self.give_back_again(
-                        GroupSlot { slot: queue, group: group.into() },
-                        piece,
-                        now,
-                    );
-                }
+                self.ready_again(GroupSlot { slot: queue, group: group.into() }, messages, now)?;
             }
             Change::Delayed { queue, group, messages, due_ns, may_expire } => {
                 for piece in
@@ -205,6 +197,10 @@ impl Store {
                         due_ns,
                     );
                 }
+            }
+            Change::Explained { queue, group, sequence, error, traceback } => {
+                let message = (self.catalog.at(queue).id, group.into(), sequence);
+                self.explain_again(message, LastError::new(error, traceback));
             }
             Change::Done { queue, group, sequence, count, kept } => {
                 let holder = GroupSlot { slot: queue, group: group.into() };
@@ -435,6 +431,36 @@ impl Store {
         Ok(found.into_iter().map(|it| Piece { deliveries, first_ms, losses, ..it }).collect())
     }
 
+    /// Applies a `Ready`. Messages without a history stay in the form that is cheapest to deliver.
+    fn ready_again(
+        &mut self,
+        holder: GroupSlot,
+        messages: Piece,
+        now: Now,
+    ) -> Result<(), Rejection> {
+        let (queue, Piece { sequence, deliveries, losses, .. }) =
+            (self.catalog.at(holder.slot), messages);
+        let log = Some(priority_of(sequence))
+            .filter(|it| *it < SCHEDULED && (deliveries, losses) == (0, 0));
+        let log = log
+            .and_then(|it| queue.logs.get(it))
+            .filter(|_| queue.groups.get(holder.group).is_some());
+        let cursor = log.map(|log| log.cursors.at(holder.group));
+        if cursor.is_some_and(|it| it.ready.has_passed(sequence..messages.end())) {
+            return Ok(());
+        }
+        let is_unseen = cursor.is_some_and(|it| it.sequence <= sequence);
+        for piece in self.take_named(holder, messages)? {
+            if is_unseen {
+                let logs = &mut self.catalog.at_mut(holder.slot).logs;
+                logs.of_mut(sequence).cursors.at_mut(holder.group).ready.pass(piece);
+            } else {
+                self.give_back_again(holder, piece, now);
+            }
+        }
+        Ok(())
+    }
+
     pub(crate) fn give_back_again(
         &mut self,
         GroupSlot { slot, group }: GroupSlot,
@@ -554,7 +580,7 @@ impl Queue {
             if !is_passed {
                 return (piece.sequence == at).then_some(piece);
             }
-            log.cursors.at_mut(group).give_back(piece);
+            log.cursors.at_mut(group).ready.pass(piece);
         }
     }
 
@@ -585,7 +611,7 @@ impl Queue {
         for index in first..first + count {
             let record = segment.traits_of(index, offset);
             if record.ordered_by().is_some() {
-                keys.push((index, self.keys().hold_record(&record)));
+                keys.push((index, self.keys().slot_of(&record)));
             }
             // Stubs are found by their index.
             offset += if segment.outline().is_none() { segment.span(offset, 1) } else { 0 };

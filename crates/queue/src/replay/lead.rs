@@ -26,6 +26,7 @@ impl Store {
             queue.logs.begin_at(now.ns / 1_000);
         }
         self.await_consumers(now);
+        self.forget_stale_errors();
         // The other store computed the due times of scheduled messages from its own wall clock.
         self.schedule.place_again(now);
         let all: Vec<QueueId> = self.catalog.iter().map(|queue| queue.id).collect();

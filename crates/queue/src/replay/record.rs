@@ -226,7 +226,7 @@ impl Store {
         let delayed: Vec<_> = delayed.collect();
         for priority in queue.logs.urgent_first() {
             let log = queue.logs.at(priority);
-            let returned: Vec<Piece> = log.cursors.at(group).returned_from(0).copied().collect();
+            let returned = Vec::from_iter(log.cursors.at(group).returned_from(&self.segments, 0));
             let of_log = |piece: &&Piece| priority_of(piece.sequence) == priority;
             let held = leased.iter().flatten().filter(|piece| !piece.is_settled()).filter(of_log);
             let held = held.chain(delayed.iter().map(|(piece, _)| piece).filter(of_log));
@@ -258,7 +258,7 @@ impl Store {
                 }
             })?;
         }
-        Ok(())
+        self.explanations(queue, group).try_for_each(|change| writer.add(&change))
     }
 
     /// Writes the messages of a log that are done for a group although the queue still has them.

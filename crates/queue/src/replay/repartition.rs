@@ -342,6 +342,7 @@ impl Repartition {
             | Change::Done { .. }
             | Change::Ready { .. }
             | Change::Delayed { .. }
+            | Change::Explained { .. }
             | Change::Condemned { .. } => {
                 // These contain no id. The slot follows the number of the change.
                 out.push(encoded[0]);

@@ -8,7 +8,6 @@
 pub(crate) mod jobs;
 pub(crate) mod label;
 pub(crate) mod limits;
-pub(crate) mod names;
 pub(crate) mod schedules;
 pub(crate) mod subqueues;
 pub(crate) mod tracking;
@@ -20,20 +19,27 @@ use ringway_protocol::{QueueId, Tags};
 use self::jobs::Jobs;
 use self::limits::{Limiter, Limits};
 use self::schedules::Schedules;
+use self::subqueues::{GroupLog, Turns};
 use self::tracking::Putting;
+use super::keys::KeyStates;
 use super::leases::Leases;
 use super::queue::Queue;
 use crate::clock::Now;
-use crate::containers::pages::Table;
+use crate::containers::pages::{Discarded, Table};
 use crate::containers::wheel::TimerId;
+use crate::log::Log;
 use crate::log::changes::Change;
+use crate::log::cursor::Cursor;
+use crate::log::logs::LOGS;
 use crate::log::piece::{Budget, Piece};
+use crate::log::ready::Ready;
 use crate::log::segments::Segments;
 use crate::state::groups::GroupSlot;
-use crate::state::selection::Selection;
 
 /// Maximum number of messages that one take sorts into subqueues. A put sorts its own number more.
 const LISTED_PER_CALL_MAX: u32 = 16_384;
+/// After so many messages without a tenant, a queue looks whether it still has any with one.
+const REVIEWED_AFTER: u32 = 1_024;
 
 /// The job control of one queue.
 #[derive(Debug, Default)]
@@ -41,8 +47,8 @@ pub(crate) struct Control {
     pub limits: Limits,
     /// The seed for the hashes of tenants.
     seed: u64,
-    /// Whether a message with a tenant was put. From then on tenants take turns.
-    has_tenants: bool,
+    /// Set while the queue may have a message with a tenant. Tenants take turns meanwhile.
+    tenants: Option<LastTenant>,
     /// By the index of the group.
     pub limiters: Vec<Option<Box<Limiter>>>,
     pub jobs: Option<Box<Jobs>>,
@@ -53,6 +59,15 @@ pub(crate) struct Control {
     pub adopting: Option<u64>,
     /// The armed timer and its time.
     pub timer: Option<(u64, TimerId)>,
+}
+
+/// Tells when the last message with a tenant has gone.
+#[derive(Debug, Default)]
+struct LastTenant {
+    /// The messages that were put since the last look, or since the last one with a tenant.
+    put: u32,
+    /// For each log, a sequence from which on no message has a tenant.
+    ends: Option<[u64; LOGS]>,
 }
 
 /// What a store knows about the job control of all its queues.
@@ -74,7 +89,7 @@ pub(crate) struct Controlled {
 impl Control {
     /// Returns true if even a message without attributes needs work when it is put.
     pub fn follows_puts(&self) -> bool {
-        self.has_tenants || self.jobs.as_ref().is_some_and(|jobs| jobs.track_ms > 0)
+        self.tenants.is_some() || self.jobs.as_ref().is_some_and(|jobs| jobs.track_ms > 0)
     }
 
     pub fn has_schedules(&self) -> bool {
@@ -89,9 +104,15 @@ impl Control {
     }
 }
 
+impl Table for Vec<Option<Box<Limiter>>> {
+    fn free_some(&mut self) -> bool {
+        self.pop().is_some()
+    }
+}
+
 impl Table for Control {
     fn free_some(&mut self) -> bool {
-        self.limiters.pop().is_some()
+        self.limiters.free_some()
             || self.jobs.as_mut().is_some_and(|jobs| jobs.free_some())
             || self.schedules.free_some()
     }
@@ -114,7 +135,9 @@ impl Queue {
     pub fn note_tags(&mut self, tags: Tags) {
         self.has_headers |= tags.meets(Tags::HEADER);
         if tags.meets(Tags::TENANT | Tags::ID) && !self.name.is_dead_letter() {
-            self.control().has_tenants |= tags.meets(Tags::TENANT);
+            if tags.meets(Tags::TENANT) {
+                self.control().tenants = Some(LastTenant::default());
+            }
             if tags.meets(Tags::ID) {
                 self.jobs();
             }
@@ -124,7 +147,41 @@ impl Queue {
     /// Returns true if tenants take turns.
     #[inline]
     pub fn has_tenants(&self) -> bool {
-        self.control.as_ref().is_some_and(|control| control.has_tenants)
+        self.control.as_ref().is_some_and(|control| control.tenants.is_some())
+    }
+
+    /// Returns true if a rate or a concurrency is limited.
+    #[inline]
+    pub fn has_limits(&self) -> bool {
+        self.control.as_ref().is_some_and(|control| control.limits != Limits::default())
+    }
+
+    /// Returns true if tenants or limits decide what a take gets.
+    #[inline]
+    pub fn controls_takes(&self) -> bool {
+        self.control.is_some() && (self.has_tenants() || self.has_limits())
+    }
+
+    /// Counts the messages of a put, and ends the turns if no message with a tenant is left.
+    #[inline]
+    pub fn review_tenants(&mut self, segments: &Segments, count: u32, discarded: &mut Discarded) {
+        let Some(Control { tenants: Some(last), limits, .. }) = self.control.as_deref_mut() else {
+            return;
+        };
+        // This put does not count yet, because it may have tenants.
+        if last.put < REVIEWED_AFTER || *limits != Limits::default() {
+            return last.put = last.put.saturating_add(count);
+        }
+        let logs = &mut self.logs;
+        let ends =
+            *last.ends.get_or_insert_with(|| std::array::from_fn(|it| logs.next_sequence(it)));
+        last.put = 0;
+        if logs.numbered_mut().all(|(number, log)| log.earliest(segments) >= ends[number]) {
+            logs.iter_mut().flat_map(|log| log.cursors.iter_mut()).for_each(Cursor::ignore_returns);
+            let control = self.control();
+            control.tenants = None;
+            discarded.add(Box::new(std::mem::take(&mut control.limiters)));
+        }
     }
 
     /// Returns how many messages the limits of a group allow now.
@@ -176,15 +233,20 @@ impl Queue {
     }
 
     fn list_group(&mut self, segments: &mut Segments, group: usize, most: u32) {
+        let limiter = self.control.as_mut().expect("the queue has tenants").limiter(group);
+        let (subqueues, has_keys) = (&mut limiter.subqueues, self.keys.is_some());
         for priority in self.logs.urgent_first() {
-            self.pass_unseen(segments, group, priority, most.into());
-            let Some(control) = &mut self.control else { return };
-            let (log, subqueues) =
-                (self.logs.at_mut(priority), &mut control.limiter(group).subqueues);
+            let log = self.logs.at_mut(priority);
+            if subqueues.catch_up(priority, log.cursors.at_mut(group), segments, most) {
+                let keys = has_keys.then(|| &mut *self.groups.at_mut(group).keys);
+                pass(log, (group, keys), segments, most.into(), |ready, segments, piece| {
+                    subqueues.list(priority, ready, segments, piece);
+                });
+                subqueues.note_listed(priority, log.cursors.at(group).sequence);
+            }
             subqueues.is_behind |= log.ready(group) > log.cursors.at(group).returned();
-            subqueues.list(priority, log.cursors.at_mut(group), segments, most);
         }
-        self.control().limiter(group).sweep();
+        limiter.sweep();
     }
 
     /// Moves a group's cursor over at most so many messages. They are then returned, or set aside
@@ -194,26 +256,10 @@ impl Queue {
         segments: &mut Segments,
         group: usize,
         priority: usize,
-        mut most: u64,
+        most: u64,
     ) {
-        let log = self.logs.at_mut(priority);
-        while let count @ 1.. = u32::try_from(most).unwrap_or(u32::MAX)
-            && let Some(piece) = log.next_ahead(
-                segments,
-                group,
-                Budget { messages_max: count, bytes_max: u32::MAX },
-                true,
-            )
-        {
-            most -= u64::from(piece.count);
-            let cursor = log.cursors.at_mut(group);
-            if self.keys.is_some() {
-                let states = &mut self.groups.at_mut(group).keys;
-                Self::claim_keys(states, segments, piece, |free| cursor.keep_passed(free));
-            } else {
-                cursor.keep_passed(piece);
-            }
-        }
+        let keys = self.keys.is_some().then(|| &mut *self.groups.at_mut(group).keys);
+        pass(self.logs.at_mut(priority), (group, keys), segments, most, |_, _, _| ());
     }
 
     /// Prepares the selection of a group's next messages. Returns how many it may have.
@@ -225,20 +271,12 @@ impl Queue {
         self.allowance(group, now)
     }
 
-    /// Takes the messages of the next tenants, as far as they are adjacent. The first message of a
-    /// selection may exceed the limit on bytes. Marks it as cold if they have to be loaded.
-    pub fn next_in_turn(
-        &mut self,
-        segments: &Segments,
-        group: usize,
-        priority: usize,
-        limits: Budget,
-        selection: &mut Selection,
-    ) -> Option<Piece> {
-        let Limiter { subqueues, tenants, .. } = self.control.as_mut()?.limiter(group);
-        let cursor = self.logs.at_mut(priority).cursors.at_mut(group);
-        let log = subqueues::GroupLog { group, priority };
-        subqueues.next_run(log, cursor, segments, tenants, limits, selection)
+    /// Returns the turns of the tenants in one log of a group.
+    #[inline]
+    pub fn turns(&mut self, log: GroupLog) -> Turns<'_> {
+        let limiter = self.control.as_mut().expect("the queue has tenants").limiter(log.group);
+        let ready = &mut self.logs.at_mut(log.priority).cursors.at_mut(log.group).ready;
+        limiter.subqueues.turns(log, ready, &mut limiter.tenants)
     }
 
     /// Gives the turn back to the tenant of a message that was selected and left to another
@@ -251,7 +289,7 @@ impl Queue {
     }
 
     /// Counts a delivery against the limits.
-    #[cold]
+    #[inline]
     pub fn charge(
         &mut self,
         segments: &mut Segments,
@@ -260,8 +298,10 @@ impl Queue {
         is_leased: bool,
         now: Now,
     ) {
-        let place = GroupSlot { slot: self.id.slot() as u32, group };
-        self.control().limiter(group).charge(segments, place, pieces, is_leased, now.ns);
+        if self.has_limits() {
+            let place = GroupSlot { slot: self.id.slot() as u32, group };
+            self.control().limiter(group).charge(segments, place, pieces, is_leased, now.ns);
+        }
     }
 
     /// Counts messages against the concurrency of their tenants, but not against the rates.
@@ -287,6 +327,32 @@ impl Queue {
             {
                 limiter.count_leased(segments, &piece, true);
             }
+        }
+    }
+}
+
+/// Moves a group's cursor over at most so many messages, and calls `visit` for those that are ready.
+#[inline]
+fn pass(
+    log: &mut Log,
+    (group, mut keys): (usize, Option<&mut KeyStates>),
+    segments: &mut Segments,
+    mut most: u64,
+    mut visit: impl FnMut(&Ready, &Segments, Piece),
+) {
+    while let messages_max @ 1.. = u32::try_from(most).unwrap_or(u32::MAX)
+        && let budget = (Budget { messages_max, bytes_max: u32::MAX })
+        && let Some(piece) = log.next_ahead(segments, group, budget, true)
+    {
+        most -= u64::from(piece.count);
+        let ready = &mut log.cursors.at_mut(group).ready;
+        let mut keep = |free| {
+            ready.pass(free);
+            visit(ready, segments, free);
+        };
+        match &mut keys {
+            Some(states) => Queue::claim_keys(states, segments, piece, keep),
+            None => keep(piece),
         }
     }
 }

@@ -26,6 +26,10 @@ pub(crate) struct DelayedPiece {
 }
 
 impl DelayedPiece {
+    fn pending(&self) -> u64 {
+        if self.due_ns == PENDING_NS { self.piece.count.into() } else { 0 }
+    }
+
     /// Appends the messages of `next` if they directly follow these, have the same times, and can
     /// still be handled in one call. Returns true if it did.
     fn join(&mut self, next: &DelayedPiece) -> bool {
@@ -53,6 +57,8 @@ pub(crate) struct Delayed {
     pub(crate) pieces: BTreeMap<u64, DelayedPiece>,
     wakes: BTreeSet<(u64, u64)>,
     pub(crate) messages: u64,
+    /// Those of them whose letters are pending.
+    pub(crate) pending: u64,
     /// The armed timer and its time. There is one while any message is delayed.
     pub(crate) timer: Option<(u64, TimerId)>,
     /// When pending letters are tried again, and from which sequence on.
@@ -70,6 +76,7 @@ impl Delayed {
     pub(crate) fn insert(&mut self, entry: DelayedPiece) {
         let sequence = entry.piece.sequence;
         self.messages += u64::from(entry.piece.count);
+        self.pending += entry.pending();
         let before = self.pieces.range_mut(..sequence).next_back();
         if before.is_some_and(|(_, before)| before.join(&entry)) {
             return;
@@ -83,6 +90,7 @@ impl Delayed {
         let entry = self.pieces.remove(&sequence)?;
         self.wakes.remove(&(entry.wake_ns, sequence));
         self.messages -= u64::from(entry.piece.count);
+        self.pending -= entry.pending();
         Some(entry)
     }
 
@@ -93,7 +101,7 @@ impl Delayed {
     }
 
     pub(crate) fn has_pending(&self) -> bool {
-        self.wakes.last().is_some_and(|(wake_ns, _)| *wake_ns == PENDING_NS)
+        self.pending > 0
     }
 
     /// Returns true if the letter of a message is pending.

@@ -103,7 +103,7 @@ impl Queue {
         piece: &Piece,
         ending: Ending,
     ) {
-        if let Some(jobs) = self.jobs_in(group) {
+        if let Some(jobs) = self.jobs_in(group).filter(|jobs| jobs.are_any_unfinished()) {
             tracking::end(jobs, segments, piece, ending);
         }
         if ending.error().is_some() && self.has_headers && group.is_none_or(|it| self.answers(it)) {

@@ -32,24 +32,11 @@ pub(crate) const FULL: Rejection = Rejection::new(
 /// Maximum number of leased messages and stretches that one put examines.
 const LOOKS_MAX: u32 = 65_536;
 
-/// The messages that each group has set aside because their keys are busy: pieces in ascending
-/// order.
-pub(crate) struct Aside(Vec<(usize, Vec<Piece>)>);
-
 /// The number of bytes that a full queue tries to drop at once when it exceeds its limit on bytes.
 const DROPPED_BYTES: u64 = 64 << 10;
 
-impl Aside {
-    /// Returns the first piece that ends after `sequence` and that the group has set aside.
-    fn from(&self, group: usize, sequence: u64) -> Option<&Piece> {
-        let (_, places) = self.0.iter().find(|(index, _)| *index == group)?;
-        places.get(places.partition_point(|piece| piece.end() <= sequence))
-    }
-}
-
 /// The parameters of a search for free messages.
-struct Search<'a> {
-    pub aside: &'a Aside,
+struct Search {
     /// True if messages that a replay brought back are skipped.
     pub spares_replays: bool,
     /// The number of messages and stretches that may still be examined.
@@ -57,28 +44,15 @@ struct Search<'a> {
 }
 
 impl Queue {
-    /// Returns the messages that groups have set aside and for which `named` returns true. Visits
-    /// all messages that are set aside.
-    pub fn aside(&self, named: impl Fn(&Piece) -> bool) -> Aside {
-        let groups = self.groups.iter().filter(|(_, group)| group.keys.count > 0);
-        let places = groups.map(|(index, group)| {
-            let pieces = group.keys.pieces().filter(|piece| named(piece));
-            let mut places: Vec<_> = pieces.copied().collect();
-            places.sort_unstable_by_key(|piece| piece.sequence);
-            (index, places)
-        });
-        Aside(places.collect())
-    }
-
     /// Returns true if no group that needs a message has it under a lease.
-    pub fn is_free(&self, segment: &Segment, log: &Log, sequence: u64, aside: &Aside) -> bool {
-        let (waiting, _) = self.standing(log, sequence, aside);
+    pub fn is_free(&self, segment: &Segment, log: &Log, sequence: u64) -> bool {
+        let (waiting, _) = self.standing(segment, log, sequence);
         waiting == log.needing(segment, sequence)
     }
 
     /// Returns in how many groups a message is waiting, and the next sequence for which the answer
     /// may be different.
-    fn standing(&self, log: &Log, sequence: u64, aside: &Aside) -> (u16, u64) {
+    fn standing(&self, segment: &Segment, log: &Log, sequence: u64) -> (u16, u64) {
         let (mut waiting, mut until) = (0, log.next_sequence());
         for (index, group) in self.groups.iter() {
             let cursor = log.cursors.at(index);
@@ -89,11 +63,15 @@ impl Queue {
                 waiting += u16::from(!skipped);
                 until = until.min(end);
             } else {
-                until = until.min(cursor.sequence);
-                for (first, count, _) in group.waiting_from(cursor, index, sequence, aside) {
-                    let waits = first <= sequence;
-                    waiting += u16::from(waits);
-                    until = until.min(if waits { first + u64::from(count) } else { first });
+                let aside = group.keys.aside_with(segment.key_of(sequence), sequence);
+                let runs = group.waiting_from(cursor, sequence).chain(aside.map(Piece::run));
+                match runs.min_by_key(|run| run.sequence) {
+                    Some(run) if run.sequence <= sequence => {
+                        (waiting, until) = (waiting + 1, until.min(run.end()));
+                    }
+                    // The next message may be set aside.
+                    _ if group.keys.count > 0 => until = sequence + 1,
+                    next => until = until.min(next.map_or(cursor.sequence, |run| run.sequence)),
                 }
             }
         }
@@ -102,16 +80,17 @@ impl Queue {
 
     /// Returns the first sequence at or after `from` that may be waiting in some group, and a
     /// segment at or before that message.
-    fn next_waiting(&self, log: &Log, from: u64, aside: &Aside) -> Option<(u64, u32)> {
-        let groups = self.groups.iter().map(|(index, group)| (index, group, log.cursors.at(index)));
-        let firsts =
-            groups.filter(|(.., cursor)| cursor.active).filter_map(|(index, group, cursor)| {
-                let ahead = from.max(cursor.sequence);
-                let fresh = cursor.segment != NIL && ahead < log.next_sequence();
-                let behind = group.waiting_from(cursor, index, from, aside);
-                let behind = behind.map(|(first, _, segment)| (first.max(from), segment));
-                behind.chain(fresh.then_some((ahead, cursor.segment))).min()
-            });
+    fn next_waiting(&self, segments: &Segments, log: &Log, from: u64) -> Option<(u64, u32)> {
+        let groups = self.groups.iter().map(|(index, group)| (group, log.cursors.at(index)));
+        let firsts = groups.filter(|(_, cursor)| cursor.active).filter_map(|(group, cursor)| {
+            let ahead = from.max(cursor.sequence);
+            let fresh = cursor.segment != NIL && ahead < log.next_sequence();
+            let behind = group.waiting_from(cursor, from);
+            let behind = behind.map(|run| (run.sequence.max(from), run.slot));
+            let first = behind.chain(fresh.then_some((ahead, cursor.segment))).min();
+            let end = first.map_or(cursor.sequence, |(first, _)| first.min(cursor.sequence));
+            group.keys.first_aside(log, segments, from..end).or(first)
+        });
         firsts.min()
     }
 
@@ -123,19 +102,19 @@ impl Queue {
         priority: usize,
         from: u64,
         messages_max: u32,
-        search: &mut Search<'_>,
+        search: &mut Search,
     ) -> Option<FreeRun> {
         let log = self.logs.get(priority)?;
         let (mut at, mut near) = (from, NIL);
         while search.looks > 0 {
-            let (first, known) = self.next_waiting(log, at, search.aside)?;
+            let (first, known) = self.next_waiting(segments, log, at)?;
             if near == NIL || segments[near].first_sequence < segments[known].first_sequence {
                 near = known;
             }
             near = log.find_from(segments, Some(near), first)?;
             let segment = &segments[near];
             at = first.max(segment.first_sequence);
-            let (waiting, until) = self.standing(log, at, search.aside);
+            let (waiting, until) = self.standing(segment, log, at);
             let end = until.min(segment.end());
             let needing = log.cursors.needing(at);
             let (passed, count) =
@@ -153,17 +132,16 @@ impl Queue {
     /// Returns the oldest messages that must be dropped to reduce the queue by `over`. Returns
     /// `None` if too few messages are free.
     pub fn oldest_to_drop(&self, segments: &Segments, over: Wanted) -> Option<Vec<FreeRun>> {
-        let aside = self.aside(|_| true);
         if over.messages == 0 && over.bytes < DROPPED_BYTES {
             // Drop more than necessary, so that most puts find room that an earlier put has made.
             let more = Wanted { bytes: DROPPED_BYTES, ..over };
-            if let Some(plan) = self.plan_drops(segments, more, &aside, true) {
+            if let Some(plan) = self.plan_drops(segments, more, true) {
                 return Some(plan);
             }
         }
-        let plan = self.plan_drops(segments, over, &aside, true);
+        let plan = self.plan_drops(segments, over, true);
         if plan.is_none() && self.logs.counted() < self.logs.live() {
-            return self.plan_drops(segments, over, &aside, false);
+            return self.plan_drops(segments, over, false);
         }
         plan
     }
@@ -172,10 +150,9 @@ impl Queue {
         &self,
         segments: &Segments,
         mut over: Wanted,
-        aside: &Aside,
         spares_replays: bool,
     ) -> Option<Vec<FreeRun>> {
-        let mut search = Search { aside, spares_replays, looks: LOOKS_MAX };
+        let mut search = Search { spares_replays, looks: LOOKS_MAX };
         let mut places = Vec::new();
         let names_blobs = self.logs.blob_bytes() > 0;
         for priority in 0..if self.logs.is_single() { 1 } else { SCHEDULED } {
@@ -244,7 +221,7 @@ fn free_run(
     end: u32,
     waiting: u16,
     needing: u16,
-    search: &Search<'_>,
+    search: &Search,
 ) -> (u32, u32) {
     let done = &segment.done;
     if !done.is_shared() {
@@ -263,24 +240,18 @@ fn free_run(
 }
 
 impl Group {
-    /// Returns messages that a group has waiting although its cursor has passed them. There is up
-    /// to one item for each of returned, delayed and set-aside messages: the first stretch that
-    /// ends after `sequence`, with its length and segment.
+    /// Returns the first run of returned messages that ends after `sequence`, and that of delayed
+    /// ones.
     fn waiting_from(
         &self,
         cursor: &Cursor,
-        index: usize,
         sequence: u64,
-        aside: &Aside,
-    ) -> impl Iterator<Item = (u64, u32, u32)> + use<> {
-        let place = |piece: &Piece| (piece.sequence, piece.count, piece.segment);
-        let returned = cursor.returned_from(sequence).next().map(place);
+    ) -> impl Iterator<Item = FreeRun> + use<> {
         let delayed = self.delayed.as_ref().and_then(|delayed| delayed.from(sequence).next());
-        let delayed = delayed.map(|(piece, _)| place(piece));
-        let aside = aside.from(index, sequence).map(place);
-        // Delayed and set-aside messages can belong to any priority.
-        let kinds = [returned, delayed, aside].into_iter().flatten();
-        kinds.filter(move |(first, ..)| priority_of(*first) == priority_of(sequence))
+        let delayed = delayed.map(|(piece, _)| piece.run());
+        // Delayed messages can belong to any priority.
+        let delayed = delayed.filter(|run| priority_of(run.sequence) == priority_of(sequence));
+        [cursor.returned_runs(sequence).next(), delayed].into_iter().flatten()
     }
 }
 

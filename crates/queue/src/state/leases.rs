@@ -59,7 +59,8 @@ pub(crate) struct Lease {
     pub messages: u32,
     pub unsettled: u32,
     pub(crate) first: Piece,
-    more: Vec<Piece>,
+    /// The further pieces, each with the index of its first message.
+    more: Vec<(u32, Piece)>,
     /// One bit for each message, set when the message is settled. Leases of up to 64 messages use
     /// `settled`, longer ones use `settled_many`.
     pub(crate) settled: u64,
@@ -105,8 +106,10 @@ impl Lease {
     /// ranges must ascend and not overlap.
     pub fn pieces_of(&self, segments: &Segments, claimed: &[(u32, u32)], found: &mut Vec<Piece>) {
         debug_assert!(found.is_empty());
-        let mut pieces = self.pieces();
-        let (mut piece, mut base) = (pieces.next().expect("a lease has a piece"), 0);
+        let Some((start, _)) = claimed.first() else { return };
+        let (before, after) = self.more.split_at(self.more.partition_point(|it| it.0 <= *start));
+        let (mut base, mut piece) = before.last().map_or((0, &self.first), |it| (it.0, &it.1));
+        let mut pieces = after.iter().map(|(_, piece)| piece);
         let mut known = piece.position();
         for (mut first, mut count) in claimed.iter().copied() {
             while count > 0 {
@@ -160,7 +163,7 @@ impl Lease {
     /// segment.
     #[inline]
     pub fn pieces(&self) -> impl Iterator<Item = &Piece> {
-        std::iter::once(&self.first).chain(&self.more)
+        std::iter::once(&self.first).chain(self.more.iter().map(|(_, piece)| piece))
     }
 
     /// Returns the messages in their order, with placeholders for settled ones.
@@ -268,7 +271,7 @@ pub(crate) struct Leases {
     /// The number of leases, and its limit for the shard.
     count: Tally,
     active_max: usize,
-    spare_pieces: Vec<Vec<Piece>>,
+    spare_pieces: Vec<Vec<(u32, Piece)>>,
     spare_bits: Vec<Vec<u64>>,
     /// A consumer whose lease has expired recently. It is stored here until the shard reports it.
     pub late: Option<Late>,
@@ -384,7 +387,11 @@ impl Leases {
         let lease = &mut self.slots[slot];
         if pieces.len() > 1 {
             lease.more = self.spare_pieces.pop().unwrap_or_default();
-            lease.more.extend_from_slice(&pieces[1..]);
+            let mut index = 0;
+            lease.more.extend(pieces.windows(2).map(|pair| {
+                index += pair[0].count;
+                (index, pair[1])
+            }));
         }
         if lease.messages > 64 {
             lease.settled_many = self.spare_bits.pop().unwrap_or_default();

@@ -67,6 +67,8 @@ pub(crate) struct Scratch {
     pub claims: Claims,
     /// The new records that refer to blobs.
     pub blobs: Vec<Naming>,
+    /// The hash of each record's key.
+    hashes: Vec<u64>,
     pub sequences: Vec<u64>,
     pub answer: Vec<Stretch>,
 }
@@ -151,7 +153,11 @@ impl Queue {
             part.count = records.count();
             if priority == SCHEDULED {
                 part.due.extend(records.iter().map(|record| due(&record, now)));
-            } else if records.tags().meets(Tags::KEY | Tags::SESSION | Tags::TIME_TO_LIVE) {
+            } else if !records.tags().meets(Tags::SESSION | Tags::TIME_TO_LIVE) {
+                if keyed && records.tags().meets(Tags::KEY) {
+                    self.note_keys(records, &mut scratch.hashes, part);
+                }
+            } else {
                 for (index, record) in records.iter().enumerate() {
                     self.note_traits(part, index as u32, record, keyed, has_sessions);
                 }
@@ -174,6 +180,17 @@ impl Queue {
         }
     }
 
+    /// Notes the keys of a batch. All are hashed first, so that their lookups overlap.
+    #[inline(never)]
+    fn note_keys(&mut self, records: Records<'_>, hashes: &mut Vec<u64>, part: &mut Part) {
+        let names = &mut self.keys().names;
+        hashes.clear();
+        for record in records.iter() {
+            hashes.push(names.hash_of(record.key()));
+        }
+        part.keys.extend(hashes.iter().map(|hash| names.slot(*hash)));
+    }
+
     /// Notes the time to live of a record. Also notes its session or key, if `sessions` or `keys`
     /// is true.
     fn note_traits(
@@ -187,10 +204,10 @@ impl Queue {
         let traits = record.traits();
         if sessions && record.session().is_some() {
             part.keys.resize(index as usize, NO_KEY);
-            part.keys.push(self.keys().hold_record(&record));
+            part.keys.push(self.keys().slot_of(&record));
         } else if let Some(key) = traits.key.filter(|_| keys) {
             part.keys.resize(index as usize, NO_KEY);
-            part.keys.push(self.keys().hold(key));
+            part.keys.push(self.keys().names.of(Some(key)));
         } else if !part.keys.is_empty() {
             part.keys.push(NO_KEY);
         }

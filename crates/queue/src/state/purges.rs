@@ -4,17 +4,17 @@ use ringway_protocol::QueueId;
 
 use super::ending::Ending;
 use super::queue::Queue;
-use crate::log::cursor::Pieces;
 use crate::log::logs::{SCHEDULED, priority_of};
 use crate::log::piece::Piece;
+use crate::log::ready::Ready;
 use crate::log::segments::Segments;
 
 /// Messages that were taken out of the cursors of their groups, but are not marked as done yet.
 #[derive(Debug, Default)]
 pub(crate) struct Going {
     /// Messages that the cursors had passed. Each entry has the group, whether the messages keep
-    /// their keys busy, and the pieces by sequence.
-    pub seen: Vec<(usize, bool, Pieces)>,
+    /// their keys busy, and the messages.
+    pub seen: Vec<(usize, bool, Ready)>,
     /// Messages that were new to their groups. Each entry has the group, and the sequence at which
     /// the log ended.
     unseen: Vec<(usize, u64)>,
@@ -43,7 +43,7 @@ impl Queue {
         }
         self.rare().purging += messages;
         if self.groups.at(group).keys.count > 0 {
-            let mut aside = Pieces::default();
+            let mut aside = Ready::default();
             self.groups.at_mut(group).keys.drain(|piece| aside.insert(piece));
             going.seen.push((group, false, aside));
         }

@@ -5,23 +5,22 @@ use ringway_protocol::reply::{DELIVERY_BYTES, RUN_BYTES};
 use ringway_protocol::request::Take;
 
 use crate::clock::Now;
-use crate::limits::{RUNS_PER_TAKE_MAX, TAKE_BYTES_DEFAULT};
+use crate::limits::TAKE_BYTES_DEFAULT;
 use crate::log::Log;
 use crate::log::piece::{Budget, Piece, short_ms};
 use crate::log::segments::Segments;
-
-/// Bytes of records that fit a delivery with the maximum number of runs.
-const RECORD_BYTES_MAX: usize = FRAME_BYTES_MAX - DELIVERY_BYTES - RUNS_PER_TAKE_MAX * RUN_BYTES;
 
 /// Returns the maximum number of messages and bytes for a take. The caller must have checked the
 /// take's parameters.
 #[inline]
 pub(crate) fn limits(take: &Take, messages_max: u32) -> Budget {
+    let messages_max = messages_max.min(TAKE_MESSAGES_MAX);
     let bytes_max = match take.bytes_max as usize {
         0 => TAKE_BYTES_DEFAULT,
-        bytes_max => bytes_max.min(RECORD_BYTES_MAX),
+        // Each message can be a run of its own.
+        most => most.min(FRAME_BYTES_MAX - DELIVERY_BYTES - messages_max as usize * RUN_BYTES),
     };
-    Budget { messages_max: messages_max.min(TAKE_MESSAGES_MAX), bytes_max: bytes_max as u32 }
+    Budget { messages_max, bytes_max: bytes_max as u32 }
 }
 
 /// The messages selected for a take. One value is reused for many takes.
@@ -87,7 +86,7 @@ impl Selection {
 
     #[inline]
     pub(crate) fn wants_more(&self, Budget { messages_max, .. }: Budget) -> bool {
-        self.count < messages_max && self.pieces.len() < RUNS_PER_TAKE_MAX && !self.is_cold
+        self.count < messages_max && !self.is_cold
     }
 
     /// Returns the unused part of the limits.

@@ -119,6 +119,11 @@ impl Steps {
         self.resent_until_ns = now.ns + RESENT_NS;
     }
 
+    #[inline]
+    pub fn has_none_withdrawn(&self) -> bool {
+        self.withdrawn.is_empty()
+    }
+
     /// Returns true if one of these messages was withdrawn.
     #[inline]
     pub fn has_withdrawn(&self, queue: QueueId, piece: &Piece) -> bool {

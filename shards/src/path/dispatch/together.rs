@@ -1,5 +1,6 @@
 //! Dispatches requests about one message each that have arrived together. Puts, equal takes or
-//! acknowledgements for one queue form a series, also on their way to another shard.
+//! acknowledgements for one queue form a series, also on their way to another shard. A series can
+//! have a single request, so traffic to many queues takes the same short path.
 //!
 //! Most of the time of such a request is spent on checks and counters that the next one would
 //! repeat. Requests are combined only if each of them would succeed at once, so clients see no
@@ -24,7 +25,7 @@ impl<'a> Single<'a> {
     /// Returns the request at the front of `bytes`, if it is complete and of this sort.
     #[inline(always)]
     pub fn first(bytes: &'a [u8]) -> Option<Self> {
-        let (kind, queue, length) = if let Some((put, rest)) = SinglePut::split(bytes) {
+        let (kind, queue, length) = if let Some((put, rest)) = SinglePut::split_any(bytes) {
             (Kind::Put, put.queue, bytes.len() - rest.len())
         } else if let Some(take) = SingleTake::first(bytes) {
             (Kind::Take, QueueId(u64::from_le_bytes(*take.body.first_chunk()?)), SingleTake::BYTES)
@@ -41,7 +42,7 @@ impl<'a> Single<'a> {
             return None;
         }
         match self.kind {
-            Kind::Put => SinglePut::split(bytes).map(|(_, rest)| bytes.len() - rest.len()),
+            Kind::Put => SinglePut::split_any(bytes).map(|(_, rest)| bytes.len() - rest.len()),
             Kind::Take => (SingleTake::first(bytes)?.body == self.frame.last_chunk()?)
                 .then_some(SingleTake::BYTES),
             _ => SingleAck::first(bytes).map(|_| SingleAck::BYTES),
@@ -70,10 +71,8 @@ impl<S> Dispatcher<'_, S> {
         let Some(first) = Single::first(bytes) else { return 0 };
         if self.handoffs.shards() > 1 && self.other_shard(first.queue).is_some() {
             self.forward_singles((connection, peer), bytes)
-        } else if first.continued_by(&bytes[first.frame.len()..]).is_some() {
-            self.serve_series((connection, peer), &first, bytes)
         } else {
-            0
+            self.serve_singles((connection, peer), bytes)
         }
     }
 
@@ -85,27 +84,40 @@ impl<S> Dispatcher<'_, S> {
         shard.filter(|shard| *shard != self.performer.shard)
     }
 
+    /// Serves one series after the other, until a request needs the usual path.
     #[inline(never)]
-    fn serve_series(
+    fn serve_singles(
         &mut self,
         (connection, peer): (&mut Connection<S>, u64),
-        first: &Single<'_>,
         bytes: &[u8],
     ) -> usize {
-        let is_valid = self.performer.stores.partitions().has(first.queue.partition())
-            && first.promise().is_some();
-        if !is_valid || !is_unhindered(connection) || !self.is_admitted(connection, first) {
+        if !is_unhindered(connection) {
             return 0;
         }
-        let header = Header::decode(bytes.first_chunk().expect("a series begins with a frame"));
-        let (origin, out) = (self.asker(connection, peer, header).origin, &mut connection.outbox);
-        let series = (first.kind, first.queue);
-        let (count, consumed) = self.performer.perform_series(origin, series, bytes, out);
-        if count > 0 {
+        let header = Header::decode(bytes.first_chunk().expect("the caller has found a frame"));
+        let (origin, mut rest) = (self.asker(connection, peer, header).origin, bytes);
+        let (partitions, here) = (self.performer.stores.partitions(), self.performer.shard);
+        while let Some(first) = Single::first(rest)
+            && partitions.has(first.queue.partition())
+            && partitions.shard_of(first.queue) == here
+            && connection.must_wait().is_none()
+            && self.is_admitted(connection, &first)
+        {
+            let is_alone = first.continued_by(&rest[first.frame.len()..]).is_none();
+            let (series, frames) =
+                ((first.kind, first.queue), if is_alone { first.frame } else { rest });
+            let (count, consumed) =
+                self.performer.perform_series(origin, series, frames, &mut connection.outbox);
+            if count == 0 {
+                break;
+            }
             connection.frames += count;
+            rest = &rest[consumed..];
+        }
+        if rest.len() < bytes.len() {
             connection.time(header, self.performer.now);
         }
-        consumed
+        bytes.len() - rest.len()
     }
 
     /// Passes requests to their shards like [`Dispatcher::forward`], until one has to wait or stays
@@ -124,7 +136,12 @@ impl<S> Dispatcher<'_, S> {
         let header = Header::decode(bytes.first_chunk().expect("the caller has found a frame"));
         connection.time(header, self.performer.now);
         let (mut rest, before) = (bytes, connection.elsewhere);
+        // This shard decides where a user's message may be answered.
+        let has_users = self.performer.gate.has_users();
+        let stays =
+            |bytes| has_users && SinglePut::split_any(bytes).is_some_and(|it| it.0.has_caller());
         while let Some(first) = Single::first(rest)
+            && !stays(rest)
             && let Some(shard) = self.other_shard(first.queue)
             && let Some(promise) = first.promise()
             && self.is_admitted(connection, &first)
@@ -133,6 +150,7 @@ impl<S> Dispatcher<'_, S> {
         {
             let (mut count, mut length) = (1, first.frame.len());
             while let Some(more) = first.continued_by(&rest[length..])
+                && !stays(&rest[length..])
                 && length + more <= SERIES_BYTES_MAX as usize
                 && self.handoffs.local().contains(&shard)
                 && reserve(connection, promise)

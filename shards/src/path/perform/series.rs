@@ -1,19 +1,21 @@
 //! Carries out a series of requests about one message each as a batch, and answers each of them.
 
-use ringway_protocol::reply::{self, Settlement};
+use ringway_protocol::reply::{self, PutOutcome, PutRun, Receipt, Settlement};
 use ringway_protocol::request::{PUT_PREFIX_BYTES, Put, SingleAck, SinglePut, SingleTake};
-use ringway_protocol::{Kind, QueueId, Records};
+use ringway_protocol::{Kind, QueueId, Records, Tags};
 
 use super::Performer;
+use super::owners::owned;
 use crate::limits::{SERIES_BYTES_MAX, SERIES_RECORD_BYTES_MAX};
-use crate::origin::{Interface, Origin};
-use crate::queue::Wanted;
+use crate::origin::{Identity, Origin};
+use crate::queue::Stored;
 use crate::shedding::Shed;
 use crate::world::Outgoing;
 
 impl Performer {
     /// Carries out the requests of this kind and queue at the front of `bytes`, as far as they
     /// succeed at once. Returns their number and their bytes.
+    #[inline]
     pub(crate) fn perform_series(
         &mut self,
         origin: Origin,
@@ -22,7 +24,7 @@ impl Performer {
         out: &mut Outgoing,
     ) -> (u64, usize) {
         let (count, frame_bytes) = match kind {
-            Kind::Put => return self.put_series(origin, queue, bytes, out),
+            Kind::Put => return self.put_series(origin.identity, bytes, &mut out.bytes),
             _ if self.traces.as_ref().is_some_and(|traces| !traces.is_empty()) => return (0, 0),
             Kind::Take => (self.take_series(origin, bytes, &mut out.bytes), SingleTake::BYTES),
             _ => (self.ack_series(queue, bytes, &mut out.bytes), SingleAck::BYTES),
@@ -34,11 +36,11 @@ impl Performer {
 
     fn take_series(&mut self, origin: Origin, bytes: &[u8], out: &mut Vec<u8>) -> u32 {
         let first = SingleTake::first(bytes).expect("the series begins with it");
-        let take = first.decode().expect("it was checked");
+        let Some(take) = first.decode() else { return 0 };
         let frames = bytes.chunks_exact(SingleTake::BYTES).map_while(SingleTake::first);
         let ids = frames.take_while(|next| next.body == first.body).map(|next| next.ids);
-        let deliver = |ids, lease, message: (u64, &[u8])| {
-            reply::single_delivery(out, ids, lease, message);
+        let deliver = |ids, lease, message: (u64, u32, &[u8])| {
+            reply::single_message(out, ids, lease, message);
         };
         let count = self.stores.of(take.queue).take_each((&take, origin), ids, self.now, deliver);
         self.stats().takes.add(count.into());
@@ -55,58 +57,124 @@ impl Performer {
         count
     }
 
-    fn put_series(
+    fn put_series(&mut self, sender: Identity, bytes: &[u8], out: &mut Vec<u8>) -> (u64, usize) {
+        let (first, rest) = SinglePut::split_any(bytes).expect("the series begins with it");
+        if !rest.is_empty() {
+            return self.put_gathered(sender, first.queue, bytes, out);
+        }
+        // A put that arrives alone pays for the rates of its user on the usual path.
+        let is_stored = !self.gate.has_users()
+            && self.put_as_batch(sender, (first.queue, first.record), &[first.ids], out);
+        if is_stored { (1, bytes.len()) } else { (0, 0) }
+    }
+
+    #[inline(never)]
+    fn put_gathered(
         &mut self,
-        Origin { identity, .. }: Origin,
+        sender: Identity,
         queue: QueueId,
         bytes: &[u8],
-        out: &mut Outgoing,
+        out: &mut Vec<u8>,
     ) -> (u64, usize) {
-        let Some(room) = self.room_in(queue) else { return (0, 0) };
-        let [paid_messages, paid_bytes] = self.gate.advance(identity.user);
+        if let Some(left) = self.gathered.refused.checked_sub(1) {
+            self.gathered.refused = left;
+            return (0, 0);
+        }
+        let Some(room) = self.stores.get(queue).room(queue) else { return (0, 0) };
+        let [paid_messages, paid_bytes] = self.gate.advance(sender.user);
         let messages_max = room.messages.min(paid_messages);
         let bytes_max = room.bytes.min(paid_bytes).min(SERIES_BYTES_MAX.into());
-        let (gathered, mut rest) = (&mut self.gathered, bytes);
-        gathered.clear();
-        while let Some((put, after)) = SinglePut::split(rest)
+        let (mut gathered, mut rest) = (std::mem::take(&mut self.gathered), bytes);
+        let has_users = self.gate.has_users();
+        while let Some((put, after)) = SinglePut::split_any(rest)
             && put.queue == queue
             && put.record.len() <= SERIES_RECORD_BYTES_MAX as usize
             && gathered.count() < messages_max
             && gathered.body_bytes() + (PUT_PREFIX_BYTES + put.record.len()) as u64 <= bytes_max
+            && !(has_users && put.has_caller())
         {
-            gathered.add(put);
+            gathered.records.extend_from_slice(put.record);
+            gathered.ids.push(put.ids);
             rest = after;
         }
-        let (count, body_bytes) = (gathered.count(), gathered.body_bytes());
-        if count > 0 {
-            let paid = self.gate.pay(identity.user, count as u32, body_bytes as usize);
+        let mut done = (gathered.count(), bytes.len() - rest.len());
+        if done.0 > 0 && self.put_as_batch(sender, (queue, &gathered.records), &gathered.ids, out) {
+            let paid = self.gate.pay(sender.user, done.0 as u32, gathered.body_bytes() as usize);
             paid.expect("the shard has counted them in advance");
-            self.put_gathered(queue, identity.interface, out);
-            self.last_put = (queue, self.last_put.1 + body_bytes as usize);
+        } else {
+            (gathered.refused, done) = (done.0, (0, 0));
         }
-        (count, bytes.len() - rest.len())
+        gathered.records.clear();
+        gathered.ids.clear();
+        self.gathered = gathered;
+        done
     }
 
-    /// Returns how many messages without attributes a queue of this shard would certainly store
-    /// now, or `None` if each put has to be checked.
-    pub fn room_in(&self, queue: QueueId) -> Option<Wanted> {
-        let refuses = self.draining || self.shed != Shed::Nothing || self.not_stored.is_some();
-        self.stores.get(queue).room(queue).filter(|_| !refuses)
+    /// Stores one record for each request, and writes a receipt for each. Returns false and does
+    /// nothing unless all succeed at once.
+    #[inline(always)]
+    fn put_as_batch(
+        &mut self,
+        sender: Identity,
+        (queue, records): (QueueId, &[u8]),
+        requests: &[(u32, u32)],
+        out: &mut Vec<u8>,
+    ) -> bool {
+        let Ok(records) = Records::parse(records, requests.len() as u32) else { return false };
+        // The check of a put counts what is refused while memory is short.
+        if records.check_put().is_err()
+            || records.tags().meets(Tags::BLOB)
+            || self.shed != Shed::Nothing
+        {
+            return false;
+        }
+        let put = Put::new(queue, records);
+        let is_stored = match self.check_put(sender.user, &put) {
+            Ok(None) => self.try_put(&put),
+            Ok(Some(records)) => owned(&put, &records).is_ok_and(|put| self.try_put(&put)),
+            Err(_) => false,
+        };
+        if is_stored {
+            self.needs_no_commit &= !self.stores.get(queue).is_recorded(queue);
+            self.stats().requests.add(sender.interface, requests.len() as u64);
+            write_receipts(&self.stored, requests, out);
+        }
+        is_stored
     }
 
-    /// Stores the gathered puts, which must be within [`Performer::room_in`], and writes a receipt
-    /// for each.
-    pub fn put_gathered(&mut self, queue: QueueId, interface: Interface, out: &mut Outgoing) {
-        let Self { gathered, stores, stored, .. } = self;
-        let (count, store) = (gathered.count(), stores.of(queue));
-        let records = Records::parse(&gathered.records, count as u32).expect("each was checked");
-        store.put_at_once(&Put::new(queue, records), self.now, stored).expect("there is room");
-        self.needs_no_commit &= !store.is_recorded(queue);
-        for (ids, sequence) in gathered.ids.iter().zip(stored.first_sequence()..) {
-            reply::put(&mut out.bytes, *ids, sequence, 1, stored.level());
+    #[inline(always)]
+    fn try_put(&mut self, put: &Put<'_>) -> bool {
+        let is_stored = self.stores.of(put.queue).try_put(put, self.now, &mut self.stored);
+        if is_stored {
+            self.last_put = (put.queue, self.last_put.1 + put.records.as_bytes().len());
+            self.note_put(put);
         }
-        self.stats().requests.add(interface, count);
-        self.stats().puts.add(count);
+        is_stored
+    }
+}
+
+/// Writes the receipt that each message of a batch would have got alone.
+#[inline(always)]
+fn write_receipts(stored: &Stored, requests: &[(u32, u32)], out: &mut Vec<u8>) {
+    let level = stored.level();
+    if stored.is_plain() {
+        let each = requests.iter().zip(stored.first_sequence()..);
+        return each.for_each(|(ids, sequence)| reply::put(out, *ids, sequence, 1, level));
+    }
+    let mut requests = requests.iter().copied();
+    for PutRun { first_sequence: first, count, outcome } in stored.runs() {
+        for (first_sequence, ids) in (first..first + u64::from(count)).zip(&mut requests) {
+            match outcome {
+                PutOutcome::Stored => reply::put(out, ids, first_sequence, 1, level),
+                PutOutcome::Duplicate => {
+                    reply::receipt(out, ids, &Receipt::plain(first_sequence, 1, level, true));
+                }
+                PutOutcome::Scheduled => {
+                    let run = [PutRun { first_sequence, count: 1, outcome }.to_bytes()];
+                    reply::receipt(out, ids, &Receipt::of_runs(level, &run));
+                }
+            }
+        }
     }
 }
 
@@ -116,31 +184,20 @@ pub struct Gathered {
     records: Vec<u8>,
     /// The stream and the number of each request.
     ids: Vec<(u32, u32)>,
+    /// So many puts were refused together, and are yet to be tried one by one.
+    refused: u64,
 }
 
 impl Gathered {
-    /// Removes all puts.
-    pub fn clear(&mut self) {
-        self.records.clear();
-        self.ids.clear();
-    }
-
-    /// Adds the next put.
-    #[inline]
-    pub fn add(&mut self, put: SinglePut<'_>) {
-        self.records.extend_from_slice(put.record);
-        self.ids.push(put.ids);
-    }
-
     /// Returns the number of puts.
     #[inline]
-    pub fn count(&self) -> u64 {
+    fn count(&self) -> u64 {
         self.ids.len() as u64
     }
 
     /// Returns the total size of the bodies of their frames, in bytes.
     #[inline]
-    pub fn body_bytes(&self) -> u64 {
+    fn body_bytes(&self) -> u64 {
         (self.records.len() + PUT_PREFIX_BYTES * self.ids.len()) as u64
     }
 }

@@ -5,7 +5,7 @@ use ringway_protocol::request::{GroupFlags, Start, Subscribe};
 use ringway_protocol::{Attribute, GroupId, LeaseId, QueueId, QueueOptions};
 use ringway_shards::limits::{
     COMING_BACK_PER_CALL_MAX, DEAD_LETTERS_PER_CALL_MAX, DUE_PER_CALL_MAX, ENDINGS_PER_CALL_MAX,
-    RUNS_PER_TAKE_MAX, TIMERS_PER_CALL_MAX,
+    TIMERS_PER_CALL_MAX,
 };
 use ringway_shards::origin::Origin;
 use ringway_shards::queue::{Stored, Taken};
@@ -99,14 +99,14 @@ fn messages_that_are_due_together_become_ready_over_several_turns() {
 }
 
 #[test]
-fn a_take_that_finds_many_gaps_between_messages_returns_early() {
+fn a_take_gathers_all_that_it_asks_for_however_scattered() {
     let mut stage = Stage::new();
     let (queue, leases) = leased(&mut stage, QueueOptions::default(), &[1_000]);
     let every_second = |from: u32| (from..1_000).step_by(2).map(|index| (index, 1));
     stage.ack(queue, leases[0], &every_second(0).collect::<Vec<_>>());
     stage.nack_with(queue, leases[0], &every_second(1).collect::<Vec<_>>(), 0);
     assert_eq!(stage.figure(queue, "ready"), 500);
-    assert_eq!(stage.take(queue, 1_000).1.len(), RUNS_PER_TAKE_MAX);
+    assert_eq!(stage.take(queue, 1_000).1.len(), 500);
 }
 
 #[test]

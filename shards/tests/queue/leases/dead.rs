@@ -167,26 +167,17 @@ fn an_expired_message_of_a_blocked_key_becomes_a_dead_letter_later() {
     stage.put_with(queue, &[("k2", &[key, Attribute::TimeToLiveMs(50)]), ("k3", &[key])]);
     stage.now.ns += 60_000_000;
     assert_eq!(stage.payloads(queue, 9), [""; 0]);
-    assert_eq!(stage.figures(queue, ["dead_letters_refused", "blocked"]), [1, 2]);
+    assert_eq!(stage.figures(queue, ["dead_letters_refused", "blocked", "expired"]), [1, 1, 1]);
     stage.ack(queue, lease, &[(0, 2)]);
     let (lease, taken) = stage.take(queue, 9);
-    assert_eq!(
-        taken[0].payload, "k3",
-        "an expired message is not delivered, and blocks no other one"
-    );
+    assert_eq!(taken[0].payload, "k3", "an expired message blocks no other one");
     stage.ack(queue, lease, &[(0, 1)]);
-    assert_eq!(
-        stage.payloads(queue, 9),
-        [""; 0],
-        "the dead letter is refused again, and its message blocks the key"
-    );
     stage.put_with(queue, &[("k4", &[key])]);
-    assert_eq!(stage.payloads(queue, 9), [""; 0]);
-    assert_eq!(stage.figures(queue, ["delayed", "blocked", "ready"]), [1, 1, 0]);
+    assert_eq!(stage.payloads(queue, 9), ["k4"]);
+    assert_eq!(stage.figures(queue, ["delayed", "blocked", "ready"]), [1, 0, 0]);
     stage.store.delete(dead).expect("it is there");
     stage.advance(1_010);
-    assert_eq!(stage.payloads(queue, 9), ["k4"]);
-    assert_eq!(stage.figures(queue, ["dead_lettered", "messages"]), [1, 1]);
+    assert_eq!(stage.figures(queue, ["dead_lettered", "delayed"]), [1, 0]);
 }
 
 #[test]

@@ -40,6 +40,11 @@ pub fn write(text: &mut String, queues: &[(&str, &Summary)]) {
             add(text, format_args!("{name}{{queue=\"{queue}\",target=\"{target}\"}} 1\n"));
         }
     }
+    let name = "ringway_queue_pending_dead_letters";
+    describe(text, name, "gauge", "Messages that have failed for good, and wait for room.");
+    for (queue, summary) in queues.iter().filter(|(_, summary)| summary.pending_letters > 0) {
+        add(text, format_args!("{name}{{queue=\"{queue}\"}} {}\n", summary.pending_letters));
+    }
     for (name, help, value) in OF_SCHEDULES {
         describe(text, name, if name.ends_with("_total") { "counter" } else { "gauge" }, help);
         for (queue, summary) in queues.iter().filter(|(_, summary)| summary.schedules > 0) {

@@ -12,7 +12,7 @@ use ringway_protocol::request::{HeaderFilter, Take};
 use ringway_protocol::{GroupId, QueueId, Record, Rejection, record};
 
 use crate::clock::Now;
-use crate::limits::{MOVES_LOOKED_AT_MAX, RUNS_PER_TAKE_MAX};
+use crate::limits::MOVES_LOOKED_AT_MAX;
 use crate::log::cache::COLD;
 use crate::log::changes::Change;
 use crate::log::dead_letter::{Death, deaths};
@@ -29,6 +29,8 @@ use crate::store::Store;
 const MOVE_LEASE_MS: u32 = 60_000;
 /// A portion ends with the message that reaches so many bytes, counting those of blobs.
 const PORTION_BYTES: u64 = 256 << 10;
+/// It has at most so many runs, because the plan of a move names each of them.
+const PORTION_RUNS: usize = 64;
 
 impl Store {
     /// Returns the sequences that a queue has now.
@@ -126,7 +128,7 @@ impl Walk<'_> {
     fn is_full(&self) -> bool {
         self.count >= self.portion.limit
             || self.bytes >= PORTION_BYTES
-            || self.pieces.len() >= RUNS_PER_TAKE_MAX
+            || self.pieces.len() >= PORTION_RUNS
             || self.steps >= MOVES_LOOKED_AT_MAX
     }
 
@@ -189,9 +191,9 @@ impl Walk<'_> {
                 self.portion.has_missed = true;
                 if !may_pass && self.portion.filter.job.is_none() {
                     let key = segments[one.segment].key_of(one.sequence);
-                    let keys = &mut queue.groups.at_mut(self.group).keys;
+                    let keys = &queue.groups.at(self.group).keys;
                     self.portion.held_back +=
-                        u64::from(keys.find_aside(key, one.sequence).is_some());
+                        u64::from(keys.aside_with(key, one.sequence).is_some());
                 }
                 if let Some(key) = key.filter(|_| self.is_in_flight(queue, segments, one)) {
                     self.portion.held.insert(key);

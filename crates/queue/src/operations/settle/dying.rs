@@ -10,7 +10,7 @@
 
 use ringway_protocol::record::REPEATS;
 use ringway_protocol::request::Put;
-use ringway_protocol::{Code, FullPolicy, QueueId, QueueOptions, Records, Rejection, record};
+use ringway_protocol::{FullPolicy, QueueId, QueueOptions, Records, Rejection, record};
 
 use super::returning::REFUSED_MS;
 use crate::clock::{Now, deadline_ns};
@@ -37,8 +37,7 @@ impl Store {
     /// Turns messages of a group into dead letters, one by one. They must be neither leased nor
     /// ready. `claimed` tells whether they keep their keys busy.
     ///
-    /// Messages over the limits of this turn or of the disk follow later. An expired one that is
-    /// refused and is no job returns to its group, where a later check finds it.
+    /// Messages over the limits of this turn or of the disk follow later.
     #[cold]
     pub(crate) fn dead_letter(
         &mut self,
@@ -53,8 +52,7 @@ impl Store {
             return self.offer_steps(holder, piece, now);
         }
         while piece.count > 0 {
-            let may_pend = reason != Reason::Expired || self.expires_without_room(slot);
-            if may_pend && self.must_be_pending(holder) {
+            if self.must_be_pending(holder) {
                 return self.keep_all_pending(holder, piece, reason, claimed, now);
             }
             if self.dead_letters_left == 0
@@ -74,7 +72,7 @@ impl Store {
             let key = (self.catalog.at(slot).id, group, message.sequence);
             let told = self.callers.told.remove(&key);
             match self.send_dead_letters(slot, &[group], &message, reason, told.as_ref(), now) {
-                Err(_) if reason != Reason::Expired || may_pend && self.has_id(&message) => {
+                Err(_) => {
                     self.callers.told.extend(told.map(|error| (key, error)));
                     self.keep_pending(holder, message, reason, claimed, now);
                 }
@@ -83,13 +81,6 @@ impl Store {
                     self.end(holder, &message, claimed, Ending::Withdrawn);
                 }
                 Ok(()) => self.finish(holder, &message, claimed),
-                Err(why) if why.code == Code::TooLarge || self.has_callers_or_ids(&rest) => {
-                    self.try_again(holder, message, claimed, now);
-                }
-                Err(why) => {
-                    self.count_refused(slot, &[group], rest.count, why);
-                    return self.try_again(holder, piece, claimed, now);
-                }
             }
             piece = rest;
         }
@@ -97,14 +88,6 @@ impl Store {
 
     pub(crate) fn has_id(&self, one: &Piece) -> bool {
         self.segments.traits_of(one).id().is_some()
-    }
-
-    fn has_callers_or_ids(&self, piece: &Piece) -> bool {
-        let mut has_any = false;
-        self.segments[piece.segment].for_each_traits(*piece, |_, traits| {
-            has_any |= traits.id().is_some() || Caller::of(&traits).is_some();
-        });
-        has_any
     }
 
     /// Returns false if a message that has failed for good waits until its caller has been told, or
@@ -150,7 +133,7 @@ impl Store {
         now: Now,
     ) -> Result<(), Rejection> {
         if self.is_too_full(slot, groups.len() as u64) {
-            self.count_refused(slot, groups, 1, FULL);
+            self.count_refused(slot, groups);
             return Err(FULL);
         }
         let mut dead_letters = std::mem::take(&mut self.dead_letter);
@@ -206,19 +189,15 @@ impl Store {
         })
     }
 
-    /// Counts messages as refused without writing their dead letters, because the refusal `why`
-    /// would apply to them as well.
-    fn count_refused(&mut self, slot: u32, groups: &[usize], messages: u32, why: Rejection) {
-        let dead_letters = u64::from(messages) * groups.len() as u64;
-        if matches!(why.code, Code::QueueFull | Code::TooLarge)
-            && let Some(id) = self.catalog.at(slot).dead_letters
+    /// Counts the letters of a message as refused by a full queue, without writing them.
+    fn count_refused(&mut self, slot: u32, groups: &[usize]) {
+        if let Some(id) = self.catalog.at(slot).dead_letters
             && let Ok(queue) = self.catalog.get_mut(id)
         {
-            queue.counters.refused += dead_letters;
+            queue.counters.refused += groups.len() as u64;
         }
         for group in groups {
-            let group = self.catalog.at_mut(slot).groups.at_mut(*group);
-            group.counters.dead_letters_refused += u64::from(messages);
+            self.catalog.at_mut(slot).groups.at_mut(*group).counters.dead_letters_refused += 1;
         }
     }
 

@@ -7,8 +7,11 @@ use ringway_protocol::Code;
 
 use super::returning::{LOADED_MS, NO_ROOM_MS, PUT_OFF_MS, REFUSED_MS};
 use crate::clock::{Now, deadline_ns};
+use crate::limits::STORED_ERRORS_MAX;
+use crate::log::changes::Change;
 use crate::log::changes::job::PENDING;
-use crate::log::dead_letter::Reason;
+use crate::log::dead_letter::{LastError, Reason};
+use crate::log::notices::Condemned;
 use crate::log::piece::Piece;
 use crate::log::segments::Segments;
 use crate::state::delayed::PENDING_NS;
@@ -32,8 +35,8 @@ impl Store {
             && self.segments.changes.allow_owners()
     }
 
-    /// Returns true if the letters of a queue's expired messages can be pending too, so that their
-    /// jobs end in time. In other queues they keep their places.
+    /// Returns true if expired jobs of a queue end in time although their letters have no room.
+    /// Other messages with their own time to live keep their places until a take reaches them.
     pub(crate) fn expires_without_room(&self, slot: u32) -> bool {
         self.catalog.at(slot).known_jobs().is_some() && self.segments.changes.allow_owners()
     }
@@ -77,7 +80,10 @@ impl Store {
         let later_ns = deadline_ns(now.ns, REFUSED_MS);
         if !self.segments.changes.allow_owners() {
             // An earlier version may lead later, which would wait for the time that never comes.
-            return self.delay_dead_letter(holder, piece, reason, later_ns);
+            return match reason {
+                Reason::Expired => self.keep_back(holder, piece, claimed, later_ns),
+                _ => self.delay_dead_letter(holder, piece, reason, later_ns),
+            };
         }
         let (queue, mut rest) = (self.catalog.at_mut(holder.slot), piece);
         queue.free_keys(&self.segments, holder.group, &piece, claimed);
@@ -104,6 +110,40 @@ impl Store {
             }
         }
         self.delay_dead_letter(holder, piece, reason, PENDING_NS);
+        let (id, changes) = (self.catalog.at(holder.slot).id, &mut self.segments.changes);
+        if self.callers.told.len() <= STORED_ERRORS_MAX && changes.journal.has_room() {
+            let messages = (id, holder.group, piece.sequence)..(id, holder.group, piece.end());
+            for change in self.callers.told.range(messages).filter_map(explained) {
+                changes.record(|| change);
+            }
+        }
+    }
+
+    /// Returns the changes that restore the errors of a group's pending letters.
+    pub(crate) fn explanations<'a>(
+        &'a self,
+        queue: &'a Queue,
+        group: usize,
+    ) -> impl Iterator<Item = Change<'a>> {
+        let errors = self.callers.told.range((queue.id, group, 0)..=(queue.id, group, u64::MAX));
+        let errors = errors.filter(move |(it, _)| queue.groups.at(group).is_pending(it.2));
+        errors.filter_map(explained).take(STORED_ERRORS_MAX)
+    }
+
+    /// Applies an `Explained`.
+    pub(crate) fn explain_again(&mut self, message: Condemned, error: LastError) {
+        self.callers.told.insert(message, error);
+        if self.callers.told.len().is_multiple_of(2 * STORED_ERRORS_MAX) {
+            self.forget_stale_errors();
+        }
+    }
+
+    /// Forgets the errors of messages whose letters are no longer pending, in a store that follows.
+    pub(crate) fn forget_stale_errors(&mut self) {
+        self.callers.told.retain(|(id, group, sequence), _| {
+            let group = self.catalog.get(*id).ok().and_then(|queue| queue.groups.get(*group));
+            group.is_some_and(|group| group.is_pending(*sequence))
+        });
     }
 
     /// Sends the pending letters of a group in their order, until one is refused. Subtracts their
@@ -160,7 +200,19 @@ impl Store {
     }
 }
 
+/// Returns the change that stores an error, unless the error is empty.
+fn explained<'a>((message, last): (&Condemned, &'a LastError)) -> Option<Change<'a>> {
+    let (queue, group, sequence) = (message.0.slot() as u32, message.1 as u16, message.2);
+    let (error, traceback) = (last.sentence(), last.traceback());
+    (!error.is_empty()).then_some(Change::Explained { queue, group, sequence, error, traceback })
+}
+
 impl Queue {
+    /// Returns the number of pending letters in all groups.
+    pub(crate) fn pending_letters(&self) -> u64 {
+        self.groups.iter().filter_map(|(_, it)| it.delayed.as_deref()).map(|it| it.pending).sum()
+    }
+
     /// Lets the next messages of their keys pass these messages.
     fn free_keys(&mut self, segments: &Segments, group: usize, piece: &Piece, claimed: bool) {
         if self.keys.is_none() {

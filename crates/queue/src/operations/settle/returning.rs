@@ -154,20 +154,6 @@ impl Store {
         });
     }
 
-    /// Schedules another attempt for expired messages whose dead letters were refused. They must be
-    /// neither leased nor ready. `claimed` tells whether they keep their keys busy.
-    #[cold]
-    pub(crate) fn try_again(
-        &mut self,
-        GroupSlot { slot, group }: GroupSlot,
-        piece: Piece,
-        claimed: bool,
-        now: Now,
-    ) {
-        let delay_ms = self.back_off_ms(slot, piece.deliveries).max(REFUSED_MS);
-        self.keep_back(GroupSlot { slot, group }, piece, claimed, deadline_ns(now.ns, delay_ms));
-    }
-
     /// Postpones dead letters because this turn has reached its limit, or until their records are
     /// loaded or the log has room.
     #[cold]

@@ -99,7 +99,7 @@ impl Queue {
     /// has waited longest.
     fn next_first(&self, segments: &Segments, group: usize) -> Option<Piece> {
         let (cursor, keys) = (self.logs.first.cursors.at(group), &self.groups.at(group).keys);
-        let after = |from| cursor.ready_within(segments, from..u64::MAX, 1);
+        let after = |from| cursor.ready.first_within(segments, from..u64::MAX, 1);
         let ready = std::iter::successors(after(0), |one| after(one.end())).take(RECENT_KEYS + 1);
         ready.min_by_key(|one| keys.recency(segments[one.segment].key_of(one.sequence)))
     }

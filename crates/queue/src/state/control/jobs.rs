@@ -229,6 +229,11 @@ impl Jobs {
         self.slots.is_empty()
     }
 
+    #[inline]
+    pub fn are_any_unfinished(&self) -> bool {
+        self.slots.len() > self.finished_count
+    }
+
     /// Describes a job, without the facts that only the message of an unfinished one tells.
     pub fn describe(&self, id: &str, job: &Job, label: Label<'_>) -> LabelledJob {
         let Job { state, attempts, put_ms, .. } = *job;

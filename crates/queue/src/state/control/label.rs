@@ -22,9 +22,8 @@ impl<'a> Label<'a> {
     pub fn of(record: &Record<'a>) -> Self {
         let cut = |text: Option<&'a [u8]>| text.map_or(&[][..], |it| &it[..it.len().min(255)]);
         let task = record.header(TASK).or_else(|| task_in(record.payload));
-        let [id, tenant, task, owner] =
-            [record.id(), record.tenant(), task, record.header(OWNER)].map(cut);
-        Self { id, tenant, task, owner }
+        let (id, tenant) = (cut(record.id()), cut(record.tenant()));
+        Self { id, tenant, task: cut(task), owner: cut(record.header(OWNER)) }
     }
 
     /// Reads the labels at the front of some bytes, and returns the rest as well.

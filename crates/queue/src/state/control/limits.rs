@@ -9,8 +9,8 @@ use std::collections::BinaryHeap;
 use ringway_jobs::interval_ns;
 use ringway_jobs::words::Controls;
 
-use super::names::{NO_HASH, NO_TENANT};
 use super::subqueues::Subqueues;
+use crate::containers::names::{NO_HASH, NO_NAME};
 use crate::log::changes::{Change, Changes};
 use crate::log::piece::Piece;
 use crate::log::segments::Segments;
@@ -110,10 +110,10 @@ pub(crate) struct Tenants {
 }
 
 impl Tenants {
-    /// Returns true if limits apply to a tenant.
+    /// Returns true if limits apply to a tenant. Messages without one have no limit of their own.
     #[inline]
     pub fn is_limited(&self, slot: u32) -> bool {
-        self.have_limits() && slot != NO_TENANT
+        self.have_limits() && slot != NO_NAME
     }
 
     #[inline]
@@ -207,8 +207,8 @@ impl Limiter {
         one: &Piece,
         now_ns: u64,
     ) -> bool {
-        let slot = self.subqueues.names.of(&segments.traits_of(one));
-        let tenant = self.tenants.usage.get(slot as usize).filter(|_| slot != NO_TENANT);
+        let slot = self.subqueues.names.of(segments.traits_of(one).tenant());
+        let tenant = self.tenants.usage.get(slot as usize).filter(|_| slot != NO_NAME);
         // Its own delivery does not hold it back.
         let waits = |due_ns: u64, last: u64| due_ns > now_ns && last != one.sequence;
         if waits(self.due_ns, self.last) || tenant.is_some_and(|it| waits(it.due_ns, it.last)) {
@@ -221,7 +221,7 @@ impl Limiter {
     /// Returns true if the tenant of a message may get it now.
     pub fn allows(&mut self, segments: &Segments, one: &Piece, now_ns: u64) -> bool {
         self.begin(now_ns);
-        let slot = self.subqueues.names.of(&segments.traits_of(one));
+        let slot = self.subqueues.names.of(segments.traits_of(one).tenant());
         !self.tenants.is_limited(slot) || self.tenants.allowance(slot).0 > 0
     }
 
@@ -259,7 +259,7 @@ impl Limiter {
 
     /// Returns when a selection may find more than the last one, without any request in between.
     pub fn next_chance_ns(&self, now_ns: u64) -> Option<u64> {
-        if self.due_ns > now_ns || self.subqueues.is_behind {
+        if self.due_ns > now_ns || self.subqueues.is_unfinished() {
             return Some(self.due_ns.max(now_ns));
         }
         self.tenants.resting.peek().map(|first| first.0.0)
@@ -284,8 +284,8 @@ impl Limiter {
         let limit = self.tenants.limit;
         for piece in pieces.iter().filter(|_| limit.interval_ns > 0) {
             segments.slots[piece.segment].for_each_traits(*piece, |one, traits| {
-                let slot = self.subqueues.names.of(&traits);
-                if slot != NO_TENANT {
+                let slot = self.subqueues.names.of(traits.tenant());
+                if slot != NO_NAME {
                     let due_ns = limit.after(self.tenants.of(slot).due_ns, 1, now_ns);
                     self.tenants.of(slot).last = one.sequence;
                     limit.record(
@@ -314,7 +314,7 @@ impl Limiter {
             self.limit.record(&mut segments.changes, place, WHOLE_GROUP, now_ns);
         }
         segments.slots[piece.segment].for_each_traits(*piece, |one, traits| {
-            let slot = self.subqueues.names.of(&traits);
+            let slot = self.subqueues.names.of(traits.tenant());
             let usage = self.tenants.usage.get_mut(slot as usize);
             if let Some(usage) = usage.filter(|it| it.last == one.sequence && it.due_ns > now_ns) {
                 usage.due_ns = now_ns;
@@ -335,7 +335,7 @@ impl Limiter {
             return;
         }
         segments[piece.segment].for_each_traits(*piece, |_, traits| {
-            let slot = self.subqueues.names.of(&traits);
+            let slot = self.subqueues.names.of(traits.tenant());
             if enters {
                 self.tenants.of(slot).leased += 1;
             } else {

@@ -2,22 +2,24 @@
 //! each priority, and the subqueues deliver one message each. A subqueue whose tenant is at its
 //! limit leaves the turns until that changes, so its messages cost nothing meanwhile.
 //!
-//! Subqueues are only an index. The group's cursor has passed all messages and holds them as
-//! returned, where purges, moves and expiry find them as usual. An entry whose message has gone is
+//! Subqueues are only an order. The group's cursor has passed all messages, which are in its index
+//! of [`Ready`] ones, where purges, moves and expiry find them as usual. An entry whose message has gone is
 //! skipped when it is next, and the subqueues are built again when most entries are such.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::Range;
+
+use ringway_memory::prefetch;
 
 use super::limits::Tenants;
-use super::names::Names;
+use crate::containers::names::Names;
 use crate::containers::slab::{NIL, Slab};
 use crate::limits::PLANNED_RUNS_MAX;
 use crate::log::cursor::Cursor;
 use crate::log::logs::priority_of;
-use crate::log::piece::{Budget, Piece};
+use crate::log::piece::{Budget, FreeRun, Piece};
 use crate::log::readers::Way;
 use crate::log::reading::{Next, Plan};
+use crate::log::ready::{Place, Ready};
 use crate::log::segments::Segments;
 use crate::state::selection::Selection;
 
@@ -42,11 +44,19 @@ pub(crate) struct GroupLog {
 pub(crate) struct Subqueues {
     pub names: Names,
     priorities: Vec<Priority>,
-    /// Whether the last selection has stopped only because its work was limited.
+    /// Whether ready messages have no entries yet, because the work of a call is limited.
     pub is_behind: bool,
     skipped: u32,
-    /// A reused buffer for the hashes of the tenants of messages, and their bytes.
-    arrived: Vec<(u64, u32)>,
+    /// A reused buffer.
+    arrived: Vec<Arrived>,
+}
+
+/// The tenant of a message that is being listed, and the bytes of its record.
+#[derive(Debug)]
+struct Arrived {
+    hash: u64,
+    slot: u32,
+    bytes: u32,
 }
 
 /// The subqueues of one priority.
@@ -63,8 +73,8 @@ struct Priority {
     /// that are not the first of their subqueue.
     appended: usize,
     later: Slab<Entry>,
-    /// The bytes of messages that have returned, by their subqueue and sequence.
-    returned: BTreeMap<(u32, u64), u32>,
+    /// The messages that have returned, by their subqueue and sequence.
+    returned: BTreeMap<(u32, u64), Entry>,
     /// No message from this sequence on has an entry yet.
     listed_until: u64,
 }
@@ -92,13 +102,16 @@ impl Subqueue {
 #[derive(Clone, Copy, Debug)]
 struct Entry {
     sequence: u64,
+    offset: u32,
     bytes: u32,
+    place: Place,
     next: u32,
 }
 
 impl Entry {
     /// No record has 0 bytes.
-    const NONE: Self = Self { sequence: u64::MAX, bytes: 0, next: NIL };
+    const NONE: Self =
+        Self { sequence: u64::MAX, offset: 0, bytes: 0, place: Place::UNKNOWN, next: NIL };
 }
 
 impl Subqueues {
@@ -138,7 +151,7 @@ impl Subqueues {
     /// Makes the subqueue of a listed message the next one.
     pub fn prefer(&mut self, segments: &Segments, one: &Piece) {
         self.begin();
-        let slot = self.names.of(&segments.traits_of(one));
+        let slot = self.names.of(segments.traits_of(one).tenant());
         let turns = &mut self.priorities[priority_of(one.sequence)].turns;
         if let Some(at) = turns.iter().rposition(|other| *other == slot) {
             turns.remove(at);
@@ -146,15 +159,16 @@ impl Subqueues {
         }
     }
 
-    /// Adds entries for the messages that have returned to a cursor, and for at most `most` that
-    /// it has passed.
-    pub fn list(
+    /// Adds entries for the messages that have returned to a cursor, and for at most `most` that it
+    /// has passed for another reason. Returns true if all ready messages have one.
+    #[inline]
+    pub fn catch_up(
         &mut self,
         priority: usize,
         cursor: &mut Cursor,
         segments: &Segments,
         mut most: u32,
-    ) {
+    ) -> bool {
         if self.priorities.len() <= priority {
             self.priorities.resize_with(priority + 1, Priority::default);
         }
@@ -165,75 +179,142 @@ impl Subqueues {
         }
         let mut until = self.priorities[priority].listed_until;
         while let Some((mut from, end)) = cursor.next_return() {
-            while let Some(piece) = cursor.ready_within(segments, from..end.min(until), u32::MAX) {
+            while from < end.min(until)
+                && let Some(piece) =
+                    cursor.ready.first_within(segments, from..end.min(until), u32::MAX)
+            {
                 from = piece.end();
-                self.add(priority, segments, piece, Priority::insert);
+                self.add(priority, &cursor.ready, segments, piece, Priority::insert);
             }
         }
-        while let Some(piece) = cursor.ready_within(segments, until..u64::MAX, most) {
+        while until < cursor.sequence
+            && let Some(piece) = cursor.ready.first_within(segments, until..u64::MAX, most)
+        {
             (until, most) = (piece.end(), most - piece.count);
-            self.add(priority, segments, piece, Priority::append);
+            self.list(priority, &cursor.ready, segments, piece);
         }
-        self.priorities[priority].listed_until = until;
+        self.note_listed(priority, until);
         self.is_behind |= most == 0;
+        most > 0
     }
 
+    /// Notes that each ready message before a sequence has an entry.
+    #[inline]
+    pub fn note_listed(&mut self, priority: usize, until: u64) {
+        self.priorities[priority].listed_until = until;
+    }
+
+    /// Adds entries for ready messages that are newer than all listed ones.
+    pub fn list(&mut self, priority: usize, ready: &Ready, segments: &Segments, piece: Piece) {
+        self.add(priority, ready, segments, piece, Priority::append);
+    }
+
+    /// Adds entries in three passes, each of which prefetches what the next one needs.
     #[inline(never)]
     fn add(
         &mut self,
         priority: usize,
+        ready: &Ready,
         segments: &Segments,
         piece: Piece,
-        add: impl Fn(&mut Priority, u32, u64, u32),
+        add: impl Fn(&mut Priority, u32, Entry),
     ) {
         let Self { names, arrived, priorities, .. } = self;
         arrived.clear();
         segments[piece.segment].for_each_traits(
             piece,
             #[inline(always)]
-            |one, traits| arrived.push((names.hash_of(&traits), one.bytes)),
+            |one, traits| {
+                arrived.push(Arrived {
+                    hash: names.hash_of(traits.tenant()),
+                    slot: NIL,
+                    bytes: one.bytes,
+                })
+            },
         );
         let of_priority = &mut priorities[priority];
-        for (sequence, (hash, bytes)) in (piece.sequence..).zip(arrived) {
-            let slot = names.slot(*hash);
+        for Arrived { hash, slot, .. } in arrived.iter_mut() {
+            *slot = names.slot(*hash);
+            of_priority.subqueues.get(*slot as usize).into_iter().for_each(prefetch);
+        }
+        let (mut offset, place_of) = (piece.offset, ready.places_from(piece.sequence));
+        for (sequence, &Arrived { slot, bytes, .. }) in (piece.sequence..).zip(&*arrived) {
             of_priority.prepare(slot);
-            add(of_priority, slot, sequence, *bytes);
+            add(
+                of_priority,
+                slot,
+                Entry { sequence, offset, bytes, place: place_of(sequence), next: NIL },
+            );
+            offset += bytes;
         }
     }
 
-    /// Takes the next message of each subqueue in turn out of the cursor, as long as they are
-    /// adjacent.
-    pub fn next_run(
-        &mut self,
+    /// Returns the turns in one log, whose ready messages these are.
+    #[inline]
+    pub fn turns<'a>(
+        &'a mut self,
         GroupLog { group, priority }: GroupLog,
-        cursor: &mut Cursor,
+        ready: &'a mut Ready,
+        tenants: &'a mut Tenants,
+    ) -> Turns<'a> {
+        let Self { priorities, skipped, .. } = self;
+        Turns { group, order: &mut priorities[priority], ready, tenants, skipped }
+    }
+
+    /// Returns true if the last selection has stopped only because its work was limited.
+    pub fn is_unfinished(&self) -> bool {
+        self.is_behind || self.skipped >= SKIPPED_PER_CALL_MAX
+    }
+}
+
+/// Takes the messages of one log out in the turns of their tenants.
+pub(crate) struct Turns<'a> {
+    group: usize,
+    order: &'a mut Priority,
+    ready: &'a mut Ready,
+    tenants: &'a mut Tenants,
+    skipped: &'a mut u32,
+}
+
+impl Turns<'_> {
+    /// Returns the next message, if it fits the limits of a selection. The first one may exceed the
+    /// limit on bytes. Marks the selection as cold if the message has to be loaded.
+    #[inline(always)]
+    pub fn next(
+        &mut self,
         segments: &Segments,
-        tenants: &mut Tenants,
-        Budget { messages_max, bytes_max: mut bytes_left }: Budget,
+        limits: Budget,
         selection: &mut Selection,
     ) -> Option<Piece> {
-        let (of_priority, skipped) = (&mut self.priorities[priority], &mut self.skipped);
-        let (first, piece) = loop {
-            let slot = of_priority.next_subqueue(tenants, skipped);
-            self.is_behind |= *skipped >= SKIPPED_PER_CALL_MAX;
-            let (sequence, bytes) = of_priority.first(slot?);
-            if let Some(piece) = cursor.ready_at(sequence) {
-                bytes_left = bytes_left.max(if selection.count == 0 { bytes } else { 0 });
-                break (sequence, piece);
+        while selection.wants_more(limits) {
+            let slot = self.order.next_subqueue(self.tenants, self.skipped)?;
+            let Entry { sequence, offset, bytes, place, .. } = self.order.first(slot);
+            let at_place = self.ready.segment_at(place, sequence);
+            let Some(segment) = at_place.or_else(|| self.ready.segment_of(sequence)) else {
+                *self.skipped += 1;
+                self.order.pop(slot, sequence, VecDeque::push_front);
+                continue;
+            };
+            let budget = selection.left(limits);
+            if bytes > budget.bytes_max && selection.count > 0 {
+                break;
             }
-            *skipped += 1;
-            of_priority.pop(slot?, sequence, VecDeque::push_front);
-        };
-        let budget = Budget { messages_max, bytes_max: bytes_left };
-        let next = Next { way: Way::InTurn(group), slot: piece.segment, sequence: first, budget };
-        let loaded = segments.in_memory(next, |plan| of_priority.plan(cursor, segments, plan));
-        selection.is_cold = loaded == 0;
-        if selection.is_cold {
-            return None;
+            let next = Next { way: Way::InTurn(self.group), slot: segment, sequence, budget };
+            if segments.in_memory(next, |plan| self.order.plan(self.ready, segments, plan)) == 0 {
+                selection.is_cold = true;
+                break;
+            }
+            self.order.pop(slot, sequence, VecDeque::push_back);
+            if self.tenants.is_limited(slot) {
+                *self.tenants.allowance(slot).1 += 1;
+            }
+            if at_place.is_none() {
+                return self.ready.take_out(segments, sequence, 1);
+            }
+            self.ready.remove_at(place, sequence);
+            return Some(Piece { bytes, ..Piece::unseen(sequence, segment, offset, 1) });
         }
-        let sequences = first..piece.end().min(first + u64::from(messages_max.min(loaded)));
-        let count = of_priority.pop_run(sequences, bytes_left, tenants, skipped);
-        (count > 0).then(|| cursor.take_returned(segments, first, count).expect("they are ready"))
+        None
     }
 }
 
@@ -241,22 +322,26 @@ impl Priority {
     /// Adds the messages of the next turns to a plan. They are added by their sequences, so that
     /// neighbours are read together whatever their tenants are.
     #[cold]
-    fn plan(&self, cursor: &Cursor, segments: &Segments, plan: &mut Plan<'_>) {
+    fn plan(&self, ready: &Ready, segments: &Segments, plan: &mut Plan<'_>) {
         let tenants = self.turns.len();
         let runs_of_each = (PLANNED_RUNS_MAX / tenants).max(1);
         let bytes_of_each = plan.horizon / tenants as u32;
-        // The first sequence, the end and the bytes of adjacent messages of one tenant.
-        let (mut upcoming, mut bytes) = (Vec::<(u64, u64, u32)>::new(), 0);
+        // Adjacent messages of one tenant, and their bytes.
+        let (mut upcoming, mut bytes) = (Vec::<(FreeRun, u32)>::new(), 0);
         for slot in self.turns.iter().copied().take(PLANNED_RUNS_MAX) {
             let (until, before) = (bytes + bytes_of_each, upcoming.len());
-            for (sequence, length) in self.entries(slot).take(runs_of_each * RUN_MESSAGES) {
+            for entry in self.entries(slot).take(runs_of_each * RUN_MESSAGES) {
+                let Entry { sequence, bytes: length, place, .. } = entry;
+                let found =
+                    ready.segment_at(place, sequence).or_else(|| ready.segment_of(sequence));
+                let Some(segment) = found else { continue };
                 let is_full = upcoming.len() - before == runs_of_each;
                 match upcoming[before..].last_mut() {
-                    Some((_, end, sum)) if *end == sequence => {
-                        (*end, *sum) = (sequence + 1, *sum + length);
+                    Some((run, sum)) if (run.end(), run.slot) == (sequence, segment) => {
+                        (run.count, *sum) = (run.count + 1, *sum + length);
                     }
                     _ if is_full => break,
-                    _ => upcoming.push((sequence, sequence + 1, length)),
+                    _ => upcoming.push((FreeRun { sequence, slot: segment, count: 1 }, length)),
                 }
                 bytes += length;
                 if bytes >= until {
@@ -267,85 +352,20 @@ impl Priority {
                 break;
             }
         }
-        upcoming.sort_unstable();
-        let mut ready = None::<&Piece>;
-        for (mut first, end, bytes) in upcoming {
-            let average = bytes / (end - first) as u32;
-            while first < end {
-                ready = ready.filter(|it| first < it.end()).or_else(|| cursor.ready_at(first));
-                let count = ready.map_or(1, |it| it.end().min(end) - first) as u32;
-                if let Some(Piece { segment, .. }) = ready {
-                    let index = segments[*segment].index(first);
-                    plan.include(*segment, index..index + count, count * average);
-                }
-                first += u64::from(count);
-            }
+        upcoming.sort_unstable_by_key(|(run, _)| run.sequence);
+        for (FreeRun { sequence, slot, count }, bytes) in upcoming {
+            let index = segments[slot].index(sequence);
+            plan.include(slot, index..index + count, bytes);
         }
     }
 
-    /// Returns the sequence and the bytes of each entry of a subqueue, the returned ones first.
-    fn entries(&self, slot: u32) -> impl Iterator<Item = (u64, u32)> + '_ {
+    /// Returns the entries of a subqueue, the returned ones first.
+    fn entries(&self, slot: u32) -> impl Iterator<Item = Entry> + '_ {
         let Subqueue { first, returned, .. } = self.subqueues[slot as usize];
         let range = (returned > 0).then(|| self.returned.range((slot, 0)..));
-        let returned = range.into_iter().flatten().take(returned as usize);
+        let returned = range.into_iter().flatten().take(returned as usize).map(|(_, it)| *it);
         let later = |entry: &Entry| (entry.next != NIL).then(|| self.later[entry.next]);
-        let appended = std::iter::successors(Some(first).filter(|it| it.bytes > 0), later);
-        let returned = returned.map(|((_, sequence), bytes)| (*sequence, *bytes));
-        returned.chain(appended.map(|entry| (entry.sequence, entry.bytes)))
-    }
-
-    /// Removes entries in turn, as long as they have these sequences and fit. Returns their number.
-    #[inline(never)]
-    fn pop_run(
-        &mut self,
-        sequences: Range<u64>,
-        mut bytes_left: u32,
-        tenants: &mut Tenants,
-        skipped: &mut u32,
-    ) -> u32 {
-        let mut next = sequences.start;
-        loop {
-            if !tenants.have_limits() {
-                next += self.pop_single(next..sequences.end, &mut bytes_left);
-            }
-            let slot =
-                (next < sequences.end).then(|| self.next_subqueue(tenants, skipped)).flatten();
-            let Some((slot, (sequence, bytes))) = slot.map(|slot| (slot, self.first(slot))) else {
-                break;
-            };
-            if sequence != next || bytes > bytes_left {
-                break;
-            }
-            (next, bytes_left) = (next + 1, bytes_left - bytes);
-            self.pop(slot, sequence, VecDeque::push_back);
-            if tenants.is_limited(slot) {
-                *tenants.allowance(slot).1 += 1;
-            }
-        }
-        (next - sequences.start) as u32
-    }
-
-    /// Like [`Priority::pop_run`] without limits, as long as each subqueue has only one entry.
-    #[inline(always)]
-    fn pop_single(&mut self, sequences: Range<u64>, bytes_left: &mut u32) -> u64 {
-        let mut count = 0;
-        for (sequence, slot) in sequences.zip(self.turns.as_slices().0) {
-            let subqueue = &mut self.subqueues[*slot as usize];
-            let Subqueue { first: first @ Entry { next: NIL, .. }, returned: 0, .. } = *subqueue
-            else {
-                break;
-            };
-            if first.sequence != sequence || first.bytes > *bytes_left {
-                break;
-            }
-            (*subqueue, *bytes_left, count) =
-                (Subqueue::EMPTY, *bytes_left - first.bytes, count + 1);
-        }
-        if count > 0 {
-            self.turns.drain(..count);
-            self.appended -= count;
-        }
-        count as u64
+        returned.chain(std::iter::successors(Some(first).filter(|it| it.bytes > 0), later))
     }
 
     /// Returns the first subqueue whose tenant may get another message.
@@ -426,10 +446,9 @@ impl Priority {
 
     /// Adds a message that is newer than all listed ones.
     #[inline(always)]
-    fn append(&mut self, slot: u32, sequence: u64, bytes: u32) {
+    fn append(&mut self, slot: u32, entry: Entry) {
         self.appended += 1;
-        let (subqueue, entry) =
-            (&mut self.subqueues[slot as usize], Entry { sequence, bytes, next: NIL });
+        let subqueue = &mut self.subqueues[slot as usize];
         if subqueue.first.bytes == 0 {
             return subqueue.first = entry;
         }
@@ -443,21 +462,19 @@ impl Priority {
     }
 
     /// Adds any message.
-    fn insert(&mut self, slot: u32, sequence: u64, bytes: u32) {
-        let is_new = self.returned.insert((slot, sequence), bytes).is_none();
+    fn insert(&mut self, slot: u32, entry: Entry) {
+        let is_new = self.returned.insert((slot, entry.sequence), entry).is_none();
         self.subqueues[slot as usize].returned += u32::from(is_new);
     }
 
-    /// Returns the sequence and the bytes of the oldest message of a subqueue.
+    /// Returns the entry of the oldest message of a subqueue.
     #[inline(always)]
-    fn first(&self, slot: u32) -> (u64, u32) {
-        let subqueue = self.subqueues[slot as usize];
-        let new = (subqueue.first.sequence, subqueue.first.bytes);
-        if subqueue.returned == 0 {
-            return new;
+    fn first(&self, slot: u32) -> Entry {
+        let Subqueue { first, returned, .. } = self.subqueues[slot as usize];
+        if returned == 0 {
+            return first;
         }
-        let ((_, sequence), bytes) =
-            self.returned.range((slot, 0)..).next().expect("it is counted");
-        new.min((*sequence, *bytes))
+        let (_, oldest) = self.returned.range((slot, 0)..).next().expect("it is counted");
+        if oldest.sequence <= first.sequence { *oldest } else { first }
     }
 }

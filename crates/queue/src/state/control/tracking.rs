@@ -217,7 +217,7 @@ impl Queue {
         group.delayed.iter().flat_map(|it| it.unended()).for_each(&mut add);
         group.keys.pieces().copied().for_each(&mut add);
         for log in self.logs.urgent_first().map(|priority| self.logs.at(priority)) {
-            log.cursors.at(index).returned_from(0).copied().for_each(&mut add);
+            log.cursors.at(index).returned_from(segments, 0).for_each(&mut add);
             for (slot, first, count) in log.ahead(segments, index, 0) {
                 add(segments.piece(slot, segments[slot].first_sequence + u64::from(first), count));
             }

@@ -5,7 +5,8 @@
 //! ready while an earlier one of its key is in flight. When the oldest message ends, the next one
 //! takes its place, whether it is a follower or set aside.
 
-use super::{Blocked, KeyStates, RECENT_KEYS};
+use super::aside::Blocked;
+use super::{KeyStates, RECENT_KEYS};
 use crate::containers::slab::NIL;
 use crate::log::logs::priority_of;
 use crate::log::piece::Piece;
@@ -43,7 +44,7 @@ impl KeyStates {
 
     /// Returns the next message for the batch of a key.
     pub fn next_follower(&self, key: u32, until: u64, segments: &Segments) -> Option<Piece> {
-        let mut piece = self.blocked.get(self.states.get(key).first)?.piece;
+        let mut piece = self.aside.places.get(self.states.get(key).first)?.piece;
         let sequence = piece.sequence;
         (sequence < until && priority_of(sequence) == 0)
             .then(|| segments.split(&mut piece, sequence + 1))
@@ -51,7 +52,7 @@ impl KeyStates {
 
     /// Makes that message a follower.
     pub fn take_follower(&mut self, key: u32, sequence: u64, segments: &Segments) {
-        self.remove(key, sequence, 1, segments).expect("it is the first one");
+        self.remove(key, sequence, segments).expect("it is the first one");
         self.followers.insert((key, sequence));
     }
 
@@ -62,27 +63,15 @@ impl KeyStates {
         sequence: u64,
         segments: &Segments,
     ) -> Option<Piece> {
-        let (before, at) = self.find_aside(key, sequence)?;
-        self.followers.insert((key, sequence));
-        Some(self.cut(before, at, sequence..sequence + 1, segments))
+        self.remove(key, sequence, segments).inspect(|_| _ = self.followers.insert((key, sequence)))
     }
 
-    /// Returns the place before that of a message and its own, if it is set aside.
-    pub fn find_aside(&mut self, key: u32, sequence: u64) -> Option<(u32, u32)> {
-        if self.count == 0 || key == NO_KEY {
-            return None;
-        }
+    /// Returns the place of a key after which this message belongs, or `NIL` if it is the first.
+    fn seek(&mut self, key: u32, sequence: u64) -> u32 {
         self.hints.resize(HINTS, NIL);
-        let (before, at) = self.seek(key, sequence);
-        self.blocked.get(at).filter(|it| it.piece.sequence <= sequence).map(|_| (before, at))
-    }
-
-    /// Returns the first place of a key that has this message or a later one of its priority, and
-    /// the place before that.
-    fn seek(&mut self, key: u32, sequence: u64) -> (u32, u32) {
         let is_alike = |it: &Blocked| priority_of(it.piece.sequence) == priority_of(sequence);
-        let hint = self.hints.get(key as usize % HINTS).copied().unwrap_or(NIL);
-        let (mut before, mut at) = match self.blocked.get(hint) {
+        let hint = self.hints[key as usize % HINTS];
+        let (mut before, mut at) = match self.aside.places.get(hint) {
             Some(it)
                 if it.key == key
                     && it.piece.count > 0
@@ -93,13 +82,13 @@ impl KeyStates {
             }
             _ => (NIL, self.states.get(key).first),
         };
-        while let Some(it) = self.blocked.get(at)
+        while let Some(it) = self.aside.places.get(at)
             && (!is_alike(it) || it.piece.end() <= sequence)
         {
             (before, at) = (at, it.next);
         }
-        self.hints.get_mut(key as usize % HINTS).into_iter().for_each(|hint| *hint = before);
-        (before, at)
+        self.hints[key as usize % HINTS] = before;
+        before
     }
 
     /// Makes messages in flight keep their keys busy, or follow the messages that do.
@@ -114,7 +103,7 @@ impl KeyStates {
     }
 
     /// Like [`KeyStates::release`], for a message that may be a follower or have some.
-    #[inline]
+    #[inline(always)]
     pub fn release_one(&mut self, key: u32, sequence: u64, segments: &Segments) -> Option<Piece> {
         if self.has_followers() && self.stays_in_flight(key, sequence) {
             return None;
@@ -153,21 +142,8 @@ impl KeyStates {
         let is_first = self
             .first_blocked(key)
             .is_none_or(|first| priority_of(piece.sequence) == 0 && piece.sequence < first);
-        let (before, next) = if is_first {
-            (NIL, self.states.get(key).first)
-        } else {
-            self.seek(key, piece.sequence)
-        };
-        let state = self.states.known(key);
-        let place = self.blocked.insert(Blocked { piece, key, next });
-        match before {
-            NIL => state.first = place,
-            before => self.blocked[before].next = place,
-        }
-        if next == NIL {
-            state.last = place;
-        }
-        self.count += 1;
+        let before = if is_first { NIL } else { self.seek(key, piece.sequence) };
+        self.link(key, before, piece, true);
     }
 
     fn first_follower(&self, key: u32) -> Option<u64> {

@@ -46,9 +46,9 @@ fn what_is_set_aside_can_be_dropped_from_the_middle() {
         states.set_aside(slot, piece(sequence));
     }
     assert_eq!(states.blocked_messages, 5);
-    let drops =
-        |piece: &Piece| (piece.sequence..piece.end()).find(|it| *it != 7).map(|it| it..it + 1);
-    assert_eq!(states.drop_where(drops, &Empty), 4);
+    for (slot, sequence) in [(3, 5), (1, 6), (3, 8), (1, 9)] {
+        assert!(states.drop_aside(slot, sequence, &Empty));
+    }
     assert_eq!((states.blocked_messages, states.needed(3), states.needed(1)), (1, 2, 1));
     assert_eq!((states.first_blocked(3), states.first_blocked(1)), (Some(7), None));
     states.set_aside(3, piece(10));
@@ -64,11 +64,9 @@ fn one_message_set_aside_leaves_wherever_it_is() {
         let mut states = KeyStates::default();
         assert!(states.claim(3));
         [5, 6, 7].into_iter().for_each(|sequence| states.set_aside(3, piece(sequence)));
-        assert!(
-            states.remove(3, 4, 9, &Empty).is_none() && states.remove(9, gone, 9, &Empty).is_none()
-        );
-        assert_eq!(states.remove(3, gone, 9, &Empty).map(|piece| piece.sequence), Some(gone));
-        assert!(states.remove(3, gone, 9, &Empty).is_none());
+        assert!(states.remove(3, 4, &Empty).is_none() && states.remove(9, gone, &Empty).is_none());
+        assert_eq!(states.remove(3, gone, &Empty).map(|piece| piece.sequence), Some(gone));
+        assert!(states.remove(3, gone, &Empty).is_none());
         states.set_aside(3, piece(8));
         let next: Vec<_> = (0..3).map(|_| states.release(3, &Empty).unwrap().sequence).collect();
         assert_eq!(next, [rest[0], rest[1], 8]);
@@ -77,44 +75,29 @@ fn one_message_set_aside_leaves_wherever_it_is() {
 }
 
 #[test]
-fn where_a_key_lies_cannot_be_foreseen() {
-    let mut seeded = [Keys::new(1), Keys::new(2)];
-    let hashes = seeded.each_mut().map(|keys| {
-        let slot = keys.hold(b"key");
-        keys.slots.get(slot as usize).hash
-    });
-    assert_ne!(hashes[0], hashes[1]);
-}
-
-#[test]
-fn keys_without_messages_give_their_slots_up() {
-    let mut keys = Keys::new(1);
-    let first = keys.hold(b"a");
-    assert_eq!(keys.hold(b"a"), first);
-    assert_ne!(keys.hold(b"b"), first);
-    keys.let_go(first);
-    keys.let_go(first);
-    assert_eq!(keys.hold(b"a"), first, "its slot was kept");
-    for number in 0..100_000_u32 {
-        let slot = keys.hold(&number.to_le_bytes());
-        keys.let_go(slot);
+fn messages_of_long_and_short_lists_are_found_and_keep_their_order() {
+    let (mut states, mut random) =
+        (KeyStates::default(), crate::containers::random::Random::new(1));
+    let mut lists = [const { Vec::new() }; 4];
+    assert!((1..4).all(|key| states.claim(key)));
+    for sequence in 0..30_000 {
+        let key = [1, 1, 1, 1, 1, 2, 2, 3][random.next() as usize % 8];
+        states.set_aside(key, piece(sequence));
+        let list = &mut lists[key as usize];
+        list.push(sequence);
+        // The lists grow and shrink in turn.
+        for _ in 0..(random.next() % (2 + sequence / 1_000 % 2 * 3)).min(list.len() as u64) {
+            let at = if random.next() % 2 == 0 { 0 } else { random.next() as usize % list.len() };
+            let gone = list.remove(at);
+            let found = match at {
+                0 => states.release(key, &Empty),
+                _ => states.remove(key, gone, &Empty),
+            };
+            assert_eq!(found.map(|it| (it.sequence, it.count)), Some((gone, 1)));
+            assert_eq!(states.aside_with(key, gone), None);
+        }
+        assert_eq!(states.count as usize, lists.iter().map(Vec::len).sum::<usize>());
     }
-    assert!(keys.slots.len < IDLE_MAX + 16, "{} slots", keys.slots.len);
-}
-
-#[test]
-fn many_keys_keep_their_slots_while_the_table_grows() {
-    let mut keys = Keys::new(1);
-    let slots: Vec<u32> = (0..50_000_u32).map(|key| keys.hold(&key.to_le_bytes())).collect();
-    let again = |key: u32| keys.hold(&key.to_le_bytes());
-    assert_eq!((0..50_000).map(again).collect::<Vec<_>>(), slots);
-    assert_eq!(keys.slots.len, 50_001, "one for each, and that of messages without a key");
-    let longest = (0..keys.places.len).map(|place| {
-        let some = |slot: u32| (slot != NIL).then_some(slot);
-        let first = some(*keys.places.get(place));
-        std::iter::successors(first, |slot| some(keys.slots.get(*slot as usize).next)).count()
-    });
-    assert!(longest.max() < Some(20), "no key is far from its place");
 }
 
 #[test]

@@ -196,7 +196,7 @@ impl Model {
         pending.backoff_range_ns = None;
         let delay_ms = match reason {
             ReturnReason::ByQueue => {
-                pending.backoff_range_ns = backoff_range_ns(&options, deliveries, 0, &clock);
+                pending.backoff_range_ns = backoff_range_ns(&options, deliveries, &clock);
                 backoff_delay_ms(&options, deliveries)
             }
             ReturnReason::After(ms) => ms,
@@ -294,29 +294,21 @@ impl Model {
         Ok(())
     }
 
-    /// Makes an expired message a dead letter of a group. If that is refused, it is tried again
-    /// after a delay.
+    /// Makes an expired message a dead letter of a group. If it has expired by its own time before
+    /// a take has reached it, it keeps its place until there is room.
     fn keep_expired(&mut self, number: usize, group: &str, sequence: u64) {
-        if self.send_letter(number, group, sequence, "expired").is_ok() {
-            return self.queue_mut(number).group_mut(group).counts.add("expired", 1);
+        let (queue, retry_ns) = (self.queue(number), self.clock.in_ms(REFUSED_MS));
+        let (own_ttl_ms, ttl_ms) = (queue.messages[&sequence].spec.ttl_ms, queue.options.ttl_ms);
+        let by_itself = own_ttl_ms.is_some_and(|ttl| ttl_ms == 0 || ttl < ttl_ms);
+        if !by_itself || queue.group(group).pending[&sequence].was_reached {
+            self.fail_for_good(number, group, sequence, "expired");
+        } else if self.send_letter(number, group, sequence, "expired").is_err() {
+            let pending = self.queue_mut(number).group_mut(group).pending.get_mut(&sequence);
+            let pending = pending.expect("the message is pending");
+            (pending.retries_dead_letter, pending.keeps_place) = (true, true);
+            return pending.delayed_until_ns = Some(retry_ns);
         }
-        let clock = self.clock;
-        let queue = self.queue_mut(number);
-        let options = queue.options;
-        let own_ttl_ms = queue.messages[&sequence].spec.ttl_ms;
-        let by_itself = own_ttl_ms.is_some_and(|ttl| options.ttl_ms == 0 || ttl < options.ttl_ms);
-        let group_state = queue.group_mut(group);
-        let pending = group_state.pending.get_mut(&sequence).expect("the message is pending");
-        pending.retries_dead_letter = true;
-        pending.keeps_place = !pending.was_reached && by_itself;
-        if pending.keeps_place {
-            pending.delayed_until_ns = Some(clock.in_ms(REFUSED_MS));
-        } else {
-            let delay_ms = backoff_delay_ms(&options, pending.deliveries).max(REFUSED_MS);
-            pending.delayed_until_ns = Some(clock.in_ms(delay_ms));
-            pending.backoff_range_ns =
-                backoff_range_ns(&options, pending.deliveries, REFUSED_MS, &clock);
-        }
+        self.queue_mut(number).group_mut(group).counts.add("expired", 1);
     }
 
     /// The dead letter of a message.
@@ -385,17 +377,11 @@ pub fn backoff_delay_ms(options: &Options, deliveries: u32) -> u64 {
     }
 }
 
-/// The earliest and latest end of a random backoff, which varies by a quarter, but is at least
-/// `least_ms`.
-fn backoff_range_ns(
-    options: &Options,
-    deliveries: u32,
-    least_ms: u64,
-    clock: &Clock,
-) -> Option<(u64, u64)> {
+/// The earliest and latest end of a random backoff, which varies by a quarter.
+fn backoff_range_ns(options: &Options, deliveries: u32, clock: &Clock) -> Option<(u64, u64)> {
     let delay_ms = backoff_delay_ms(options, deliveries);
     let first_ms = delay_ms - delay_ms / 4;
-    let bounds_ms = [first_ms, first_ms + delay_ms / 2].map(|ms| ms.max(least_ms));
+    let bounds_ms = [first_ms, first_ms + delay_ms / 2];
     (delay_ms > 0 && options.backoff_max_ms > 0)
         .then(|| (clock.in_ms(bounds_ms[0]), clock.in_ms(bounds_ms[1])))
 }

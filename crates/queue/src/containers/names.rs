@@ -1,21 +1,21 @@
-//! Gives each tenant of a group a slot. A tenant is identified by a hash of 64 bits.
+//! Gives each key or tenant a slot. A name is identified by a hash of 64 bits.
 //!
-//! Counting the uses of a slot would cost time for each message. Instead, each new tenant pays for
+//! Counting the uses of a slot would cost time for each message. Instead, each new name pays for
 //! a look at two other slots, and those that are not in use are freed.
 
-use ringway_protocol::Record;
+use super::index::Index;
+use super::slab::Slab;
 
-use crate::containers::index::Index;
-use crate::containers::slab::Slab;
-
-/// The slot for messages without a tenant. They share a subqueue, and have no limit of their own.
-pub(crate) const NO_TENANT: u32 = 0;
+/// The slot for messages without a name.
+pub(crate) const NO_NAME: u32 = 0;
 /// The hash of that slot, and of free ones.
 pub(crate) const NO_HASH: u64 = 0;
-/// So many tenants keep their slots while they have no messages.
+/// So many names keep their slots while they have no messages.
 const KEPT_MAX: usize = 16_384;
+/// The looks of one call.
+const LOOKS_MAX: usize = 16_384;
 
-/// The slots of tenants.
+/// The slots of names.
 #[derive(Debug)]
 pub(crate) struct Names {
     seed: u64,
@@ -27,32 +27,39 @@ pub(crate) struct Names {
 }
 
 impl Names {
+    /// Creates an empty table. The seed should be hard to guess. Otherwise clients could choose
+    /// names with the same hash, or names with the same place, which slow the table down.
     pub fn new(seed: u64) -> Self {
         let mut hashes = Slab::new();
         hashes.insert(NO_HASH);
-        Self { seed, index: Index::default(), hashes, swept: NO_TENANT, looks: 0 }
+        Self { seed, index: Index::default(), hashes, swept: NO_NAME, looks: 0 }
     }
 
-    /// Returns the slot of a message's tenant.
-    pub fn of(&mut self, record: &Record<'_>) -> u32 {
-        self.slot(self.hash_of(record))
+    /// Returns the slot of a name, and creates it if necessary.
+    pub fn of(&mut self, name: Option<&[u8]>) -> u32 {
+        self.slot(self.hash_of(name))
     }
 
-    /// Returns the hash of a message's tenant, and prefetches its slot.
+    /// Returns the hash of a name, and prefetches its slot.
     #[inline(always)]
-    pub fn hash_of(&self, record: &Record<'_>) -> u64 {
-        let Some(tenant) = record.tenant() else { return NO_HASH };
-        let hash = xxhash_rust::xxh3::xxh3_64_with_seed(tenant, self.seed);
+    pub fn hash_of(&self, name: Option<&[u8]>) -> u64 {
+        let Some(name) = name else { return NO_HASH };
+        let hash = xxhash_rust::xxh3::xxh3_64_with_seed(name, self.seed);
         self.index.prefetch(hash as u32);
         hash
     }
 
-    /// Returns the hash of the tenant in a slot.
+    /// Returns true if the table has become so large that an empty queue should not keep it.
+    pub fn are_many(&self) -> bool {
+        self.hashes.len() > 2 * KEPT_MAX
+    }
+
+    /// Returns the hash of the name in a slot.
     pub fn hash(&self, slot: u32) -> u64 {
         self.hashes[slot]
     }
 
-    /// Returns the slot of a tenant, and creates it if necessary.
+    /// Returns the slot of a hash, and creates it if necessary.
     #[inline(always)]
     pub fn slot(&mut self, hash: u64) -> u32 {
         let found = self.index.find(hash as u32, |slot| self.hashes[slot] == hash);
@@ -62,7 +69,7 @@ impl Names {
     #[inline(never)]
     fn create(&mut self, hash: u64) -> u32 {
         if hash == NO_HASH {
-            return NO_TENANT;
+            return NO_NAME;
         }
         let slot = self.hashes.insert(hash);
         self.index.insert(hash as u32, slot);
@@ -71,9 +78,12 @@ impl Names {
     }
 
     /// Frees some slots that are not in use.
+    #[inline]
     pub fn sweep(&mut self, is_used: impl Fn(u32) -> bool) {
-        for _ in 0..std::mem::take(&mut self.looks) {
-            self.swept = self.hashes.get(self.swept + 1).map_or(NO_TENANT, |_| self.swept + 1);
+        let looks = self.looks.min(LOOKS_MAX);
+        self.looks -= looks;
+        for _ in 0..looks {
+            self.swept = self.hashes.get(self.swept + 1).map_or(NO_NAME, |_| self.swept + 1);
             if self.hashes[self.swept] != NO_HASH && !is_used(self.swept) {
                 let hash = std::mem::replace(&mut self.hashes[self.swept], NO_HASH);
                 self.index.remove(hash as u32, self.swept);
@@ -88,7 +98,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn passing_tenants_leave_no_slots_and_take_none_that_is_used() {
+    fn where_a_name_lies_cannot_be_foreseen() {
+        assert_ne!(Names::new(1).hash_of(Some(b"key")), Names::new(2).hash_of(Some(b"key")));
+    }
+
+    #[test]
+    fn passing_names_leave_no_slots_and_take_none_that_is_used() {
         const USED: u32 = 20_000;
         let hash = |number: u32| xxhash_rust::xxh3::xxh3_64(&number.to_le_bytes());
         let mut names = Names::new(0);
