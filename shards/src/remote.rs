@@ -39,7 +39,7 @@ use crate::users::{Registry, Table};
 
 /// Hosts only form a plane if they have the same version. It has to grow with each change of these
 /// messages, of the requests between shards, of the figures, or of [`Partitions::across`].
-pub const VERSION: u32 = 6;
+pub const VERSION: u32 = 7;
 /// Bytes of a header.
 pub const HEADER_BYTES: usize = 8;
 

@@ -43,7 +43,11 @@ def until(
 
 @contextmanager
 def serving(
-    folder: Path, *flags: str, port: int = 0, started: Callable[[int], object] = bool
+    folder: Path,
+    *flags: str,
+    port: int = 0,
+    started: Callable[[int], object] = bool,
+    shards: int = 2,
 ) -> Iterator[str]:
     """Starts a server on this port of loopback, or on a free one, and yields its address.
 
@@ -53,7 +57,7 @@ def serving(
     flags = flags or ("--shard-ports", "0")
     if "--listen" not in flags:
         flags += "--listen", f"127.0.0.1:{port or free_port()}"
-    command = [PROGRAM, "serve", "--shards", "2", "--port-file", str(port_file), *flags]
+    command = [PROGRAM, "serve", "--shards", str(shards), "--port-file", str(port_file), *flags]
     process = subprocess.Popen(command)
     started(process.pid)
     try:

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import random
+from collections import Counter
+
 import pytest
 from operating import client_fixture, take  # noqa: F401
 from pools import PATIENCE
@@ -41,3 +44,34 @@ def test_a_busy_consumer_takes_from_all_parts(client: ringway.Client, name: str)
         return not waiting
 
     until(has_all, PATIENCE, pause=0)
+
+
+@pytest.mark.parametrize(("tenants", "asked"), [(8, 256), (30, 96), (100, 256), (400, 128)])
+@pytest.mark.parametrize("shape", ["random", "in bulk", "skewed"])
+def test_a_large_take_leaves_no_tenant_out(
+    client: ringway.Client, name: str, tenants: int, asked: int, shape: str
+) -> None:
+    draw = random.Random(tenants)
+    weights = [1 / (rank + 1) if shape == "skewed" else 1 for rank in range(tenants)]
+    owners = draw.choices(range(tenants), weights, k=3_000)
+    if shape == "in bulk":
+        owners.sort()
+    queue = client.declare(name)
+    queue.put_many(
+        [ringway.NewMessage(f"{it} {at}", tenant=f"t{it}") for at, it in enumerate(owners)]
+    )
+    waiting, last, missed = Counter(owners), dict.fromkeys(owners, -1), Counter[int]()
+    while waiting:
+        messages = queue.take(asked)
+        assert len(messages) == min(asked, waiting.total())
+        got = Counter[int]()
+        for message in messages:
+            owner, at = map(int, bytes(message.payload).split())
+            assert at > last[owner]
+            got[owner], last[owner] = got[owner] + 1, at
+        queue.ack(messages)
+        waiting -= got
+        missed = Counter({it: missed[it] + 1 for it in waiting if not got[it]})
+        assert max(missed.values(), default=0) <= (tenants - 1) // asked
+        least = min((got[it] for it in waiting), default=asked)
+        assert max(got.values()) <= max(least, asked // tenants) + 16

@@ -89,6 +89,12 @@ impl Batch {
             .map(|(records, count)| Self { records: records.to_vec(), count })
     }
 
+    /// Whether a message has a key.
+    pub(crate) fn has_keys(&self) -> bool {
+        let records = ringway_protocol::Records::parse(self.as_bytes(), self.count());
+        records.is_ok_and(|records| records.tags().meets(ringway_protocol::Tags::KEY))
+    }
+
     /// Drops the messages and keeps the memory.
     pub fn clear(&mut self) {
         self.records.clear();

@@ -80,9 +80,14 @@ pub fn partition_of(name: &str, partitions: usize) -> usize {
     {
         base = shorter;
     }
-    let hash = base.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
+    part_of(base.as_bytes(), partitions)
+}
+
+/// The part of a spread queue for a key, a session, or the id of a message or a producer.
+pub fn part_of(bytes: &[u8], parts: usize) -> usize {
+    let hash = bytes.iter().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+        (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3)
     });
     // FNV's low bits are its weakest; fold the high half in before the modulo.
-    ((hash ^ hash >> 32) % partitions as u64) as usize
+    ((hash ^ hash >> 32) % parts as u64) as usize
 }

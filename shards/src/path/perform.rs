@@ -31,6 +31,7 @@ use ringway_protocol::{
 
 use self::waitlists::Waitlists;
 use super::bindings::Bindings;
+use super::operations::among::write_demand;
 use super::operations::is_operation;
 use super::operations::spread::Spreads;
 use super::reply as write;
@@ -467,12 +468,17 @@ impl Performer {
             Asked::Take(Take { queue, .. }) | Asked::Push(queue) => {
                 !self.stores.get(queue).is_recorded(queue)
             }
+            Asked::Demand(_) => true,
             _ => false,
         };
         let why = match (answer.asked, answer.outcome) {
             (_, Err(why)) => why,
             (Asked::Take(take), Ok(())) => return self.deliver(asker, take.queue, out),
             (Asked::Push(queue), Ok(())) => return self.deliver(asker, queue, out),
+            (Asked::Demand(demand), Ok(())) => {
+                write_demand(&mut out.bytes, asker.ids(), demand);
+                return Performed::Answered;
+            }
             (Asked::Put, Ok(())) => {
                 self.write_receipt(asker, out);
                 return Performed::Answered;
@@ -498,7 +504,7 @@ impl Performer {
         let queue = match answer.asked {
             Asked::Take(take) => take.queue,
             Asked::Push(queue) => queue,
-            Asked::Subscription(_) | Asked::Put | Asked::Purge(_) | Asked::Event(..) => return,
+            _ => return,
         };
         if self.taken.lease.0 != 0 {
             self.stores.of(queue).release(queue, self.taken.lease, self.now);
@@ -534,7 +540,7 @@ impl AnswerEffect {
         let (ends_request, released) = match answer.asked {
             Asked::Take(take) => (true, promised_bytes(&take)),
             Asked::Put | Asked::Purge(_) | Asked::Event(..) => (true, 0),
-            Asked::Push(_) => (false, 0),
+            Asked::Push(_) | Asked::Demand(_) => (false, 0),
             Asked::Subscription(promised) => (false, promised as usize),
         };
         Self { ends_request, released }
@@ -545,6 +551,7 @@ fn kind_of(answer: &Answer) -> Kind {
     match answer.asked {
         Asked::Take(_) | Asked::Push(_) => Kind::Take,
         Asked::Subscription(_) => Kind::Subscribe,
+        Asked::Demand(_) => Kind::Credit,
         Asked::Put => Kind::Put,
         Asked::Purge(_) => Kind::Purge,
         Asked::Event(sleep) => sleep.kind,
@@ -564,8 +571,11 @@ impl Performer {
         if bytes as usize > asker.wait_bytes {
             return Err(TOO_MUCH);
         }
-        let subscription =
-            self.stores.of(subscribe.queue).subscribe(subscribe, asker.origin, self.now)?;
+        let store = self.stores.of(subscribe.queue);
+        let subscription = match is_operation(asker.origin.peer) {
+            true => store.subscribe_share(subscribe, asker.origin, self.now)?,
+            false => store.subscribe(subscribe, asker.origin, self.now)?,
+        };
         reply::number(out, Kind::Subscribe, asker.ids(), subscription.0);
         Ok(Performed::Promising(i64::from(bytes)))
     }

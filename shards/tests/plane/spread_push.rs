@@ -1,11 +1,11 @@
 //! Subscriptions to queues that are spread.
 
-use crate::peer::{Peer, Received, plane, subscribe};
+use crate::peer::{Delivered, Peer, Received, plane, subscribe};
 use crate::spread::{declare, figure, peers};
 use crate::waiting::{until, within};
 use ringway_protocol::frame::REPLY;
 use ringway_protocol::request::{Credit, Subscribe};
-use ringway_protocol::{Code, Kind, Reply, Request, SpreadOrder, SubscriptionId};
+use ringway_protocol::{Code, Kind, QueueId, Reply, Request, SpreadOrder, SubscriptionId};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -51,51 +51,92 @@ fn what_any_part_gets_is_pushed() {
     }
 }
 
-#[test]
-fn credit_is_shared_out_and_comes_back() {
-    let plane = plane(2);
-    let mut peers = peers(&plane);
-    let queue = declare(&mut peers[0], "credit", 2, SpreadOrder::Relaxed);
-    for peer in &mut peers {
-        peer.put(queue, &[b"1", b"2", b"3", b"4", b"5"]);
-    }
-    let mut consumer = Peer::connect(plane.address());
-    let (subscription, request) = subscribed(&mut consumer, subscribe(queue, 4));
-    let first: Vec<_> = (0..2).map(|_| consumer.next()).collect();
-    let count = |all: &[Received]| all.iter().map(|it| pushed(it, request).len()).sum::<usize>();
-    assert_eq!(count(&first), 4, "two from each part, and no more");
-    assert_eq!(figure(&mut peers[0], queue, "leased"), 4);
-    // More credit brings more at once; what comes first may be either reply.
-    let credit = Credit { queue, subscription, messages: 8, bytes: 0 };
-    let number = consumer.send(Request::Credit(credit));
-    let mut more: Vec<_> = (0..3).map(|_| consumer.next()).collect();
-    let done = more.iter().position(|it| it.header.request == number).expect("a reply");
-    assert!(matches!(more.swap_remove(done).reply(), Reply::Done));
-    assert_eq!(count(&more), 4);
-    for delivery in first.iter().chain(&more) {
-        let delivered = delivery.delivered();
-        let messages = delivered.payloads.len() as u32;
-        consumer.say(&{
-            let mut bytes = Vec::new();
-            let all = [ringway_protocol::request::Range { first: 0, count: messages }];
-            let lease = (queue, delivered.lease);
-            ringway_protocol::request::encode_settle(Kind::Ack, lease, &all, (0, 0), &mut bytes);
-            bytes
-        });
-    }
-    // The replies and the last messages come from two shards, in any order.
-    let (mut replies, mut last) = (0, 0);
-    while replies < first.len() + more.len() || last < 2 {
+/// Receives the deliveries of a subscription, and passes over other replies.
+fn receive(consumer: &mut Peer, request: u32, mut messages: usize) -> Vec<Delivered> {
+    let mut deliveries = Vec::new();
+    while messages > 0 {
         let received = consumer.next();
-        if received.header.kind == Kind::Take as u8 | REPLY {
-            last += pushed(&received, request).len();
-        } else {
-            replies += 1;
+        if received.header.request == request {
+            messages = messages.checked_sub(pushed(&received, request).len()).expect("no more");
+            deliveries.push(received.delivered());
         }
     }
-    let ended = consumer.ask(Request::Unsubscribe { queue, subscription });
-    assert!(matches!(ended.reply(), Reply::Unsubscribed(2)), "{ended:?}");
-    assert_eq!(figure(&mut peers[1], queue, "ready"), 2, "what it held came back");
+    deliveries
+}
+
+fn acknowledge(peer: &mut Peer, queue: QueueId, deliveries: &[Delivered]) {
+    for Delivered { lease, payloads, .. } in deliveries {
+        assert_eq!(peer.ack(queue, *lease, payloads.len() as u32).0 as usize, payloads.len());
+    }
+}
+
+#[test]
+fn credit_goes_to_the_parts_with_messages_and_is_never_exceeded() {
+    let plane = plane(12);
+    let mut peers = peers(&plane);
+    for (credit, busy) in [(1, 1), (1, 12), (5, 1), (5, 7), (24, 1), (24, 2), (100, 12)] {
+        let queue = declare(&mut peers[0], &format!("q{credit}-{busy}"), 12, SpreadOrder::Relaxed);
+        let mut consumer = Peer::connect(plane.address());
+        let (subscription, request) = subscribed(&mut consumer, subscribe(queue, credit));
+        for (number, peer) in peers.iter_mut().enumerate().take(busy) {
+            peer.put(queue, &[&[number as u8][..]; 4_000]);
+        }
+        // Each part gets its turn long before another one is empty.
+        let (mut parts, mut rounds) = (BTreeSet::new(), 0);
+        while parts.len() < busy || rounds < 2 {
+            let held = receive(&mut consumer, request, credit as usize);
+            assert_eq!(figure(&mut peers[0], queue, "leased"), u64::from(credit));
+            parts.extend(held.iter().map(|delivery| delivery.payloads[0][0]));
+            acknowledge(&mut peers[1], queue, &held);
+            rounds += 1;
+            assert!(rounds < 1_000, "{credit} {busy}: only {parts:?}");
+        }
+        consumer.send(Request::Credit(Credit {
+            queue,
+            subscription,
+            messages: credit + 3,
+            bytes: 0,
+        }));
+        receive(&mut consumer, request, credit as usize + 3);
+        let number = consumer.send(Request::Unsubscribe { queue, subscription });
+        let ended =
+            std::iter::repeat_with(|| consumer.next()).find(|it| it.header.request == number);
+        let ended = ended.expect("a reply");
+        assert!(matches!(ended.reply(), Reply::Unsubscribed(it) if it == u64::from(credit) + 3));
+    }
+}
+
+#[test]
+fn a_message_reaches_the_one_free_consumer_wherever_its_credit_is() {
+    let plane = plane(4);
+    let mut peers = peers(&plane);
+    let queue = declare(&mut peers[0], "workers", 4, SpreadOrder::Relaxed);
+    let mut busy = Vec::new();
+    for round in 0..12 {
+        let mut consumer = Peer::connect(plane.shard_addresses()[round % 4]);
+        let (_, request) = subscribed(&mut consumer, subscribe(queue, 1));
+        for step in 0..5 {
+            peers[(round + step * 3) % 4].put(queue, &[b"job"]);
+            let held = receive(&mut consumer, request, 1);
+            if step < 4 {
+                acknowledge(&mut peers[0], queue, &held);
+            }
+        }
+        busy.push(consumer);
+    }
+    assert_eq!(figure(&mut peers[0], queue, "leased"), 12);
+}
+
+#[test]
+fn the_credit_in_bytes_follows_the_messages_too() {
+    let plane = plane(4);
+    let mut peers = peers(&plane);
+    let queue = declare(&mut peers[0], "bytes", 4, SpreadOrder::Relaxed);
+    peers[2].put(queue, &[&[0; 9_990][..]; 50]);
+    let mut consumer = Peer::connect(plane.address());
+    subscribed(&mut consumer, Subscribe { bytes: 200_000, ..subscribe(queue, 1_000) });
+    until("the credit is used", || figure(&mut peers[0], queue, "leased") >= 20);
+    assert!(figure(&mut peers[0], queue, "leased") <= 21, "one message may exceed it");
 }
 
 #[test]

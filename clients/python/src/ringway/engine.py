@@ -25,7 +25,7 @@ from ringway.core.lease import Lease
 from ringway.core.link import Abilities
 from ringway.core.replies import Delivery, Greeting
 from ringway.core.requests import Request
-from ringway.core.routing import partition_of_name
+from ringway.core.routing import any_part, partition_of_id, partition_of_name
 from ringway.core.subscription import Subscription
 from ringway.core.ticket import Callback, Ticket, Waiter
 from ringway.endpoint import Endpoint
@@ -77,6 +77,8 @@ class Engine:
         self.watchers: list[Callable[[State], None]] = []
         self.loans: dict[int | None, Loan] = {}
         """The latest loan for each partition, which may have ended. Any thread may read this."""
+        self.first_part = any_part()
+        """The number of the part with which this client begins."""
         self._is_closing = False
         self._settings = settings
         self._loop = asyncio.get_running_loop()
@@ -314,6 +316,11 @@ class Engine:
     def endpoints(self) -> set[Endpoint]:
         """All endpoints that there are."""
         return {self._first, *self._further.values()}
+
+    def at_part(self, request: Request[Any], queue: int, part: int) -> None:
+        """Directs a new request to the shard of a part of its queue."""
+        if part and (greeting := self._greeting):
+            request.partition = (partition_of_id(queue) + part) % len(greeting.partitions)
 
     def partition_of(self, name: str) -> int | None:
         """The partition of queues with this name; None before the server's first greeting."""

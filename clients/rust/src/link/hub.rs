@@ -22,7 +22,7 @@ use crate::batch::Batch;
 use crate::error::{Error, Loss};
 use crate::options::Options;
 use crate::random;
-use crate::requests::{Batcher, Directory, ReplyQueues};
+use crate::requests::{Batcher, Directory, ReplyQueues, Spreading};
 use crate::wire::arrived::frame_of;
 use crate::wire::mux::Call;
 
@@ -42,6 +42,8 @@ pub(crate) enum To<'a> {
     Any,
     /// The shard that runs the partition with this number.
     Partition(usize),
+    /// The shard that runs this part of a queue.
+    Part(QueueId, usize),
     /// The shard that runs the partition of this queue name.
     Name(&'a str),
 }
@@ -84,6 +86,7 @@ pub(crate) struct Hub<L: Link> {
     pub reply_queues: Mutex<ReplyQueues>,
     /// The queues that the client opened or declared.
     pub directory: Directory,
+    pub spreading: Spreading,
     /// Notified when a subscription begins.
     pub subscribed: Event,
     /// The client's senders, to be flushed when it is closed.
@@ -121,6 +124,7 @@ impl<L: Link> Hub<L> {
             batches: Mutex::default(),
             reply_queues: Mutex::default(),
             directory: Directory::default(),
+            spreading: Spreading::default(),
             subscribed: Event::new(),
             senders: Mutex::default(),
             moves: Mutex::default(),
@@ -340,6 +344,9 @@ impl<L: Link> Shards<L> {
         let welcome = self.welcome.as_ref()?;
         let number = match to {
             To::Partition(partition) => welcome.shard_of(partition)?,
+            To::Part(queue, part) => {
+                welcome.shard_of((queue.partition() + part) % welcome.partitions.len())?
+            }
             To::Name(name) => welcome.shard_named(name),
             To::Any => return None,
         };

@@ -126,6 +126,9 @@ impl<L: Link> Hub<L> {
             self.set_up_again(known, id, deadline).await?;
         }
         self.directory.learn(name, id, declared);
+        if declared.flatten().is_some_and(|options| options.spread > 1) {
+            self.learn_parts(id).await;
+        }
         Ok(())
     }
 

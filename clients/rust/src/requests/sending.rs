@@ -14,9 +14,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use event_listener::Event;
 use ringway_protocol::frame::Kind;
-use ringway_protocol::request::Producer;
 use ringway_protocol::{Code, QueueId};
 
+use super::spreading::Addressed;
 use crate::batch::Batch;
 use crate::error::Error;
 use crate::link::endpoint::far_off;
@@ -58,7 +58,7 @@ struct State<L: Link> {
 #[derive(Debug)]
 struct SentBatch<L: Link> {
     batch: Batch,
-    producer: Option<Producer>,
+    addressed: Addressed,
     begun: Option<Begun<L>>,
 }
 
@@ -124,15 +124,18 @@ impl<L: Link> Batcher<L> {
     /// Sends the messages that wait.
     fn send_gathered(&self, state: &mut State<L>) {
         let batch = std::mem::replace(&mut state.gathered, self.hub.spare_batch());
-        let producer = self.hub.number(&batch);
         let queue = self.hub.directory.current(self.queue);
-        let write = |outbox: &mut Outbox, number| match producer {
+        let addressed = self.hub.address(queue, None, &batch);
+        let write = |outbox: &mut Outbox, number| match addressed.producer {
             Some(producer) => outbox.put_as(queue, producer, &batch, number),
             None => outbox.put(queue, &batch, number),
         };
         let call = Call { kind: Kind::Put, queue, write: &write };
-        let begun = self.hub.ready(To::queue(queue)).and_then(|link| Begun::now(link, &call));
-        state.in_flight = Some(SentBatch { batch, producer, begun });
+        let begun = self
+            .hub
+            .ready(To::Part(queue, addressed.part))
+            .and_then(|link| Begun::now(link, &call));
+        state.in_flight = Some(SentBatch { batch, addressed, begun });
     }
 
     /// Waits until all earlier messages are answered, and returns the first error since the last
@@ -191,10 +194,10 @@ fn is_too_large(error: &Error, batch: &Batch) -> bool {
 
 /// Waits for replies, and sends the messages that were added meanwhile.
 async fn collect_replies<L: Link>(batcher: Arc<Batcher<L>>) {
-    while let Some(SentBatch { batch, producer, begun }) = batcher.next_sent().await {
+    while let Some(SentBatch { batch, addressed, begun }) = batcher.next_sent().await {
         let (queue, hub) = (batcher.queue, &batcher.hub);
         let begun = (begun, hub.put_deadline());
-        let placed = hub.put_numbered(queue, (producer, false), &batch, begun).await;
+        let placed = hub.put_addressed(queue, addressed, &batch, begun).await;
         let outcome = match placed {
             Err(error) if is_too_large(&error, &batch) => batcher.put_in_parts(&batch).await,
             placed => placed.map(|_| ()),

@@ -111,6 +111,7 @@ impl<L: Link> Subscribed<L> {
             lease_ms: milliseconds(options.lease),
             rate: options.rate,
         };
+        hub.learn_parts(hub.directory.current(queue)).await;
         let (hub, home) = (Arc::clone(hub), Attachment::Detached);
         let mut subscribed = Self { hub, subscribe, home, restored: 0, pace, gives_back };
         let deadline = subscribed.hub.deadline();
@@ -123,7 +124,7 @@ impl<L: Link> Subscribed<L> {
         }
     }
 
-    /// Subscribes on the connection to the queue's shard. Returns whether the subscription is
+    /// Subscribes on the connection to a shard of the queue. Returns whether the subscription is
     /// active; if the time was too short, the next call continues.
     async fn attach(&mut self, until: Instant) -> Result<bool, Error> {
         loop {
@@ -176,7 +177,8 @@ impl<L: Link> Subscribed<L> {
         let request = Request::Subscribe(Subscribe { queue, group, ..self.subscribe });
         let write = |outbox: &mut Outbox, number| outbox.request(&request, number);
         let call = Call { kind: Kind::Subscribe, queue, write: &write };
-        let (link, endpoint) = self.hub.link(To::queue(queue), until).await?;
+        let (link, endpoint) =
+            self.hub.link(To::Part(queue, self.hub.subscribing(queue)), until).await?;
         self.subscribe.queue = queue;
         match Begun::begin(link, &call, until).await {
             Ok(begun) => self.home = Attachment::Requested(begun, endpoint),

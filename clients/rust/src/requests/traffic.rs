@@ -1,13 +1,13 @@
 //! Puts and takes.
 
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use ringway_protocol::frame::Kind;
 use ringway_protocol::limits::FRAME_BYTES_MAX;
-use ringway_protocol::request::{PUT_PREFIX_BYTES, Producer, Take};
+use ringway_protocol::request::{Producer, Take};
 use ringway_protocol::{Code, GroupId, QueueId, Reply, Request};
 
+use super::spreading::{Addressed, PRODUCER_PUT_BYTES};
 use super::{milliseconds, route};
 #[cfg(doc)]
 use crate::Client;
@@ -19,9 +19,6 @@ use crate::placed::Placed;
 use crate::taken::Taken;
 use crate::wire::mux::Call;
 use crate::wire::outbox::Outbox;
-
-/// Bytes before the records of a put with a producer id and sequence.
-const PRODUCER_PUT_BYTES: usize = PUT_PREFIX_BYTES + 16;
 
 /// Options of a take. [`Default`] takes one message for the group `default`, does not wait, and
 /// uses the queue's lease time.
@@ -137,16 +134,15 @@ impl<L: Link> Hub<L> {
         deadline: Deadline,
     ) -> Result<Placed, Error> {
         check_batch(batch, producer)?;
-        let numbered = producer.or_else(|| self.number(batch));
-        self.put_numbered(queue, (numbered, producer.is_some()), batch, (None, deadline)).await
+        let addressed = self.address(self.directory.current(queue), producer, batch);
+        self.put_addressed(queue, addressed, batch, (None, deadline)).await
     }
 
-    /// Puts a batch that was numbered by the program (`own`) or by the client, and may have been
-    /// sent.
-    pub(super) async fn put_numbered(
+    /// Puts a batch that may have been sent.
+    pub(super) async fn put_addressed(
         &self,
         queue: QueueId,
-        (mut numbered, own): (Option<Producer>, bool),
+        Addressed { part, producer: mut numbered, is_own, asks }: Addressed,
         batch: &Batch,
         (mut begun, deadline): (Option<Begun<L>>, Deadline),
     ) -> Result<Placed, Error> {
@@ -169,7 +165,9 @@ impl<L: Link> Hub<L> {
                 Some(begun) => {
                     begun.reply(deadline).await.and_then(|reply| understand(&reply, read))
                 }
-                None => self.ask((To::queue(queue), Again::Never), &call, deadline, read).await,
+                None => {
+                    self.ask((To::Part(queue, part), Again::Never), &call, deadline, read).await
+                }
             };
             match placed {
                 // A refused batch was not stored, so it can be put into the restored queue.
@@ -180,7 +178,7 @@ impl<L: Link> Hub<L> {
                 // A spread queue does not accept keys together with numbers. Numbers that the
                 // caller did not ask for can be left out.
                 Err(Error::Refused { code: Code::Unsupported, .. })
-                    if !own && numbered.is_some() =>
+                    if !is_own && numbered.is_some() =>
                 {
                     numbered = None;
                 }
@@ -192,17 +190,13 @@ impl<L: Link> Hub<L> {
                 {
                     before = Some(error);
                 }
+                Ok(placed) if asks => {
+                    self.learn_parts(queue).await;
+                    return Ok(placed);
+                }
                 placed => return placed.map_err(|error| error.after(before)),
             }
         }
-    }
-
-    /// Numbers the messages of a batch, so that the queue detects a repeat. `None` if the frame has
-    /// no room for that.
-    pub(super) fn number(&self, batch: &Batch) -> Option<Producer> {
-        let fits = batch.as_bytes().len() + PRODUCER_PUT_BYTES <= FRAME_BYTES_MAX;
-        let next = || self.numbers.fetch_add(batch.count().into(), Ordering::Relaxed);
-        fits.then(|| Producer { id: self.producer, sequence: next() })
     }
 
     /// Whether the queue's deduplication window covers the time since `since`. False if the queue
@@ -241,11 +235,14 @@ impl<L: Link> Hub<L> {
                 outbox.request(&Request::Take(Take { wait_ms, ..take }), number);
             };
             let call = Call { kind: Kind::Take, queue, write: &write };
-            let way = route(&Request::Take(take));
-            let (link, reply) = self.send(way, &call, deadline).await?;
+            let (part, (_, again)) = (self.spreading.taking(queue), route(&Request::Take(take)));
+            let (link, reply) = self.send((To::Part(queue, part), again), &call, deadline).await?;
             match taken.fill(queue, reply) {
                 Ok(before) => {
                     link.shared().mux().recycle(before);
+                    if let Some(first) = taken.message(0) {
+                        self.spreading.note_taken(queue, part, first.sequence);
+                    }
                     return Ok(taken.count());
                 }
                 Err(Error::Refused { code: Code::NoSuchQueue, .. })

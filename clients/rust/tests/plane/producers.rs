@@ -9,7 +9,7 @@ use std::thread;
 use ringway_client::{
     Batch, Client, Code, Error, NewMessage, Options, Producer, QueueOptions, SpreadOrder,
 };
-use ringway_shards::plane::Plane;
+use ringway_shards::plane::{Plane, PlaneConfig};
 
 use crate::{refusal, served, take, texts};
 
@@ -106,4 +106,30 @@ fn a_spread_queue_with_keys_takes_what_the_client_puts() {
         batch.add(&NewMessage::new("x").key(key)).unwrap();
     }
     assert_eq!(client.put_batch(queue, &batch).unwrap().count, 4);
+}
+
+#[test]
+fn one_client_uses_all_parts_of_a_spread_queue() {
+    let config = PlaneConfig { shards: 12, ..PlaneConfig::default() };
+    let plane = Plane::start(config).expect("this host can");
+    for (name, dedup_ms) in [("plain", 0), ("deduplicated", 60_000)] {
+        let options = QueueOptions { spread: 12, dedup_ms, ..QueueOptions::default() };
+        crate::connect(&plane).declare(name, Some(options)).unwrap();
+        let client = crate::connect(&plane);
+        let (queue, mut parts) = (client.open(name).unwrap(), [0; 12]);
+        for _ in 0..64 * 12 * 2 {
+            parts[(client.put(queue, &["job"]).unwrap().first_sequence >> 52) as usize] += 1;
+        }
+        assert!(parts.iter().all(|count| (64..=3 * 64).contains(count)), "{name}: {parts:?}");
+        let requests = || {
+            let shards = client.stat_plane().unwrap();
+            Vec::from_iter(
+                shards.rows().map(|row| row.iter().find(|it| it.0 == "requests").unwrap().1),
+            )
+        };
+        let (before, one) = (requests(), ringway_client::TakeOptions::default());
+        (0..64 * 12 * 2).for_each(|_| assert_eq!(client.take(queue, &one).unwrap().count(), 1));
+        let asked = Vec::from_iter(requests().iter().zip(before).map(|(now, then)| now - then));
+        assert!(asked.iter().all(|one| 4 * one < asked.iter().sum()), "{name}: {asked:?}");
+    }
 }

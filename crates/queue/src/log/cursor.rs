@@ -2,8 +2,8 @@
 //!
 //! A cursor moves over the segments. All messages from the cursor on are new to the group. Messages
 //! before the cursor are leased, done or returned. Returned messages are in the index of
-//! [`Ready`] ones, and are delivered before new ones. A message that is removed before the cursor reaches
-//! it is a hole, over which the cursor steps.
+//! [`Ready`] ones, and are delivered before new ones. A message that is removed before the cursor
+//! reaches it is a hole, over which the cursor steps.
 
 use std::collections::VecDeque;
 
@@ -520,7 +520,7 @@ impl Cursor {
         self.ready.first().into_iter().chain(self.suspects.first()).min()
     }
 
-    /// Returns the runs of returned messages that end after `sequence`, in order, suspects included.
+    /// Returns the runs of returned messages and suspects that end after `sequence`, in order.
     pub fn returned_runs(&self, sequence: u64) -> impl Iterator<Item = FreeRun> {
         let [ready, suspects] = [&self.ready, &*self.suspects].map(|it| it.runs_from(sequence));
         merged(ready, suspects, |run| run.sequence)

@@ -123,6 +123,20 @@ impl Ready {
         (sequence < piece.end()).then_some(piece)
     }
 
+    /// Returns the sequence of the passed message that has so many before it. If that one is far
+    /// away or missing, returns an earlier sequence, or the end.
+    pub fn end_of_passed(&self, mut count: u32) -> u64 {
+        let mut end = 0;
+        for block in self.passed.blocks.iter().take(count as usize) {
+            let Some(left) = count.checked_sub(block.bits.count_ones()) else {
+                let bits = (0..count).fold(block.bits, |bits, _| bits & (bits - 1));
+                return block.sequence + u64::from(bits.trailing_zeros());
+            };
+            (count, end) = (left, block.sequence + BITS);
+        }
+        end
+    }
+
     /// Returns the lowest sequence.
     #[inline]
     pub fn first(&self) -> Option<u64> {

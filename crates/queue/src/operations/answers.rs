@@ -4,6 +4,7 @@
 use ringway_protocol::request::Take;
 use ringway_protocol::{QueueId, Rejection};
 
+use super::push::shares::Demand;
 use super::take::Taken;
 use crate::clock::Now;
 use crate::log::events::Sleep;
@@ -34,6 +35,8 @@ pub enum Asked {
     Take(Take),
     /// A delivery to a subscription of this queue. More deliveries may follow.
     Push(QueueId),
+    /// A report of a share.
+    Demand(Demand),
     /// The end of a subscription. The value is its credit in bytes.
     Subscription(u32),
     /// A put that was held until there was room.
@@ -72,11 +75,12 @@ impl Store {
         if self.sessions.has_waiting() {
             self.release_waiting(now);
         }
-        if self.offers.is_empty() && self.starved.is_empty() {
-            None
-        } else {
-            self.serve(now, taken)
+        if (!self.offers.is_empty() || !self.starved.is_empty())
+            && let Some(answer) = self.serve(now, taken)
+        {
+            return Some(answer);
         }
+        if self.subscriptions.demands.is_empty() { None } else { self.next_demand() }
     }
 
     /// Returns false if [`Store::next_answer`] has nothing to do until the store is changed.
@@ -88,6 +92,7 @@ impl Store {
             || self.sessions.has_waiting()
             || !self.offers.is_empty()
             || !self.starved.is_empty()
+            || !self.subscriptions.demands.is_empty()
     }
 
     /// Serves waiting takes and subscriptions in turn, until one of them gets messages.

@@ -15,6 +15,7 @@
 
 pub(crate) mod leaving;
 pub(crate) mod sessions;
+pub(crate) mod shares;
 
 use ringway_protocol::options::POOL_LEASE_MS;
 use ringway_protocol::request::{Credit, Subscribe, Take};
@@ -128,8 +129,12 @@ impl Store {
     /// Replaces the limits on unsettled messages of an asker's subscription.
     pub fn credit(&mut self, credit: &Credit, origin: Origin) -> Result<(), Rejection> {
         let index = self.subscription(credit.queue, credit.subscription, origin)?;
-        self.subscriptions[index].grant(credit);
-        self.arrange(self.subscriptions[index].wait);
+        if self.subscriptions[index].share.is_some() {
+            self.grant_share(index, credit);
+        } else {
+            self.subscriptions[index].grant(credit);
+            self.arrange(self.subscriptions[index].wait);
+        }
         Ok(())
     }
 
@@ -239,6 +244,7 @@ impl Store {
     pub(crate) fn refund(&mut self, lease: u32, pieces: &[Piece]) {
         let index = self.leases[lease].subscription;
         if index != NIL {
+            self.before_refund(index);
             let subscription = &mut self.subscriptions[index];
             for piece in pieces {
                 subscription.refund(piece.count, piece.bytes.into());
@@ -248,6 +254,15 @@ impl Store {
             if wait != NIL {
                 self.arrange(wait);
             }
+        }
+    }
+
+    /// Makes a share report the credit that it is about to free, if that is needed elsewhere.
+    #[inline]
+    pub(super) fn before_refund(&mut self, index: u32) {
+        let subscription = &self.subscriptions[index];
+        if subscription.share.is_some() && subscription.exceeds_credit() {
+            self.note_demand(index, |share| share.is_due = true);
         }
     }
 

@@ -295,7 +295,10 @@ impl Store {
     /// Moves all waiting requests of a consumer to the lists to which they belong now.
     fn arrange_all(&mut self, asker: AskerName) {
         let of_group = |slot: &u32| {
-            matches!(self.waits[*slot].place, Place::Turn | Place::Idle | Place::Standby)
+            matches!(
+                self.waits[*slot].place,
+                Place::Turn | Place::Idle | Place::Dry | Place::Standby
+            )
         };
         let mut slots: Vec<u32> = self.waits.of_asker(asker).filter(of_group).collect();
         // The list has the latest request first. Arrange the requests in the order in which they

@@ -528,6 +528,9 @@ impl Queue {
         let log = GroupLog { group, priority };
         if !self.is_mortal() {
             let mut turns = self.turns(log);
+            if segments.outlined == 0 {
+                turns.serve_together(segments, limits, selection);
+            }
             while let Some(one) = turns.next(segments, limits, selection) {
                 selection.add(one);
             }

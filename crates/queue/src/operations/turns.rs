@@ -25,7 +25,7 @@ use crate::origin::Origin;
 use crate::state::catalog::NO_SUCH_QUEUE;
 use crate::state::groups::GroupSlot;
 use crate::state::leases::Meanwhile;
-use crate::state::waits::{Asks, Place, Turns, Wait};
+use crate::state::waits::{Asks, Place, Wait};
 use crate::store::Store;
 
 impl Store {
@@ -53,6 +53,13 @@ impl Store {
     /// Moves a request to the list to which it belongs now, and offers the group's messages to it.
     #[inline]
     pub(crate) fn arrange(&mut self, slot: u32) {
+        let (id, group) = self.place(slot);
+        self.offer(id, group);
+    }
+
+    /// Moves a request to the list to which it belongs now. Returns its queue and group.
+    #[inline]
+    pub(crate) fn place(&mut self, slot: u32) -> (QueueId, usize) {
         let Self { catalog, waits, subscriptions, leases, .. } = self;
         let Wait { asks, place, queue, group, origin, timer, wanted, .. } = waits[slot];
         let (queue, group) = (catalog.at_mut(queue), usize::from(group));
@@ -68,6 +75,7 @@ impl Store {
                     Asks::Take(take) => (Place::Turn, take.messages_max.min(TAKE_MESSAGES_MAX)),
                     Asks::Subscription(index) => match subscriptions[index].wants() {
                         wants if wants > 0 && timer.is_none() => (Place::Turn, wants),
+                        _ if timer.is_none() && subscriptions[index].is_dry() => (Place::Dry, 0),
                         _ => (Place::Idle, 0),
                     },
                     _ => unreachable!("nothing else waits at a group"),
@@ -82,7 +90,12 @@ impl Store {
             waits[slot].wanted = new_wanted;
             holder.waits.wanted = holder.waits.wanted - u64::from(wanted) + u64::from(new_wanted);
         }
-        self.offer(id, group);
+        if let (Place::Turn, Asks::Subscription(index)) = (new_place, asks)
+            && subscriptions[index].share.is_some_and(|share| share.is_hungry)
+        {
+            self.note_demand(index, |_| ());
+        }
+        (id, group)
     }
 
     /// Returns the next request to serve. Groups with ready messages take turns as well.
@@ -99,7 +112,11 @@ impl Store {
             let (offered, suspects) = (queue.offered(group), queue.offers_suspects(group));
             let turns = &mut queue.groups.at_mut(group).waits;
             turns.offered = false;
-            if turns.count == 0 || offered == 0 && !suspects {
+            if offered == 0 && !suspects {
+                continue;
+            }
+            if turns.count == 0 {
+                self.ask_for_credit(id.slot() as u32, group);
                 continue;
             }
             return Some(Turn { id, group, slot: turns.turn.first, offered, share: 0, suspects });
@@ -175,7 +192,7 @@ impl Store {
     pub(crate) fn offer(&mut self, id: QueueId, group: usize) {
         if let Ok(queue) = self.catalog.get_mut(id)
             && let waits = &queue.groups.at(group).waits
-            && waits.count > 0
+            && waits.want_messages()
             && !waits.offered
             && (queue.offered(group) > 0 || queue.offers_suspects(group))
         {
@@ -227,8 +244,8 @@ impl Store {
     ) {
         self.forget_activity(queue, group);
         while *left > 0 {
-            let Turns { turn, standby, idle, .. } = *self.catalog.at(queue).groups.at(group).waits;
-            let lists = [turn, standby, idle];
+            let turns = &self.catalog.at(queue).groups.at(group).waits;
+            let lists = [turns.turn, turns.standby, turns.idle, turns.dry];
             let Some(list) = lists.iter().find(|list| !list.is_empty()) else { return };
             let slot = list.first;
             *left -= 1;
@@ -253,7 +270,14 @@ impl Store {
         turns.takes -= u32::from(matches!(asks, Asks::Take(_)));
         turns.subscriptions -= u32::from(matches!(asks, Asks::Subscription(_)));
         turns.leave(&mut self.waits, slot);
+        let has_asked = turns.asking == slot;
+        if has_asked {
+            turns.asking = NIL;
+        }
         let id = self.catalog.at(queue).id;
+        if has_asked {
+            self.offer(id, group.into());
+        }
         self.stir(id, self.uses.clock_ns);
     }
 }

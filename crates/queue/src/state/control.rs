@@ -331,7 +331,7 @@ impl Queue {
     }
 }
 
-/// Moves a group's cursor over at most so many messages, and calls `visit` for those that are ready.
+/// Moves a group's cursor over at most so many messages, and visits those that are ready.
 #[inline]
 fn pass(
     log: &mut Log,

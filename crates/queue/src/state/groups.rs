@@ -247,8 +247,8 @@ impl Groups {
     /// Returns true if a group has a waiting consumer that can be served.
     #[inline]
     pub fn wait(&self) -> bool {
-        self.first.as_ref().is_some_and(|group| group.waits.count > 0)
-            || self.more.iter().flatten().any(|group| group.waits.count > 0)
+        self.first.as_ref().is_some_and(|group| group.waits.want_messages())
+            || self.more.iter().flatten().any(|group| group.waits.want_messages())
     }
 
     /// Returns true if a group has waiting takes or subscriptions.

@@ -1,5 +1,7 @@
 //! The subscriptions of a partition, with their credit and their progress.
 
+use std::collections::VecDeque;
+
 use ringway_protocol::request::{Credit, Subscribe};
 use ringway_protocol::{GroupId, QueueId, SubscriptionId};
 
@@ -44,6 +46,18 @@ pub(crate) struct Subscription {
     /// The number of messages pushed so far, which is the position of the next one.
     pushed: u64,
     pub progress: Progress,
+    /// Present if this is the share of a subscription to a spread queue.
+    pub share: Option<Share>,
+}
+
+/// The state of a share: see `operations::push::shares`.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Share {
+    pub grants: u32,
+    pub is_hungry: bool,
+    /// Whether it has something to report, and whether it is in `demands`.
+    pub is_due: bool,
+    pub is_listed: bool,
 }
 
 impl Subscription {
@@ -54,6 +68,22 @@ impl Subscription {
             return 0;
         }
         self.messages_max.saturating_sub(self.messages).min(self.batch_max)
+    }
+
+    /// Returns the number of unsettled messages, and their bytes.
+    pub fn unsettled(&self) -> (u32, u32) {
+        (self.messages, self.bytes.min(u32::MAX.into()) as u32)
+    }
+
+    /// Returns true if more is unsettled than the credit allows.
+    pub fn exceeds_credit(&self) -> bool {
+        self.messages > self.messages_max || self.bytes > u64::from(self.bytes_max)
+    }
+
+    /// Returns true for a share that lacks only credit, and has not asked for it.
+    #[inline]
+    pub fn is_dry(&self) -> bool {
+        self.share.is_some_and(|share| !share.is_hungry) && !self.is_behind
     }
 
     /// Returns the maximum number of bytes for the next delivery. A single message may exceed it.
@@ -92,11 +122,14 @@ pub(crate) struct Subscriptions {
     pub ids: Ids,
     slots: Slab<Subscription>,
     pub count: Tally,
+    /// The shares that may have something to report.
+    pub demands: VecDeque<SubscriptionId>,
 }
 
 impl Subscriptions {
     pub fn new(shard: u8) -> Self {
-        Self { ids: Ids::new(shard), slots: Slab::new(), count: Tally::default() }
+        let (count, demands) = Default::default();
+        Self { ids: Ids::new(shard), slots: Slab::new(), count, demands }
     }
 
     /// Returns true if the shard has the maximum number of subscriptions.
@@ -126,6 +159,7 @@ impl Subscriptions {
             leases: NIL,
             pushed: 0,
             progress: Progress::new(lease_ms, now_ns),
+            share: None,
         });
         self.slots[slot].id = SubscriptionId(self.ids.make(slot));
         self.count.add(1);

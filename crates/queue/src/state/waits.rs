@@ -55,6 +55,8 @@ pub(crate) enum Place {
     /// The requests of a group that cannot be served at the moment: subscriptions without credit,
     /// and requests of consumers that hold a suspect.
     Idle,
+    /// The shares of a group that could ask for credit.
+    Dry,
     /// The held puts of a queue.
     Held,
     /// The requests whose answer is known.
@@ -268,6 +270,9 @@ pub(crate) struct Turns {
     pub turn: List,
     pub standby: List,
     pub idle: List,
+    pub dry: List,
+    /// The slot of the share that has asked for credit and has no answer yet, or `NIL`.
+    pub asking: u32,
     /// The number of requests that can be served.
     pub count: u32,
     /// The number of waiting takes, and of subscriptions.
@@ -307,6 +312,8 @@ impl Turns {
         turn: List::EMPTY,
         standby: List::EMPTY,
         idle: List::EMPTY,
+        dry: List::EMPTY,
+        asking: NIL,
         count: 0,
         takes: 0,
         subscriptions: 0,
@@ -322,7 +329,19 @@ impl Turns {
 
     /// Returns true if the group has no consumer that is waiting or out of credit.
     pub fn is_deserted(&self) -> bool {
-        self.turn.is_empty() && self.idle.is_empty()
+        self.turn.is_empty() && self.idle.is_empty() && self.dry.is_empty()
+    }
+
+    /// Returns true if a share can ask for credit.
+    #[inline]
+    pub fn can_ask(&self) -> bool {
+        !self.dry.is_empty() && self.asking == NIL
+    }
+
+    /// Returns true if new messages would be delivered, or make a share ask for credit.
+    #[inline]
+    pub fn want_messages(&self) -> bool {
+        self.count > 0 || self.can_ask()
     }
 
     /// Returns how many messages the first request gets out of `offered`. If these are enough for
@@ -347,7 +366,8 @@ impl Turns {
             Place::Turn => &mut self.turn,
             Place::Standby => &mut self.standby,
             Place::Idle => &mut self.idle,
-            _ => unreachable!("a group has three lists"),
+            Place::Dry => &mut self.dry,
+            _ => unreachable!("a group has four lists"),
         }
     }
 

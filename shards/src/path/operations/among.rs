@@ -33,10 +33,13 @@
 //!  decide        | queue u64 | number u64 | stores u64, 0 or 1 |
 //!                reply: that of a put if it stores, else empty
 //! ```
+//!
+//! The parts of a spread queue also push their demand to a subscription, as the reply to a credit:
+//! `| grants u32 | messages u32 | bytes u32 | waiting u32 | asks u32 |`.
 
 use super::spread::spread_of;
 use crate::path::perform::{Asker, Performed, Performer};
-use crate::queue::Return;
+use crate::queue::{Demand, Return};
 use crate::world::Outgoing;
 use ringway_jobs::moves::{Arrival, Spans};
 use ringway_jobs::words::{from_json, to_json};
@@ -89,6 +92,23 @@ pub const DECIDE: u8 = 0x78;
 /// Tells the home shard of a spread queue that a part has created a dead-letter queue for itself.
 /// The home shard spreads the dead-letter queue over the shards of all parts.
 pub const DEAD_LETTERS: u8 = 0x76;
+
+/// Appends the frame in which a part reports its demand.
+pub(crate) fn write_demand(out: &mut Vec<u8>, (stream, request): (u32, u32), demand: Demand) {
+    let Demand { grants, messages, bytes, waiting, asks } = demand;
+    frame::write(out, Header::reply(Kind::Credit, Code::Ok, stream, request), |out| {
+        out.extend(
+            [grants, messages, bytes, waiting, asks.into()].map(u32::to_le_bytes).as_flattened(),
+        );
+    });
+}
+
+/// Reads the body of such a frame.
+pub(super) fn read_demand(body: &[u8]) -> Option<Demand> {
+    let fields: [[u8; 4]; 5] = body.as_chunks().0.try_into().ok()?;
+    let [grants, messages, bytes, waiting, asks] = fields.map(u32::from_le_bytes);
+    Some(Demand { grants, messages, bytes, waiting, asks: asks != 0 })
+}
 
 /// A change of the tables that every shard keeps. The shard that runs the queue tells the other
 /// shards.

@@ -41,6 +41,7 @@ from ringway.core.replies import (
     Removed,
 )
 from ringway.core.requests import Request
+from ringway.core.routing import Spreading
 from ringway.core.waiting import Waiting
 from ringway.errors import (
     Conflict,
@@ -48,6 +49,7 @@ from ringway.errors import (
     Forbidden,
     InvalidArgument,
     NoSuchQueue,
+    RingwayError,
     TooLarge,
     Unsupported,
 )
@@ -58,6 +60,8 @@ if TYPE_CHECKING:
     from ringway.aio.client import Client
 
 T = TypeVar("T")
+_ANSWER_SECONDS = 0.1
+"""A put that is confirmed waits no longer for a new description of its queue."""
 
 
 def _clocks() -> tuple[float, float]:
@@ -94,6 +98,7 @@ class Queue(Source, Scheduled):
         self._options = options
         self._controls: dict[str, Any] = {}
         self._place: _Place | None = None
+        self._spreading = Spreading()
         self._restored: dict[str, Callable[[int], Request[Any]]] = {}
 
     def __repr__(self) -> str:
@@ -502,11 +507,22 @@ class Queue(Source, Scheduled):
         repeat_for = options.dedup if is_numbered or have_ids else 0
         held = options.wait_max if options.when_full == "hold" else 0
         request = requests.put(place.id, records, producer, repeat_for, held)
+        if description.parts > 1:
+            # Only puts on one connection keep their order.
+            is_relaxed = options.spread_order == "relaxed"
+            turn = self._spreading.next_part(len(records)) if is_relaxed else 0
+            part = (carrier.engine.first_part + turn) % description.parts
+            carrier.engine.at_part(request, place.id, part)
         try:
-            return await carrier.put(request, deadline)
+            placed = await carrier.put(request, deadline)
         except NoSuchQueue:
             if place.losses == carrier.engine.losses:
                 raise
+        else:
+            if self._spreading.count_put():
+                with suppress(RingwayError):
+                    await self._describe(_ANSWER_SECONDS)
+            return placed
         place = await self._find_again(place, deadline)
         request = requests.put(place.id, records, producer, repeat_for, held)
         return await carrier.put(request, deadline)

@@ -21,6 +21,7 @@ from ringway.core.deadline import Timeout
 from ringway.core.lease import Lease, Way
 from ringway.core.replies import Browsed, Delivery, Page, Settled, State
 from ringway.core.requests import Request
+from ringway.core.routing import part_of_sequence
 from ringway.errors import NoSuchQueue
 
 T = TypeVar("T")
@@ -35,6 +36,8 @@ class Source:
         self.name = name
         self._carrier = carrier
         self.number = 0
+        self._part = 0
+        """The part of a spread queue that has delivered last. The next take goes there."""
         self._unclaimed: deque[Message] = deque()
 
     async def ask(self, make: Callable[[int], Request[T]], timeout: Timeout = None) -> T:
@@ -43,6 +46,10 @@ class Source:
 
     async def confirm(self, timeout: Timeout = None) -> int:
         """The current id of the queue, after restoring it if necessary."""
+        return (await self.confirm_parts(timeout))[0]
+
+    async def confirm_parts(self, timeout: Timeout = None) -> tuple[int, int]:
+        """Like :meth:`confirm`, and also returns the number of the queue's parts."""
         return await self.ask(_found, timeout)
 
     async def wait_max(self, timeout: Timeout = None) -> float:
@@ -85,12 +92,15 @@ class Source:
         # A single message is delivered whatever its size, so it needs no limit in bytes.
         bytes_max = 1 if count == 1 else 0
         request = requests.take(queue, count, wait, lease, self.number, bytes_max, acknowledged)
+        self._carrier.engine.at_part(request, queue, self._part)
         unclaimed = self._unclaimed.extend if acknowledged else give_back
         return request.then(partial(self.messages, queue), unclaimed)
 
     def messages(self, queue: int, delivery: Delivery, lease: Lease | None = None) -> list[Message]:
         """The messages of a delivery."""
         lease = lease or Lease(queue, delivery)
+        if delivery.messages:
+            self._part = part_of_sequence(delivery.messages[0].sequence)
         numbered = enumerate(delivery.messages)
         return [Message(self._carrier, lease, at, delivered) for at, delivered in numbered]
 
@@ -173,5 +183,5 @@ class Source:
         return requests.browse(queue, self.number, state, cursor)
 
 
-def _found(queue: int) -> Request[int]:
-    return requests.describe(queue).then(lambda _: queue)
+def _found(queue: int) -> Request[tuple[int, int]]:
+    return requests.describe(queue).then(lambda description: (queue, description.parts))

@@ -17,6 +17,7 @@ from ringway.core.arguments import Seconds
 from ringway.core.control import Limited
 from ringway.core.deadline import ANSWER_SECONDS, Timeout
 from ringway.core.lease import Lease
+from ringway.core.routing import any_part
 from ringway.core.subscription import Subscription
 from ringway.core.ticket import Waiter
 from ringway.errors import ClientClosed, NoSuchLease, NoSuchQueue, RingwayError
@@ -52,7 +53,7 @@ class Pushed:
         """Replaces the subscription ``before``, unless another caller has done so or closed it."""
         losses, losses_before = self._carrier.engine.losses, self._losses
         deadline = self._carrier.engine.deadline(timeout)
-        queue = self._source.confirm(deadline)
+        queue, parts = self._source.confirm_parts(deadline)
         request = requests.subscribe(queue, self._source.number, *self._terms)
         self._carrier.wait(
             partial(self._carrier.engine.ask_limits, queue, self._limits, deadline), lambda _: None
@@ -63,6 +64,7 @@ class Pushed:
             allowance = min(messages, 1), bytes_max
             terms = allowance + self._terms[2:]
             request = requests.subscribe(queue, self._source.number, *terms)
+        self._carrier.engine.at_part(request, queue, any_part() % parts)
         hold = partial(self._carrier.engine.hold, queue)
 
         def begin(waiter: Waiter) -> None:

@@ -35,7 +35,7 @@ _PUT = struct.Struct("<QII")
 _FINISH = struct.Struct("<QQIIB3xIII")
 
 
-# Never changed, but not frozen: that would make its creation several times slower.
+# Not changed once it is sent, but not frozen: that would make its creation several times slower.
 @dataclass(slots=True)
 class Request(Generic[T]):
     """An encoded request, with what is needed to send it and to read its reply."""

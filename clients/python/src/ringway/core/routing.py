@@ -1,8 +1,15 @@
-"""The partition of a name or an id."""
+"""The partition of a name or an id, and the part of a spread queue for a request."""
 
 from __future__ import annotations
 
+import os
 from functools import lru_cache
+from time import monotonic
+
+_TURN_MESSAGES = 64
+"""A part gets so many messages before the next one, so that single puts can share their sends."""
+_PUTS_BETWEEN, _SECONDS_BETWEEN = 256, 2
+"""A queue can be spread later, so a client asks again after many puts and some time."""
 
 
 def partition_of_id(number: int) -> int:
@@ -20,3 +27,38 @@ def partition_of_name(name: str, partitions: int) -> int:
     for byte in base:
         digest = (digest ^ byte) * 0x100000001B3 & 0xFFFFFFFFFFFFFFFF
     return (digest ^ digest >> 32) % partitions
+
+
+def part_of_sequence(sequence: int) -> int:
+    """The part of its queue that has a message."""
+    return sequence >> 52 & 0xFF
+
+
+def any_part() -> int:
+    """A number with which clients choose different parts, also after a fork."""
+    return int.from_bytes(os.urandom(3), "little")
+
+
+class Spreading:
+    """Lets the parts of a queue take turns. Threads may share it: any part is correct."""
+
+    __slots__ = ("_asked", "_left", "_puts", "_turn")
+
+    def __init__(self) -> None:
+        self._turn = self._left = self._puts = 0
+        self._asked = monotonic()
+
+    def next_part(self, messages: int) -> int:
+        """The number of the turn in which these messages are put."""
+        if self._left <= 0:
+            self._turn, self._left = self._turn + 1, _TURN_MESSAGES
+        self._left -= messages
+        return self._turn
+
+    def count_put(self) -> bool:
+        """Returns whether it is time to ask for the number of parts again."""
+        self._puts += 1
+        if self._puts < _PUTS_BETWEEN or monotonic() < self._asked + _SECONDS_BETWEEN:
+            return False
+        self._puts, self._asked = 0, monotonic()
+        return True

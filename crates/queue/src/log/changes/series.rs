@@ -43,6 +43,7 @@ impl Counted {
 
 impl Changes {
     /// Records leases of one message each, and removes their messages from the front of `run`.
+    #[inline(always)]
     pub fn record_leased(
         &mut self,
         queue: u32,
@@ -64,6 +65,7 @@ impl Changes {
     }
 
     /// Records that all messages of these leases are done.
+    #[inline(always)]
     pub fn record_acknowledged(&mut self, queue: u32, leases: Counted) {
         let Some((out, joins)) = self.begin_series(queue, leases) else { return };
         if joins {
@@ -74,6 +76,7 @@ impl Changes {
     }
 
     /// Returns the buffer for the changes of these leases, and whether they become one change.
+    #[inline(always)]
     fn begin_series(&mut self, queue: u32, leases: Counted) -> Option<(&mut Vec<u8>, bool)> {
         let joins = self.joins_series && leases.count > 1;
         if leases.count == 0 { None } else { Some((self.begin(Some(queue))?, joins)) }

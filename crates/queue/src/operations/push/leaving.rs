@@ -90,6 +90,7 @@ impl Store {
     }
 
     fn spare_lease(&mut self, index: u32, slot: u32, now: Now) {
+        self.before_refund(index);
         for piece in self.leases[slot].unsettled_pieces(&self.segments) {
             self.subscriptions[index].refund(piece.count, piece.bytes.into());
         }
@@ -259,7 +260,7 @@ impl Store {
         if !single_active {
             self.forget_activity(queue, group);
         }
-        let lists = [turns.turn, turns.idle, turns.standby];
+        let lists = [turns.turn, turns.idle, turns.dry, turns.standby];
         let slots: Vec<u32> = lists.iter().flat_map(|list| self.waits.slots_of(*list)).collect();
         if let Some(first) = slots.first().filter(|_| single_active) {
             let origin = self.waits[*first].origin;

@@ -106,6 +106,7 @@ impl Store {
             return Some(slot);
         }
         self.delay(holder, one, until_ns, false);
+        self.make_hungry(slot);
         let waiting = Waiting { queue: turn.id, group: turn.group, until_ns };
         self.sessions.waiting.insert((self.subscriptions.id(index), one.sequence), waiting);
         None

@@ -3,13 +3,16 @@
 //! limit leaves the turns until that changes, so its messages cost nothing meanwhile.
 //!
 //! Subqueues are only an order. The group's cursor has passed all messages, which are in its index
-//! of [`Ready`] ones, where purges, moves and expiry find them as usual. An entry whose message has gone is
-//! skipped when it is next, and the subqueues are built again when most entries are such.
+//! of [`Ready`] ones, where purges, moves and expiry find them as usual. An entry whose message has
+//! gone is skipped when it is next, and the subqueues are built again when most entries are such.
+
+mod together;
 
 use std::collections::{BTreeMap, VecDeque};
 
 use ringway_memory::prefetch;
 
+use self::together::Picked;
 use super::limits::Tenants;
 use crate::containers::names::Names;
 use crate::containers::slab::{NIL, Slab};
@@ -49,6 +52,7 @@ pub(crate) struct Subqueues {
     skipped: u32,
     /// A reused buffer.
     arrived: Vec<Arrived>,
+    picked: Picked,
 }
 
 /// The tenant of a message that is being listed, and the bytes of its record.
@@ -122,6 +126,7 @@ impl Subqueues {
             is_behind: false,
             skipped: 0,
             arrived: Vec::new(),
+            picked: Picked::default(),
         }
     }
 
@@ -257,8 +262,8 @@ impl Subqueues {
         ready: &'a mut Ready,
         tenants: &'a mut Tenants,
     ) -> Turns<'a> {
-        let Self { priorities, skipped, .. } = self;
-        Turns { group, order: &mut priorities[priority], ready, tenants, skipped }
+        let Self { priorities, skipped, picked, .. } = self;
+        Turns { group, order: &mut priorities[priority], ready, tenants, skipped, picked }
     }
 
     /// Returns true if the last selection has stopped only because its work was limited.
@@ -274,6 +279,7 @@ pub(crate) struct Turns<'a> {
     ready: &'a mut Ready,
     tenants: &'a mut Tenants,
     skipped: &'a mut u32,
+    picked: &'a mut Picked,
 }
 
 impl Turns<'_> {
@@ -397,6 +403,17 @@ impl Priority {
     #[inline(always)]
     fn pop(&mut self, slot: u32, sequence: u64, place: impl Fn(&mut VecDeque<u32>, u32)) {
         self.turns.pop_front();
+        self.remove_first(slot, sequence);
+        let subqueue = &mut self.subqueues[slot as usize];
+        if subqueue.is_empty() {
+            subqueue.takes_turns = false;
+        } else {
+            place(&mut self.turns, slot);
+        }
+    }
+
+    #[inline(always)]
+    fn remove_first(&mut self, slot: u32, sequence: u64) {
         let subqueue = &mut self.subqueues[slot as usize];
         if subqueue.returned > 0 && self.returned.remove(&(slot, sequence)).is_some() {
             subqueue.returned -= 1;
@@ -409,11 +426,6 @@ impl Priority {
                     self.later[next]
                 }
             };
-        }
-        if subqueue.is_empty() {
-            subqueue.takes_turns = false;
-        } else {
-            place(&mut self.turns, slot);
         }
     }
 

@@ -17,7 +17,7 @@
 //! | ack, nack, extend | on the part in the partition that the lease's id contains |
 //! | stat, purge, pause, groups, remove, delete | on all parts, with one reply (`gather`) |
 //! | declare, alter | on all parts, and every shard is told (`make`) |
-//! | subscribe, credit, unsubscribe | on all parts, each with its share of the credit (`push`) |
+//! | subscribe, credit, unsubscribe | on all parts, each with a share of the credit (`push`) |
 //! | browse | on one part after the other (`gather`) |
 //! | describe | on the first part |
 //! | rename | nowhere: it is refused |
@@ -28,6 +28,7 @@
 //! their producer. Each part has its own limits, its own deduplication window, and its own counts
 //! of deliveries.
 
+mod credit;
 mod gather;
 mod make;
 mod push;
@@ -37,6 +38,7 @@ mod take;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use ringway_protocol::name::part_of;
 use ringway_protocol::request::Put;
 use ringway_protocol::{Code, LeaseId, QueueId, Record, Rejection, SpreadOrder, Tags};
 
@@ -247,13 +249,8 @@ impl Spread {
             .map_or(default, |bytes| self.of_bytes(bytes))
     }
 
-    /// Returns the index of the part for some bytes. Uses FNV-1a, and folds the upper half of the
-    /// hash into the lower one before the modulo, like the hash of queue names.
     fn of_bytes(&self, bytes: &[u8]) -> usize {
-        let hash = bytes.iter().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-            (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3)
-        });
-        ((hash ^ hash >> 32) % self.parts.len() as u64) as usize
+        part_of(bytes, self.parts.len())
     }
 }
 

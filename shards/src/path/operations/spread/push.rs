@@ -2,29 +2,63 @@
 //! credit, and runs until the client or the connection ends the subscription.
 //!
 //! The parts push messages to the operation, which passes them on to the connection. The client
-//! knows a single id, which leads to the operation. New credit is divided among the parts again. An
-//! unsubscribe ends the subscriptions to all parts. If the subscription to one part ends by itself,
-//! the operation ends the subscriptions to the other parts.
+//! knows a single id, which leads to the operation. The parts also report their demand, and the
+//! operation moves credit to those with messages. An unsubscribe ends the subscriptions to all
+//! parts. If the subscription to one part ends by itself, the operation ends the others.
 
 use std::rc::Rc;
 use std::task::Poll;
 
 use ringway_protocol::frame::REPLY;
 use ringway_protocol::request::{Credit, Subscribe};
-use ringway_protocol::{
-    Frame, Header, Kind, QueueId, Rejection, Reply, Request, SubscriptionId, reply,
-};
+use ringway_protocol::{Header, Kind, QueueId, Rejection, Reply, Request, SubscriptionId, reply};
 
 use super::Spread;
+use super::credit::{Division, Grant};
 use crate::origin::Origin;
 use crate::path::handoff::{entry_prefix, mark_pushed};
+use crate::path::operations::among::read_demand;
 use crate::path::operations::holds::Held;
 use crate::path::operations::runner::{Begun, Runner};
 use crate::path::operations::{CHANGING, Operation, Refusal, ShardReply};
 
-/// Returns the share of each part, rounded up.
-fn share(whole: u32, parts: usize) -> u32 {
-    whole.div_ceil(parts as u32)
+/// The request numbers of grants, and of the requests that a client's change causes.
+const GRANT: u32 = 0;
+const CHANGE: u32 = 1;
+
+/// The subscriptions to the parts.
+struct Shares {
+    parts: Vec<(QueueId, SubscriptionId)>,
+    /// `None` once the client has unsubscribed.
+    division: Option<Division>,
+}
+
+impl Shares {
+    /// Handles a frame that a part has pushed. Returns true if the subscription has ended.
+    fn hear(&mut self, runner: &mut Runner<'_>, reply: ShardReply<'_>) -> bool {
+        let part = reply.part as usize;
+        if reply.frame.header.kind == Kind::Credit as u8 | REPLY {
+            let demand = self.division.as_mut().zip(read_demand(reply.frame.body));
+            demand.into_iter().for_each(|(division, demand)| division.hear(part, demand));
+        } else if runner.pass_on_push(reply) {
+            return true;
+        } else if let Some(division) = &mut self.division {
+            division.delivered(part);
+        }
+        self.grant(runner, GRANT);
+        false
+    }
+
+    /// Sends the credit that has changed to its parts.
+    fn grant(&mut self, runner: &mut Runner<'_>, number: u32) {
+        while let Some(Grant { part, messages, bytes }) =
+            self.division.as_mut().and_then(Division::next_grant)
+        {
+            let (queue, subscription) = self.parts[part];
+            let credit = Request::Credit(Credit { queue, subscription, messages, bytes });
+            runner.ask_request((runner.shard_of(queue), number), &credit);
+        }
+    }
 }
 
 impl Runner<'_> {
@@ -73,27 +107,21 @@ async fn push(operation: Operation, subscribe: Subscribe, spread: Rc<Spread>) {
         call.is_cancellable = true;
         call.waits_at = Some(spread.clone());
         for (number, part) in spread.parts.iter().enumerate() {
-            let mine = Request::Subscribe(Subscribe {
-                queue: *part,
-                messages: share(subscribe.messages, count),
-                bytes: share(subscribe.credit_bytes(), count),
-                rate: share(subscribe.rate, count),
-                ..subscribe
-            });
+            let rate = subscribe.rate.div_ceil(count as u32);
+            let mine = Request::Subscribe(Subscribe { queue: *part, rate, ..subscribe });
             runner.ask_request((runner.shard_of(*part), number as u32), &mine);
         }
     });
     let mut subscriptions = vec![SubscriptionId::NONE; count];
-    // Messages that parts push before the subscription is complete. They have to wait, because the
-    // client does not know the id of the subscription yet.
-    let mut early = Vec::new();
+    let mut division = Division::new(count, (subscribe.messages, subscribe.credit_bytes()));
     let is_open = operation.hear(|runner, reply| {
         match Reply::decode(reply.frame) {
             Ok(Reply::Subscribed { subscription }) => {
                 subscriptions[reply.part as usize] = subscription;
             }
-            Ok(Reply::Delivery(_)) => {
-                early.push((reply.queue, reply.frame.header, reply.frame.body.to_vec()));
+            _ if reply.frame.header.kind == Kind::Credit as u8 | REPLY => {
+                let demand = read_demand(reply.frame.body);
+                demand.into_iter().for_each(|it| division.hear(reply.part as usize, it));
             }
             _ => {
                 runner.call_off();
@@ -106,6 +134,8 @@ async fn push(operation: Operation, subscribe: Subscribe, spread: Rc<Spread>) {
     if !is_open.await {
         return;
     }
+    let parts = spread.parts.iter().copied().zip(subscriptions).collect();
+    let mut shares = Shares { parts, division: Some(division) };
     operation.with(|runner| {
         let subscription = runner.performer.stores.first().new_subscription_id();
         let call = runner.call();
@@ -115,20 +145,16 @@ async fn push(operation: Operation, subscribe: Subscribe, spread: Rc<Spread>) {
         runner.reply_to((origin, (0, false)), 0, |out, ids| {
             reply::number(out, Kind::Subscribe, ids, subscription.0);
         });
-        for (queue, header, body) in early {
-            let frame = Frame { header, body: &body };
-            runner.pass_on_push(ShardReply { shard: 0, part: 0, queue, pushed: true, frame });
-        }
+        shares.grant(runner, GRANT);
     });
-    let parts: Vec<_> = spread.parts.iter().copied().zip(subscriptions).collect();
-    while serve(&operation, &parts).await {}
+    while serve(&operation, &mut shares).await {}
 }
 
 /// Passes on the frames that the parts push, until the client changes the subscription. Then
 /// applies the change to all parts. Returns false when the subscription has ended.
-async fn serve(operation: &Operation, parts: &[(QueueId, SubscriptionId)]) -> bool {
+async fn serve(operation: &Operation, shares: &mut Shares) -> bool {
     let change = operation.until(|runner| match runner.arrived.take() {
-        Some(pushed) if runner.pass_on_push(pushed) => Poll::Ready(None),
+        Some(reply) if reply.pushed && shares.hear(runner, reply) => Poll::Ready(None),
         Some(_) => Poll::Pending,
         None => runner.call().change.take().map_or(Poll::Pending, |it| Poll::Ready(Some(it))),
     });
@@ -137,29 +163,31 @@ async fn serve(operation: &Operation, parts: &[(QueueId, SubscriptionId)]) -> bo
         let call = runner.call();
         call.requests = 1;
         call.promise.0 = credit.map_or(call.promise.0, |credit| credit.credit_bytes());
-        for (queue, subscription) in parts.iter().copied() {
-            let mine = match credit {
-                None => Request::Unsubscribe { queue, subscription },
-                Some(credit) => {
-                    let messages = share(credit.messages, parts.len());
-                    let bytes = share(credit.credit_bytes(), parts.len());
-                    Request::Credit(Credit { queue, subscription, messages, bytes })
+        match shares.division.as_mut().zip(credit) {
+            Some((division, credit)) => division.replace((credit.messages, credit.credit_bytes())),
+            None => {
+                shares.division = None;
+                for (queue, subscription) in shares.parts.iter().copied() {
+                    let request = Request::Unsubscribe { queue, subscription };
+                    runner.ask_request((runner.shard_of(queue), CHANGE), &request);
                 }
-            };
-            runner.ask_request((runner.shard_of(queue), 0), &mine);
+            }
         }
+        shares.grant(runner, CHANGE);
     });
-    let (mut refusal, mut came_back) = (None, 0);
+    let (mut refusal, mut came_back, mut open) = (None, 0, shares.parts.len());
     let has_ended = operation.hear(|runner, reply| {
         if reply.pushed {
-            let has_ended = runner.pass_on_push(reply);
-            return if has_ended { Poll::Ready(true) } else { Poll::Pending };
+            return if shares.hear(runner, reply) { Poll::Ready(true) } else { Poll::Pending };
         }
-        match Reply::decode(reply.frame) {
-            Ok(Reply::Unsubscribed(count)) => came_back += count,
-            _ => refusal = refusal.take().or(Refusal::of(&reply)),
+        if reply.part == CHANGE {
+            open -= 1;
+            match Reply::decode(reply.frame) {
+                Ok(Reply::Unsubscribed(count)) => came_back += count,
+                _ => refusal = refusal.take().or(Refusal::of(&reply)),
+            }
         }
-        if runner.call().open == 0 { Poll::Ready(false) } else { Poll::Pending }
+        if open == 0 { Poll::Ready(false) } else { Poll::Pending }
     });
     let has_ended = has_ended.await;
     operation.with(|runner| {

@@ -1,0 +1,168 @@
+//! Chooses the shard for a request to a spread queue, so that all parts get work.
+//!
+//! Puts go to one part after the other. Takes go to the part that has delivered last, and
+//! subscriptions to the parts in turn. Any shard accepts these requests, so outdated knowledge only
+//! costs time.
+
+use std::collections::HashMap;
+use std::sync::atomic::Ordering;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use ringway_protocol::limits::FRAME_BYTES_MAX;
+use ringway_protocol::name::part_of;
+use ringway_protocol::request::{PUT_PREFIX_BYTES, Producer};
+use ringway_protocol::{QueueId, Reply, Request, SpreadOrder};
+
+use crate::batch::Batch;
+use crate::link::hub::{Hub, To};
+use crate::link::{Deadline, Link};
+
+/// Bytes before the records of a put with a producer id and sequence.
+pub(super) const PRODUCER_PUT_BYTES: usize = PUT_PREFIX_BYTES + 16;
+/// A part gets so many messages before the next one, so that single puts can share their sends.
+const TURN_MESSAGES: u32 = 64;
+/// A client asks for the parts of a queue after its first few puts. Since a queue can be spread
+/// later, it asks again after many puts and some time.
+const FIRST_PUTS: u32 = 8;
+const FURTHER_PUTS: u32 = 256;
+const FURTHER_TIME: Duration = Duration::from_secs(2);
+/// A put that is confirmed waits no longer for that answer.
+const ANSWER_TIME: Duration = Duration::from_millis(100);
+/// If a client has used more queues, it forgets their parts.
+const QUEUES_MAX: usize = 65_536;
+
+/// What a client knows about the parts of the queues that it uses.
+#[derive(Debug, Default)]
+pub(crate) struct Spreading(Mutex<HashMap<QueueId, Parts>>);
+
+#[derive(Debug, Default)]
+struct Parts {
+    /// Their number; 0 while it is unknown.
+    count: usize,
+    /// Whether the queue keeps the order of each key. Its puts then stay on one connection.
+    is_ordered: bool,
+    asked: Option<Instant>,
+    puts: u32,
+    /// The part for puts, the producer id that leads there, and how many more messages it gets.
+    putting: Option<(usize, u64)>,
+    left: u32,
+    taking: usize,
+    subscriptions: usize,
+}
+
+/// The destination of a put, and the numbers with which the queue detects a repeat.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Addressed {
+    pub part: usize,
+    pub producer: Option<Producer>,
+    /// Whether the program has chosen the numbers.
+    pub is_own: bool,
+    /// Whether the client should ask for the parts after this put.
+    pub asks: bool,
+}
+
+impl Spreading {
+    fn lock(&self) -> MutexGuard<'_, HashMap<QueueId, Parts>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn change<T>(&self, queue: QueueId, change: impl FnOnce(&mut Parts) -> T) -> T {
+        let mut queues = self.lock();
+        if queues.len() > QUEUES_MAX {
+            queues.clear();
+        }
+        change(queues.entry(queue).or_default())
+    }
+
+    /// The part for the next take.
+    pub(super) fn taking(&self, queue: QueueId) -> usize {
+        self.lock().get(&queue).map_or(0, |parts| parts.taking)
+    }
+
+    /// Notes that a take at one part has got the message with this sequence.
+    pub(super) fn note_taken(&self, queue: QueueId, asked: usize, sequence: u64) {
+        let part = usize::from((sequence >> 52) as u8);
+        if part != asked {
+            self.change(queue, |parts| parts.taking = part);
+        }
+    }
+}
+
+impl<L: Link> Hub<L> {
+    /// Chooses the part for a batch, and numbers its messages unless the program has.
+    pub(super) fn address(
+        &self,
+        queue: QueueId,
+        own: Option<Producer>,
+        batch: &Batch,
+    ) -> Addressed {
+        let (part, id, asks) = self.spreading.change(queue, |parts| {
+            let is_quiet =
+                || self.ready(To::queue(queue)).is_none_or(|it| it.shared().mux().busy() == 0);
+            let moves = match parts.is_ordered {
+                true => parts.putting.is_none() && is_quiet(),
+                false => parts.left == 0,
+            };
+            if parts.count > 1 && moves {
+                let part = parts.putting.map_or(self.first_part(), |it| it.0 + 1) % parts.count;
+                let leads_there = |id: &u64| part_of(&id.to_le_bytes(), parts.count) == part;
+                let mut ids = (0..).map(|step| self.producer.wrapping_add(step));
+                (parts.putting, parts.left) =
+                    (ids.find(leads_there).map(|id| (part, id)), TURN_MESSAGES);
+            }
+            parts.left = parts.left.saturating_sub(batch.count());
+            let (part, id) = parts.putting.unwrap_or((0, self.producer));
+            let part = own.map_or(part, |it| part_of(&it.id.to_le_bytes(), parts.count.max(1)));
+            // Such a queue refuses numbers together with keys.
+            let is_numbered = parts.count < 2 || !parts.is_ordered || !batch.has_keys();
+            (part, is_numbered.then_some(id), parts.count_put())
+        });
+        let fits = batch.as_bytes().len() + PRODUCER_PUT_BYTES <= FRAME_BYTES_MAX;
+        let next = || self.numbers.fetch_add(batch.count().into(), Ordering::Relaxed);
+        let numbers = || id.filter(|_| fits).map(|id| Producer { id, sequence: next() });
+        Addressed { part, producer: own.or_else(numbers), is_own: own.is_some(), asks }
+    }
+
+    /// The part for the next subscription.
+    pub(super) fn subscribing(&self, queue: QueueId) -> usize {
+        self.spreading.change(queue, |parts| {
+            parts.subscriptions += 1;
+            (self.first_part() + parts.subscriptions) % parts.count.max(1)
+        })
+    }
+
+    /// Asks for the parts of a queue. Without an answer, requests go where they went before.
+    pub(super) async fn learn_parts(&self, queue: QueueId) {
+        let read = |reply: Reply<'_>| match reply {
+            Reply::Described(it) => Some((it.parts, it.options.spread_order)),
+            _ => None,
+        };
+        let (deadline, describe) = (Deadline::after(ANSWER_TIME), Request::Describe { queue });
+        if let Ok((count, order)) = Box::pin(self.call_within(deadline, &describe, read)).await {
+            self.spreading.change(queue, |parts| {
+                (parts.count, parts.is_ordered) = (count.into(), order == SpreadOrder::PerKey);
+            });
+        }
+    }
+
+    /// Clients begin with different parts.
+    fn first_part(&self) -> usize {
+        (self.producer >> 40) as usize
+    }
+}
+
+impl Parts {
+    /// Counts a put. Returns true if it is time to ask for the parts.
+    fn count_put(&mut self) -> bool {
+        self.puts = self.puts.saturating_add(1);
+        let is_time = match self.asked {
+            None => self.puts >= FIRST_PUTS,
+            Some(at) => self.puts >= FURTHER_PUTS && at.elapsed() >= FURTHER_TIME,
+        };
+        if is_time {
+            (self.puts, self.asked) = (0, Some(Instant::now()));
+        }
+        is_time
+    }
+}
