@@ -4,6 +4,7 @@
 //! the keys.
 
 mod reading;
+mod saturation;
 mod screen;
 mod table;
 
@@ -124,7 +125,7 @@ fn print_once(
     if as_json {
         return print_document(&now.document(&before));
     }
-    if let Some(warning) = now.warning() {
+    if let Some(warning) = now.warning(Some(&before)) {
         print(format!("{warning}\n\n").as_bytes())?;
     }
     for view in View::ALL {

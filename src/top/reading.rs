@@ -11,6 +11,8 @@ use ringway_client::{
 use ringway_pool::report::{PoolReport, latest};
 use serde_json::{Map, Value, json};
 
+use super::saturation::{self, ShardLoad};
+
 /// Queues whose figures are read: those with the most messages.
 const QUEUES_MAX: usize = 200;
 
@@ -81,9 +83,23 @@ impl Reading {
     }
 
     /// Returns what is wrong with the whole server, if anything is.
-    pub fn warning(&self) -> Option<&'static str> {
-        let is_full = self.shards.iter().any(|shard| shard.get("disk_full") > 0);
-        is_full.then_some("The disk is full: puts are refused.")
+    pub fn warning(&self, before: Option<&Reading>) -> Option<String> {
+        if self.shards.iter().any(|shard| shard.get("disk_full") > 0) {
+            return Some("The disk is full: puts are refused.".to_owned());
+        }
+        let (before, seconds) = before.map(|before| (before, self.seconds_since(before)))?;
+        let rate = |now: &Figures, then: &Figures, name| {
+            now.get(name).saturating_sub(then.get(name)) as f64 / seconds
+        };
+        let messages = |now, then| rate(now, then, "puts") + rate(now, then, "takes");
+        let shards = self.shards.iter().zip(&before.shards).map(|(now, then)| ShardLoad {
+            busy: rate(now, then, "busy_ns") / 1e9,
+            messages: messages(now, then),
+        });
+        let queues = self.queues.iter().filter_map(|(name, now)| {
+            Some((name.as_str(), messages(now, before.queues.get(name)?)))
+        });
+        saturation::finding(&Vec::from_iter(shards), queues)
     }
 
     /// Returns the seconds since an earlier reading.
@@ -116,6 +132,7 @@ impl Reading {
             "shards": shards.collect::<Vec<_>>(),
             "pools": self.pools,
             "stuck": self.stuck,
+            "warning": self.warning(Some(before)),
         })
     }
 }

@@ -183,7 +183,8 @@ impl Screen {
         };
         let memory = self.now.shards.first().map_or(0, |shard| shard.get("memory_bytes"));
         let pause = if self.is_paused { "  PAUSED" } else { "" };
-        let warning = self.now.warning().map(|warning| format!("{warning}  ").red());
+        let warning =
+            self.now.warning(self.before.as_ref()).map(|warning| format!("{warning}  ").red());
         let figures = Span::raw(format!(
             "Ringway  {} queues  {} requests/s  {} put/s  memory {}{pause}",
             self.now.listed,

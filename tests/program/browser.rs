@@ -475,3 +475,22 @@ fn no_edge_of_a_workflow_passes_behind_a_step() {
         y > it.offsetTop + 1 && y < it.offsetTop + it.offsetHeight - 1))).length";
     assert_eq!(browser.value(hidden), 0);
 }
+
+/// A real load would make this a timed test, so the page gets the figures of a busy shard.
+#[test]
+fn the_page_names_a_queue_that_saturates_its_shard() {
+    let server = Server::start(&["--shards", "2"]);
+    let browser = Browser::open(&format!("http://{}/", server.address));
+    browser.sees("#state", "Healthy");
+    browser.value(
+        r#"readSamples = async () => {
+            const seconds = performance.now() / 1000;
+            return parse(`ringway_busy_seconds_total{shard="0"} 0
+                ringway_busy_seconds_total{shard="1"} ${seconds}
+                ringway_messages_put_total{shard="1"} ${seconds * 1000}
+                ringway_queue_put_total{queue="jobs"} ${seconds * 1000}`.replace(/^ +/gm, ""));
+        }, true"#,
+    );
+    browser
+        .sees("#state", "saturates shard 1 while others idle: ringway queue alter jobs --spread 2");
+}

@@ -127,6 +127,22 @@ function sortingHead(column, attributes) {
   return make("th", { ...attributes, ...sorts }, button(column, sort));
 }
 
+/** Names a shard that needs its whole CPU while the others idle, by the rule of `ringway top`. */
+function saturationOf(shards, queues) {
+  const busy = ({ rate }) => rate("busy_seconds_total");
+  const shard = shards.find((it) => busy(it) >= 0.8);
+  const others = shards.filter((it) => it !== shard);
+  if (!shard || others.reduce((sum, it) => sum + busy(it), 0) >= 0.3 * others.length) return [];
+  const ofShard = ({ rate }) => rate("messages_put_total") + rate("messages_delivered_total");
+  const ofOne = ({ rate }) => rate("put_total") + rate("delivered_total");
+  const least = Math.max(ofShard(shard) / 2, ...others.map((it) => ofShard(it) * 1.25));
+  const name = queues.find((it) => ofOne(it) > least)?.name;
+  const remedy = `ringway queue alter ${name} --spread ${shards.length}`;
+  return name
+    ? [`${name} saturates shard ${shard.name} while others idle: ${remedy}`]
+    : [`Shard ${shard.name} is saturated while others idle: spread its busiest queues`];
+}
+
 function showShards(shards) {
   const percent = (share) => `${Math.round(share * 100)} %`;
   showTable(

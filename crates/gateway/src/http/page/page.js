@@ -74,7 +74,8 @@ async function refresh() {
   if (reading !== readings) return;
   showSummary(before, now);
   showQueuesAndOpenOne(queues);
-  showShards(withRates("shard", before, now));
+  const shards = withRates("shard", before, now);
+  showShards(shards);
   before = now;
   void readHistories(queues, currentView().queue).then(() => showQueuesAndOpenOne(shownQueues));
   const unready = await ask("/readyz").then(
@@ -93,6 +94,7 @@ async function refresh() {
   ];
   if (trouble || reading !== readings) return;
   const findings = counts.filter(([count]) => count > 0).map((words) => counted(...words));
+  findings.push(...saturationOf(shards, queues));
   const isPart = prefix || queues.length >= QUEUES || schedules?.cursor;
   const scope = isPart ? " (of the queues and schedules shown)" : "";
   tell((findings.join(", ") || "Healthy") + scope, findings.length ? "bad" : "good");
