@@ -20,8 +20,8 @@ use ringway_measure::floors::cpus::pin_to;
 use ringway_measure::runner::figure::Failure;
 use ringway_measure::runner::subject::Bench;
 
-/// The fewest rounds that give a median with a spread.
-const ROUNDS: u32 = 3;
+/// With so many rounds, two that the host has disturbed do not decide the median.
+const ROUNDS: u32 = 5;
 
 /// Measures Ringway, and prints the median and the spread of several rounds.
 #[derive(Parser)]
@@ -30,7 +30,7 @@ const ROUNDS: u32 = 3;
 struct Arguments {
     #[command(subcommand)]
     part: Option<Part>,
-    /// Rounds [default: 3, with --quick 1]
+    /// Rounds [default: 5, with --quick 1]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: Option<u32>,
     /// A fraction of a second each: shows that everything runs, and measures nothing

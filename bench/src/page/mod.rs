@@ -311,7 +311,7 @@ mod tests {
     use ringway_measure::runner::server::Folder;
 
     /// Words of the page as `wc -w` counts them, with the bars of its tables.
-    const WORDS_MAX: usize = 2_750;
+    const WORDS_MAX: usize = 3_500;
 
     fn of_repository(file: &str) -> Result<String, String> {
         read(&format!("{}/../{file}", env!("CARGO_MANIFEST_DIR")))
@@ -364,7 +364,7 @@ mod tests {
         assert_eq!(run.better(), "- **in memory**: messages (beanstalkd); CPU time (beanstalkd)\n");
         let headlines = run.headlines();
         assert!(headlines.contains("in memory | 8 K/s | beanstalkd: 16 K/s |"), "{headlines}");
-        assert_eq!(headlines.lines().count(), 2 + 5);
+        assert_eq!(headlines.lines().count(), 2 + HEADLINES.len());
     }
 
     #[test]

@@ -10,7 +10,7 @@ mod requests;
 use std::hint::black_box;
 use std::sync::mpsc::Receiver;
 
-use ringway_protocol::request::{BACK_OFF, GroupFlags, Producer, Put, Settle, Start, Take};
+use ringway_protocol::request::{BACK_OFF, GroupFlags, Producer, Put, Ranges, Settle, Start, Take};
 use ringway_protocol::{GroupId, LeaseId, QueueOptions, Tags};
 use ringway_shards::origin::Origin;
 use ringway_shards::queue::{Store, StoreConfig, Stored, Taken};
@@ -52,6 +52,7 @@ pub struct Subject<'a> {
     /// One for each group.
     takes: Vec<Take>,
     settle: Settle<'a>,
+    failing: Option<Ranges<'a>>,
     taken: Taken,
     stored: Stored,
     verdicts: Vec<ringway_protocol::reply::RangeVerdict>,
@@ -85,6 +86,7 @@ impl<'a> Subject<'a> {
             turn: 0,
             takes,
             settle: Settle { queue, lease, ranges, delay_ms: BACK_OFF },
+            failing: requests.failing(),
             taken: Taken::new(),
             stored: Stored::new(),
             verdicts: Vec::new(),
@@ -157,13 +159,28 @@ impl<'a> Subject<'a> {
         }
     }
 
+    /// Returns some messages of a lease, acknowledges the rest, and then gets them again.
+    fn fail_some(&mut self, lease: LeaseId, ranges: Ranges<'_>) {
+        let (now, Self { store, settle, verdicts, taken, takes, .. }) = (self.now(), self);
+        let nack = Settle { lease, ranges, delay_ms: 0, ..*settle };
+        let failed = store.nack(&nack, now, verdicts).expect("the queue exists").settled;
+        store.ack(&Settle { lease, ..*settle }, now, verdicts).expect("the queue exists");
+        store.take(&takes[0], now, taken).expect("the queue gives leases");
+        let again = store.ack(&Settle { lease: taken.lease, ..*settle }, now, verdicts);
+        assert!(again.is_ok_and(|it| it.settled == failed), "they are delivered again");
+        taken.clear();
+    }
+
     /// Puts a batch; takes and acknowledges one in each group.
     #[inline]
     pub fn operation(&mut self) {
         self.put();
         for group in 0..self.takes.len() {
             let lease = self.take(group);
-            self.ack(lease);
+            match self.failing {
+                None => self.ack(lease),
+                Some(ranges) => self.fail_some(lease, ranges),
+            }
         }
         self.now_ns += OPERATION_NS;
         self.operations += 1;

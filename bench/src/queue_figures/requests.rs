@@ -1,5 +1,6 @@
 //! The bytes that a client would send: batches of messages, and the acknowledgement of one.
 
+use std::hash::{DefaultHasher, Hasher};
 use std::hint::black_box;
 
 use ringway_protocol::limits::FRAME_BYTES_MAX;
@@ -24,6 +25,10 @@ const DEDUP_MS: u32 = 600_000;
 /// again is forgotten by then.
 const IDS_REMEMBERED: u32 = 1 << 17;
 const IDS: u32 = IDS_REMEMBERED + (IDS_REMEMBERED >> 3);
+
+/// Messages that are drawn before they come again, and batches of them that wait in the queue.
+const DRAWN: u32 = 1 << 15;
+const DRAWN_BACKLOG: usize = 32;
 
 /// A put of so many messages.
 pub fn put(messages: u32) -> Vec<u8> {
@@ -64,6 +69,16 @@ pub enum Work {
     Plain,
     /// Messages have 10,000 keys in turn.
     Keys,
+    /// Messages have 50 to 150 B, and one of 10,000 keys at random.
+    RandomKeys,
+    /// Likewise, one of 100 tenants.
+    RandomTenants,
+    /// Likewise, one of 10,000 tenants, of which the n-th has 1/n of the first one's messages.
+    ZipfianTenants,
+    /// Likewise, one of three priorities.
+    RandomPriorities,
+    /// One of twenty messages is returned once, at random.
+    SomeFail,
     /// Four groups take and acknowledge each message.
     Groups,
     /// A producer numbers its batches, and the queue remembers them.
@@ -107,6 +122,11 @@ impl Work {
             Self::Plain | Self::Groups | Self::Producer | Self::AllTraced => 1,
             Self::SomeTraced => TRACED_OF,
             Self::Keys => KEYS,
+            Self::SomeFail => 1,
+            Self::RandomKeys
+            | Self::RandomTenants
+            | Self::ZipfianTenants
+            | Self::RandomPriorities => DRAWN,
             Self::Ids => IDS,
         }
     }
@@ -119,7 +139,13 @@ impl Work {
                 let is_traced = self == Self::AllTraced || number.is_multiple_of(TRACED_OF);
                 record::write(out, if is_traced { &trace } else { &[] }, &payload);
             }
-            Self::Plain | Self::Groups | Self::Producer => record::write(out, &[], &payload),
+            Self::Plain | Self::Groups | Self::Producer | Self::SomeFail => {
+                record::write(out, &[], &payload)
+            }
+            Self::RandomKeys
+            | Self::RandomTenants
+            | Self::ZipfianTenants
+            | Self::RandomPriorities => self.draw(number, out),
             Self::Keys => {
                 let key = (number % KEYS).to_le_bytes();
                 record::write(out, &[Attribute::Key(&key)], &payload);
@@ -130,6 +156,29 @@ impl Work {
             }
         }
     }
+
+    fn draw(self, number: u32, out: &mut Vec<u8>) {
+        let share = random(number, 1 << 24) as f64 / f64::from(1 << 24);
+        let name = match self {
+            Self::RandomTenants => (share * 100.0) as u32,
+            Self::ZipfianTenants => f64::from(KEYS).powf(share) as u32,
+            _ => (share * f64::from(KEYS)) as u32,
+        };
+        let name = name.to_string();
+        let attribute = match self {
+            Self::RandomKeys => Attribute::Key(name.as_bytes()),
+            Self::RandomPriorities => Attribute::Priority((share * 3.0) as u8),
+            _ => Attribute::Header { name: record::TENANT, value: name.as_bytes() },
+        };
+        record::write(out, &[attribute], &[7; 150][..50 + random(!number, 101) as usize]);
+    }
+}
+
+/// Returns a number below `count` that depends on `seed` alone.
+fn random(seed: u32, count: u32) -> u32 {
+    let mut hasher = DefaultHasher::new();
+    hasher.write_u32(seed);
+    (hasher.finish() % u64::from(count)) as u32
 }
 
 /// The bytes that a client would send.
@@ -139,6 +188,8 @@ pub struct Requests {
     pub(super) count: u32,
     batches: Vec<Vec<u8>>,
     settle: Vec<u8>,
+    /// A request that returns the messages of a lease that fail.
+    failing: Vec<u8>,
 }
 
 impl Requests {
@@ -150,20 +201,30 @@ impl Requests {
             records
         };
         let batches = (0..work.distinct().div_ceil(count)).map(batch).collect();
-        Self { work, count, batches, settle: ack(count) }
+        let one =
+            |step: u32| Range { first: (20 * step + random(step, 16)).min(count - 1), count: 1 };
+        let (ranges, mut failing) = (Vec::from_iter((0..count.div_ceil(20)).map(one)), Vec::new());
+        let lease = (QueueId::new(1, 0, 0), LeaseId::new(1, 0, 0));
+        encode_settle(Kind::Ack, lease, &ranges, (0, 0), &mut failing);
+        Self { work, count, batches, settle: ack(count), failing }
     }
 
     /// Batches that have to lie in the queue for every key to be in use.
     pub fn backlog(&self) -> usize {
-        if self.work == Work::Keys { self.batches.len() } else { 0 }
+        match self.work {
+            Work::Keys => self.batches.len(),
+            work if work.distinct() == DRAWN => DRAWN_BACKLOG,
+            _ => 0,
+        }
     }
 
     /// Operations after which the queue remembers as much as it may.
     pub fn warm_up(&self) -> u64 {
         match self.work {
-            Work::Plain | Work::Groups | Work::SomeTraced | Work::AllTraced => 0,
+            Work::Plain | Work::Groups | Work::SomeTraced | Work::AllTraced | Work::SomeFail => 0,
             Work::Keys | Work::Ids => 2 * self.batches.len() as u64,
             Work::Producer => 2 * PRODUCER_BATCHES_MAX as u64,
+            _ => self.batches.len() as u64,
         }
     }
 
@@ -175,9 +236,18 @@ impl Requests {
 
     /// All messages of a lease.
     pub(crate) fn ranges(&self) -> Ranges<'_> {
-        match decode(&self.settle) {
-            Request::Ack(settle) => settle.ranges,
-            other => unreachable!("an acknowledgement was encoded, not {other:?}"),
-        }
+        ranges_of(&self.settle)
+    }
+
+    /// The messages of a lease that fail, if any do.
+    pub(super) fn failing(&self) -> Option<Ranges<'_>> {
+        (self.work == Work::SomeFail).then(|| ranges_of(&self.failing))
+    }
+}
+
+fn ranges_of(frame: &[u8]) -> Ranges<'_> {
+    match decode(frame) {
+        Request::Ack(settle) => settle.ranges,
+        other => unreachable!("an acknowledgement was encoded, not {other:?}"),
     }
 }

@@ -1,21 +1,56 @@
-//! The least that encryption and a pair of rings cost on this host, without Ringway.
+//! The least that sockets, encryption, a pair of rings and a queue cost on this host.
 
 use std::hint::black_box;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use aws_lc_rs::aead::{AES_128_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
+use ringway_measure::floors::epoll::pipelined_echo;
+use ringway_measure::floors::latency::of_trips;
+use ringway_measure::runner::bare::of_latency;
 use ringway_measure::runner::figure::{Failure, Figure, Figures};
 use ringway_measure::runner::subject::Bench;
 use rtrb::{Consumer, RingBuffer};
 
 use super::server::{MESSAGE_BYTES, PAYLOAD};
 use super::{failed, on_cpu};
+use crate::queue_figures::{self, Requests, Work};
 
 /// Bytes of the longest record of TLS.
 const RECORD_BYTES: usize = 16 << 10;
 /// Round trips between two readings of the clock.
 const TRIPS: u32 = 100;
+
+/// Echoes as many bytes as the defaults of `ringway load` send: 64 requests in flight on each of 50
+/// connections, of which three make a message.
+pub(super) fn echo_of_requests(bench: &Bench) -> Result<Figures, Failure> {
+    let mut take = Vec::new();
+    ringway_protocol::Request::Take(queue_figures::take(ringway_protocol::QueueId(1), 1))
+        .encode(0, 0, &mut take);
+    let message_bytes = queue_figures::put(1).len() + take.len() + queue_figures::ack(1).len();
+    let stream = pipelined_echo(bench.cpus, 50, 64 * message_bytes / 3, bench.duration)?;
+    Ok([(Figure::MessagesPerSecond, stream.bytes_per_second() / message_bytes as f64)].into())
+}
+
+/// Puts, takes and acknowledges one message at a time in the store of a shard, without a socket.
+/// Each percentile includes one reading of the clock.
+pub(super) fn queue_alone(bench: &Bench) -> Result<Figures, Failure> {
+    on_cpu(bench.cpus.server, || {
+        let requests = Requests::new(1, Work::Plain);
+        let mut queue = queue_figures::Subject::new(&requests, 0);
+        let (began, mut done) = (Instant::now(), 0);
+        while done == 0 || began.elapsed() < bench.duration / 2 {
+            (0..TRIPS).for_each(|_| queue.operation());
+            done += TRIPS;
+        }
+        let mean_ns = began.elapsed().as_nanos() as f64 / f64::from(done);
+        let each = of_trips(bench.duration / 2, || {
+            queue.operation();
+            Ok::<_, Failure>(())
+        })?;
+        Ok(of_latency(each).with(Figure::NsPerMessage, Some(mean_ns)))
+    })
+}
 
 /// Decrypts one record again and again, in place and in the processor's cache.
 pub(super) fn decrypting(bench: &Bench) -> Result<Figures, Failure> {

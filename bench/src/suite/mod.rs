@@ -70,8 +70,8 @@ pub struct Row {
     against: Option<&'static str>,
     /// Replaces the figure of the first column.
     figure: Option<Figure>,
-    /// Whether it takes so long that it is measured in one round only.
-    is_once: bool,
+    /// Rows that take long are measured in fewer rounds.
+    rounds_max: u32,
     /// The heading under which it is a single cell, in one line with all rows of its label.
     column: Option<&'static str>,
 }
@@ -85,7 +85,7 @@ impl Row {
             note: "",
             against: None,
             figure: None,
-            is_once: false,
+            rounds_max: u32::MAX,
             column: None,
         }
     }
@@ -111,7 +111,7 @@ impl Row {
     }
 
     const fn once(self) -> Self {
-        Self { is_once: true, ..self }
+        Self { rounds_max: 1, ..self }
     }
 
     /// Returns true if it needs a program that is not Ringway.
@@ -161,7 +161,7 @@ impl Entry {
 
     /// Returns in how many of `rounds` rounds it is measured.
     pub fn rounds(self, rounds: u32) -> usize {
-        if self.row.is_once { 1 } else { rounds as usize }
+        rounds.min(self.row.rounds_max) as usize
     }
 
     /// Measures it once. A panic is a failure of this row alone.

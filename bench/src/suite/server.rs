@@ -146,6 +146,15 @@ impl OnDisk {
     }
 }
 
+/// Puts payloads of so many bytes into 8 stored queues that keep them all.
+pub(super) fn growing(bench: &Bench, message_bytes: u32) -> Result<Figures, Failure> {
+    let load_flags = &["--queues", "8", "--queue-bytes", "64GiB"];
+    let run =
+        LoadRun { message_bytes, batch: 900, pipeline: 1, connections: 8, load_flags, ..BATCHES };
+    let stored = Stored::start(bench, &[NO_SPIN, &["--memory", "1GiB"]].concat())?;
+    drive(bench, &stored.server, LoadRun { wait: "block", ..run })
+}
+
 /// Puts batches over TLS.
 pub(super) fn tls(bench: &Bench) -> Result<Figures, Failure> {
     let folder = Folder::new()?;
@@ -187,7 +196,8 @@ pub(super) fn writes(bench: &Bench, messages: usize) -> Result<Figures, Failure>
     let writes = || Ok(synced_writes(&folder.data(), bytes, bench.duration)?);
     let latency = on_cpu(bench.cpus.server, writes)?;
     let rate = latency.count as f64 * messages as f64 / bench.duration.as_secs_f64();
-    Ok(of_latency(latency).with(Figure::MessagesPerSecond, Some(rate)))
+    let figures = of_latency(latency).with(Figure::MessagesPerSecond, Some(rate));
+    Ok(figures.with(Figure::BytesPerSecond, Some(rate * PAYLOAD.len() as f64)))
 }
 
 /// The least that a server can do for one synced message.

@@ -60,7 +60,8 @@ pub(super) const SHARDS: Table = Table {
 
 /// Each shard with a data directory first writes two log files, so these cases run only once.
 const fn cell(label: &'static str, column: &'static str, case: &'static Case) -> Row {
-    Row { column: Some(column), is_once: case.is_stored, ..Row::ours(label, case) }
+    let rounds_max = if case.is_stored { 1 } else { 3 };
+    Row { column: Some(column), rounds_max, ..Row::ours(label, case) }
 }
 
 /// A server whose messages are put, taken and acknowledged one by one.

@@ -11,7 +11,7 @@ use ringway_measure::runner::load_run::LoadRun;
 use ringway_measure::runner::subject::Subject;
 
 use super::peers::host::Safety::{Memory, Replicated, Synced, Written};
-use super::peers::{Idle, Loaded, PeerRun, System::*};
+use super::peers::{Idle, Loaded, OwnTool, PeerRun, System::*};
 use super::server::{self, BATCHES, IN_A_WRITE, InMemory, OnDisk};
 use super::shards::{SHARDS, balance};
 use super::{Role, Row, Run, Table, backlog, cluster, floors, gateways, producers, workers};
@@ -24,15 +24,22 @@ pub const TABLES: &[&Table] = &[
     &WRITTEN,
     &REPLICATED,
     &AT_MOST_ONCE,
+    &KILOBYTE,
     &SINGLY,
+    &UNPIPELINED,
+    &OWN_TOOLS,
     &TRIP,
     &SYNCED_TRIP,
     &IDLE,
     &PYTHON,
     &PRODUCERS,
     &PUTS,
+    &SQS,
     &FEATURES,
+    &FEATURES_SINGLY,
+    &QUEUE_ALONE,
     &DISK,
+    &GROWING,
     &BACKLOG,
     &CLUSTER,
     &LATENCY,
@@ -43,14 +50,16 @@ pub const TABLES: &[&Table] = &[
 ];
 
 /// Tables that are not on the page.
-pub const FURTHER: [&Table; 2] = [&super::jobs::JOBS, &SQS];
+pub const FURTHER: [&Table; 1] = [&super::jobs::JOBS];
 
 /// The tables whose first rows the README shows, with their labels there.
-pub const HEADLINES: [(&Table, &str); 5] = [
+pub const HEADLINES: [(&Table, &str); 7] = [
     (&MEMORY, "put, take and acknowledge in batches, in memory"),
     (&SYNCED, "in batches, synced to disk before each reply"),
     (&REPLICATED, "in batches, replicated to three servers on one host"),
-    (&TRIP, "round trip of one put in memory, median"),
+    (&SINGLY, "one message a request, 64 in flight on each of 50 connections, in memory"),
+    (&UNPIPELINED, "likewise, with one message in flight on each"),
+    (&TRIP, "median round trip of one put in memory; Ringway polls, the others sleep"),
     (&IDLE, "memory of an idle server"),
 ];
 
@@ -61,7 +70,7 @@ const TIMES_AND_CPU: &[(Figure, &str)] =
 
 /// The load of the comparisons: batches of 256, and 1,024 messages in flight on each connection.
 const WINDOWS: PeerRun =
-    PeerRun { connections: 8, pipeline: 1024, batch: 256, safety: Memory, takes: true };
+    PeerRun { connections: 8, pipeline: 1024, batch: 256, safety: Memory, takes: true, bytes: 100 };
 const SYNCED_WINDOWS: PeerRun = PeerRun { safety: Synced, ..WINDOWS };
 const WRITTEN_WINDOWS: PeerRun = PeerRun { safety: Written, ..WINDOWS };
 const REPLICATED_WINDOWS: PeerRun = PeerRun { safety: Replicated, ..WINDOWS };
@@ -69,11 +78,16 @@ const REPLICATED_WINDOWS: PeerRun = PeerRun { safety: Replicated, ..WINDOWS };
 const SYNCED_FEW: PeerRun = PeerRun { pipeline: 16, batch: 16, ..SYNCED_WINDOWS };
 /// One message a request, as `redis-benchmark -c 50 -P 64` sends them.
 const SINGLE: PeerRun = PeerRun { connections: 50, pipeline: 64, batch: 1, ..WINDOWS };
+const SINGLE_SYNCED: PeerRun = PeerRun { safety: Synced, ..SINGLE };
+const UNPIPED: PeerRun = PeerRun { pipeline: 1, ..SINGLE };
+const LONG: PeerRun = PeerRun { pipeline: 256, batch: 64, bytes: 1_000, ..WINDOWS };
 /// One put at a time.
 const ONE: PeerRun = PeerRun { connections: 1, pipeline: 1, batch: 1, takes: false, ..WINDOWS };
 const SYNCED_ONE: PeerRun = PeerRun { safety: Synced, ..ONE };
 /// `ringway load` puts, takes under a lease, and acknowledges.
 const LEASED: LoadRun = LoadRun { op: "put-take", ..BATCHES };
+/// The defaults of `ringway load`.
+const LEASED_SINGLY: LoadRun = LoadRun { batch: 1, pipeline: 64, connections: 50, ..LEASED };
 
 const KEEPS: &str = "keeps acknowledged messages";
 const KEEPS_UNCONFIRMED: &str = "keeps acknowledged messages; acknowledgements unconfirmed";
@@ -138,7 +152,7 @@ pub const REPLICATED: Table = rates(
         peer("JetStream", &Loaded(JetStream, PeerRun { safety: Replicated, ..SYNCED_FEW }))
             .note(SYNCS_EACH)
             .once(),
-        peer("RabbitMQ quorum queues", &Loaded(RabbitMq, REPLICATED_WINDOWS)).note(RABBIT).once(),
+        peer("RabbitMQ quorum queues", &Loaded(RabbitMq, REPLICATED_WINDOWS)).note(RABBIT),
     ],
 );
 
@@ -152,21 +166,56 @@ const AT_MOST_ONCE: Table = rates(
     ],
 );
 
+const KILOBYTE: Table = rates(
+    "kilobyte",
+    "1 KB in batches of 64",
+    &[
+        Row::ours("Ringway", &Loaded(Ringway, LONG)),
+        peer("Redis streams", &Loaded(RedisStreams, LONG)).note(KEEPS),
+        peer("JetStream", &Loaded(JetStream, LONG)).note(KEEPS_UNCONFIRMED),
+    ],
+);
+
 const SINGLY: Table = rates(
     "singly",
     "one message a request",
     &[
         Row::ours("Ringway", &Loaded(Ringway, SINGLE)),
-        Row::ours("Ringway, synced", &Loaded(Ringway, PeerRun { safety: Synced, ..SINGLE }))
-            .against("Ringway"),
-        peer("Valkey streams", &Loaded(ValkeyStreams, SINGLE)).against("Ringway"),
+        Row::ours("Ringway, synced", &Loaded(Ringway, SINGLE_SYNCED)),
+        peer("Valkey streams", &Loaded(ValkeyStreams, SINGLE)),
+        peer("Redis streams", &Loaded(RedisStreams, SINGLE)),
+    ],
+);
+
+const UNPIPELINED: Table = rates(
+    "unpipelined",
+    "one message in flight",
+    &[
+        Row::ours("Ringway", &Loaded(Ringway, UNPIPED)),
+        peer("Redis streams", &Loaded(RedisStreams, UNPIPED)),
+        peer("beanstalkd", &Loaded(Beanstalkd, UNPIPED)),
+    ],
+);
+
+const LPUSH: &str = "Redis LPUSH, by `redis-benchmark`";
+
+const OWN_TOOLS: Table = rates(
+    "own tools",
+    "50 connections x 64 requests",
+    &[
+        Row::ours("put, take and acknowledge", &InMemory(LEASED_SINGLY)).against(LPUSH),
+        Row::reference("a bare echo of these requests", &Run(floors::echo_of_requests))
+            .against(LPUSH),
+        Row::ours("put", &InMemory(LoadRun { op: "put", ..LEASED_SINGLY })).against(LPUSH),
+        Row::new(LPUSH, Role::PeerWithLess, &OwnTool(RedisLists)),
         Row::new(
-            "Redis LPUSH",
+            "Redis LPUSH, by this suite",
             Role::PeerWithLess,
             &Loaded(RedisLists, PeerRun { takes: false, ..SINGLE }),
         )
-        .against("Ringway")
-        .note("only puts: a third of the requests"),
+        .against(LPUSH),
+        Row::new("Valkey LPUSH, by `valkey-benchmark`", Role::PeerWithLess, &OwnTool(ValkeyLists))
+            .against(LPUSH),
     ],
 );
 
@@ -211,10 +260,10 @@ const IDLE: Table = Table {
         (BytesPerConnection, "memory per connection"),
     ],
     rows: &[
-        Row::ours("Ringway", &Idle(Ringway)).once(),
+        Row::ours("Ringway", &Idle(Ringway)),
         peer("Valkey", &Idle(ValkeyLists)).once(),
         peer("NATS core", &Idle(Nats)).once(),
-        peer("beanstalkd", &Idle(Beanstalkd)).once(),
+        peer("beanstalkd", &Idle(Beanstalkd)),
         peer("RabbitMQ", &Idle(RabbitMq)).once(),
     ],
 };
@@ -255,38 +304,98 @@ const PUTS: Table = rates(
         Row::ours("Rust client", &Run(server::sender)).note("one thread, whose puts are gathered"),
         Row::ours("gRPC", &Run(gateways::ingest)).note("single puts, 4 connections x 64"),
         Row::ours("HTTP/1.1", &Run(gateways::http)).note("single puts, 64 connections"),
+        Row::ours("SQS", &Run(gateways::sqs::send)).against("HTTP/1.1").note("ratio to HTTP"),
+        Row::ours("SQS, signed", &Run(gateways::sqs::send_signed))
+            .against("HTTP/1.1")
+            .note("ratio to HTTP"),
     ],
 );
 
 const SQS: Table = rates(
     "SQS",
-    "SQS",
+    "SQS, batches of 10",
     &[
-        Row::ours("Ringway", &Run(gateways::sqs::batches))
-            .note("batches of 10, synced")
-            .against("fauxqs"),
-        peer("fauxqs", &Run(gateways::sqs::fauxqs)).note("batches of 10, in memory"),
-        Row::reference("HTTP/1.1", &Run(gateways::http)).note("single puts, 64 connections"),
-        Row::ours("SQS", &Run(gateways::sqs::send)).against("HTTP/1.1"),
-        Row::ours("SQS, signed", &Run(gateways::sqs::send_signed)).against("HTTP/1.1"),
+        Row::ours("Ringway, synced", &Run(gateways::sqs::batches)),
+        peer("fauxqs, in memory", &Run(gateways::sqs::fauxqs)),
     ],
 );
 
-const FEATURES: Table = rates(
-    "features",
-    "put, take and acknowledge",
-    &[
-        Row::reference("plain", &leased(&[])),
-        Row::ours("10,000 ordering keys", &leased(&["--keys", "10000"])).against("plain"),
-        Row::ours("deduplication by id", &leased(&["--dedup", "id"])).against("plain"),
-        Row::ours("4 consumer groups", &leased(&["--groups", "4"])).against("plain"),
-        Row::ours(
-            "10 KB, batches of 4",
-            &InMemory(LoadRun { message_bytes: 10_000, batch: 4, ..LEASED }),
+/// A row whose load draws sizes of 50 to 150 B and has further flags. Its ratio is to "plain".
+macro_rules! drawn {
+    ($label:literal, $run:expr $(, $flag:literal)*) => {
+        Row::ours($label, &InMemory(LoadRun {
+            message_bytes: 50,
+            load_flags: &["--size-max", "150", "--uniform", "sizes" $(, $flag)*],
+            ..$run
+        }))
+    };
+}
+
+const CPU_AND_RATE: &[(Figure, &str)] =
+    &[(ServerCpuNsPerMessage, "CPU time"), (MessagesPerSecond, "messages")];
+
+const FEATURES: Table = Table {
+    name: "features",
+    head: "in batches",
+    columns: CPU_AND_RATE,
+    rows: &[
+        drawn!("plain", LEASED),
+        drawn!("100 random tenants", LEASED, "--tenants", "100", "--uniform", "tenants")
+            .against("plain"),
+        drawn!("10,000 Zipfian tenants", LEASED, "--tenants", "10000", "--zipf", "tenants")
+            .against("plain"),
+        drawn!("10,000 random keys", LEASED, "--keys", "10000", "--uniform", "keys")
+            .against("plain"),
+        drawn!("5 % fail once", LEASED, "--nack-percent", "5").against("plain"),
+        drawn!("deduplication by id", LEASED, "--dedup", "id").against("plain"),
+        drawn!("4 consumer groups", LEASED, "--groups", "4").against("plain"),
+    ],
+};
+
+const FEATURES_SINGLY: Table = Table {
+    name: "features singly",
+    head: "one message a request",
+    columns: CPU_AND_RATE,
+    rows: &[
+        drawn!("plain", LEASED_SINGLY),
+        drawn!("100 random tenants", LEASED_SINGLY, "--tenants", "100", "--uniform", "tenants")
+            .against("plain"),
+        drawn!("ids of jobs", LEASED_SINGLY, "--dedup", "job").against("plain"),
+        drawn!("10,000 random keys", LEASED_SINGLY, "--keys", "10000", "--uniform", "keys")
+            .against("plain"),
+        drawn!(
+            "3 random priorities",
+            LEASED_SINGLY,
+            "--priorities",
+            "3",
+            "--uniform",
+            "priorities"
         )
         .against("plain"),
+        drawn!("100 random queues", LEASED_SINGLY, "--queues", "100", "--uniform", "queues")
+            .against("plain"),
     ],
-);
+};
+
+const QUEUE_ALONE: Table = Table {
+    name: "queue alone",
+    head: "within one process",
+    columns: &[(NsPerMessage, "mean"), (P50Ns, "median"), (P99Ns, "p99"), (P999Ns, "p99.9")],
+    rows: &[Row::ours("put, take and acknowledge one message", &Run(floors::queue_alone))],
+};
+
+const GROWING: Table = Table {
+    name: "growing",
+    head: "8 growing queues",
+    columns: &[(BytesPerSecond, "payloads"), (MaxNs, "longest wait")],
+    rows: &[
+        Row::reference("1 KB", &Run(|bench| server::growing(bench, 1_000))),
+        Row::ours("100 B", &Run(|bench| server::growing(bench, 100))).against("1 KB"),
+        Row::reference("plain writes of 3.6 MB", &Run(|bench| server::writes(bench, 33_333))),
+        Row::reference("plain writes of 390 KB", &Run(|bench| server::writes(bench, 3_600)))
+            .against("plain writes of 3.6 MB"),
+    ],
+};
 
 const DISK: Table = Table {
     name: "disk",

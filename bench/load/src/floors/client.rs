@@ -1,4 +1,4 @@
-//! The two clients that drive every socket floor: one message back and forth, and a stream.
+//! The clients that drive the socket floors: one message back and forth, pipelines, and a stream.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -56,6 +56,34 @@ pub fn ping_pong(
         return Err(io::Error::new(ErrorKind::InvalidData, "the echo differs from what was sent"));
     }
     Ok(latency)
+}
+
+/// Keeps `window_bytes` in flight on each connection for `duration`. Returns the bytes that have
+/// come back, and the seconds. A window must fit the socket buffers.
+pub fn pipelines(
+    address: SocketAddr,
+    connections: usize,
+    window_bytes: usize,
+    duration: Duration,
+) -> io::Result<(u64, f64)> {
+    let (mut window, mut sockets) = (vec![0x5a; window_bytes], Vec::new());
+    for _ in 0..connections {
+        let mut socket = TcpStream::connect(address)?;
+        socket.set_nodelay(true)?;
+        socket.write_all(&window)?;
+        sockets.push(socket);
+    }
+    let (began, mut bytes) = (Instant::now(), 0);
+    while bytes == 0 || began.elapsed() < duration {
+        for socket in &mut sockets {
+            socket.read_exact(&mut window)?;
+            socket.write_all(&window)?;
+            bytes += window_bytes as u64;
+        }
+    }
+    let seconds = began.elapsed().as_secs_f64();
+    sockets.iter_mut().try_for_each(|socket| socket.read_exact(&mut window))?;
+    Ok((bytes, seconds))
 }
 
 /// Bytes that were read or written, 0 if the socket was not ready. The end of the stream is an

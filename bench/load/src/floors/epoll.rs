@@ -76,6 +76,24 @@ pub fn sink(cpus: CpuPair, server: ServerWait, duration: Duration) -> io::Result
     Ok(Stream { bytes, seconds })
 }
 
+/// An epoll echo server whose connections have `window_bytes` in flight each, for about `duration`.
+///
+/// # Errors
+/// When a thread cannot be pinned or a socket fails.
+pub fn pipelined_echo(
+    cpus: CpuPair,
+    connections: usize,
+    window_bytes: usize,
+    duration: Duration,
+) -> io::Result<Stream> {
+    let (bytes, seconds) = pair::run(
+        cpus,
+        |listener| serve(listener, Role::Echo, ServerWait::Busy, cpus),
+        |address| client::pipelines(address, connections, window_bytes, duration),
+    )?;
+    Ok(Stream { bytes, seconds })
+}
+
 /// Serves until the last connection has closed.
 fn serve(listener: TcpListener, role: Role, wait: ServerWait, cpus: CpuPair) -> io::Result<()> {
     listener.set_nonblocking(true)?;

@@ -20,7 +20,6 @@ use ringway_measure::floors::Latency;
 use ringway_measure::floors::latency::of_trips;
 use ringway_measure::runner::bare::of_latency;
 use ringway_measure::runner::figure::{Failure, Figures};
-use ringway_measure::runner::load_run::LoadRun;
 use ringway_measure::runner::subject::Bench;
 
 /// Loads the server at `port`, and counts the CPU time of `processes`.
@@ -31,7 +30,7 @@ pub(super) fn measure<P: Peer>(
     processes: &[u32],
 ) -> Result<Figures, Failure> {
     on_cpu(bench.cpus.client, || {
-        let mut load = Load::<P>::connect(run, port, LoadRun::MESSAGE_BYTES as usize)?;
+        let mut load = Load::<P>::connect(run, port, run.bytes)?;
         load.run_for(warm_up(bench))?;
         let (before, mut turns) = (load.done, Latency::default());
         let figures = under_load(processes, || {

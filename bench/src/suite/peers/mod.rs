@@ -11,6 +11,7 @@ mod jetstream;
 mod load;
 mod nats;
 mod once;
+mod own_tool;
 mod rabbit;
 mod redis;
 mod ringway;
@@ -32,6 +33,7 @@ use host::{HostServer, Safety};
 use jetstream::JetStream;
 use nats::Nats;
 use once::Once;
+pub(super) use own_tool::OwnTool;
 use rabbit::Rabbit;
 use redis::{Lists, Streams};
 use ringway::Ringway;
@@ -114,6 +116,8 @@ pub(super) struct PeerRun {
     pub safety: Safety,
     /// Whether messages are taken and acknowledged, or only put.
     pub takes: bool,
+    /// Bytes of a payload.
+    pub bytes: usize,
 }
 
 /// A message system that is measured.

@@ -26,7 +26,7 @@ const SHAPES: [(u32, u32, u32, bool); 4] =
 fn check(system: System, levels: &[Safety]) {
     for (shape, safety) in SHAPES.into_iter().zip(levels.iter().cycle().copied()) {
         let (connections, pipeline, batch, takes) = shape;
-        let run = PeerRun { connections, pipeline, batch, safety, takes };
+        let run = PeerRun { connections, pipeline, batch, safety, takes, bytes: 100 };
         let figures = must(|| Loaded(system, run).measure(&bench()));
         for figure in [
             Figure::MessagesPerSecond,
@@ -77,8 +77,14 @@ fn rabbitmq_delivers_each_message_once() {
     assert!(must(rabbit::version).contains('.'));
 }
 
-const SMALL: PeerRun =
-    PeerRun { connections: 2, pipeline: 4, batch: 2, safety: Safety::Memory, takes: true };
+const SMALL: PeerRun = PeerRun {
+    connections: 2,
+    pipeline: 4,
+    batch: 2,
+    safety: Safety::Memory,
+    takes: true,
+    bytes: 100,
+};
 
 /// A message that another program put is found: one that is not ours, and one with a number that
 /// came already.
