@@ -28,7 +28,8 @@ pub fn finding<'a>(
     let cause = queues.filter(|(_, messages)| *messages > least).max_by(|a, b| a.1.total_cmp(&b.1));
     Some(match cause {
         Some((name, _)) => {
-            let remedy = format!("ringway queue alter {name} --spread {}", shards.len());
+            let options = format!("--spread {} --spread-order per-key", shards.len());
+            let remedy = format!("use more queues, or ringway queue alter {name} {options}");
             format!("{name} saturates shard {number} while others idle: {remedy}")
         }
         None => format!("Shard {number} is saturated while others idle: spread its busiest queues"),
@@ -48,7 +49,9 @@ mod tests {
     fn a_queue_is_named_only_if_it_saturates_its_shard_beside_idle_ones() {
         let (hot, idle) = ((0.95, 1000.0), (0.05, 10.0));
         let found = check(&[idle, hot, idle], &[("mail", 10.0), ("jobs", 990.0)]);
-        assert!(found.ends_with("shard 1 while others idle: ringway queue alter jobs --spread 3"));
+        assert!(
+            found.starts_with("jobs saturates shard 1") && found.contains("alter jobs --spread 3")
+        );
         assert_eq!(check(&[hot], &[("jobs", 1000.0)]), "");
         assert_eq!(check(&[hot, (0.6, 600.0)], &[("jobs", 1000.0)]), "");
         assert_eq!(check(&[(0.5, 1000.0), idle], &[("jobs", 1000.0)]), "");

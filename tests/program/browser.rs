@@ -491,6 +491,5 @@ fn the_page_names_a_queue_that_saturates_its_shard() {
                 ringway_queue_put_total{queue="jobs"} ${seconds * 1000}`.replace(/^ +/gm, ""));
         }, true"#,
     );
-    browser
-        .sees("#state", "saturates shard 1 while others idle: ringway queue alter jobs --spread 2");
+    browser.sees("#state", "jobs saturates shard 1 while others idle: use more queues, or");
 }

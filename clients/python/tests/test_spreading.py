@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 
 import pytest
 from pools import PATIENCE
 from server import serving, until
 
 import ringway
+import ringway.aio
 
 SHARDS = 12
 
@@ -47,7 +51,9 @@ def test_takes_follow_the_messages(twelve: str, name: str) -> None:
         for _ in range(100 * SHARDS):
             assert len(queue.take(1, acknowledged=True)) == 1
         after = client.stat()
-        asked = [now["requests"] - then["requests"] for then, now in zip(before, after, strict=True)]
+        asked = [
+            now["requests"] - then["requests"] for then, now in zip(before, after, strict=True)
+        ]
         assert max(asked) < sum(asked) / 4
 
 
@@ -66,3 +72,61 @@ def test_a_subscription_gets_its_whole_credit_from_one_part(twelve: str, name: s
         with queue.subscribe(24):
             until(lambda: queue.stat()["leased"] >= 24, PATIENCE)
             assert queue.stat()["leased"] == 24
+
+
+def test_waiting_consumers_continue_when_their_queue_is_spread(twelve: str, name: str) -> None:
+    with ringway.connect(twelve) as client, ThreadPoolExecutor() as threads:
+        queue = client.declare(name)
+
+        def consume() -> bytes:
+            for message in queue.consume(idle=PATIENCE):
+                message.ack()
+                return bytes(message.payload)
+            return b""
+
+        looped, taken = threads.submit(consume), threads.submit(queue.take, wait=20)
+        until(lambda: queue.stat()["waiting_takes"] == 2, PATIENCE)
+        queue.alter(spread=4)
+        queue.put_many([b"job"] * 2)
+        assert (looped.result(), len(taken.result())) == (b"job", 1)
+
+
+def test_puts_with_keys_use_all_shards_and_keep_their_order(twelve: str, name: str) -> None:
+    async def run() -> None:
+        async with ringway.aio.connect(twelve) as client:
+            queue = await client.declare(name, spread=SHARDS, spread_order="per-key")
+            await queue.put(b"first")
+            before = await client.stat()
+            for _ in range(SHARDS):
+                puts = [asyncio.ensure_future(queue.put(b"job", key="k")) for _ in range(200)]
+                sequences = [it.runs[0].first_sequence for it in await asyncio.gather(*puts)]
+                assert sequences == sorted(sequences)
+            both = zip(before, await client.stat(), strict=True)
+            assert sum(now["bytes_in"] - then["bytes_in"] > 4_000 for then, now in both) >= 11
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("credit", [1, 24])
+def test_the_first_messages_of_the_parts_reach_several_consumers(
+    twelve: str, name: str, credit: int
+) -> None:
+    with ringway.connect(twelve) as client, ExitStack() as stack:
+        queue = client.declare(name, spread=SHARDS, spread_order="per-key")
+        consumers = [stack.enter_context(queue.subscribe(credit)) for _ in range(4)]
+        got, parts = Counter[int](), set[int]()
+
+        def is_received() -> bool:
+            for number, consumer in enumerate(consumers):
+                for message in consumer.next(0):
+                    if message.sequence >> 52 not in parts:
+                        got[number] += 1
+                    parts.add(message.sequence >> 52)
+                    message.ack()
+                    return True
+            return False
+
+        for key in range(100):
+            queue.put(b"job", key=str(key))
+            until(is_received, PATIENCE, pause=0)
+        assert len(got) > 1

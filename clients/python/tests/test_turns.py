@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import random
 from collections import Counter
+from pathlib import Path
 
 import pytest
 from operating import client_fixture, take  # noqa: F401
 from pools import PATIENCE
-from server import until
+from server import serving, until
 
 import ringway
 
@@ -75,3 +76,32 @@ def test_a_large_take_leaves_no_tenant_out(
         assert max(missed.values(), default=0) <= (tenants - 1) // asked
         least = min((got[it] for it in waiting), default=asked)
         assert max(got.values()) <= max(least, asked // tenants) + 16
+
+
+def test_a_flooding_tenant_gains_little_from_large_takes(client: ringway.Client, name: str) -> None:
+    queue = client.declare(name)
+    for tenant in range(50):
+        messages = 2_000 if tenant == 0 else 200
+        queue.put_many([ringway.NewMessage(str(tenant), tenant=f"t{tenant}")] * messages)
+    got = Counter[bytes]()
+    for _ in range(80):
+        got.update(bytes(message.payload) for message in queue.take(100, acknowledged=True))
+    assert got[b"0"] < 1.4 * min(got.values())
+
+
+def test_tenants_with_keys_get_large_takes_from_the_disk(tmp_path: Path) -> None:
+    draw, flags = random.Random(2), ("--data", str(tmp_path / "data"), "--memory", "96MiB")
+    with serving(tmp_path, *flags, shards=1) as address, ringway.connect(address) as client:
+        queue = client.declare("jobs", level="written")
+        for _ in range(300):
+            batch = []
+            for tenant in draw.choices(range(100), k=200):
+                key = f"{tenant} {draw.randrange(50)}" if draw.random() < 0.5 else None
+                batch.append(ringway.NewMessage(b"x" * 2_000, tenant=f"t{tenant}", key=key))
+            queue.put_many(batch)
+        taken = 0
+        for _ in range(400):
+            messages = queue.take(500, wait=5)
+            queue.ack(messages)
+            taken += len(messages)
+        assert taken > 400 * 4

@@ -25,7 +25,7 @@ from ringway.core.lease import Lease
 from ringway.core.link import Abilities
 from ringway.core.replies import Delivery, Greeting
 from ringway.core.requests import Request
-from ringway.core.routing import any_part, partition_of_id, partition_of_name
+from ringway.core.routing import Spreading, any_part, partition_of_id, partition_of_name
 from ringway.core.subscription import Subscription
 from ringway.core.ticket import Callback, Ticket, Waiter
 from ringway.endpoint import Endpoint
@@ -79,6 +79,8 @@ class Engine:
         """The latest loan for each partition, which may have ended. Any thread may read this."""
         self.first_part = any_part()
         """The number of the part with which this client begins."""
+        self.spreadings: dict[str, Spreading] = {}
+        """The turns of the spread queues, by their names."""
         self._is_closing = False
         self._settings = settings
         self._loop = asyncio.get_running_loop()

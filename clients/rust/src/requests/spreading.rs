@@ -40,7 +40,8 @@ pub(crate) struct Spreading(Mutex<HashMap<QueueId, Parts>>);
 struct Parts {
     /// Their number; 0 while it is unknown.
     count: usize,
-    /// Whether the queue keeps the order of each key. Its puts then stay on one connection.
+    /// Whether the queue keeps the order of each key. Its puts then change their connection only
+    /// while none is in flight.
     is_ordered: bool,
     asked: Option<Instant>,
     puts: u32,
@@ -98,13 +99,11 @@ impl<L: Link> Hub<L> {
         batch: &Batch,
     ) -> Addressed {
         let (part, id, asks) = self.spreading.change(queue, |parts| {
-            let is_quiet =
-                || self.ready(To::queue(queue)).is_none_or(|it| it.shared().mux().busy() == 0);
-            let moves = match parts.is_ordered {
-                true => parts.putting.is_none() && is_quiet(),
-                false => parts.left == 0,
+            let is_quiet = || {
+                let current = To::Part(queue, parts.putting.map_or(0, |it| it.0));
+                self.ready(current).is_some_and(|link| link.shared().mux().busy() == 0)
             };
-            if parts.count > 1 && moves {
+            if parts.count > 1 && parts.left == 0 && (!parts.is_ordered || is_quiet()) {
                 let part = parts.putting.map_or(self.first_part(), |it| it.0 + 1) % parts.count;
                 let leads_there = |id: &u64| part_of(&id.to_le_bytes(), parts.count) == part;
                 let mut ids = (0..).map(|step| self.producer.wrapping_add(step));

@@ -205,7 +205,13 @@ impl<L: Link> Subscribed<L> {
             let (link, ticket) = (Arc::clone(link), *ticket);
             let pushed = link.shared().mux().next_pushed(ticket);
             match pushed {
-                Ok(Some(pushed)) => return self.hand_out(pushed, &*link).map(Some),
+                Ok(Some(pushed)) => match self.hand_out(pushed, &*link) {
+                    // The queue was spread further.
+                    Err(Error::Refused { code: Code::NoSuchLease, .. }) => {
+                        self.hub.learn_parts(self.subscribe.queue).await;
+                    }
+                    taken => return taken.map(Some),
+                },
                 Ok(None) if looked && Instant::now() >= until => return Ok(None),
                 Ok(None) => link.wait(ticket, until).await,
                 Err(error) => {

@@ -247,6 +247,8 @@ impl<L: Link> Hub<L> {
                 }
                 Err(Error::Refused { code: Code::NoSuchQueue, .. })
                     if self.follow(&mut queue, true, deadline).await? => {}
+                // The queue was spread further during the wait.
+                Err(Error::Refused { code: Code::NoSuchLease, .. }) if waiting.is_some() => {}
                 Err(Error::Protocol(sentence)) => {
                     link.end(Loss::Protocol(sentence));
                     return Err(Error::Protocol(sentence));

@@ -11,7 +11,7 @@ use crate::response::Owed;
 use ringway_proto::{LongPayload, TakeRequest};
 use ringway_protocol::reply::Delivery;
 use ringway_protocol::request::Take;
-use ringway_protocol::{QueueId, Record, Reply, Request, Tags};
+use ringway_protocol::{Code, QueueId, Record, Reply, Request, Tags};
 use ringway_shards::gateway::OwnedReply;
 use ringway_shards::limits::{REQUESTS_IN_FLIGHT_MAX, TAKE_BYTES_DEFAULT, WAIT_BYTES_MAX};
 
@@ -118,7 +118,14 @@ impl Queues {
             }
             let write = |out: &mut Vec<u8>, number| Request::Take(take).encode(0, number, out);
             let reply = self.begin(queue, write)?.await?;
-            let delivery = delivery_of(&reply)?;
+            let delivery = match delivery_of(&reply) {
+                // The queue was spread further during the wait.
+                Err(why) if why.code == Code::NoSuchLease && take.wait_ms > 0 => {
+                    take.wait_ms = 0;
+                    continue;
+                }
+                delivery => delivery?,
+            };
             if in_parts || !delivery.records.is_some_and(|it| it.tags().meets(Tags::BLOB)) {
                 return Ok(Taken { queue, reply, share, follower });
             }

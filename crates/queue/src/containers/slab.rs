@@ -151,6 +151,19 @@ impl List {
         self.first != NIL && self.first == self.last
     }
 
+    /// Makes an object of the list its first one.
+    pub fn move_to_front<T>(
+        &mut self,
+        slots: &mut Slab<T>,
+        slot: u32,
+        links: impl Fn(&mut T) -> &mut Links,
+    ) {
+        if self.first != slot {
+            self.unlink(slots, slot, &links);
+            prepend(&mut self.first, slots, slot, links);
+        }
+    }
+
     /// Appends an object, which must not be in the list.
     #[inline]
     pub fn append<T>(

@@ -377,7 +377,7 @@ fn within(segments: &Segments, piece: &Piece, budget: Budget, one: bool) -> Opti
 }
 
 /// Returns the items of two ascending iterators in ascending order.
-pub(super) fn merged<T>(
+pub(crate) fn merged<T>(
     one: impl Iterator<Item = T>,
     other: impl Iterator<Item = T>,
     sequence: impl Fn(&T) -> u64,

@@ -371,6 +371,11 @@ impl Turns {
         }
     }
 
+    /// Makes a request the first one of its list.
+    pub(crate) fn prefer(&mut self, waits: &mut Waits, slot: u32) {
+        self.list(waits[slot].place).move_to_front(&mut waits.slots, slot, Wait::links);
+    }
+
     #[inline]
     pub(crate) fn enter(&mut self, waits: &mut Waits, slot: u32, place: Place, wanted: u32) {
         let wait = &mut waits[slot];

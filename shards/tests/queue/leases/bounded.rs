@@ -174,7 +174,7 @@ fn messages_that_a_full_dead_letter_queue_refuses_do_not_return() {
     assert_eq!(stage.nack(queue, lease, &[(0, LEASE)]), LEASE);
     let refused = u64::from(LEASE) - 3;
     assert_eq!(stage.figures(queue, ["dead_lettered", "delayed"]), [3, refused]);
-    (0..100).for_each(|_| _ = stage.advance(100));
+    (0..100).for_each(|_| stage.advance(100));
     assert_eq!(stage.figures(queue, ["ready", "delayed"]), [0, refused]);
     assert!(stage.figure(dead, "refused") >= refused);
 }

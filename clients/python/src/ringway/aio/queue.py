@@ -507,14 +507,12 @@ class Queue(Source, Scheduled):
         repeat_for = options.dedup if is_numbered or have_ids else 0
         held = options.wait_max if options.when_full == "hold" else 0
         request = requests.put(place.id, records, producer, repeat_for, held)
-        if description.parts > 1:
-            # Only puts on one connection keep their order.
-            is_relaxed = options.spread_order == "relaxed"
-            turn = self._spreading.next_part(len(records)) if is_relaxed else 0
-            part = (carrier.engine.first_part + turn) % description.parts
-            carrier.engine.at_part(request, place.id, part)
         try:
-            placed = await carrier.put(request, deadline)
+            if description.parts > 1:
+                to = place.id, description
+                placed = await self._put_to_part(request, to, len(records), deadline)
+            else:
+                placed = await carrier.put(request, deadline)
         except NoSuchQueue:
             if place.losses == carrier.engine.losses:
                 raise
@@ -526,6 +524,26 @@ class Queue(Source, Scheduled):
         place = await self._find_again(place, deadline)
         request = requests.put(place.id, records, producer, repeat_for, held)
         return await carrier.put(request, deadline)
+
+    async def _put_to_part(
+        self,
+        request: Request[Placed],
+        place: tuple[int, Description],
+        messages: int,
+        deadline: Deadline,
+    ) -> Placed:
+        """Puts to the part whose turn it is. Only puts on one connection keep their order."""
+        engine, (queue, description) = self._carrier.engine, place
+        turns = engine.spreadings.setdefault(self.name, self._spreading)
+        part = (engine.first_part + turns.next_part(messages)) % description.parts
+        engine.at_part(request, queue, part)
+        if description.options.spread_order == "relaxed":
+            return await self._carrier.put(request, deadline)
+        turns.in_flight.append(None)
+        try:
+            return await self._carrier.put(request, deadline)
+        finally:
+            turns.in_flight.pop()
 
     async def _find_again(self, place: _Place, deadline: Deadline) -> _Place:
         """Finds the queue after its id was refused. The refused request had no effect, so it can be

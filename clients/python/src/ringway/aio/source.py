@@ -8,6 +8,7 @@ from contextlib import suppress
 from functools import partial
 from itertools import groupby
 from math import inf
+from time import monotonic
 from typing import TypeVar
 
 from ringway.aio.carrier import Carrier
@@ -22,7 +23,7 @@ from ringway.core.lease import Lease, Way
 from ringway.core.replies import Browsed, Delivery, Page, Settled, State
 from ringway.core.requests import Request
 from ringway.core.routing import part_of_sequence
-from ringway.errors import NoSuchQueue
+from ringway.errors import NoSuchLease, NoSuchQueue
 
 T = TypeVar("T")
 TAKE_MESSAGES_MAX = 4096
@@ -83,7 +84,14 @@ class Source:
         def make(queue: int) -> Request[list[Message]]:
             return self.taking(queue, count, wait, lease, acknowledged)
 
-        return await self.ask(make, timeout)
+        began = monotonic()
+        try:
+            return await self.ask(make, timeout)
+        except NoSuchLease:  # The queue was spread further during the wait.
+            left = max(arguments.seconds(wait, "wait") - (monotonic() - began), 0)
+        return await self.take(
+            count, wait=left, lease=lease, acknowledged=acknowledged, timeout=timeout
+        )
 
     def taking(
         self, queue: int, count: int, wait: Seconds, lease: Seconds = 0, acknowledged: bool = False

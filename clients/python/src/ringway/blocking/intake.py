@@ -21,7 +21,7 @@ from ringway.core.replies import Settled
 from ringway.core.requests import Request
 from ringway.core.ticket import Callback
 from ringway.engine import LIMITS_SECONDS, Engine
-from ringway.errors import DeadlineExceeded, RingwayError, Unreachable
+from ringway.errors import DeadlineExceeded, NoSuchLease, RingwayError, Unreachable
 
 if TYPE_CHECKING:
     from ringway.blocking.source import Source
@@ -116,6 +116,8 @@ class Intake:
                 take = partial(self._take, asked, min(left, wait_max, TAKE_SECONDS))
                 try:
                     messages = self._source.ask(take, left + ANSWER_SECONDS)
+                except NoSuchLease:
+                    continue  # The queue was spread further during the wait.
                 except DeadlineExceeded:
                     if left > 0:
                         continue  # The server may be slow or have been restarted: ask again.

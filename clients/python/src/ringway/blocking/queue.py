@@ -508,14 +508,12 @@ class Queue(Source, Scheduled):
         repeat_for = options.dedup if is_numbered or have_ids else 0
         held = options.wait_max if options.when_full == "hold" else 0
         request = requests.put(place.id, records, producer, repeat_for, held)
-        if description.parts > 1:
-            # Only puts on one connection keep their order.
-            is_relaxed = options.spread_order == "relaxed"
-            turn = self._spreading.next_part(len(records)) if is_relaxed else 0
-            part = (carrier.engine.first_part + turn) % description.parts
-            carrier.engine.at_part(request, place.id, part)
         try:
-            placed = carrier.put(request, deadline)
+            if description.parts > 1:
+                to = place.id, description
+                placed = self._put_to_part(request, to, len(records), deadline)
+            else:
+                placed = carrier.put(request, deadline)
         except NoSuchQueue:
             if place.losses == carrier.engine.losses:
                 raise
@@ -527,6 +525,26 @@ class Queue(Source, Scheduled):
         place = self._find_again(place, deadline)
         request = requests.put(place.id, records, producer, repeat_for, held)
         return carrier.put(request, deadline)
+
+    def _put_to_part(
+        self,
+        request: Request[Placed],
+        place: tuple[int, Description],
+        messages: int,
+        deadline: Deadline,
+    ) -> Placed:
+        """Puts to the part whose turn it is. Only puts on one connection keep their order."""
+        engine, (queue, description) = self._carrier.engine, place
+        turns = engine.spreadings.setdefault(self.name, self._spreading)
+        part = (engine.first_part + turns.next_part(messages)) % description.parts
+        engine.at_part(request, queue, part)
+        if description.options.spread_order == "relaxed":
+            return self._carrier.put(request, deadline)
+        turns.in_flight.append(None)
+        try:
+            return self._carrier.put(request, deadline)
+        finally:
+            turns.in_flight.pop()
 
     def _find_again(self, place: _Place, deadline: Deadline) -> _Place:
         """Finds the queue after its id was refused. The refused request had no effect, so it can be

@@ -42,15 +42,17 @@ def any_part() -> int:
 class Spreading:
     """Lets the parts of a queue take turns. Threads may share it: any part is correct."""
 
-    __slots__ = ("_asked", "_left", "_puts", "_turn")
+    __slots__ = ("_asked", "_left", "_puts", "_turn", "in_flight")
 
     def __init__(self) -> None:
         self._turn = self._left = self._puts = 0
         self._asked = monotonic()
+        self.in_flight: list[None] = []
+        """An item for each put that later ones must not overtake."""
 
     def next_part(self, messages: int) -> int:
         """The number of the turn in which these messages are put."""
-        if self._left <= 0:
+        if self._left <= 0 and not self.in_flight:
             self._turn, self._left = self._turn + 1, _TURN_MESSAGES
         self._left -= messages
         return self._turn

@@ -137,7 +137,8 @@ function saturationOf(shards, queues) {
   const ofOne = ({ rate }) => rate("put_total") + rate("delivered_total");
   const least = Math.max(ofShard(shard) / 2, ...others.map((it) => ofShard(it) * 1.25));
   const name = queues.find((it) => ofOne(it) > least)?.name;
-  const remedy = `ringway queue alter ${name} --spread ${shards.length}`;
+  const options = `--spread ${shards.length} --spread-order per-key`;
+  const remedy = `use more queues, or ringway queue alter ${name} ${options}`;
   return name
     ? [`${name} saturates shard ${shard.name} while others idle: ${remedy}`]
     : [`Shard ${shard.name} is saturated while others idle: spread its busiest queues`];

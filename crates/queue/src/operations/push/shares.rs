@@ -28,7 +28,7 @@ pub struct Demand {
     pub messages: u32,
     /// Their bytes.
     pub bytes: u32,
-    /// The number of messages that wait for credit; 0 if the share is not hungry.
+    /// Its part of the messages that wait for credit; 0 if the share is not hungry.
     pub waiting: u32,
     /// Whether the group waits for an answer. Any grant is one, also of the same credit.
     pub asks: bool,
@@ -46,7 +46,20 @@ impl Store {
         let index = self.subscriptions.find(id).expect("it was made a moment ago");
         self.subscriptions[index].share = Some(Share::default());
         self.arrange(self.subscriptions[index].wait);
+        self.shuffle(self.subscriptions[index].wait);
         Ok(id)
+    }
+
+    /// Lets the n-th share of a group go first in every n-th part. Otherwise the oldest consumer
+    /// would get the first message of each part, and with it all new sessions.
+    fn shuffle(&mut self, slot: u32) {
+        let Wait { queue, group, .. } = self.waits[slot];
+        let found = self.catalog.at_mut(queue);
+        let (partition, turns) =
+            (found.id.partition() as u32, &mut found.groups.at_mut(group.into()).waits);
+        if (partition + 1).is_multiple_of(turns.subscriptions) {
+            turns.prefer(&mut self.waits, slot);
+        }
     }
 
     /// Replaces the credit of a share.
@@ -67,6 +80,9 @@ impl Store {
             self.place(slot);
         } else {
             self.arrange(slot);
+        }
+        if self.subscriptions[index].share.is_some_and(|share| share.grants == 1) {
+            self.shuffle(slot);
         }
     }
 
@@ -110,7 +126,9 @@ impl Store {
             let has_sessions = self.sessions.waiting.range((id, 0)..=(id, !0)).next().is_some();
             let waiting =
                 found.offered(group) + u64::from(has_sessions || found.offers_suspects(group));
-            let asks = found.groups.at(group).waits.asking == slot;
+            let turns = &found.groups.at(group).waits;
+            let (asks, waiting) =
+                (turns.asking == slot, waiting.div_ceil(turns.subscriptions.into()));
             let (messages, bytes) = self.subscriptions[index].unsettled();
             let share = self.subscriptions[index].share.as_mut().expect("it is a share");
             let is_sated = share.is_hungry && (place == Place::Turn || waiting == 0);

@@ -22,7 +22,7 @@ use crate::log::logs::priority_of;
 use crate::log::piece::{Budget, FreeRun, Piece};
 use crate::log::readers::Way;
 use crate::log::reading::{Next, Plan};
-use crate::log::ready::{Place, Ready};
+use crate::log::ready::{Place, Ready, merged};
 use crate::log::segments::Segments;
 use crate::state::selection::Selection;
 
@@ -92,10 +92,13 @@ struct Subqueue {
     /// The number of its entries in `returned`.
     returned: u32,
     takes_turns: bool,
+    /// How far it is ahead of its share of large takes: see `together`.
+    lead: i16,
 }
 
 impl Subqueue {
-    const EMPTY: Self = Self { first: Entry::NONE, last: NIL, returned: 0, takes_turns: false };
+    const EMPTY: Self =
+        Self { first: Entry::NONE, last: NIL, returned: 0, takes_turns: false, lead: 0 };
 
     #[inline(always)]
     fn is_empty(&self) -> bool {
@@ -365,13 +368,14 @@ impl Priority {
         }
     }
 
-    /// Returns the entries of a subqueue, the returned ones first.
+    /// Returns the entries of a subqueue in the order of their delivery.
     fn entries(&self, slot: u32) -> impl Iterator<Item = Entry> + '_ {
         let Subqueue { first, returned, .. } = self.subqueues[slot as usize];
         let range = (returned > 0).then(|| self.returned.range((slot, 0)..));
         let returned = range.into_iter().flatten().take(returned as usize).map(|(_, it)| *it);
         let later = |entry: &Entry| (entry.next != NIL).then(|| self.later[entry.next]);
-        returned.chain(std::iter::successors(Some(first).filter(|it| it.bytes > 0), later))
+        let appended = std::iter::successors(Some(first).filter(|it| it.bytes > 0), later);
+        merged(returned, appended, |entry| entry.sequence)
     }
 
     /// Returns the first subqueue whose tenant may get another message.
@@ -437,7 +441,7 @@ impl Priority {
         }
         let subqueue = &mut self.subqueues[slot as usize];
         if subqueue.is_empty() {
-            subqueue.takes_turns = true;
+            (subqueue.takes_turns, subqueue.lead) = (true, 0);
             self.turns.push_back(slot);
         }
     }

@@ -2,7 +2,8 @@
 //!
 //! Strict turns scatter a take over the log, and leave old segments almost empty. So each tenant
 //! gets one message, and further ones if they are among the oldest, up to a little more than its
-//! share. The take then has mostly adjacent messages, in the order of their sequences.
+//! share. The take then has mostly adjacent messages, in the order of their sequences. What a
+//! tenant gets beyond its share adds to its *lead*, which is limited and fades slowly.
 
 use std::collections::VecDeque;
 
@@ -19,6 +20,11 @@ const MESSAGES_MIN: u32 = 96;
 const TENANTS_MIN: u32 = 8;
 /// A tenant may exceed its share of a take by a quarter, within these numbers of messages.
 const EXCESS: (u32, u32) = (7, 12);
+/// Leads are counted in such parts of a message. They lose one part in `FADING` with each turn.
+const PARTS: i32 = 32;
+const FADING: i32 = 64;
+/// The longest lead, in messages beyond one share.
+const LEAD_MAX: i32 = 20;
 const INDEX_BITS: u32 = TAKE_MESSAGES_MAX.ilog2();
 
 /// Reused buffers.
@@ -57,8 +63,13 @@ impl Turns<'_> {
         let most = share + (share / 4).clamp(EXCESS.0, EXCESS.1);
         // Some room stays for tenants that have none of the oldest messages.
         let oldest_end = self.ready.end_of_passed(left.messages_max.saturating_sub(tenants / 8));
+        let fair = left.messages_max as i32 * PARTS / tenants as i32;
         let mut goes_on = (0..tenants).rev().all(|unserved| {
-            let most = most.min(left.messages_max.saturating_sub(unserved)).max(1);
+            let lead = &mut self.order.subqueues[self.order.turns[0] as usize].lead;
+            let faded = (i32::from(*lead) * (FADING - 1) / FADING).max(-LEAD_MAX * PARTS) - fair;
+            *lead = faded as i16;
+            let allowed = (LEAD_MAX + (fair - faded) / PARTS).max(0) as u32;
+            let most = most.min(allowed).min(left.messages_max.saturating_sub(unserved)).max(1);
             self.serve_next(segments, 0, Quota { least: 1, most, oldest_end }, &mut left)
         });
         // The rest goes to the tenants that have got least.
@@ -112,6 +123,9 @@ impl Turns<'_> {
             if self.order.is_empty(slot) {
                 self.order.subqueues[slot as usize].takes_turns = false;
             } else {
+                let lead = &mut self.order.subqueues[slot as usize].lead;
+                *lead = (i32::from(*lead) + (count - before) as i32 * PARTS).min(i16::MAX.into())
+                    as i16;
                 self.order.turns.push_back(slot);
                 self.picked.counts.push_back(count);
             }
