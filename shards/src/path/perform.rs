@@ -231,14 +231,15 @@ impl Performer {
         (!needs_no_commit).then(|| self.stores.journal().appended())
     }
 
-    /// Returns true if a request only concerns the messages of a queue that is not recorded.
+    /// Returns true if a request only concerns a queue whose messages are not recorded.
     #[inline]
     fn is_in_memory(&self, request: &Request<'_>) -> bool {
         let queue = match request {
             Request::Put(put) => put.queue,
             Request::Take(take) => take.queue,
             Request::Ack(settle) | Request::Nack(settle) => settle.queue,
-            Request::Extend { queue, .. } => *queue,
+            // Clients describe a queue between their puts, which must not wait for that.
+            Request::Extend { queue, .. } | Request::Describe { queue } => *queue,
             _ => return false,
         };
         !self.stores.get(queue).is_recorded(queue)

@@ -30,9 +30,6 @@ use crate::store::Store;
 /// A queue may waste the memory that its puts fill in such a part of a second. Compacting messages
 /// that young would cost more than all else if they leave out of order.
 const SLACKS_PER_SECOND: u64 = 64;
-/// That slack is at most this large, and a small part of the queue's limit.
-const SLACK_BYTES_MAX: u64 = 4 << 20;
-const SLACKS_PER_LIMIT: u64 = 16;
 
 const TOO_LARGE: Rejection =
     Rejection::new(Code::TooLarge, "the batch is larger than the queue could ever hold");
@@ -214,8 +211,7 @@ impl Queue {
         let size = size_for(wanted, self.options.bytes_max);
         let passing = self.puts.per_second(now.ns) * bytes.len() as u64 / u64::from(left.max(1));
         let (slot, log) = (self.id.slot() as u32, self.logs.at_mut(priority));
-        let slack_max = SLACK_BYTES_MAX.min(self.options.bytes_max / SLACKS_PER_LIMIT);
-        let slack = (passing / SLACKS_PER_SECOND).min(slack_max);
+        let slack = SEGMENT_BYTES[size_for(passing / SLACKS_PER_SECOND, self.options.bytes_max)];
         if bytes.len() <= SEGMENT_BYTES[size] && log.tail_room(segments) <= SEGMENT_BYTES[size] / 8
         {
             log.open_tail(segments, size, slot);
@@ -231,7 +227,7 @@ impl Queue {
                 (bytes, left) = (rest, left - count);
             }
             if left == 0 {
-                return log.allow_waste(slack);
+                return log.allow_waste(slack as u64);
             }
             // The largest record fits the middle segment.
             let is_large = record_bytes(bytes) > SEGMENT_BYTES[size];
