@@ -1,6 +1,9 @@
 //! The least that sockets, encryption, a pair of rings and a queue cost on this host.
 
 use std::hint::black_box;
+use std::io::{BufRead, Write};
+use std::net::{TcpListener, TcpStream};
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -10,9 +13,13 @@ use ringway_measure::floors::latency::of_trips;
 use ringway_measure::runner::bare::of_latency;
 use ringway_measure::runner::figure::{Failure, Figure, Figures};
 use ringway_measure::runner::subject::Bench;
+use ringway_shards::encryption::{CertificateFiles, Certificates};
 use rtrb::{Consumer, RingBuffer};
+use rustls::crypto::CryptoProvider;
+use rustls::crypto::aws_lc_rs::{cipher_suite, default_provider};
+use rustls::{ClientConfig, ClientConnection, ServerConnection, StreamOwned};
 
-use super::server::{MESSAGE_BYTES, PAYLOAD};
+use super::server::{MESSAGE_BYTES, PAYLOAD, certificates};
 use super::{failed, on_cpu};
 use crate::queue_figures::{self, Requests, Work};
 
@@ -67,6 +74,44 @@ pub(super) fn decrypting(bench: &Bench) -> Result<Figures, Failure> {
         }
         let ns = took.as_nanos() as f64 / (records * RECORD_BYTES / MESSAGE_BYTES) as f64;
         Ok([(Figure::MessagesPerSecond, 1e9 / ns), (Figure::ServerCpuNsPerMessage, ns)].into())
+    })
+}
+
+/// Reads one connection with rustls and the cipher of the Rust client, and keeps nothing.
+pub(super) fn tls_sink(bench: &Bench) -> Result<Figures, Failure> {
+    let folder = certificates(bench)?;
+    let [certificate, key, ca] =
+        ["server.pem", "server-key.pem", "ca.pem"].map(|name| folder.data().join(name));
+    let own = Certificates::read(CertificateFiles { certificate, key, clients: None });
+    let server = ServerConnection::new(own.map_err(failed)?.current()).map_err(failed)?;
+    let cipher_suites = vec![cipher_suite::TLS13_AES_128_GCM_SHA256];
+    let provider = Arc::new(CryptoProvider { cipher_suites, ..default_provider() });
+    let client = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .map_err(failed)?
+        .with_root_certificates(ringway_tls::authorities(&ca).map_err(failed)?)
+        .with_no_client_auth();
+    let name = "localhost".try_into().map_err(failed)?;
+    let client = ClientConnection::new(Arc::new(client), name).map_err(failed)?;
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let mut from = StreamOwned::new(client, TcpStream::connect(listener.local_addr()?)?);
+    let mut to = StreamOwned::new(server, listener.accept()?.0);
+    thread::scope(|scope| {
+        let send = move || loop {
+            from.write_all(&[0; 4 * RECORD_BYTES])?;
+        };
+        // It ends when the reader closes the connection.
+        scope.spawn(|| on_cpu::<()>(bench.cpus.client, send));
+        on_cpu(bench.cpus.server, move || {
+            let (began, mut bytes) = (Instant::now(), 0);
+            while bytes == 0 || began.elapsed() < bench.duration {
+                let length = to.fill_buf()?.len();
+                to.consume(length);
+                bytes += length;
+            }
+            let rate = bytes as f64 / MESSAGE_BYTES as f64 / began.elapsed().as_secs_f64();
+            Ok([(Figure::MessagesPerSecond, rate)].into())
+        })
     })
 }
 

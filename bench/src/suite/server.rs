@@ -155,13 +155,19 @@ pub(super) fn growing(bench: &Bench, message_bytes: u32) -> Result<Figures, Fail
     drive(bench, &stored.server, LoadRun { wait: "block", ..run })
 }
 
-/// Puts batches over TLS.
-pub(super) fn tls(bench: &Bench) -> Result<Figures, Failure> {
+/// Returns a folder with the files of `ringway cert dev`.
+pub(super) fn certificates(bench: &Bench) -> Result<Folder, Failure> {
     let folder = Folder::new()?;
     let made = Command::new(&bench.program).args(["cert", "dev"]).arg(folder.data()).output()?;
     if !made.status.success() {
         return Err(failed(String::from_utf8_lossy(&made.stderr)));
     }
+    Ok(folder)
+}
+
+/// Puts batches over TLS.
+pub(super) fn tls(bench: &Bench) -> Result<Figures, Failure> {
+    let folder = certificates(bench)?;
     let [cert, key] =
         ["server.pem", "server-key.pem"].map(|name| folder.data().join(name).display().to_string());
     let server = serve(bench, &[&["--cert", &cert, "--key", &key], NO_SPIN].concat())?;

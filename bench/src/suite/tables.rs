@@ -50,7 +50,7 @@ pub const TABLES: &[&Table] = &[
 ];
 
 /// Tables that are not on the page.
-pub const FURTHER: [&Table; 1] = [&super::jobs::JOBS];
+pub const FURTHER: [&Table; 2] = [&super::jobs::JOBS, &ENCRYPTION];
 
 /// The tables whose first rows the README shows, with their labels there.
 pub const HEADLINES: [(&Table, &str); 7] = [
@@ -288,6 +288,17 @@ const PRODUCERS: Table = rates(
         peer("redis-py, asyncio", &Run(producers::redis_tasks)),
         Row::ours("loop", &Run(producers::ringway_loop)).against("redis-py, loop"),
         peer("redis-py, loop", &Run(producers::redis_loop)),
+    ],
+);
+
+/// What TLS leaves of the rate of plain batches, with and without queues.
+const ENCRYPTION: Table = rates(
+    "encryption",
+    "puts in memory",
+    &[
+        Row::reference("plain", &InMemory(BATCHES)),
+        Row::reference("bare socket with rustls", &Run(floors::tls_sink)).against("plain"),
+        Row::ours("encrypted", &Run(server::tls)).against("plain"),
     ],
 );
 

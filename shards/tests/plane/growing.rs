@@ -346,3 +346,23 @@ fn dead_letters_come_back_to_a_queue_that_has_another_name() {
         assert_eq!(peers[1].drain(queue), [b"poison".to_vec()]);
     }
 }
+
+#[test]
+fn keys_get_other_parts_only_while_no_message_has_one() {
+    let plane = plane(4);
+    let mut peers = peers(&plane);
+    let peer = &mut peers[0];
+    let cases = [(0, SpreadOrder::Relaxed), (2, SpreadOrder::PerKey), (4, SpreadOrder::Relaxed)];
+    for (before, order) in cases {
+        let queue = declare(peer, &format!("keyed-{before}"), before, order);
+        let bytes = keyed(&[("key", 1)]);
+        peer.ask(Request::Put(Put::new(queue, Records::parse(&bytes, 1).expect("a record"))));
+        let held = peer.take(queue, 1);
+        let old = options(peer, queue);
+        let new = QueueOptions { spread: 4, spread_order: SpreadOrder::PerKey, ..old };
+        assert_eq!(peer.ask(Request::Alter { queue, options: new }).code(), Code::InvalidOption);
+        assert_eq!(options(peer, queue), old);
+        assert_eq!(peer.ack(queue, held.lease, 1), (1, 0, 0));
+        assert_eq!(peer.ask(Request::Alter { queue, options: new }).code(), Code::Ok);
+    }
+}

@@ -7,7 +7,7 @@ use ringway_protocol::frame::REPLY;
 use ringway_protocol::request::{Credit, Subscribe};
 use ringway_protocol::{Code, Kind, QueueId, Reply, Request, SpreadOrder, SubscriptionId};
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Subscribes, and returns the subscription and the number of the request.
 fn subscribed(peer: &mut Peer, subscribe: Subscribe) -> (SubscriptionId, u32) {
@@ -250,4 +250,22 @@ fn many_subscriptions_share_what_comes() {
         .collect();
     assert_eq!(numbers.len(), 3 * EACH as usize, "each once");
     assert_eq!(numbers.iter().collect::<BTreeSet<_>>().len(), 3 * EACH as usize);
+}
+
+#[test]
+fn the_rate_goes_to_the_parts_with_messages_and_is_never_exceeded() {
+    let plane = plane(12);
+    let mut peers = peers(&plane);
+    // With equal rates, the first consumer would need twelve seconds, and the second no time.
+    for (rate, busy, messages) in [(200, 1, 200), (5, 12, 4)] {
+        let queue = declare(&mut peers[0], &format!("q{rate}"), 12, SpreadOrder::Relaxed);
+        for peer in peers.iter_mut().take(busy) {
+            peer.put(queue, &vec![&b"x"[..]; messages / busy.min(messages)]);
+        }
+        let (mut consumer, began) = (Peer::connect(plane.address()), Instant::now());
+        let (_, request) = subscribed(&mut consumer, Subscribe { rate, ..subscribe(queue, 500) });
+        receive(&mut consumer, request, messages);
+        let seconds = began.elapsed().as_secs_f64();
+        assert!((0.6..10.0).contains(&seconds), "{rate}: {seconds}");
+    }
 }

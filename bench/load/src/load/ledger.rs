@@ -129,7 +129,7 @@ impl Ledger {
             size: settings.size,
         };
         let mut chance = Chance::new(settings.seed);
-        for RunQueue { id: queue, shard, groups } in queues {
+        for RunQueue { id: queue, shard, groups, .. } in queues {
             let take = |group| Request::Take(ledger.take(*queue, group, settings.batch));
             let groups = groups.iter().map(|group| (*group, Template::new(&take(*group))));
             ledger.targets.push(Target {

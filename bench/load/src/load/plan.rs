@@ -47,8 +47,10 @@ impl LoadError {
 pub struct RunQueue {
     /// Its id.
     pub id: QueueId,
-    /// The shard that has it.
+    /// The shard that has it, or its first part.
     pub shard: usize,
+    /// The shards of all its parts.
+    pub shards: Vec<usize>,
     /// The groups that take from it: `default`, and those that the run made.
     pub groups: Vec<GroupId>,
 }
@@ -124,7 +126,8 @@ impl Plan {
                 declared => declared.map_err(failed)?,
             };
             let shard = self.welcome.shard_named(&name);
-            self.queues.push(RunQueue { id: queue, shard, groups: vec![GroupId::DEFAULT] });
+            let shards = shards_of(queue, settings.work.spread, &self.welcome);
+            self.queues.push(RunQueue { id: queue, shard, shards, groups: vec![GroupId::DEFAULT] });
             if created {
                 self.created.push((queue, name.clone()));
                 if let Some(controls) = settings.work.controls() {
@@ -162,7 +165,7 @@ impl Plan {
         let is_useful = |shard: &usize| {
             self.queues.is_empty()
                 || settings.route == Route::Other
-                || self.queues.iter().any(|queue| queue.shard == *shard)
+                || self.queues.iter().any(|queue| queue.shards.contains(shard))
         };
         let useful = with_partitions(&self.welcome).filter(is_useful);
         let addresses: Vec<_> = useful.map(address_of).collect();
@@ -207,13 +210,12 @@ impl Plan {
         if self.queues.is_empty() {
             return Ok(Vec::new());
         }
-        let allowed = |shard: usize| match (settings.route, settings.shard_aware) {
-            (Route::Other, _) => shard != home,
+        let allowed = |queue: &RunQueue| match (settings.route, settings.shard_aware) {
+            (Route::Other, _) => queue.shard != home,
             (Route::Any, false) => true,
-            (Route::Own, _) | (Route::Any, true) => shard == home,
+            (Route::Own, _) | (Route::Any, true) => queue.shards.contains(&home),
         };
-        let all =
-            Vec::from_iter((0..).zip(&self.queues).filter(|it| allowed(it.1.shard)).map(|it| it.0));
+        let all = Vec::from_iter((0..).zip(&self.queues).filter(|it| allowed(it.1)).map(|it| it.0));
         let draw = settings.work.draw(Trait::Queues);
         if draw != Draw::InTurn && !all.is_empty() {
             let drawn =
@@ -224,7 +226,7 @@ impl Plan {
         let mut chosen = Vec::new();
         for _ in 0..each {
             let fewest = (0..self.queues.len())
-                .filter(|index| allowed(self.queues[*index].shard))
+                .filter(|index| allowed(&self.queues[*index]))
                 .filter(|index| !chosen.contains(&(*index as u32)))
                 .min_by_key(|index| users[*index]);
             let Some(index) = fewest else { break };
@@ -268,6 +270,13 @@ fn with_partitions(welcome: &Welcome) -> impl Iterator<Item = usize> {
     (0..welcome.shards.len()).filter(|shard| welcome.partitions.contains(&(*shard as u8)))
 }
 
+/// The shards of the parts of a queue, which lie in neighbouring partitions.
+fn shards_of(queue: QueueId, spread: u16, welcome: &Welcome) -> Vec<usize> {
+    let partitions = welcome.partitions.iter().cycle().skip(queue.partition());
+    let parts = usize::from(spread).clamp(1, welcome.shards.len());
+    partitions.take(parts).map(|shard| usize::from(*shard)).collect()
+}
+
 /// A name for a queue, so that each shard that has queues gets an equal share.
 fn queue_name(prefix: &str, index: usize, welcome: &Welcome) -> String {
     let shards: Vec<_> = with_partitions(welcome).collect();
@@ -283,6 +292,14 @@ fn queue_name(prefix: &str, index: usize, welcome: &Welcome) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_spread_queue_lies_on_the_shards_of_the_next_partitions() {
+        let (shards, partitions) = (vec![String::new(); 3], vec![2, 0, 1, 2]);
+        let welcome = Welcome { shards, partitions, ..Welcome::default() };
+        let of = |spread| shards_of(QueueId(0), spread, &welcome);
+        assert_eq!([of(0), of(2), of(9)], [vec![2], vec![2, 0], vec![2, 0, 1]]);
+    }
 
     #[test]
     fn queues_are_spread_over_the_shards_exactly() {

@@ -24,6 +24,16 @@ impl TokenBucket {
         bucket
     }
 
+    /// Returns an empty bucket for the same rate, which only [`TokenBucket::set`] fills.
+    pub(crate) fn metered(self) -> Self {
+        Self { parts: 0, filled_ns: u64::MAX, ..self }
+    }
+
+    /// Replaces the content of a metered bucket.
+    pub(crate) fn set(&mut self, messages: u32) {
+        self.parts = u64::from(messages) * SECOND_NS;
+    }
+
     /// Returns how many messages a full bucket holds: those of a tenth of a second, but at least
     /// one.
     pub fn burst(&self) -> u32 {

@@ -320,6 +320,11 @@ impl Store {
         Ok(groups.iter().any(|(_, group)| group.single_active))
     }
 
+    /// Returns true if the queue exists, and may hold messages with keys.
+    pub fn holds_keys(&self, id: QueueId) -> bool {
+        self.catalog.get(id).is_ok_and(|queue| queue.keys.is_some() && queue.logs.live() > 0)
+    }
+
     /// Returns the figures of a queue in the order of [`QUEUE_COLUMNS`].
     pub fn stat(&self, id: QueueId, now: Now) -> Result<[u64; QUEUE_COLUMNS.len()], Rejection> {
         self.catalog.get(id).map(|queue| queue.figures(&self.segments, now))

@@ -172,7 +172,10 @@ impl Store {
         let subscription = &mut self.subscriptions[index];
         let allowed = subscription.bucket.available(now.ns);
         if allowed == 0 {
-            self.rest(turn.slot, index, now);
+            match subscription.share {
+                None => self.rest(turn.slot, index, now),
+                Some(_) => self.ask_for_rate(index, now),
+            }
             self.arrange(turn.slot);
             return None;
         }
@@ -228,7 +231,8 @@ impl Store {
             false => self.segments.changes.record(|| change),
             true => self.give_to_pool(lease),
         }
-        if self.subscriptions[index].bucket.available(now.ns) == 0 {
+        let subscription = &mut self.subscriptions[index];
+        if subscription.bucket.available(now.ns) == 0 && subscription.share.is_none() {
             self.rest(turn.slot, index, now);
         }
         self.end_turn(turn);

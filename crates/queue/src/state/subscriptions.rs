@@ -55,6 +55,8 @@ pub(crate) struct Subscription {
 pub(crate) struct Share {
     pub grants: u32,
     pub is_hungry: bool,
+    /// Whether it has to ask for a part of the consumer's rate.
+    pub lacks_rate: bool,
     /// Whether it has something to report, and whether it is in `demands`.
     pub is_due: bool,
     pub is_listed: bool,

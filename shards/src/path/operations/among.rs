@@ -32,14 +32,18 @@
 //!                reply: | number u64, above 0 |
 //!  decide        | queue u64 | number u64 | stores u64, 0 or 1 |
 //!                reply: that of a put if it stores, else empty
+//!  allow         | queue u64 | subscription u64 | messages u64 | delay in ns u64 |
+//!                reply: empty
+//!  keyed         | queue u64 |
+//!                reply: | holds messages with keys u8 |
 //! ```
 //!
 //! The parts of a spread queue also push their demand to a subscription, as the reply to a credit:
-//! `| grants u32 | messages u32 | bytes u32 | waiting u32 | asks u32 |`.
+//! `| grants u32 | messages u32 | bytes u32 | waiting u32 | asks u32 | unallowed u32 |`.
 
 use super::spread::spread_of;
 use crate::path::perform::{Asker, Performed, Performer};
-use crate::queue::{Demand, Return};
+use crate::queue::{Allowance, Demand, Return};
 use crate::world::Outgoing;
 use ringway_jobs::moves::{Arrival, Spans};
 use ringway_jobs::words::{from_json, to_json};
@@ -48,7 +52,8 @@ use ringway_protocol::options::OPTIONS_BYTES;
 use ringway_protocol::record;
 use ringway_protocol::reply::{self, Published};
 use ringway_protocol::{
-    Code, Frame, Header, Kind, Level, QueueId, QueueOptions, Records, Rejection, SpreadOrder, frame,
+    Code, Frame, Header, Kind, Level, QueueId, QueueOptions, Records, Rejection, SpreadOrder,
+    SubscriptionId, frame,
 };
 
 /// Tells a shard about a change of the tables that every shard keeps.
@@ -92,22 +97,39 @@ pub const DECIDE: u8 = 0x78;
 /// Tells the home shard of a spread queue that a part has created a dead-letter queue for itself.
 /// The home shard spreads the dead-letter queue over the shards of all parts.
 pub const DEAD_LETTERS: u8 = 0x76;
+/// Gives a share a part of its consumer's rate.
+pub const ALLOW: u8 = 0x6f;
+/// Asks whether a part of a queue holds messages with keys.
+pub const KEYED: u8 = 0x6e;
 
 /// Appends the frame in which a part reports its demand.
 pub(crate) fn write_demand(out: &mut Vec<u8>, (stream, request): (u32, u32), demand: Demand) {
-    let Demand { grants, messages, bytes, waiting, asks } = demand;
+    let Demand { grants, messages, bytes, waiting, asks, unallowed } = demand;
+    let fields = [grants, messages, bytes, waiting, asks.into(), unallowed];
     frame::write(out, Header::reply(Kind::Credit, Code::Ok, stream, request), |out| {
-        out.extend(
-            [grants, messages, bytes, waiting, asks.into()].map(u32::to_le_bytes).as_flattened(),
-        );
+        out.extend(fields.map(u32::to_le_bytes).as_flattened());
     });
 }
 
 /// Reads the body of such a frame.
 pub(super) fn read_demand(body: &[u8]) -> Option<Demand> {
-    let fields: [[u8; 4]; 5] = body.as_chunks().0.try_into().ok()?;
-    let [grants, messages, bytes, waiting, asks] = fields.map(u32::from_le_bytes);
-    Some(Demand { grants, messages, bytes, waiting, asks: asks != 0 })
+    let fields: [[u8; 4]; 6] = body.as_chunks().0.try_into().ok()?;
+    let [grants, messages, bytes, waiting, asks, unallowed] = fields.map(u32::from_le_bytes);
+    Some(Demand { grants, messages, bytes, waiting, asks: asks != 0, unallowed })
+}
+
+/// Appends the body of an [`ALLOW`] request.
+pub(super) fn allow(out: &mut Vec<u8>, (queue, id): (QueueId, SubscriptionId), it: Allowance) {
+    let words = [queue.0, id.0, it.messages.into(), it.delay_ns];
+    out.extend(words.map(u64::to_le_bytes).as_flattened());
+}
+
+fn take_allowance(performer: &mut Performer, asker: Asker, body: &[u8]) -> Result<(), Rejection> {
+    let mut reader = Reader::new(body);
+    let (queue, id) = (QueueId(reader.u64()?), SubscriptionId(reader.u64()?));
+    let allowance = Allowance { messages: reader.u64()? as u32, delay_ns: reader.u64()? };
+    performer.stores.of(queue).allow((queue, id), asker.origin, allowance, performer.now);
+    Ok(())
 }
 
 /// A change of the tables that every shard keeps. The shard that runs the queue tells the other
@@ -260,7 +282,7 @@ pub fn perform(
     frame: Frame<'_>,
     out: &mut Outgoing,
 ) -> Performed {
-    if Kind::from_number(frame.header.kind).is_none() {
+    if Kind::from_number(frame.header.kind).is_none() && frame.header.kind != ALLOW {
         // These requests change queues, so their replies wait until the changes are safe. Requests
         // that a client could send decide this themselves.
         performer.needs_no_commit = false;
@@ -288,6 +310,13 @@ pub fn perform(
         FIND => text(frame.body).map(|name| {
             let queue = performer.stores.open(name).map_or(0, |queue| queue.0);
             answer(out, frame.header, |out| out.extend_from_slice(&queue.to_le_bytes()));
+        }),
+        ALLOW => {
+            take_allowance(performer, asker, frame.body).map(|()| answer(out, frame.header, |_| ()))
+        }
+        KEYED => Reader::new(frame.body).u64().map(QueueId).map(|queue| {
+            let holds_keys = performer.stores.get(queue).holds_keys(queue);
+            answer(out, frame.header, |out| out.push(holds_keys.into()));
         }),
         PORTION => return performer.serve_move(asker, frame, out),
         BY_NAME => return put_by_name(performer, asker, frame, out),

@@ -6,17 +6,24 @@
 //! asks when the first has its answer and messages are left, so that one message does not draw the
 //! credit of all consumers. A share that has asked stays *hungry* until it has unused credit or no
 //! messages are left.
+//!
+//! The consumer's rate follows the messages too. A share asks for an *allowance* when it could
+//! deliver, and the operation tells it how many messages it may deliver after which time.
 
 use ringway_protocol::request::{Credit, Subscribe};
-use ringway_protocol::{Rejection, SubscriptionId};
+use ringway_protocol::{QueueId, Rejection, SubscriptionId};
 
 use crate::clock::Now;
 use crate::containers::slab::NIL;
+use crate::log::timers::Timer;
 use crate::operations::answers::{Answer, Asked};
 use crate::origin::Origin;
 use crate::state::subscriptions::Share;
 use crate::state::waits::{Asks, Place, Wait};
 use crate::store::Store;
+
+/// A share that gets no allowance asks again after this time.
+const ASKS_AGAIN_NS: u64 = 60_000_000_000;
 
 /// What a share reports after each change of its credit, when it begins or ceases to be hungry, and
 /// when it frees credit that it was told to give up.
@@ -32,6 +39,17 @@ pub struct Demand {
     pub waiting: u32,
     /// Whether the group waits for an answer. Any grant is one, also of the same credit.
     pub asks: bool,
+    /// Its part of the messages that wait for an allowance; 0 if it does not ask for one.
+    pub unallowed: u32,
+}
+
+/// A part of a consumer's rate.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Allowance {
+    /// How many messages the share may deliver.
+    pub messages: u32,
+    /// How long it has to wait before.
+    pub delay_ns: u64,
 }
 
 impl Store {
@@ -44,7 +62,9 @@ impl Store {
     ) -> Result<SubscriptionId, Rejection> {
         let id = self.subscribe(&Subscribe { messages: 0, ..*subscribe }, origin, now)?;
         let index = self.subscriptions.find(id).expect("it was made a moment ago");
-        self.subscriptions[index].share = Some(Share::default());
+        let subscription = &mut self.subscriptions[index];
+        subscription.share = Some(Share::default());
+        subscription.bucket = subscription.bucket.metered();
         self.arrange(self.subscriptions[index].wait);
         self.shuffle(self.subscriptions[index].wait);
         Ok(id)
@@ -97,6 +117,35 @@ impl Store {
         }
     }
 
+    /// Lets a share rest until it has got an allowance.
+    #[cold]
+    pub(super) fn ask_for_rate(&mut self, index: u32, now: Now) {
+        let slot = self.subscriptions[index].wait;
+        self.waits[slot].timer = Some(self.wheel.arm(now.ns + ASKS_AGAIN_NS, Timer::Wait(slot)));
+        self.note_demand(index, |share| (share.lacks_rate, share.is_due) = (true, true));
+    }
+
+    /// Gives a share the allowance for which it has asked, unless it has ended.
+    pub fn allow(
+        &mut self,
+        (queue, id): (QueueId, SubscriptionId),
+        origin: Origin,
+        allowance: Allowance,
+        now: Now,
+    ) {
+        let Ok(index) = self.subscription(queue, id, origin) else { return };
+        let slot = self.subscriptions[index].wait;
+        self.subscriptions[index].bucket.set(allowance.messages);
+        if let Some(timer) = self.waits[slot].timer.take() {
+            self.wheel.disarm(timer);
+        }
+        if allowance.delay_ns > 0 {
+            let ready_ns = now.ns.saturating_add(allowance.delay_ns);
+            self.waits[slot].timer = Some(self.wheel.arm(ready_ns, Timer::Wait(slot)));
+        }
+        self.arrange(slot);
+    }
+
     /// Makes a waiting request hungry if it is a share without credit.
     pub(super) fn make_hungry(&mut self, slot: u32) {
         if let Wait { asks: Asks::Subscription(index), place: Place::Dry, .. } = self.waits[slot] {
@@ -133,14 +182,17 @@ impl Store {
             let share = self.subscriptions[index].share.as_mut().expect("it is a share");
             let is_sated = share.is_hungry && (place == Place::Turn || waiting == 0);
             let (is_due, is_hungry) = (share.is_due || is_sated, share.is_hungry && !is_sated);
-            let grants = share.grants;
+            let Share { grants, lacks_rate, .. } = *share;
             *share = Share { grants, is_hungry, ..Share::default() };
             if is_sated {
                 self.place(slot);
             }
             if is_due {
-                let waiting = if is_hungry { waiting.min(u32::MAX.into()) as u32 } else { 0 };
-                let asked = Asked::Demand(Demand { grants, messages, bytes, waiting, asks });
+                let waiting = waiting.min(u32::MAX.into()) as u32;
+                let unallowed = if lacks_rate { waiting.max(1) } else { 0 };
+                let waiting = if is_hungry { waiting } else { 0 };
+                let demand = Demand { grants, messages, bytes, waiting, asks, unallowed };
+                let asked = Asked::Demand(demand);
                 return Some(Answer { origin, asked, outcome: Ok(()) });
             }
         }

@@ -17,7 +17,7 @@ use ringway_protocol::{
 
 use super::Spread;
 use crate::origin::Origin;
-use crate::path::operations::among::{Change, PART, part};
+use crate::path::operations::among::{Change, KEYED, PART, part};
 use crate::path::operations::holds::Held;
 use crate::path::operations::runner::{Begun, NO_SUCH_QUEUE, Runner};
 use crate::path::operations::{Operation, Refusal};
@@ -42,6 +42,11 @@ const HAS_DEDUPLICATION: Rejection = Rejection::new(
     Code::InvalidOption,
     "what a queue remembers of earlier puts is not spread: alter its dedup_ms to 0, spread it, and \
      alter it back",
+);
+const HOLDS_KEYS: Rejection = Rejection::new(
+    Code::InvalidOption,
+    "later messages with a key would pass those that the queue holds: pause its puts, spread it \
+     when it is empty, and resume them",
 );
 const SINGLE_ACTIVE: Rejection = Rejection::new(
     Code::Unsupported,
@@ -292,6 +297,7 @@ impl Make {
                 }
             }
             if self.alters.is_some() {
+                self.check_keys(operation).await?;
                 operation.with(|runner| self.alter_known(runner));
                 // Old parts refuse this only if the queue is being deleted.
                 operation.accepted(|_| ()).await?;
@@ -314,6 +320,28 @@ impl Make {
             }
         }
         Err(GROUPS_KEEP_CHANGING.into())
+    }
+
+    /// Refuses a change that sends keys to other parts while they keep their order, and messages
+    /// with keys are waiting or in flight.
+    async fn check_keys(&self, operation: &Operation) -> Result<(), Refusal> {
+        let is_asked = operation.with(|runner| {
+            let before = runner.performer.spreads.get(self.home.0).map(|spread| spread.order);
+            let moves_keys = self.options.spread_order == SpreadOrder::PerKey
+                && self.parts.len() > 1
+                && (self.adds_parts() || before == Some(SpreadOrder::Relaxed));
+            for part in self.parts[..self.known].iter().filter(|_| moves_keys) {
+                runner.ask((runner.shard_of(*part), 0), KEYED, |out| {
+                    out.extend(part.0.to_le_bytes())
+                });
+            }
+            moves_keys
+        });
+        let mut holds_keys = false;
+        if is_asked {
+            operation.accepted(|reply| holds_keys |= reply.frame.body == [1]).await?;
+        }
+        if holds_keys { Err(HOLDS_KEYS.into()) } else { Ok(()) }
     }
 
     fn ask_for_parts(

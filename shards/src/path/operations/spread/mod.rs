@@ -31,6 +31,7 @@
 mod credit;
 mod gather;
 mod make;
+mod pace;
 mod push;
 mod put;
 mod take;

@@ -3,8 +3,8 @@
 //!
 //! The parts push messages to the operation, which passes them on to the connection. The client
 //! knows a single id, which leads to the operation. The parts also report their demand, and the
-//! operation moves credit to those with messages. An unsubscribe ends the subscriptions to all
-//! parts. If the subscription to one part ends by itself, the operation ends the others.
+//! operation moves credit and rate to those with messages. An unsubscribe ends the subscriptions to
+//! all parts. If the subscription to one part ends by itself, the operation ends the others.
 
 use std::rc::Rc;
 use std::task::Poll;
@@ -15,9 +15,10 @@ use ringway_protocol::{Header, Kind, QueueId, Rejection, Reply, Request, Subscri
 
 use super::Spread;
 use super::credit::{Division, Grant};
+use super::pace::Pace;
 use crate::origin::Origin;
 use crate::path::handoff::{entry_prefix, mark_pushed};
-use crate::path::operations::among::read_demand;
+use crate::path::operations::among::{ALLOW, allow, read_demand};
 use crate::path::operations::holds::Held;
 use crate::path::operations::runner::{Begun, Runner};
 use crate::path::operations::{CHANGING, Operation, Refusal, ShardReply};
@@ -31,6 +32,7 @@ struct Shares {
     parts: Vec<(QueueId, SubscriptionId)>,
     /// `None` once the client has unsubscribed.
     division: Option<Division>,
+    pace: Pace,
 }
 
 impl Shares {
@@ -38,8 +40,12 @@ impl Shares {
     fn hear(&mut self, runner: &mut Runner<'_>, reply: ShardReply<'_>) -> bool {
         let part = reply.part as usize;
         if reply.frame.header.kind == Kind::Credit as u8 | REPLY {
-            let demand = self.division.as_mut().zip(read_demand(reply.frame.body));
-            demand.into_iter().for_each(|(division, demand)| division.hear(part, demand));
+            if let Some((division, demand)) =
+                self.division.as_mut().zip(read_demand(reply.frame.body))
+            {
+                division.hear(part, demand);
+                self.allow(runner, part, demand.unallowed);
+            }
         } else if runner.pass_on_push(reply) {
             return true;
         } else if let Some(division) = &mut self.division {
@@ -47,6 +53,16 @@ impl Shares {
         }
         self.grant(runner, GRANT);
         false
+    }
+
+    /// Answers a part in which messages wait for the rate.
+    fn allow(&mut self, runner: &mut Runner<'_>, part: usize, waiting: u32) {
+        if waiting > 0 {
+            let share = self.parts[part];
+            let allowance = self.pace.reserve(waiting, runner.performer.now.ns);
+            runner
+                .ask((runner.shard_of(share.0), GRANT), ALLOW, |out| allow(out, share, allowance));
+        }
     }
 
     /// Sends the credit that has changed to its parts.
@@ -107,8 +123,7 @@ async fn push(operation: Operation, subscribe: Subscribe, spread: Rc<Spread>) {
         call.is_cancellable = true;
         call.waits_at = Some(spread.clone());
         for (number, part) in spread.parts.iter().enumerate() {
-            let rate = subscribe.rate.div_ceil(count as u32);
-            let mine = Request::Subscribe(Subscribe { queue: *part, rate, ..subscribe });
+            let mine = Request::Subscribe(Subscribe { queue: *part, ..subscribe });
             runner.ask_request((runner.shard_of(*part), number as u32), &mine);
         }
     });
@@ -135,7 +150,8 @@ async fn push(operation: Operation, subscribe: Subscribe, spread: Rc<Spread>) {
         return;
     }
     let parts = spread.parts.iter().copied().zip(subscriptions).collect();
-    let mut shares = Shares { parts, division: Some(division) };
+    let mut shares =
+        Shares { parts, division: Some(division), pace: Pace::new(subscribe.rate, count) };
     operation.with(|runner| {
         let subscription = runner.performer.stores.first().new_subscription_id();
         let call = runner.call();
