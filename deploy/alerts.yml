@@ -51,7 +51,7 @@ groups:
         expr: ringway_disk_damaged == 1 unless on (job, instance) ringway:repeats
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} has found damaged payloads: its log names the files"
+          summary: "{{ $labels.instance }} has found damaged or deleted files: its log names them"
       - alert: RingwayDiskAlmostFull
         expr: >
           ringway_disk_free_bytes < clamp_max(ringway_disk_size_bytes / 10, 20 * 2^30)

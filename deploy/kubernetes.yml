@@ -80,6 +80,8 @@ spec:
             - --listen=0.0.0.0:7311
             - --shard-ports=none
             - --shards=2
+            # Until the Service has learnt that the pod ends, it still sends connections there.
+            - --stop-delay=5s
             # The pod's own name need not resolve yet, since it listens on all addresses.
             - --cluster-listen=0.0.0.0:7310
             - --advertise=$(POD_NAME).ringway-hosts

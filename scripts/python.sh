@@ -22,8 +22,11 @@ pip install --quiet --disable-pip-version-check "clients/python[test]"
 
 cd clients/python
 scripts=(../../scripts/sandbox.py ../../bench/shapes.py)
-ruff check --quiet --config pyproject.toml . "${scripts[@]}"
-ruff format --check --quiet --config pyproject.toml . "${scripts[@]}"
+example=../../deploy/balancer/shop.py tests=(../../tests/program/sqs/{promises,proxies,recipe}.py)
+ruff check --quiet --config pyproject.toml . "${scripts[@]}" $example
+ruff check --quiet --config pyproject.toml --ignore D1 "${tests[@]}"
+ruff format --check --quiet --config pyproject.toml . "${scripts[@]}" $example "${tests[@]}"
 mypy
 mypy "${scripts[@]}"
+mypy --ignore-missing-imports $example
 pytest "$@"

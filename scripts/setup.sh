@@ -14,7 +14,7 @@ if [[ $purposes == *" others "* ]]; then
   need curl openssl h2load:nghttp2-client valgrind tmux ip:iproute2 promtool:prometheus \
     systemd-analyze:systemd mkfs.ext4:e2fsprogs mkfs.xfs:xfsprogs mkfs.btrfs:btrfs-progs \
     go:golang-go node:nodejs npm redis-server nats-server beanstalkd rabbitmq-server \
-    unshare:util-linux mount modprobe:kmod
+    unshare:util-linux mount modprobe:kmod haproxy nginx:nginx-light
   elixir -e ':jiffy.encode(1)' &>/dev/null || missing+=(elixir erlang-jiffy)
   ! grep -q '^ID=debian' /etc/os-release || need chromium chromedriver:chromium-driver
 fi

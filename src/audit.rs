@@ -8,7 +8,7 @@ use std::sync::Once;
 use std::sync::mpsc::Receiver;
 use std::time::SystemTime;
 
-use ringway_protocol::{Kind, Rejection};
+use ringway_protocol::{Code, Kind, Rejection};
 use ringway_shards::storage::private;
 use ringway_shards::users::{Audit, Event, Happened};
 use serde::Serialize;
@@ -28,6 +28,8 @@ struct Line<'a> {
     request: Option<String>,
     #[serde(skip_serializing_if = "str::is_empty")]
     queue: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    to: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'static str>,
     /// Events that were dropped before this one, because the disk was too slow.
@@ -111,18 +113,22 @@ fn line(event: &Event, lost: Option<u64>) -> Line<'_> {
         Happened::LoginRefused(why) => ("login-refused", None, Some(why)),
         Happened::Request(kind) => ("request", name(kind), None),
         Happened::Control(change) => ("request", Some(change.to_owned()), None),
-        Happened::Refused(kind, why) => ("refused", name(kind), Some(why)),
+        Happened::Refused(kind, why) => {
+            (if why.code == Code::Forbidden { "refused" } else { "failed" }, name(kind), Some(why))
+        }
         Happened::Cluster(change, why) => {
             (why.map_or("request", |_| "refused"), Some(format!("cluster-{change}")), why)
         }
     };
+    let (queue, to) = event.queue.split_once(' ').unwrap_or((&event.queue, ""));
     Line {
         time: humantime::format_rfc3339_millis(SystemTime::now()).to_string(),
         event: what,
         user: &event.user,
         address: event.address.map(|address| address.to_canonical().to_string()),
         request,
-        queue: &event.queue,
+        queue,
+        to,
         reason: refusal.map(|why| why.sentence),
         lost,
     }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringway_cluster::host::{HostConfig, loopback_warning};
+use ringway_gateway::front::{Departure, Front};
 use ringway_gateway::resources::Monitor;
 use ringway_gateway::{Gateway, GatewayConfig};
 use ringway_protocol::limits::{PAYLOAD_BYTES_MAX, SHARDS_MAX, TOKEN_BYTES_MAX};
@@ -52,6 +53,8 @@ pub struct Config {
     pub shards: Option<usize>,
     /// Whether other hosts can reach the plane although TLS or a token is missing.
     pub is_exposed: bool,
+    pub departure: Departure,
+    pub stop_delay: Duration,
     pub drain: Duration,
     pub strict_drain: bool,
     pub port_file: Option<PathBuf>,
@@ -101,6 +104,7 @@ impl Config {
             ..PlaneConfig::default()
         };
         let export = Export::check(settings.otlp.as_deref())?;
+        let keys = users.as_ref().map(Users::access_keys).unwrap_or_default();
         // Also if HTTP is off: it then answers HTTP clients with an HTTP error.
         let gateway = Gateway::new(GatewayConfig {
             message_bytes_max: plane.message_bytes_max,
@@ -111,14 +115,15 @@ impl Config {
             ..GatewayConfig::default()
         })
         .with_spans(export.counts())
-        .with_access_keys(users.as_ref().map(Users::access_keys).unwrap_or_default());
+        .with_front(front(settings)?)
+        .with_access_keys(keys.with_token(&String::from_utf8_lossy(&plane.token)));
         plane.gateway = Some(Arc::new(gateway.clone()));
         let http = match plane.gateway_ports {
             GatewayPorts::Own(address) => address,
             GatewayPorts::All | GatewayPorts::None => listen,
         };
         let is_reached = [listen, http].iter().any(|address| !address.ip().is_loopback());
-        let monitor = gateway.monitor();
+        let (monitor, departure) = (gateway.monitor(), gateway.departure());
         let cluster = cluster::check(settings, &plane, gateway)?;
         let is_open = cluster.as_ref().is_some_and(|host| cluster::is_exposed(host, settings));
         let is_exposed = is_open || (is_reached && missing_protection(settings).is_some());
@@ -131,6 +136,14 @@ impl Config {
             export,
             is_exposed,
             shards: shards(settings.shards)?,
+            departure,
+            stop_delay: within(
+                "stop_delay",
+                settings.stop_delay,
+                Span::of_ns(0),
+                Span::of_ms(3_600_000),
+            )?
+            .0,
             drain: within("drain", settings.drain, Span::of_ns(0), Span::of_ms(24 * 3_600_000))?.0,
             strict_drain: settings.strict_drain,
             port_file: settings.port_file.clone(),
@@ -159,6 +172,28 @@ pub fn warn_of_loopback(config: &Config, settings: &Settings) {
             log::warn!("{name}: {warning}");
         }
     }
+}
+
+fn front(settings: &Settings) -> Result<Front, Failure> {
+    let mut front = Front::default();
+    front.set_proxies(&settings.proxies).map_err(|word| {
+        let sentence = format!("proxies: '{word}' is no IP address or network");
+        Failure::usage(sentence, "write them like 10.0.0.7,10.1.0.0/16")
+    })?;
+    if !front.set_url(&settings.sqs_url) {
+        let remedy = "write one like https://queue.example.com, without a login or a query";
+        return Err(Failure::usage("sqs_url: this is no URL of HTTP", remedy));
+    }
+    if !front.set_account(&settings.sqs_account) {
+        let sentence = format!("sqs_account: '{}' is no account", settings.sqs_account);
+        return Err(Failure::usage(sentence, "write twelve digits, in a file within quotes"));
+    }
+    front.idle_ms = timeout_ms("http_idle", settings.http_idle)?;
+    // An operator who has chosen a time for greetings means it for all connections.
+    if settings.greeting_timeout == Settings::default().greeting_timeout {
+        front.unused_ms = front.idle_ms;
+    }
+    Ok(front)
 }
 
 fn shards(count: ShardCount) -> Result<Option<usize>, Failure> {
@@ -386,6 +421,9 @@ mod tests {
             ("http_listen", "http_listen = '0.0.0.0:80'"),
             ("http_listen", "http_listen = '127.0.0.1:80'\nhttp = false"),
             ("http_names", "http_names = 'queue.example.com,http://queue'"),
+            ("proxies", "proxies = '10.0.0.0/33'"),
+            ("sqs_url", "sqs_url = 'queue.example.com'"),
+            ("sqs_account", "sqs_account = '4711'"),
             ("--data", "cluster_listen = 'localhost'"),
             ("--advertise", "cluster_listen = '0.0.0.0'\ndata = 'a'"),
             ("secret", "cluster_listen = '0.0.0.0'\ndata = 'a'\nadvertise = 'b'"),

@@ -59,6 +59,22 @@ pub struct Flags {
     #[arg(long, value_name = "NAME,NAME", env = "RINGWAY_HTTP_NAMES")]
     http_names: Option<String>,
 
+    /// Time after which an HTTP connection without a request ends [default: 10m20s]
+    #[arg(long, value_name = "DURATION", env = "RINGWAY_HTTP_IDLE")]
+    http_idle: Option<Span>,
+
+    /// Addresses or networks of the proxies whose X-Forwarded-For counts, like 10.0.0.0/8
+    #[arg(long, value_name = "ADDR,ADDR", env = "RINGWAY_PROXIES")]
+    proxies: Option<String>,
+
+    /// URL under which clients of SQS know the server [default: that of each request]
+    #[arg(long, value_name = "URL", env = "RINGWAY_SQS_URL")]
+    sqs_url: Option<String>,
+
+    /// Account in the URLs and ARNs of SQS [default: 000000000000]
+    #[arg(long, value_name = "DIGITS", env = "RINGWAY_SQS_ACCOUNT")]
+    sqs_account: Option<String>,
+
     /// Directory in which queues and messages are stored, so that they survive a restart
     /// [default: none, everything is in memory]
     #[arg(long, value_name = "DIR", env = "RINGWAY_DATA")]
@@ -132,6 +148,11 @@ pub struct Flags {
     /// How long an idle shard spins before it parks; 0s parks at once [default: 50us]
     #[arg(long, value_name = "DURATION", env = "RINGWAY_SPIN")]
     spin: Option<Span>,
+
+    /// How long the server goes on after SIGTERM while /readyz fails, so that load balancers notice
+    /// [default: 0s]
+    #[arg(long, value_name = "DURATION", env = "RINGWAY_STOP_DELAY")]
+    stop_delay: Option<Span>,
 
     /// How long a drain may take [default: 30s]
     #[arg(long, value_name = "DURATION", env = "RINGWAY_DRAIN")]

@@ -96,7 +96,8 @@ impl Server {
 pub fn run(arguments: &ServeArguments) -> Outcome {
     let mut settings = Settings::read(&arguments.flags)?;
     let files = WatchedFiles::new(&settings);
-    let config = Config::check(&settings)?;
+    let late = |why: Failure| if settings.lacks_secrets() { why.passing() } else { why };
+    let config = Config::check(&settings).map_err(late)?;
     let cpus = choose_cpus(&config.plane.cpus)?;
     probe::raise_limits();
     let (shards, shortage) = match config.shards {
@@ -153,6 +154,11 @@ pub fn run(arguments: &ServeArguments) -> Outcome {
         || renewal.follow(|users| server.replace_users(users), |reload| stop.wait(reload)),
     );
     supervisor::tell(NotifyState::Stopping);
+    config.departure.begin();
+    if !config.stop_delay.is_zero() {
+        notice(format_args!("{signal}: not ready, but serving for {}", settings.stop_delay));
+        std::thread::sleep(config.stop_delay);
+    }
     let plane = match server {
         Server::Single(plane) => plane,
         Server::OfCluster(host) => {

@@ -8,6 +8,7 @@ mod file;
 
 use std::path::PathBuf;
 
+use ringway_gateway::front;
 use ringway_protocol::options::QueueOptions;
 use ringway_shards::limits;
 use serde::{Deserialize, Serialize};
@@ -30,6 +31,10 @@ pub struct Settings {
     pub http: bool,
     pub http_listen: String,
     pub http_names: String,
+    pub http_idle: Span,
+    pub proxies: String,
+    pub sqs_url: String,
+    pub sqs_account: String,
     pub shards: ShardCount,
     pub cpus: CpuList,
     pub shard_ports: ShardPorts,
@@ -42,6 +47,7 @@ pub struct Settings {
     pub audit_log: Option<PathBuf>,
     pub auto_declare: bool,
     pub spin: Span,
+    pub stop_delay: Span,
     pub drain: Span,
     pub strict_drain: bool,
     pub connections_max: u64,
@@ -85,6 +91,10 @@ impl Default for Settings {
             http: true,
             http_listen: String::new(),
             http_names: String::new(),
+            http_idle: Span::of_ms(front::IDLE_MS),
+            proxies: String::new(),
+            sqs_url: String::new(),
+            sqs_account: front::ACCOUNT.to_owned(),
             shards: ShardCount::Auto,
             cpus: CpuList::default(),
             shard_ports: ShardPorts::Next,
@@ -96,6 +106,7 @@ impl Default for Settings {
             audit_log: None,
             auto_declare: false,
             spin: Span::of_ns(limits::SPIN_NS_DEFAULT),
+            stop_delay: Span::of_ms(0),
             drain: Span::of_ms(limits::DRAIN_MS),
             strict_drain: false,
             connections_max: limits::CONNECTIONS_MAX as u64,
@@ -156,6 +167,22 @@ impl Settings {
         })?;
         flags.set_paths(&mut settings);
         Ok(settings)
+    }
+
+    /// Returns true if a file with keys or users is missing, empty or closed to this user. Whoever
+    /// provides it may be late.
+    pub fn lacks_secrets(&self) -> bool {
+        let Self { cert, key, client_ca, token_file, users, cluster_secret_file, .. } = self;
+        let is_missing = |path: &PathBuf| match std::fs::metadata(path) {
+            Ok(found) => {
+                found.is_file() && (found.len() == 0 || std::fs::File::open(path).is_err())
+            }
+            Err(_) => true,
+        };
+        [cert, key, client_ca, token_file, users, cluster_secret_file]
+            .into_iter()
+            .flatten()
+            .any(is_missing)
     }
 
     /// The settings as the configuration file that would set them; the token is never shown.

@@ -13,7 +13,7 @@ mod session;
 
 use std::cell::{Cell, RefCell};
 use std::fmt::Debug;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -93,6 +93,17 @@ pub trait Acceptor {
     /// Called when a session on another shard has settled `messages` messages of a lease, and has
     /// reported it with [`Session::tell_settled`].
     fn note_settled(&self, lease: LeaseId, messages: u32);
+
+    /// Returns true if this is the address of a proxy, which many clients share.
+    fn is_proxy(&self, _address: IpAddr) -> bool {
+        false
+    }
+
+    /// Returns for how many milliseconds a new connection may stay unused, if that is longer than
+    /// the time for a greeting.
+    fn unused_ms(&self) -> u64 {
+        0
+    }
 }
 
 /// The gateway of one shard, and what its sessions have requested from the shard.
@@ -114,6 +125,8 @@ pub(crate) struct Shared {
     gate: Rc<Gate>,
     /// The counters of all shards.
     stats: Arc<[ShardStats]>,
+    /// The shard's share of the connections of its host.
+    connections_max: usize,
     /// True if no connection of the native protocol needs the shard.
     is_alone: Cell<bool>,
     is_draining: Cell<bool>,
@@ -123,6 +136,7 @@ pub(crate) struct Shared {
     unfinished_bytes_max: Cell<Option<usize>>,
     /// True if puts to stored queues are refused for lack of room on the disk.
     is_disk_full: Cell<bool>,
+    lacks_files: Cell<bool>,
     damages: Cell<u64>,
     /// Connections whose sessions have requests for the shard, by the number of the peer.
     calling: RefCell<Vec<u64>>,
@@ -141,6 +155,12 @@ impl Debug for Shared {
 }
 
 impl Shared {
+    /// Returns true if more than half of the allowed connections are open.
+    fn is_crowded(&self) -> bool {
+        let open: u64 = self.stats.iter().map(|it| it.connections.get()).sum();
+        2 * open as usize > self.connections_max.saturating_mul(self.stats.len())
+    }
+
     /// Returns the messages of a lease to their queue, because they did not reach the client.
     fn give_back(&self, lease: Option<(QueueId, LeaseId)>) {
         if lease.is_some() {
@@ -153,13 +173,21 @@ impl Shared {
 impl Sessions {
     /// Creates the state of a shard without a gateway. `stats` contains the counters of all shards.
     pub fn new(
-        shard: usize,
+        (shard, connections_max): (usize, usize),
         partitions: Partitions,
         (gate, stats): (Rc<Gate>, Arc<[ShardStats]>),
         executor: &Handle,
     ) -> Self {
         let executor = executor.clone();
-        let shared = Shared { shard, partitions, gate, stats, executor, ..Shared::default() };
+        let shared = Shared {
+            shard,
+            connections_max,
+            partitions,
+            gate,
+            stats,
+            executor,
+            ..Shared::default()
+        };
         Self { acceptor: None, shared: Rc::new(shared), native_ns: 0 }
     }
 
@@ -189,6 +217,16 @@ impl Sessions {
     /// Returns the answer of [`Acceptor::refuse`], or `None` if there is no gateway.
     pub fn refuse(&self, first: [u8; 4]) -> Option<Vec<u8>> {
         Some(self.acceptor.as_ref()?.refuse(first))
+    }
+
+    /// See [`Acceptor::is_proxy`].
+    pub fn is_proxy(&self, address: IpAddr) -> bool {
+        self.acceptor.as_ref().is_some_and(|it| it.is_proxy(address))
+    }
+
+    /// Returns true if a connection that has been unused for so long may stay.
+    pub fn keeps_unused(&self, ms: u64) -> bool {
+        self.acceptor.as_ref().is_some_and(|it| ms < it.unused_ms()) && !self.shared.is_crowded()
     }
 
     /// Returns true if a gateway was opened.
@@ -224,7 +262,8 @@ impl Sessions {
     }
 
     /// Tells the sessions whether the disk is full.
-    pub fn note_disk(&self, is_full: bool) {
+    pub fn note_disk(&self, is_full: bool, lacks_files: bool) {
+        self.shared.lacks_files.set(lacks_files);
         self.shared.is_disk_full.set(is_full);
     }
 

@@ -148,6 +148,14 @@ pub const CONNECTIONS_MAX: usize = 10_000;
 pub const CONNECTS_MAX: u32 = 5_000;
 /// Different wrong tokens that an address may try in a minute, on each shard.
 pub const WRONG_TOKENS_MAX: u32 = 20;
+/// Bytes from which on a token cannot be guessed, so that wrong ones of others never lock it out.
+pub const LONG_TOKEN_BYTES: usize = 32;
+/// Users and addresses whose logins one connection of a gateway remembers.
+pub const LOGINS_MAX: usize = 256;
+/// Attempt ids of SQS that wait on a shard for the answer to their take, and for how long.
+pub const ATTEMPTS_MAX: usize = 65_536;
+/// See [`ATTEMPTS_MAX`].
+pub const ATTEMPT_NS: u64 = 30_000_000_000;
 /// Addresses whose wrong tokens a shard counts.
 pub const WRONG_TOKENS_ADDRESSES_MAX: usize = 4096;
 /// A request that waits for a payload from the disk counts as so many of them. Its reply can be a

@@ -185,7 +185,12 @@ impl<W: World> Shard<W> {
         let Reception { token, users, audit, .. } = &config.reception;
         let gate = Rc::new(Gate::new(token, users.clone(), audit.clone()));
         let shared = (gate.clone(), stats.clone());
-        let sessions = Sessions::new(config.shard, config.partitions, shared, executor.handle());
+        let sessions = Sessions::new(
+            (config.shard, config.connections_max),
+            config.partitions,
+            shared,
+            executor.handle(),
+        );
         let mut performer = Performer::new(config.shard, stores, stats, config.auto_declare);
         performer.gate = gate;
         performer.traces = Traces::of(&config).map(Box::new);

@@ -146,13 +146,11 @@ impl Reader {
                 break;
             }
             let (queue, partition) = (taken.queue.0, taken.lease.partition());
+            let mut long = Vec::new();
+            let message = self.client.load(taken, &message, &mut long).await.map_err(trouble)?;
             let mut next = Message {
                 id: format!("ringway-{queue:x}-{partition}-{}", message.sequence),
-                payload: match message.record.blob() {
-                    None => message.record.payload.to_vec(),
-                    Some(_) => self.client.body(taken, &message).await.map_err(trouble)?,
-                }
-                .into(),
+                payload: message.record.payload.to_vec().into(),
                 ..Message::default()
             };
             for attribute in message.record.attributes() {

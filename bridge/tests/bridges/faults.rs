@@ -228,6 +228,34 @@ fn members_of_a_group_share_a_topic_while_the_queue_is_full() {
 }
 
 #[test]
+fn partitions_that_were_given_away_during_a_pause_are_read_when_they_return() {
+    let (ringway, broker) = (Server::ringway(), Server::kafka());
+    let kafka = Kafka::new(&broker.address);
+    kafka.create("in", 4);
+    let client = ringway.client();
+    let options = QueueOptions { messages_max: 500, dedup_ms: 600_000, ..QueueOptions::default() };
+    client.declare("orders", Some(options)).unwrap();
+    let place = format!("kafka://{}/in", broker.address);
+    let start = || Bridge::start(&ringway, &place, "queue:orders", &FAST);
+    let one = start();
+    // Each step is a batch of its own, so that the bridge pauses its partitions.
+    for step in 0..6 {
+        produce(&kafka, step);
+        std::thread::sleep(Duration::from_millis(300));
+    }
+    one.wait_for_error("full");
+    std::thread::sleep(Duration::from_secs(2));
+    let mut two = start();
+    std::thread::sleep(Duration::from_secs(3));
+    let mut all = take_all(&client, "orders", 6 * STEP);
+    two.process.signal("TERM");
+    two.process.wait();
+    produce(&kafka, 6);
+    all.extend(take_all(&client, "orders", STEP));
+    check_all(all, 7);
+}
+
+#[test]
 fn a_bridge_needs_no_more_memory_while_the_other_side_is_stopped() {
     let (ringway, server) = (Server::ringway(), Server::nats());
     let nats = Nats::new(&server);

@@ -112,3 +112,19 @@ def test_a_client_continues_with_the_next_leader(tmp_path: Path, end: int) -> No
         first.ack()
         assert [message.payload for message in jobs.take()] == [b"after"]
         assert jobs.stat()["messages"] == 1
+
+
+@pytest.mark.parametrize(("given", "frozen"), [(0, 0), (1, 0), (1, 1)])
+def test_one_address_is_enough_to_leave_a_frozen_host(
+    tmp_path: Path, given: int, frozen: int
+) -> None:
+    with ExitStack() as stack:
+        hosts, ids = start_hosts(stack, tmp_path, "abc")
+        run_with_services(CONNECT + FORM, tmp_path, *hosts)
+        # No heartbeat ends the connection within this test.
+        client = stack.enter_context(ringway.connect(hosts[given], heartbeat=3600))
+        jobs = client.declare("jobs", dedup=600)
+        jobs.put("before")
+        os.kill(ids[frozen], signal.SIGSTOP)
+        jobs.put("after")
+        assert [message.payload for message in jobs.take(10)] == [b"before", b"after"]

@@ -179,7 +179,7 @@ impl Taken {
             return Self { lease_ms, ..self.clone() };
         }
         let (Message { sequence, deliveries, record, .. }, mut frame) = (*message, Vec::new());
-        record::write(&mut frame, &Vec::from_iter(record.attributes()), record.payload);
+        record.write(&mut frame);
         let runs = vec![Run { first_sequence: sequence, count: 1, deliveries }];
         let mut one =
             Self { queue: self.queue, lease, lease_ms, runs, frame, count: 1, ..Self::default() };
@@ -249,7 +249,7 @@ impl Taken {
         let records = std::iter::from_fn(move || {
             let (record, after) = record::first(rest)?;
             rest = after;
-            Some(record)
+            Some(record.as_sent())
         });
         (0..).zip(places.zip(records)).map(|(index, ((sequence, deliveries), record))| Message {
             index,

@@ -27,7 +27,7 @@ use crate::node::{Node, NodeConfig, Route};
 use drive::Event;
 use handoffs::Handoffs;
 use planes::Planes;
-use proxy::{Clients, Proxy};
+use proxy::{Clients, Proxy, Tunnels};
 use ringway_gateway::Gateway;
 use ringway_gateway::cluster::{Answer, Cluster, Request, Survey};
 use ringway_protocol::greeting::ClusterId;
@@ -82,6 +82,7 @@ pub struct Host {
     handle: Handle,
     planes: Arc<Planes>,
     stand_in: Plane,
+    tunnels: Tunnels,
     node: JoinHandle<()>,
 }
 
@@ -157,8 +158,13 @@ impl Host {
         let orders = planes.start(handoffs.clone(), handle.events.clone())?;
         let of_stand_in = Handle { stands_in: true, ..handle.clone() };
         let stand_in = Plane::start(of_stand_in.attach(without_queues(&plane), &config.gateway))?;
-        let proxy = Proxy::new(&handle, &config.credentials, (ports, &stand_in), &plane);
-        let proxy = proxy.start(requests, waiting.end())?;
+        let proxy = Proxy::new(
+            &handle,
+            &config.credentials,
+            (ports, &stand_in),
+            (&plane, config.gateway.departure()),
+        );
+        let tunnels = proxy.start(requests, waiting.end())?;
         spawn("handoffs", run_handoffs)?;
         let workers = drive::start_workers(&archive, &handle.events)?;
         let network = network::Network::new(config.credentials, handle.events.clone());
@@ -175,8 +181,8 @@ impl Host {
             orders,
             network,
         };
-        let node = driver.start(listener, (proxy, handoffs))?;
-        Ok(Self { address, cluster_address, handle, planes, stand_in, node })
+        let node = driver.start(listener, (tunnels.clone(), handoffs))?;
+        Ok(Self { address, cluster_address, handle, planes, stand_in, tunnels, node })
     }
 
     /// Replaces the users: see [`Plane::replace_users`].
@@ -195,8 +201,10 @@ impl Host {
         answer.recv_timeout(time).is_ok() && self.planes.answer(time)
     }
 
-    /// Lets another host lead if this one does, and stops the node.
+    /// Lets the clients get their last replies, and another host lead if this one does. Then stops
+    /// the node.
     pub fn stop(self) {
+        self.tunnels.part();
         // The node ends only after this, or with the process.
         let _ = self.handle.events.blocking_send(Event::Stop);
         let _ = self.node.join();
@@ -231,12 +239,22 @@ impl dispatch::Proxy for Handle {
         self.clients.is_cut_off(peer)
     }
 
+    fn is_remote(&self, peer: SocketAddr) -> bool {
+        self.clients.is_remote(peer)
+    }
+
     fn unready(&self, peer: SocketAddr) -> Option<Rejection> {
         self.clients.unready(peer)
     }
 
     fn cluster(&self) -> ClusterId {
         *self.cluster.borrow()
+    }
+
+    fn hosts(&self) -> Vec<String> {
+        let survey = Cluster::survey(self);
+        let known = survey.status.members.iter().filter(|it| !it.clients.is_empty());
+        known.map(|member| member.clients.clone()).collect()
     }
 
     fn refusal(&self) -> Option<Rejection> {

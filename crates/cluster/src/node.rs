@@ -127,6 +127,8 @@ pub struct Node {
     vote_write: u64,
     roster_write: u64,
     peers: BTreeMap<u64, peers::Peer>,
+    /// The addresses of hosts that have another secret.
+    strangers: Vec<String>,
     callers: callers::Callers,
     standby: standby::Standby,
     known: leading::Known,
@@ -182,6 +184,7 @@ impl Node {
             vote_write: 0,
             roster_write: 0,
             peers: BTreeMap::new(),
+            strangers: Vec::new(),
             callers: callers::Callers::default(),
             handover: None,
             stopped_at: None,

@@ -162,6 +162,9 @@ pub struct Standing {
     pub format: u32,
 }
 
+/// Why a handshake between hosts fails if their secrets differ.
+pub const OTHER_SECRET: &str = "the hosts have different secrets: see --cluster-secret-file";
+
 /// The state of a host.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Report {
@@ -177,6 +180,9 @@ pub struct Report {
     /// Whether a write takes too long.
     #[prost(bool, tag = 4)]
     pub is_stalled: bool,
+    /// Whether files of its data directory were deleted. It counts as full then.
+    #[prost(bool, tag = 18)]
+    pub lacks_files: bool,
     /// Bytes of its files.
     #[prost(uint64, tag = 5)]
     pub disk_bytes: u64,

@@ -60,6 +60,11 @@ impl Failure {
         Self { code, text: format!("{sentence}; {remedy}"), name: name.to_owned(), is_said: false }
     }
 
+    /// The same with exit code 1, after which a supervisor starts the program again.
+    pub fn passing(self) -> Self {
+        Self { code: 1, name: "Failed".to_owned(), ..self }
+    }
+
     /// The same under a name of its own, such as that of the server's code.
     pub fn named(self, name: impl Into<String>) -> Self {
         Self { name: name.into(), ..self }

@@ -3,13 +3,14 @@
 
 use crate::cluster::Cluster;
 use crate::following::Followed;
+use crate::front::{Departure, Front};
 use crate::queues::{Known, Queues};
 use crate::resources::Monitor;
 use crate::response::Body;
-use crate::transport::{Runtime, Socket};
+use crate::transport::{Activity, Patience, Runtime, Socket};
 use crate::{Gateway, GatewayConfig};
 use crate::{browsers, grpc, http, misdirected, sqs};
-use ::http::{Request, Response, header};
+use ::http::{HeaderValue, Request, Response, Version, header};
 use futures_util::future::{Either, select};
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
@@ -21,6 +22,7 @@ use ringway_shards::limits::REQUESTS_IN_FLIGHT_MAX;
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::future::{pending, poll_fn};
+use std::net::IpAddr;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -48,6 +50,8 @@ pub struct Shared {
     pub cluster: Option<Arc<dyn Cluster>>,
     pub spans: Option<Arc<crate::SpanCounts>>,
     pub monitor: Monitor,
+    pub front: Front,
+    pub departure: Departure,
     pub known: Known,
     pub followed: Followed,
     /// Bytes of the bodies that are being received or served.
@@ -64,14 +68,13 @@ pub struct Server {
 
 impl Server {
     pub fn new(
-        Gateway { config, cluster, spans, monitor, keys }: Gateway,
+        Gateway { config, cluster, spans, monitor, keys, front, departure, sqs_counts }: Gateway,
         executor: &Handle,
     ) -> Self {
         let runtime = Runtime::new(executor);
         let mut http1 = http1::Builder::new();
         http1
-            .timer(runtime.clone())
-            .header_read_timeout(Duration::from_millis(config.request_ms))
+            .header_read_timeout(None)
             .half_close(true)
             .max_headers(HEADERS_MAX)
             .max_buf_size(HEADER_BYTES_MAX);
@@ -89,13 +92,15 @@ impl Server {
             .max_pending_accept_reset_streams(RESETS_MAX)
             .max_local_error_reset_streams(RESETS_MAX);
         let (known, followed, incoming_bytes) = Default::default();
-        let sqs = sqs::State::new(keys);
+        let sqs = sqs::State::new(keys, sqs_counts);
         Self {
             shared: Rc::new(Shared {
                 config,
                 cluster,
                 spans,
                 monitor,
+                front,
+                departure,
                 known,
                 followed,
                 incoming_bytes,
@@ -113,26 +118,36 @@ impl Acceptor for Server {
         if session.turned_away().is_some() {
             http1.keep_alive(false);
         }
-        let time_ns = self.shared.config.request_ms * 1_000_000;
+        let head_ns = self.shared.config.request_ms * 1_000_000;
+        let idle_ns = self.shared.front.idle_ms * 1_000_000;
+        let unused_ns = head_ns.max(self.shared.front.unused_ms * 1_000_000);
         let queues = Queues::new(session.clone(), self.shared.clone());
         Box::pin(async move {
-            let has_asked = Rc::new(Cell::new(false));
+            let activity = Rc::new(Activity::default());
             let service = service_fn({
-                let has_asked = has_asked.clone();
+                let activity = activity.clone();
                 move |request| {
-                    has_asked.set(true);
-                    let queues = queues.clone();
-                    async move { Ok::<_, Infallible>(respond(queues, request).await) }
+                    let (queues, activity) = (queues.clone(), activity.clone());
+                    activity.begin();
+                    async move {
+                        let response = respond(queues, request).await;
+                        activity.end();
+                        Ok::<_, Infallible>(response)
+                    }
                 }
             });
             // A connection that fails has told its peer why, where the protocol has words for it.
             if begins_with_a_preface(&session).await {
-                let connection = pin!(http2.serve_connection(Socket(session.clone()), service));
-                // hyper limits the time for the first request of HTTP/1.1, but not of HTTP/2.
+                let connection =
+                    pin!(http2.serve_connection(Socket(session.clone(), None), service));
                 let silent = pin!(async {
-                    session.executor().sleep(time_ns).await;
-                    if has_asked.get() {
-                        pending::<()>().await;
+                    for _ in 0..unused_ns.div_ceil(head_ns) {
+                        session.executor().sleep(head_ns).await;
+                        if activity.has_begun() {
+                            pending::<()>().await;
+                        } else if session.is_crowded() {
+                            break;
+                        }
                     }
                 });
                 match select(connection, select(pin!(session.ending()), silent)).await {
@@ -143,7 +158,9 @@ impl Acceptor for Server {
                     Either::Left(_) | Either::Right((Either::Right(_), _)) => {}
                 }
             } else {
-                let connection = pin!(http1.serve_connection(Socket(session.clone()), service));
+                let socket =
+                    Socket(session.clone(), Some(Patience::new(activity, head_ns, idle_ns)));
+                let connection = pin!(http1.serve_connection(socket, service));
                 let ended = match select(connection, pin!(session.ending())).await {
                     Either::Left((ended, _)) => ended,
                     Either::Right((_, mut connection)) => {
@@ -166,11 +183,24 @@ impl Acceptor for Server {
     fn note_settled(&self, lease: LeaseId, messages: u32) {
         self.shared.followed.note_settled(lease, messages);
     }
+
+    fn is_proxy(&self, address: IpAddr) -> bool {
+        self.shared.front.is_proxy(address)
+    }
+
+    fn unused_ms(&self) -> u64 {
+        self.shared.front.unused_ms
+    }
 }
 
 /// Calls of gRPC are told by the type of their bodies. Those of web pages are refused over HTTP.
-async fn respond(queues: Queues, request: Request<Incoming>) -> Response<Body> {
+async fn respond(mut queues: Queues, request: Request<Incoming>) -> Response<Body> {
     let (head, body) = request.into_parts();
+    if queues.session.is_of_proxy()
+        && let Some(client) = queues.shard.front.client(&head.headers)
+    {
+        queues.session.forward_for(client);
+    }
     let kind = head.headers.get(header::CONTENT_TYPE).map(|kind| kind.as_bytes());
     let kind = kind.and_then(|kind| kind.get(..GRPC.len()));
     let is_grpc = kind.is_some_and(|kind| kind.eq_ignore_ascii_case(GRPC));
@@ -178,7 +208,12 @@ async fn respond(queues: Queues, request: Request<Incoming>) -> Response<Body> {
         return grpc::serve(queues, head, body).await;
     }
     // hyper moves this future about: what is large in it is better moved once.
-    Box::pin(http::serve(queues, head, body)).await
+    let is_last = head.version < Version::HTTP_2 && queues.is_departing();
+    let mut response = Box::pin(http::serve(queues, head, body)).await;
+    if is_last {
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    response
 }
 
 /// Whether the peer speaks HTTP/2: its first bytes are `PRI * HTTP/2.0`, and the shard has seen at

@@ -78,7 +78,7 @@ pub async fn body(
         if acknowledge {
             queues.acknowledge(&taken).await?;
         }
-        return Ok(Body::new(std::mem::take(text)).owing(taken.hand_on()));
+        return Ok(Body::new(std::mem::take(text)).owing(taken.respond()));
     }
     let mut delivery = Delivery::new(queues.clone(), taken, parts);
     if acknowledge {

@@ -112,8 +112,11 @@ async fn answer(
         Route::Ready => {
             queues.ready()?;
             // Consumers have to reach a full server to make room.
-            let is_full = queues.session.is_disk_full();
-            let state = if is_full { "ready for consumers: the disk is full" } else { "ready" };
+            let state = match (queues.session.lacks_files(), queues.session.is_disk_full()) {
+                (true, _) => "ready for consumers: files of the data directory were deleted",
+                (_, true) => "ready for consumers: the disk is full",
+                _ => "ready",
+            };
             return Ok(json::response(StatusCode::OK, &state));
         }
         Route::Methods(methods) => {

@@ -4,7 +4,7 @@
 //! which `transport` runs on the shard. `http` and `grpc` give requests their meaning, and `queues`
 //! asks the shard for what they want, in frames of the native protocol. `response` is the body of
 //! every response, `delivery` writes messages into it, and `following` goes on with that for as
-//! long as a client stays. `sqs` serves the requests of Amazon SQS.
+//! long as a client stays. `sqs` serves the requests of Amazon SQS. `front` knows the proxies.
 //!
 //! Nothing here knows where a queue lives or when a lease ends, and only `resources` has a thread.
 
@@ -14,6 +14,7 @@ pub mod cluster;
 mod connection;
 mod delivery;
 mod following;
+pub mod front;
 mod grpc;
 mod http;
 mod leases;
@@ -29,6 +30,7 @@ pub use self::sqs::{AccessKey, AccessKeys};
 pub use ringway_proto as proto;
 
 use cluster::Cluster;
+use front::{Departure, Front};
 use resources::Monitor;
 use ringway_shards::executor::Handle;
 use ringway_shards::gateway::Acceptor;
@@ -60,6 +62,9 @@ pub struct Gateway {
     spans: Option<Arc<SpanCounts>>,
     monitor: Monitor,
     keys: AccessKeys,
+    front: Front,
+    departure: Departure,
+    sqs_counts: sqs::AllCounts,
 }
 
 impl Gateway {
@@ -71,6 +76,9 @@ impl Gateway {
             spans: None,
             monitor: Monitor::default(),
             keys: AccessKeys::default(),
+            front: Front::default(),
+            departure: Departure::default(),
+            sqs_counts: sqs::AllCounts::default(),
         }
     }
 
@@ -88,6 +96,16 @@ impl Gateway {
     /// Lets clients of SQS log in with these keys.
     pub fn with_access_keys(self, keys: AccessKeys) -> Self {
         Self { keys, ..self }
+    }
+
+    /// Tells the gateway how clients reach it.
+    pub fn with_front(self, front: Front) -> Self {
+        Self { front, ..self }
+    }
+
+    /// Returns the switch with which the host stops being ready.
+    pub fn departure(&self) -> Departure {
+        self.departure.clone()
     }
 
     /// Lets the gateway serve requests about a cluster.

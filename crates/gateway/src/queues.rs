@@ -187,11 +187,16 @@ impl Queues {
 
     /// Returns an error if a load balancer should send new work elsewhere.
     pub fn ready(&self) -> Result<(), Refused> {
-        if self.session.is_draining() {
+        if self.session.is_draining() || self.is_departing() {
             return Err(Refused::new(Code::Draining, "the server is going down"));
         }
         self.check_leader()?;
         self.session.turned_away().or(self.session.unready()).map_or(Ok(()), |why| Err(why.into()))
+    }
+
+    /// Returns true if this host is about to stop, and the client has connected to it.
+    pub fn is_departing(&self) -> bool {
+        self.shard.departure.has_begun() && !self.session.is_remote()
     }
 
     /// Finds out which user makes the request. Refuses requests of unknown users, and those of

@@ -5,12 +5,15 @@
 //! | `signature` | finds the user of a request |
 //! | `input`, `output`, `fault` | both protocols, so that each action is written once |
 //! | `message`, `attributes` | how a message and a queue of SQS are stored |
+//! | `urls` | how requests and answers name a queue |
+//! | `counts` | the metrics |
 //! | `sending`, `receiving`, `admin`, `policy`, `moves` | the actions |
 //!
 //! All state is in the queues. A shard only remembers their definitions, as it does their names.
 
 mod admin;
 mod attributes;
+mod counts;
 mod fault;
 mod input;
 mod message;
@@ -20,15 +23,19 @@ mod policy;
 mod receiving;
 mod sending;
 mod signature;
+mod urls;
 
+pub use counts::AllCounts;
 pub use signature::{AccessKey, AccessKeys, Signer};
 
 use crate::browsers;
+use crate::front::is_account;
 use crate::http::body;
 use crate::queues::{Queues, random_id};
 use crate::response::{Body, Owed};
 use attributes::Queue;
 use bumpalo::Bump;
+use counts::{Action, Counts};
 use fault::{Fault, Kind};
 use http::request::Parts;
 use http::{HeaderName, Method, Response, header};
@@ -41,12 +48,12 @@ use signature::Signature;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::rc::Rc;
+use std::sync::Arc;
+use urls::{name_in, queue_in};
 
 /// The header with the action of a request in JSON, and how its value begins.
 const TARGET: HeaderName = HeaderName::from_static("x-amz-target");
 const SERVICE: &str = "AmazonSQS.";
-/// The account in the URLs and ARNs of all queues.
-const ACCOUNT: &str = "000000000000";
 /// The region of requests whose signature names none.
 const REGION: &str = "us-east-1";
 /// Bytes of a message with its attributes, and of a batch.
@@ -64,6 +71,8 @@ const KNOWN_MAX: usize = 4_096;
 /// What the requests of one shard share.
 pub struct State {
     keys: AccessKeys,
+    counts: Arc<Counts>,
+    pub all_counts: AllCounts,
     /// Queues by name, each with the number of renames for which it is valid.
     known: RefCell<HashMap<String, (Rc<Queue>, u64)>>,
     /// The last id and the distance to the next one. Both begin at random.
@@ -71,9 +80,10 @@ pub struct State {
 }
 
 impl State {
-    pub fn new(keys: AccessKeys) -> Self {
+    pub fn new(keys: AccessKeys, all_counts: AllCounts) -> Self {
         let random = || u128::from_str_radix(&random_id(), 16).expect("it has 32 digits");
-        Self { keys, known: RefCell::default(), ids: Cell::new((random(), random() | 1)) }
+        let (counts, ids) = (all_counts.for_shard(), Cell::new((random(), random() | 1)));
+        Self { keys, counts, all_counts, known: RefCell::default(), ids }
     }
 
     pub(crate) fn new_id(&self) -> Uuid {
@@ -90,12 +100,12 @@ pub fn claims(head: &Parts) -> bool {
     if path.starts_with("/v1/") || !matches!(head.method, Method::GET | Method::POST) {
         return false;
     }
-    let first = path.split('/').nth(1).unwrap_or_default();
     begins(TARGET, SERVICE)
         || begins(header::AUTHORIZATION, signature::ALGORITHM)
-        || first.len() == ACCOUNT.len() && first.bytes().all(|byte| byte.is_ascii_digit())
+        || path.split('/').any(is_account)
         || head.uri.query().is_some_and(|it| it.split('&').any(|it| it.starts_with("Action=")))
-        || path == "/" && begins(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
+        || (path == "/" || path.starts_with("/queue/"))
+            && begins(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
 }
 
 /// Answers a request, unless it turns out to be none of SQS.
@@ -106,18 +116,24 @@ pub async fn answer(
 ) -> Option<Response<Body>> {
     let target = text(head, TARGET).and_then(|target| target.strip_prefix(SERVICE));
     let mut out = Output::new(target.is_none(), queues.shard.sqs.new_id());
-    match carry_out(queues, (head, target), body, &mut out).await {
-        Ok(owed) => Some(out.response(owed)),
-        Err(fault) if fault.kind == Kind::UnknownOperation && head.uri.path() == "/" => None,
-        Err(fault) => Some(out.refusal(&fault)),
+    let mut action = Action::named(target.unwrap_or_default());
+    let done = carry_out(queues, (head, target), body, (&mut out, &mut action)).await;
+    let error = done.as_ref().err().map(|fault| fault.kind);
+    if error == Some(Kind::UnknownOperation) && head.uri.path() == "/" {
+        return None;
     }
+    queues.shard.sqs.counts.add(action, error);
+    Some(match done {
+        Ok(owed) => out.response(owed),
+        Err(fault) => out.refusal(&fault),
+    })
 }
 
 async fn carry_out(
     queues: &mut Queues,
     (head, target): (&Parts, Option<&str>),
     body: &mut Incoming,
-    out: &mut Output,
+    (out, counted): (&mut Output, &mut Action),
 ) -> Result<Option<Owed>, Fault> {
     // Even a link is a request of the Query protocol.
     if browsers::is_browser(&head.headers) {
@@ -138,11 +154,17 @@ async fn carry_out(
         None => Value::of_query(head.uri.query().unwrap_or_default(), &body, arena)?,
     };
     let action = target.or(input.text("Action")?).ok_or(Kind::UnknownOperation.with(""))?;
+    if target.is_none() {
+        *counted = Action::named(action);
+    }
+    if action == "ReceiveMessage" {
+        queues.session.begin_receive();
+    }
     let region = signature.as_ref().and_then(Signature::region).unwrap_or(REGION);
     let sender = signer.as_ref().map_or("", |signer| signer.user());
     let call = Call { queues, head, input: &input, arena, region, sender };
     if target.is_none()
-        && call.queue_in_path().is_some()
+        && queue_in(head.uri.path()).is_some()
         && matches!(action, "CreateQueue" | "ListQueues")
     {
         return Err(Fault::action(action));
@@ -185,7 +207,7 @@ impl<'a> Call<'a> {
         match action {
             "SendMessage" => self.send(out).await?,
             "SendMessageBatch" => Box::pin(self.send_batch(out)).await?,
-            "ReceiveMessage" => return Box::pin(self.receive(out)).await.map(Some),
+            "ReceiveMessage" => return Box::pin(self.receive(out)).await,
             "DeleteMessage" | "ChangeMessageVisibility" => self.settle(action).await?,
             "DeleteMessageBatch" | "ChangeMessageVisibilityBatch" => {
                 self.settle_batch(action, out).await?
@@ -244,31 +266,6 @@ impl<'a> Call<'a> {
         let (id, definition) = self.queues.on_existing(name, read).await?;
         Ok(attributes::Defined { id, name, definition })
     }
-
-    /// Returns the name in the URL of the queue. Its host and account do not matter.
-    fn queue_name(&self) -> Result<&'a str, Fault> {
-        let Some(url) = self.input.text("QueueUrl")? else {
-            return self.queue_in_path().ok_or_else(|| Fault::missing("QueueUrl"));
-        };
-        let after_host =
-            url.split_once(':').and_then(|it| it.1.strip_prefix("//")?.split_once('/'));
-        let path = after_host.map_or(url, |(_, path)| path).trim_matches('/');
-        Ok(path.split_once('/').map_or(path, |(_, name)| name))
-    }
-
-    fn queue_in_path(&self) -> Option<&'a str> {
-        self.head.uri.path().trim_matches('/').split_once('/').map(|(_, name)| name)
-    }
-
-    fn url(&self, name: &str) -> String {
-        let forwarded = text(self.head, HeaderName::from_static("x-forwarded-proto"));
-        let is_secure = self.queues.session.is_encrypted() || forwarded == Some("https");
-        format!("http{}://{}/{ACCOUNT}/{name}", if is_secure { "s" } else { "" }, host(self.head))
-    }
-
-    fn arn(&self, name: &str) -> String {
-        format!("arn:aws:sqs:{}:{ACCOUNT}:{name}", self.region)
-    }
 }
 
 /// Hashes bytes, and lets other connections be served meanwhile.
@@ -279,12 +276,6 @@ async fn in_steps(bytes: &[u8], executor: &Handle, mut hash: impl FnMut(&[u8])) 
             executor.pause().await;
         }
     }
-}
-
-/// Returns the name of the queue in an ARN.
-fn name_in(arn: &str) -> Option<&str> {
-    let mut parts = arn.strip_prefix("arn:")?.splitn(5, ':');
-    (parts.nth(1)? == "sqs").then(|| parts.nth(2))?
 }
 
 #[cfg(test)]

@@ -22,6 +22,21 @@ pub const FIFO_SUFFIX: &str = ".fifo";
 /// Their window of deduplication, unless a declaration names another.
 pub const FIFO_DEDUP_MS: u32 = 300_000;
 
+/// A limit on messages or bytes that no disk reaches, and that any JSON number holds exactly.
+pub const UNLIMITED: u64 = 1 << 50;
+
+/// Lets the disk limit a stored queue, as far as its limits are those that nobody has chosen.
+pub fn lift_default_limits(options: &mut QueueOptions) {
+    let QueueOptions { messages_max, bytes_max, .. } = QueueOptions::default();
+    for (limit, default) in
+        [(&mut options.messages_max, messages_max), (&mut options.bytes_max, bytes_max)]
+    {
+        if *limit == default && !options.level.is_memory() {
+            *limit = UNLIMITED;
+        }
+    }
+}
+
 /// How a queue behaves.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]

@@ -6,6 +6,12 @@ use std::collections::BTreeMap;
 use ringway_protocol::{Code, Rejection};
 use serde::{Deserialize, Serialize};
 
+/// The header of a message of SQS with its id, the time of sending and the sender, with spaces
+/// between them.
+pub const SENT: &str = "sqs:sent";
+/// Begins an id in that header which a FIFO queue completes with the sequence, in hexadecimal.
+pub const UNNUMBERED: &str = "################";
+
 /// A request about a queue.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
@@ -26,6 +32,14 @@ pub enum Ask {
         /// The index of the message in that lease.
         index: u32,
         /// How long the new lease lasts; 0 for the queue's time.
+        lease_ms: u32,
+    },
+    /// Looks for the lease of an earlier receive with this attempt id, and extends it. Reply:
+    /// [`Repeated`], or `null`; the take that the gateway sends next then gets the id.
+    Attempt {
+        /// The id.
+        id: String,
+        /// How long the lease lasts from now; 0 for the queue's time.
         lease_ms: u32,
     },
     /// Makes some scheduled messages ready, in the order of their puts. Reply: true if there may be
@@ -81,6 +95,17 @@ pub struct OwnLease {
     pub lease: u64,
     /// How long it lasts from now.
     pub lease_ms: u32,
+}
+
+/// The lease of an earlier receive.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Repeated {
+    /// The id.
+    pub lease: u64,
+    /// Where a browse of the leased messages begins with those of this lease.
+    pub cursor: u64,
+    /// The sequences of its messages.
+    pub sequences: Vec<u64>,
 }
 
 /// A message as it was delivered, and what to do with it.

@@ -95,9 +95,9 @@ impl Lease {
 }
 
 impl Job {
-    /// The job of a message, whose whole payload is `payload`.
-    pub fn new(number: u64, lease: Lease, message: &Message<'_>, payload: &[u8]) -> Self {
-        let key = message.record.traits().key;
+    /// The job of a message whose record has the whole payload.
+    pub fn new(number: u64, lease: Lease, message: &Message<'_>) -> Self {
+        let (key, payload) = (message.record.traits().key, message.record.payload);
         let headers = message.record.headers().map(|(_, value)| value);
         let identity = Identity {
             queue: lease.taken.queue,

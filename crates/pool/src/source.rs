@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ringway_client::tokio::{Client, Subscription};
-use ringway_client::{Code, Error, GroupId, QueueId, SubscribeOptions, Taken};
+use ringway_client::{Code, Error, GroupId, Message, QueueId, SubscribeOptions, Taken};
 use ringway_protocol::options::POOL_LEASE_MS;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -241,16 +241,16 @@ impl Source {
                 is_detached: false,
             };
             let number = self.job_numbers.fetch_add(1, Ordering::Relaxed);
-            let job = |payload| Job::new(number, lease, &message, payload);
+            let job = |message: &Message<'_>| Job::new(number, lease, message);
             if message.record.blob().is_none() {
-                jobs.push(job(message.record.payload));
+                jobs.push(job(&message));
                 continue;
             }
             // The jobs before this one do not wait for its payload.
             self.events.send(Event::Jobs(std::mem::take(&mut jobs)));
-            match self.client.body(&taken, &message).await {
-                Ok(payload) => jobs.push(job(&payload)),
-                Err(error) => self.events.send(Event::Unreadable(Box::new(job(&[])), error)),
+            match self.client.load(&taken, &message, &mut Vec::new()).await {
+                Ok(whole) => jobs.push(job(&whole)),
+                Err(error) => self.events.send(Event::Unreadable(Box::new(job(&message)), error)),
             }
         }
         self.events.send(Event::Jobs(jobs));

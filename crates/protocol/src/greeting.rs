@@ -10,9 +10,9 @@ pub const MAGIC: [u8; 4] = *b"RWAY";
 /// The oldest version that is still spoken.
 pub const VERSION_MIN: u16 = 1;
 /// The newest version. The reply to a greeting says which shard runs which partition since version
-/// 2, and ends with a [`ClusterId`] since version 3. Servers of version 4 know patches of options,
-/// and waits for jobs and instances.
-pub const VERSION: u16 = 4;
+/// 2, has a [`ClusterId`] since version 3, and the hosts of the cluster since version 5. Servers of
+/// version 4 know patches of options, and waits for jobs and instances.
+pub const VERSION: u16 = 5;
 
 /// What a client says first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -69,7 +69,7 @@ impl<'a> Greet<'a> {
         if version >= self.version_min.max(VERSION_MIN) {
             Ok(version)
         } else {
-            Err(Rejection::new(Code::UnsupportedVersion, "this server speaks versions 1 to 4"))
+            Err(Rejection::new(Code::UnsupportedVersion, "this server speaks versions 1 to 5"))
         }
     }
 }
@@ -81,6 +81,15 @@ pub struct ClusterId {
     pub id: u64,
     /// When its queues were created, in milliseconds since 1970. A recovery keeps this.
     pub created_ms: u64,
+}
+
+/// The end of the reply to a greeting.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Membership {
+    /// `None` if the version is too old to name it.
+    pub cluster: Option<ClusterId>,
+    /// The addresses at which clients reach the hosts of the cluster, as `host:port`.
+    pub hosts: Vec<String>,
 }
 
 /// What the server answers: everything that a client needs to stay within the limits.
@@ -123,11 +132,16 @@ impl Welcome {
 
     /// Reads the body of the reply to a greeting.
     pub fn decode(body: &[u8]) -> Result<Self, Rejection> {
-        Self::decode_with_cluster(body).map(|(welcome, _)| welcome)
+        Self::decode_with_membership(body).map(|(welcome, _)| welcome)
     }
 
     /// Also returns the cluster, unless the version is too old to name it.
     pub fn decode_with_cluster(body: &[u8]) -> Result<(Self, Option<ClusterId>), Rejection> {
+        Self::decode_with_membership(body).map(|(welcome, end)| (welcome, end.cluster))
+    }
+
+    /// Also returns the cluster and its hosts.
+    pub fn decode_with_membership(body: &[u8]) -> Result<(Self, Membership), Rejection> {
         let mut reader = Reader::new(body);
         let (version, shard) = (reader.u16()?, reader.u16()?);
         let mut welcome = Self {
@@ -147,10 +161,7 @@ impl Welcome {
         if shards == 0 || shards > SHARDS_MAX || usize::from(shard) >= shards {
             return Err(Rejection::malformed("the welcome names an impossible shard"));
         }
-        for _ in 0..shards {
-            let length = usize::from(reader.u8()?);
-            welcome.shards.push(text(reader.bytes(length)?)?.to_owned());
-        }
+        welcome.shards = read_addresses(&mut reader, shards)?;
         if version >= 2 {
             let partitions = usize::from(reader.u16()?);
             reader.reserved(2)?;
@@ -166,8 +177,10 @@ impl Welcome {
             ..3 => None,
             3.. => Some(ClusterId { id: reader.u64()?, created_ms: reader.u64()? }),
         };
+        let count = if version >= 5 { reader.u8()? } else { 0 };
+        let hosts = read_addresses(&mut reader, count.into())?;
         reader.end()?;
-        Ok((welcome, cluster))
+        Ok((welcome, Membership { cluster, hosts }))
     }
 
     /// Appends the body of the reply to a greeting.
@@ -179,6 +192,11 @@ impl Welcome {
 
     /// Appends the reply of a cluster's host.
     pub fn encode_with_cluster(&self, cluster: ClusterId, out: &mut Vec<u8>) {
+        self.encode_with_membership(&Membership { cluster: Some(cluster), hosts: Vec::new() }, out);
+    }
+
+    /// Appends the reply of a host that names the others, up to 255 of them.
+    pub fn encode_with_membership(&self, membership: &Membership, out: &mut Vec<u8>) {
         out.u16s([self.version, self.shard]);
         out.u32s([
             self.frame_bytes_max,
@@ -189,18 +207,36 @@ impl Welcome {
             self.heartbeat_ms,
         ]);
         out.u16s([self.shards.len() as u16, 0]);
-        for address in &self.shards {
-            let length = u8::try_from(address.len()).unwrap_or(0);
-            out.push(length);
-            out.extend_from_slice(&address.as_bytes()[..usize::from(length)]);
-        }
+        write_addresses(&self.shards, out);
         if self.version >= 2 {
             out.u16s([self.partitions.len() as u16, 0]);
             out.extend_from_slice(&self.partitions);
         }
         if self.version >= 3 {
+            let cluster = membership.cluster.unwrap_or_default();
             out.extend_from_slice(&cluster.id.to_le_bytes());
             out.extend_from_slice(&cluster.created_ms.to_le_bytes());
         }
+        if self.version >= 5 {
+            let count = u8::try_from(membership.hosts.len()).unwrap_or(u8::MAX);
+            out.push(count);
+            write_addresses(&membership.hosts[..count.into()], out);
+        }
+    }
+}
+
+fn read_addresses(reader: &mut Reader<'_>, count: usize) -> Result<Vec<String>, Rejection> {
+    let read = |_| {
+        let length = usize::from(reader.u8()?);
+        Ok(text(reader.bytes(length)?)?.to_owned())
+    };
+    (0..count).map(read).collect()
+}
+
+fn write_addresses(addresses: &[String], out: &mut Vec<u8>) {
+    for address in addresses {
+        let length = u8::try_from(address.len()).unwrap_or(0);
+        out.push(length);
+        out.extend_from_slice(&address.as_bytes()[..usize::from(length)]);
     }
 }

@@ -123,7 +123,12 @@ impl<'a> Record<'a> {
                 return Some(value);
             }
         }
-        None
+        if self.trailer.is_empty() { None } else { self.long_header(name) }
+    }
+
+    #[cold]
+    fn long_header(self, name: &str) -> Option<&'a [u8]> {
+        crate::trailer::headers(self.trailer).find(|it| it.0 == name).map(|it| it.1)
     }
 
     /// The id of the job.

@@ -37,6 +37,7 @@ pub mod reply;
 pub mod request;
 mod settle;
 mod take;
+pub mod trailer;
 
 pub use code::{Code, Level, Rejection};
 pub use frame::{Frame, HEADER_BYTES, Header, Split};

@@ -18,6 +18,7 @@ use crate::limits::{
     ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_BYTES_MAX, DEAD_LETTER_BYTES_MAX, PAYLOAD_BYTES_MAX,
     PUT_STRETCHES_MAX,
 };
+use crate::trailer;
 
 pub use crate::attribute::{Attribute, Tags, Traits};
 pub use crate::headers::{
@@ -32,6 +33,8 @@ pub const RECORD_HEADER_BYTES: usize = 8;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Record<'a> {
     pub(crate) attributes: &'a [u8],
+    /// Further headers, if they were [separated](Record::as_sent) from the payload.
+    pub(crate) trailer: &'a [u8],
     /// What the producer sent.
     pub payload: &'a [u8],
 }
@@ -39,8 +42,13 @@ pub struct Record<'a> {
 impl<'a> Record<'a> {
     /// The message's attributes, checked when the record was.
     pub fn attributes(&self) -> impl Iterator<Item = Attribute<'a>> + use<'a> {
-        let mut reader = Reader::new(self.attributes);
-        std::iter::from_fn(move || Attribute::decode(&mut reader).ok())
+        let (mut reader, is_separated) = (Reader::new(self.attributes), !self.trailer.is_empty());
+        let own =
+            std::iter::from_fn(move || Attribute::decode(&mut reader).ok()).filter(move |it| {
+                !(is_separated && matches!(it, Attribute::Header { name: trailer::TRAILER, .. }))
+            });
+        let long = trailer::headers(self.trailer);
+        own.chain(long.map(|(name, value)| Attribute::Header { name, value }))
     }
 
     /// Returns true if the message has any attribute.
@@ -354,7 +362,7 @@ pub(crate) fn record_length(length: u32) -> usize {
 pub fn first(bytes: &[u8]) -> Option<(Record<'_>, &[u8])> {
     let (word, record, rest) = cut(bytes).ok()?;
     let (attributes, payload) = record.split_at_checked(usize::from((word >> 32) as u16))?;
-    Some((Record { attributes, payload }, rest))
+    Some((Record { attributes, trailer: &[], payload }, rest))
 }
 
 /// Checks a record that has attributes, a reserved bit, or more bytes than a payload may have.

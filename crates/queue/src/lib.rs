@@ -50,6 +50,7 @@ pub use self::operations::moving::{Return, named_queue};
 pub use self::operations::push::TOO_MANY_SUBSCRIPTIONS;
 pub use self::operations::push::shares::{Allowance, Demand};
 pub use self::operations::put::atomic::NO_BLOBS;
+pub use self::operations::receives::hash_of_attempt;
 pub use self::operations::take::{Taken, TakenRun};
 pub use self::replay::payloads::{Ended, Payload, Payloads, fill_in};
 pub use self::replay::repartition::Repartition;

@@ -112,6 +112,10 @@ impl Identity {
     }
 }
 
+/// The bit in the stream of a session's request that marks a receive of SQS. The bits between it and
+/// the user tell the receives of a connection apart.
+pub const RECEIVER: u32 = 1 << 31;
+
 /// The origin of a request. It is stored with a request that waits, so that the answer finds its
 /// way.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
@@ -136,6 +140,12 @@ impl Origin {
     /// connection has.
     pub const fn of_server(shard: u8, peer: u64) -> Self {
         Self { identity: Identity::SERVER, shard, peer, stream: 0, request: 0 }
+    }
+
+    /// Returns true if this is a request of a receive of SQS.
+    #[inline]
+    pub fn is_receiver(&self) -> bool {
+        self.stream >= RECEIVER && self.identity.interface == Interface::Http
     }
 
     /// Returns the shard of the connection and its id there. Together they are unique in the plane.

@@ -42,6 +42,8 @@ pub struct Store {
     pub(crate) endings_left: u32,
     /// How many dead letters may be created before the next call of [`Store::expire`].
     pub(crate) dead_letters_left: u32,
+    /// True while a lease runs out whose last deliveries become overdue.
+    pub(crate) awaits_receiver: bool,
     pub(crate) held_puts: HeldPuts,
     /// Copies of batches for spread queues. Each waits until all parts of its queue have agreed to
     /// store their messages.
@@ -103,6 +105,7 @@ impl Store {
             leaving: VecDeque::new(),
             endings_left: ENDINGS_PER_CALL_MAX,
             dead_letters_left: DEAD_LETTERS_PER_CALL_MAX,
+            awaits_receiver: false,
             held_puts: HeldPuts::default(),
             prepared: HeldPuts::default(),
             wheel: Wheel::new(),

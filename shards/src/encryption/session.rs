@@ -133,6 +133,11 @@ impl Encryption {
         names
     }
 
+    /// Whether the handshake is over, and no record has begun to arrive.
+    pub fn is_idle(&self) -> bool {
+        !self.session.is_handshaking() && self.incomplete.is_empty()
+    }
+
     /// Whether there are bytes to send, for example of the handshake.
     #[inline]
     pub fn has_to_send(&self) -> bool {

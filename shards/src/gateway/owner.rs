@@ -5,13 +5,17 @@ use std::rc::Rc;
 use std::task::Waker;
 
 use ringway_protocol::frame::{HEADER_BYTES, Header};
-use ringway_protocol::{Rejection, copy};
+use ringway_protocol::{Code, Rejection, copy};
 
-use super::requests::{ENDED, Frames, Requests};
+use super::requests::{ENDED, Frames, PARTING, Requests};
 use super::session::{Session, State};
 use crate::limits::SMALL_REQUEST_BYTES;
 use crate::origin::UserId;
+use crate::users::Visit;
 use crate::world::Outgoing;
+
+/// Bytes that can follow the last response: the closing notice of TLS. Any response has more.
+const FAREWELL_BYTES_MAX: usize = 64;
 
 /// A session as its connection uses it. Dropping this ends the session.
 #[derive(Debug)]
@@ -46,6 +50,7 @@ impl SessionOwner {
     pub(crate) fn lend<'b>(&self, mut received: &'b [u8], run: impl FnOnce()) -> &'b [u8] {
         let Some(reader) = self.0.bytes.borrow_mut().reader.take() else { return received };
         reader.wake();
+        self.0.last_delivery.take();
         self.0.lent.lend(&mut received, run);
         received
     }
@@ -55,6 +60,7 @@ impl SessionOwner {
         if bytes.finished || received.is_empty() {
             return;
         }
+        self.0.last_delivery.take();
         if bytes.read > 0 {
             let read = std::mem::take(&mut bytes.read);
             bytes.received.drain(..read);
@@ -63,9 +69,56 @@ impl SessionOwner {
         bytes.reader.take().into_iter().for_each(Waker::wake);
     }
 
-    /// Returns the users whose requests the session has carried.
-    pub(crate) fn users(&self) -> Vec<UserId> {
-        self.0.logins.borrow().iter().map(|login| login.user).collect()
+    /// Forgets the users for which `farewell` has a reason, and ends their takes with it, or
+    /// all their requests if they may not return. The connection stays, since a proxy may send the
+    /// requests of others on it.
+    pub(crate) fn dismiss(&self, farewell: impl Fn(UserId) -> Option<Rejection>) {
+        self.0.logins.borrow_mut().retain(|login| farewell(login.user).is_none());
+        self.0.requests.borrow_mut().refuse(|user, queue| {
+            farewell(user).filter(|why| queue.0 != 0 || why.code == Code::Unauthorized)
+        });
+    }
+
+    /// Returns the request of the gateway to which a request to the shard belongs.
+    pub(crate) fn visit_of(&self, number: u32) -> Option<Rc<Visit>> {
+        self.0.requests.borrow().visit_of(number)
+    }
+
+    /// Returns true if the peer is a proxy that the gateway knows.
+    pub(crate) fn is_of_proxy(&self) -> bool {
+        self.0.visitor.is_proxy
+    }
+
+    /// Lets the future end the connection after the requests that are under way. Returns false if
+    /// it knows that already.
+    pub(crate) fn part(&self) -> bool {
+        let mut requests = self.0.requests.borrow_mut();
+        requests.ending.take().into_iter().for_each(Waker::wake);
+        self.0.call();
+        !std::mem::replace(&mut requests.is_parting, true)
+    }
+
+    pub(crate) fn is_parting(&self) -> bool {
+        self.0.requests.borrow().is_parting
+    }
+
+    /// Refuses the requests whose waits the shards have dropped. No other may be unanswered.
+    pub(crate) fn refuse_dropped(&self) {
+        self.0.requests.borrow_mut().refuse(|_, _| Some(PARTING));
+    }
+
+    /// Returns true if the last response has messages, and the peer has ended without confirming
+    /// it. `unconfirmed` is asked for the bytes that the kernel has.
+    pub(crate) fn doubts_delivery(&self, unconfirmed: impl FnOnce() -> usize) -> bool {
+        let bytes = self.0.bytes.borrow();
+        self.0.last_delivery.get().is_some()
+            && bytes.ended
+            && bytes.written.len() + bytes.sending + unconfirmed() > FAREWELL_BYTES_MAX
+    }
+
+    /// Forgets the messages of the last response, and gives them back if they are lost.
+    pub(crate) fn settle_delivery(&self, is_lost: bool) {
+        self.0.shared.give_back(self.0.last_delivery.take().filter(|_| is_lost));
     }
 
     /// Returns true if so many bytes are unread that the shard must not receive more.

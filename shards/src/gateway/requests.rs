@@ -2,9 +2,11 @@
 
 use super::Shared;
 use super::session::State;
+use crate::origin::{Identity, UserId};
+use crate::users::Visit;
 use bytes::Bytes;
 use ringway_protocol::frame::{Frame, HEADER_BYTES, Header, REPLY};
-use ringway_protocol::{Code, Kind, LeaseId, QueueId, Rejection, Reply};
+use ringway_protocol::{Code, Kind, LeaseId, QueueId, Rejection, Reply, reply};
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -12,6 +14,9 @@ use std::task::{Context, Poll, Waker};
 
 /// The refusal of requests whose connection has ended.
 pub(super) const ENDED: Rejection = Rejection::new(Code::Draining, "the connection has ended");
+/// The refusal of takes and waits whose connection is about to end.
+pub(crate) const PARTING: Rejection =
+    Rejection::new(Code::Draining, "the server ends this connection: ask again on a new one");
 
 /// The state of one request. The queue is that of a take, whose reply may contain a lease; for
 /// other requests it is 0.
@@ -23,6 +28,8 @@ enum Slot {
     Waiting(QueueId, Option<Waker>),
     /// The reply has arrived, and the future has not taken it yet.
     Replied(QueueId, Vec<u8>),
+    /// The reply has not arrived, and the future gets this refusal in its place.
+    Refused(QueueId, Rejection),
     /// The reply has not arrived, and the future no longer waits for it.
     Abandoned(QueueId),
 }
@@ -31,11 +38,17 @@ enum Slot {
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
     slots: Vec<Slot>,
+    /// For each slot the user, and the request of the gateway if there is an audit log.
+    askers: Vec<(UserId, Option<Rc<Visit>>)>,
     free: Vec<u32>,
+    /// Whether the connection ends after the requests that are under way. It gets no more messages.
+    pub is_parting: bool,
     /// Frames that the shard has not handled yet.
     pub asked: Frames,
     /// Bytes of replies that were dropped since the shard last handled this session.
     pub released: usize,
+    /// Bytes of refusals that were made here, and do not count as owed to the connection yet.
+    pub unowed: usize,
     /// Why all requests are refused, once the session has ended.
     ended: Option<Rejection>,
     /// Wakes the future that waits for this end.
@@ -44,17 +57,27 @@ pub(crate) struct Requests {
 
 impl Requests {
     /// Appends a frame and returns the number of its request. If `write` fails, nothing is
-    /// appended. `stream` names the user of the request.
+    /// appended. `stream` names the user of the request. With a refusal, the shard never sees it.
     pub fn ask<E>(
         &mut self,
-        (queue, stream): (QueueId, u32),
+        (queue, stream, visit): (QueueId, u32, Option<Rc<Visit>>),
+        refusal: Option<Rejection>,
         write: impl FnOnce(&mut Vec<u8>, u32) -> Result<(), E>,
         lent: impl IntoIterator<Item = Bytes>,
     ) -> Result<u32, E> {
         let number = self.free.pop().unwrap_or_else(|| {
             self.slots.push(Slot::Free);
+            self.askers.push((UserId::UNKNOWN, None));
             (self.slots.len() - 1) as u32
         });
+        if let Some(why) = refusal.or((self.is_parting && queue.0 != 0).then_some(PARTING)) {
+            let mut frame = Vec::new();
+            reply::refused(&mut frame, Kind::Take, (stream, number), why);
+            self.unowed += frame.len();
+            self.slots[number as usize] = Slot::Replied(QueueId(0), frame);
+            return Ok(number);
+        }
+        self.askers[number as usize] = (Identity::of_stream(stream).user, visit);
         let written = &mut self.asked.written;
         let before = written.len();
         if let Err(why) = write(written, number) {
@@ -81,6 +104,14 @@ impl Requests {
         }
         let Some(slot) = self.slots.get_mut(header.request as usize) else { return 0 };
         match std::mem::replace(slot, Slot::Free) {
+            Slot::Refused(queue, why) => {
+                discard(queue, frame, shared);
+                let mut refusal = Vec::new();
+                reply::refused(&mut refusal, Kind::Take, (header.stream, header.request), why);
+                let length = refusal.len();
+                *slot = Slot::Replied(QueueId(0), refusal);
+                length
+            }
             Slot::Waiting(queue, waker) => {
                 *slot = Slot::Replied(queue, frame.to_vec());
                 waker.into_iter().for_each(Waker::wake);
@@ -114,6 +145,22 @@ impl Requests {
         self.ending.take().into_iter().for_each(Waker::wake);
     }
 
+    /// Refuses the unanswered requests of the users for which `why` has a reason.
+    pub fn refuse(&mut self, why: impl Fn(UserId, QueueId) -> Option<Rejection>) {
+        for (slot, (user, _)) in self.slots.iter_mut().zip(&self.askers) {
+            if let Slot::Waiting(queue, waker) = slot
+                && let Some(why) = why(*user, *queue)
+            {
+                waker.take().into_iter().for_each(Waker::wake);
+                *slot = Slot::Refused(*queue, why);
+            }
+        }
+    }
+
+    pub fn visit_of(&self, number: u32) -> Option<Rc<Visit>> {
+        self.askers.get(number as usize)?.1.clone()
+    }
+
     pub fn have_ended(&self) -> bool {
         self.ended.is_some()
     }
@@ -129,6 +176,10 @@ impl Requests {
             Slot::Replied(queue, frame) => {
                 self.free.push(number);
                 Poll::Ready(Ok((queue, frame)))
+            }
+            Slot::Refused(queue, why) => {
+                *slot = Slot::Abandoned(queue);
+                Poll::Ready(Err(why))
             }
             Slot::Waiting(queue, _) => {
                 if let Some(why) = self.ended {
@@ -147,7 +198,7 @@ impl Requests {
     fn abandon(&mut self, number: u32, shared: &Shared) {
         let slot = &mut self.slots[number as usize];
         match std::mem::replace(slot, Slot::Free) {
-            Slot::Waiting(queue, _) => *slot = Slot::Abandoned(queue),
+            Slot::Waiting(queue, _) | Slot::Refused(queue, _) => *slot = Slot::Abandoned(queue),
             Slot::Replied(queue, frame) => {
                 self.free.push(number);
                 self.released += frame.len();
@@ -282,6 +333,13 @@ impl OwnedReply {
     /// Notes that the messages are on their way to the client, so that their lease stays.
     pub fn hand_on(&mut self) {
         self.queue = QueueId(0);
+    }
+
+    /// Like [`OwnedReply::hand_on`], for the whole of a response. The messages still return if the
+    /// client turns out to have closed the connection before it.
+    pub fn hand_on_as_response(&mut self) {
+        self.session.last_delivery.set(lease_of(self.queue, &self.frame));
+        self.hand_on();
     }
 }
 

@@ -13,10 +13,12 @@ use ringway_protocol::{BlobId, LeaseId, QueueId, Rejection, Request, copy};
 use super::Shared;
 use super::requests::{ENDED, PendingReply, Requests};
 use crate::executor::Handle;
-use crate::limits::{SESSION_READ_BESIDE_BYTES, SESSION_READ_BYTES_MAX, SESSION_WRITTEN_BYTES_MAX};
-use crate::origin::{Identity, UserId};
+use crate::limits::{
+    LOGINS_MAX, SESSION_READ_BESIDE_BYTES, SESSION_READ_BYTES_MAX, SESSION_WRITTEN_BYTES_MAX,
+};
+use crate::origin::{Identity, RECEIVER, UserId};
 use crate::stats::ShardStats;
-use crate::users::{Credentials, Seat, is_same};
+use crate::users::{CHANGED, Credentials, Seat, Visit, is_same};
 use crate::world::{Lend, Loan};
 
 /// Bytes of the largest buffer that a session keeps while it waits for its peer.
@@ -31,12 +33,17 @@ pub(crate) struct Visitor {
     pub is_encrypted: bool,
     /// Why the host to which the client has connected is not ready, if that is another one.
     pub unready: Option<Rejection>,
+    /// Whether the client has connected to another host of the cluster.
+    pub is_remote: bool,
+    /// Whether the peer is a proxy that the gateway knows.
+    pub is_proxy: bool,
 }
 
 /// A user whose requests the connection has carried.
 #[derive(Debug)]
 pub(super) struct Login {
     token: Vec<u8>,
+    address: Option<IpAddr>,
     pub user: UserId,
     /// Counts the connection for the user.
     _seat: Option<Seat>,
@@ -48,7 +55,7 @@ pub(super) struct State {
     peer: u64,
     pub shared: Rc<Shared>,
     turned_away: Option<Rejection>,
-    visitor: Visitor,
+    pub visitor: Visitor,
     pub logins: RefCell<Vec<Login>>,
     /// True if the shard was called and has not handled this session since.
     pub called: Cell<bool>,
@@ -56,6 +63,10 @@ pub(super) struct State {
     /// Received bytes that are still in the shard's buffer. No earlier ones are unread then.
     pub lent: Loan<Unread>,
     pub requests: RefCell<Requests>,
+    /// The lease in the last response, until the peer sends more.
+    pub last_delivery: Cell<Option<(QueueId, LeaseId)>>,
+    /// The number of receives of SQS so far.
+    receives: Cell<u16>,
 }
 
 /// The rest of a receive buffer.
@@ -117,6 +128,17 @@ pub struct Session {
     pub(super) state: Rc<State>,
     /// The user of the requests that are made through this clone.
     user: UserId,
+    /// The other bits of their stream: see [`RECEIVER`].
+    mark: u32,
+    /// Only with an audit log or behind a proxy, since each request has a clone.
+    extra: Option<Rc<Extra>>,
+}
+
+#[derive(Debug)]
+struct Extra {
+    visit: Rc<Visit>,
+    /// On a proxy's connection, a request counts as a connection of its user while it lasts.
+    _seat: Option<Seat>,
 }
 
 impl Session {
@@ -126,10 +148,36 @@ impl Session {
         (turned_away, visitor): (Option<Rejection>, Visitor),
     ) -> Self {
         let user = if shared.gate.is_open() { UserId::CLIENT } else { UserId::UNKNOWN };
-        let (logins, called, bytes, lent, requests) = Default::default();
-        let state =
-            State { peer, shared, turned_away, visitor, logins, called, bytes, lent, requests };
-        Self { state: Rc::new(state), user }
+        let (logins, called, bytes, lent, requests, last_delivery, receives) = Default::default();
+        let state = State {
+            peer,
+            shared,
+            turned_away,
+            visitor,
+            logins,
+            called,
+            bytes,
+            lent,
+            requests,
+            last_delivery,
+            receives,
+        };
+        Self { state: Rc::new(state), user, mark: 0, extra: None }
+    }
+
+    /// Returns true if the peer is a [proxy](super::Acceptor::is_proxy).
+    pub fn is_of_proxy(&self) -> bool {
+        self.state.visitor.is_proxy
+    }
+
+    /// Names the client for which a proxy makes the next request through this clone.
+    pub fn forward_for(&mut self, address: IpAddr) {
+        self.extra =
+            Some(Rc::new(Extra { visit: Rc::new(Visit::new(Some(address))), _seat: None }));
+    }
+
+    fn address(&self) -> Option<IpAddr> {
+        self.extra.as_ref().map_or(self.state.visitor.address, |it| it.visit.address)
     }
 
     /// Finds out who makes the next requests through this clone, by a token or by the certificate
@@ -140,17 +188,57 @@ impl Session {
     pub fn log_in(&mut self, token: &[u8]) -> Result<(), Rejection> {
         let State { shared, visitor, logins, .. } = &*self.state;
         let mut logins = logins.borrow_mut();
-        let known = logins.iter().find(|login| is_same(&login.token, token));
+        let (gate, names, address) = (&shared.gate, &visitor.names[..], self.address());
+        let known = logins.iter().find(|it| is_same(&it.token, token) && it.address == address);
+        let mut of_request = None;
         self.user = match known.map(|login| login.user) {
-            Some(user) if !shared.gate.is_gone(user) => user,
+            Some(user) if !gate.is_gone(user) => {
+                of_request = if visitor.is_proxy { gate.seat(user)? } else { None };
+                user
+            }
             _ => {
-                let (names, address) = (&visitor.names[..], visitor.address);
-                let (user, seat) = shared.gate.log_in(Credentials { token, names, address })?;
-                logins.push(Login { token: token.to_owned(), user, _seat: seat });
+                let (user, mut seat) = gate.log_in(Credentials { token, names, address })?;
+                if visitor.is_proxy {
+                    of_request = seat.take();
+                }
+                if logins.len() >= LOGINS_MAX {
+                    logins.remove(0);
+                }
+                logins.push(Login { token: token.to_owned(), address, user, _seat: seat });
                 user
             }
         };
+        if gate.has_log() || of_request.is_some() {
+            let visit = Rc::new(Visit::new(address));
+            self.extra = Some(Rc::new(Extra { visit, _seat: of_request }));
+        }
         Ok(())
+    }
+
+    /// Marks the next requests through this clone as those of one receive of SQS.
+    pub fn begin_receive(&mut self) {
+        let number = self.state.receives.replace(self.state.receives.get().wrapping_add(1));
+        self.mark = RECEIVER | u32::from(number) << 16;
+    }
+
+    /// Returns true if the client has closed the connection, or its own direction of it.
+    pub fn has_peer_ended(&self) -> bool {
+        self.state.bytes.borrow().ended && !self.is_parting()
+    }
+
+    /// Returns true if the connection ends after the requests that are under way.
+    pub fn is_parting(&self) -> bool {
+        self.state.requests.borrow().is_parting
+    }
+
+    /// Returns true if the client has connected to another host, which passes it on.
+    pub fn is_remote(&self) -> bool {
+        self.state.visitor.is_remote
+    }
+
+    /// Returns true if so many connections are open that idle ones should end soon.
+    pub fn is_crowded(&self) -> bool {
+        self.state.shared.is_crowded()
     }
 
     /// Returns true if every client is let in and may do everything.
@@ -175,7 +263,7 @@ impl Session {
 
     /// Refuses a user who may not see the cluster, or not make the change with this name.
     pub fn check_cluster(&self, change: Option<&'static str>) -> Result<(), Rejection> {
-        self.state.shared.gate.check_cluster((self.user, self.state.visitor.address), change)
+        self.state.shared.gate.check_cluster((self.user, self.address()), change)
     }
 
     /// Returns the refusal with which this connection is turned away, if it is. The gateway answers
@@ -223,6 +311,11 @@ impl Session {
     /// Returns true if puts to stored queues are refused because the disk is full.
     pub fn is_disk_full(&self) -> bool {
         self.state.shared.is_disk_full.get()
+    }
+
+    /// Returns true while puts are refused because files of the data directory were deleted.
+    pub fn lacks_files(&self) -> bool {
+        self.state.shared.lacks_files.get()
     }
 
     /// Returns how often this process has found damaged payloads in its data directory.
@@ -367,7 +460,7 @@ impl Session {
     pub async fn ending(&self) {
         poll_fn(|context| {
             let mut requests = self.state.requests.borrow_mut();
-            if requests.have_ended() {
+            if requests.have_ended() || requests.is_parting {
                 return Poll::Ready(());
             }
             requests.ending = Some(context.waker().clone());
@@ -402,8 +495,10 @@ impl Session {
         write: impl FnOnce(&mut Vec<u8>, u32) -> Result<(), E>,
         lent: impl IntoIterator<Item = bytes::Bytes>,
     ) -> Result<PendingReply, E> {
-        let stream = Identity::to_stream(self.user);
-        let number = self.state.requests.borrow_mut().ask((queue, stream), write, lent)?;
+        let stream = Identity::to_stream(self.user) | self.mark;
+        let asker = (queue, stream, self.extra.as_ref().map(|it| it.visit.clone()));
+        let refusal = self.state.shared.gate.is_gone(self.user).then_some(CHANGED);
+        let number = self.state.requests.borrow_mut().ask(asker, refusal, write, lent)?;
         self.state.call();
         Ok(PendingReply::new(self.state.clone(), number))
     }

@@ -20,7 +20,7 @@ use crate::gateway::SessionOwner;
 use crate::limits::{OUTBOUND_BYTES_MAX, OUTBOUND_BYTES_RESUME, REQUESTS_IN_FLIGHT_MAX};
 use crate::origin::{Identity, Interface, UserId};
 use crate::queue::TokenBucket;
-use crate::users::{Grant, Seat};
+use crate::users::{Gate, Grant, Seat, Trail};
 use crate::world::{BufferSize, Now, Outgoing, Purpose, Token};
 
 #[doc(hidden)]
@@ -155,6 +155,8 @@ pub struct Connection<S> {
     pub seat: Option<Seat>,
     /// The address of the peer, if it is needed.
     pub address: Option<IpAddr>,
+    /// The requests whose outcomes the audit log waits for.
+    pub(crate) trail: Option<Box<Trail>>,
     /// The session, if a gateway serves the connection.
     pub session: Option<SessionOwner>,
     /// The encryption, if the peer speaks TLS.
@@ -196,6 +198,7 @@ impl<S> Connection<S> {
             granted: None,
             seat: None,
             address: None,
+            trail: None,
             session: None,
             encryption: None,
         }
@@ -388,6 +391,23 @@ impl<S> Connection<S> {
         self.release(committed).inspect(|replies| *timed = self.take_timed(replies))
     }
 
+    /// Tells the audit log the outcomes among replies that leave.
+    #[inline]
+    pub(crate) fn audit(&mut self, gate: &Gate, replies: &Outgoing) {
+        if let Some(trail) = &mut self.trail {
+            frames(replies).for_each(|(header, body)| trail.hear(gate, header, body));
+            self.trail.take_if(|trail| trail.is_empty());
+        }
+    }
+
+    /// Returns true if no request of a session can get a reply any more.
+    pub(crate) fn is_quiet(&self) -> bool {
+        self.waiting + self.elsewhere == 0
+            && self.stall.is_none()
+            && self.outbox.is_empty()
+            && self.held.is_empty()
+    }
+
     /// Ends the measurement and returns the measured request if its reply is in `replies`.
     #[inline]
     pub fn take_timed(&mut self, replies: &Outgoing) -> Option<Timed> {
@@ -443,8 +463,10 @@ pub enum Watch {
     Parting,
     /// Whether the peer still exists while the receive is paused.
     Paused,
-    /// Whether a session has ended that only exists to refuse its requests.
+    /// Whether a session has ended that only exists to refuse its requests, or that is parting.
     Refusal,
+    /// Whether a connection that may speak HTTP is still unused, after so many milliseconds.
+    Unused(u64),
 }
 
 /// A timer of a connection. It has no effect if the connection no longer exists when it fires.
@@ -476,20 +498,25 @@ pub struct Timed {
 
 impl Timed {
     fn is_answered_in(&self, replies: &Outgoing) -> bool {
-        let (mut at, mut pins) = (0, replies.pins.iter().peekable());
-        while let Some(header) = replies.bytes.get(at..).and_then(|rest| rest.first_chunk()) {
-            let Header { length, kind, stream, request, .. } = Header::decode(header);
-            if (kind, stream, request) == (self.kind | REPLY, self.stream, self.request) {
-                return true;
-            }
-            at += HEADER_BYTES + length as usize;
-            // The length includes pinned slices, which are not in `bytes`.
-            while let Some(pin) = pins.next_if(|pin| pin.at < at) {
-                at -= pin.slice.len();
-            }
-        }
-        false
+        let own = (self.kind | REPLY, self.stream, self.request);
+        frames(replies).any(|(it, _)| (it.kind, it.stream, it.request) == own)
     }
+}
+
+/// Returns the headers of replies, and their bodies without the pinned slices.
+#[inline]
+fn frames(replies: &Outgoing) -> impl Iterator<Item = (Header, &[u8])> {
+    let (mut at, mut pins) = (0, replies.pins.iter().peekable());
+    std::iter::from_fn(move || {
+        let header = Header::decode(replies.bytes.get(at..)?.first_chunk()?);
+        let start = at + HEADER_BYTES;
+        at = start + header.length as usize;
+        // The length includes pinned slices, which are not in `bytes`.
+        while let Some(pin) = pins.next_if(|pin| pin.at < at) {
+            at -= pin.slice.len();
+        }
+        Some((header, replies.bytes.get(start..at).unwrap_or_default()))
+    })
 }
 
 /// The connections of a shard by slot. The generation of a slot changes with each new connection in

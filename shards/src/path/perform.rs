@@ -9,6 +9,7 @@ mod moves;
 mod owners;
 mod parking;
 mod prepare;
+mod receives;
 mod series;
 mod settings;
 mod waitlists;
@@ -125,6 +126,7 @@ pub struct Performer {
     pub(crate) waitlists: Waitlists,
     /// The queue of the last put, and the bytes of all puts since the shard has reset them.
     pub(crate) last_put: (QueueId, usize),
+    attempts: receives::Attempts,
     taken: Taken,
     stored: Stored,
     verdicts: Vec<RangeVerdict>,
@@ -211,6 +213,7 @@ impl Performer {
             parked: BTreeMap::new(),
             waitlists: Waitlists::default(),
             last_put: (QueueId(0), 0),
+            attempts: receives::Attempts::default(),
             taken: Taken::default(),
             stored: Stored::new(),
             verdicts: Vec::new(),
@@ -378,6 +381,9 @@ impl Performer {
         out: &mut Outgoing,
     ) -> Result<Performed, Rejection> {
         self.stores.get(take.queue).check_consumer(take.queue, take.group)?;
+        if asker.origin.is_receiver() {
+            self.stores.of(take.queue).end_overdue(take.queue, self.now);
+        }
         if is_operation(asker.origin.peer) {
             // An operation is not recorded as a consumer, because the queue would not be told when
             // it ends.
@@ -421,6 +427,9 @@ impl Performer {
         if self.taken.count > 0 {
             self.stats().takes.add(u64::from(self.taken.count));
             self.trace_delivery(queue);
+        }
+        if asker.origin.is_receiver() {
+            self.note_received(asker.origin, queue);
         }
         let leased = self.taken.lease.0 != 0;
         write::delivery(out, asker.ids(), &mut self.taken, asker.may_pin);

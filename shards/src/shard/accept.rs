@@ -140,6 +140,7 @@ impl<W: World> Shard<W> {
         let arrivals = &mut self.listeners.arrivals;
         if arrivals.is_limited()
             && let Some(address) = self.config.reception.client(self.world.peer_address(&socket))
+            && !self.sessions.is_proxy(address.ip())
             && !arrivals.admit(address.ip(), self.performer.now.ns)
         {
             return self.refuse_socket(socket, TOO_FAST);

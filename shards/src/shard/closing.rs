@@ -1,28 +1,29 @@
 //! Closes connections, and shuts the shard down.
 
-use std::sync::Arc;
-
 use ringway_protocol::{Code, Rejection};
 use rtrb::Consumer;
 
 use super::Shard;
 use crate::lane::{Command, Lanes};
 use crate::limits::{CLOSED_PER_TURN_MAX, FIRST_BYTES_NS};
-use crate::path::connection::{ConnectionTimer, Phase, Receiving, Sending, Watch};
-use crate::path::dispatch::Proxy;
+use crate::path::connection::{Connection, ConnectionTimer, Phase, Receiving, Sending, Watch};
 use crate::path::handoff::Handoff;
 use crate::path::perform::{DRAINING, Performer};
 use crate::storage::log::Log;
-use crate::world::{Purpose, World};
+use crate::world::{PeerEnd, Purpose, World};
 
 /// Nanoseconds that a connection may take to end.
 const LINGER_NS: u64 = 1_000_000_000;
+/// Nanoseconds after which a peer that has closed its socket has answered a response with a reset.
+const RESET_NS: u64 = 100_000_000;
+/// Nanoseconds between two looks of a stopping shard at the connections of the other shards.
+const STOPPING_LOOK_NS: u64 = 1_000_000;
 
 /// The reason for the end of a connection whose peer has not greeted in time.
 const NO_GREETING: &str =
     "no greeting came in time: a client begins with a frame of kind 1 whose body starts with RWAY";
-/// Nanoseconds that a stopping shard waits for cross-shard operations. Their requests to a shard
-/// that has already stopped are never answered.
+/// Nanoseconds that a stopping shard waits for cross-shard operations, and for the connections of
+/// other shards. Their requests to a shard that has already stopped are never answered.
 const OPERATIONS_NS: u64 = 1_000_000_000;
 
 impl<W: World> Shard<W> {
@@ -35,18 +36,26 @@ impl<W: World> Shard<W> {
         let peer_ended = connection.receiving == Receiving::PeerEnded;
         match connection.phase {
             Phase::Flushing | Phase::ShutDown if peer_ended && connection.is_flushed() => {
-                self.close(slot);
+                match self.has_lost_delivery(slot) {
+                    None => self.watch(slot, Watch::Parting, RESET_NS),
+                    Some(_) => self.close(slot),
+                }
             }
             Phase::Flushing if connection.is_flushed() => {
                 connection.phase = Phase::ShutDown;
+                // From now on, a reset cannot be told from the end of both directions.
+                connection.session.iter().for_each(|session| session.settle_delivery(false));
                 self.world.shutdown(&connection.socket);
             }
             Phase::Closing
                 if connection.sending == Sending::Idle
                     && matches!(connection.receiving, Receiving::Idle | Receiving::PeerEnded) =>
             {
+                let is_lost = self.has_lost_delivery(slot) == Some(true);
                 let connection = self.connections.remove(slot).expect("it was there just now");
+                connection.trail.into_iter().for_each(|trail| trail.end(&self.performer.gate));
                 if let Some(session) = &connection.session {
+                    session.settle_delivery(is_lost);
                     session.tell_unconfirmed(self.world.unconfirmed(&connection.socket));
                 }
                 self.closing.push_back(connection.socket);
@@ -54,6 +63,37 @@ impl<W: World> Shard<W> {
             }
             _ => {}
         }
+    }
+
+    /// Returns true if a client has closed its socket before the messages of the last response
+    /// could arrive. Returns `None` if it may only have ended its own direction.
+    fn has_lost_delivery(&mut self, slot: u32) -> Option<bool> {
+        let Connection { session, socket, .. } = &*self.connections.at(slot)?;
+        let unconfirmed = || self.world.unconfirmed(socket);
+        if !session.as_ref().is_some_and(|session| session.doubts_delivery(unconfirmed)) {
+            return Some(false);
+        }
+        (self.world.peer_end(socket) == PeerEnd::Whole).then_some(true)
+    }
+
+    /// Ends a connection on purpose, after the replies to its requests that are under way.
+    fn part(&mut self, slot: u32) {
+        let Some(connection) = self.connections.at(slot) else { return };
+        match connection.session.as_ref().filter(|_| connection.is_served()).map(|it| it.part()) {
+            None => self.turn_away(slot, DRAINING),
+            Some(true) => {
+                self.watch(slot, Watch::Refusal, LINGER_NS);
+                self.forget_waits(slot);
+            }
+            Some(false) => {}
+        }
+    }
+
+    /// Returns true if the way to a connection's client ends, and not the client.
+    fn is_cut_off(&mut self, slot: u32) -> bool {
+        let Some(proxy) = &self.config.reception.proxy else { return false };
+        let peer = self.connections.at(slot).and_then(|it| self.world.peer_address(&it.socket));
+        peer.is_some_and(|peer| proxy.is_cut_off(peer))
     }
 
     /// Ends the service of a connection. The peer gets the reason, if there is one.
@@ -98,10 +138,13 @@ impl<W: World> Shard<W> {
     /// Handles the end of a peer, which sends no more. It still gets replies, but its waiting takes
     /// must not take any messages. Parked requests, and the frames behind them, are served first.
     pub(super) fn end_of_peer(&mut self, slot: u32) {
+        let is_cut_off = self.is_cut_off(slot);
         let Some(connection) = self.connections.at(slot) else { return };
         connection.session.iter().for_each(|session| session.end());
         if connection.holds.has_parked() {
             connection.ends_after_parked = true;
+        } else if is_cut_off && connection.phase == Phase::Ready {
+            self.part(slot);
         } else if connection.session.is_none() && connection.stall.is_none() {
             self.end_service(slot, None);
         } else if connection.is_served() {
@@ -120,19 +163,15 @@ impl<W: World> Shard<W> {
     /// its peer has ended. Otherwise they would take messages.
     pub(super) fn forget_waits(&mut self, slot: u32) {
         let peer = self.connections.peer(slot);
+        // Its consumer has not failed then, and may connect again.
+        let is_spared = self.life >= Life::Stopping || self.is_cut_off(slot);
         let Some(connection) = self.connections.at(slot) else { return };
         (connection.waiting, connection.sleeping) = (0, 0);
         // Unanswered requests on other shards can be puts that wait for room.
         let may_wait_elsewhere =
             std::mem::take(&mut connection.asks_elsewhere) || connection.elsewhere > 0;
         let Performer { stores, now, .. } = &mut self.performer;
-        let is_cut_off = |proxy: &Arc<dyn Proxy>| {
-            self.world.peer_address(&connection.socket).is_some_and(|it| proxy.is_cut_off(it))
-        };
-        // Its consumer has not failed, and may connect again.
-        if self.life >= Life::Stopping
-            || self.config.reception.proxy.as_ref().is_some_and(is_cut_off)
-        {
+        if is_spared {
             // An operation has the subscriptions to the parts of a spread queue.
             let operations = connection.holds.idle().map(|operation| (operation, true));
             for (asker, is_elsewhere) in operations.chain([(peer, may_wait_elsewhere)]) {
@@ -182,16 +221,22 @@ impl<W: World> Shard<W> {
         let Some((slot, connection)) = self.connections.of_peer(timer.peer) else { return };
         let too_slow = |sentence| Some(Rejection::new(Code::TooSlow, sentence));
         match (timer.watch, connection.phase) {
-            (Watch::Greeting, Phase::Greeting) => {
-                // Browsers connect in advance. They replace a connection that was closed, but would
-                // mistake a goodbye frame for the response to their next request.
+            (Watch::Greeting | Watch::Unused(_), Phase::Greeting) => {
+                // Browsers and pools connect in advance. They replace a connection that was closed,
+                // but would mistake a goodbye frame for the response to their next request.
                 let may_speak_http = connection.inbox.is_empty()
                     && self.sessions.has_gateway()
                     && self.config.gateway_ports.has(|| self.world.own_address(&connection.socket));
+                let step_ms = self.config.greeting_ms;
+                let unused_ms = step_ms + if let Watch::Unused(ms) = timer.watch { ms } else { 0 };
+                let is_idle = connection.encryption.as_ref().is_none_or(|it| it.is_idle());
+                if may_speak_http && is_idle && self.sessions.keeps_unused(unused_ms) {
+                    return self.watch(slot, Watch::Unused(unused_ms), step_ms * 1_000_000);
+                }
                 self.end_service(slot, too_slow(NO_GREETING).filter(|_| !may_speak_http));
             }
             (Watch::Greeting, Phase::TurnedAway(why)) => self.end_service(slot, Some(why)),
-            (Watch::Greeting, _) => {}
+            (Watch::Greeting | Watch::Unused(_), _) => {}
             (Watch::Frame(frames), _) => {
                 connection.frame_watched = false;
                 if connection.frames == frames
@@ -251,9 +296,7 @@ impl<W: World> Shard<W> {
         }
         self.stops_by_ns = Some(self.performer.now.ns + OPERATIONS_NS);
         let slots: Vec<u32> = self.connections.slots().collect();
-        for slot in slots {
-            self.turn_away(slot, DRAINING);
-        }
+        slots.into_iter().for_each(|slot| self.part(slot));
         let here = self.config.shard as u8;
         let stores = self.performer.stores.iter();
         let others: Vec<_> = stores.flat_map(|store| store.askers_of_others(here)).collect();
@@ -278,7 +321,19 @@ impl<W: World> Shard<W> {
             && !self.handoffs.has_unsent(u64::MAX)
             && self.log.as_ref().is_none_or(Log::is_quiet)
             && self.proposer.as_ref().is_none_or(|proposer| proposer.is_quiet())
-            && (self.operations.is_empty() || self.stops_by_ns <= Some(self.performer.now.ns))
+            && self.stops_by_ns.is_some_and(|at| !self.is_needed() || at <= self.performer.now.ns)
+    }
+
+    /// Returns true if an operation or a connection of this host may still send requests.
+    fn is_needed(&self) -> bool {
+        let shards = &self.performer.stats[self.handoffs.local()];
+        !self.operations.is_empty() || shards.iter().any(|it| it.connections.get() > 0)
+    }
+
+    /// Returns when a shard that stops has to check again whether it is needed.
+    pub(super) fn next_look_while_stopping(&self) -> Option<u64> {
+        let is_early = || self.stops_by_ns.is_none_or(|at| at > self.now_ns());
+        (self.life == Life::Stopping && is_early()).then(|| self.now_ns() + STOPPING_LOOK_NS)
     }
 }
 

@@ -78,7 +78,7 @@ impl<W: World> Shard<W> {
             self.listeners.retry_at(),
             self.log.as_ref().and_then(Log::next_deadline),
             self.loader.as_ref().and_then(|loader| loader.next_deadline()),
-            self.stops_by_ns.filter(|at| !self.operations.is_empty() && *at > self.now_ns()),
+            self.next_look_while_stopping(),
         ];
         deadlines.into_iter().flatten().min()
     }

@@ -133,6 +133,7 @@ impl<W: World> Shard<W> {
     fn note_forgotten(&mut self, peer: u64, requests: u32) {
         let Some((slot, connection)) = self.connections.of_peer(peer) else { return };
         connection.elsewhere -= requests;
+        connection.session.iter().for_each(|session| session.call());
         let waits = connection.is_behind();
         self.list_for_sending(slot);
         if waits {

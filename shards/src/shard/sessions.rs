@@ -45,7 +45,7 @@ impl<S> Connection<S> {
         let first = [(); 4].map(|()| bytes.next().copied());
         let [Some(a), Some(b), Some(c), Some(d)] = first else { return };
         let first = [a, b, c, d];
-        if self.address.is_none() && sessions.gate().needs_addresses() {
+        if self.address.is_none() && (is_text(first) || sessions.gate().needs_addresses()) {
             let client = config.reception.client(world.peer_address(&self.socket));
             self.address = client.map(|address| address.ip());
         }
@@ -88,10 +88,16 @@ impl<S> Connection<S> {
         sessions: &Sessions,
         config: &ShardConfig,
     ) -> Visitor {
-        let proxy = config.reception.proxy.as_ref();
-        let unready = proxy.and_then(|proxy| proxy.unready(world.peer_address(&self.socket)?));
-        let names = if sessions.gate().is_open() { Vec::new() } else { self.names() };
-        Visitor { address: self.address, names, is_encrypted: self.encryption.is_some(), unready }
+        let tunnel = config.reception.proxy.as_ref();
+        let tunnel = tunnel.and_then(|proxy| Some((proxy, world.peer_address(&self.socket)?)));
+        Visitor {
+            address: self.address,
+            names: if sessions.gate().is_open() { Vec::new() } else { self.names() },
+            is_encrypted: self.encryption.is_some(),
+            unready: tunnel.and_then(|(proxy, peer)| proxy.unready(peer)),
+            is_remote: tunnel.is_some_and(|(proxy, peer)| proxy.is_remote(peer)),
+            is_proxy: self.address.is_some_and(|address| sessions.is_proxy(address)),
+        }
     }
 }
 
@@ -115,7 +121,7 @@ impl<W: World> Shard<W> {
         let (now, is_draining) = (self.performer.now, self.life > Life::Serving);
         let time_ns = self.sessions.begin_turn(now, is_draining, self.performer.shed >= Shed::Puts);
         self.sessions.limit_unfinished(self.unfinished_bytes_max());
-        self.sessions.note_disk(self.is_disk_full());
+        self.sessions.note_disk(self.is_disk_full(), self.lacks_files());
         self.sessions.note_damages(self.loader.as_ref().map_or(0, |it| it.archive().damages()));
         self.executor.begin_turn(now, time_ns);
         while self.executor.has_work() {
@@ -128,7 +134,7 @@ impl<W: World> Shard<W> {
         }
     }
 
-    /// Replaces the users, and ends the connections of users that are gone.
+    /// Replaces the users, and ends the connections or the takes of users that are gone.
     pub(super) fn replace_users(&mut self, users: Arc<Table>) {
         users.quotas.iter().for_each(|quotas| self.performer.stores.set_quotas(quotas));
         let gate = Rc::clone(&self.performer.gate);
@@ -138,10 +144,9 @@ impl<W: World> Shard<W> {
         let slots: Vec<u32> = self.connections.slots().collect();
         for slot in slots {
             let Some(connection) = self.connections.at(slot) else { continue };
-            let of_session = connection.session.as_ref().map(|session| session.users());
-            let mut users =
-                of_session.unwrap_or_else(|| vec![connection.identity.user]).into_iter();
-            if let Some(why) = users.find_map(|user| gate.farewell(&before, user)) {
+            if let Some(session) = &connection.session {
+                session.dismiss(|user| gate.farewell(&before, user));
+            } else if let Some(why) = gate.farewell(&before, connection.identity.user) {
                 self.turn_away(slot, why);
             }
         }
@@ -178,19 +183,36 @@ impl<W: World> Shard<W> {
         let asked =
             if keeps_memory { Frames::default() } else { std::mem::take(&mut requests.asked) };
         let released = std::mem::take(&mut requests.released);
+        connection.owed += std::mem::take(&mut requests.unowed);
         drop(requests);
         connection.owed -= released;
         if session.wants_progress() {
             session.tell_unconfirmed(self.world.unconfirmed(&connection.socket));
         }
-        if !asked.is_empty() {
+        let has_asked = !asked.is_empty();
+        if has_asked {
             self.serve_asked(slot, asked);
         }
         if self.connections.at(slot).is_some_and(|connection| connection.is_behind()) {
             self.serve_kept(slot);
         }
         self.pass_replies(slot);
+        self.continue_parting(slot, has_asked);
         self.continue_after_session(slot);
+    }
+
+    /// Ends the waits of a session that is parting. Its other requests get their replies, since
+    /// their clients could not know whether they were carried out.
+    fn continue_parting(&mut self, slot: u32, has_asked: bool) {
+        let Some(connection) = self.connections.at(slot) else { return };
+        if !connection.session.as_ref().is_some_and(|session| session.is_parting()) {
+            return;
+        }
+        if has_asked && connection.waiting + connection.elsewhere > 0 {
+            self.forget_waits(slot);
+        }
+        let quiet = self.connections.at(slot).filter(|connection| connection.is_quiet());
+        quiet.iter().flat_map(|it| &it.session).for_each(|session| session.refuse_dropped());
     }
 
     /// Dispatches frames of a session as if the connection had received them.
@@ -217,6 +239,7 @@ impl<W: World> Shard<W> {
         while let Some(connection) = self.connections.at(slot) {
             let Some(outgoing) = connection.release(committed) else { break };
             let timed = connection.take_timed(&outgoing);
+            connection.audit(&self.performer.gate, &outgoing);
             if let Some(session) = &connection.session {
                 connection.owed += session.reply(&outgoing);
             }

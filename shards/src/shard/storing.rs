@@ -23,6 +23,10 @@ const FULL: Rejection = Rejection::new(
     Code::ResourceExhausted,
     "the disk of the server is full: takes and acknowledgements are served, puts when it has room",
 );
+const LOST: Rejection = Rejection::new(
+    Code::ResourceExhausted,
+    "files of the server's data directory were deleted, so a restart would lose puts: see its log",
+);
 const BEHIND: Rejection =
     Rejection::new(Code::Overloaded, "the disk of the server is slower than the puts");
 
@@ -68,8 +72,11 @@ impl<W: World> Shard<W> {
     pub(super) fn commit(&mut self) {
         if let Some(proposer) = &mut self.proposer {
             proposer.propose(self.config.shard, &mut self.performer.stores, || self.world.now_ns());
-            self.performer.not_stored = refusal(proposer.is_full(), proposer.is_behind());
-            if let Some(archive) = self.loader.as_ref().map(|loader| loader.archive()) {
+            let archive = self.loader.as_ref().map(|loader| loader.archive());
+            let lacks_files = archive.is_some_and(|it| it.lacks_files());
+            self.performer.not_stored =
+                refusal(proposer.is_full(), lacks_files, proposer.is_behind());
+            if let Some(archive) = archive {
                 // If only other hosts are full, their room is not known.
                 let is_known = archive.is_full() || !proposer.is_full();
                 let [copies, answers] = archive.moved_bytes_max();
@@ -89,15 +96,20 @@ impl<W: World> Shard<W> {
             log.hurry();
         }
         log.advance(world, performer.now.ns);
-        performer.not_stored = refusal(log.is_full(), log.is_behind());
+        performer.not_stored = refusal(log.is_full(), log.archive().lacks_files(), log.is_behind());
         let room = log.archive().moved_bytes_max().map(|it| it.saturating_sub(log.waiting_bytes()));
         performer.stores.journal().set_room(room);
     }
 
     /// Returns true if the disk has no room for puts; in a cluster, the disks of a majority.
     pub(super) fn is_disk_full(&self) -> bool {
-        self.log.as_ref().is_some_and(Log::is_full)
-            || self.proposer.as_ref().is_some_and(|proposer| proposer.is_full())
+        let is_full = self.log.as_ref().is_some_and(Log::is_full)
+            || self.proposer.as_ref().is_some_and(|proposer| proposer.is_full());
+        is_full && !self.lacks_files()
+    }
+
+    pub(super) fn lacks_files(&self) -> bool {
+        self.loader.as_ref().is_some_and(|loader| loader.archive().lacks_files())
     }
 
     /// Returns true if the shard has to stop, because another host of the cluster will lead.
@@ -108,8 +120,8 @@ impl<W: World> Shard<W> {
 }
 
 /// Returns why no further messages can be stored.
-fn refusal(is_full: bool, is_behind: bool) -> Option<Rejection> {
-    is_full.then_some(FULL).or(is_behind.then_some(BEHIND))
+fn refusal(is_full: bool, lacks_files: bool, is_behind: bool) -> Option<Rejection> {
+    is_full.then_some(if lacks_files { LOST } else { FULL }).or(is_behind.then_some(BEHIND))
 }
 
 /// Restores the queues of a shard from the data directory, or from the leader of a cluster.

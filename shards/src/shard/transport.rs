@@ -147,7 +147,9 @@ impl<W: World> Shard<W> {
         let committed = self.performer.stores.journal().committed();
         let mut timed = None;
         let written = match &connection.session {
-            None => connection.release_timed(committed, &mut timed),
+            None => connection
+                .release_timed(committed, &mut timed)
+                .inspect(|replies| connection.audit(&self.performer.gate, replies)),
             Some(session) => {
                 // Wake the session if it waits for replies whose changes are committed now.
                 if connection.held.front().is_some_and(|(position, _)| *position <= committed) {

@@ -7,6 +7,7 @@
 
 mod growth;
 mod mending;
+mod presence;
 mod redundancy;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +21,7 @@ use ringway_protocol::{BlobId, Rejection};
 
 use self::growth::Growth;
 pub use self::mending::DamagedBlock;
+pub(super) use self::presence::Presence;
 use super::StorageError;
 use super::abstracts::Abstracts;
 use super::checkpoint::{Checkpoint, offset_in};
@@ -101,6 +103,7 @@ pub struct Archive {
     /// Whether they have exceeded it since the last freeze. No further ones are made then.
     skips_abstracts: AtomicBool,
     is_full: AtomicBool,
+    lacks_files: AtomicBool,
     /// Whether a checkpoint is being written with the room of the reserve. The lock is held while
     /// the reserve changes, so that no thread changes it after it has become the checkpoint.
     lends_reserve: Mutex<bool>,
@@ -175,6 +178,7 @@ impl Archive {
             abstract_bytes_max: AtomicUsize::new(ABSTRACT_BYTES_MAX),
             skips_abstracts: AtomicBool::new(false),
             is_full: AtomicBool::new(false),
+            lacks_files: AtomicBool::new(false),
             may_free: AtomicBool::new(false),
             gain_bytes: AtomicU64::new(0),
             sparse_bytes: AtomicU64::new(u64::MAX),
@@ -235,10 +239,11 @@ impl Archive {
         if is_damage && self.has_copies() && unmended.len() < REPORTED_MAX {
             unmended.insert(place.clone());
         }
-        if reported.len() < REPORTED_MAX && reported.insert(place) {
+        let is_new = reported.len() < REPORTED_MAX && reported.insert(place);
+        if is_new {
             log::error!("{error}");
         }
-        self.damages.fetch_add(is_damage.into(), Relaxed);
+        self.damages.fetch_add((is_damage || is_new && error.is_missing()).into(), Relaxed);
     }
 
     /// Returns true if damaged payloads were found.
@@ -489,6 +494,12 @@ impl Archive {
     #[inline]
     pub fn is_full(&self) -> bool {
         self.is_full.load(Relaxed)
+    }
+
+    /// Returns true if files that a start needs were deleted. Puts are refused as on a full disk.
+    #[inline]
+    pub fn lacks_files(&self) -> bool {
+        self.lacks_files.load(Relaxed)
     }
 
     /// Limits the bytes of the directory if its file system is memory, such as tmpfs.

@@ -62,6 +62,11 @@ impl StorageError {
         matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
     }
 
+    /// Returns true if the file or its directory does not exist.
+    pub fn is_missing(&self) -> bool {
+        matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
+    }
+
     /// Ends the process if the disk has failed, as a failed write to a log does. A file system can
     /// become read-only after such a failure.
     pub fn end_if_disk_failed(&self) {

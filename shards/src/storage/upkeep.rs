@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::archive::Archive;
+use super::archive::{Archive, Presence};
 use super::blocks::read_directly;
 use crate::limits::{
     CHECKPOINT_RATE_BYTES, IDLE_CHECKPOINT_MS, LOG_BYTES_PER_CHECKPOINT_BYTE,
@@ -37,16 +37,19 @@ pub struct Upkeep {
     /// verified there.
     verifies_at: u64,
     verified: (usize, Option<(Key, u64)>),
+    presence: Presence,
 }
 
 impl Upkeep {
     /// Begins the work for an archive.
     pub fn new(archive: Arc<Archive>) -> Self {
-        Self { archive, steps: 0, freed_at: 0, verifies_at: 1, verified: (0, None) }
+        let presence = Presence::default();
+        Self { archive, steps: 0, freed_at: 0, verifies_at: 1, verified: (0, None), presence }
     }
 
     /// Does the work of one [`STEP`].
     pub fn step(&mut self) {
+        self.presence.step(&self.archive);
         self.archive.update_manifest();
         self.sweep();
         self.steps += 1;

@@ -10,9 +10,10 @@ use ringway_jobs::operations::Operation;
 use ringway_protocol::name::REPORTS;
 use ringway_protocol::{Code, Frame, Kind, Permission, QueueId, Rejection};
 
+use super::failures::Failures;
 use super::replies::folder_of;
 use super::{Audit, Event, Happened, Seat, Table, TokenHash, hash, is_same};
-use crate::limits::{WRONG_TOKENS_ADDRESSES_MAX, WRONG_TOKENS_MAX};
+use crate::limits::LONG_TOKEN_BYTES;
 use crate::origin::UserId;
 
 const WRONG: Rejection = Rejection::new(Code::Unauthorized, "the token is missing or wrong");
@@ -25,7 +26,7 @@ const TOO_MANY_WRONG: Rejection = Rejection::new(
 const REVOKED: Rejection =
     Rejection::new(Code::Unauthorized, "the user was removed or has expired");
 /// Clients connect again after this code.
-const CHANGED: Rejection =
+pub(crate) const CHANGED: Rejection =
     Rejection::new(Code::Draining, "the user has another token or other permissions now");
 
 const NO_PERMISSION: Rejection =
@@ -42,7 +43,6 @@ const NOT_CHANGE_CLUSTER: Rejection = Rejection::new(
 );
 const NOT_OPERATE: Rejection =
     Rejection::new(Code::Forbidden, "the user lacks the permission 'operate'");
-const MINUTE_NS: u64 = 60_000_000_000;
 /// Names that a shard remembers; beyond that it begins anew.
 const NAMES_MAX: usize = 16_384;
 
@@ -134,21 +134,17 @@ impl Gate {
         if self.is_open() {
             return Ok((UserId::CLIENT, None));
         }
-        let (address, now_ns) = (shown.address, self.now_ns.get());
-        let found = if self.failures.borrow_mut().is_blocked(address, now_ns) {
-            Err(TOO_MANY_WRONG)
-        } else {
-            self.identify(shown)
-        };
-        let user = found.as_ref().map_or(UserId::UNKNOWN, |user| *user);
-        let seated = found.and_then(|user| match self.table.borrow().get(user) {
-            Some(account) => Ok((user, Some(account.seat()?))),
-            None => Ok((user, None)),
-        });
+        let found = self.identify(shown);
+        let user = found.unwrap_or(UserId::UNKNOWN);
+        let seated = found.and_then(|user| Ok((user, self.seat(user)?)));
         let refusal = seated.as_ref().err().copied();
-        let what = refusal.map_or(Happened::Login, Happened::LoginRefused);
-        self.record(what, user, address, String::new());
+        self.record(refusal.map_or(Happened::Login, Happened::LoginRefused), user, shown.address);
         seated
+    }
+
+    /// Counts a connection for a user, unless it has as many as it may have.
+    pub(crate) fn seat(&self, user: UserId) -> Result<Option<Seat>, Rejection> {
+        self.table.borrow().get(user).map(|account| account.seat()).transpose()
     }
 
     fn identify(&self, shown: Credentials<'_>) -> Result<UserId, Rejection> {
@@ -158,14 +154,15 @@ impl Gate {
             let user = names.find_map(|name| table.with_certificate(name));
             return user.ok_or(if shown.names.is_empty() { WRONG } else { NO_USER });
         }
-        let token = hash(shown.token);
-        if self.token.is_some_and(|known| is_same(&known, &token)) {
-            return Ok(UserId::CLIENT);
+        let (token, is_long) = (hash(shown.token), shown.token.len() >= LONG_TOKEN_BYTES);
+        let is_all = self.token.is_some_and(|known| is_same(&known, &token));
+        let found = if is_all { Some(UserId::CLIENT) } else { table.with_token(&token) };
+        let Some(address) = shown.address else { return found.ok_or(WRONG) };
+        let (mut failures, now_ns) = (self.failures.borrow_mut(), self.now_ns.get());
+        if failures.is_blocked((address, is_long), now_ns) {
+            return found.filter(|_| is_long).ok_or(TOO_MANY_WRONG);
         }
-        table.with_token(&token).ok_or_else(|| {
-            self.failures.borrow_mut().note(shown.address, token, self.now_ns.get());
-            WRONG
-        })
+        found.ok_or(WRONG).inspect_err(|_| failures.note((address, is_long), token, now_ns))
     }
 
     /// Replaces the users. Returns the earlier ones.
@@ -289,35 +286,6 @@ impl Gate {
         account.certain(self.advances.borrow().get(number).copied().unwrap_or_default())
     }
 
-    /// Tells the audit log about a request.
-    pub fn record_request(
-        &self,
-        asker: (UserId, Option<IpAddr>),
-        (kind, is_audited): (Kind, bool),
-        queue: &str,
-        refusal: Option<Rejection>,
-    ) {
-        self.record_as(
-            asker,
-            (kind, is_audited.then_some(Happened::Request(kind))),
-            queue,
-            refusal,
-        );
-    }
-
-    /// Like [`Gate::record_request`], with the event for a request that is allowed.
-    pub(crate) fn record_as(
-        &self,
-        (user, address): (UserId, Option<IpAddr>),
-        (kind, audited): (Kind, Option<Happened>),
-        queue: &str,
-        refusal: Option<Rejection>,
-    ) {
-        if let Some(what) = refusal.map(|why| Happened::Refused(kind, why)).or(audited) {
-            self.record(what, user, address, queue.to_owned());
-        }
-    }
-
     /// Refuses to show the cluster to a user without the permission `operate`. A change, which has
     /// a name for the audit log, also needs the permission to administer all queues.
     pub fn check_cluster(
@@ -329,17 +297,26 @@ impl Gate {
         let Some(change) = change else { return may_see };
         let is_allowed = may_see.is_ok() && self.may(user, Permission::Administer, "");
         let refusal = (!is_allowed).then_some(NOT_CHANGE_CLUSTER);
-        self.record(Happened::Cluster(change, refusal), user, address, String::new());
+        self.record(Happened::Cluster(change, refusal), user, address);
         refusal.map_or(Ok(()), Err)
     }
 
-    fn record(&self, what: Happened, user: UserId, address: Option<IpAddr>, queue: String) {
-        let Some(audit) = &self.audit else { return };
-        let user = match self.table.borrow().get(user) {
-            Some(account) => Arc::clone(&account.name),
-            None => "".into(),
-        };
-        audit.send(Event { what, user, address, queue });
+    fn record(&self, what: Happened, user: UserId, address: Option<IpAddr>) {
+        if self.has_log() {
+            self.send(self.event(what, user, address));
+        }
+    }
+
+    /// Returns an event without a queue.
+    pub(crate) fn event(&self, what: Happened, user: UserId, address: Option<IpAddr>) -> Event {
+        let user = self.table.borrow().get(user).map_or_else(|| "".into(), |it| it.name.clone());
+        Event { what, user, address, queue: String::new() }
+    }
+
+    pub(super) fn send(&self, event: Event) {
+        if let Some(audit) = &self.audit {
+            audit.send(event);
+        }
     }
 
     /// Looks up the name of another shard's queue in this shard's cache.
@@ -365,7 +342,7 @@ impl Gate {
 
 /// Returns true if requests of this kind can appear in the audit log although they are allowed.
 #[inline]
-fn may_be_audited(kind: u8) -> bool {
+pub(crate) fn may_be_audited(kind: u8) -> bool {
     Kind::from_number(kind).is_some_and(|kind| {
         matches!(kind, Kind::Browse | Kind::Workflow | Kind::Control)
             || kind.permissions().contains(&Permission::Administer)
@@ -384,51 +361,11 @@ pub(crate) fn audited(kind: Kind, frame: Frame<'_>) -> Option<Happened> {
     }
 }
 
-/// The wrong tokens of each address in the current minute.
-///
-/// A repeated token counts once: a program with an old token tries it again and again, and must not
-/// lock out the other programs on its host. An attacker who guesses tries a new one each time.
-///
-/// Limits how many tokens an address may try.
-#[derive(Debug, Default)]
-pub(super) struct Failures {
-    since_ns: u64,
-    addresses: HashMap<IpAddr, Tried>,
-}
-
-#[derive(Debug, Default)]
-struct Tried {
-    count: u32,
-    last: TokenHash,
-}
-
-impl Failures {
-    /// Returns true if this address has tried too many tokens.
-    #[inline]
-    pub fn is_blocked(&mut self, address: Option<IpAddr>, now_ns: u64) -> bool {
-        if self.addresses.is_empty() {
-            return false;
-        }
-        if now_ns.saturating_sub(self.since_ns) >= MINUTE_NS {
-            self.addresses.clear();
-        }
-        let tried = address.and_then(|address| self.addresses.get(&address));
-        tried.is_some_and(|tried| tried.count >= WRONG_TOKENS_MAX)
-    }
-
-    /// Counts a wrong token.
-    pub fn note(&mut self, address: Option<IpAddr>, token: TokenHash, now_ns: u64) {
-        let Some(address) = address else { return };
-        if self.addresses.is_empty() || self.addresses.len() >= WRONG_TOKENS_ADDRESSES_MAX {
-            self.addresses.clear();
-            self.since_ns = now_ns;
-        }
-        let tried = self.addresses.entry(address).or_default();
-        if tried.count == 0 || tried.last != token {
-            tried.count = tried.count.saturating_add(1);
-            tried.last = token;
-        }
-    }
+/// Returns the refusal of a reply. Events have fixed sentences, so others become the code's remedy.
+pub(super) fn refusal_with(code: Code, sentence: &[u8]) -> Rejection {
+    let known = [NO_PERMISSION, NOT_PUT, NOT_TAKE, NOT_ADMINISTER, NOT_OPERATE];
+    let found = known.into_iter().find(|why| sentence.ends_with(why.sentence.as_bytes()));
+    found.unwrap_or(Rejection::new(code, code.remedy()))
 }
 
 /// The result of looking up the name of a queue.
@@ -491,38 +428,7 @@ impl Names {
 
 #[cfg(test)]
 mod tests {
-    use std::net::Ipv4Addr;
-
     use super::*;
-
-    fn host(number: u32) -> Option<IpAddr> {
-        Some(Ipv4Addr::from_bits(number).into())
-    }
-
-    #[test]
-    fn who_guesses_is_blocked_for_the_rest_of_the_minute() {
-        let mut failures = Failures::default();
-        for guess in 0..WRONG_TOKENS_MAX {
-            assert!(!failures.is_blocked(host(1), 5), "after {guess}");
-            failures.note(host(1), [guess as u8 + 1; 32], 5);
-        }
-        assert!(failures.is_blocked(host(1), 6) && !failures.is_blocked(host(2), 6));
-        assert!(!failures.is_blocked(host(1), 5 + MINUTE_NS));
-    }
-
-    #[test]
-    fn an_old_token_blocks_nobody_else_of_its_host() {
-        let mut failures = Failures::default();
-        (0..1000).for_each(|_| failures.note(host(1), [7; 32], 5));
-        assert!(!failures.is_blocked(host(1), 5));
-    }
-
-    #[test]
-    fn addresses_do_not_gather_for_ever() {
-        let mut failures = Failures::default();
-        (0..100_000).for_each(|number| failures.note(host(number), [7; 32], 5));
-        assert!(failures.addresses.len() <= WRONG_TOKENS_ADDRESSES_MAX);
-    }
 
     #[test]
     fn a_name_is_believed_until_a_queue_is_renamed() {

@@ -3,9 +3,11 @@
 //! A program gives the plane its users, and can replace them while it serves. All shards have the
 //! same [`Table`], and each of them its own [`Gate`], which looks users up without a lock.
 
+mod failures;
 mod gate;
 mod replies;
 mod table;
+mod trail;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -15,9 +17,10 @@ use ringway_protocol::{Kind, Permission, Rejection};
 
 use crate::reports::Reports;
 
-pub(crate) use self::gate::audited;
+pub(crate) use self::gate::{CHANGED, audited, may_be_audited};
 pub use self::gate::{Credentials, Gate, Grant, Name};
 pub use self::table::{Registry, Seat, Table};
+pub(crate) use self::trail::{Pending, Trail, Visit};
 pub use crate::queue::Scope;
 
 /// The SHA-256 hash of a token. A token is long and random, so nothing slower is necessary.
@@ -110,13 +113,13 @@ pub enum Happened {
     Login,
     /// A client has shown no valid token or certificate, or the user has too many connections.
     LoginRefused(Rejection),
-    /// A request to change or look into queues was allowed. It may still fail.
+    /// A request to change or look into queues was carried out, or its connection has ended first.
     Request(Kind),
-    /// A request was refused.
+    /// A request lacked a permission, or one that the log shows has failed for another reason.
     Refused(Kind, Rejection),
     /// A change of the cluster, which has this name, was allowed or refused.
     Cluster(&'static str, Option<Rejection>),
-    /// A change of job control, which has this name, was allowed.
+    /// A change of job control, which has this name, was carried out.
     Control(&'static str),
 }
 
@@ -129,7 +132,8 @@ pub struct Event {
     pub user: Arc<str>,
     /// The address of the client.
     pub address: Option<IpAddr>,
-    /// The queue, pattern or published name that the request is about; empty for none.
+    /// The queue, pattern or published name that the request is about; empty for none. A
+    /// second one, such as the target of a move, follows after a space.
     pub queue: String,
 }
 
@@ -156,6 +160,9 @@ mod tests {
             assert_eq!(scope.includes(name), is_included, "{name}");
         }
         assert!(Scope::new("*").expect("every queue").includes("orders"));
+        let has = |scope, name| Scope::new(scope).expect("a prefix").includes(name);
+        assert!(has("shop-*", "shop-mail.dead") && has("shop*", "shop") && !has("shop-*", "shop"));
+        assert!(!has("ring*", "ringway-replies/a") && has("*", "ringway-replies/a"));
         for wrong in ["", "orders.", "orders/", "orders.*", "orders.>", "**", "a b"] {
             assert!(Scope::new(wrong).is_err(), "{wrong}");
         }

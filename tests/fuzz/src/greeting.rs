@@ -8,15 +8,15 @@ pub fn check(input: &[u8]) {
     let mut written = Vec::new();
     if let Ok(greet) = bounded(0, || Greet::decode(input)) {
         assert!(greet.token.len() <= 1024);
-        assert!(greet.agree().is_ok_and(|version| (1..=4).contains(&version)));
+        assert!(greet.agree().is_ok_and(|version| (1..=5).contains(&version)));
         greet.encode(&mut written);
         assert_eq!(written, input, "{greet:?}");
     }
     written.clear();
-    let decoded = bounded(reply_bytes_max(input), || Welcome::decode_with_cluster(input));
-    if let Ok((welcome, cluster)) = decoded {
+    let decoded = bounded(reply_bytes_max(input), || Welcome::decode_with_membership(input));
+    if let Ok((welcome, membership)) = decoded {
         assert!(usize::from(welcome.shard) < welcome.shards.len());
-        welcome.encode_with_cluster(cluster.unwrap_or_default(), &mut written);
+        welcome.encode_with_membership(&membership, &mut written);
         assert_eq!(written, input, "{welcome:?}");
     }
 }

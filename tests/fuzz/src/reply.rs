@@ -27,9 +27,9 @@ pub fn check(input: &[u8]) {
     reply.encode(kind, (frame.header.stream, frame.header.request), &mut written);
     // A `Reply` does not have the cluster that ends a welcome.
     if let Reply::Welcome(welcome) = &reply {
-        let (_, cluster) = Welcome::decode_with_cluster(frame.body).expect("it was accepted");
+        let (_, end) = Welcome::decode_with_membership(frame.body).expect("it was accepted");
         written.truncate(written.len() - frame.body.len());
-        welcome.encode_with_cluster(cluster.unwrap_or_default(), &mut written);
+        welcome.encode_with_membership(&end, &mut written);
     }
     assert_eq!(written, bytes_of(frame), "{reply:?}");
     match reply {

@@ -99,6 +99,47 @@ fn a_leader_that_was_stopped_delivers_nothing() {
     assert!(late.join().expect("it ends").expect("it is repeated").is_empty());
 }
 
+#[test]
+fn one_address_is_enough_to_leave_a_frozen_host() {
+    let cluster = Cluster::of(3, &[]);
+    let runtime = tokio::runtime::Runtime::new().expect("built");
+    // No heartbeat ends a connection within this test.
+    let options = Options { heartbeat: Duration::from_secs(3_600), ..Options::default() };
+    let with_ids = QueueOptions { dedup_ms: 600_000, ..QueueOptions::default() };
+    // The hosts that the clients know and that freeze, counted from the leader.
+    for (round, (given, frozen)) in (1..).zip([(0, 0), (1, 0), (1, 1)]) {
+        let leader = cluster.leader();
+        let [given, frozen] = [given, frozen].map(|it| cluster.server((leader + it) % 3));
+        let blocking = given.client_with(&options);
+        let of_tokio = runtime.block_on(async {
+            ringway_client::tokio::Client::connect(&given.address, &options).await.expect("up")
+        });
+        let queue = blocking.declare("jobs", Some(with_ids)).expect("declared");
+        runtime.block_on(of_tokio.declare("jobs", Some(with_ids))).expect("declared");
+        let put_both = || {
+            blocking.put(queue, &["job"]).expect("it continues");
+            runtime.block_on(of_tokio.put(queue, &["job"])).expect("it continues");
+        };
+        put_both();
+        frozen.suspend();
+        put_both();
+        frozen.signal("CONT");
+        let listed = format!("jobs\t{}\t0\n", 4 * round);
+        until("each put is stored once", || frozen.queue(&["ls"]).stdout == listed);
+    }
+}
+
+#[test]
+fn a_leader_whose_files_are_deleted_says_so_and_hands_over() {
+    Cluster::of(3, &[]).under_load(|cluster, more| {
+        let leader = cluster.leader();
+        std::fs::remove_file(format!("{}/settings", cluster.data(leader))).expect("it is there");
+        until("another host leads", || cluster.leader() != leader);
+        until("it is shown", || cluster.ask(leader, "ls").stdout.contains("damaged"));
+        more();
+    });
+}
+
 #[ignore = "needs curl"]
 #[test]
 fn followers_serve_all_protocols_and_a_minority_says_why_not() {

@@ -74,3 +74,28 @@ fn the_queues_of_one_single_host_are_kept_and_those_of_two_are_not_touched() {
     until("they serve", || (0..3).all(|host| cluster.ask(host, "ls").code == Some(0)));
     assert_eq!(cluster.server(0).queue(&["take", "jobs", "--ack"]).well(), "of 2\n");
 }
+
+#[test]
+fn a_host_with_another_secret_says_so() {
+    let mut cluster = Cluster::new(&[]);
+    let list = [0, 1, 2].map(|host| cluster.ip(host)).join(",");
+    let start = |cluster: &mut Cluster, host, secret: &str| {
+        let file = format!("{}.secret", cluster.data(host));
+        std::fs::write(&file, secret.repeat(8)).expect("the test's own file");
+        cluster.flags =
+            vec![format!("--cluster-hosts={list}"), format!("--cluster-secret-file={file}")];
+        cluster.kill(host);
+        cluster.start(host);
+    };
+    let names_it = |cluster: &Cluster| {
+        until("`ls` names it", || cluster.ask(2, "ls").stderr.contains("different secrets"));
+        let ready = || crate::http::get(&cluster.server(2).address, "/readyz");
+        until("/readyz names it", || ready().contains("different secrets"));
+    };
+    (0..3).for_each(|host| start(&mut cluster, host, if host < 2 { "right" } else { "wrong" }));
+    names_it(&cluster);
+    start(&mut cluster, 2, "right");
+    until("they serve", || (0..3).all(|host| cluster.ask(host, "ls").code == Some(0)));
+    start(&mut cluster, 2, "wrong");
+    names_it(&cluster);
+}

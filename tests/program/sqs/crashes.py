@@ -19,7 +19,11 @@ class State:
         self.sqs.start_message_move_task(
             SourceArn=arn("failed"), DestinationArn=arn("target"), MaxNumberOfMessagesPerSecond=1
         )
+        ordered = self.create("ordered.fifo")
+        self.send(ordered, "once", MessageGroupId="g")
+        [lost] = self.receive(ordered, ReceiveRequestAttemptId="attempt")
         self.crash()
+        self.assertEqual(self.receive(ordered, ReceiveRequestAttemptId="attempt"), [lost])
         self.assertEqual(self.attributes(queue), before)
         until(lambda: self.task("failed")["Status"] == "COMPLETED")
         self.assertEqual(set(bodies(self.receive(target))), set("123"))

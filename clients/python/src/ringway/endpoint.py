@@ -11,10 +11,11 @@ import socket
 from collections.abc import Callable
 from math import inf
 from time import monotonic
+from typing import Any
 
 from ringway.core.clusters import OtherCluster, certain, undisputed
 from ringway.core.link import Abilities, Link
-from ringway.core.replies import Cluster
+from ringway.core.replies import Cluster, Greeting
 from ringway.core.ticket import Ticket
 from ringway.dial import reach, resolve
 from ringway.errors import (
@@ -38,6 +39,14 @@ CLUSTER_HEARTBEAT_SECONDS = 2
 CONTRADICTION_SECONDS = 2
 """How long a host that has greeted waits for silent ones to contradict it: more than an
 election."""
+QUIET_SECONDS = 0.5
+"""The silence after which a connection to a cluster is tested with a ping."""
+LATE_SECONDS = 0.25
+"""How long a ping or a greeting may take before the other hosts of a cluster are asked."""
+GRACE_SECONDS = 0.75
+"""How long the own host has to greet, if another one does so for the same leader."""
+OTHERS_SECONDS = 0.5
+"""How long other hosts may take after the own addresses have failed. They may be out of reach."""
 GOODBYE_SECONDS = 2
 """How long the last replies may take; the server allows itself one second."""
 TIMERS_SECONDS = 0.25
@@ -70,6 +79,7 @@ class Endpoint:
         self._will_set_timers = False
         self._loan: Loan | None = None
         self._lone_puts = 0
+        self._peer = ""
 
     def submit(self, ticket: Ticket) -> None:
         """Sends a request together with others of this iteration of the loop. Connects if
@@ -219,12 +229,76 @@ class Endpoint:
                 await asyncio.sleep(self.link.pause())
         self._task = None
 
-    async def _connect(self, may_choose: bool = True) -> RingwayError | None:
-        """Tries the addresses in turn. Returns the reason of a server, or else the last error."""
+    async def _connect(self) -> RingwayError | None:
+        """Connects to the own addresses, or to another host of the cluster if that greets first."""
+        if not (others := self._others(self.addresses[0])):
+            return await self._try(list(self.addresses))
+        own = asyncio.ensure_future(self._try(list(self.addresses)))
+        other = asyncio.ensure_future(self._first_to_greet(others, own))
+        try:
+            await asyncio.wait([own, other], return_when=asyncio.FIRST_COMPLETED)
+            if own.done() and not isinstance(own.result(), Unauthorized | None):
+                await asyncio.wait([other], timeout=OTHERS_SECONDS)
+            if self.link.greeting or not (other.done() and (found := other.result())):
+                other.cancel()
+                return await own
+            own.cancel()
+            await asyncio.wait([own])
+        finally:
+            own.cancel()
+            other.cancel()
+        if self.link.greeting:
+            return None
+        self._hang_up()
+        return await self._try([found[0]])
+
+    def _others(self, own: str) -> list[str]:
+        """The further hosts of the cluster: those that the program gave, and that it has named."""
+        hosts = dict.fromkeys((*self._hosts, *self._abilities.hosts))
+        is_cluster = len(self._hosts) > 1 or len(self._abilities.hosts) > 1
+        return [host for host in hosts if is_cluster and host != own]
+
+    async def _first_to_greet(
+        self, hosts: list[str], after: asyncio.Future[RingwayError | None] | None = None
+    ) -> tuple[str, Greeting] | None:
+        """Greets hosts of the known cluster, as soon as the attempt ``after`` has failed or is
+        late."""
+        if after:
+            await asyncio.wait([after], timeout=LATE_SECONDS)
+            if self.link.greeting:
+                return None
+        asked = {asyncio.ensure_future(self._greeting_of(host)): host for host in hosts}
+        try:
+            while asked:
+                done, _ = await asyncio.wait(asked, return_when=asyncio.FIRST_COMPLETED)
+                for task in done:
+                    host, greeting = asked.pop(task), task.result()
+                    known = self._abilities.cluster
+                    if isinstance(greeting, Greeting) and known in (None, greeting.cluster):
+                        return host, greeting
+            return None
+        finally:
+            for task in asked:
+                task.cancel()
+
+    async def _is_replaced(self) -> bool:
+        """Whether the cluster continues without the silent peer."""
+        own, began = asyncio.ensure_future(self._greeting_of(self._peer)), self._loop.time()
+        try:
+            if not (found := await self._first_to_greet(self._others(self._peer))):
+                return False
+            if self.link.greeting and self.link.greeting.shards == found[1].shards:
+                await asyncio.wait([own], timeout=began + GRACE_SECONDS - self._loop.time())
+            return not (own.done() and isinstance(own.result(), Greeting | TurnedAway))
+        finally:
+            own.cancel()
+
+    async def _try(self, addresses: list[str], may_choose: bool = True) -> RingwayError | None:
+        """Tries addresses in turn. Returns the reason of a server, or else the last error."""
         error: RingwayError | None = None
         reason: RingwayError | None = None
-        for address in list(self.addresses):
-            limit = self._settings.connect_timeout / len(self.addresses)
+        for address in addresses:
+            limit = self._settings.connect_timeout / len(addresses)
             self.link.adopts = self._hosts == [address]
             try:
                 await asyncio.wait_for(self._reach(address), limit)
@@ -234,7 +308,8 @@ class Endpoint:
                 error = reason = ConnectFailed(f"{address}: {other}")
                 if may_choose:
                     self._hang_up()
-                    return await self._choose_cluster() or await self._connect(may_choose=False)
+                    failure = await self._choose_cluster()
+                    return failure or await self._try(list(self.addresses), may_choose=False)
             except RingwayError as refused:
                 error = type(refused)(f"{address}: {refused}")
             except (OSError, ValueError) as refused:
@@ -242,6 +317,7 @@ class Endpoint:
             else:
                 # The next attempt starts with the address that has worked.
                 self.addresses.sort(key=lambda other: other != address)
+                self._peer = address
                 return None
             if isinstance(error, Unauthorized | TurnedAway):
                 reason = error
@@ -276,14 +352,19 @@ class Endpoint:
         return None
 
     async def _ask_for_cluster(self, host: str, answers: dict[str, Cluster | None]) -> None:
+        if isinstance(greeting := await self._greeting_of(host), Greeting):
+            answers[host] = greeting.cluster
+
+    async def _greeting_of(self, host: str) -> Greeting | Exception | None:
+        """Greets a host on a connection of its own."""
         probe = Endpoint(self._settings, [host], lambda: None, Abilities())
         try:
-            with contextlib.suppress(RingwayError, OSError, ValueError, asyncio.TimeoutError):
-                await probe._reach(host)
+            await asyncio.wait_for(probe._reach(host), self._settings.connect_timeout)
+        except (RingwayError, OSError, ValueError, asyncio.TimeoutError) as error:
+            return error
         finally:
             probe._hang_up()
-        if probe.link.greeting:
-            answers[host] = probe.link.greeting.cluster
+        return probe.link.greeting
 
     async def _reach(self, address: str) -> None:
         """Connects to the first address of a host at which a Ringway server answers."""
@@ -348,24 +429,43 @@ class Endpoint:
             usual = min(usual, CLUSTER_HEARTBEAT_SECONDS)
         heartbeat = self._settings.heartbeat or usual
         beat = min(heartbeat / 2, self._settings.idle / 2)
-        while True:
-            done, _ = await asyncio.wait([connection.ended], timeout=beat)
-            self.recall()
-            now = self._loop.time()
-            if done:
-                return connection.ended.result()
-            if not self.link.is_wanted() and now - self.link.used >= self._settings.idle:
-                connection.close()
-                return ConnectionLost("it was idle")
-            if not self.link.is_alive(now, heartbeat):
-                connection.close()
-                self.addresses.append(self.addresses.pop(0))
-                return ConnectionLost("the server does not answer")
-            self.wake()
+        is_cluster = bool(self._others(self._peer))
+        inquiry: asyncio.Future[bool] | None = None
+        try:
+            while True:
+                ends: list[asyncio.Future[Any]] = [connection.ended]
+                ends += [inquiry] if inquiry and not inquiry.done() else []
+                pause = min(beat, LATE_SECONDS) if is_cluster else beat
+                await asyncio.wait(ends, timeout=pause, return_when=asyncio.FIRST_COMPLETED)
+                self.recall()
+                now = self._loop.time()
+                if connection.ended.done():
+                    return connection.ended.result()
+                if not self.link.is_wanted() and now - self.link.used >= self._settings.idle:
+                    connection.close()
+                    return ConnectionLost("it was idle")
+                if not is_cluster or self.link.silence(now) < QUIET_SECONDS:
+                    _cancel(inquiry)
+                    inquiry = None
+                elif self.link.is_wanted() and not self.link.ping() and not inquiry:
+                    inquiry = asyncio.ensure_future(self._is_replaced())
+                is_replaced = inquiry and inquiry.done() and inquiry.result()
+                if is_replaced or not self.link.is_alive(now, heartbeat):
+                    connection.close()
+                    self.addresses.append(self.addresses.pop(0))
+                    return ConnectionLost("the server does not answer")
+                self.wake()
+        finally:
+            _cancel(inquiry)
 
     def _end(self, error: RingwayError) -> None:
         if self._connection:
             self._connection.end(error)
+
+
+def _cancel(task: asyncio.Future[bool] | None) -> None:
+    if task:
+        task.cancel()
 
 
 def _why(address: str, refused: OSError | ValueError) -> RingwayError:

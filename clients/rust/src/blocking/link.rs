@@ -15,13 +15,15 @@ use std::time::{Duration, Instant};
 
 use event_listener::{EventListener, Listener};
 use ringway_protocol::Request;
-use ringway_protocol::greeting::ClusterId;
+use ringway_protocol::greeting::Membership;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::awake::{Flag, with_waker};
-use super::socket::{self, Greeted, Stream, is_not_now};
+use super::socket::{Greeted, Stream, is_not_now};
 use super::spin::Spin;
 use crate::error::{Error, Loss};
+use crate::link::election::{self, Known, Liveness, Verdict};
+use crate::link::state::ClientState;
 use crate::link::{Link, Shared};
 use crate::observer::{Step, note};
 use crate::options::Options;
@@ -57,10 +59,7 @@ pub(crate) struct ThreadLink {
 #[derive(Debug)]
 struct Reader {
     inbox: Inbox,
-    /// When data arrived last, or when the first request after a pause was sent.
-    heard: Instant,
-    /// When a ping was sent, if no data has arrived since.
-    asked: Option<Instant>,
+    liveness: Liveness,
     /// The socket's read timeout.
     timeout: Duration,
     spin: Spin,
@@ -74,14 +73,16 @@ impl Link for ThreadLink {
     async fn connect(
         address: &str,
         options: &Arc<Options>,
-        known: Option<ClusterId>,
+        known: Known,
+        state: &Arc<ClientState>,
     ) -> Result<Self, Error> {
-        let Greeted { stream, inbox, welcome, cluster } = socket::greeted(address, options, known)?;
-        let (heard, timeout, wakers) = (Instant::now(), Duration::ZERO, Vec::new());
-        let spin = Spin::new(options.spin);
-        let reader = Reader { inbox, heard, asked: None, timeout, spin, cut_short: false, wakers };
-        let (reader, shared) =
-            (Mutex::new(reader), Shared::new(welcome, cluster, Arc::clone(options)));
+        let greeted = election::connect(address, options, &known)?;
+        let liveness = Liveness::new(&greeted, options, state);
+        let Greeted { stream, inbox, welcome, cluster, hosts } = greeted;
+        let (timeout, wakers, spin) = (Duration::ZERO, Vec::new(), Spin::new(options.spin));
+        let reader =
+            Mutex::new(Reader { inbox, liveness, timeout, spin, cut_short: false, wakers });
+        let shared = Shared::new(welcome, Membership { cluster, hosts }, Arc::clone(options));
         let (waiting, is_read, gathers) = Default::default();
         Ok(Self { stream, shared, reader, waiting, is_read, gathers })
     }
@@ -128,9 +129,9 @@ impl Link for ThreadLink {
     fn read_available(&self) {
         let Some(mut reader) = self.reader() else { return };
         loop {
-            let heard = reader.heard;
+            let heard = reader.liveness.heard;
             self.read(&mut reader, Duration::ZERO);
-            if reader.heard == heard {
+            if reader.liveness.heard == heard {
                 return;
             }
         }
@@ -223,7 +224,7 @@ impl ThreadLink {
     /// this detects it before a request is sent whose result would then be unknown.
     fn detect_closed(&self) {
         if let Some(mut reader) = self.reader()
-            && reader.heard.elapsed() >= PAUSE
+            && reader.liveness.heard.elapsed() >= PAUSE
         {
             self.restart_heartbeat(&mut reader);
             self.read(&mut reader, Duration::ZERO);
@@ -232,20 +233,18 @@ impl ThreadLink {
 
     /// After an idle time, silence counts from now on.
     fn restart_heartbeat(&self, reader: &mut Reader) {
-        let long = reader.heard.elapsed() >= self.shared.options.heartbeat;
-        if long && self.shared.mux().busy() == 1 {
-            (reader.heard, reader.asked) = (Instant::now(), None);
+        if reader.liveness.has_paused() && self.shared.mux().busy() == 1 {
+            reader.liveness.hear();
         }
     }
 
     /// Reads once, for no longer than `wait`, and distributes the received frames.
     fn read(&self, reader: &mut Reader, wait: Duration) {
-        let heartbeat = self.shared.options.heartbeat;
         let read = if wait.is_zero() {
             reader.inbox.fill(&mut self.stream.now())
         } else {
-            let silence = reader.asked.unwrap_or(reader.heard).elapsed();
-            let wait = wait.min(heartbeat.saturating_sub(silence).max(NEARLY));
+            let look = reader.liveness.next_look().saturating_duration_since(Instant::now());
+            let wait = wait.min(look.max(NEARLY));
             // Avoids a system call that would change the timeout only slightly.
             let near = reader.timeout.saturating_sub(NEARLY)..=reader.timeout;
             if !near.contains(&wait) && self.stream.socket.set_read_timeout(Some(wait)).is_ok() {
@@ -257,10 +256,10 @@ impl ThreadLink {
             Ok(0) => self.end(Loss::Closed),
             Ok(_) => {
                 note(self.shared.options.observer.as_ref(), Step::FirstByte);
-                (reader.heard, reader.asked) = (Instant::now(), None);
+                reader.liveness.hear();
                 self.distribute(reader);
             }
-            Err(error) if is_not_now(&error) => self.check_alive(reader, heartbeat),
+            Err(error) if is_not_now(&error) => self.check_alive(reader),
             Err(error) => self.end(Loss::from_io(error)),
         }
     }
@@ -316,17 +315,14 @@ impl ThreadLink {
     }
 
     /// Nothing has arrived: sends a ping, and ends the connection if that was not answered.
-    fn check_alive(&self, reader: &mut Reader, heartbeat: Duration) {
-        match reader.asked {
-            Some(asked) if asked.elapsed() >= heartbeat => {
-                self.end(Loss::Silent(reader.heard.elapsed()));
-            }
-            None if reader.heard.elapsed() >= heartbeat => {
-                reader.asked = Some(Instant::now());
+    fn check_alive(&self, reader: &mut Reader) {
+        match reader.liveness.look() {
+            Verdict::End(silence) => self.end(Loss::Silent(silence)),
+            Verdict::Ping => {
                 self.shared.mux().tell(&Request::Ping);
                 self.write_once();
             }
-            _ => {}
+            Verdict::Wait => {}
         }
     }
 
@@ -380,7 +376,8 @@ impl ThreadLink {
             wanted |= PollFlags::IN;
         }
         let left = until.saturating_duration_since(Instant::now());
-        let left = left.min(self.shared.options.heartbeat).min(Duration::from_secs(1));
+        let look = reader.as_ref().map(|it| it.liveness.next_look() - Instant::now());
+        let left = left.min(look.unwrap_or(left).max(NEARLY)).min(Duration::from_secs(1));
         let timeout = Timespec::try_from(left).ok();
         let _ = poll(&mut [PollFd::new(&self.stream.socket, wanted)], timeout.as_ref());
         if let Some(reader) = reader {

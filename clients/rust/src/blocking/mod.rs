@@ -82,8 +82,7 @@ impl Client {
 
     /// Reads the payload of a message, of any length, as a stream.
     pub fn read_body(&self, taken: &Taken, message: &Message<'_>) -> Body {
-        let streamed =
-            message.record.blob().map(|blob| Streamed::new(&self.hub, taken.queue, blob));
+        let streamed = Streamed::new(&self.hub, taken.queue, &message.record);
         let chunk = if streamed.is_none() { message.record.payload.to_vec() } else { Vec::new() };
         Body { streamed, chunk, read: 0 }
     }

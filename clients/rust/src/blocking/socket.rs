@@ -6,7 +6,7 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ringway_protocol::greeting::{ClusterId, Welcome};
+use ringway_protocol::greeting::{ClusterId, Membership, Welcome};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
 
@@ -29,6 +29,8 @@ pub(crate) struct Greeted {
     pub welcome: Welcome,
     /// `None` if the server is too old to name it.
     pub cluster: Option<ClusterId>,
+    /// The hosts of that cluster.
+    pub hosts: Vec<String>,
 }
 
 /// Connects to a server or to a cluster, and greets. `known` is the cluster of the last connection.
@@ -45,7 +47,7 @@ pub(crate) fn greeted(
 
 /// Connects to the first address of a name that greets. One name may stand for all hosts of a
 /// cluster, of which one hangs or is no member.
-pub(super) fn greeted_by(address: &str, options: &Options) -> Result<Greeted, Error> {
+pub(crate) fn greeted_by(address: &str, options: &Options) -> Result<Greeted, Error> {
     let greet = greeting::greet(options)?;
     let failed = |source| Error::Connect { address: address.to_owned(), source: Arc::new(source) };
     let (mut last, mut reason) = (io::Error::new(io::ErrorKind::InvalidInput, NO_ADDRESS), None);
@@ -81,10 +83,12 @@ fn greet_on(
     let written = wire.write_all(greet);
     let (mut inbox, began) = (Inbox::default(), Instant::now());
     loop {
-        if let Some((welcome, cluster)) = greeting::welcome(&mut inbox, address)? {
+        if let Some((welcome, Membership { cluster, hosts })) =
+            greeting::welcome(&mut inbox, address)?
+        {
             stream.set_write_timeout(None).map_err(failed)?;
             let stream = Stream { socket: stream, encryption };
-            return Ok(Greeted { stream, inbox, welcome, cluster });
+            return Ok(Greeted { stream, inbox, welcome, cluster, hosts });
         }
         let left = options.connect_timeout.saturating_sub(began.elapsed());
         if left.is_zero() {

@@ -3,7 +3,6 @@
 use ringway_jobs::words::{from_json, to_json};
 use ringway_proto as proto;
 use ringway_protocol::limits::RANGES_MAX;
-use ringway_protocol::record;
 use ringway_protocol::reply::{Receipt, Run, Settlement};
 use ringway_protocol::request::Range;
 use ringway_protocol::{Attribute, Code, FullPolicy, Level, QueueOptions};
@@ -100,7 +99,7 @@ pub(super) fn delivery(queue: &str, delivery: proto::Delivery) -> Delivery {
         }
         let headers = message.headers.iter();
         attributes.extend(headers.map(|(name, value)| Attribute::Header { name, value }));
-        record::write(&mut records, &attributes, &message.payload);
+        ringway_protocol::trailer::write_delivered(&mut records, &attributes, &message.payload);
     }
     let taken = Taken::of_records((delivery.lease_ms, delivery.dropped), runs, records);
     Delivery { queue: queue.to_owned(), lease: delivery.lease, taken }

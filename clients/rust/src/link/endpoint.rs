@@ -100,10 +100,13 @@ impl<L: Link> Endpoint<L> {
 
     /// Connects once. Only the address that the program gave can lead to another cluster.
     async fn connect(&self) -> Result<L, Error> {
-        let known = *self.state.cluster();
-        let link = L::connect(&self.address, &self.options, known).await?;
+        let mut hosts = self.state.hosts.known().clone();
+        // The hub has another way to a shard.
+        hosts.named.retain(|_| !self.is_shard);
+        let known = hosts.cluster;
+        let link = L::connect(&self.address, &self.options, hosts, &self.state).await?;
         match link.shared().cluster {
-            Some(cluster) if !self.is_shard => *self.state.cluster() = Some(cluster),
+            Some(cluster) if !self.is_shard => self.state.hosts.known().cluster = Some(cluster),
             Some(cluster) if known.is_some_and(|known| known != cluster) => {
                 link.end(Loss::Shut);
                 let sentence = "the shard belongs to a different cluster than before";
@@ -112,7 +115,19 @@ impl<L: Link> Endpoint<L> {
             }
             _ => {}
         }
+        if self.options.shard_aware {
+            self.state.hosts.known().named.clone_from(&link.shared().hosts);
+        }
         Ok(link)
+    }
+
+    /// Ends the connection if its shard is not among those of a later greeting.
+    pub fn end_if_replaced(&self, later: &Welcome) {
+        let Some(link) = self.inner().link.clone() else { return };
+        let Welcome { shards, shard, .. } = &link.shared().welcome;
+        if !later.shards.contains(&shards[usize::from(*shard)]) {
+            link.end(Loss::Closed);
+        }
     }
 
     /// The connection, if there is a usable one.

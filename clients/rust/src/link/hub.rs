@@ -113,6 +113,9 @@ impl<L: Link> Hub<L> {
     pub fn new(address: &str, options: Options) -> Arc<Self> {
         let (address, options) = resolve_url(address, options);
         let (options, state) = (Arc::new(options), Arc::new(ClientState::default()));
+        if address.contains(',') {
+            state.hosts.known().given = address.split(',').map(str::to_owned).collect();
+        }
         let endpoint = Endpoint::new(address, Arc::clone(&options), Arc::clone(&state));
         let hub = Arc::new(Self {
             options,
@@ -218,6 +221,11 @@ impl<L: Link> Hub<L> {
         to: To<'_>,
         until: Instant,
     ) -> Result<(Arc<L>, Arc<Endpoint<L>>), Error> {
+        if let Some(welcome) = self.state.take_election() {
+            self.bootstrap.end_if_replaced(&welcome);
+            self.shards().endpoints.iter().for_each(|shard| shard.end_if_replaced(&welcome));
+            self.learn(&welcome);
+        }
         let shards = self.shards();
         if let Some(shard) = shards.owner(to)
             && let Some(link) = shard.link_to_shard(until).await

@@ -3,6 +3,7 @@
 //!
 //! | file | what it knows |
 //! |---|---|
+//! | `election` | whether a silent server is still there, and which host to ask instead |
 //! | `endpoint` | the connection to one address: attempts, pauses between them, idle time |
 //! | `hub` | which endpoint a request uses, and whether it may be repeated |
 //! | `state` | whether the client is connected, as programs see it |
@@ -10,6 +11,7 @@
 //! Each client implements [`Link`]: a socket, and the way in which callers wait. In the blocking
 //! client every future is ready at its first poll.
 
+pub(crate) mod election;
 pub(crate) mod endpoint;
 pub(crate) mod hub;
 pub(crate) mod state;
@@ -23,8 +25,10 @@ use std::time::{Duration, Instant};
 
 use event_listener::{Event, EventListener};
 use ringway_protocol::frame::Kind;
-use ringway_protocol::greeting::{ClusterId, Welcome};
+use ringway_protocol::greeting::{ClusterId, Membership, Welcome};
 
+use self::election::Known;
+use self::state::ClientState;
 use crate::error::{Error, Loss};
 use crate::observer::{Step, note};
 use crate::options::Options;
@@ -42,19 +46,25 @@ pub(crate) struct Shared {
     pub welcome: Welcome,
     /// `None` if the server is too old to name it.
     pub cluster: Option<ClusterId>,
+    pub hosts: Vec<String>,
     pub options: Arc<Options>,
     /// When the server answered the greeting.
     pub since: Instant,
 }
 
 impl Shared {
-    pub fn new(welcome: Welcome, cluster: Option<ClusterId>, options: Arc<Options>) -> Self {
+    pub fn new(
+        welcome: Welcome,
+        Membership { cluster, hosts }: Membership,
+        options: Arc<Options>,
+    ) -> Self {
         Self {
             mux: Mutex::default(),
             room: Event::new(),
             chunks: AtomicUsize::new(0),
             welcome,
             cluster,
+            hosts,
             options,
             since: Instant::now(),
         }
@@ -73,7 +83,8 @@ pub(crate) trait Link: Debug + Send + Sync + Sized + 'static {
     fn connect(
         address: &str,
         options: &Arc<Options>,
-        known: Option<ClusterId>,
+        known: Known,
+        state: &Arc<ClientState>,
     ) -> impl Future<Output = Result<Self, Error>> + Send;
 
     /// The part that does not depend on the kind of client.

@@ -1,10 +1,12 @@
 //! What a program can watch of a client's connections.
 
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use event_listener::{Event, EventListener};
-use ringway_protocol::greeting::ClusterId;
+use ringway_protocol::greeting::Welcome;
+
+use super::election::Hosts;
 
 /// Whether a client is connected to its servers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -29,7 +31,10 @@ pub(crate) struct ClientState {
     /// How many endpoints are connected.
     up: Mutex<usize>,
     changed: Event,
-    cluster: Mutex<Option<ClusterId>>,
+    pub hosts: Hosts,
+    /// The greeting of a new leader, until the hub has seen it.
+    elected: Mutex<Option<Welcome>>,
+    has_elected: AtomicBool,
 }
 
 impl ClientState {
@@ -37,9 +42,18 @@ impl ClientState {
         STATES[usize::from(self.state.load(Ordering::Relaxed))]
     }
 
-    /// The cluster that last answered at the address that the program gave.
-    pub fn cluster(&self) -> MutexGuard<'_, Option<ClusterId>> {
-        self.cluster.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Notes the greeting of a host that has taken over from a silent one.
+    pub fn tell_of_election(&self, welcome: Welcome) {
+        *self.elected.lock().unwrap_or_else(PoisonError::into_inner) = Some(welcome);
+        self.has_elected.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns that greeting once.
+    #[inline]
+    pub fn take_election(&self) -> Option<Welcome> {
+        self.has_elected.load(Ordering::Relaxed).then_some(())?;
+        self.has_elected.store(false, Ordering::Relaxed);
+        self.elected.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
     fn up(&self) -> MutexGuard<'_, usize> {

@@ -11,7 +11,7 @@ use ringway_protocol::copy;
 use ringway_protocol::frame::HEADER_BYTES;
 use ringway_protocol::limits::CHUNK_BYTES_MAX;
 use ringway_protocol::request::{Download, Upload};
-use ringway_protocol::{BlobId, Code, QueueId, Reply, Request};
+use ringway_protocol::{BlobId, Code, QueueId, Record, Reply, Request};
 
 use super::window::Window;
 #[cfg(doc)]
@@ -86,6 +86,15 @@ methods_of_both! {
 
     /// The whole payload of a message, of any length. [`Client::read_body`] reads it as a stream.
     fn body(&self, taken: &Taken, message: &Message<'_>) -> Result<Vec<u8>, Error>;
+
+    /// Like [`Client::body`], but returns the message with the whole payload in its record. A
+    /// message of SQS over 64 KiB has its longest headers only after this.
+    fn load<'b>(
+        &self,
+        taken: &Taken,
+        message: &Message<'b>,
+        buffer: &'b mut Vec<u8>,
+    ) -> Result<Message<'b>, Error>;
 }
 
 /// The source of a payload's chunks.
@@ -192,13 +201,33 @@ impl<L: Link> Hub<L> {
     }
 
     pub(crate) async fn body(
-        self: &Arc<Self>,
+        &self,
         taken: &Taken,
         message: &Message<'_>,
     ) -> Result<Vec<u8>, Error> {
         let Some((blob, length)) = message.record.blob() else {
             return Ok(message.record.payload.to_vec());
         };
+        let mut body = self.download(taken, blob, length).await?;
+        body.truncate(body.len() - message.record.trailer_bytes());
+        Ok(body)
+    }
+
+    pub(crate) async fn load<'b>(
+        &self,
+        taken: &Taken,
+        message: &Message<'b>,
+        buffer: &'b mut Vec<u8>,
+    ) -> Result<Message<'b>, Error> {
+        let Some((blob, length)) = message.record.blob() else { return Ok(*message) };
+        *buffer = self.download(taken, blob, length).await?;
+        let (body, trailer) = buffer.split_at(buffer.len() - message.record.trailer_bytes());
+        let mut record = message.record.with_trailer(trailer);
+        record.payload = body;
+        Ok(Message { record, ..*message })
+    }
+
+    async fn download(&self, taken: &Taken, blob: BlobId, length: u64) -> Result<Vec<u8>, Error> {
         let (queue, owner) = (taken.queue, To::Partition(blob.partition()));
         let download = |range: Range<usize>| {
             let (offset, length) = (range.start as u64, CHUNK_BYTES as u32);
@@ -317,9 +346,12 @@ pub(crate) struct Streamed<L: Link> {
 }
 
 impl<L: Link> Streamed<L> {
-    pub fn new(hub: &Arc<Hub<L>>, queue: QueueId, (blob, length): (BlobId, u64)) -> Self {
+    /// Returns `None` if the payload is in the record.
+    pub fn new(hub: &Arc<Hub<L>>, queue: QueueId, record: &Record<'_>) -> Option<Self> {
+        let (blob, stored) = record.blob()?;
+        let length = stored - record.trailer_bytes() as u64;
         let (hub, in_flight, window) = (Arc::clone(hub), VecDeque::new(), Window::new());
-        Self { hub, queue, blob, length, asked: 0, in_flight, window, reply: Vec::new() }
+        Some(Self { hub, queue, blob, length, asked: 0, in_flight, window, reply: Vec::new() })
     }
 
     /// The length of the whole payload.
@@ -333,7 +365,8 @@ impl<L: Link> Streamed<L> {
 
     fn download(&self, offset: u64) -> Request<'static> {
         let Self { queue, blob, .. } = *self;
-        Request::Download(Download { queue, blob, offset, length: CHUNK_BYTES as u32 })
+        let length = (self.length - offset).min(CHUNK_BYTES as u64) as u32;
+        Request::Download(Download { queue, blob, offset, length })
     }
 
     /// The next chunk, of 60 KiB except for the last; `None` at the end.

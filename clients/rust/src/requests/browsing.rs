@@ -41,14 +41,13 @@ pub struct Browsed {
 impl Browsed {
     fn new(entry: &BrowseEntry<'_>) -> Self {
         let mut bytes = Vec::new();
-        let attributes: Vec<_> = entry.record.attributes().collect();
-        record::write(&mut bytes, &attributes, entry.record.payload);
+        entry.record.write(&mut bytes);
         Self { standing: entry.standing, bytes }
     }
 
     /// Its payload and attributes.
     pub fn record(&self) -> Record<'_> {
-        record::first(&self.bytes).expect("it was written whole").0
+        record::first(&self.bytes).expect("it was written whole").0.as_sent()
     }
 }
 

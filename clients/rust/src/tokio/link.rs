@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use event_listener::EventListener;
 use ringway_protocol::Request;
-use ringway_protocol::greeting::ClusterId;
+use ringway_protocol::greeting::Membership;
 use socket2::SockRef;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
@@ -21,8 +21,10 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, sleep_until, timeout_at};
 
-use crate::blocking::socket::{Greeted, Stream, greeted, is_not_now};
+use crate::blocking::socket::{Greeted, Stream, is_not_now};
 use crate::error::{Error, Loss};
+use crate::link::election::{self, Known, Liveness, Verdict};
+use crate::link::state::ClientState;
 use crate::link::{Link, Shared};
 use crate::observer::{Step, note};
 use crate::options::Options;
@@ -58,22 +60,25 @@ impl Link for TaskLink {
     async fn connect(
         address: &str,
         options: &Arc<Options>,
-        known: Option<ClusterId>,
+        known: Known,
+        state: &Arc<ClientState>,
     ) -> Result<Self, Error> {
         let failed =
             |source| Error::Connect { address: address.to_owned(), source: Arc::new(source) };
         let (tell, told) = oneshot::channel();
         let (name, given) = (address.to_owned(), Arc::clone(options));
         let thread = thread::Builder::new().name("ringway-connect".into());
-        thread.spawn(move || _ = tell.send(greeted(&name, &given, known))).map_err(failed)?;
-        let Greeted { stream, inbox, welcome, cluster } =
-            told.await.expect("the thread sends its result")?;
+        let connect = move || _ = tell.send(election::connect(&name, &given, &known));
+        thread.spawn(connect).map_err(failed)?;
+        let greeted = told.await.expect("the thread sends its result")?;
+        let liveness = Liveness::new(&greeted, options, state);
+        let Greeted { stream, inbox, welcome, cluster, hosts } = greeted;
         let Stream { socket, encryption } = stream;
         socket.set_nonblocking(true).map_err(failed)?;
         let stream = TcpStream::from_std(socket).map_err(failed)?;
-        let shared = Shared::new(welcome, cluster, Arc::clone(options));
+        let shared = Shared::new(welcome, Membership { cluster, hosts }, Arc::clone(options));
         let wire = Arc::new(Wire { stream, encryption, shared, nudged: Notify::new() });
-        let driver = tokio::spawn(drive(Arc::clone(&wire), inbox)).abort_handle();
+        let driver = tokio::spawn(drive(Arc::clone(&wire), inbox, liveness)).abort_handle();
         Ok(Self { wire, driver })
     }
 
@@ -171,10 +176,7 @@ impl Wire {
 }
 
 /// Reads and writes until the connection ends.
-async fn drive(wire: Arc<Wire>, mut inbox: Inbox) {
-    let heartbeat = wire.shared.options.heartbeat;
-    // When data arrived last or a ping was sent, and whether a ping is unanswered.
-    let (mut heard, mut asked) = (Instant::now(), false);
+async fn drive(wire: Arc<Wire>, mut inbox: Inbox, mut liveness: Liveness) {
     while wire.shared.mux().is_usable() {
         let unsent = wire.shared.mux().has_unsent();
         let interest =
@@ -182,17 +184,14 @@ async fn drive(wire: Arc<Wire>, mut inbox: Inbox) {
         let event = tokio::select! {
             ready = wire.stream.ready(interest) => Some(ready),
             () = wire.nudged.notified() => None,
-            () = sleep_until((heard + heartbeat).into()) => {
-                if !check_alive(&wire, &mut asked, heartbeat) {
-                    return;
-                }
-                heard = Instant::now();
+            () = sleep_until(liveness.next_look().into()) => {
+                check_alive(&wire, &mut inbox, &mut liveness);
                 continue;
             }
         };
         match event {
             Some(Ok(ready)) if ready.is_readable() => match read(&wire, &mut inbox) {
-                Ok(true) => (heard, asked) = (Instant::now(), false),
+                Ok(true) => liveness.hear(),
                 Ok(false) => {}
                 Err(loss) => return wire.end(loss),
             },
@@ -223,21 +222,22 @@ fn read(wire: &Wire, inbox: &mut Inbox) -> Result<bool, Loss> {
     }
 }
 
-/// No data has arrived for a heartbeat: sends a ping if a request is in flight, and ends the
-/// connection if the last ping was not answered. Returns whether the connection continues.
-fn check_alive(wire: &Wire, asked: &mut bool, heartbeat: Duration) -> bool {
-    if wire.shared.mux().busy() == 0 {
-        *asked = false;
-        return true;
+/// No data has arrived for a while: sends a ping if a request is in flight, and ends the connection
+/// if that is not answered.
+fn check_alive(wire: &Wire, inbox: &mut Inbox, liveness: &mut Liveness) {
+    match read(wire, inbox) {
+        Ok(false) if wire.shared.mux().busy() > 0 => {}
+        Ok(_) => return liveness.hear(),
+        Err(loss) => return wire.end(loss),
     }
-    if *asked {
-        wire.end(Loss::Silent(2 * heartbeat));
-        return false;
+    match liveness.look() {
+        Verdict::End(silence) => wire.end(Loss::Silent(silence)),
+        Verdict::Ping => {
+            wire.shared.mux().tell(&Request::Ping);
+            wire.write();
+        }
+        Verdict::Wait => {}
     }
-    *asked = true;
-    wire.shared.mux().tell(&Request::Ping);
-    wire.write();
-    true
 }
 
 /// Reads and writes without waiting.

@@ -70,7 +70,7 @@ impl Client {
     /// Reads the payload of a message as a stream. `None` for a payload of up to 64 KiB, which is
     /// in the message itself.
     pub fn read_body(&self, taken: &Taken, message: &Message<'_>) -> Option<Body> {
-        let streamed = Streamed::new(&self.hub, taken.queue, message.record.blob()?);
+        let streamed = Streamed::new(&self.hub, taken.queue, &message.record)?;
         Some(Body { streamed })
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringway_protocol::frame::{self, HEADER_BYTES, Header, Kind, REPLY, Split};
-use ringway_protocol::greeting::{ClusterId, Greet, Welcome};
+use ringway_protocol::greeting::{Greet, Membership, Welcome};
 use ringway_protocol::limits::{FRAME_BYTES_MAX, TOKEN_BYTES_MAX};
 use ringway_protocol::{Code, Reply, Request};
 
@@ -31,7 +31,7 @@ pub(crate) fn greet(options: &Options) -> Result<Vec<u8>, Error> {
 pub(crate) fn welcome(
     inbox: &mut Inbox,
     address: &str,
-) -> Result<Option<(Welcome, Option<ClusterId>)>, Error> {
+) -> Result<Option<(Welcome, Membership)>, Error> {
     let bytes = inbox.unread();
     if bytes.len() >= HEADER_BYTES && !may_be_reply(bytes) {
         return Err(not_ringway(bytes, address));
@@ -42,7 +42,7 @@ pub(crate) fn welcome(
         return Ok(None);
     };
     let reply = match Reply::decode(frame).map_err(|why| Loss::of(why).error(true))? {
-        Reply::Welcome(_) => Welcome::decode_with_cluster(frame.body)
+        Reply::Welcome(_) => Welcome::decode_with_membership(frame.body)
             .map(Some)
             .map_err(|why| Loss::of(why).error(true)),
         // The same error for a goodbye: no request was in flight that may have been carried out.

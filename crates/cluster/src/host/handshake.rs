@@ -189,7 +189,7 @@ impl Credentials {
             let answer = proof(false);
             send(&mut stream, if is_right { answer.as_ref() } else { &[0; 32] }).await?;
         }
-        let wrong = || Error::other("the hosts have different secrets: see --cluster-secret-file");
+        let wrong = || Error::other(crate::wire::OTHER_SECRET);
         is_right.then_some(stream).ok_or_else(wrong)
     }
 }

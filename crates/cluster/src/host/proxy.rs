@@ -8,19 +8,28 @@
 //! The end of a client passes through a tunnel as an orderly end. Any other end resets the tunnel,
 //! so the leader knows that the client has not failed.
 //!
+//! A follower that stops first names its clients to the leader, in a tunnel to the port
+//! [`PARTING`]. The leader answers that with 2; earlier versions send 1. Each address follows as
+//! above, then a length of 0, and the leader sends another byte. An orderly end of their tunnels
+//! then means that the leader ends them as if it stopped itself: after the replies that it owes.
+//!
 //! During an election nothing is accepted. Clients then wait in the backlog of the kernel, and the
 //! shards accept them directly if this host wins. If that takes long, the proxy accepts them, so
 //! that the stand-in can answer the [probes](is_probe) among them.
 
 use super::handshake::{Credentials, Purpose, Stream, in_time, send};
 use super::{Handle, runtime, spawn, without_blocking};
-use crate::limits::{MAJORITY_TICKS, PROBES_WAIT, SPARE_CONNECTIONS, STAND_IN_LASTS, TICK};
+use crate::limits::{
+    MAJORITY_TICKS, PARTING_WAIT, PROBES_WAIT, SPARE_CONNECTIONS, STAND_IN_LASTS, TICK,
+};
 use crate::node::Route;
+use ringway_gateway::front::Departure;
 use ringway_protocol::{Code, Rejection};
 use ringway_shards::gateway::{GatewayPorts, offers_https};
 use ringway_shards::machine::listeners::Listener;
 use ringway_shards::plane::{Plane, PlaneConfig, Ports};
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
+use std::future::pending;
 use std::io::{self, Error};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::pin;
@@ -39,10 +48,12 @@ const BUFFER_BYTES: usize = 32 << 10;
 const LINGER: Duration = Duration::from_secs(1);
 /// The number of the port of the first shard.
 const FIRST_SHARD: u16 = 2;
+/// The number with which a follower announces that it stops.
+const PARTING: u16 = u16::MAX;
 
 const NOT_READY: Rejection = Rejection::new(
     Code::Overloaded,
-    "this host cannot write its log, or is far behind the leader: see `ringway cluster ls`",
+    "this host stops, cannot write its log, or is far behind the leader: see `ringway cluster ls`",
 );
 
 /// Tells the proxy whether it accepts connections, or the shards do.
@@ -64,7 +75,9 @@ pub struct Clients {
 #[derive(Clone, Copy, Debug)]
 struct Client {
     address: SocketAddr,
-    /// Whether its tunnel was reset.
+    /// Whether it has come through a tunnel.
+    is_remote: bool,
+    /// Whether its tunnel was reset, or its follower stops.
     is_cut_off: bool,
 }
 
@@ -87,6 +100,29 @@ pub struct Proxy {
     spare: Arc<Semaphore>,
     /// Whether the shards of this host accept on the listeners.
     shards_accept: watch::Sender<bool>,
+    departure: Departure,
+    /// The clients of this host that have a tunnel, as the leader knows them, with their numbers.
+    tunnelled: watch::Sender<HashMap<SocketAddr, usize>>,
+    stage: watch::Sender<Stage>,
+}
+
+/// How far a host has come with its stop.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    Serving,
+    /// It passes no more clients on.
+    Closed,
+    /// The leader knows, so the tunnels end.
+    Parting,
+}
+
+/// Keeps an entry of [`Proxy::tunnelled`].
+struct Tunnelled(watch::Sender<HashMap<SocketAddr, usize>>, SocketAddr);
+
+/// The way of a client to the shards.
+enum Way {
+    Here(Listed),
+    Tunnel(#[expect(dead_code, reason = "it is only dropped")] Tunnelled),
 }
 
 /// Serves tunnels of other hosts on the thread of the proxy.
@@ -98,7 +134,7 @@ impl Proxy {
         handle: &Handle,
         credentials: &Credentials,
         (ports, stand_in): (Ports, &Plane),
-        config: &PlaneConfig,
+        (config, departure): (&PlaneConfig, Departure),
     ) -> Arc<Self> {
         let listeners: Vec<_> =
             (0..).zip(ports.shared).chain((FIRST_SHARD..).zip(ports.own)).collect();
@@ -117,6 +153,9 @@ impl Proxy {
             connections: Arc::new(Semaphore::new(config.connections_max)),
             spare: Arc::new(Semaphore::new(SPARE_CONNECTIONS)),
             shards_accept: watch::Sender::new(false),
+            departure,
+            tunnelled: watch::Sender::default(),
+            stage: watch::Sender::new(Stage::Serving),
         })
     }
 
@@ -214,7 +253,7 @@ impl Proxy {
     /// to the leader afterwards.
     async fn stand_in_for(&self, socket: TcpStream, from: (u16, SocketAddr)) -> io::Result<()> {
         let (server, _listed) = self.connect_here(&self.stand_in, from).await?;
-        timeout(STAND_IN_LASTS, copy_both(Box::new(socket), server, |_| true)).await?
+        timeout(STAND_IN_LASTS, copy_both(Box::new(socket), server, |_| true, pending())).await?
     }
 
     /// Serves a client until it or the server ends the connection, or another host leads. `is_late`
@@ -225,7 +264,10 @@ impl Proxy {
         from: (u16, SocketAddr),
         is_late: bool,
     ) -> io::Result<()> {
-        let is_ailing = self.ailment.borrow().is_some();
+        if *self.stage.borrow() > Stage::Serving {
+            return Ok(());
+        }
+        let is_ailing = self.ailment.borrow().is_some() || self.departure.has_begun();
         // The stand-in names the reason, and does not depend on the version of the leader.
         if is_ailing && timeout(PROBES_WAIT, asks_readiness(&socket)).await == Ok(true) {
             return self.stand_in_for(socket, from).await;
@@ -244,7 +286,7 @@ impl Proxy {
             let gives_up = async {
                 sleep_until(probes_wait).await;
                 if !is_probe(&socket).await {
-                    std::future::pending().await
+                    pending().await
                 }
             };
             let (route, connected) = tokio::select! {
@@ -255,15 +297,20 @@ impl Proxy {
             let Some(connected) = connected else { continue };
             let changed = self.until(|now| ![&route, &Route::Wait].contains(&now));
             match connected {
-                Ok((server, listed)) => {
+                Ok((server, way)) => {
+                    let listed = way.listed();
                     // While the leader changes, a tunnel can lead here, and its reset has to pass.
                     let peer = socket.peer_addr()?;
                     let at_end = |_| {
                         let is_cut_off = self.clients.is_cut_off(peer);
-                        listed.iter().filter(|_| is_cut_off).for_each(Listed::cut_off);
+                        listed.filter(|_| is_cut_off).into_iter().for_each(Listed::cut_off);
                         !is_cut_off || listed.is_some()
                     };
-                    let mut copied = pin!(copy_both(Box::new(socket), server, at_end));
+                    let parts = async {
+                        let mut stage = self.stage.subscribe();
+                        _ = stage.wait_for(|it| *it == Stage::Parting && listed.is_none()).await;
+                    };
+                    let mut copied = pin!(copy_both(Box::new(socket), server, at_end, parts));
                     return tokio::select! {
                         outcome = &mut copied => outcome,
                         // The answer to the request that has changed the route may be on its way.
@@ -281,7 +328,7 @@ impl Proxy {
         &self,
         route: &Route,
         from: (u16, SocketAddr),
-    ) -> io::Result<(Stream, Option<Listed>)> {
+    ) -> io::Result<(Stream, Way)> {
         if *route == Route::Here {
             self.shards_accept.subscribe().wait_for(|it| *it).await.map_err(Error::other)?;
         }
@@ -292,16 +339,14 @@ impl Proxy {
         &self,
         route: &Route,
         (port, client): (u16, SocketAddr),
-    ) -> io::Result<(Stream, Option<Listed>)> {
+    ) -> io::Result<(Stream, Way)> {
         let targets = match route {
             Route::Leader(leader) => {
-                let mut tunnel = self.credentials.connect(leader, Purpose::Tunnel, None).await?;
-                let port_or_0 = if self.ailment.borrow().is_some() { 0 } else { client.port() };
-                let client = SocketAddr::new(client.ip(), port_or_0).to_string().into_bytes();
-                let start = [&port.to_le_bytes()[..], &[client.len() as u8], &client].concat();
-                send(&mut tunnel, &start).await?;
-                in_time(tunnel.read_u8()).await?;
-                return Ok((tunnel, None));
+                let is_ready = self.ailment.borrow().is_none() && !self.departure.has_begun();
+                let client = SocketAddr::new(client.ip(), if is_ready { client.port() } else { 0 });
+                let (tunnel, _) = self.open_tunnel(leader, port, client).await?;
+                self.tunnelled.send_modify(|all| *all.entry(client).or_default() += 1);
+                return Ok((tunnel, Way::Tunnel(Tunnelled(self.tunnelled.clone(), client))));
             }
             Route::Refuse(_) => &self.stand_in,
             Route::Here | Route::Wait => &self.own,
@@ -309,11 +354,55 @@ impl Proxy {
         self.connect_here(targets, (port, client)).await
     }
 
+    /// Returns a tunnel, and the leader's first byte.
+    async fn open_tunnel(
+        &self,
+        to: &str,
+        port: u16,
+        client: SocketAddr,
+    ) -> io::Result<(Stream, u8)> {
+        let mut tunnel = self.credentials.connect(to, Purpose::Tunnel, None).await?;
+        send(&mut tunnel, &[&port.to_le_bytes()[..], &with_length(client)].concat()).await?;
+        let answer = in_time(tunnel.read_u8()).await?;
+        Ok((tunnel, answer))
+    }
+
+    /// Lets the leader end the connections of this host's clients, and waits for their replies.
+    async fn part(&self) -> io::Result<()> {
+        let Route::Leader(leader) = self.route.borrow().clone() else { return Ok(()) };
+        self.stage.send_replace(Stage::Closed);
+        let nobody = (Ipv4Addr::UNSPECIFIED, 0).into();
+        let (mut tunnel, 2) = self.open_tunnel(&leader, PARTING, nobody).await? else {
+            return Ok(());
+        };
+        let clients =
+            Vec::from_iter(self.tunnelled.borrow().keys().flat_map(|it| with_length(*it)));
+        send(&mut tunnel, &[&clients[..], &[0]].concat()).await?;
+        tunnel.read_u8().await?;
+        self.stage.send_replace(Stage::Parting);
+        self.tunnelled.subscribe().wait_for(HashMap::is_empty).await.map(drop).map_err(Error::other)
+    }
+
     async fn connect_here(
         &self,
         targets: &Targets,
         (port, client): (u16, SocketAddr),
-    ) -> io::Result<(Stream, Option<Listed>)> {
+    ) -> io::Result<(Stream, Way)> {
+        self.connect_as(
+            targets,
+            port,
+            Client { address: client, is_remote: false, is_cut_off: false },
+        )
+        .await
+        .map(|(stream, listed)| (stream, Way::Here(listed)))
+    }
+
+    async fn connect_as(
+        &self,
+        targets: &Targets,
+        port: u16,
+        client: Client,
+    ) -> io::Result<(Stream, Listed)> {
         let mut target = *targets.get(&port).unwrap_or(&targets[&0]);
         let (socket, loopback) = match target {
             SocketAddr::V4(_) => (TcpSocket::new_v4()?, Ipv4Addr::LOCALHOST.into()),
@@ -326,7 +415,7 @@ impl Proxy {
         // The plane may ask for the client as soon as it has accepted.
         socket.bind((target.ip(), 0).into())?;
         let listed = self.clients.list(socket.local_addr()?, client);
-        Ok((Box::new(socket.connect(target).await?), Some(listed)))
+        Ok((Box::new(socket.connect(target).await?), listed))
     }
 
     /// Waits for a route. After the end of the node, the process ends first.
@@ -334,7 +423,7 @@ impl Proxy {
         let found = self.route.clone().wait_for(fits).await.map(|route| route.clone());
         match found {
             Ok(route) => route,
-            Err(_) => std::future::pending().await,
+            Err(_) => pending().await,
         }
     }
 }
@@ -348,19 +437,71 @@ impl Tunnels {
             drop(handshake);
             let _seat = proxy.connections.try_acquire().map_err(Error::other)?;
             let port = tunnel.read_u16_le().await?;
-            let mut client = vec![0; tunnel.read_u8().await?.into()];
-            tunnel.read_exact(&mut client).await?;
-            let client = String::from_utf8_lossy(&client).parse().map_err(Error::other)?;
+            let address = read_address(&mut tunnel).await?.ok_or(io::ErrorKind::InvalidData)?;
+            if port == PARTING {
+                return proxy.clients.hear_of_parting(tunnel).await;
+            }
             timeout(TICK, proxy.until(|route| *route == Route::Here)).await?;
-            let (server, listed) = proxy.connect(&Route::Here, (port, client)).await?;
+            let client = Client { address, is_remote: true, is_cut_off: false };
+            let (server, listed) = proxy.connect_as(&proxy.own, port, client).await?;
             send(&mut tunnel, &[1]).await?;
             let at_end = |is_reset| {
-                listed.iter().filter(|_| is_reset).for_each(Listed::cut_off);
+                if is_reset {
+                    listed.cut_off();
+                }
                 true
             };
-            copy_both(tunnel, server, at_end).await
+            copy_both(tunnel, server, at_end, pending()).await
         });
     }
+
+    /// Ends the connections of a follower's clients without losing a reply.
+    pub fn part(&self) {
+        let (proxy, (done, is_done)) = (self.0.clone(), std::sync::mpsc::channel());
+        self.1.spawn(async move { done.send(proxy.part().await) });
+        if let Ok(Err(why)) = is_done.recv_timeout(PARTING_WAIT) {
+            log::warn!("the leader was not told that this host stops: {why}");
+        }
+    }
+}
+
+impl std::fmt::Debug for Tunnels {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.debug_struct("Tunnels").finish_non_exhaustive()
+    }
+}
+
+impl Way {
+    fn listed(&self) -> Option<&Listed> {
+        match self {
+            Self::Here(listed) => Some(listed),
+            Self::Tunnel(_) => None,
+        }
+    }
+}
+
+impl Drop for Tunnelled {
+    fn drop(&mut self) {
+        self.0.send_modify(|all| {
+            if all.get_mut(&self.1).is_some_and(|count| std::mem::replace(count, *count - 1) == 1) {
+                all.remove(&self.1);
+            }
+        });
+    }
+}
+
+fn with_length(address: SocketAddr) -> Vec<u8> {
+    let text = address.to_string();
+    [&[text.len() as u8], text.as_bytes()].concat()
+}
+
+/// Reads an address after its length. Returns `None` for the length 0.
+async fn read_address(tunnel: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<SocketAddr>> {
+    let mut text = vec![0; tunnel.read_u8().await?.into()];
+    tunnel.read_exact(&mut text).await?;
+    (!text.is_empty())
+        .then(|| String::from_utf8_lossy(&text).parse().map_err(Error::other))
+        .transpose()
 }
 
 impl Clients {
@@ -377,12 +518,29 @@ impl Clients {
         self.behind(local).filter(|client| client.port() == 0).map(|_| NOT_READY)
     }
 
+    pub fn is_remote(&self, local: SocketAddr) -> bool {
+        self.all().get(&local).is_some_and(|client| client.is_remote)
+    }
+
+    /// Reads the clients of a follower that stops.
+    async fn hear_of_parting(&self, mut tunnel: Stream) -> io::Result<()> {
+        send(&mut tunnel, &[2]).await?;
+        let (mut reader, mut parting) = (BufReader::new(&mut tunnel), HashSet::new());
+        while let Some(address) = in_time(read_address(&mut reader)).await? {
+            parting.insert(address);
+        }
+        for client in self.all().values_mut().filter(|it| it.is_remote) {
+            client.is_cut_off |= parting.contains(&client.address);
+        }
+        send(&mut tunnel, &[1]).await
+    }
+
     pub fn is_crowded(&self) -> bool {
         self.surplus.load(Relaxed) > 0
     }
 
-    fn list(&self, local: SocketAddr, address: SocketAddr) -> Listed {
-        self.all().insert(local, Client { address, is_cut_off: false });
+    fn list(&self, local: SocketAddr, client: Client) -> Listed {
+        self.all().insert(local, client);
         Listed(self.clone(), local)
     }
 
@@ -420,15 +578,17 @@ async fn asks_readiness(socket: &TcpStream) -> bool {
 
 /// Copies until the server ends the connection. So its limits for silent clients apply here too.
 /// `at_end` is told whether the client's side has ended with a reset, before the server notices. It
-/// returns false if the server has to get a reset in place of an orderly end.
+/// returns false if the server has to get a reset in place of an orderly end. `parts` ends the
+/// client's direction early.
 async fn copy_both(
     client: Stream,
     server: Stream,
     at_end: impl Fn(bool) -> bool,
+    parts: impl Future<Output = ()>,
 ) -> io::Result<()> {
     let (client, server) = (tokio::io::split(client), tokio::io::split(server));
-    let (mut requests, mut replies) =
-        (pin!(copy(client.0, server.1, at_end)), pin!(copy(server.0, client.1, |_| true)));
+    let mut requests = pin!(copy(client.0, server.1, at_end, parts));
+    let mut replies = pin!(copy(server.0, client.1, |_| true, pending()));
     tokio::select! {
         sent = &mut requests => match sent {
             Ok(true) => replies.await,
@@ -447,10 +607,19 @@ async fn copy(
     from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
     at_end: impl Fn(bool) -> bool,
+    parts: impl Future<Output = ()>,
 ) -> io::Result<bool> {
-    let mut from = BufReader::with_capacity(BUFFER_BYTES, from);
+    let (mut from, mut parts) = (BufReader::with_capacity(BUFFER_BYTES, from), pin!(parts));
     loop {
-        match from.fill_buf().await {
+        let read = tokio::select! {
+            biased;
+            () = &mut parts => {
+                to.shutdown().await?;
+                return tokio::io::copy(&mut from, &mut tokio::io::sink()).await.map(|_| true);
+            }
+            read = from.fill_buf() => read,
+        };
+        match read {
             Ok(bytes) if !bytes.is_empty() => {
                 let length = bytes.len();
                 to.write_all(bytes).await?;

@@ -68,6 +68,9 @@ impl Node {
     /// Returns why this host is no member yet, and the hosts that are the cause.
     pub(super) fn obstacle(&self) -> (Rejection, Vec<String>) {
         match self.next_step() {
+            Step::Wait(..) if !self.strangers.is_empty() => {
+                (status::OTHER_SECRET, self.strangers.clone())
+            }
             Step::Found(_) => (status::FORMING, Vec::new()),
             Step::Join(member) => (status::JOINING, vec![member]),
             Step::Wait(why, hosts) => (why, hosts),

@@ -38,6 +38,11 @@ impl Node {
         self.handover.get_or_insert(Handover { to, at, is_asked: false });
     }
 
+    /// Returns true if the shards have begun to stop, so that another host can lead.
+    pub(super) fn is_handing_over(&self) -> bool {
+        self.handover.is_some_and(|it| it.to.is_some() && self.now >= it.at)
+    }
+
     /// Returns true if a member can take over now.
     pub(super) fn can_lead(&self, id: u64) -> bool {
         self.may_lead(id) && self.has_caught_up(id)
@@ -64,7 +69,7 @@ impl Node {
             && self.handover.is_none()
             && let Some(to) = self.successor()
         {
-            log::warn!("the disk is full or stalled, so another host will lead");
+            log::warn!("the disk is full, stalled or damaged, so another host will lead");
             self.move_lead(to);
         }
         let is_full = |id| self.report_of(id).is_full;

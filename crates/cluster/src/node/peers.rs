@@ -6,7 +6,7 @@
 
 use super::Node;
 use crate::limits::{AWAY_TICKS, REPEAT_TICKS, SILENT_TICKS};
-use crate::wire::{Body, Envelope, Report};
+use crate::wire::{Body, Envelope, OTHER_SECRET, Report};
 use ringway_gateway::resources::DriverInUse;
 use ringway_shards::remote;
 
@@ -32,6 +32,8 @@ impl Node {
             peer.is_connected = false;
             self.core.report_unreachable(*id);
         }
+        self.strangers.retain(|other| other != address);
+        self.strangers.extend(why.contains(OTHER_SECRET).then(|| address.to_owned()));
         self.fail_join(Some(address), &format!("cannot reach {address}: {why}"));
     }
 
@@ -49,6 +51,7 @@ impl Node {
             }
             return false;
         }
+        self.strangers.retain(|other| !other.eq_ignore_ascii_case(address));
         // An older program only starts with a directory from before the upgrade.
         let is_older = envelope.format < self.roster.format && self.roster.member(from).is_some();
         let peer = self.peers.entry(from).or_default();
@@ -125,6 +128,7 @@ impl Node {
             last_term: self.core.raft.raft_log.last_term(),
             last_index: self.core.raft.raft_log.last_index(),
             is_full: self.lacks_room(),
+            lacks_files: self.config.archive.lacks_files(),
             is_stalled: log.files.is_stalled(),
             disk_bytes: self.config.archive.bytes(),
             clients: self.config.clients.clone(),

@@ -20,6 +20,10 @@ const NO_MAJORITY: Rejection = unavailable(
     "this host reaches no majority of its cluster: `ringway cluster ls` shows the missing hosts, \
      and its log why; if they are lost, see `ringway cluster recover`",
 );
+pub const OTHER_SECRET: Rejection = unavailable(crate::wire::OTHER_SECRET);
+const LACKS_FILES: Rejection = unavailable(
+    "files of this host's data directory were deleted: start it with an empty one, and let it join",
+);
 pub const REMOVED: Rejection =
     unavailable("this host has left its cluster: it needs an empty data directory to join again");
 pub const OUTDATED: Rejection = unavailable(
@@ -96,6 +100,8 @@ impl Node {
         let may_wait = self.roster.cluster != 0 && self.now - self.led_at < MAJORITY_TICKS;
         match self.leader().and_then(|leader| self.address_of(leader)) {
             _ if self.excluded.is_some() => Route::Refuse(self.refusal()),
+            // Clients of other hosts wait there for the next leader.
+            Some(_) if self.is_leader() && self.is_handing_over() => Route::Wait,
             Some(_) if self.is_leader() || self.place().is_some() => Route::Here,
             Some(_) if self.expects_layout() => Route::Wait,
             Some(address) => Route::Leader(address.clone()),
@@ -113,7 +119,8 @@ impl Node {
     pub fn ailment(&self) -> Option<Rejection> {
         let cannot_write =
             (self.lacks_room() || self.log().files.is_stalled()).then_some(CANNOT_WRITE);
-        cannot_write.or(self.is_far_behind().then_some(BEHIND))
+        let lacks_files = self.config.archive.lacks_files().then_some(LACKS_FILES);
+        lacks_files.or(cannot_write).or(self.is_far_behind().then_some(BEHIND))
     }
 
     /// Returns the cluster as this node sees it.
@@ -154,6 +161,7 @@ impl Node {
     pub(super) fn refusal(&self) -> Rejection {
         match self.excluded {
             Some(why) => why,
+            None if !self.strangers.is_empty() => OTHER_SECRET,
             None if self.roster.cluster != 0 => NO_MAJORITY,
             None if self.is_forming() => self.obstacle().0,
             None if self.earlier_cluster().is_some() => ERASED,
@@ -179,6 +187,7 @@ impl Node {
         };
         let disk = match (report.is_full, report.is_stalled) {
             _ if report.version.is_empty() => "",
+            _ if report.lacks_files => "damaged",
             (true, _) => "full",
             (_, true) => "stalled",
             _ => "ok",

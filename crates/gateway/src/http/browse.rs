@@ -86,6 +86,7 @@ pub async fn respond(
 fn write(page: BrowsePage<'_>) -> (Box<RawValue>, Option<String>) {
     let mut text = b"[".to_vec();
     for (at, BrowseEntry { standing, record }) in page.iter().enumerate() {
+        let record = record.as_sent();
         let Standing { sequence, put_ms, due_ms, deliveries, state } = standing;
         let (comma, state) = (if at > 0 { "," } else { "" }, state.as_str());
         write!(text, r#"{comma}{{"sequence":"{sequence}","state":"{state}","put_ms":{put_ms},"#)

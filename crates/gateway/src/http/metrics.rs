@@ -195,10 +195,20 @@ pub async fn respond(queues: &Queues, wanted: &Wanted) -> Response<Body> {
     cluster::write_serving(&mut text, survey.as_deref(), serves);
     if queues.session.check_cluster(None).is_ok() {
         host::write_resources(&mut text, queues, survey.as_deref());
+        write_sqs(&mut text, queues);
         survey.iter().for_each(|survey| cluster::write_members(&mut text, &survey.status));
         survey.iter().for_each(|survey| host::write_member_drivers(&mut text, survey));
     }
     of_type(TYPE, StatusCode::OK, Body::new(text))
+}
+
+fn write_sqs(text: &mut String, queues: &Queues) {
+    let name = "ringway_sqs_requests_total";
+    let help = "Requests of SQS that this host has answered, by action and result.";
+    durations::describe(text, name, "counter", help);
+    for (action, result, count) in queues.shard.sqs.all_counts.read() {
+        add(text, format_args!("{name}{{action=\"{action}\",result=\"{result}\"}} {count}\n"));
+    }
 }
 
 /// Appends the figures that the shards have to be asked for. It only waits between whole lines.

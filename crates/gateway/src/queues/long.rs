@@ -67,7 +67,9 @@ impl Queues {
         if offset == long.bytes {
             return Ok(Bytes::new());
         }
-        let (blob, length) = (BlobId(long.id), CHUNK_BYTES_MAX as u32);
+        // A trailer may follow these bytes.
+        let left = long.bytes.checked_sub(offset).unwrap_or(u64::MAX);
+        let (blob, length) = (BlobId(long.id), left.min(CHUNK_BYTES_MAX as u64) as u32);
         let piece = Download { queue, blob, offset, length };
         let reply = self.session.ask(Request::Download(piece)).await?;
         let count = read!(Reply::Downloaded { bytes, .. } => bytes.len())(reply.reply()?);

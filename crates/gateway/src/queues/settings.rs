@@ -3,7 +3,9 @@
 use super::{Queues, Refused};
 use ringway_jobs::queues::Ask;
 use ringway_jobs::words;
-use ringway_protocol::QueueId;
+use ringway_protocol::request::{Browse, MessageState};
+use ringway_protocol::{GroupId, QueueId, Request};
+use ringway_shards::gateway::OwnedReply;
 use serde::de::DeserializeOwned;
 
 impl Queues {
@@ -13,5 +15,17 @@ impl Queues {
         ask: Ask,
     ) -> Result<T, Refused> {
         self.control_of(queue, &words::Ask::Queue(ask)).await
+    }
+
+    /// Returns a page of the default group's leased messages.
+    pub async fn leased(
+        &self,
+        queue: QueueId,
+        cursor: u64,
+        limit: u32,
+    ) -> Result<OwnedReply, Refused> {
+        let (group, state) = (GroupId::DEFAULT, MessageState::Leased);
+        let browse = Browse { queue, group, state, cursor, limit, bytes_max: 0 };
+        Ok(self.session.ask(Request::Browse(browse)).await?)
     }
 }

@@ -18,6 +18,8 @@ use ringway_shards::limits::{REQUESTS_IN_FLIGHT_MAX, TAKE_BYTES_DEFAULT, WAIT_BY
 /// What a take of one message asks for, which comes whatever its size: so little that all requests
 /// of a connection may wait at the same time.
 const ONE_MESSAGE_BYTES: u32 = WAIT_BYTES_MAX as u32 / REQUESTS_IN_FLIGHT_MAX;
+/// Bytes of a trailer that is read into memory. No message of SQS has more.
+const TRAILER_BYTES_MAX: usize = 2 << 20;
 
 /// A delivery. Dropped before it is handed on, it goes back to its queue.
 #[derive(Debug)]
@@ -27,6 +29,8 @@ pub struct Taken {
     share: Share,
     /// The shard of the follower that it is for.
     follower: Option<usize>,
+    /// The trailers of its long payloads, by the ids of these.
+    trailers: Vec<(u64, Vec<u8>)>,
 }
 
 /// A message of a delivery.
@@ -70,14 +74,34 @@ impl Taken {
         (id.0 != 0).then_some(Named { id, count, follower: self.follower })
     }
 
-    /// Its messages in their order.
-    pub fn messages(&self) -> impl Iterator<Item = TakenMessage<'_>> {
+    /// Its messages in their order, with trailers as a part of their payloads.
+    pub fn stored(&self) -> impl Iterator<Item = TakenMessage<'_>> {
         TakenMessage::all(&self.delivery())
+    }
+
+    /// Its messages as they were sent.
+    pub fn messages(&self) -> impl Iterator<Item = TakenMessage<'_>> {
+        self.stored().map(|mut message| {
+            message.record = message.record.as_sent();
+            if let Some(long) = &mut message.long
+                && let Some((_, trailer)) = self.trailers.iter().find(|it| it.0 == long.id)
+            {
+                long.bytes -= trailer.len() as u64;
+                message.record = message.record.with_trailer(trailer);
+            }
+            message
+        })
     }
 
     /// Its messages are on their way to the client, and stay under their lease.
     pub fn hand_on(mut self) -> Owed {
         self.reply.hand_on();
+        (self.reply, self.share)
+    }
+
+    /// Like [`Taken::hand_on`], for the only delivery of a response.
+    pub fn respond(mut self) -> Owed {
+        self.reply.hand_on_as_response();
         (self.reply, self.share)
     }
 }
@@ -105,7 +129,28 @@ impl Queues {
             };
             self.take_from(take, wanted.in_parts).await
         });
-        taken.await
+        let mut taken = taken.await?;
+        if taken.delivery().records.is_some_and(|it| it.tags().meets(Tags::BLOB)) {
+            taken.trailers = Box::pin(self.read_trailers(&taken)).await?;
+        }
+        Ok(taken)
+    }
+
+    async fn read_trailers(&self, taken: &Taken) -> Result<Vec<(u64, Vec<u8>)>, Refused> {
+        let mut trailers = Vec::new();
+        for TakenMessage { record, long, .. } in taken.stored() {
+            let bytes = record.trailer_bytes();
+            let Some(long) = long.filter(|_| (1..=TRAILER_BYTES_MAX).contains(&bytes)) else {
+                continue;
+            };
+            let mut trailer = Vec::new();
+            while trailer.len() < bytes {
+                let offset = long.bytes - (bytes - trailer.len()) as u64;
+                trailer.extend_from_slice(&self.read_long(taken.queue, long, offset).await?);
+            }
+            trailers.push((long.id, trailer));
+        }
+        Ok(trailers)
     }
 
     /// Takes from a queue. With `in_parts` the client reads long payloads by itself.
@@ -127,7 +172,7 @@ impl Queues {
                 delivery => delivery?,
             };
             if in_parts || !delivery.records.is_some_and(|it| it.tags().meets(Tags::BLOB)) {
-                return Ok(Taken { queue, reply, share, follower });
+                return Ok(Taken { queue, reply, share, follower, trailers: Vec::new() });
             }
             let records = delivery.records.iter().flat_map(|records| records.iter());
             let long = records.enumerate().filter_map(|(at, it)| Some((at as u32, it.blob()?.1)));
@@ -137,7 +182,7 @@ impl Queues {
                 let time_ms = self.shard.config.request_ms;
                 // Rare and large: it would make every take's future larger.
                 Box::pin(share.wait_for(bytes, (&self.session, time_ms))).await?;
-                return Ok(Taken { queue, reply, share, follower });
+                return Ok(Taken { queue, reply, share, follower, trailers: Vec::new() });
             };
             // All of it goes back as if it had not been taken. That is done when its shard has
             // replied to something else; another client may be quicker then.

@@ -60,8 +60,7 @@ impl<'a> Call<'a> {
             )));
         }
         if let Some(old) = found
-            && let Some((name, _)) =
-                given.iter().find(|it| old.get(it.0, self) != new.get(it.0, self))
+            && let Some((name, _)) = given.iter().find(|it| !old.agrees_with(&new, it.0, self))
         {
             return Err(Kind::QueueExists.with(format!(
                 "A queue already exists with the same name and a different value for attribute \

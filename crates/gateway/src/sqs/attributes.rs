@@ -31,6 +31,8 @@ const THROUGHPUT: &str = "FifoThroughputLimit";
 const MANAGED: &str = "SqsManagedSseEnabled";
 const KEY: &str = "KmsMasterKeyId";
 const KEY_REUSE: &str = "KmsDataKeyReusePeriodSeconds";
+/// The label with the ARN in the redrive policy, whose account and region are the client's own.
+const TARGET_ARN: &str = "DeadLetterTargetArn";
 
 /// The values that an attribute can have.
 #[derive(Clone, Copy)]
@@ -53,7 +55,7 @@ const SETTABLE: [(&str, Rule, &str); 15] = [
     (REDRIVE, Rule::Object, ""),
     ("RedriveAllowPolicy", Rule::Object, ""),
     (POLICY, Rule::Object, ""),
-    (MANAGED, TRUTH, "true"),
+    (MANAGED, TRUTH, "false"),
     (KEY, Rule::Text, ""),
     (KEY_REUSE, Rule::Number(60, 86_400), "300"),
     (FIFO, TRUTH, "true"),
@@ -70,11 +72,13 @@ pub fn unknown(name: &str) -> Fault {
     Kind::AttributeName.with(format!("Unknown Attribute {name:.100}."))
 }
 
-/// The attributes that sending and receiving need. None of them is an option, so they change only
-/// with the settings.
+/// The attributes that sending and receiving need. The shards report each change of them as a
+/// rename.
 pub struct Queue {
     pub id: QueueId,
     pub is_fifo: bool,
+    /// Whether it is a FIFO queue that was given a shorter window than that of SQS.
+    pub forgets_ids: bool,
     pub deduplicates_by_content: bool,
     pub deduplicates_by_group: bool,
     /// Whether the visibility timeout is 0, which no lease can be.
@@ -90,6 +94,7 @@ impl Queue {
         Self {
             id: queue.id,
             is_fifo: queue.is_fifo(),
+            forgets_ids: queue.is_fifo() && queue.definition.dedup_ms < FIFO_DEDUP_MS,
             deduplicates_by_content: queue.label(BY_CONTENT) == Some("true"),
             deduplicates_by_group: queue.label(SCOPE) == Some("messageGroup"),
             stays_visible: queue.label(VISIBILITY).is_some(),
@@ -159,7 +164,9 @@ impl<'a> Defined<'a> {
             RETENTION if ttl_ms == 0 => RETENTION_SECONDS_MAX.to_string(),
             RETENTION => ttl_ms.div_ceil(1_000).to_string(),
             REDRIVE if deliveries_max > 0 => {
-                let arn = call.arn(&self.dead_letters()?);
+                let target = self.dead_letters()?;
+                let as_set = self.label(TARGET_ARN).filter(|arn| name_in(arn) == Some(&target));
+                let arn = as_set.map_or_else(|| call.arn(&target), str::to_owned);
                 json!({ "deadLetterTargetArn": arn, "maxReceiveCount": deliveries_max }).to_string()
             }
             KEY_REUSE if self.label(KEY).is_none() => return None,
@@ -202,20 +209,33 @@ impl<'a> Defined<'a> {
         let Definition { deliveries_max, settings, .. } = &mut self.definition;
         let Ok(policy) = serde_json::from_str::<Json>(policy) else {
             (*deliveries_max, settings.dead_letters) = (0, None);
+            settings.labels.remove(TARGET_ARN);
             return Ok(());
         };
         let count = policy["maxReceiveCount"].to_string().trim_matches('"').parse().ok();
         *deliveries_max = count
             .filter(|it| (1..=1_000).contains(it))
             .ok_or("maxReceiveCount must be from 1 to 1000")?;
-        let name = policy["deadLetterTargetArn"].as_str().and_then(name_in);
-        let name = name.ok_or("deadLetterTargetArn must be the ARN of a queue")?;
+        let arn = policy["deadLetterTargetArn"].as_str().unwrap_or_default();
+        let name = name_in(arn).ok_or("deadLetterTargetArn must be the ARN of a queue")?;
         let is_own = name.strip_suffix(DEAD_LETTER_SUFFIX) == Some(self.name);
         if !is_own && name.ends_with(FIFO_SUFFIX) != self.name.ends_with(FIFO_SUFFIX) {
             return Err("Dead-letter queue must be same type of queue as the source");
         }
         settings.dead_letters = (!is_own).then(|| name.to_owned());
+        settings.labels.insert(TARGET_ARN.to_owned(), arn.to_owned());
         Ok(())
+    }
+
+    /// Returns true if an attribute has the same meaning in another queue.
+    pub fn agrees_with(&self, other: &Self, name: &str, call: &Call<'_>) -> bool {
+        let redrive = |it: &Self| (it.dead_letters(), it.definition.deliveries_max);
+        match name {
+            REDRIVE => redrive(self) == redrive(other),
+            // Earlier versions had another default.
+            MANAGED if self.label(name).is_none() => true,
+            _ => self.get(name, call) == other.get(name, call),
+        }
     }
 }
 

@@ -14,6 +14,8 @@ macro_rules! kinds {
         pub enum Kind { $($kind),* }
 
         impl Kind {
+            pub const ALL: &[Self] = &[$(Self::$kind),*];
+
             fn row(self) -> (u16, &'static str, &'static str) {
                 match self { $(Self::$kind => ($status, $json, $query)),* }
             }

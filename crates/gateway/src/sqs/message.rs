@@ -11,20 +11,16 @@ use super::output::Digits;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use md5::{Digest, Md5};
+pub use ringway_jobs::queues::SENT;
 use ringway_protocol::Record;
+use ringway_protocol::trailer::{Entry, RESERVED};
 use ringway_shards::executor::Handle;
 use std::borrow::Cow;
 
-/// The header with the id, the time of sending and the sender, with spaces between them.
-pub const SENT: &str = "sqs:sent";
 /// The header with the trace of X-Ray.
 pub const TRACE: &str = "sqs:trace";
-/// The header with the length of the trailer.
-pub const TRAILER: &str = "sqs:trailer";
 /// Begins the name of the header with the type of an attribute that is no plain `String`.
 pub const TYPE: &str = "sqs:type:";
-/// Begins the names of headers that have a meaning for the server.
-pub const RESERVED: &str = "ringway-";
 /// Attributes of a message, and the characters of their names and types.
 const ATTRIBUTES_MAX: usize = 10;
 const NAME_LETTERS_MAX: usize = 256;
@@ -151,26 +147,17 @@ impl<'a> Typed<'a> {
     }
 
     pub fn encode(&self, out: &mut Vec<u8>) {
-        let fields = [self.name.as_bytes(), self.kind.as_bytes(), &self.value];
-        for (at, field) in fields.into_iter().enumerate() {
-            out.extend((at == 2).then_some(1 + u8::from(self.is_binary())));
-            out.extend((field.len() as u32).to_be_bytes());
-            out.extend_from_slice(field);
-        }
+        Entry { name: self.name, kind: self.kind, value: &self.value }.encode(out);
     }
 
     /// Reads a trailer. Any producer can have written it.
     pub fn decode_all(mut rest: &'a [u8]) -> Option<Vec<Self>> {
-        fn field<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
-            let length = u32::from_be_bytes(rest.split_off(..4)?.try_into().ok()?);
-            rest.split_off(..length as usize)
-        }
-        let mut all = Vec::new();
-        while !rest.is_empty() && all.len() < ATTRIBUTES_MAX {
-            let (name, kind) = (as_text(field(&mut rest)?)?, as_text(field(&mut rest)?)?);
-            rest.split_off_first()?;
-            all.push(Self { name, kind, value: field(&mut rest)?.into() });
-        }
+        let entries = std::iter::from_fn(|| Entry::cut(&mut rest)).take(ATTRIBUTES_MAX);
+        let all = Vec::from_iter(entries.map(|Entry { name, kind, value }| Self {
+            name,
+            kind,
+            value: value.into(),
+        }));
         rest.is_empty().then_some(all)
     }
 }
@@ -183,8 +170,7 @@ pub fn unpack<'a>(
     is_wanted: Option<impl Fn(&str) -> bool>,
 ) -> (Cow<'a, str>, Vec<Typed<'a>>) {
     let with_trailer = || {
-        let bytes = as_text(record.header(TRAILER)?)?.parse().ok()?;
-        let (body, trailer) = payload.split_at(payload.len().checked_sub(bytes)?);
+        let (body, trailer) = payload.split_at(payload.len().checked_sub(record.trailer_bytes())?);
         Some((body, Typed::decode_all(trailer)?))
     };
     let (body, mut attributes) = with_trailer().unwrap_or((payload, Vec::new()));

@@ -9,18 +9,22 @@ use super::fault::{Fault, Kind};
 use super::input::Value;
 use super::message::{self, SENT, TRACE, Typed, as_text, md5, md5_of_all};
 use super::output::{Digits, Output, Uuid};
-use crate::queues::TakenMessage;
+use super::sending::label;
+use crate::queues::{Refused, TakenMessage};
 use crate::response::Owed;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use ringway_jobs::queues::{Ask, Delivered, Found, Step};
+use ringway_jobs::queues::{Ask, Delivered, Found, Repeated, Step};
+use ringway_proto::LongPayload;
 use ringway_protocol::request::{Range, Take};
-use ringway_protocol::{GroupId, LeaseId};
+use ringway_protocol::{Code, GroupId, LeaseId, Reply};
 use ringway_shards::queue::QUEUE_HEADER;
 use std::borrow::Cow;
 
 /// Messages of one receive.
 const MESSAGES_MAX: u32 = 10;
+/// Bytes that a response reserves for the attributes of a message.
+const ATTRIBUTES_BYTES: usize = 80;
 const SENT_TIME: &str = "SentTimestamp";
 const FIRST_TIME: &str = "ApproximateFirstReceiveTimestamp";
 
@@ -36,6 +40,11 @@ pub struct Handle {
 }
 
 impl Handle {
+    fn of(queue: &Queue, lease: u64, index: u32, message: &TakenMessage<'_>) -> Self {
+        let TakenMessage { sequence, deliveries, .. } = *message;
+        Self { queue: queue.id.0, lease, sequence, index, deliveries }
+    }
+
     /// The text begins with the index, and so never with a dash like an option of a command.
     pub fn write(&self) -> Digits<43> {
         let counts = u64::from(self.deliveries) << 32 | u64::from(self.index);
@@ -87,7 +96,7 @@ struct Settling<'a> {
 }
 
 impl Call<'_> {
-    pub(super) async fn receive(&self, out: &mut Output) -> Result<Owed, Fault> {
+    pub(super) async fn receive(&self, out: &mut Output) -> Result<Option<Owed>, Fault> {
         let (queue, input) = (self.queue().await?, self.input);
         let mut system = input.texts("AttributeNames", "AttributeName")?;
         system.extend(input.texts("MessageSystemAttributeNames", "MessageSystemAttributeName")?);
@@ -103,37 +112,101 @@ impl Call<'_> {
             group: GroupId::DEFAULT,
             acknowledged: false,
         };
-        let taken = self.queues.take_from(take, false).await?;
-        let delivery = taken.delivery();
-        let Some(records) = delivery.records else { return Ok(taken.hand_on()) };
-        let messages = || (0..).zip(TakenMessage::all(&delivery));
-        let handle = |index, &TakenMessage { sequence, deliveries, .. }: &TakenMessage<'_>| {
-            Handle { queue: queue.id.0, lease: delivery.lease.0, sequence, index, deliveries }
+        let stays_visible = visibility.map_or(queue.stays_visible, |seconds| seconds == 0);
+        if queue.is_fifo
+            && let Some(id) = label(input, "ReceiveRequestAttemptId")?
+            && let ask = (Ask::Attempt { id: id.to_owned(), lease_ms: take.lease_ms })
+            && let Some(earlier) = self.queues.ask_about(queue.id, ask).await?
+            && Box::pin(self.repeat_receive(&queue, &earlier, &wanted, out)).await?
+        {
+            return Ok(None);
+        }
+        let taken = match self.queues.take_from(take, false).await {
+            // A long poll that has found nothing is no error, so the client just asks again.
+            Err(why) if why.code == Code::Draining && self.queues.session.is_parting() => {
+                return Ok(None);
+            }
+            taken => taken?,
         };
-        let for_all = async |step| -> Result<Vec<Found>, Fault> {
-            let all = Ask::Deliveries(
-                messages().map(|(at, it)| handle(at, &it).with(step, true)).collect(),
-            );
-            Ok(self.queues.ask_about(queue.id, all).await?)
-        };
+        // No SDK closes its direction early, so the client has gone.
+        if taken.lease().is_none() || self.queues.session.has_peer_ended() {
+            return Ok(None);
+        }
+        let (lease, messages) = (taken.delivery().lease.0, Vec::from_iter(taken.stored()));
+        self.write_messages(&queue, (lease, &messages), &wanted, out).await?;
+        if stays_visible {
+            self.step_all(&queue, (lease, &messages), Step::Extend(0)).await?;
+        }
+        drop(messages);
+        Ok(Some(taken.respond()))
+    }
+
+    /// Writes the messages of an earlier receive again. Returns false if its lease has ended.
+    async fn repeat_receive(
+        &self,
+        queue: &Queue,
+        Repeated { lease, cursor, sequences }: &Repeated,
+        wanted: &Wanted<'_>,
+        out: &mut Output,
+    ) -> Result<bool, Fault> {
+        let (mut pages, mut cursor, mut left) = (Vec::new(), *cursor, sequences.len() as u32);
+        while left > 0 && cursor != 0 {
+            let reply = self.queues.leased(queue.id, cursor, left).await?;
+            let Reply::Browsed(page) = reply.reply().map_err(Refused::from)? else { break };
+            (cursor, left) = (page.next_cursor, left - page.count());
+            pages.push(reply);
+        }
+        let pages = pages.iter().filter_map(|reply| match reply.reply() {
+            Ok(Reply::Browsed(page)) => Some(page.iter()),
+            _ => None,
+        });
+        let messages = Vec::from_iter(pages.flatten().map(|entry| TakenMessage {
+            sequence: entry.standing.sequence,
+            deliveries: entry.standing.deliveries,
+            long: entry.record.blob().map(|(blob, bytes)| LongPayload { id: blob.0, bytes }),
+            record: entry.record,
+        }));
+        let is_whole = messages.iter().map(|it| &it.sequence).eq(sequences);
+        if is_whole {
+            self.write_messages(queue, (*lease, &messages), wanted, out).await?;
+        }
+        Ok(is_whole)
+    }
+
+    async fn write_messages(
+        &self,
+        queue: &Queue,
+        all @ (lease, messages): (u64, &[TakenMessage<'_>]),
+        wanted: &Wanted<'_>,
+        out: &mut Output,
+    ) -> Result<(), Fault> {
         // The times of a first delivery are known without asking the queue.
         let lacks_times = (wanted.has_system(SENT_TIME) || wanted.has_system(FIRST_TIME))
-            && messages().any(|(_, it)| it.deliveries > 1 || it.record.header(SENT).is_none());
-        let times = if lacks_times { for_all(Step::Show).await? } else { Vec::new() };
-        out.reserve(records.count() as usize, records.as_bytes().len());
+            && messages.iter().any(|it| it.deliveries > 1 || it.record.header(SENT).is_none());
+        let times = if lacks_times { self.step_all(queue, all, Step::Show).await? } else { vec![] };
+        let bytes = messages.iter().map(|it| it.record.payload.len() + ATTRIBUTES_BYTES).sum();
+        out.reserve(messages.len(), bytes);
         out.begin_list("Messages");
-        for (at, message) in messages() {
+        for (at, message) in (0..).zip(messages) {
             out.begin_item("Message");
-            out.digits("ReceiptHandle", &handle(at, &message).write());
-            self.write_content(&queue, &message, &wanted, out).await?;
-            self.write_history(&queue, (&message, times.get(at as usize)), &wanted, out);
+            out.digits("ReceiptHandle", &Handle::of(queue, lease, at, message).write());
+            self.write_content(queue, message, wanted, out).await?;
+            self.write_history(queue, (message, times.get(at as usize)), wanted, out);
             out.end_item("Message");
         }
         out.end_list();
-        if visibility.map_or(queue.stays_visible, |seconds| seconds == 0) {
-            for_all(Step::Extend(0)).await?;
-        }
-        Ok(taken.hand_on())
+        Ok(())
+    }
+
+    async fn step_all(
+        &self,
+        queue: &Queue,
+        (lease, messages): (u64, &[TakenMessage<'_>]),
+        step: Step,
+    ) -> Result<Vec<Found>, Fault> {
+        let handles = (0..).zip(messages).map(|(at, it)| Handle::of(queue, lease, at, it));
+        let all = Ask::Deliveries(handles.map(|it| it.with(step, true)).collect());
+        Ok(self.queues.ask_about(queue.id, all).await?)
     }
 
     /// Writes the body and the attributes that the sender has given.
@@ -186,7 +259,11 @@ impl Call<'_> {
         let number = |text: Option<&str>| text.and_then(|text| text.parse::<u64>().ok());
         let mut sent = header(SENT).into_iter().flat_map(|sent| sent.splitn(3, ' '));
         let by_place = || Uuid::of(u128::from(queue.id.0) << 64 | u128::from(*sequence));
-        let id = sent.next().map_or_else(|| by_place().to_string().into(), Cow::Borrowed);
+        let id = match sent.next().map(|id| (id, u128::from_str_radix(id, 16))) {
+            Some((id, Ok(bits))) if id.len() == 32 => Uuid::of(bits).to_string().into(),
+            Some((id, _)) => Cow::Borrowed(id),
+            None => by_place().to_string().into(),
+        };
         out.text("MessageId", &id);
         if wanted.system.is_empty() {
             return;

@@ -3,15 +3,17 @@
 use super::attributes::Queue;
 use super::fault::{Fault, Kind};
 use super::input::Value;
-use super::message::{self, RESERVED, SENT, TRACE, TRAILER, TYPE, Typed, md5, md5_of_all};
+use super::message::{self, SENT, TRACE, TYPE, Typed, md5, md5_of_all};
 use super::output::{Digits, Output, Uuid};
 use super::signature::sha256;
 use super::{Call, MESSAGE_BYTES_MAX, text};
 use crate::queues::Message;
 use http::HeaderName;
+use ringway_jobs::queues::UNNUMBERED;
 use ringway_protocol::Attribute;
 use ringway_protocol::limits::{ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_BYTES_MAX};
 use ringway_protocol::record::TENANT;
+use ringway_protocol::trailer::{RESERVED, TRAILER};
 
 const TRACE_ID: HeaderName = HeaderName::from_static("x-amzn-trace-id");
 const TRACE_BYTES_MAX: usize = 512;
@@ -37,7 +39,7 @@ impl<'a> Call<'a> {
         let queue = self.queue().await?;
         check_fifo(&queue, self.input)?;
         let (message, mut outgoing) = self.prepare(&queue, self.input).await?;
-        outgoing.sequence = self.put(&queue, &[message]).await?.pop();
+        self.put(&queue, &[message]).await?.into_iter().for_each(|it| outgoing.number(&queue, it));
         outgoing.write(out);
         Ok(())
     }
@@ -64,7 +66,7 @@ impl<'a> Call<'a> {
         if !batch.is_empty() {
             let sequences = self.put(&queue, &batch).await?;
             let valid = results.iter_mut().flat_map(|(_, result)| result);
-            valid.zip(sequences).for_each(|(it, sequence)| it.sequence = Some(sequence));
+            valid.zip(sequences).for_each(|(it, sequence)| it.number(&queue, sequence));
         }
         out.reserve(results.len(), 0);
         out.batch("SendMessageBatch", &results, |out, outgoing| outgoing.write(out));
@@ -73,6 +75,13 @@ impl<'a> Call<'a> {
 
     /// Stores messages. Returns their sequences if the queue is a FIFO queue.
     async fn put(&self, queue: &Queue, batch: &[Message<'_>]) -> Result<Vec<u64>, Fault> {
+        if queue.forgets_ids {
+            return Err(Kind::Unsupported.with(format!(
+                "The queue lacks the deduplication of a FIFO queue: run `ringway queue alter {} \
+                 --dedup 5m`",
+                self.queue_name()?
+            )));
+        }
         let sequences = self.queues.put_and(queue.id, batch, |receipt| {
             let runs = receipt.runs().filter(|_| queue.is_fifo);
             Vec::from_iter(runs.flat_map(|run| (run.first_sequence..).take(run.count as usize)))
@@ -112,7 +121,12 @@ impl<'a> Call<'a> {
         ];
         let (id, mut digits) = (self.queues.shard.sqs.new_id(), itoa::Buffer::new());
         let time = digits.format(executor.now().wall_ms).as_bytes();
-        let sent = self.join([&id.0, b" ", time, b" ", self.sender.as_bytes()]);
+        let of_queue = Digits::<16>::hex(&queue.id.0.to_be_bytes());
+        let (start, end) = match queue.is_fifo {
+            true => (UNNUMBERED.as_bytes(), &of_queue.0[..]),
+            false => (&id.0[..], &[][..]),
+        };
+        let sent = self.join([start, end, b" ", time, b" ", self.sender.as_bytes()]);
         let mut attributes = vec![Attribute::Header { name: SENT, value: sent }];
         attributes
             .extend(self.trace(&system)?.map(|value| Attribute::Header { name: TRACE, value }));
@@ -162,12 +176,17 @@ impl<'a> Call<'a> {
             let Typed { name, kind, .. } = *attribute;
             let bytes = attribute.bytes() + TYPE.len() + name.len() + 2 * HEADER_BYTES;
             let has_name = TYPE.len() + name.len() <= u8::MAX.into() && !name.starts_with(RESERVED);
-            if !has_name || bytes > room.min(ATTRIBUTE_VALUE_BYTES_MAX) {
+            if has_name && bytes <= room.min(ATTRIBUTE_VALUE_BYTES_MAX) {
+                room -= bytes;
+                push(name, self.join([&attribute.value]));
+            } else {
                 attribute.encode(message.payload.to_mut());
-                continue;
+                let of_type = bytes - attribute.value.len();
+                if !has_name || kind == "String" || of_type > room {
+                    continue;
+                }
+                room -= of_type;
             }
-            room -= bytes;
-            push(name, self.join([&attribute.value]));
             if kind != "String" {
                 push(self.arena.alloc_str(&[TYPE, name].concat()), kind.as_bytes());
             }
@@ -179,6 +198,12 @@ impl<'a> Call<'a> {
 }
 
 impl Outgoing {
+    /// Notes the sequence in a FIFO queue, which is that of the first message for a repeated one.
+    fn number(&mut self, queue: &Queue, sequence: u64) {
+        let place = u128::from(sequence) << 64 | u128::from(queue.id.0);
+        (self.id, self.sequence) = (Uuid::of(place), Some(sequence));
+    }
+
     fn write(&self, out: &mut Output) {
         out.digits("MessageId", &self.id);
         let names = ["MD5OfMessageBody", "MD5OfMessageAttributes", "MD5OfMessageSystemAttributes"];
@@ -222,7 +247,7 @@ fn check_body(body: &str, bytes: usize, bytes_max: usize) -> Result<(), Fault> {
 }
 
 /// Returns the id of a group or for deduplication.
-fn label<'a>(entry: &'a Value<'_>, name: &str) -> Result<Option<&'a str>, Fault> {
+pub(super) fn label<'a>(entry: &'a Value<'_>, name: &str) -> Result<Option<&'a str>, Fault> {
     const RULE: &str =
         "can only include alphanumeric and punctuation characters. 1 to 128 in length";
     match entry.text(name)? {

@@ -7,6 +7,7 @@ use super::fault::{Fault, Kind};
 use super::input::pairs;
 use super::output::Digits;
 use super::{TARGET, host, in_steps, text};
+use crate::front::PublicUrl;
 use crate::queues::{Queues, Refused};
 use aws_lc_rs::{digest, hmac};
 use http::request::Parts;
@@ -14,14 +15,18 @@ use http::{HeaderName, header};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use ringway_protocol::Code;
 use ringway_shards::executor::Handle;
+use ringway_shards::limits::LONG_TOKEN_BYTES;
 use ringway_shards::users::is_same;
 use std::borrow::Cow;
 use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::UNIX_EPOCH;
+use xxhash_rust::xxh3::xxh3_64;
 
 pub const ALGORITHM: &str = "AWS4-HMAC-SHA256";
+/// The id of the access key whose secret is the token with all permissions.
+const TOKEN_KEY: &str = "token";
 const DATE: HeaderName = HeaderName::from_static("x-amz-date");
 /// Seconds by which the clock of a client may differ, and for which a URL can be valid.
 const SKEW_SECONDS: u64 = 15 * 60;
@@ -48,16 +53,23 @@ impl std::fmt::Debug for AccessKey {
 /// The access keys of a server by their ids. Clones refer to the same keys. A connection takes the
 /// lock only when its key, its region or the day has changed.
 #[derive(Clone, Debug, Default)]
-pub struct AccessKeys(Arc<RwLock<HashMap<String, AccessKey>>>);
+pub struct AccessKeys(Arc<RwLock<HashMap<String, AccessKey>>>, Option<AccessKey>);
 
 impl AccessKeys {
+    /// Adds the server's own token, if it has one, as the secret of the key `token`.
+    pub fn with_token(self, token: &str) -> Self {
+        let key = AccessKey { user: TOKEN_KEY.to_owned(), secret: token.to_owned() };
+        Self(self.0, (!token.is_empty()).then_some(key))
+    }
+
     /// Replaces all keys. A key stays usable on its connections until its user has been removed.
     pub fn replace(&self, mut keys: HashMap<String, AccessKey>) {
         std::mem::swap(&mut *self.0.write().unwrap_or_else(PoisonError::into_inner), &mut keys);
     }
 
     fn get(&self, id: &str) -> Option<AccessKey> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).get(id).cloned()
+        let keys = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        keys.get(id).or(self.1.as_ref().filter(|_| id == TOKEN_KEY)).cloned()
     }
 }
 
@@ -79,7 +91,7 @@ impl<'a> Signature<'a> {
         if let Some(fields) =
             text(head, header::AUTHORIZATION).and_then(|it| it.strip_prefix(ALGORITHM))
         {
-            found.time = text(head, DATE).unwrap_or_default().into();
+            found.time = text(head, DATE).map_or_else(|| date_of(head), Cow::Borrowed);
             for (name, value) in fields.split(',').filter_map(|it| it.trim_ascii().split_once('='))
             {
                 found.set(name, value.into());
@@ -146,12 +158,12 @@ impl<'a> Signature<'a> {
         Ok(())
     }
 
-    /// Returns the canonical request without the hash of its body, or `None` if a signed header is
-    /// missing or the query cannot be read.
-    pub fn canonical(&self, head: &Parts) -> Option<Vec<u8>> {
+    /// Returns the canonical request for a host and a path without the hash of its body, or `None`
+    /// if a signed header is missing or the query cannot be read.
+    pub fn canonical(&self, head: &Parts, host: &str, path: &str) -> Option<Vec<u8>> {
         let mut out = String::with_capacity(512);
         out.extend([head.method.as_str(), "\n"]);
-        out.extend(utf8_percent_encode(head.uri.path(), ESCAPED_IN_PATH).chain(["\n"]));
+        out.extend(utf8_percent_encode(path, ESCAPED_IN_PATH).chain(["\n"]));
         let mut query = Vec::new();
         for pair in pairs(head.uri.query().unwrap_or_default()) {
             let (name, value) = pair.ok()?;
@@ -166,7 +178,7 @@ impl<'a> Signature<'a> {
         for name in self.signed_headers.split(';') {
             out.extend(["\n", name, ":"]);
             if name == "host" {
-                out.push_str(host(head));
+                out.push_str(host);
                 continue;
             }
             let values = head.headers.get_all(HeaderName::from_lowercase(name.as_bytes()).ok()?);
@@ -179,6 +191,45 @@ impl<'a> Signature<'a> {
         out.extend(["\n\n", &self.signed_headers, "\n"]);
         Some(out.into_bytes())
     }
+}
+
+/// Returns the time in the header `Date` as `X-Amz-Date` would have it.
+fn date_of(head: &Parts) -> Cow<'_, str> {
+    let date = text(head, header::DATE).unwrap_or_default();
+    let of_http = httpdate::parse_http_date(&date.replace("-0000", "GMT").replace("+0000", "GMT"));
+    let spell = |time| humantime::format_rfc3339_seconds(time).to_string().replace(['-', ':'], "");
+    of_http.map_or(date.into(), |time| spell(time).into())
+}
+
+/// Returns the hosts and paths that the client may have signed. SDKs remove empty segments and dots
+/// from the path, and a proxy may have changed what the public URL has.
+fn targets<'a>(
+    head: &'a Parts,
+    public: Option<&'a PublicUrl>,
+) -> impl Iterator<Item = (&'a str, Cow<'a, str>)> {
+    let (host, path) = (host(head), head.uri.path());
+    let others = std::iter::once_with(move || {
+        let mut all = vec![(host, normalized(path))];
+        if let Some(PublicUrl { host, path: prefix, .. }) = public {
+            all.extend([(&**host, normalized(path)), (host, normalized(&[prefix, path].concat()))]);
+            all.extend((path == "/").then(|| (&**host, normalized(prefix))));
+        }
+        all.into_iter().map(|(host, path)| (host, path.into()))
+    });
+    [(host, path.into())].into_iter().chain(others.flatten())
+}
+
+fn normalized(path: &str) -> String {
+    let mut kept = Vec::new();
+    for segment in path.split('/') {
+        match segment {
+            "" | "." => {}
+            ".." => drop(kept.pop()),
+            _ => kept.push(segment),
+        }
+    }
+    let end = if path.ends_with('/') && !kept.is_empty() { "/" } else { "" };
+    format!("/{}{end}", kept.join("/"))
 }
 
 /// Reads a time such as `20270131T120000Z`.
@@ -220,20 +271,25 @@ pub fn admit(
         return Ok(Some(signer));
     }
     let Some(key) = queues.shard.sqs.keys.get(signature.id_and_scope().0) else {
-        let sentence = "The access key is unknown: `ringway token create --access-key` makes one.";
-        return Err(refuse(queues, signature, Kind::UnknownKey.with(sentence)));
+        let sentence = "The access key is unknown: `ringway token create --access-key` makes one. \
+                        The server's own token is the secret of the key `token`.";
+        return Err(refuse(queues, signature, false, Kind::UnknownKey.with(sentence)));
     };
     let signer = Some(Rc::new(Signer::new(key, signature)));
     queues.signer.replace(signer.clone());
     Ok(signer)
 }
 
-/// Counts a request like one with a wrong token, which also tells the audit log.
-fn refuse(queues: &Queues, signature: &Signature<'_>, fault: Fault) -> Fault {
+/// Counts a request like one with a wrong token, which also tells the audit log. Only a guess of a
+/// secret that is short enough can lock anybody out.
+fn refuse(queues: &Queues, signature: &Signature<'_>, is_guess: bool, fault: Fault) -> Fault {
     queues.signer.take();
-    let no_token = format!("\0{}", signature.id_and_scope().0);
+    let no_token = match is_guess {
+        true => format!("\0{:x}", xxh3_64(signature.value.as_bytes())),
+        false => format!("\0{:LONG_TOKEN_BYTES$}", signature.id_and_scope().0),
+    };
     match queues.session.clone().log_in(no_token.as_bytes()) {
-        Err(why) if why.code != Code::Unauthorized => Refused::from(why).into(),
+        Err(why) if is_guess && why.code != Code::Unauthorized => Refused::from(why).into(),
         _ => fault,
     }
 }
@@ -267,14 +323,19 @@ impl Signer {
         body: &[u8],
     ) -> Result<(), Fault> {
         let hash = sha256(body, queues.session.executor()).await;
-        let is_right = signature.canonical(head).is_some_and(|request| {
+        let targets = targets(head, queues.shard.front.url.as_ref());
+        let mut requests =
+            targets.filter_map(|(host, path)| signature.canonical(head, host, &path));
+        let is_right = requests.any(|request| {
             self.has_signed(signature, &request, &hash)
                 || body.is_empty() && self.has_signed(signature, &request, "UNSIGNED-PAYLOAD")
         });
+        drop(requests);
         if !is_right {
+            let is_guess = self.key.secret.len() < LONG_TOKEN_BYTES;
             let sentence = "The request signature we calculated does not match the signature you \
                             provided. Check the secret, and that no proxy changes the request.";
-            return Err(refuse(queues, signature, Kind::Signature.with(sentence)));
+            return Err(refuse(queues, signature, is_guess, Kind::Signature.with(sentence)));
         }
         queues.session.log_in(self.key.secret.as_bytes()).map_err(|why| Refused::from(why).into())
     }

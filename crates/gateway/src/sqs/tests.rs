@@ -58,7 +58,7 @@ fn parse(bytes: &[u8]) -> [bool; 8] {
         claims(&head);
         Signature::of(&head).is_some_and(|it| {
             it.region().is_some()
-                & it.canonical(&head).is_some()
+                & it.canonical(&head, "a", "/").is_some()
                 & it.check(&head, NOW_SECONDS).is_ok()
         })
     };

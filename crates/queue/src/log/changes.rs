@@ -195,6 +195,8 @@ changes! {
     57 ScheduleOwned { queue: u32, name: &'a str, owner: &'a str }
     /// The last error of a message whose letter is pending.
     58 Explained { queue: u32, group: u16, sequence: u64, error: &'a str, traceback: &'a str }
+    /// A lease belongs to a receive of SQS, whose attempt id has this hash, or 0.
+    59 Received { queue: u32, lease: LeaseId, attempt: u64 }
 }
 
 impl<'a> Change<'a> {
@@ -389,6 +391,7 @@ impl Change<'_> {
             | Change::Released { queue, .. }
             | Change::Pushed { queue, .. }
             | Change::Pooled { queue, .. }
+            | Change::Received { queue, .. }
             | Change::Begun { queue, .. }
             | Change::JobsLabelled { queue, .. }
             | Change::ScheduleOwned { queue, .. }

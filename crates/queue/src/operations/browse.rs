@@ -26,7 +26,7 @@ use crate::log::logs::{SCHEDULED, priority_of, turned};
 use crate::log::piece::{Piece, Position};
 use crate::log::segment::NO_KEY;
 use crate::log::segments::Segments;
-use crate::state::delayed::PENDING_NS;
+use crate::state::delayed::OVERDUE_NS;
 use crate::state::groups::Group;
 use crate::state::keys::KeyStates;
 use crate::state::queue::Queue;
@@ -76,14 +76,11 @@ impl Store {
     /// Shows leased messages of a group, from a position among the shard's leases on.
     fn show_leased(&self, browse: &Browse, group: usize, page: &mut Page<'_>) -> Result<(), u64> {
         let slot = browse.queue.slot() as u32;
-        // The cursor consists of the slot of a lease and the index of a message in it, plus one. So
-        // a cursor is never 0, which marks the last page.
-        let cursor = |lease: u32, message: u32| (u64::from(lease) << 32) | (u64::from(message) + 1);
         let (first, from) = ((browse.cursor >> 32) as u32, (browse.cursor as u32).max(1) - 1);
         let end = first.saturating_add(LEASES_LOOKED_AT_MAX as u32);
         for (at, lease) in self.leases.iter_from(first) {
             if at == end {
-                return Err(cursor(at, 0));
+                return Err(leased_cursor(at, 0));
             }
             if lease.queue != slot || usize::from(lease.group) != group {
                 continue;
@@ -99,12 +96,18 @@ impl Store {
                     }
                     let offset = self.segments[piece.segment].offset_of(sequence);
                     let one = Piece { sequence, offset, bytes: u32::MAX, count: 1, ..*piece };
-                    page.add(one, sequence, due_ms).map_err(|_| cursor(at, index - 1))?;
+                    page.add(one, sequence, due_ms).map_err(|_| leased_cursor(at, index - 1))?;
                 }
             }
         }
         Ok(())
     }
+}
+
+/// Returns the cursor for the slot of a lease and the index of a message in it. It is never 0, which
+/// marks the last page.
+pub(crate) fn leased_cursor(lease: u32, message: u32) -> u64 {
+    (u64::from(lease) << 32) | (u64::from(message) + 1)
 }
 
 /// A page that is being filled.
@@ -330,7 +333,7 @@ impl Queue {
     fn show_delayed(&self, group: usize, from: u64, page: &mut Page<'_>) -> Result<(), u64> {
         let Some(delayed) = self.groups.at(group).delayed.as_deref() else { return Ok(()) };
         delayed.from(from).try_for_each(|(piece, due_ns)| {
-            let due_ms = (due_ns != PENDING_NS).then(|| page.wall_ms(due_ns / 1_000_000));
+            let due_ms = (due_ns < OVERDUE_NS).then(|| page.wall_ms(due_ns / 1_000_000));
             page.add(*piece, from, due_ms)
         })
     }

@@ -15,7 +15,7 @@ use crate::log::changes::{Change, List};
 use crate::log::logs::{SCHEDULED, priority_of};
 use crate::log::piece::{Piece, short_ms};
 use crate::state::groups::GroupSlot;
-use crate::state::leases::{Consumer, End, Lease, Terms};
+use crate::state::leases::{Consumer, End, Lease, Taker, Terms};
 use crate::store::Store;
 
 /// The index of the default group.
@@ -69,6 +69,9 @@ impl Store {
             return Ok((Found::Gone, None));
         }
         let mut leased = self.find_leased(slot, wanted);
+        if leased.is_none() && wanted.step != Step::Show {
+            leased = self.lease_overdue(slot, wanted, now)?;
+        }
         if leased.is_none() && wanted.only_delivery.is_none() && wanted.step != Step::Show {
             leased = self.lease_after_expiry(slot, sequence, now)?;
         }
@@ -129,11 +132,14 @@ impl Store {
         now: Now,
     ) -> Result<u32, Rejection> {
         self.check_lease_room()?;
-        let Lease { id: lease, queue, group, consumer, .. } = self.leases[held];
+        let Lease { id: lease, queue, group, consumer, taker, .. } = self.leases[held];
         self.leases[held].claim(first, 1, |_, _, _| ());
         self.segments.changes.record(|| Change::Released { queue, lease, first, count: 1 });
         let own =
             self.lease_alone(GroupSlot { slot: queue, group: group.into() }, consumer, one, now);
+        if taker == Taker::Receiver {
+            self.give_to_receiver(own, 0);
+        }
         if self.leases[held].unsettled == 0 {
             self.close_lease(held);
         }
@@ -179,6 +185,35 @@ impl Store {
         })
     }
 
+    /// Leases a message again whose last delivery is overdue.
+    fn lease_overdue(
+        &mut self,
+        slot: u32,
+        wanted: &Delivered,
+        now: Now,
+    ) -> Result<Option<Leased>, Rejection> {
+        self.check_lease_room()?;
+        let queue = self.catalog.at_mut(slot);
+        let is_last = wanted.only_delivery.is_none_or(|it| it >= queue.options.deliveries_max);
+        let delayed = queue.groups.at_mut(GROUP).delayed.as_mut().filter(|_| is_last);
+        let one = delayed.and_then(|it| it.remove_overdue(&self.segments, wanted.sequence));
+        Ok(one.map(|one| {
+            let held = self.lease_returned(slot, one, now);
+            self.give_to_receiver(held, 0);
+            (self.leases[held].id, 0)
+        }))
+    }
+
+    /// Creates a lease for a message that has just left the waiting ones, and returns its slot.
+    fn lease_returned(&mut self, slot: u32, one: Piece, now: Now) -> u32 {
+        let queue = self.catalog.at_mut(slot);
+        queue.groups.at_mut(GROUP).leased += 1;
+        queue.charge(&mut self.segments, GROUP, &[one], true, now);
+        let held = self.lease_alone(GroupSlot { slot, group: GROUP }, Consumer::NONE, one, now);
+        self.note_own_lease(held);
+        held
+    }
+
     /// Leases a message that has returned, without counting a delivery, or finds it in the lease of
     /// a later delivery.
     fn lease_after_expiry(
@@ -195,10 +230,7 @@ impl Store {
             .next()
             .is_some_and(|it| it.deliveries > 0);
         if was_delivered && let Some(one) = cursor.remove_returned(&self.segments, sequence) {
-            queue.groups.at_mut(GROUP).leased += 1;
-            queue.charge(&mut self.segments, GROUP, &[one], true, now);
-            let held = self.lease_alone(GroupSlot { slot, group: GROUP }, Consumer::NONE, one, now);
-            self.note_own_lease(held);
+            let held = self.lease_returned(slot, one, now);
             return Ok(Some((self.leases[held].id, 0)));
         }
         let leases = self.leases.of_group(queue.groups.at(GROUP).leases);

@@ -82,6 +82,7 @@ impl Store {
         self.subscriptions[index].is_pool =
             subscribe.lease_ms == POOL_LEASE_MS && self.segments.changes.allow_owners();
         self.arrange(wait);
+        self.end_overdue(subscribe.queue, now);
         Ok(self.subscriptions.id(index))
     }
 

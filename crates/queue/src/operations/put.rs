@@ -4,6 +4,7 @@
 //! and messages that use more features.
 
 pub(crate) mod atomic;
+mod fifo;
 pub(crate) mod held;
 
 use ringway_protocol::record::record_bytes;
@@ -447,6 +448,9 @@ impl Store {
         let queue = self.catalog.get_mut(id)?;
         let has_quotas = queue.quotas != 0;
         queue.gather(put.records, now, scratch, true);
+        if !scratch.ids.is_empty() {
+            queue.prepare_fifo(put.records, now, scratch).inspect_err(|_| queue.sweep_keys())?;
+        }
         let mut needed = Wanted { messages: 0, bytes: blob_bytes };
         for (part, wanted) in scratch.parts.iter().zip(&mut wanted) {
             if part.count > 0 {

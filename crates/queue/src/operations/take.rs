@@ -101,6 +101,9 @@ impl Store {
         let holder = queue.groups.at(group);
         let spare = queue.offered(group).saturating_sub(holder.waits.wanted);
         if spare == 0 {
+            if holder.delayed.is_some() {
+                self.end_overdue(take.queue, now);
+            }
             return self.take_nothing(take, group, origin);
         }
         let messages_max = take.messages_max.min(u32::try_from(spare).unwrap_or(u32::MAX));

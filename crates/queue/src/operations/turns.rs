@@ -47,6 +47,7 @@ impl Store {
         let timer = self.wheel.arm(deadline_ns(now.ns, take.wait_ms), Timer::Wait(slot));
         self.waits[slot].timer = Some(timer);
         self.arrange(slot);
+        self.end_overdue(take.queue, now);
         Ok(())
     }
 

@@ -139,6 +139,9 @@ impl Store {
                 let slot = self.leases.slot(lease).ok_or(UNFIT)?;
                 self.leases[slot].taker = Taker::Departed;
             }
+            Change::Received { lease, attempt, .. } => {
+                self.leases.give_to_receiver(self.leases.slot(lease).ok_or(UNFIT)?, attempt);
+            }
             Change::Pooled { lease, .. } => {
                 self.leases.give_to_pool(self.leases.slot(lease).ok_or(UNFIT)?);
             }

@@ -59,7 +59,9 @@ impl Store {
         let ends = leases.filter_map(|(slot, lease)| {
             let left_ns = lease.ends_ns.saturating_sub(self.leases.applied_ns);
             let ends_ns = match lease.taker {
-                Taker::Consumer => lease.ends_ns.max(now.ns.saturating_add(left_ns.min(GRACE_NS))),
+                Taker::Consumer | Taker::Receiver => {
+                    lease.ends_ns.max(now.ns.saturating_add(left_ns.min(GRACE_NS)))
+                }
                 Taker::Departed | Taker::Pool => now.ns.saturating_add(GRACE_NS),
             };
             (ends_ns != lease.ends_ns).then_some((slot, ends_ns))

@@ -309,7 +309,10 @@ impl Repartition {
                     Change::Ready { queue, group, messages }.encode(out);
                 }
             }
-            Change::Pushed { .. } | Change::Pooled { .. } | Change::Begun { .. } => {}
+            Change::Pushed { .. }
+            | Change::Pooled { .. }
+            | Change::Received { .. }
+            | Change::Begun { .. } => {}
             Change::Spread { per_key, parts, .. } => {
                 let parts = Vec::from_iter(parts.iter().map(|part| self.queue_id(QueueId(part)).0));
                 Change::Spread { queue, per_key, parts: List::Values(&parts) }.encode(out);

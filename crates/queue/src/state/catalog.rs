@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use ringway_jobs::definition::{FIFO_DEDUP_MS, FIFO_SUFFIX};
+use ringway_jobs::definition::{FIFO_DEDUP_MS, FIFO_SUFFIX, UNLIMITED, lift_default_limits};
 use ringway_memory::prefetch;
 use ringway_protocol::name::DEAD_LETTER_SUFFIX;
 use ringway_protocol::reply::ListEntry;
@@ -204,8 +204,11 @@ impl Catalog {
 
     /// Returns the default options with another level, or `None` if there is a queue with this
     /// name.
-    pub fn options_for_new(&self, name: &QueueName, level: Level) -> Option<QueueOptions> {
-        let options = QueueOptions { level, ..defaults_for(name, self.defaults) };
+    pub fn options_for_new(&self, name: &QueueName, of: &QueueOptions) -> Option<QueueOptions> {
+        let mut options = QueueOptions { level: of.level, ..defaults_for(name, self.defaults) };
+        if of.bytes_max == UNLIMITED {
+            lift_default_limits(&mut options);
+        }
         self.named(name).is_none().then_some(options)
     }
 

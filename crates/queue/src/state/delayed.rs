@@ -12,6 +12,8 @@ use crate::log::segments::Segments;
 
 /// The time until which messages with [pending](crate::operations::settle) letters are delayed.
 pub(crate) const PENDING_NS: u64 = 1 << 63;
+/// The same for messages that become dead letters at the next take: see `operations::receives`.
+pub(crate) const OVERDUE_NS: u64 = PENDING_NS - 1;
 
 /// Adjacent messages that are delayed until the same time.
 #[derive(Clone, Copy, Debug)]
@@ -122,6 +124,18 @@ impl Delayed {
     pub(crate) fn take_first(&mut self, now_ns: u64) -> Option<DelayedPiece> {
         let (wake_ns, sequence) = *self.wakes.first()?;
         (wake_ns <= now_ns).then(|| self.take_out(sequence)).flatten()
+    }
+
+    /// Removes and returns some of the messages that become dead letters at the next take.
+    pub(crate) fn take_overdue(&mut self) -> Option<Piece> {
+        let (_, sequence) = *self.wakes.range((OVERDUE_NS, 0)..(PENDING_NS, 0)).next()?;
+        self.take_out(sequence).map(|entry| entry.piece)
+    }
+
+    /// Removes and returns a message, if it would become a dead letter at the next take.
+    pub(crate) fn remove_overdue(&mut self, segments: &Segments, sequence: u64) -> Option<Piece> {
+        self.pieces.range(..=sequence).next_back().filter(|(_, it)| it.due_ns == OVERDUE_NS)?;
+        self.remove(segments, sequence)
     }
 
     /// Returns the reason if a message waits here to become a dead letter.

@@ -84,6 +84,8 @@ pub(crate) enum Taker {
     Departed,
     /// The subscription of a pool, of which only the jobs in [`Leases::begun`] have begun.
     Pool,
+    /// A receive of SQS that has an attempt id, or the last delivery of a message.
+    Receiver,
 }
 
 /// Who gets a new lease, and until when.
@@ -280,6 +282,10 @@ pub(crate) struct Leases {
     /// The jobs that pools have begun, by the slot of their lease and their sequence, with the
     /// pool's limit of attempts or 0. An entry stays until a pool gets the slot again.
     pub begun: BTreeMap<(u32, u64), u32>,
+    /// The hashes of attempt ids by the slots of their leases, and the reverse for each queue. An
+    /// entry stays until a receive gets the slot again.
+    attempts: BTreeMap<u32, (u32, u64)>,
+    attempted: BTreeMap<(u32, u64), u32>,
     /// The time of the last change that the store has applied.
     pub applied_ns: u64,
 }
@@ -300,6 +306,8 @@ impl Leases {
             late,
             late_again_ns,
             begun: BTreeMap::new(),
+            attempts: BTreeMap::new(),
+            attempted: BTreeMap::new(),
             applied_ns: 0,
         }
     }
@@ -495,8 +503,30 @@ impl Leases {
     }
 }
 
-/// Knows which jobs pools have begun.
+/// Knows which jobs pools have begun, and which leases belong to receives.
 impl Leases {
+    /// Notes that a lease belongs to a receive, whose attempt id has this hash, or 0.
+    pub fn give_to_receiver(&mut self, slot: u32, attempt: u64) {
+        self[slot].taker = Taker::Receiver;
+        if let Some(old) = self.attempts.remove(&slot)
+            && self.attempted.get(&old) == Some(&slot)
+        {
+            self.attempted.remove(&old);
+        }
+        if attempt != 0 {
+            let named = (self[slot].queue, attempt);
+            self.attempts.insert(slot, named);
+            self.attempted.insert(named, slot);
+        }
+    }
+
+    /// Returns the slot of the newest lease of an attempt, unless that has ended.
+    pub fn of_attempt(&self, queue: u32, attempt: u64) -> Option<u32> {
+        let is_live =
+            |slot: &u32| self[*slot].queue == queue && self[*slot].taker == Taker::Receiver;
+        self.attempted.get(&(queue, attempt)).copied().filter(is_live)
+    }
+
     /// Notes that a lease belongs to a pool, which has begun none of its jobs.
     pub fn give_to_pool(&mut self, slot: u32) {
         self[slot].taker = Taker::Pool;
@@ -517,6 +547,12 @@ impl Leases {
         match taker {
             Taker::Consumer => return Ok(()),
             Taker::Departed => return write(&Change::Pushed { queue, lease }),
+            Taker::Receiver => {
+                let slot = self.slot(lease).expect("the lease exists");
+                let is_newest = |named: &&(u32, u64)| self.attempted.get(named) == Some(&slot);
+                let attempt = self.attempts.get(&slot).filter(is_newest).map_or(0, |it| it.1);
+                return write(&Change::Received { queue, lease, attempt });
+            }
             Taker::Pool => write(&Change::Pooled { queue, lease })?,
         }
         let slot = self.slot(lease).expect("the lease exists");

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
+use ringway_protocol::name::is_internal;
 use ringway_protocol::{Code, QueueId, QueueName, Rejection};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -32,7 +33,7 @@ const EXCEEDED: Rejection =
 const NOT_A_SCOPE: Rejection = Rejection::new(
     Code::InvalidName,
     "a permission is for a queue and those below it: 'orders' includes 'orders.eu' and \
-     'orders/new', and '*' alone is every queue",
+     'orders/new', 'shop-*' every name that begins with 'shop-', and '*' alone every queue",
 );
 
 /// A limit for all queues whose names start with a prefix, together.
@@ -47,8 +48,12 @@ pub struct Quota {
 }
 
 /// A queue and those below it: `orders` includes `orders.eu` and `orders/new`, but not `orders2`.
+/// `shop-*` includes all names that begin with `shop-`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Scope(Box<str>);
+pub struct Scope {
+    name: Box<str>,
+    is_prefix: bool,
+}
 
 impl Scope {
     /// Reads a scope. `*` stands for every queue.
@@ -56,22 +61,22 @@ impl Scope {
     /// # Errors
     /// No queue has this name, or it ends with a separator.
     pub fn new(text: &str) -> Result<Self, Rejection> {
-        if text == "*" {
-            return Ok(Self("".into()));
-        }
-        match QueueName::check(text.as_bytes()) {
-            Ok(name) if !name.ends_with(['.', '/']) => Ok(Self(name.into())),
-            _ => Err(NOT_A_SCOPE),
+        let (name, is_prefix) = text.strip_suffix('*').map_or((text, false), |it| (it, true));
+        let is_valid = QueueName::check(name.as_bytes()).is_ok() && !name.ends_with(['.', '/']);
+        if is_valid || text == "*" {
+            Ok(Self { name: name.into(), is_prefix })
+        } else {
+            Err(NOT_A_SCOPE)
         }
     }
 
     /// Returns true if the scope includes the queue with this name.
     #[inline]
     pub fn includes(&self, name: &str) -> bool {
-        let below = name.strip_prefix(&*self.0);
-        below.is_some_and(|rest| {
-            self.0.is_empty() || rest.is_empty() || rest.starts_with(['.', '/'])
-        })
+        let Some(rest) = name.strip_prefix(&*self.name) else { return false };
+        // A prefix such as `ring*` does not reach the server's own queues.
+        let is_own = || is_internal(name) && !self.name.is_empty() && !is_internal(&self.name);
+        rest.is_empty() || rest.starts_with(['.', '/']) || self.is_prefix && !is_own()
     }
 }
 

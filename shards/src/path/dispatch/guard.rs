@@ -3,7 +3,6 @@
 //! Permissions apply to names, but most requests contain the id of a queue. If the queue is on
 //! another shard, the first such request waits until that shard has sent the name.
 
-use std::net::IpAddr;
 use std::ops::Deref;
 use std::rc::Rc;
 
@@ -22,7 +21,7 @@ use crate::path::connection::{Connection, Stall};
 use crate::path::decode::Flow;
 use crate::path::handoff::NO_SUCH_SHARD;
 use crate::path::operations::{Begun, Runner};
-use crate::users::{Gate, Happened, Name, audited};
+use crate::users::{Gate, Happened, Name, Pending, audited, may_be_audited};
 
 const NO_SUCH_QUEUE: Rejection =
     Rejection::new(Code::NoSuchQueue, "no queue has this id, or the user may not see it");
@@ -72,8 +71,8 @@ impl<S> Dispatcher<'_, S> {
             Ok(body) => body,
             Err(why) => {
                 let kind = Kind::from_number(frame.header.kind).expect("it was decoded");
-                if why.code == Code::Forbidden {
-                    gate.record_request((user, connection.address), (kind, false), "", Some(why));
+                if let Some(pending) = pending(gate, connection, kind, frame) {
+                    pending.end(gate, Some(why));
                 }
                 connection.counted = false;
                 return self.refuse(connection, peer, frame, why);
@@ -95,7 +94,9 @@ impl<S> Dispatcher<'_, S> {
         is_examined: bool,
     ) -> Option<Flow> {
         let mut outcome = if is_examined { self.examine(connection, frame) } else { Ok(()) };
-        if outcome.is_ok() && self.reception.connection_puts_max > 0 {
+        // The connection of a proxy carries the puts of many clients.
+        let is_of_proxy = || connection.session.as_ref().is_some_and(|it| it.is_of_proxy());
+        if outcome.is_ok() && self.reception.connection_puts_max > 0 && !is_of_proxy() {
             outcome = self.pace(connection, frame).map_err(Halt::Refused);
         }
         match outcome {
@@ -112,18 +113,27 @@ impl<S> Dispatcher<'_, S> {
         // A frame of an unknown kind is refused later.
         let Some(kind) = Kind::from_number(frame.header.kind) else { return Ok(()) };
         let user = connection.identity_of(frame.header).user;
-        let audited = self.performer.gate.has_log().then(|| audited(kind, frame)).flatten();
+        // Later checks can refuse these too.
+        let is_followed = self.performer.gate.has_log()
+            && (may_be_audited(kind as u8) || matches!(kind, Kind::Finish | Kind::Open));
         let [first, second] = subjects(kind, frame);
         let grant = match (first, second) {
             (Some((Subject::Queue(queue), permission)), None)
-                if audited.is_none() && kind != Kind::Browse =>
+                if !is_followed && kind != Kind::Browse =>
             {
                 Some(self.performer.gate.grant(queue, user, permission))
             }
             _ => None,
         };
         if grant.is_none() || grant != connection.granted {
-            self.check_all((user, connection.address), (kind, audited), [first, second])?;
+            let gate = Rc::clone(&self.performer.gate);
+            let mut pending = pending(&gate, connection, kind, frame);
+            for subject in [first, second].into_iter().flatten() {
+                self.check(&gate, (user, kind), subject, &mut pending)?;
+            }
+            if let Some(pending) = pending.filter(|_| is_followed) {
+                connection.trail.get_or_insert_default().add(pending);
+            }
             connection.granted = grant;
         }
         if !kind.permissions().contains(&Permission::Put) || !self.performer.gate.is_limited(user) {
@@ -133,32 +143,14 @@ impl<S> Dispatcher<'_, S> {
         self.performer.gate.pay(user, messages, bytes).map_err(Halt::Refused)
     }
 
-    /// Checks all permissions that a request needs. The flag in `kind` is true if the request is
-    /// recorded in the audit log.
-    fn check_all(
-        &mut self,
-        asker: (UserId, Option<IpAddr>),
-        kind: (Kind, Option<Happened>),
-        [first, second]: [Option<(Subject<'_>, Option<Permission>)>; 2],
-    ) -> Result<(), Halt> {
-        let gate = Rc::clone(&self.performer.gate);
-        if let Some(second) = second {
-            self.check(&gate, asker, kind, second)?;
-        }
-        match first {
-            Some(first) => self.check(&gate, asker, kind, first)?,
-            None => gate.record_as(asker, kind, "", None),
-        }
-        Ok(())
-    }
-
-    /// Checks one permission, and reports the result to the audit log.
+    /// Checks one permission. Adds its queue to the event for the audit log, and ends that with a
+    /// refusal.
     fn check(
         &mut self,
         gate: &Gate,
-        asker: (UserId, Option<IpAddr>),
-        kind: (Kind, Option<Happened>),
+        (user, kind): (UserId, Kind),
         (subject, permission): (Subject<'_>, Option<Permission>),
+        pending: &mut Option<Pending>,
     ) -> Result<(), Halt> {
         let name = match subject {
             Subject::Server => QueueName::Here(""),
@@ -167,13 +159,14 @@ impl<S> Dispatcher<'_, S> {
         };
         // Every user may browse the reports of pools, but sees only the reports about queues that
         // are visible to that user.
-        let permission = permission.filter(|_| kind.0 != Kind::Browse || *name != *REPORTS);
-        let mut checked = gate.check(asker.0, permission, &name);
-        gate.record_as(asker, kind, &name, checked.err());
-        if matches!(subject, Subject::Queue(_)) && checked.is_err() && !gate.shows(asker.0, &name) {
-            checked = Err(NO_SUCH_QUEUE);
+        let permission = permission.filter(|_| kind != Kind::Browse || *name != *REPORTS);
+        if let Some(Pending { event, .. }) = pending {
+            event.queue.extend([if event.queue.is_empty() { "" } else { " " }, &name]);
         }
-        checked.map_err(Halt::Refused)
+        let Err(why) = gate.check(user, permission, &name) else { return Ok(()) };
+        pending.take().into_iter().for_each(|pending| pending.end(gate, Some(why)));
+        let is_hidden = matches!(subject, Subject::Queue(_)) && !gate.shows(user, &name);
+        Err(Halt::Refused(if is_hidden { NO_SUCH_QUEUE } else { why }))
     }
 
     /// Returns the name of a queue. If another shard has to be asked for it, the request waits.
@@ -199,6 +192,23 @@ impl<S> Dispatcher<'_, S> {
             _ => Err(Halt::Stalled(Stall::Name(queue))),
         }
     }
+}
+
+/// Describes a request for the audit log, if there is one.
+fn pending<S>(
+    gate: &Gate,
+    connection: &Connection<S>,
+    kind: Kind,
+    frame: Frame<'_>,
+) -> Option<Pending> {
+    gate.has_log().then(|| {
+        let (header, what) = (frame.header, audited(kind, frame));
+        let visit = connection.session.as_ref().and_then(|it| it.visit_of(header.request));
+        let address = visit.as_ref().map_or(connection.address, |visit| visit.address);
+        let user = connection.identity_of(header).user;
+        let event = gate.event(what.unwrap_or(Happened::Request(kind)), user, address);
+        Pending { header, kind, event, is_audited: what.is_some(), visit }
+    })
 }
 
 /// Returns the bytes that count against a user's rate. A blob counts with its message. Otherwise

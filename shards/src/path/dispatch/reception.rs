@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use ringway_protocol::greeting::{ClusterId, Greet, Welcome};
+use ringway_protocol::greeting::{ClusterId, Greet, Membership, Welcome};
 use ringway_protocol::limits::{FRAME_BYTES_MAX, PAYLOAD_BYTES_MAX, TAKE_MESSAGES_MAX};
 use ringway_protocol::{Code, Frame, Header, Kind, Rejection};
 
@@ -54,6 +54,11 @@ pub trait Proxy: std::fmt::Debug + Send + Sync {
         false
     }
 
+    /// Returns true if the connection from `peer` has come through another host.
+    fn is_remote(&self, _peer: SocketAddr) -> bool {
+        false
+    }
+
     /// Returns why the host is not ready through which the connection from `peer` has come.
     fn unready(&self, _peer: SocketAddr) -> Option<Rejection> {
         None
@@ -62,6 +67,11 @@ pub trait Proxy: std::fmt::Debug + Send + Sync {
     /// Returns the cluster whose queues the plane has.
     fn cluster(&self) -> ClusterId {
         ClusterId::default()
+    }
+
+    /// Returns the addresses at which clients reach the hosts of that cluster.
+    fn hosts(&self) -> Vec<String> {
+        Vec::new()
     }
 }
 
@@ -79,9 +89,13 @@ impl<S> Dispatcher<'_, S> {
             Ok(welcome) => {
                 let Header { stream, request, .. } = frame.header;
                 let header = Header::reply(Kind::Greet, Code::Ok, stream, request);
-                let cluster = self.reception.proxy.as_ref().map(|proxy| proxy.cluster());
+                let of = |it: &Arc<dyn Proxy>| Membership {
+                    cluster: Some(it.cluster()),
+                    hosts: it.hosts(),
+                };
+                let membership = self.reception.proxy.as_ref().map(of).unwrap_or_default();
                 ringway_protocol::frame::write(&mut connection.outbox.bytes, header, |out| {
-                    welcome.encode_with_cluster(cluster.unwrap_or_default(), out);
+                    welcome.encode_with_membership(&membership, out);
                 });
                 connection.phase = Phase::Ready;
                 Flow::Welcomed

@@ -102,6 +102,7 @@ impl Performer {
             Request::Remove { queue, sequences } => self.remove(ids, queue, sequences, out)?,
             Request::Alter { queue, options } => {
                 self.stores.of(queue).alter(queue, options, self.now)?;
+                self.note_altered(queue);
                 reply::done(out, kind, ids);
             }
             Request::Pause { queue, puts, takes } => {

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use ringway_jobs::operations::Operation;
+use ringway_jobs::queues::Ask as OfQueue;
 use ringway_jobs::words::{Ask, List, Next, Page, Schedule, from_json, to_json};
 use ringway_protocol::{Code, Kind, LeaseId, Permission, QueueId, Rejection, Reply};
 use ringway_workflows::Refused;
@@ -47,6 +48,9 @@ impl Performer {
                 Ok(store.wait_for_job(queue, (&wait, owner.as_deref()), origin, now)?)
             }
             Ask::WaitWatch(wait) => Ok(store.wait_for_watch(queue, &wait, origin, now)?),
+            Ask::Queue(OfQueue::Attempt { id, lease_ms }) => {
+                Ok(Some(to_json(&self.attempt(origin, queue, &id, lease_ms)?)))
+            }
             Ask::Move(wanted) => self.begin_move(origin, queue, wanted),
             Ask::Retry(id) if store.follow_letter(queue, &id, false, origin, now)? => Ok(None),
             Ask::Delete(id) if store.follow_letter(queue, &id, true, origin, now)? => Ok(None),

@@ -41,6 +41,7 @@ impl Performer {
             },
         };
         self.stores.of(queue).define(queue, new, self.now)?;
+        self.note_altered(queue);
         Ok(self.defined(queue, created)?)
     }
 

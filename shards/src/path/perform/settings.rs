@@ -1,5 +1,6 @@
 //! Carries out the requests about a queue's settings, single deliveries, and background moves.
 
+use ringway_jobs::definition::{FIFO_SUFFIX, lift_default_limits};
 use ringway_jobs::queues::{Ask, Definition, Delivered, Found, Step};
 use ringway_jobs::words::to_json;
 use ringway_protocol::name::is_internal;
@@ -53,6 +54,7 @@ impl Performer {
             Ask::ExtendOne { lease, index, lease_ms } => {
                 to_json(&store.extend_one(queue, (LeaseId(lease), index), lease_ms, now)?)
             }
+            Ask::Attempt { .. } => unreachable!("it needs the origin"),
             Ask::EndDelays {} => to_json(&store.end_delays(queue, now)?),
             Ask::Clear {} => to_json(&store.clear(queue, now)?),
             Ask::Moves {} => {
@@ -86,11 +88,26 @@ impl Performer {
             return Err(OTHER_PARTITION.into());
         }
         let (queue, is_new) = self.declare(name, None)?;
-        if is_new && let Err(why) = self.redefine(user, queue, definition) {
+        if is_new && let Err(why) = self.define_new(user, queue, definition) {
             self.delete(queue)?;
             return Err(why);
         }
         Ok(is_new)
+    }
+
+    /// SQS has no limit on a backlog, and no attribute that could show or raise one.
+    fn define_new(&mut self, user: UserId, queue: QueueId, new: Definition) -> Result<(), Refused> {
+        let mut unlimited = self.stores.get(queue).definition_of(queue)?;
+        lift_default_limits(&mut unlimited.options);
+        self.stores.of(queue).define(queue, unlimited, self.now)?;
+        self.redefine(user, queue, new)
+    }
+
+    /// Makes gateways forget a FIFO queue whose options may have changed, since they remember its
+    /// window of deduplication.
+    pub(super) fn note_altered(&self, queue: QueueId) {
+        let name = self.stores.get(queue).name(queue);
+        self.stats().renames.add(name.is_ok_and(|it| it.ends_with(FIFO_SUFFIX)).into());
     }
 
     fn redefine(&mut self, user: UserId, queue: QueueId, new: Definition) -> Result<(), Refused> {

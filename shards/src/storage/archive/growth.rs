@@ -95,6 +95,8 @@ struct State {
     /// Whether freed room has not become available. ext4 first refills the blocks that it reserves
     /// for root. No file is shortened then, and the reserve is handed over as a whole file.
     loses_freed_room: bool,
+    /// Names a deleted file that a start needs.
+    lost: Option<String>,
 }
 
 /// The files and the load of one log.
@@ -492,7 +494,8 @@ impl Archive {
         let to_resume = borrowed_before.map_or(0, |before| margin / 8 + before.max(borrowed()));
         let is_short = room.free_bytes < margin + to_resume;
         let missing = state.logs.values().find_map(|log| log.missing.as_ref());
-        let failure = missing.or(state.failure.as_ref().map(|(why, _)| why));
+        let failure =
+            state.lost.as_ref().or(missing).or(state.failure.as_ref().map(|(why, _)| why));
         let is_full = is_short || failure.is_some();
         if self.is_full.swap(is_full, Relaxed) == is_full {
             return;
@@ -511,6 +514,15 @@ impl Archive {
                 memory >> 20
             ),
             None => log::error!("puts are refused, because {path} is nearly full"),
+        }
+    }
+
+    /// Refuses puts while a file that a start needs is missing.
+    pub(super) fn note_lost(&self, file: Option<PathBuf>) {
+        if self.lacks_files.swap(file.is_some(), Relaxed) != file.is_some() {
+            let state = &mut *lock(&self.growth.state);
+            state.lost = file.map(|it| format!("{} is missing", it.display()));
+            self.judge(state);
         }
     }
 

@@ -110,7 +110,8 @@ class Message:
 
     @property
     def headers(self) -> dict[str, bytes]:
-        """The headers; the last value of a repeated name."""
+        """The headers; the last value of a repeated name. A message of SQS over 64 KiB has its
+        longest ones only after :meth:`read`."""
         return dict(self._record.headers)
 
     @property
@@ -138,11 +139,19 @@ class Message:
         if blob is None:
             yield self._record.payload
             return
+        trailer = b""
+        while len(trailer) < self._record.trailer:
+            trailer += await self._download(blob.id, blob.length + len(trailer), PAYLOAD_BYTES_MAX)
+        if trailer:
+            self._record.add_trailer(trailer)
         while offset < blob.length:
-            request = requests.download(self.lease.queue, blob.id, offset, PAYLOAD_BYTES_MAX)
-            chunk = await self._carrier.call(request)
+            chunk = await self._download(blob.id, offset, blob.length - offset)
             offset += len(chunk)
             yield chunk
+
+    async def _download(self, blob: int, offset: int, size: int) -> bytes:
+        request = requests.download(self.lease.queue, blob, offset, min(size, PAYLOAD_BYTES_MAX))
+        return await self._carrier.call(request)
 
     async def ack(self) -> None:
         """Acknowledges the message. Can be repeated.

@@ -69,6 +69,7 @@ class Abilities:
     finish: bool | None = None
     cluster: Cluster | None = None
     lacks_control: bool = False
+    hosts: tuple[str, ...] = ()
 
 
 class Link:
@@ -248,12 +249,20 @@ class Link:
 
     def is_alive(self, now: float, heartbeat: float) -> bool:
         """Whether the peer has sent data recently. Sends a ping after half of that time."""
-        silence = now - self._heard
-        if silence > heartbeat / 2 and not any(
-            ticket.request.kind == Kind.PING for ticket in self.flight.values()
-        ):
-            self.waiting.appendleft(Ticket(requests.ping(), Callback()))
-        return silence < heartbeat * 2
+        if self.silence(now) > heartbeat / 2:
+            self.ping()
+        return self.silence(now) < heartbeat * 2
+
+    def silence(self, now: float) -> float:
+        """For how long the peer has sent no data."""
+        return now - self._heard
+
+    def ping(self) -> bool:
+        """Sends a ping. Returns False instead if one is unanswered."""
+        if any(one.request.kind == Kind.PING for one in (*self.flight.values(), *self.waiting)):
+            return False
+        self.waiting.appendleft(Ticket(requests.ping(), Callback()))
+        return True
 
     def has(self, subscription: int) -> bool:
         """Whether a subscription has begun on the current connection."""
@@ -318,6 +327,7 @@ class Link:
                 self._greeted = False
                 raise OtherCluster("it belongs to a different cluster than the other hosts")
             self._abilities.cluster = greeting.cluster
+        self._abilities.hosts = greeting.hosts
         return greeting
 
     def _answered(self, one: Frame, now: float) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import NamedTuple
@@ -16,7 +17,7 @@ from ringway.core import arguments
 from ringway.core.arguments import Label, Seconds, Text
 from ringway.core.fields import Fields
 from ringway.core.job import ID, TENANT, text_of
-from ringway.errors import InvalidArgument
+from ringway.errors import InvalidArgument, ProtocolBroken
 
 PAYLOAD_BYTES_MAX = 65_536
 """Most bytes of a payload in a message; a larger one becomes a blob."""
@@ -25,6 +26,7 @@ BATCH_BYTES_MAX = 1_048_560
 
 _RECORD = struct.Struct("<IHH")
 _KEY, _DELAY, _TTL, _PRIORITY, _DEDUP_ID, _HEADER, _TIME, _BLOB = range(1, 9)
+_TRAILER = "sqs:trailer"
 
 
 class Blob(NamedTuple):
@@ -122,6 +124,23 @@ class Record:
     ttl: float = 0
     headers: list[tuple[str, bytes]] = field(default_factory=list)
     blob: Blob | None = None
+    trailer: int = 0
+    """The bytes at the end of the blob that are headers."""
+
+    def add_trailer(self, trailer: bytes) -> None:
+        """Adds the headers of a message of SQS that were too long for its record."""
+        self.headers = [pair for pair in self.headers if pair[0] != _TRAILER]
+        fields, self.trailer = Fields(trailer), 0
+
+        def piece() -> bytes:
+            return fields.piece(int.from_bytes(fields.piece(4), "big"))
+
+        # The end of the trailer raises as well.
+        with suppress(ProtocolBroken, ValueError):
+            while True:
+                name, _, _, value = piece().decode(), piece(), fields.piece(1), piece()
+                if not name.startswith("ringway-"):
+                    self.headers.append((name, value))
 
     @property
     def id(self) -> str | None:
@@ -146,7 +165,19 @@ def read_record(fields: Fields) -> Record:
         tag, size = part.take("BH")
         _apply(record, tag, part.piece(size))
         left -= 3 + size
+    for name, value in record.headers:
+        if name == _TRAILER and value.isdigit():
+            _separate_trailer(record, int(value))
+            break
     return record
+
+
+def _separate_trailer(record: Record, size: int) -> None:
+    if record.blob and 0 < size <= record.blob.length:
+        record.blob, record.trailer = Blob(record.blob.id, record.blob.length - size), size
+    elif 0 < size <= len(record.payload):
+        record.add_trailer(record.payload[-size:])
+        record.payload = record.payload[:-size]
 
 
 def _apply(record: Record, tag: int, value: bytes) -> None:

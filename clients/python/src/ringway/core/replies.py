@@ -49,6 +49,8 @@ class Greeting:
     """The shard that runs each partition."""
     cluster: Cluster | None = None
     """None if the server is too old to name it."""
+    hosts: tuple[str, ...] = ()
+    """The addresses of the hosts of that cluster."""
 
 
 def read_greeting(fields: Fields) -> Greeting:
@@ -62,7 +64,10 @@ def read_greeting(fields: Fields) -> Greeting:
     if not partitions or max(partitions) >= shards:
         raise ProtocolBroken("the greeting has no valid list of partitions")
     cluster = Cluster(*fields.take("QQ")) if version > 2 else None
-    return Greeting(version, shard, *limits, heartbeat_ms / 1000, addresses, partitions, cluster)
+    count = fields.number("B") if version > 4 else 0
+    hosts = tuple(fields.text(fields.number("B")) for _ in range(count))
+    heartbeat = heartbeat_ms / 1000
+    return Greeting(version, shard, *limits, heartbeat, addresses, partitions, cluster, hosts)
 
 
 class Run(NamedTuple):

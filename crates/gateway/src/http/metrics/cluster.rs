@@ -17,7 +17,7 @@ const ROWS: [Row; 6] = [
         it.reachable.into()
     }),
     ("ringway_member_lag", "Entries by which the member's log is behind.", |it| it.lag),
-    ("ringway_member_disk_ok", "1 unless the disk is full or stalled.", |it| {
+    ("ringway_member_disk_ok", "1 unless the disk is full, stalled or damaged.", |it| {
         (it.disk == "ok").into()
     }),
     ("ringway_member_disk_bytes", "Bytes of log files and the checkpoint.", |it| it.disk_bytes),

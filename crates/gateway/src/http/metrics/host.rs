@@ -68,7 +68,7 @@ fn driver_labels(DriverInUse { name, reason }: &DriverInUse) -> String {
 pub fn write_resources(text: &mut String, queues: &Queues, survey: Option<&Survey>) {
     let help = "1 while puts are refused because the disk is full.";
     add_gauge(text, "ringway_disk_full", help, queues.session.is_disk_full());
-    let help = "1 if damaged payloads were found in the data directory since the start.";
+    let help = "1 if payloads were found damaged, or files deleted, since the start.";
     add_gauge(text, "ringway_disk_damaged", help, queues.session.damages() > 0);
     let hosts = match survey.filter(|survey| !survey.status.members.is_empty()) {
         None => vec![(String::new(), queues.shard.monitor.read())],

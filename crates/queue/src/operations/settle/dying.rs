@@ -232,8 +232,8 @@ impl Store {
     /// the level of the queue.
     pub fn dead_letter_options(&self, id: QueueId) -> Result<Option<QueueOptions>, Rejection> {
         let queue = self.catalog.get(id)?;
-        let (name, level) = (queue.name.dead_letter(), queue.options.level);
-        Ok(name.and_then(|name| self.catalog.options_for_new(&name, level)))
+        let name = queue.name.dead_letter();
+        Ok(name.and_then(|name| self.catalog.options_for_new(&name, &queue.options)))
     }
 
     fn declare_dead_letters(&mut self, slot: u32) -> Result<QueueId, Rejection> {

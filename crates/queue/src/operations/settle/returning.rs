@@ -8,7 +8,7 @@ use crate::log::dead_letter::Reason;
 use crate::log::piece::{Piece, SUSPECT};
 use crate::log::segments::Segments;
 use crate::log::timers::{Timer, arm_earlier};
-use crate::state::delayed::{Delayed, DelayedPiece};
+use crate::state::delayed::{Delayed, DelayedPiece, OVERDUE_NS};
 use crate::state::ending::Ending;
 use crate::state::groups::GroupSlot;
 use crate::state::leases::{Consumer, End, Late};
@@ -80,6 +80,10 @@ impl Store {
             return self.dead_letter(GroupSlot { slot, group }, piece, Reason::Rejected, true, now);
         }
         if limit > 0 && piece.deliveries >= limit {
+            if self.awaits_receiver {
+                let holder = GroupSlot { slot, group };
+                return self.delay_dead_letter(holder, piece, Reason::Deliveries, OVERDUE_NS);
+            }
             return self.dead_letter(
                 GroupSlot { slot, group },
                 piece,
@@ -223,7 +227,9 @@ impl Store {
         let consumer = over.consumer;
         let mut messages = unsettled;
         if overdue == over.messages {
+            self.awaits_receiver = self.awaits_receiver(lease);
             self.end_lease(lease, End::Lost(now));
+            self.awaits_receiver = false;
         } else {
             self.end_first(lease, overdue, End::Lost(now));
             messages -= self.leases[lease].unsettled;

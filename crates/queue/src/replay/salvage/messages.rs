@@ -134,6 +134,7 @@ impl Salvage {
             Change::Extended { .. }
             | Change::Pushed { .. }
             | Change::Pooled { .. }
+            | Change::Received { .. }
             | Change::Explained { .. }
             | Change::Begun { .. } => {}
             Change::Ready { queue, group, messages }

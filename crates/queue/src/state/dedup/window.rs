@@ -134,6 +134,13 @@ impl Window {
         size_of::<Self>() + self.history.bytes() + self.index.bytes()
     }
 
+    /// Returns true if so many further ids would push one out before its time is over.
+    pub fn lacks_room_for(&self, count: u64, now_ms: u64) -> bool {
+        let (Span { next, len, .. }, answered) = (self.history.span(), self.history.answered());
+        let last_lost = (answered + count).checked_sub(self.limits.ids_max + 1);
+        last_lost.is_some_and(|it| it >= next - len && self.limits.has(&self.history, it, now_ms))
+    }
+
     /// Returns the digest of an id. It depends on the window's seed.
     #[inline]
     pub fn digest(&self, id: &[u8]) -> Digest {

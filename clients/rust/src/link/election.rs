@@ -1,0 +1,227 @@
+//! Follows the elections of a cluster, whose greetings name its hosts.
+//!
+//! A host that is frozen or cut off ends no connection. So a client whose reply is late asks the
+//! other hosts, which answer as soon as they have a leader.
+
+use std::sync::mpsc::{self, Receiver, Sender};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use ringway_protocol::greeting::{ClusterId, Welcome};
+
+use super::state::ClientState;
+use crate::blocking::socket::{Greeted, greeted, greeted_by};
+use crate::error::Error;
+use crate::options::Options;
+
+/// The silence after which a connection to a cluster is tested with a ping.
+const QUIET: Duration = Duration::from_millis(500);
+/// How long a ping or a greeting may take before other hosts are asked.
+const LATE: Duration = Duration::from_millis(250);
+/// How long the own host has to greet, if another one does so for the same leader.
+const GRACE: Duration = Duration::from_millis(750);
+/// How long other hosts may take after the own address has failed. They may be out of reach.
+const OTHERS: Duration = Duration::from_millis(500);
+/// The interval at which a connection looks for the result of its inquiry.
+const LOOK: Duration = Duration::from_millis(20);
+
+/// What a client knows about the hosts of its cluster.
+#[derive(Debug, Default)]
+pub(crate) struct Hosts(Mutex<Known>);
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Known {
+    /// The cluster that last answered at the address that the program gave.
+    pub cluster: Option<ClusterId>,
+    /// The hosts that the program gave, if these are several, and those that the cluster has named.
+    pub given: Vec<String>,
+    pub named: Vec<String>,
+}
+
+impl Hosts {
+    pub fn known(&self) -> MutexGuard<'_, Known> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A connection, or why there is none. The flag is true for the client's own address.
+type Answer = (bool, Result<Greeted, Error>);
+
+fn ask(
+    tell: &Sender<Answer>,
+    is_own: bool,
+    greet: impl FnOnce() -> Result<Greeted, Error> + Send + 'static,
+) -> bool {
+    let (tell, thread) = (tell.clone(), thread::Builder::new().name("ringway-connect".into()));
+    // A connection that comes too late is closed.
+    thread.spawn(move || _ = tell.send((is_own, greet()))).is_ok()
+}
+
+/// Greets other hosts. Those of another cluster do not answer.
+fn ask_others<'a>(
+    tell: Sender<Answer>,
+    hosts: impl Iterator<Item = &'a String>,
+    cluster: Option<ClusterId>,
+    options: &Options,
+) {
+    for host in hosts {
+        let (host, options) = (host.clone(), Options { observer: None, ..options.clone() });
+        ask(&tell, false, move || {
+            let ours = Some(greeted_by(&host, &options)?).filter(|it| it.cluster == cluster);
+            ours.ok_or_else(|| Error::Unusable("the host belongs to another cluster".to_owned()))
+        });
+    }
+}
+
+/// Connects to an address, or to another host of its cluster if that fails or takes long.
+pub(crate) fn connect(address: &str, options: &Options, known: &Known) -> Result<Greeted, Error> {
+    let is_new = |host: &&String| !address.split(',').any(|given| given == *host);
+    let (own, its, cluster) = (address.to_owned(), options.clone(), known.cluster);
+    let (tell, told) = mpsc::channel();
+    if !known.named.iter().any(|it| is_new(&it))
+        || !ask(&tell, true, move || greeted(&own, &its, cluster))
+    {
+        return greeted(address, options, cluster);
+    }
+    let mut failure = match told.recv_timeout(LATE) {
+        Ok((_, Err(error))) if error.may_pass() => Some((error, Instant::now() + OTHERS)),
+        Ok((_, outcome)) => return outcome,
+        Err(_) => None,
+    };
+    ask_others(tell, known.named.iter().filter(is_new), cluster, options);
+    loop {
+        let answer = match &failure {
+            Some((error, until)) => {
+                let left = until.saturating_duration_since(Instant::now());
+                told.recv_timeout(left).map_err(|_| error.clone())?
+            }
+            None => told.recv().expect("the own address answers"),
+        };
+        match answer {
+            (_, Ok(greeted)) => return Ok(greeted),
+            (true, Err(error)) => failure = Some((error, Instant::now() + OTHERS)),
+            (false, Err(_)) => {}
+        }
+    }
+}
+
+/// What a silent connection has to do.
+pub(crate) enum Verdict {
+    Wait,
+    Ping,
+    /// End, after so long a silence.
+    End(Duration),
+}
+
+/// Decides whether the server of a connection is still there.
+#[derive(Debug)]
+pub(crate) struct Liveness {
+    /// When data arrived last, or when the first request after a pause was sent.
+    pub heard: Instant,
+    /// When a ping was sent, if no data has arrived since.
+    asked: Option<Instant>,
+    /// The silence after which a ping is sent.
+    quiet: Duration,
+    inquiry: Option<Inquiry>,
+    /// The address of the peer, and its shards.
+    peer: (String, Vec<String>),
+    options: Arc<Options>,
+    state: Arc<ClientState>,
+}
+
+/// Greetings to all hosts, the own one included.
+#[derive(Debug)]
+struct Inquiry {
+    answers: Receiver<Answer>,
+    began: Instant,
+    /// The greeting of another host, and whether the own one has answered.
+    other: Option<Welcome>,
+    is_own_there: bool,
+}
+
+impl Liveness {
+    pub fn new(greeted: &Greeted, options: &Arc<Options>, state: &Arc<ClientState>) -> Self {
+        let is_cluster = greeted.hosts.len() > 1 || !state.hosts.known().given.is_empty();
+        let quiet = if is_cluster { options.heartbeat.min(QUIET) } else { options.heartbeat };
+        let address = greeted.stream.socket.peer_addr().map(|it| it.to_string());
+        Self {
+            heard: Instant::now(),
+            asked: None,
+            quiet,
+            inquiry: None,
+            peer: (address.unwrap_or_default(), greeted.welcome.shards.clone()),
+            options: Arc::clone(options),
+            state: Arc::clone(state),
+        }
+    }
+
+    /// Notes that data has arrived, or that none was expected so far.
+    #[inline]
+    pub fn hear(&mut self) {
+        (self.heard, self.asked, self.inquiry) = (Instant::now(), None, None);
+    }
+
+    /// Returns true if the connection has been unused for a while, and not only silent.
+    pub fn has_paused(&self) -> bool {
+        self.heard.elapsed() >= self.asked.map_or(self.quiet, |_| self.options.heartbeat * 3)
+    }
+
+    /// Returns when to [`Liveness::look`] again, unless data arrives.
+    pub fn next_look(&self) -> Instant {
+        match self.asked {
+            None => self.heard + self.quiet,
+            Some(asked) if self.quiet > QUIET => asked + self.options.heartbeat,
+            Some(_) => Instant::now() + LOOK,
+        }
+    }
+
+    /// Judges a connection on which nothing has arrived.
+    pub fn look(&mut self) -> Verdict {
+        let (silence, heartbeat) = (self.heard.elapsed(), self.options.heartbeat);
+        let Some(waited) = self.asked.map(|asked| asked.elapsed()) else {
+            self.asked = (silence >= self.quiet).then(Instant::now);
+            return if self.asked.is_some() { Verdict::Ping } else { Verdict::Wait };
+        };
+        let is_dead = waited >= heartbeat && silence / 2 >= heartbeat;
+        if is_dead || waited >= LATE && self.is_replaced() {
+            Verdict::End(silence)
+        } else {
+            Verdict::Wait
+        }
+    }
+
+    /// Returns true if the cluster continues without the peer.
+    fn is_replaced(&mut self) -> bool {
+        // An election can take longer than a greeting may.
+        self.inquiry.take_if(|it| it.began.elapsed() > self.options.connect_timeout + GRACE);
+        if self.inquiry.is_none() {
+            self.inquiry = self.inquire();
+        }
+        let Some(inquiry) = &mut self.inquiry else { return false };
+        for (is_own, answer) in inquiry.answers.try_iter() {
+            match answer {
+                Ok(greeted) if !is_own => inquiry.other = Some(greeted.welcome),
+                Ok(_) | Err(Error::Refused { .. }) => inquiry.is_own_there |= is_own,
+                Err(_) => {}
+            }
+        }
+        let is_late = inquiry.began.elapsed() >= GRACE;
+        let is_newer = |other: &mut Welcome| is_late || other.shards != self.peer.1;
+        let other = inquiry.other.take_if(|other| !inquiry.is_own_there && is_newer(other));
+        other.map(|welcome| self.state.tell_of_election(welcome)).is_some()
+    }
+
+    fn inquire(&self) -> Option<Inquiry> {
+        let Known { cluster, mut given, named } = self.state.hosts.known().clone();
+        given.extend(named);
+        given.sort();
+        given.dedup();
+        given.get(1)?;
+        let ((tell, answers), own) = (mpsc::channel(), self.peer.0.clone());
+        let options = Options { observer: None, ..Options::clone(&self.options) };
+        ask(&tell, true, move || greeted_by(&own, &options)).then_some(())?;
+        ask_others(tell, given.iter().filter(|it| **it != self.peer.0), cluster, &self.options);
+        Some(Inquiry { answers, began: Instant::now(), other: None, is_own_there: false })
+    }
+}

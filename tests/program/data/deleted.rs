@@ -1,0 +1,44 @@
+//! Files that vanish under a running server.
+
+use std::fs;
+
+use super::Data;
+use crate::command::run;
+use crate::http::get;
+use crate::waiting::until;
+
+#[test]
+fn a_missing_directory_or_log_is_named_and_refuses_puts_until_it_is_back() {
+    let (data, elsewhere) = (Data::new(), Data::new());
+    let mut server = data.serve(&["--shards=1"]);
+    server.queue(&["declare", "jobs"]).well();
+    let files = fs::read_dir(data.path()).expect("it exists").flatten();
+    let logs = files.filter(|it| it.file_name().to_string_lossy().starts_with("log-"));
+    let log = logs.map(|it| it.path()).min().expect("there is a log");
+    for path in [&log, data.path()] {
+        let moved = elsewhere.path().join("moved");
+        fs::rename(path, &moved).expect("the test's own files");
+        server.next_line_with("is missing");
+        let refused = server.queue(&["put", "jobs", "lost"]).one_line(1);
+        assert!(refused.contains("were deleted"), "{refused}");
+        assert!(get(&server.address, "/readyz").contains("were deleted"));
+        let metrics = get(&server.address, "/metrics");
+        assert!(metrics.contains("\nringway_disk_full 0\n"));
+        assert!(metrics.contains("\nringway_disk_damaged 1\n"));
+        fs::rename(&moved, path).expect("the test's own files");
+        until("puts are accepted", || server.queue(&["put", "jobs", "kept"]).code == Some(0));
+    }
+    drop(server);
+    run(&["data", "check", data.path().to_str().expect("text")]).well();
+}
+
+#[test]
+fn a_key_that_is_not_there_yet_ends_the_server_with_a_code_for_a_restart() {
+    let folder = Data::new();
+    let path = folder.path().to_str().expect("text");
+    run(&["cert", "dev", path]).well();
+    let (cert, key) = (format!("--cert={path}/server.pem"), format!("--key={path}/late.pem"));
+    assert!(run(&["serve", &cert, &key]).one_line(1).contains("late.pem"));
+    fs::write(folder.path().join("late.pem"), "no key").expect("the test's own file");
+    assert!(run(&["serve", &cert, &key]).one_line(2).contains("late.pem"));
+}
