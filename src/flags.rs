@@ -59,7 +59,7 @@ pub struct Flags {
     #[arg(long, value_name = "NAME,NAME", env = "RINGWAY_HTTP_NAMES")]
     http_names: Option<String>,
 
-    /// Time after which an HTTP connection without a request ends [default: 10m20s]
+    /// Time after which an HTTP connection without a request ends [default: 10m 20s]
     #[arg(long, value_name = "DURATION", env = "RINGWAY_HTTP_IDLE")]
     http_idle: Option<Span>,
 

@@ -61,7 +61,7 @@ pub struct ServeArguments {
 /// A server that has started.
 enum Server {
     Single(Plane),
-    OfCluster(Host),
+    OfCluster(Box<Host>),
 }
 
 impl Server {
@@ -74,7 +74,7 @@ impl Server {
         if let Some(log_bytes) = log_bytes {
             cluster.sizes = FileSizes { log_bytes, checkpoint_bytes: 4 * log_bytes };
         }
-        Host::start(cluster, plane).map(Self::OfCluster)
+        Host::start(cluster, plane).map(Box::new).map(Self::OfCluster)
     }
 
     fn answers(&self, time: Duration) -> bool {
@@ -323,7 +323,8 @@ fn announce(server: &Server, port_file: Option<&Path>) -> Result<PortFile, Failu
             describe(plane);
             plane.address()
         }
-        Server::OfCluster(Host { address, cluster_address, .. }) => {
+        Server::OfCluster(host) => {
+            let Host { address, cluster_address, .. } = &**host;
             notice(format_args!(
                 "serving on {address}: a host of a cluster at {cluster_address}, driver {}",
                 driver::choice()

@@ -11,7 +11,11 @@ import ringway
 connection.get_cert_path = lambda _: os.environ["AWS_CA_BUNDLE"]
 
 app = Celery("shop", broker="sqs://queue.example.com:8443")
-app.conf.broker_transport_options = {"queue_name_prefix": "shop-", "visibility_timeout": 20}
+app.conf.broker_transport_options = {
+    "is_secure": True,
+    "queue_name_prefix": "shop-",
+    "visibility_timeout": 20,
+}
 app.conf.task_acks_late = True
 
 

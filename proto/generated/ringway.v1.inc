@@ -3787,7 +3787,7 @@ pub struct ClusterMember {
     /// The number of entries by which its log is behind.
     #[prost(uint64, tag = "6")]
     pub lag: u64,
-    /// "ok", "full" or "stalled".
+    /// "ok", "full", "stalled", or "damaged" if files of its data directory were deleted.
     #[prost(string, tag = "7")]
     pub disk: ::prost::alloc::string::String,
     /// Bytes of its log files and its checkpoint.

@@ -274,7 +274,7 @@ fn who_is_silent_stays_for_as_long_as_he_answers() {
 
 #[test]
 fn who_says_which_protocol_he_speaks_and_nothing_else_has_to_go() {
-    let server = Server::start(&["--shards", "1", "--frame-timeout", "1s"]);
+    let server = Server::start(&["--shards", "1", "--frame-timeout", "1s", "--http-idle", "2s"]);
     let settings = frame(SETTINGS, 0, 0, &[]);
     let greeting = [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &settings[..]].concat();
     let sockets = [&b"PRI "[..], &greeting].map(|said| {

@@ -298,7 +298,8 @@ fn files_that_do_not_fit_are_refused_at_the_start() {
     let (files, others) = (Files::make(), Files::make());
     let serve = |certificate: &str, key: &str| {
         let arguments = ["serve", "--listen", "127.0.0.1:0", "--cert", certificate, "--key", key];
-        run(&arguments).one_line(2)
+        // A missing file may still come.
+        run(&arguments).one_line(if fs::exists(certificate).expect("a path") { 2 } else { 1 })
     };
     let (certificate, key) = (files.path("server.pem"), files.path("server-key.pem"));
     let file = |name: &str, content: &[u8]| {

@@ -25,7 +25,7 @@ pub const FIFO_DEDUP_MS: u32 = 300_000;
 /// A limit on messages or bytes that no disk reaches, and that any JSON number holds exactly.
 pub const UNLIMITED: u64 = 1 << 50;
 
-/// Lets the disk limit a stored queue, as far as its limits are those that nobody has chosen.
+/// Lets the disk limit a stored queue, as far as it still has the default limits.
 pub fn lift_default_limits(options: &mut QueueOptions) {
     let QueueOptions { messages_max, bytes_max, .. } = QueueOptions::default();
     for (limit, default) in

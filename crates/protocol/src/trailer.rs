@@ -1,10 +1,11 @@
 //! Headers that follow a payload, because the attributes of its record have no room for them.
 //!
 //! A message of SQS can have such long ones. The server stores and delivers them as a part of the
-//! payload, and a consumer separates them. The header [`TRAILER`] has their bytes, and each is:
+//! payload, and a consumer separates them. The header [`TRAILER`] has their bytes. Each is as
+//! follows, with lengths as big-endian u32:
 //!
 //! ```text
-//!  | length | name | length | type | 1, or 2 if binary | length | value |    lengths: u32, big-endian
+//!  | length | name | length | type | 1, or 2 if binary | length | value |
 //! ```
 
 use crate::limits::{ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_BYTES_MAX, DEAD_LETTER_BYTES_MAX};

@@ -112,8 +112,8 @@ impl Identity {
     }
 }
 
-/// The bit in the stream of a session's request that marks a receive of SQS. The bits between it and
-/// the user tell the receives of a connection apart.
+/// The bit in the stream of a session's request that marks a receive of SQS. The bits between it
+/// and the user tell the receives of a connection apart.
 pub const RECEIVER: u32 = 1 << 31;
 
 /// The origin of a request. It is stored with a request that waits, so that the answer finds its

@@ -5,8 +5,8 @@ use super::session::State;
 use crate::origin::{Identity, UserId};
 use crate::users::Visit;
 use bytes::Bytes;
-use ringway_protocol::frame::{Frame, HEADER_BYTES, Header, REPLY};
-use ringway_protocol::{Code, Kind, LeaseId, QueueId, Rejection, Reply, reply};
+use ringway_protocol::frame::{self, Frame, HEADER_BYTES, Header, REPLY};
+use ringway_protocol::{Code, Kind, LeaseId, QueueId, Rejection, Reply};
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -17,6 +17,13 @@ pub(super) const ENDED: Rejection = Rejection::new(Code::Draining, "the connecti
 /// The refusal of takes and waits whose connection is about to end.
 pub(crate) const PARTING: Rejection =
     Rejection::new(Code::Draining, "the server ends this connection: ask again on a new one");
+
+/// Returns a reply that never reaches a socket, so it can have any code, whatever its request is.
+fn refusal_of(stream: u32, request: u32, why: Rejection) -> Vec<u8> {
+    let (mut bytes, header) = (Vec::new(), Header::reply(Kind::Take, why.code, stream, request));
+    frame::write(&mut bytes, header, |out| out.extend_from_slice(why.sentence.as_bytes()));
+    bytes
+}
 
 /// The state of one request. The queue is that of a take, whose reply may contain a lease; for
 /// other requests it is 0.
@@ -71,8 +78,7 @@ impl Requests {
             (self.slots.len() - 1) as u32
         });
         if let Some(why) = refusal.or((self.is_parting && queue.0 != 0).then_some(PARTING)) {
-            let mut frame = Vec::new();
-            reply::refused(&mut frame, Kind::Take, (stream, number), why);
+            let frame = refusal_of(stream, number, why);
             self.unowed += frame.len();
             self.slots[number as usize] = Slot::Replied(QueueId(0), frame);
             return Ok(number);
@@ -106,8 +112,7 @@ impl Requests {
         match std::mem::replace(slot, Slot::Free) {
             Slot::Refused(queue, why) => {
                 discard(queue, frame, shared);
-                let mut refusal = Vec::new();
-                reply::refused(&mut refusal, Kind::Take, (header.stream, header.request), why);
+                let refusal = refusal_of(header.stream, header.request, why);
                 let length = refusal.len();
                 *slot = Slot::Replied(QueueId(0), refusal);
                 length

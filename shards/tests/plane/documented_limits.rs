@@ -58,7 +58,7 @@ fn known() -> Vec<(&'static str, u64)> {
         SESSION_WRITTEN_BYTES_MAX WAITING_CONNECTIONS_MAX WAITS_MAX WAIT_BYTES_MAX
         WRONG_TOKENS_MAX WRONG_TOKENS_ADDRESSES_MAX SPARE_BUFFER_BYTES_MAX SLEEPING_MAX
         MOVES_MAX MOVES_KEPT_MAX JOB_END_KEPT_NS JOB_ENDS_BYTES_MAX WAIT_TOKENS_MAX FIRST_ENDS_MAX
-        ARRIVALS_MAX
+        ARRIVALS_MAX LONG_TOKEN_BYTES LOGINS_MAX ATTEMPTS_MAX
     };
     known.extend([
         ("BLOB_MS", limits::BLOB_MS * MS),
@@ -121,8 +121,8 @@ fn value(text: &str) -> u64 {
 #[test]
 fn each_value_is_the_real_one() {
     let known = known();
-    // The client and `ringway work` have their own.
-    let others = ["clients/", "`-n`", "`--deadline`"];
+    // The client, the gateway and `ringway work` have their own.
+    let others = ["clients/", "`-n`", "`--deadline`", "`--http-idle`"];
     let is_ours = |row: &Vec<&str>| {
         row[2].contains('`') && !others.iter().any(|other| row[2].contains(other))
     };

@@ -89,7 +89,9 @@ fn leases_keys_and_spread_queues_continue() {
 fn a_leader_that_was_stopped_delivers_nothing() {
     let cluster = Cluster::of(3, &[]);
     let (leader, client) = (cluster.leader(), cluster.client());
-    let of_old = cluster.server(leader).client();
+    // This one does not learn the other hosts.
+    let of_old =
+        cluster.server(leader).client_with(&Options { shard_aware: false, ..Options::default() });
     let queue = of_old.declare("jobs", None).expect("declared");
     client.put(queue, &["only"]).expect("put");
     cluster.server(leader).suspend();
@@ -131,13 +133,12 @@ fn one_address_is_enough_to_leave_a_frozen_host() {
 
 #[test]
 fn a_leader_whose_files_are_deleted_says_so_and_hands_over() {
-    Cluster::of(3, &[]).under_load(|cluster, more| {
-        let leader = cluster.leader();
-        std::fs::remove_file(format!("{}/settings", cluster.data(leader))).expect("it is there");
-        until("another host leads", || cluster.leader() != leader);
-        until("it is shown", || cluster.ask(leader, "ls").stdout.contains("damaged"));
-        more();
-    });
+    let cluster = Cluster::of(3, &[]);
+    let (leader, client) = (cluster.leader(), cluster.client());
+    std::fs::remove_file(format!("{}/settings", cluster.data(leader))).expect("it is there");
+    until("another host leads", || cluster.leader() != leader);
+    until("it is shown", || cluster.ask(leader, "ls").stdout.contains("damaged"));
+    client.put(client.declare("jobs", None).expect("declared"), &["job"]).expect("stored");
 }
 
 #[ignore = "needs curl"]

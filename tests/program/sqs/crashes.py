@@ -3,7 +3,7 @@
 import os
 import random
 
-from harness import Case, arn, bodies, client, fetch, redrive, until
+from harness import Case, arn, bodies, client, fetch, handles, redrive, until
 
 
 class State:
@@ -21,9 +21,10 @@ class State:
         )
         ordered = self.create("ordered.fifo")
         self.send(ordered, "once", MessageGroupId="g")
-        [lost] = self.receive(ordered, ReceiveRequestAttemptId="attempt")
+        lost = self.receive(ordered, ReceiveRequestAttemptId="attempt")
         self.crash()
-        self.assertEqual(self.receive(ordered, ReceiveRequestAttemptId="attempt"), [lost])
+        again = self.receive(ordered, ReceiveRequestAttemptId="attempt")
+        self.assertEqual((bodies(again), handles(again)), (["once"], handles(lost)))
         self.assertEqual(self.attributes(queue), before)
         until(lambda: self.task("failed")["Status"] == "COMPLETED")
         self.assertEqual(set(bodies(self.receive(target))), set("123"))

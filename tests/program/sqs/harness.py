@@ -62,6 +62,10 @@ def bodies(messages):
     return [message["Body"] for message in messages]
 
 
+def handles(messages):
+    return [(message["Body"], message["ReceiptHandle"]) for message in messages]
+
+
 class Case(unittest.TestCase):
     FLAGS = f"--data data --users users.toml --shards {min(2, len(os.sched_getaffinity(0)))}"
 

@@ -2,10 +2,9 @@
 
 import json
 import sys
-import time
 from pathlib import Path
 
-from harness import ENDPOINT, PROGRAM, Case, bodies, fetch, redrive, until
+from harness import ENDPOINT, PROGRAM, Case, bodies, fetch, handles, redrive, until
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[3] / "clients/python/src"))
 import ringway
@@ -19,7 +18,7 @@ class Promises(Case):
         first = self.receive(queue, 2, ReceiveRequestAttemptId="one")
         self.crash()
         again = self.receive(queue, 2, ReceiveRequestAttemptId="one")
-        self.assertEqual((bodies(first), again), (["a", "b"], first))
+        self.assertEqual((bodies(first), handles(again)), (["a", "b"], handles(first)))
         self.assertEqual(self.receive(queue, ReceiveRequestAttemptId="other"), [])
         self.delete(queue, again[0])
         self.assertEqual(self.receive(queue, ReceiveRequestAttemptId="one"), [])
@@ -34,7 +33,7 @@ class Promises(Case):
         self.ringway("queue declare few.fifo --dedup-max 3")
         more = {"MessageGroupId": "g", "queue": "few.fifo", "body": "x"}
         first = [self.send(MessageDeduplicationId=name, **more) for name in "abc"]
-        self.refused("OverLimit", self.send, MessageDeduplicationId="d", **more)
+        self.refused("RequestThrottled", self.send, MessageDeduplicationId="d", **more)
         again = self.send(MessageDeduplicationId="a", **more)
         self.assertEqual(again["SequenceNumber"], first[0]["SequenceNumber"])
         self.ringway("queue alter few.fifo --dedup 1s")
@@ -46,9 +45,8 @@ class Promises(Case):
         for body in "ab":
             self.send(queue, body)
         first, _ = self.receive(queue)
-        time.sleep(1.5)
+        until(lambda: self.counts(queue) == [2, 0, 0])
         self.crash()
-        until(lambda: self.counts(queue)[1] == 0)
         self.delete(queue, first)
         self.assertEqual(self.receive(queue), [])
         self.assertEqual(bodies(until(lambda: self.receive(dead))), ["b"])

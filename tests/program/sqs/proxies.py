@@ -41,14 +41,15 @@ class Shared(Case):
         return [json.loads(it) for it in Path(self.folder, "audit.log").read_text().splitlines()]
 
     def test_wrong_keys_lock_out_no_other_user(self):
-        for number in range(50):
-            self.refused("InvalidClientTokenId", client([f"OLD{number}", "old"]).list_queues)
-            fetch(f"{ENDPOINT}/v1/queues", None, {"authorization": f"Bearer {number}"})
-        self.assertEqual(
-            fetch(f"{ENDPOINT}/v1/queues", None, {"authorization": "Bearer x"})[0], 503
-        )
+        shared, statuses = HTTPConnection("127.0.0.1", 7311), []
+        for number in range(30):
+            self.assertEqual(
+                ask(shared, *signed([f"OLD{number}", "old"], "ListQueues", {}))[0], 403
+            )
+            statuses.append(ask(shared, b"{}", {**LIST, "authorization": f"Bearer {number}"})[0])
+        self.assertEqual(statuses, 20 * [403] + 10 * [503])
         for key in self.key, ["token", TOKEN]:
-            client(key).list_queues()
+            self.assertEqual(ask(shared, *signed(key, "ListQueues", {}))[0], 200)
 
     def test_a_revocation_spares_the_other_users_of_a_connection(self):
         queue, old = self.create("polled"), self.user("old --put polled")
@@ -86,7 +87,11 @@ class Shared(Case):
         self.refused("AccessDenied", self.create, "shop-new", RedrivePolicy=redrive("foreign", 1))
         self.create("shop-last")
         until(lambda: any(it.get("queue") == "shop-last" for it in self.audit()))
-        events = [it["event"] for it in self.audit() if it.get("queue") == "shop-new"]
+        events = [
+            it["event"]
+            for it in self.audit()
+            if it.get("queue") in ("shop-new", "foreign") and it["user"] == "shop"
+        ]
         self.assertEqual(events, ["refused"])
 
     def test_the_messages_of_a_client_that_has_gone_return_at_once(self):

@@ -106,7 +106,7 @@ class Recipe:
             send(job)
             self.sent[job] = began
 
-        numbers, step.__name__ = iter(range(10**9)), kind
+        numbers, step.__name__ = iter(range(2, 10**9)), kind
         self.repeat(step)
 
     def run_applications(self):
@@ -235,9 +235,9 @@ class Haproxy(Recipe, unittest.TestCase):
 
 
 class Nginx(Recipe, unittest.TestCase):
-    # A reload closes idle connections, which needs a second attempt. The namespace has only one
-    # user, and the directories of the package belong to another.
-    BALANCER, RELOAD, ATTEMPTS = (NGINX.replace("off;", "off; user root;"), signal.SIGHUP, 2)
+    # A reload closes idle connections, which needs a second attempt. As root, nginx would change
+    # to a user that the namespace lacks.
+    BALANCER, RELOAD, ATTEMPTS = (f"unshare --map-user=1 {NGINX}", signal.SIGHUP, 2)
 
     def build_network(self):
         super().build_network()

@@ -175,12 +175,18 @@ impl<'a> Call<'a> {
         let figures = self.queues.stat(queue.id).await?;
         let groups = self.queues.groups(queue.id).await?;
         let own = groups.iter().find(|(name, ..)| name == DEFAULT_GROUP_NAME);
-        let count = |names| Some(own.map_or(0, |(.., figures)| sum(figures, names)).to_string());
+        let count = |names| own.map_or(0, |(.., figures)| sum(figures, names));
+        // A message is visible after its last timeout too. Older hosts have no such messages.
+        let overdue = match count(&["delayed"]) {
+            0 => 0,
+            most => self.queues.ask_about(queue.id, Ask::Overdue {}).await.unwrap_or(0).min(most),
+        };
+        let (visible, hidden) = (count(&["ready", "blocked"]), count(&["leased", "delayed"]));
         let time = |name| (name, Some(queue.label(name).unwrap_or("0").to_owned()));
         let mut all = vec![
             ("QueueArn", Some(self.arn(queue.name))),
-            ("ApproximateNumberOfMessages", count(&["ready", "blocked"])),
-            ("ApproximateNumberOfMessagesNotVisible", count(&["leased", "delayed"])),
+            ("ApproximateNumberOfMessages", Some((visible + overdue).to_string())),
+            ("ApproximateNumberOfMessagesNotVisible", Some((hidden - overdue).to_string())),
             ("ApproximateNumberOfMessagesDelayed", Some(sum(&figures, &["scheduled"]).to_string())),
             time(CREATED),
             time(MODIFIED),

@@ -63,7 +63,11 @@ impl AllCounts {
     pub fn for_shard(&self) -> Arc<Counts> {
         let mut all = self.all();
         let free = all.iter().find(|it| Arc::strong_count(it) == 1).cloned();
-        free.unwrap_or_else(|| Arc::clone(all.push_mut(Arc::default())))
+        free.unwrap_or_else(|| {
+            let new = Arc::default();
+            all.push(Arc::clone(&new));
+            new
+        })
     }
 
     /// Returns each action and result that has occurred, with its count.

@@ -133,7 +133,7 @@ impl Call<'_> {
             return Ok(None);
         }
         let (lease, messages) = (taken.delivery().lease.0, Vec::from_iter(taken.stored()));
-        self.write_messages(&queue, (lease, &messages), &wanted, out).await?;
+        self.write_messages(&queue, (lease, &messages), &wanted, false, out).await?;
         if stays_visible {
             self.step_all(&queue, (lease, &messages), Step::Extend(0)).await?;
         }
@@ -168,7 +168,7 @@ impl Call<'_> {
         }));
         let is_whole = messages.iter().map(|it| &it.sequence).eq(sequences);
         if is_whole {
-            self.write_messages(queue, (*lease, &messages), wanted, out).await?;
+            self.write_messages(queue, (*lease, &messages), wanted, true, out).await?;
         }
         Ok(is_whole)
     }
@@ -178,11 +178,14 @@ impl Call<'_> {
         queue: &Queue,
         all @ (lease, messages): (u64, &[TakenMessage<'_>]),
         wanted: &Wanted<'_>,
+        is_repeat: bool,
         out: &mut Output,
     ) -> Result<(), Fault> {
         // The times of a first delivery are known without asking the queue.
         let lacks_times = (wanted.has_system(SENT_TIME) || wanted.has_system(FIRST_TIME))
-            && messages.iter().any(|it| it.deliveries > 1 || it.record.header(SENT).is_none());
+            && messages
+                .iter()
+                .any(|it| is_repeat || it.deliveries > 1 || it.record.header(SENT).is_none());
         let times = if lacks_times { self.step_all(queue, all, Step::Show).await? } else { vec![] };
         let bytes = messages.iter().map(|it| it.record.payload.len() + ATTRIBUTES_BYTES).sum();
         out.reserve(messages.len(), bytes);

@@ -104,8 +104,8 @@ impl Store {
     }
 }
 
-/// Returns the cursor for the slot of a lease and the index of a message in it. It is never 0, which
-/// marks the last page.
+/// Returns the cursor for the slot of a lease and the index of a message in it. It is never 0,
+/// which marks the last page.
 pub(crate) fn leased_cursor(lease: u32, message: u32) -> u64 {
     (u64::from(lease) << 32) | (u64::from(message) + 1)
 }

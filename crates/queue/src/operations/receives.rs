@@ -77,6 +77,12 @@ impl Store {
             && waits().subscriptions == 0
     }
 
+    /// Returns the number of overdue messages.
+    pub fn count_overdue(&self, id: QueueId) -> Result<u64, Rejection> {
+        let group = self.catalog.get(id)?.groups.get(0);
+        Ok(group.and_then(|it| it.delayed.as_deref()).map_or(0, |delayed| delayed.overdue))
+    }
+
     /// Turns the overdue messages of a queue into dead letters, because a consumer asks for more.
     #[inline(never)]
     pub fn end_overdue(&mut self, id: QueueId, now: Now) {

@@ -32,6 +32,10 @@ impl DelayedPiece {
         if self.due_ns == PENDING_NS { self.piece.count.into() } else { 0 }
     }
 
+    fn overdue(&self) -> u64 {
+        if self.due_ns == OVERDUE_NS { self.piece.count.into() } else { 0 }
+    }
+
     /// Appends the messages of `next` if they directly follow these, have the same times, and can
     /// still be handled in one call. Returns true if it did.
     fn join(&mut self, next: &DelayedPiece) -> bool {
@@ -61,6 +65,8 @@ pub(crate) struct Delayed {
     pub(crate) messages: u64,
     /// Those of them whose letters are pending.
     pub(crate) pending: u64,
+    /// Those that become dead letters at the next take.
+    pub(crate) overdue: u64,
     /// The armed timer and its time. There is one while any message is delayed.
     pub(crate) timer: Option<(u64, TimerId)>,
     /// When pending letters are tried again, and from which sequence on.
@@ -79,6 +85,7 @@ impl Delayed {
         let sequence = entry.piece.sequence;
         self.messages += u64::from(entry.piece.count);
         self.pending += entry.pending();
+        self.overdue += entry.overdue();
         let before = self.pieces.range_mut(..sequence).next_back();
         if before.is_some_and(|(_, before)| before.join(&entry)) {
             return;
@@ -93,6 +100,7 @@ impl Delayed {
         self.wakes.remove(&(entry.wake_ns, sequence));
         self.messages -= u64::from(entry.piece.count);
         self.pending -= entry.pending();
+        self.overdue -= entry.overdue();
         Some(entry)
     }
 

@@ -55,6 +55,7 @@ impl Performer {
                 to_json(&store.extend_one(queue, (LeaseId(lease), index), lease_ms, now)?)
             }
             Ask::Attempt { .. } => unreachable!("it needs the origin"),
+            Ask::Overdue {} => to_json(&store.count_overdue(queue)?),
             Ask::EndDelays {} => to_json(&store.end_delays(queue, now)?),
             Ask::Clear {} => to_json(&store.clear(queue, now)?),
             Ask::Moves {} => {

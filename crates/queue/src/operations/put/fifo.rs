@@ -11,7 +11,7 @@ use crate::state::queue::Queue;
 
 const TOO_MANY_IDS: Rejection = Rejection::new(
     Code::QuotaExceeded,
-    "the FIFO queue remembers as many deduplication ids as it may: send fewer, or raise --dedup-max",
+    "the FIFO queue has as many deduplication ids as it may: send fewer, or raise --dedup-max",
 );
 
 impl Queue {
