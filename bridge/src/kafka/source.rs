@@ -178,6 +178,10 @@ impl ConsumerContext for Watcher<Member> {
             && let Some(rest) = RELEASE_WITHIN.checked_sub(began.elapsed())
             && underway.confirm(consumer, rest).is_ok()
         {}
+        // librdkafka keeps a partition paused, also when it is assigned again.
+        if let Err(error) = consumer.resume(partitions) {
+            self.status.note(&format!("Kafka: {error}"));
+        }
         let mut lag = self.lag();
         // These batches count for the member that reads them again.
         underway.ends.iter_mut().for_each(|batch| lag.unwritten -= std::mem::take(batch).0);

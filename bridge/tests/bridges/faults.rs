@@ -253,6 +253,7 @@ fn partitions_that_were_given_away_during_a_pause_are_read_when_they_return() {
     produce(&kafka, 6);
     all.extend(take_all(&client, "orders", STEP));
     check_all(all, 7);
+    assert!(!one.log().contains("sends none"), "only a new connection has helped: {}", one.log());
 }
 
 #[test]

@@ -181,7 +181,7 @@ class Recipe:
 
     def set_up(self):
         self.build_network()
-        self.shell(AUTHORITY + CERTIFICATE + USERS)
+        self.shell(AUTHORITY + CERTIFICATE + (USERS.replace("shop-*", "*") if EARLIER else USERS))
         self.copy("cluster.secret", "users.toml", "server.pem", "server.pem.key", "ca.pem")
         self.copy("haproxy.cfg", "nginx.conf")
         for host in "abc":
