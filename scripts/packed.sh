@@ -17,6 +17,7 @@ else
     clients/python/src/ringway/{**/*.py,py.typed} \
     deploy/{Dockerfile,{alerts,compose,kubernetes}.yml,{grafana,seccomp}.json,sysusers.conf} \
     deploy/{{pool,server}.env,ringway{,-bridge,-work@}.service} \
+    deploy/balancer/{haproxy.cfg,nginx.conf,ringway.toml,shop.py} \
     deploy/debian/{conffiles,control,postinst,postrm,prerm}
 fi | xargs -0 cp --no-preserve=mode --parents -t "$to"
 find "$to" -name '*.sh' -exec chmod 755 {} +

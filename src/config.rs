@@ -267,9 +267,10 @@ fn certificates(settings: &Settings) -> Result<Option<Certificates>, Failure> {
         }
     };
     let files = CertificateFiles { certificate, key, clients: settings.client_ca.clone() };
+    let names = if files.clients.is_some() { "cert, key, client_ca" } else { "cert, key" };
     Certificates::read(files)
         .map(Some)
-        .map_err(|error| Failure::usage(format!("cert, key: {error}"), "see docs/security.md"))
+        .map_err(|error| Failure::usage(format!("{names}: {error}"), "see docs/security.md"))
 }
 
 fn connections_max(count: u64) -> Result<usize, Failure> {

@@ -154,7 +154,10 @@ pub fn run(arguments: &ServeArguments) -> Outcome {
         || renewal.follow(|users| server.replace_users(users), |reload| stop.wait(reload)),
     );
     supervisor::tell(NotifyState::Stopping);
-    config.departure.begin();
+    // A drain says so itself, and keeps the connections of its consumers.
+    if !config.stop_delay.is_zero() || matches!(server, Server::OfCluster(_)) {
+        config.departure.begin();
+    }
     if !config.stop_delay.is_zero() {
         notice(format_args!("{signal}: not ready, but serving for {}", settings.stop_delay));
         std::thread::sleep(config.stop_delay);
@@ -168,6 +171,7 @@ pub fn run(arguments: &ServeArguments) -> Outcome {
         }
     };
     notice(format_args!("{signal}: draining for at most {}; again to end at once", settings.drain));
+    let lacks_files = plane.lacks_files();
     let mut forecast = Forecast::new(config.drain);
     let watch = |plane: &Plane| {
         forecast.tell_when_due(|| plane.left_over());
@@ -177,6 +181,10 @@ pub fn run(arguments: &ServeArguments) -> Outcome {
         Failure::failed(error, "what the queues held is lost: see the log above")
     })?;
     drop(announced);
+    if lacks_files {
+        let sentence = "files of the data directory were deleted, so stored messages are lost";
+        return Err(Failure::failed(sentence, "the log names the files; see docs/storage.md"));
+    }
     farewell(&report, settings.data.is_some(), config.strict_drain)
 }
 

@@ -97,6 +97,11 @@ struct ShardHandle {
 }
 
 impl Plane {
+    /// Returns true if files of the data directory were deleted that a start would need.
+    pub fn lacks_files(&self) -> bool {
+        self.data.as_ref().is_some_and(FileThreads::lacks_files)
+    }
+
     /// Returns the address that all shards of the plane share.
     pub fn address(&self) -> SocketAddr {
         self.address

@@ -13,6 +13,7 @@ use hyper::header::{AUTHORIZATION, HOST, HeaderValue};
 use hyper::rt::ReadBufCursor;
 use hyper::{Method, Request, StatusCode};
 use ringway_client::{Options, Socket, resolve_url};
+use ringway_cluster::wire::OTHER_SECRET;
 use ringway_gateway::proto::ClusterStatus;
 use serde_json::Value;
 use tokio::io::Interest;
@@ -76,7 +77,12 @@ impl Server {
         let options = Options { connect_timeout: COMPARISON_TIME, ..self.options.clone() };
         let cluster_of = |host| {
             let socket = Socket::connect(host, &options, COMPARISON_TIME);
-            let id = ask(host, socket, request.clone(), COMPARISON_TIME).ok()?.cluster_id;
+            let status = ask(host, socket, request.clone(), COMPARISON_TIME).ok()?;
+            // The other hosts only know that it is down.
+            if status.problem.starts_with(OTHER_SECRET) {
+                eprintln!("ringway: {host}: {OTHER_SECRET}");
+            }
+            let id = status.cluster_id;
             (!id.is_empty()).then_some((host, id))
         };
         let hosts = self.address.split(',').filter(|_| self.address.contains(','));

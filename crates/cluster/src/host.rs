@@ -177,6 +177,7 @@ impl Host {
             surveys,
             clusters,
             monitor,
+            clients: handle.clients.clone(),
             workers,
             orders,
             network,

@@ -8,6 +8,8 @@ pub const TICK: Duration = Duration::from_millis(100);
 pub const ELECTION_TICKS: u64 = 5;
 /// Ticks between two reports of a host to all others, and between two attempts at anything.
 pub const REPEAT_TICKS: u64 = 10;
+/// Ticks of silence after which a follower's tunnels end. Its clients turn to other hosts by then.
+pub const TUNNEL_TICKS: u64 = REPEAT_TICKS + REPEAT_TICKS / 2;
 /// Ticks of silence after which a host counts as unreachable: two reports may be lost.
 pub const SILENT_TICKS: u64 = 3 * REPEAT_TICKS;
 /// Ticks between two questions of a host that forms its cluster.

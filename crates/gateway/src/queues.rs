@@ -61,6 +61,12 @@ pub struct Refused {
 }
 
 impl Refused {
+    /// A limit of one user or address is no trouble of the host, which a proxy would then avoid.
+    pub fn of_login(why: ringway_protocol::Rejection) -> Self {
+        let is_limit = why.code == Code::TooManyConnections;
+        Self::new(if is_limit { Code::QuotaExceeded } else { why.code }, why.sentence)
+    }
+
     pub fn new(code: Code, sentence: impl Into<Cow<'static, str>>) -> Self {
         Self { code, sentence: sentence.into() }
     }
@@ -228,7 +234,7 @@ impl Queues {
         let own = &self.shard.config.token;
         match outcome {
             Ok(()) if own.is_empty() || is_same(own, given) => Ok(()),
-            Err(why) if why.code != Code::Unauthorized => Err(why.into()),
+            Err(why) if why.code != Code::Unauthorized => Err(Refused::of_login(why)),
             _ => {
                 let sentence = "the token is missing or wrong: send `authorization: Bearer TOKEN`";
                 Err(Refused::new(Code::Unauthorized, sentence))

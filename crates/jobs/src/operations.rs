@@ -80,6 +80,7 @@ operations! {
     Ask::Queue(OfQueue::Deliveries(_)) => "queue.deliveries", TAKE, ONCE, None;
     Ask::Queue(OfQueue::ExtendOne { .. }) => "queue.extend_one", TAKE, ONCE, None;
     Ask::Queue(OfQueue::Attempt { .. }) => "queue.attempt", TAKE, AGAIN, None;
+    Ask::Queue(OfQueue::Lift {}) => "queue.lift", PUT, AGAIN, None;
     Ask::Queue(OfQueue::Overdue {}) => "queue.overdue", ANY, AGAIN, None;
     Ask::Queue(OfQueue::EndDelays {}) => "queue.end_delays", ADMIN, ONCE, Some("end-delays");
     Ask::Queue(OfQueue::Clear {}) => "queue.clear", ADMIN, ONCE, Some("clear");

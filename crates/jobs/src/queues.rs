@@ -42,6 +42,9 @@ pub enum Ask {
         /// How long the lease lasts from now; 0 for the queue's time.
         lease_ms: u32,
     },
+    /// Lets the disk limit a stored queue that has the default limits. Reply: true if no limit on
+    /// messages or bytes remains.
+    Lift {},
     /// Reply: how many delayed messages become dead letters at the next take.
     Overdue {},
     /// Makes some scheduled messages ready, in the order of their puts. Reply: true if there may be

@@ -192,7 +192,7 @@ impl Session {
         let known = logins.iter().find(|it| is_same(&it.token, token) && it.address == address);
         let mut of_request = None;
         self.user = match known.map(|login| login.user) {
-            Some(user) if !gate.is_gone(user) => {
+            Some(user) if !gate.is_gone(user) && !gate.may_be_a_guess(token, address) => {
                 of_request = if visitor.is_proxy { gate.seat(user)? } else { None };
                 user
             }

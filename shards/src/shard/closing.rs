@@ -324,10 +324,13 @@ impl<W: World> Shard<W> {
             && self.stops_by_ns.is_some_and(|at| !self.is_needed() || at <= self.performer.now.ns)
     }
 
-    /// Returns true if an operation or a connection of this host may still send requests.
+    /// Returns true if an operation or a connection may still send requests. Those of other hosts
+    /// are not known, so a shard stays for them until it is deposed.
     fn is_needed(&self) -> bool {
         let shards = &self.performer.stats[self.handoffs.local()];
-        !self.operations.is_empty() || shards.iter().any(|it| it.connections.get() > 0)
+        self.handoffs.has_remote()
+            || !self.operations.is_empty()
+            || shards.iter().any(|it| it.connections.get() > 0)
     }
 
     /// Returns when a shard that stops has to check again whether it is needed.

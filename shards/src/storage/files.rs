@@ -241,6 +241,11 @@ pub struct FileThreads {
 }
 
 impl FileThreads {
+    /// See [`Archive::lacks_files`].
+    pub fn lacks_files(&self) -> bool {
+        self.archive.lacks_files()
+    }
+
     /// Starts the threads.
     ///
     /// # Errors

@@ -142,6 +142,12 @@ impl Gate {
         seated
     }
 
+    /// Returns true if a token is short, and its address has tried too many.
+    pub(crate) fn may_be_a_guess(&self, token: &[u8], address: Option<IpAddr>) -> bool {
+        let is_blocked = |it| self.failures.borrow_mut().is_blocked((it, false), self.now_ns.get());
+        (1..LONG_TOKEN_BYTES).contains(&token.len()) && address.is_some_and(is_blocked)
+    }
+
     /// Counts a connection for a user, unless it has as many as it may have.
     pub(crate) fn seat(&self, user: UserId) -> Result<Option<Seat>, Rejection> {
         self.table.borrow().get(user).map(|account| account.seat()).transpose()

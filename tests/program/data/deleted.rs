@@ -28,8 +28,12 @@ fn a_missing_directory_or_log_is_named_and_refuses_puts_until_it_is_back() {
         fs::rename(&moved, path).expect("the test's own files");
         until("puts are accepted", || server.queue(&["put", "jobs", "kept"]).code == Some(0));
     }
-    drop(server);
     run(&["data", "check", data.path().to_str().expect("text")]).well();
+    fs::remove_file(data.path().join("settings")).expect("the test's own file");
+    server.next_line_with("is missing");
+    server.signal("TERM");
+    let (status, said) = server.ended();
+    assert!(status.code() == Some(1) && said.contains("stored messages are lost"), "{said}");
 }
 
 #[test]

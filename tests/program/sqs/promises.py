@@ -8,6 +8,7 @@ from harness import ENDPOINT, PROGRAM, Case, bodies, fetch, handles, redrive, un
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[3] / "clients/python/src"))
 import ringway
+from ringway.core.requests import control
 
 
 class Promises(Case):
@@ -55,6 +56,14 @@ class Promises(Case):
         self.create("large")
         options = self.ringway("queue show large --json")
         self.assertEqual(options.count(str(2**50)), 2, options)
+        with ringway.connect("127.0.0.1", token=self.key[1]) as native:
+            full = native.declare("native", lease=5)
+            self.assertTrue(full.ask(lambda queue: control(queue, "queue", {"lift": {}}), None))
+            self.assertEqual(self.ringway("queue show native --json").count(str(2**50)), 2)
+            native.declare("native", lease=5)
+        self.ringway("queue declare chosen --messages-max 1")
+        self.send("chosen", "first")
+        self.refused("OverLimit", self.send, "chosen", "second")
 
     def test_long_attributes_are_headers_on_all_interfaces(self):
         queue, value = self.create("long"), "x" * 1200

@@ -4,7 +4,8 @@ import json
 import socket
 import threading
 import time
-from http.client import HTTPConnection
+from http.client import HTTPConnection, HTTPException
+from itertools import product
 from pathlib import Path
 
 from access import LIST, headers
@@ -13,7 +14,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from harness import ENDPOINT, Case, bodies, client, fetch, redrive, until
 
-TOKEN = "the-token-of-this-server-which-is-long"
+TOKEN = "short"
 
 
 def signed(key, action, fields, url=ENDPOINT, **more):
@@ -41,15 +42,20 @@ class Shared(Case):
         return [json.loads(it) for it in Path(self.folder, "audit.log").read_text().splitlines()]
 
     def test_wrong_keys_lock_out_no_other_user(self):
-        shared, statuses = HTTPConnection("127.0.0.1", 7311), []
+        shared, errors = HTTPConnection("127.0.0.1", 7311, source_address=("127.0.0.9", 0)), []
+        short = {**LIST, "authorization": f"Bearer {TOKEN}"}
+        self.assertEqual(ask(shared, b"{}", short)[0], 200)
         for number in range(30):
             self.assertEqual(
                 ask(shared, *signed([f"OLD{number}", "old"], "ListQueues", {}))[0], 403
             )
-            statuses.append(ask(shared, b"{}", {**LIST, "authorization": f"Bearer {number}"})[0])
-        self.assertEqual(statuses, 20 * [403] + 10 * [503])
-        for key in self.key, ["token", TOKEN]:
-            self.assertEqual(ask(shared, *signed(key, "ListQueues", {}))[0], 200)
+            _, error = ask(shared, b"{}", {**LIST, "authorization": f"Bearer {number}"})
+            errors.append(error["__type"].split("#")[-1])
+        self.assertEqual(errors[19:21], ["AccessDeniedException", "RequestThrottled"])
+        # The connection has shown the right token before, but this can be a guess.
+        self.assertEqual(ask(shared, b"{}", short)[1]["__type"], error["__type"])
+        self.assertEqual(ask(shared, *signed(self.key, "ListQueues", {}))[0], 200)
+        client(["token", TOKEN]).list_queues()
 
     def test_a_revocation_spares_the_other_users_of_a_connection(self):
         queue, old = self.create("polled"), self.user("old --put polled")
@@ -127,3 +133,47 @@ class Public(Case):
         time.sleep(2.5)
         self.assertEqual(ask(spare, b"{}", headers(self.key, LIST))[0], 200)
         self.assertEqual(spare.sock.recv(1), b"")
+
+
+class Moves(Case):
+    @classmethod
+    def start(cls):
+        flags = "--shards 1 --data {0} --listen 127.0.0.{0} --cluster-listen 127.0.0.{0}"
+        hosts = "--cluster-hosts 127.0.0.1,127.0.0.2,127.0.0.3"
+        cls.hosts = {n: cls.serve(f"{flags.format(n)} {hosts}") for n in (1, 2, 3)}
+        until(lambda: all(fetch(f"http://127.0.0.{n}:7311/readyz")[0] == 200 for n in cls.hosts))
+
+    def test_planned_changes_of_a_cluster_lose_no_reply(self):
+        queues, ends = [self.create(f"moved-{n}") for n in range(3)], threading.Event()
+        sent, got = [], []
+
+        def repeat(host, queue, is_sender):
+            connection = HTTPConnection(f"127.0.0.{host}", 7311)
+            while not ends.wait(0.01):
+                fields = {"QueueUrl": queue, "MessageBody": "job", "WaitTimeSeconds": 1}
+                action = "SendMessage" if is_sender else "ReceiveMessage"
+                try:
+                    _, reply = ask(connection, *signed(self.key, action, fields))
+                except (OSError, HTTPException):
+                    connection.close()
+                    continue
+                sent.extend([reply] if "MessageId" in reply else [])
+                got.extend(reply.get("Messages", []))
+
+        work = product(self.hosts, queues, (True, False))
+        threads = [threading.Thread(target=repeat, args=it, daemon=True) for it in work]
+        for thread in threads:
+            thread.start()
+        for change in "balance", "lead 127.0.0.2", "balance", None:
+            enough = len(got) + 50
+            until(lambda enough=enough: len(got) > enough)
+            if change:
+                self.ringway(f"cluster {change}")
+        self.hosts[3].terminate()
+        self.assertEqual(self.hosts[3].wait(), 0)
+        ends.set()
+        for thread in threads:
+            thread.join()
+        self.sqs = client(self.key, attempts=12)
+        counts = [sum(it) for it in zip(*map(self.counts, queues), strict=True)]
+        self.assertEqual(counts, [len(sent) - len(got), len(got), 0])

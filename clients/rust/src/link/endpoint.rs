@@ -115,9 +115,7 @@ impl<L: Link> Endpoint<L> {
             }
             _ => {}
         }
-        if self.options.shard_aware {
-            self.state.hosts.known().named.clone_from(&link.shared().hosts);
-        }
+        self.state.hosts.known().named.clone_from(&link.shared().hosts);
         Ok(link)
     }
 

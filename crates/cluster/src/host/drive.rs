@@ -43,6 +43,7 @@ pub struct Driver {
     pub ailments: watch::Sender<Option<Rejection>>,
     pub surveys: watch::Sender<Arc<Survey>>,
     pub monitor: Monitor,
+    pub clients: super::proxy::Clients,
     pub clusters: watch::Sender<ClusterId>,
     pub workers: Vec<Sender<Job>>,
     pub orders: Sender<Order>,
@@ -72,6 +73,7 @@ impl Driver {
         let node = &mut self.node;
         while ticks.poll_tick(context).is_ready() {
             node.tick();
+            node.fallen_silent().for_each(|host| self.clients.end_tunnels_of(host));
             self.surveys.send_replace(Arc::new(node.survey(self.monitor.read())));
         }
         // Tokio ends this loop after 128 events.

@@ -8,6 +8,10 @@
 //! The end of a client passes through a tunnel as an orderly end. Any other end resets the tunnel,
 //! so the leader knows that the client has not failed.
 //!
+//! A tunnel to the port [`NAMED`] continues with the real port and the follower's own address. The
+//! leader answers that with 2, and ends it if the follower falls silent: its clients have left by
+//! then, and their takes must not get messages. Earlier versions send 1, and get a plain tunnel.
+//!
 //! A follower that stops first names its clients to the leader, in a tunnel to the port
 //! [`PARTING`]. The leader answers that with 2; earlier versions send 1. Each address follows as
 //! above, then a length of 0, and the leader sends another byte. An orderly end of their tunnels
@@ -23,6 +27,7 @@ use crate::limits::{
     MAJORITY_TICKS, PARTING_WAIT, PROBES_WAIT, SPARE_CONNECTIONS, STAND_IN_LASTS, TICK,
 };
 use crate::node::Route;
+use ringway_gateway::cluster::Survey;
 use ringway_gateway::front::Departure;
 use ringway_protocol::{Code, Rejection};
 use ringway_shards::gateway::{GatewayPorts, offers_https};
@@ -38,7 +43,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -50,6 +55,8 @@ const LINGER: Duration = Duration::from_secs(1);
 const FIRST_SHARD: u16 = 2;
 /// The number with which a follower announces that it stops.
 const PARTING: u16 = u16::MAX;
+/// The number with which it begins a tunnel that names the follower.
+const NAMED: u16 = u16::MAX - 1;
 
 const NOT_READY: Rejection = Rejection::new(
     Code::Overloaded,
@@ -66,6 +73,8 @@ pub struct Accepting {
 /// What the planes need to know about the clients of the proxy.
 #[derive(Clone, Debug, Default)]
 pub struct Clients {
+    /// Ends the tunnels of each follower, by its address.
+    followers: Arc<Mutex<HashMap<String, Arc<Notify>>>>,
     /// The client for each local address from which the proxy has connected to a plane.
     addresses: Arc<Mutex<HashMap<SocketAddr, Client>>>,
     /// Clients that the stand-in serves because the proxy has too many.
@@ -94,6 +103,7 @@ pub struct Proxy {
     stand_in: Targets,
     route: watch::Receiver<Route>,
     ailment: watch::Receiver<Option<Rejection>>,
+    survey: watch::Receiver<Arc<Survey>>,
     credentials: Credentials,
     clients: Clients,
     connections: Arc<Semaphore>,
@@ -148,6 +158,7 @@ impl Proxy {
             stand_in: of_stand_in,
             route: handle.route.clone(),
             ailment: handle.ailment.clone(),
+            survey: handle.survey.clone(),
             credentials: credentials.clone(),
             clients: handle.clients.clone(),
             connections: Arc::new(Semaphore::new(config.connections_max)),
@@ -344,7 +355,12 @@ impl Proxy {
             Route::Leader(leader) => {
                 let is_ready = self.ailment.borrow().is_none() && !self.departure.has_begun();
                 let client = SocketAddr::new(client.ip(), if is_ready { client.port() } else { 0 });
-                let (tunnel, _) = self.open_tunnel(leader, port, client).await?;
+                let host = with_length(&self.survey.borrow().status.host);
+                let named = [&port.to_le_bytes()[..], &host].concat();
+                let tunnel = match self.open_tunnel(leader, NAMED, client, &named).await? {
+                    (tunnel, 2) => tunnel,
+                    _ => self.open_tunnel(leader, port, client, &[]).await?.0,
+                };
                 self.tunnelled.send_modify(|all| *all.entry(client).or_default() += 1);
                 return Ok((tunnel, Way::Tunnel(Tunnelled(self.tunnelled.clone(), client))));
             }
@@ -360,9 +376,10 @@ impl Proxy {
         to: &str,
         port: u16,
         client: SocketAddr,
+        more: &[u8],
     ) -> io::Result<(Stream, u8)> {
         let mut tunnel = self.credentials.connect(to, Purpose::Tunnel, None).await?;
-        send(&mut tunnel, &[&port.to_le_bytes()[..], &with_length(client)].concat()).await?;
+        send(&mut tunnel, &[&port.to_le_bytes()[..], &with_length(client), more].concat()).await?;
         let answer = in_time(tunnel.read_u8()).await?;
         Ok((tunnel, answer))
     }
@@ -372,7 +389,7 @@ impl Proxy {
         let Route::Leader(leader) = self.route.borrow().clone() else { return Ok(()) };
         self.stage.send_replace(Stage::Closed);
         let nobody = (Ipv4Addr::UNSPECIFIED, 0).into();
-        let (mut tunnel, 2) = self.open_tunnel(&leader, PARTING, nobody).await? else {
+        let (mut tunnel, 2) = self.open_tunnel(&leader, PARTING, nobody, &[]).await? else {
             return Ok(());
         };
         let clients =
@@ -436,22 +453,32 @@ impl Tunnels {
             let mut tunnel = proxy.credentials.accept(TcpStream::from_std(socket)?).await?;
             drop(handshake);
             let _seat = proxy.connections.try_acquire().map_err(Error::other)?;
-            let port = tunnel.read_u16_le().await?;
+            let (mut port, mut silence) = (tunnel.read_u16_le().await?, Arc::default());
             let address = read_address(&mut tunnel).await?.ok_or(io::ErrorKind::InvalidData)?;
             if port == PARTING {
                 return proxy.clients.hear_of_parting(tunnel).await;
             }
+            let answer = if port == NAMED { 2 } else { 1 };
+            if port == NAMED {
+                port = tunnel.read_u16_le().await?;
+                silence = proxy.clients.silence_of(&read_text(&mut tunnel).await?);
+            }
+            let silent = silence.notified();
             timeout(TICK, proxy.until(|route| *route == Route::Here)).await?;
             let client = Client { address, is_remote: true, is_cut_off: false };
             let (server, listed) = proxy.connect_as(&proxy.own, port, client).await?;
-            send(&mut tunnel, &[1]).await?;
+            send(&mut tunnel, &[answer]).await?;
             let at_end = |is_reset| {
                 if is_reset {
                     listed.cut_off();
                 }
                 true
             };
-            copy_both(tunnel, server, at_end, pending()).await
+            let ends = async {
+                silent.await;
+                listed.cut_off();
+            };
+            copy_both(tunnel, server, at_end, ends).await
         });
     }
 
@@ -490,18 +517,21 @@ impl Drop for Tunnelled {
     }
 }
 
-fn with_length(address: SocketAddr) -> Vec<u8> {
+fn with_length(address: impl ToString) -> Vec<u8> {
     let text = address.to_string();
     [&[text.len() as u8], text.as_bytes()].concat()
 }
 
 /// Reads an address after its length. Returns `None` for the length 0.
 async fn read_address(tunnel: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<SocketAddr>> {
+    let text = read_text(tunnel).await?;
+    (!text.is_empty()).then(|| text.parse().map_err(Error::other)).transpose()
+}
+
+async fn read_text(tunnel: &mut (impl AsyncRead + Unpin)) -> io::Result<String> {
     let mut text = vec![0; tunnel.read_u8().await?.into()];
     tunnel.read_exact(&mut text).await?;
-    (!text.is_empty())
-        .then(|| String::from_utf8_lossy(&text).parse().map_err(Error::other))
-        .transpose()
+    String::from_utf8(text).map_err(Error::other)
 }
 
 impl Clients {
@@ -520,6 +550,16 @@ impl Clients {
 
     pub fn is_remote(&self, local: SocketAddr) -> bool {
         self.all().get(&local).is_some_and(|client| client.is_remote)
+    }
+
+    /// Ends the tunnels that a follower has now.
+    pub fn end_tunnels_of(&self, host: &str) {
+        self.silence_of(host).notify_waiters();
+    }
+
+    fn silence_of(&self, host: &str) -> Arc<Notify> {
+        let mut followers = self.followers.lock().unwrap_or_else(PoisonError::into_inner);
+        followers.entry(host.to_ascii_lowercase()).or_default().clone()
     }
 
     /// Reads the clients of a follower that stops.

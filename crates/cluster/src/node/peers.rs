@@ -5,7 +5,7 @@
 //! excluded by each host that has heard of more.
 
 use super::Node;
-use crate::limits::{AWAY_TICKS, REPEAT_TICKS, SILENT_TICKS};
+use crate::limits::{AWAY_TICKS, REPEAT_TICKS, SILENT_TICKS, TUNNEL_TICKS};
 use crate::wire::{Body, Envelope, OTHER_SECRET, Report};
 use ringway_gateway::resources::DriverInUse;
 use ringway_shards::remote;
@@ -66,6 +66,12 @@ impl Node {
         }
         peer.address.clone_from(address);
         true
+    }
+
+    /// Returns the addresses of the hosts whose tunnels end, because they have just fallen silent.
+    pub fn fallen_silent(&self) -> impl Iterator<Item = &String> {
+        let peers = self.peers.values().filter(|_| self.is_leader());
+        peers.filter(|peer| self.now - peer.heard_at == TUNNEL_TICKS).map(|peer| &peer.address)
     }
 
     pub(super) fn is_reachable(&self, id: u64) -> bool {

@@ -9,11 +9,11 @@ use super::signature::sha256;
 use super::{Call, MESSAGE_BYTES_MAX, text};
 use crate::queues::Message;
 use http::HeaderName;
-use ringway_jobs::queues::UNNUMBERED;
-use ringway_protocol::Attribute;
+use ringway_jobs::queues::{Ask, UNNUMBERED};
 use ringway_protocol::limits::{ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_BYTES_MAX};
 use ringway_protocol::record::TENANT;
 use ringway_protocol::trailer::{RESERVED, TRAILER};
+use ringway_protocol::{Attribute, Code};
 
 const TRACE_ID: HeaderName = HeaderName::from_static("x-amzn-trace-id");
 const TRACE_BYTES_MAX: usize = 512;
@@ -82,11 +82,21 @@ impl<'a> Call<'a> {
                 self.queue_name()?
             )));
         }
-        let sequences = self.queues.put_and(queue.id, batch, |receipt| {
-            let runs = receipt.runs().filter(|_| queue.is_fifo);
-            Vec::from_iter(runs.flat_map(|run| (run.first_sequence..).take(run.count as usize)))
-        });
-        Ok(sequences.await?)
+        let put = || {
+            self.queues.put_and(queue.id, batch, |receipt| {
+                let runs = receipt.runs().filter(|_| queue.is_fifo);
+                Vec::from_iter(runs.flat_map(|run| (run.first_sequence..).take(run.count as usize)))
+            })
+        };
+        let why = match put().await {
+            Err(why) if why.code == Code::QueueFull => why,
+            stored => return Ok(stored?),
+        };
+        // A queue that a pool or a client has declared has limits that SQS does not know.
+        match Box::pin(self.queues.ask_about(queue.id, Ask::Lift {})).await {
+            Ok(true) => Ok(Box::pin(put()).await?),
+            _ => Err(why.into()),
+        }
     }
 
     async fn prepare(

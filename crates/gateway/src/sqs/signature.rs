@@ -289,7 +289,7 @@ fn refuse(queues: &Queues, signature: &Signature<'_>, is_guess: bool, fault: Fau
         false => format!("\0{:LONG_TOKEN_BYTES$}", signature.id_and_scope().0),
     };
     match queues.session.clone().log_in(no_token.as_bytes()) {
-        Err(why) if is_guess && why.code != Code::Unauthorized => Refused::from(why).into(),
+        Err(why) if is_guess && why.code != Code::Unauthorized => Refused::of_login(why).into(),
         _ => fault,
     }
 }
@@ -337,7 +337,10 @@ impl Signer {
                             provided. Check the secret, and that no proxy changes the request.";
             return Err(refuse(queues, signature, is_guess, Kind::Signature.with(sentence)));
         }
-        queues.session.log_in(self.key.secret.as_bytes()).map_err(|why| Refused::from(why).into())
+        queues
+            .session
+            .log_in(self.key.secret.as_bytes())
+            .map_err(|why| Refused::of_login(why).into())
     }
 
     fn has_signed(&self, signature: &Signature<'_>, request: &[u8], body_hash: &str) -> bool {

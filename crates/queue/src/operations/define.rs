@@ -11,7 +11,7 @@ use ringway_workflows::{Refused, SUFFIX};
 
 use crate::clock::Now;
 use crate::log::changes::{Change, UNFIT};
-use crate::state::catalog::{OTHER_OPTIONS, defaults_for, fit};
+use crate::state::catalog::{OTHER_OPTIONS, before_lift, defaults_for, fit};
 use crate::state::features::{JSON_BYTES_MAX, TOO_LONG};
 use crate::store::Store;
 
@@ -44,9 +44,10 @@ impl Store {
         let old = self.definition_of(id)?;
         let new = self.resolve(name, &old, patch)?;
         let given = patch.only(|option| !option.is_feature());
+        let olds = [old.options, before_lift(old.options)];
         let leads_to_old = |base: QueueOptions| {
             let base = Definition::plain(QueueOptions { level: old.options.level, ..base });
-            self.resolve(name, &base, &given).is_ok_and(|it| it.options == old.options)
+            self.resolve(name, &base, &given).is_ok_and(|it| olds.contains(&it.options))
         };
         // Released clients complete a declaration with the defaults of the protocol.
         let released = QueueOptions { dedup_ms: 0, ..defaults_for(name, QueueOptions::default()) };

@@ -24,6 +24,13 @@ const LISTED_PER_CALL_MAX: usize = 4096;
 pub(crate) const NO_SUCH_QUEUE: Rejection =
     Rejection::new(Code::NoSuchQueue, "no queue has that name or id");
 
+/// Returns the options that a queue had before SQS lifted its limits. Its declaration still fits.
+pub(crate) fn before_lift(options: QueueOptions) -> QueueOptions {
+    let QueueOptions { messages_max, bytes_max, .. } = QueueOptions::default();
+    let is_lifted = [options.messages_max, options.bytes_max] == [UNLIMITED; 2];
+    if is_lifted { QueueOptions { messages_max, bytes_max, ..options } } else { options }
+}
+
 pub(crate) const OTHER_OPTIONS: Rejection = Rejection::new(
     Code::Conflict,
     "the queue exists with other options: declare it with the same options, or alter it",
@@ -193,7 +200,8 @@ impl Catalog {
         let options = options.transpose()?;
         if let Some(queue) = known {
             let defaults = defaults_for(&name, self.defaults);
-            if options.is_some_and(|options| !describes(options, queue.options, defaults)) {
+            let olds = [queue.options, before_lift(queue.options)];
+            if options.is_some_and(|new| !olds.iter().any(|old| describes(new, *old, defaults))) {
                 return Err(OTHER_OPTIONS);
             }
             return Ok((queue.id, false));

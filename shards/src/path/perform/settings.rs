@@ -1,6 +1,6 @@
 //! Carries out the requests about a queue's settings, single deliveries, and background moves.
 
-use ringway_jobs::definition::{FIFO_SUFFIX, lift_default_limits};
+use ringway_jobs::definition::{FIFO_SUFFIX, UNLIMITED, lift_default_limits};
 use ringway_jobs::queues::{Ask, Definition, Delivered, Found, Step};
 use ringway_jobs::words::to_json;
 use ringway_protocol::name::is_internal;
@@ -55,6 +55,16 @@ impl Performer {
                 to_json(&store.extend_one(queue, (LeaseId(lease), index), lease_ms, now)?)
             }
             Ask::Attempt { .. } => unreachable!("it needs the origin"),
+            Ask::Lift {} => {
+                let mut new = store.definition_of(queue)?;
+                let was_limited = new.options.bytes_max != UNLIMITED;
+                lift_default_limits(&mut new.options);
+                let is_lifted = [new.options.messages_max, new.options.bytes_max] == [UNLIMITED; 2];
+                if is_lifted && was_limited {
+                    store.define(queue, new, now)?;
+                }
+                to_json(&is_lifted)
+            }
             Ask::Overdue {} => to_json(&store.count_overdue(queue)?),
             Ask::EndDelays {} => to_json(&store.end_delays(queue, now)?),
             Ask::Clear {} => to_json(&store.clear(queue, now)?),
