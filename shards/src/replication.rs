@@ -36,6 +36,8 @@ struct Shared {
     /// free, so it must not become visible before their removal from the ring.
     committed: AtomicU64,
     is_full: AtomicBool,
+    /// Whether the shard has connections that may still get a reply.
+    is_answering: AtomicBool,
     format: AtomicU64,
     must_stop: AtomicBool,
     is_deposed: AtomicBool,
@@ -82,6 +84,12 @@ impl Proposer {
     /// Lets the cluster wake the shard.
     pub(crate) fn wake_with(&self, doorbell: Arc<Doorbell>) {
         self.shared.doorbell.get_or_init(|| doorbell);
+        self.shared.is_answering.store(true, Relaxed);
+    }
+
+    /// Tells the cluster that the shard has stopped, and has sent its last reply.
+    pub(crate) fn note_last_reply(&self) {
+        self.shared.is_answering.store(false, Relaxed);
     }
 
     /// Tells the journal what the cluster has committed, and whether it has old readers. Calls
@@ -199,6 +207,11 @@ impl Proposals {
     pub fn stop(&self) {
         self.shared.must_stop.store(true, Relaxed);
         self.wake();
+    }
+
+    /// Returns true until the shard has stopped, and has sent its last reply.
+    pub fn is_answering(&self) -> bool {
+        self.shared.is_answering.load(Relaxed) && !self.has_ended()
     }
 
     /// Returns true if the shard has ended.

@@ -23,6 +23,8 @@ pub const MAJORITY_TICKS: u64 = 50;
 pub const STALLED_TICKS: u64 = 20;
 /// Ticks that the shards get for their last replies before another host leads.
 pub const PARTING_TICKS: u64 = 2;
+/// The same if they still owe replies then, and no host has failed.
+pub const LAST_REPLY_TICKS: u64 = 10;
 /// Ticks of silence between the leader and a host that leads partitions, after which both give up.
 /// The host gets twice as many to begin.
 pub const LAYOUT_TICKS: u64 = 2 * ELECTION_TICKS;

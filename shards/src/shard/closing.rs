@@ -289,13 +289,20 @@ impl<W: World> Shard<W> {
     }
 
     /// When the shard stops, ends every connection and removes the waiting requests of connections
-    /// on other shards. Does this only once.
+    /// on other shards. Later calls look for the last reply.
     pub(super) fn part_with_all(&mut self) {
-        if self.life < Life::Stopping || self.stops_by_ns.is_some() {
+        if self.life < Life::Stopping {
+            return;
+        }
+        let slots: Vec<u32> = self.connections.slots().collect();
+        if self.stops_by_ns.is_some() {
+            let owes = |it: &mut Connection<_>| it.phase == Phase::Ready || !it.is_flushed();
+            if !slots.into_iter().any(|slot| self.connections.at(slot).is_some_and(owes)) {
+                self.proposer.iter().for_each(|proposer| proposer.note_last_reply());
+            }
             return;
         }
         self.stops_by_ns = Some(self.performer.now.ns + OPERATIONS_NS);
-        let slots: Vec<u32> = self.connections.slots().collect();
         slots.into_iter().for_each(|slot| self.part(slot));
         let here = self.config.shard as u8;
         let stores = self.performer.stores.iter();
@@ -324,13 +331,10 @@ impl<W: World> Shard<W> {
             && self.stops_by_ns.is_some_and(|at| !self.is_needed() || at <= self.performer.now.ns)
     }
 
-    /// Returns true if an operation or a connection may still send requests. Those of other hosts
-    /// are not known, so a shard stays for them until it is deposed.
+    /// Returns true if an operation or a connection of this host may still send requests.
     fn is_needed(&self) -> bool {
         let shards = &self.performer.stats[self.handoffs.local()];
-        self.handoffs.has_remote()
-            || !self.operations.is_empty()
-            || shards.iter().any(|it| it.connections.get() > 0)
+        !self.operations.is_empty() || shards.iter().any(|it| it.connections.get() > 0)
     }
 
     /// Returns when a shard that stops has to check again whether it is needed.

@@ -306,7 +306,6 @@ impl Proxy {
                 () = gives_up => return self.stand_in_for(socket, from).await,
             };
             let Some(connected) = connected else { continue };
-            let changed = self.until(|now| ![&route, &Route::Wait].contains(&now));
             match connected {
                 Ok((server, way)) => {
                     let listed = way.listed();
@@ -321,11 +320,9 @@ impl Proxy {
                         let mut stage = self.stage.subscribe();
                         _ = stage.wait_for(|it| *it == Stage::Parting && listed.is_none()).await;
                     };
-                    let mut copied = pin!(copy_both(Box::new(socket), server, at_end, parts));
                     return tokio::select! {
-                        outcome = &mut copied => outcome,
-                        // The answer to the request that has changed the route may be on its way.
-                        _ = changed => timeout(TICK, copied).await?,
+                        outcome = copy_both(Box::new(socket), server, at_end, parts) => outcome,
+                        () = self.until_dead(&route) => Ok(()),
                     };
                 }
                 Err(error) if Instant::now() > patience => return Err(error),
@@ -386,18 +383,29 @@ impl Proxy {
 
     /// Lets the leader end the connections of this host's clients, and waits for their replies.
     async fn part(&self) -> io::Result<()> {
-        let Route::Leader(leader) = self.route.borrow().clone() else { return Ok(()) };
-        self.stage.send_replace(Stage::Closed);
-        let nobody = (Ipv4Addr::UNSPECIFIED, 0).into();
-        let (mut tunnel, 2) = self.open_tunnel(&leader, PARTING, nobody, &[]).await? else {
-            return Ok(());
+        let leader = match self.route.borrow().clone() {
+            Route::Leader(leader) => leader,
+            _ if self.tunnelled.borrow().is_empty() => return Ok(()),
+            _ => self.survey.borrow().status.leader.clone(),
         };
-        let clients =
-            Vec::from_iter(self.tunnelled.borrow().keys().flat_map(|it| with_length(*it)));
-        send(&mut tunnel, &[&clients[..], &[0]].concat()).await?;
-        tunnel.read_u8().await?;
+        self.stage.send_replace(Stage::Closed);
+        let clients = Vec::from_iter(self.tunnelled.borrow().keys().copied());
+        if !self.name_parting(&leader, &clients).await? {
+            return Ok(());
+        }
         self.stage.send_replace(Stage::Parting);
         self.tunnelled.subscribe().wait_for(HashMap::is_empty).await.map(drop).map_err(Error::other)
+    }
+
+    /// Tells a host that the tunnels of these clients end. Returns false if it is too old for that.
+    async fn name_parting(&self, to: &str, clients: &[SocketAddr]) -> io::Result<bool> {
+        let unspecified = (Ipv4Addr::UNSPECIFIED, 0).into();
+        let (mut tunnel, 2) = self.open_tunnel(to, PARTING, unspecified, &[]).await? else {
+            return Ok(false);
+        };
+        let list = Vec::from_iter(clients.iter().flat_map(with_length).chain([0]));
+        send(&mut tunnel, &list).await?;
+        tunnel.read_u8().await.map(|_| true)
     }
 
     async fn connect_here(
@@ -433,6 +441,33 @@ impl Proxy {
         socket.bind((target.ip(), 0).into())?;
         let listed = self.clients.list(socket.local_addr()?, client);
         Ok((Box::new(socket.connect(target).await?), listed))
+    }
+
+    /// Waits until a connection that took this route leads nowhere. One that works is not cut,
+    /// since a request may be under way: shards end their own ones, and a former leader passes it
+    /// on.
+    async fn until_dead(&self, taken: &Route) {
+        let is_other = |now: &Route| ![taken, &Route::Wait].contains(&now);
+        match taken {
+            Route::Here => pending().await,
+            Route::Leader(host) => {
+                let still_leads = || self.survey.borrow().status.leader == *host;
+                self.until(|now| is_other(now) && !still_leads()).await;
+                loop {
+                    // Most of them end meanwhile.
+                    sleep(TICK).await;
+                    let asked = timeout(LINGER - TICK, self.name_parting(host, &[]));
+                    if !matches!(tokio::join!(asked, sleep(LINGER - TICK)).0, Ok(Ok(true))) {
+                        return;
+                    }
+                }
+            }
+            Route::Refuse(_) | Route::Wait => {
+                self.until(is_other).await;
+                // The answer to the request that has changed the route may be on its way.
+                sleep(LINGER).await;
+            }
+        }
     }
 
     /// Waits for a route. After the end of the node, the process ends first.

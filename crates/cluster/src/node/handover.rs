@@ -2,7 +2,7 @@
 //! is full or stalled. The shards first answer the requests that they have carried out.
 
 use super::Node;
-use crate::limits::{ELECTION_TICKS, PARTING_TICKS, REPEAT_TICKS};
+use crate::limits::{ELECTION_TICKS, LAST_REPLY_TICKS, PARTING_TICKS, REPEAT_TICKS};
 
 /// A move of the lead that has begun.
 #[derive(Clone, Copy, Debug)]
@@ -84,7 +84,8 @@ impl Node {
             self.handover = Some(Handover { to: self.successor(), at: self.now, is_asked: false });
         }
         let Some(Handover { to, at, is_asked }) = self.handover else { return };
-        let has_failed = self.now > at + PARTING_TICKS + ELECTION_TICKS;
+        let parting = if is_asked { PARTING_TICKS } else { LAST_REPLY_TICKS };
+        let has_failed = self.now > at + parting + ELECTION_TICKS;
         if has_failed || self.leader().is_some_and(|leader| leader != self.id()) {
             self.core.raft.abort_leader_transfer();
             self.handover = None;
@@ -99,6 +100,7 @@ impl Node {
             return;
         }
         to.into_iter().for_each(|to| self.core.transfer_leader(to));
+        let at = at.max(self.now.saturating_sub(PARTING_TICKS));
         self.handover = Some(Handover { to, at, is_asked: true });
     }
 

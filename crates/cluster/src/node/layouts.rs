@@ -7,7 +7,7 @@
 use super::Node;
 use super::sharers::Sharer;
 use super::standby::State;
-use crate::limits::{LAYOUT_TICKS, PARTING_TICKS, RETURN_TICKS};
+use crate::limits::{LAST_REPLY_TICKS, LAYOUT_TICKS, PARTING_TICKS, RETURN_TICKS};
 use crate::wire::{Body, Layout, Leader, Report};
 use ringway_protocol::limits::SHARDS_MAX;
 use std::collections::BTreeMap;
@@ -105,7 +105,13 @@ impl Node {
     pub(super) fn end_layout_if_due(&mut self) {
         let Some(at) = self.layouts.ends_at.filter(|at| *at <= self.now) else { return };
         let have_ended = self.leading.iter().flat_map(|it| &it.shards).all(|it| it.has_ended());
-        if have_ended || self.now >= at + PARTING_TICKS {
+        let sharers = &self.layouts.sharers;
+        let is_well = |it: &Sharer| {
+            let is_heard = it.heard_at.is_some_and(|at| self.now < at + LAYOUT_TICKS / 2);
+            is_heard && self.is_reachable(it.id)
+        };
+        let is_owed = sharers.iter().any(|it| it.is_answering) && sharers.iter().all(is_well);
+        if have_ended || self.now >= at + if is_owed { LAST_REPLY_TICKS } else { PARTING_TICKS } {
             (self.known.layout, self.layouts.ends_at) = (None, None);
             self.layouts.sharers.clear();
         } else if let Some(layout) = self.known.layout.as_mut().filter(|it| !it.is_ending) {

@@ -186,7 +186,8 @@ impl Node {
     fn share(&mut self, before: u64, sections: Option<bytes::Bytes>) {
         let (Some(leading), Some(layout)) = (&self.leading, &self.known.layout) else { return };
         let ((term, number), lost, to) = (layout.id(), leading.lost, layout.hosts[0].id);
-        let share = Share { term, number, before, sections, lost };
+        let is_answering = leading.shards.iter().any(Proposals::is_answering);
+        let share = Share { term, number, before, sections, lost, is_answering };
         if to == self.id() {
             self.receive_share(to, share)
         } else {

@@ -14,6 +14,8 @@ pub struct Sharer {
     pub id: u64,
     /// When it last sent something; `None` until it has begun to lead.
     pub heard_at: Option<u64>,
+    /// Whether its shards may still owe replies.
+    pub is_answering: bool,
     /// Its proposals that are no entries yet, and the indices of those that are not committed.
     waiting: VecDeque<Bytes>,
     appended: VecDeque<u64>,
@@ -32,7 +34,7 @@ impl Node {
         let is_current = self.known.layout.iter().any(|it| it.id() == (share.term, share.number));
         let sharer = self.layouts.sharers.iter_mut().find(|it| it.id == from && is_current);
         let Some(sharer) = sharer else { return };
-        sharer.heard_at = Some(self.now);
+        (sharer.heard_at, sharer.is_answering) = (Some(self.now), share.is_answering);
         if let Some(sections) = share.sections.filter(|_| share.before == sharer.received) {
             sharer.waiting.push_back(sections);
             sharer.received += 1;

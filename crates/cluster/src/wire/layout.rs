@@ -64,6 +64,9 @@ pub struct Share {
     /// The id of a host with which the layout cannot continue, or 0.
     #[prost(fixed64, tag = 5)]
     pub lost: u64,
+    /// Whether its shards may still owe replies.
+    #[prost(bool, tag = 6)]
+    pub is_answering: bool,
 }
 
 /// How far the proposals of a host are.
