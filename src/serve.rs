@@ -60,7 +60,7 @@ pub struct ServeArguments {
 
 /// A server that has started.
 enum Server {
-    Single(Plane),
+    Single(Box<Plane>),
     OfCluster(Box<Host>),
 }
 
@@ -70,7 +70,9 @@ impl Server {
         cluster: Option<HostConfig>,
         log_bytes: Option<u64>,
     ) -> Result<Self, StartError> {
-        let Some(mut cluster) = cluster else { return Plane::start(plane).map(Self::Single) };
+        let Some(mut cluster) = cluster else {
+            return Plane::start(plane).map(Box::new).map(Self::Single);
+        };
         if let Some(log_bytes) = log_bytes {
             cluster.sizes = FileSizes { log_bytes, checkpoint_bytes: 4 * log_bytes };
         }
