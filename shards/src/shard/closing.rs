@@ -220,13 +220,14 @@ impl<W: World> Shard<W> {
     pub(super) fn timer_fired(&mut self, timer: ConnectionTimer) {
         let Some((slot, connection)) = self.connections.of_peer(timer.peer) else { return };
         let too_slow = |sentence| Some(Rejection::new(Code::TooSlow, sentence));
+        // Browsers and pools connect in advance. They replace a connection that was closed, but
+        // would mistake a goodbye frame for the response to their next request.
+        let may_speak_http = matches!(connection.phase, Phase::Greeting | Phase::TurnedAway(_))
+            && connection.inbox.is_empty()
+            && self.sessions.has_gateway()
+            && self.config.gateway_ports.has(|| self.world.own_address(&connection.socket));
         match (timer.watch, connection.phase) {
             (Watch::Greeting | Watch::Unused(_), Phase::Greeting) => {
-                // Browsers and pools connect in advance. They replace a connection that was closed,
-                // but would mistake a goodbye frame for the response to their next request.
-                let may_speak_http = connection.inbox.is_empty()
-                    && self.sessions.has_gateway()
-                    && self.config.gateway_ports.has(|| self.world.own_address(&connection.socket));
                 let step_ms = self.config.greeting_ms;
                 let unused_ms = step_ms + if let Watch::Unused(ms) = timer.watch { ms } else { 0 };
                 let is_idle = connection.encryption.as_ref().is_none_or(|it| it.is_idle());
@@ -235,7 +236,10 @@ impl<W: World> Shard<W> {
                 }
                 self.end_service(slot, too_slow(NO_GREETING).filter(|_| !may_speak_http));
             }
-            (Watch::Greeting, Phase::TurnedAway(why)) => self.end_service(slot, Some(why)),
+            (Watch::Greeting, Phase::TurnedAway(why)) => {
+                let is_silent = may_speak_http && self.life >= Life::Stopping;
+                self.end_service(slot, (!is_silent).then_some(why));
+            }
             (Watch::Greeting | Watch::Unused(_), _) => {}
             (Watch::Frame(frames), _) => {
                 connection.frame_watched = false;

@@ -1,5 +1,6 @@
 """Clients that share an address or a connection, as they do behind a proxy."""
 
+import contextlib
 import json
 import socket
 import threading
@@ -133,6 +134,16 @@ class Public(Case):
         time.sleep(2.5)
         self.assertEqual(ask(spare, b"{}", headers(self.key, LIST))[0], 200)
         self.assertEqual(spare.sock.recv(1), b"")
+
+
+class Stopping(Case):
+    def test_a_spare_connection_is_closed_without_a_word(self):
+        with socket.create_connection(("127.0.0.1", 7311)) as spare:
+            time.sleep(0.2)
+            self.server.terminate()
+            with contextlib.suppress(ConnectionResetError):
+                self.assertEqual(spare.recv(100), b"")
+        self.assertEqual(self.server.wait(), 0)
 
 
 class Moves(Case):
