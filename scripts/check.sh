@@ -4,6 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export ALL_TESTS=yes # see scripts/tests.sh
+export CARGO_INCREMENTAL=0 # an incremental build has other counts of instructions
 times=$(mktemp) failed=
 trap 'echo "check: step, seconds, CPU seconds"; cat "$times"; rm "$times"' EXIT
 
