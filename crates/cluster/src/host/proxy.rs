@@ -465,7 +465,7 @@ impl Proxy {
             Route::Refuse(_) | Route::Wait => {
                 self.until(is_other).await;
                 // The answer to the request that has changed the route may be on its way.
-                sleep(LINGER).await;
+                sleep(TICK).await;
             }
         }
     }
