@@ -189,7 +189,7 @@ fn front(settings: &Settings) -> Result<Front, Failure> {
         return Err(Failure::usage(sentence, "write twelve digits, in a file within quotes"));
     }
     front.idle_ms = timeout_ms("http_idle", settings.http_idle)?;
-    // An operator who has chosen a time for greetings means it for all connections.
+    // If --greeting-timeout is set, it also limits unused HTTP connections.
     if settings.greeting_timeout == Settings::default().greeting_timeout {
         front.unused_ms = front.idle_ms;
     }
