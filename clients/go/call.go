@@ -1,0 +1,290 @@
+package ringway
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"ringway/internal/wire"
+)
+
+// JobFailedError is the error of a call whose job has ended without a result.
+type JobFailedError struct {
+	// Reason is the last error of the job, or says how else it has ended.
+	Reason string
+}
+
+// Error returns the reason.
+func (e *JobFailedError) Error() string { return "ringway: the job has failed: " + e.Reason }
+
+// Call puts a job and waits for its result. If the job fails for good, the error is a
+// [JobFailedError].
+//
+// Give the context a deadline: it becomes the job's time to live, so a job that no worker has
+// begun by then never runs. An error of the context does not say whether the job has run.
+func (q *Queue) Call(ctx context.Context, payload []byte, options ...PutOption) ([]byte, error) {
+	return q.CallWithProgress(ctx, payload, nil, options...)
+}
+
+// CallWithProgress is like [Queue.Call], and passes each [Job.Progress] to a function in the
+// goroutine of the caller. Messages are dropped while 256 of them wait for that function.
+func (q *Queue) CallWithProgress(
+	ctx context.Context, payload []byte, progress func(message []byte), options ...PutOption,
+) ([]byte, error) {
+	replies := &q.client.replies
+	c, err := replies.begin(ctx, q.client, progress != nil)
+	if err != nil {
+		return nil, err
+	}
+	defer replies.end(c)
+	options = append(slices.Clip(options), Header(headerReplyTo, c.replyTo),
+		Header(headerCorrelation, c.correlation), Header(headerParts, "1"))
+	own := Record{attributes: NewMessage(nil, options...).attributes}
+	if deadline, ok := ctx.Deadline(); ok && own.attribute(wire.TagTTL) == nil {
+		options = append(options, TTL(max(time.Until(deadline), time.Millisecond)))
+	}
+	if _, err := q.Put(ctx, payload, options...); err != nil {
+		return nil, err
+	}
+	for {
+		select {
+		case message := <-c.progress:
+			progress(message)
+		case <-c.done:
+			for len(c.progress) > 0 {
+				progress(<-c.progress)
+			}
+			return c.result, c.err
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		case <-q.client.ctx.Done():
+			return nil, outcomeUnknown(ErrClosed)
+		}
+	}
+}
+
+// call waits for its answer. Its result belongs to the receiver until done is closed.
+type call struct {
+	replyTo, correlation string
+	progress             chan []byte
+	done                 chan struct{}
+	result               []byte
+	err                  error
+}
+
+// replyQueue gets the answers to all calls of a client, from the first call on.
+type replyQueue struct {
+	mu    sync.Mutex
+	name  string
+	calls map[string]*call
+	count uint64
+	// state is replaced for each attempt to subscribe.
+	state *replyState
+}
+
+// replyState has the outcome of an attempt to subscribe, when ready is closed.
+type replyState struct {
+	ready chan struct{}
+	feed  *feed
+	err   error
+}
+
+// begin registers a call, and waits until the queue for its answer exists.
+func (r *replyQueue) begin(ctx context.Context, client *Client, hasProgress bool) (*call, error) {
+	for retry := client.newRetry(); ; {
+		r.mu.Lock()
+		if r.state == nil {
+			r.name, r.calls = "ringway-replies/go-"+randomName(), map[string]*call{}
+			r.state = &replyState{ready: make(chan struct{})}
+			client.spawn(func() { r.run(client) })
+		}
+		state := r.state
+		r.mu.Unlock()
+		select {
+		case <-state.ready:
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		case <-client.ctx.Done():
+			return nil, ErrClosed
+		}
+		err := state.err
+		if err == nil && isClosed(state.feed.conn.closed) {
+			err = &lostError{cause: state.feed.conn.err}
+		}
+		if isTransient(err) {
+			if err = retry.pause(ctx, err); err == nil {
+				continue
+			}
+		}
+		if err != nil {
+			return nil, err
+		}
+		return r.add(hasProgress), nil
+	}
+}
+
+func (r *replyQueue) add(hasProgress bool) *call {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.count++
+	c := &call{replyTo: r.name, correlation: strconv.FormatUint(r.count, 36)}
+	if c.done = make(chan struct{}); hasProgress {
+		c.progress = make(chan []byte, progressPending)
+	}
+	r.calls[c.correlation] = c
+	return c
+}
+
+func (r *replyQueue) end(c *call) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.calls, c.correlation)
+}
+
+// run receives answers until the client is closed, or may not have a reply queue.
+func (r *replyQueue) run(client *Client) {
+	r.mu.Lock()
+	name, state := r.name, r.state
+	r.mu.Unlock()
+	in := answers{replies: r}
+	for ctx := client.ctx; ctx.Err() == nil; {
+		var q *Queue
+		q, state.err = client.Declare(ctx, name, QueueIdle(replyQueueIdle), QueueDeliveriesMax(0))
+		if state.err == nil {
+			state.feed, state.err = q.openFeed(ctx, feedSettings{"", 0, replyCredit, replyCredit})
+		}
+		if ctx.Err() != nil {
+			return
+		}
+		close(state.ready)
+		if state.err == nil {
+			err := in.receive(ctx, state.feed)
+			client.config.logger.Debug("ringway: the answers to calls are interrupted", "error", err)
+			state.feed.close()
+		} else {
+			r.mu.Lock()
+			givesUp := len(r.calls) == 0 && !isTransient(state.err)
+			if givesUp {
+				r.state = nil // the next call begins anew
+			}
+			r.mu.Unlock()
+			if givesUp || sleep(ctx, pauseMax) != nil {
+				return
+			}
+		}
+		state = &replyState{ready: make(chan struct{})}
+		r.mu.Lock()
+		r.state = state
+		r.mu.Unlock()
+	}
+}
+
+// answers passes each message of a reply queue on once, and in the order of their sequences. The
+// parts of a long result have no numbers of their own.
+type answers struct {
+	replies *replyQueue
+	queueID uint64
+	next    uint64
+}
+
+func (a *answers) receive(ctx context.Context, f *feed) error {
+	if a.queueID != f.queueID {
+		a.queueID, a.next = f.queueID, 0
+	}
+	for {
+		d, err := f.next(ctx)
+		if err != nil {
+			return err
+		}
+		for i := range d.Messages {
+			if err := a.accept(ctx, d, &d.Messages[i]); err != nil {
+				return err
+			}
+		}
+		// A message whose acknowledgement is lost comes again, and is then skipped.
+		ack := d.request(wire.Ack, d.fields(delayBackoff, []span{{0, len(d.Messages)}}))
+		if err := f.conn.send(ctx, ack, func(reply) {}); err != nil {
+			return err
+		}
+	}
+}
+
+func (a *answers) accept(ctx context.Context, d *Delivery, m *Record) error {
+	// Answers of other programs can have priorities, and so sequences in another range.
+	if m.Priority() > 0 {
+		return a.pass(ctx, d, m)
+	}
+	if m.Sequence > a.next {
+		if err := a.fillGap(ctx, d, m.Sequence); err != nil {
+			return err
+		}
+	}
+	if m.Sequence < a.next {
+		return nil
+	}
+	err := a.pass(ctx, d, m)
+	if err == nil {
+		a.next = m.Sequence + 1
+	}
+	return err
+}
+
+// fillGap reads the messages that were pushed to an earlier connection and have not arrived. They
+// can change from leased to ready and back meanwhile.
+func (a *answers) fillGap(ctx context.Context, d *Delivery, end uint64) error {
+	missing := map[uint64]*Record{}
+	for _, state := range []MessageState{MessageLeased, MessageReady, MessageLeased} {
+		for it, err := range d.queue.Browse(ctx, state) {
+			if err != nil {
+				return err
+			}
+			if it.Sequence >= a.next && it.Sequence < end {
+				missing[it.Sequence] = &it.Record
+			}
+		}
+	}
+	for _, sequence := range slices.Sorted(maps.Keys(missing)) {
+		if err := a.pass(ctx, d, missing[sequence]); err != nil {
+			return err
+		}
+		a.next = sequence + 1
+	}
+	return nil
+}
+
+// pass gives a message to its call, unless that has ended.
+func (a *answers) pass(ctx context.Context, d *Delivery, m *Record) error {
+	a.replies.mu.Lock()
+	c := a.replies.calls[m.Header(headerCorrelation)]
+	a.replies.mu.Unlock()
+	if c == nil || isClosed(c.done) {
+		return nil
+	}
+	err := d.load(ctx, m)
+	if _, refused := err.(*RefusedError); err != nil && !refused {
+		return err
+	}
+	switch part := m.Header(headerPart); {
+	case err != nil:
+		c.result, c.err = nil, err
+	case part == "progress":
+		select {
+		case c.progress <- m.Payload:
+		default:
+		}
+		return nil
+	case part == "failed":
+		c.result, c.err = nil, &JobFailedError{string(m.Payload)}
+	case len(c.result) > answerBytesMax:
+		c.result, c.err = nil, refusal(ErrTooLarge, "the result has over %d bytes", answerBytesMax)
+	default:
+		if c.result = append(c.result, m.Payload...); part == "more" {
+			return nil
+		}
+	}
+	close(c.done)
+	return nil
+}

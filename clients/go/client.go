@@ -1,0 +1,153 @@
+package ringway
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+
+	"ringway/internal/wire"
+)
+
+// Client is the connection of a program to a server or a cluster. It is safe for concurrent use.
+type Client struct {
+	config *config
+	// ctx ends with Close, which then waits for all goroutines that spawn has started.
+	ctx        context.Context
+	cancel     context.CancelFunc
+	goroutines sync.WaitGroup
+	closeOnce  sync.Once
+	replies    replyQueue
+	// view is nil while the client is not connected. It changes only under mu.
+	view atomic.Pointer[view]
+
+	mu sync.Mutex
+	// conns has all connections that run, also those of earlier views and of subscriptions.
+	conns      map[*conn]*watched
+	connecting *connecting
+	// known is the greeting of the latest view.
+	known  *wire.Greeting
+	views  uint64
+	queues map[string]*Queue
+	// returning has a channel for each delivery that is on its way back to the queue.
+	returning map[chan struct{}]struct{}
+}
+
+// Connect returns a client that has greeted its server. It fails if the first attempt does; later
+// the client connects again by itself. The context applies only to this call.
+//
+// The address is HOST:PORT, or HOST for port 7311. Several hosts of one cluster are separated by
+// commas. "ringways://" in front selects TLS, and "ringways://TOKEN@" also gives the token.
+func Connect(ctx context.Context, address string, options ...Option) (*Client, error) {
+	c, err := New(address, options...)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := c.currentView(ctx); err != nil {
+		c.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
+// New is like [Connect], but connects at the first request. So a program can start before its
+// server does.
+func New(address string, options ...Option) (*Client, error) {
+	config, err := newConfig(address, options)
+	if err != nil {
+		return nil, err
+	}
+	c := &Client{
+		config:    config,
+		conns:     map[*conn]*watched{},
+		queues:    map[string]*Queue{},
+		returning: map[chan struct{}]struct{}{},
+	}
+	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.spawn(c.watch)
+	return c, nil
+}
+
+// Close ends all connections and waits for the goroutines of the client. Requests in progress fail
+// with [ErrClosed]. Let each [Queue.Work] return first, or its running jobs are cancelled and run
+// again. The error is always nil.
+func (c *Client) Close() error {
+	c.closeOnce.Do(func() {
+		c.awaitReturns()
+		c.mu.Lock()
+		c.cancel()
+		c.view.Store(nil)
+		for conn := range c.conns {
+			conn.close(ErrClosed)
+		}
+		c.mu.Unlock()
+		c.goroutines.Wait()
+	})
+	return nil
+}
+
+// Ping waits for a sign of life from the server.
+func (c *Client) Ping(ctx context.Context) error {
+	_, err := c.do(ctx, &request{kind: wire.Ping})
+	return err
+}
+
+// spawn runs a function in a goroutine, unless the client is closed.
+func (c *Client) spawn(run func()) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.spawnLocked(run)
+}
+
+func (c *Client) spawnLocked(run func()) bool {
+	if c.ctx.Err() != nil {
+		return false
+	}
+	c.goroutines.Add(1)
+	go func() {
+		defer c.goroutines.Done()
+		run()
+	}()
+	return true
+}
+
+// giveBack returns the messages of a cancelled take to their queue, in the background.
+func (c *Client) giveBack(d *Delivery) {
+	done := make(chan struct{})
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.returning[done] = struct{}{}
+	c.spawnLocked(func() {
+		if _, err := d.release(c.ctx, 0, len(d.Messages)); err != nil {
+			c.config.logger.Warn("ringway: messages of a cancelled take wait for their lease to end",
+				"queue", d.queue.name, "error", err)
+		}
+		c.mu.Lock()
+		delete(c.returning, done)
+		c.mu.Unlock()
+		close(done)
+	})
+}
+
+// awaitReturns lets the messages of cancelled takes get back to their queues. The reply to a ping
+// follows the deliveries that are on their way.
+func (c *Client) awaitReturns() {
+	ctx, cancel := context.WithTimeout(c.ctx, closeTimeout)
+	defer cancel()
+	for conn := range c.connections() {
+		if conn.isBusy() {
+			conn.roundTrip(ctx, &request{kind: wire.Ping}) // after an error no delivery follows
+		}
+	}
+	c.mu.Lock()
+	var returning []chan struct{}
+	for done := range c.returning {
+		returning = append(returning, done)
+	}
+	c.mu.Unlock()
+	for _, done := range returning {
+		select {
+		case <-done:
+		case <-ctx.Done():
+		}
+	}
+}

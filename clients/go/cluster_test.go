@@ -1,0 +1,98 @@
+package ringway_test
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"ringway"
+	"ringway/internal/servertest"
+)
+
+func startCluster(t *testing.T, size int) []*servertest.Server {
+	var hosts []*servertest.Server
+	var members []string
+	for range size {
+		hosts = append(hosts, newServer(t))
+		members = append(members, hosts[len(hosts)-1].Host)
+	}
+	for _, host := range hosts {
+		flags := []string{"--cluster-listen", host.Host, "--cluster-hosts", strings.Join(members, ",")}
+		flags = append(flags, "--heartbeat", "10m")
+		check(t, host.Start(append(flags, withData...)...))
+	}
+	return hosts
+}
+
+// leaderOf waits until all hosts are up and vote, and returns the leader.
+func leaderOf(ctx context.Context, t *testing.T, hosts []*servertest.Server) *servertest.Server {
+	leader := -1
+	until(ctx, t, "the cluster is whole", func() bool {
+		table, _ := servertest.Command("", "cluster", "ls", "--address", hosts[0].Address).Output()
+		followers := 0
+		for _, line := range strings.Split(string(table), "\n") {
+			if row := strings.Fields(line); len(row) > 3 && row[2] == "up" && row[1] == "follower" {
+				followers++
+			} else if len(row) > 3 && row[1] == "leader" {
+				leader = slices.IndexFunc(hosts, func(it *servertest.Server) bool {
+					return it.Address == row[3]
+				})
+			}
+		}
+		return leader >= 0 && followers == len(hosts)-1
+	})
+	return hosts[leader]
+}
+
+// The heartbeat is longer than the test, so only the greetings of other hosts can end a silence.
+func TestAClientWithOneAddressFollowsElections(t *testing.T) {
+	ctx := begin(t)
+	hosts := startCluster(t, 3)
+	first := leaderOf(ctx, t, hosts)
+	client, g := connect(t, first.Address), newGate()
+	var q, jobs *ringway.Queue
+	until(ctx, t, "the cluster has job control", func() bool {
+		q, _ = client.Declare(ctx, "numbers", ringway.QueueDedup(time.Hour))
+		jobs, _ = client.Declare(ctx, "jobs", tracked, ringway.QueueDedup(time.Hour))
+		return q != nil && jobs != nil
+	})
+	work(ctx, t, jobs, 2, g.handle)
+	put(ctx, t, jobs, "wait", ringway.JobID("a"))
+	receive(ctx, t, g.begun)
+	p := produce(ctx, q)
+
+	for _, signal := range []syscall.Signal{syscall.SIGSTOP, syscall.SIGKILL} {
+		p.awaitMore(ctx, t)
+		leader, began := leaderOf(ctx, t, hosts), time.Now()
+		leader.Signal(signal)
+		p.awaitMore(ctx, t)
+		t.Logf("%v: puts have continued after %v", signal, time.Since(began))
+		equal(t, string(must(jobs.Call(ctx, nil))(t)), "result")
+		leader.Signal(syscall.SIGCONT)
+	}
+	close(g.open)
+	equal(t, must(jobs.WaitJob(ctx, "a"))(t).State, ringway.JobDone)
+	runs := 0
+	for len(g.begun) > 0 {
+		if (<-g.begun).ID() == "a" {
+			runs++
+		}
+	}
+	equal(t, runs, 0)
+	p.verify(ctx, t, q)
+}
+
+func TestHostsOfDifferentClustersAreRefused(t *testing.T) {
+	ctx := begin(t)
+	member, single := newServer(t), serve(t)
+	check(t, member.Start(append([]string{"--cluster-listen", member.Host}, withData...)...))
+	command(t, "", "cluster", "init", "--address", member.Address)
+	check(t, connect(t, member.Address).Ping(ctx))
+	until(ctx, t, "both hosts answer in time", func() bool {
+		err := refusalOf(ctx, member.Address+","+single.Address)
+		return err != nil && strings.Contains(err.Error(), "different clusters")
+	})
+}

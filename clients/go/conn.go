@@ -1,0 +1,365 @@
+package ringway
+
+import (
+	"bufio"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync"
+	"sync/atomic"
+
+	"ringway/internal/wire"
+)
+
+// class says which limit a request counts for. The server stops reading from a connection with too
+// many unanswered requests. So those that can wait have limits of their own, and always leave room
+// for acknowledgements and for a ping.
+type class int
+
+const (
+	classPrompt class = iota // answered at once
+	classPut                 // may be held by a full queue
+	classTake                // waits for messages
+	classSleep               // has wait_ms, and does not count as in flight
+	classPing
+	classes
+)
+
+// request is a frame for the server, with the rules for sending it.
+type request struct {
+	kind  wire.Kind
+	class class
+	// The body is body and tail together. Both are copied when the request is sent.
+	body, tail []byte
+	// partition chooses the shard; see [wire.Greeting.ShardOf].
+	partition uint64
+	// once forbids a repeat if the server may have got the request.
+	once bool
+	// abandoned gets a successful reply for which its caller has stopped waiting. It must not block.
+	abandoned func(body []byte)
+}
+
+// reply is the body of a frame, a [RefusedError] or a [lostError].
+type reply struct {
+	kind wire.Kind
+	body []byte
+	err  error
+}
+
+// exchange is a request that waits for its reply.
+type exchange struct {
+	kind  wire.Kind
+	class class
+	// end is the position in the connection's output behind the request's last byte.
+	end int64
+	// deliver must not block. It is called once, or for a subscription until there is an error.
+	deliver func(reply)
+}
+
+// conn is one greeted connection. A goroutine writes the requests of all callers, as many together
+// as have arrived, and another one reads the replies.
+type conn struct {
+	address  string
+	greeting *wire.Greeting
+	socket   net.Conn // is closed directly, since closing TLS can block
+	stream   net.Conn // the socket, or TLS on top of it
+	input    *bufio.Reader
+	slots    [classes]chan struct{}
+	wake     chan struct{}
+	// closed is closed when err is set.
+	closed chan struct{}
+	// received counts the reads that have returned bytes.
+	received atomic.Uint64
+
+	mu      sync.Mutex
+	output  []byte
+	queued  int64
+	room    chan struct{} // if senders wait, it is closed when the writer takes output
+	pending map[uint32]exchange
+	number  uint32
+	err     error
+}
+
+// dial connects and greets. The caller has to run or close the connection.
+func dial(ctx context.Context, config *config, address string) (*conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, config.connectTimeout)
+	defer cancel()
+	settings, err := config.tlsFor(address)
+	if err != nil {
+		return nil, err
+	}
+	socket, err := config.dial(ctx, "tcp", address)
+	if err != nil {
+		return nil, err
+	}
+	c := &conn{address: address, socket: socket, stream: socket, pending: map[uint32]exchange{}}
+	c.wake, c.closed = make(chan struct{}, 1), make(chan struct{})
+	if settings != nil {
+		c.stream = tls.Client(socket, settings)
+	}
+	c.input = bufio.NewReaderSize(c, inputBytes)
+	stop := context.AfterFunc(ctx, func() { socket.Close() })
+	err = c.greet(config.token)
+	if !stop() {
+		err = errors.New("it has not answered in time")
+	}
+	if err != nil {
+		socket.Close()
+		return nil, fmt.Errorf("greeting %s: %w", address, err)
+	}
+	inFlight := min(c.greeting.InFlightMax, 1<<16)
+	for class, slots := range [classes]int{
+		classPrompt: inFlight/4 - 1, classPut: inFlight / 4, classTake: inFlight / 2,
+		classSleep: sleepsMax, classPing: 1,
+	} {
+		c.slots[class] = make(chan struct{}, slots)
+	}
+	return c, nil
+}
+
+func (c *conn) greet(token string) error {
+	body := wire.GreetingBody(token)
+	frame := wire.Header{Length: uint32(len(body)), Kind: wire.Greet}.Append(nil)
+	if _, err := c.stream.Write(append(frame, body...)); err != nil {
+		return err
+	}
+	_, answer, err := c.readFrame(greetingBytesMax)
+	if err = errors.Join(err, answer.err); err != nil {
+		return err
+	}
+	c.greeting, err = wire.ParseGreeting(answer.body)
+	return err
+}
+
+// Read lets the buffer of input read from the connection, and notes each sign of life.
+func (c *conn) Read(into []byte) (int, error) {
+	n, err := c.stream.Read(into)
+	if n > 0 {
+		c.received.Add(1)
+	}
+	return n, err
+}
+
+// run writes and reads until the connection ends, and then fails the unanswered requests.
+func (c *conn) run() {
+	written := make(chan int64)
+	go func() { written <- c.write() }()
+	c.close(c.read())
+	end := <-written
+	c.mu.Lock()
+	pending, cause := c.pending, c.err
+	c.pending, c.output = nil, nil
+	c.mu.Unlock()
+	for _, waiting := range pending {
+		waiting.deliver(reply{err: &lostError{cause, waiting.end <= end}})
+	}
+}
+
+// write returns the number of bytes that the server may have got.
+func (c *conn) write() (written int64) {
+	var frames []byte
+	for {
+		select {
+		case <-c.wake:
+		case <-c.closed:
+			return written
+		}
+		c.mu.Lock()
+		frames, c.output = c.output, frames[:0]
+		if c.room != nil {
+			close(c.room)
+			c.room = nil
+		}
+		c.mu.Unlock()
+		if len(frames) == 0 {
+			continue
+		}
+		n, err := c.stream.Write(frames)
+		written += int64(n)
+		if err != nil {
+			// The reader ends the connection, after the replies that have arrived.
+			return written
+		}
+	}
+}
+
+func (c *conn) read() error {
+	for {
+		number, answer, err := c.readFrame(c.greeting.FrameBytesMax)
+		if err != nil {
+			return err
+		}
+		if answer.kind == wire.Goodbye {
+			return fmt.Errorf("the server has ended the connection: %w", answer.err)
+		}
+		c.mu.Lock()
+		waiting, found := c.pending[number]
+		pushed := waiting.kind == wire.Subscribe && answer.kind == wire.Take
+		expected := found && (answer.kind == waiting.kind || pushed)
+		last := expected && (waiting.kind != wire.Subscribe || answer.err != nil)
+		if last {
+			delete(c.pending, number)
+		}
+		c.mu.Unlock()
+		if !expected {
+			return ErrProtocol
+		}
+		if last {
+			<-c.slots[waiting.class]
+		}
+		waiting.deliver(answer)
+	}
+}
+
+func (c *conn) readFrame(bytesMax int) (number uint32, answer reply, err error) {
+	start, err := c.input.Peek(wire.HeaderBytes)
+	if err != nil {
+		return 0, reply{}, err
+	}
+	header, err := wire.ParseHeader((*[wire.HeaderBytes]byte)(start))
+	if err != nil || header.Length > uint32(bytesMax) {
+		return 0, reply{}, ErrProtocol
+	}
+	c.input.Discard(wire.HeaderBytes) // these bytes are in the buffer
+	answer = reply{kind: header.Kind &^ wire.Reply, body: make([]byte, header.Length)}
+	if _, err := io.ReadFull(c.input, answer.body); err != nil {
+		return 0, reply{}, err
+	}
+	if header.Code != 0 || answer.kind == wire.Goodbye {
+		answer.body, answer.err = nil, &RefusedError{Code(header.Code), string(answer.body)}
+	}
+	return header.Request, answer, nil
+}
+
+// send queues a request when there is room for it. After an error, deliver is not called.
+func (c *conn) send(ctx context.Context, r *request, deliver func(reply)) error {
+	length := len(r.body) + len(r.tail)
+	if length > c.greeting.FrameBytesMax {
+		return refusal(ErrTooLarge, "the request has %d bytes, and a frame at most %d: split it",
+			length, c.greeting.FrameBytesMax)
+	}
+	if err := c.lockWithRoom(ctx, r.class); err != nil {
+		return &lostError{cause: err}
+	}
+	for used := true; used; _, used = c.pending[c.number] {
+		c.number++
+	}
+	c.output = wire.Header{Length: uint32(length), Kind: r.kind, Request: c.number}.Append(c.output)
+	c.output = append(append(c.output, r.body...), r.tail...)
+	c.queued += int64(wire.HeaderBytes + length)
+	c.pending[c.number] = exchange{r.kind, r.class, c.queued, deliver}
+	c.mu.Unlock()
+	signal(c.wake)
+	return nil
+}
+
+// lockWithRoom returns with the lock and a slot of the class, or with an error and neither.
+func (c *conn) lockWithRoom(ctx context.Context, class class) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	select {
+	case c.slots[class] <- struct{}{}:
+	case <-c.closed:
+		return c.err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	for {
+		c.mu.Lock()
+		if c.err == nil && (len(c.output) < outputBytesMax || class == classPing) {
+			return nil
+		}
+		if c.room == nil {
+			c.room = make(chan struct{})
+		}
+		room := c.room
+		c.mu.Unlock()
+		select {
+		case <-room:
+		case <-c.closed:
+			return c.err
+		case <-ctx.Done():
+			<-c.slots[class]
+			return ctx.Err()
+		}
+	}
+}
+
+// roundTrip sends a request, and waits for its reply or for the end of the context.
+func (c *conn) roundTrip(ctx context.Context, r *request) ([]byte, error) {
+	// decided is set by the reply or by the end of the context, whichever comes first.
+	var decided atomic.Bool
+	replies, abandoned := make(chan reply, 1), r.abandoned
+	err := c.send(ctx, r, func(answer reply) {
+		if !decided.Swap(true) {
+			replies <- answer
+		} else if abandoned != nil && answer.err == nil {
+			abandoned(answer.body)
+		}
+	})
+	if err != nil {
+		return nil, err
+	}
+	var answer reply
+	select {
+	case answer = <-replies:
+	case <-ctx.Done():
+		if !decided.Swap(true) {
+			return nil, &lostError{ctx.Err(), true}
+		}
+		answer = <-replies
+	}
+	return answer.body, answer.err
+}
+
+// close ends the connection. The first cause stays.
+func (c *conn) close(cause error) {
+	c.mu.Lock()
+	if c.err == nil {
+		c.err = cause
+		close(c.closed)
+	}
+	c.mu.Unlock()
+	c.socket.Close()
+}
+
+// closeIfIdle ends the connection unless a request waits for its reply.
+func (c *conn) closeIfIdle(cause error) {
+	c.mu.Lock()
+	idle := c.err == nil && len(c.pending) == 0
+	if idle {
+		c.err = cause
+		close(c.closed)
+	}
+	c.mu.Unlock()
+	if idle {
+		c.socket.Close()
+	}
+}
+
+func (c *conn) isBusy() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.pending) > 0
+}
+
+// signal wakes the goroutine that waits for a channel with one slot.
+func signal(wake chan<- struct{}) {
+	select {
+	case wake <- struct{}{}:
+	default:
+	}
+}
+
+func isClosed(channel <-chan struct{}) bool {
+	select {
+	case <-channel:
+		return true
+	default:
+		return false
+	}
+}

@@ -1,0 +1,228 @@
+package ringway
+
+import (
+	"context"
+	"math"
+	"slices"
+	"time"
+
+	"ringway/internal/wire"
+)
+
+// Delivery is a batch of messages under one lease. Its methods name messages by their index in
+// Messages, and can be called concurrently.
+type Delivery struct {
+	Messages []Record
+	// Lease is how long the lease lasts, from when the server sent the messages.
+	Lease time.Duration
+	// Dropped counts the messages that a full queue has dropped since the group's last delivery.
+	Dropped int
+
+	queue               *Queue
+	queueID, lease      uint64
+	hasLong, leavesLong bool
+}
+
+// Settlement counts the messages that a request has named. A request without an error may still
+// have settled none of them.
+type Settlement struct {
+	// Settled messages were changed by this request.
+	Settled int
+	// Stale messages were settled before, or their lease has ended and they may be delivered again.
+	// The first case includes a request that the client has repeated after a lost reply.
+	Stale int
+	// Unknown messages have a lease that the server does not know.
+	Unknown int
+}
+
+// The special delays of a nack and of a failure.
+const (
+	delayBackoff = 0
+	delayNever   = math.MaxUint32
+)
+
+func parseDelivery(q *Queue, queueID uint64, body []byte) (*Delivery, error) {
+	taken, err := wire.ParseTaken(body)
+	if err != nil {
+		return nil, err
+	}
+	d := &Delivery{
+		Messages: make([]Record, taken.Count), Dropped: int(taken.Dropped),
+		Lease: time.Duration(taken.LeaseMS) * time.Millisecond,
+		queue: q, queueID: queueID, lease: taken.Lease,
+	}
+	messages, records := d.Messages, taken.Records
+	for _, run := range taken.Runs {
+		for i := range messages[:run.Count] {
+			attributes, payload, rest, ok := wire.CutRecord(records)
+			if !ok {
+				return nil, ErrProtocol
+			}
+			m := &messages[i]
+			m.Payload, m.Sequence, m.Deliveries = payload, run.First+uint64(i), int(run.Value)
+			if records = rest; len(attributes) > 0 {
+				m.attributes = attributes
+				d.hasLong = m.asSent() || d.hasLong
+			}
+		}
+		messages = messages[run.Count:]
+	}
+	return d, nil
+}
+
+// AckAll acknowledges all messages of the delivery.
+func (d *Delivery) AckAll(ctx context.Context) (Settlement, error) {
+	if len(d.Messages) == 0 {
+		return Settlement{}, nil
+	}
+	return d.settle(ctx, wire.Ack, d.fields(delayBackoff, []span{{0, len(d.Messages)}}))
+}
+
+// Ack says that messages are done.
+func (d *Delivery) Ack(ctx context.Context, indices ...int) (Settlement, error) {
+	return d.settleEach(ctx, wire.Ack, delayBackoff, indices)
+}
+
+// Nack gives messages back. They are delivered again after the queue's back-off, unless they have
+// reached its limit of deliveries.
+func (d *Delivery) Nack(ctx context.Context, indices ...int) (Settlement, error) {
+	return d.settleEach(ctx, wire.Nack, delayBackoff, indices)
+}
+
+// NackAfter is like [Delivery.Nack] with a delay instead of the back-off.
+func (d *Delivery) NackAfter(
+	ctx context.Context, delay time.Duration, indices ...int,
+) (Settlement, error) {
+	return d.settleEach(ctx, wire.Nack, max(millis32(delay), 1), indices)
+}
+
+// Reject makes dead letters of messages at once.
+func (d *Delivery) Reject(ctx context.Context, indices ...int) (Settlement, error) {
+	return d.settleEach(ctx, wire.Nack, delayNever, indices)
+}
+
+// Finish ends a job as [Queue.Work] does after its handler. Without a failure, the result goes to
+// the job's caller or workflow. A failure can be any error, also of [Reject], [RetryAfter] or
+// [Postpone]. If the server refuses the request, the message stays leased.
+func (d *Delivery) Finish(
+	ctx context.Context, index int, result []byte, failure error,
+) (Settlement, error) {
+	if err := d.checkIndex(index); err != nil {
+		return Settlement{}, err
+	}
+	return d.finish(ctx, index, newOutcome(result, failure))
+}
+
+// Extend lets the lease end after this time from now; 0 stands for the queue's time. It returns how
+// many messages are not settled, or [ErrNoSuchLease] if the lease has ended.
+func (d *Delivery) Extend(ctx context.Context, lease time.Duration) (unsettled int, err error) {
+	fields := wire.NewBody(d.queueID).U64(d.lease).U32(millis32(lease)).U32(0)
+	numbers, err := parseNumber(d.queue.client.do(ctx, d.request(wire.Extend, fields)))
+	if refusedWith(err, ErrNoSuchQueue) {
+		err = refusal(ErrNoSuchLease, "the queue of the lease is gone")
+	}
+	return int(numbers >> 32), err
+}
+
+// Transfer acknowledges messages and puts their results into a queue. If one shard has both queues,
+// both happens or neither, and the error is [ErrStale] if the lease has ended. Otherwise the put
+// comes first, so the results can be stored twice.
+func (d *Delivery) Transfer(
+	ctx context.Context, indices []int, to *Queue, results ...Message,
+) (Settlement, error) {
+	spans, err := d.spans(indices)
+	if err != nil {
+		return Settlement{}, err
+	}
+	ack := d.fields(delayBackoff, spans)
+	return with(ctx, to, func(found *foundQueue) (Settlement, error) {
+		var batch records
+		if err := to.encode(ctx, &batch, results); err != nil {
+			return Settlement{}, err
+		}
+		fields := append(wire.Body{}.U32(uint32(len(ack))).U32(0), ack...)
+		r := d.request(wire.Transfer, fields.U64(found.id).U32(uint32(batch.count)).U32(0))
+		r.tail, r.once = batch.bytes, true
+		return parseSettlement(d.queue.client.do(ctx, r))
+	})
+}
+
+// release returns messages to the queue, so that this delivery does not count.
+func (d *Delivery) release(ctx context.Context, first, count int) (Settlement, error) {
+	return d.settle(ctx, wire.Finish, outcome{kind: outcomeNotBegun}.fields(d, span{first, count}))
+}
+
+// abandon gives up a delivery whose payloads could not be loaded. If the server is the cause, the
+// messages wait for their lease to end, so that they reach the limit of deliveries at last.
+func (d *Delivery) abandon(ctx context.Context) {
+	if ctx.Err() != nil {
+		d.queue.client.giveBack(d)
+	}
+}
+
+// span is a range of the messages of a delivery.
+type span struct{ first, count int }
+
+func (d *Delivery) spans(indices []int) (spans []span, err error) {
+	for _, index := range slices.Compact(slices.Sorted(slices.Values(indices))) {
+		if err := d.checkIndex(index); err != nil {
+			return nil, err
+		}
+		if last := len(spans) - 1; last >= 0 && spans[last].first+spans[last].count == index {
+			spans[last].count++
+		} else {
+			spans = append(spans, span{index, 1})
+		}
+	}
+	return spans, nil
+}
+
+func (d *Delivery) checkIndex(index int) error {
+	if index < 0 || index >= len(d.Messages) {
+		return refusal(ErrInvalidOption, "the delivery has %d messages, and none with the index %d",
+			len(d.Messages), index)
+	}
+	return nil
+}
+
+// settleEach needs one request, since 4,096 messages have at most 2,048 separate ranges.
+func (d *Delivery) settleEach(
+	ctx context.Context, kind wire.Kind, delay uint32, indices []int,
+) (Settlement, error) {
+	spans, err := d.spans(indices)
+	if err != nil || len(spans) == 0 {
+		return Settlement{}, err
+	}
+	return d.settle(ctx, kind, d.fields(delay, spans))
+}
+
+func (d *Delivery) fields(delay uint32, spans []span) wire.Body {
+	fields := wire.NewBody(d.queueID).U64(d.lease).U32(uint32(len(spans))).U32(delay)
+	for _, it := range spans {
+		fields = fields.U32(uint32(it.first)).U32(uint32(it.count))
+	}
+	return fields
+}
+
+func (d *Delivery) settle(ctx context.Context, kind wire.Kind, body []byte) (Settlement, error) {
+	return parseSettlement(d.queue.client.do(ctx, d.request(kind, body)))
+}
+
+func (d *Delivery) request(kind wire.Kind, body []byte) *request {
+	return &request{kind: kind, body: body, partition: wire.PartitionOf(d.lease)}
+}
+
+// control sends a request of job control about a message of the delivery.
+func (d *Delivery) control(ctx context.Context, field string, value object, answer any) error {
+	value["lease"] = d.lease
+	r := d.request(wire.Control, wire.NewBody(d.queueID))
+	return d.queue.client.doJSON(ctx, r, field, value, answer)
+}
+
+func parseSettlement(body []byte, err error) (Settlement, error) {
+	if err != nil {
+		return Settlement{}, err
+	}
+	r := wire.NewReader(body)
+	return Settlement{int(r.U32()), int(r.U32()), int(r.U32())}, r.Err()
+}

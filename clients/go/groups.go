@@ -1,0 +1,152 @@
+package ringway
+
+import (
+	"context"
+	"time"
+
+	"ringway/internal/wire"
+)
+
+const (
+	groupCreate = 1
+	groupDelete = 3
+)
+
+// GroupOption is an option of [Queue.DeclareGroup].
+type GroupOption func(*groupSettings)
+
+type groupSettings struct {
+	start, flags uint8
+	value        uint64
+}
+
+// FromLatest starts a group with the next message that is put, instead of the earliest stored one.
+func FromLatest() GroupOption { return func(s *groupSettings) { s.start, s.value = 1, 0 } }
+
+// FromSequence starts a group at the message with this sequence.
+func FromSequence(sequence uint64) GroupOption {
+	return func(s *groupSettings) { s.start, s.value = 2, sequence }
+}
+
+// FromTime starts a group at the first message that was put at this time or later.
+func FromTime(at time.Time) GroupOption {
+	return func(s *groupSettings) { s.start, s.value = 3, uint64(max(at.UnixMilli(), 0)) }
+}
+
+// SingleActive lets a group serve one connection at a time.
+func SingleActive() GroupOption { return func(s *groupSettings) { s.flags |= 2 } }
+
+// DeclareGroup creates a group of consumers, or finds it. Each group gets every message.
+func (q *Queue) DeclareGroup(ctx context.Context, name string, options ...GroupOption) error {
+	var settings groupSettings
+	for _, option := range options {
+		option(&settings)
+	}
+	if err := checkName(name); err != nil {
+		return err
+	}
+	fields := settings.fields(groupCreate, name)
+	// A repeat finds the group that the first request has created.
+	_, err := q.do(ctx, request{kind: wire.Group, tail: fields})
+	if err == nil {
+		q.remember(func(r *recipe) { r.extras[extra{wire.Group, name}] = fields })
+	}
+	return err
+}
+
+// DeleteGroup deletes a group, and the messages that only this group needed.
+func (q *Queue) DeleteGroup(ctx context.Context, name string) error {
+	if err := checkName(name); err != nil {
+		return err
+	}
+	fields := groupSettings{}.fields(groupDelete, name)
+	_, err := q.do(ctx, request{kind: wire.Group, tail: fields, once: true})
+	if err == nil {
+		q.remember(func(r *recipe) { delete(r.extras, extra{wire.Group, name}) })
+	}
+	return err
+}
+
+func (s groupSettings) fields(operation uint8, name string) []byte {
+	return wire.Body{operation, s.start, s.flags, uint8(len(name))}.U32(0).U64(s.value).Text(name)
+}
+
+// inGroup is like [with], and also finds the number of a group. The empty name has the number 0.
+func inGroup[T any](
+	ctx context.Context, q *Queue, name string, run func(*foundQueue, uint32) (T, error),
+) (T, error) {
+	return with(ctx, q, func(found *foundQueue) (result T, err error) {
+		if name == "" {
+			return run(found, 0)
+		}
+		if number, known := found.groups.Load(name); known {
+			if result, err = run(found, number.(uint32)); !refusedWith(err, ErrNoSuchGroup) {
+				return result, err
+			}
+			found.groups.Delete(name) // a new group of this name has another number
+		}
+		body, err := q.client.do(ctx, &request{
+			kind: wire.Groups, body: wire.NewBody(found.id), partition: wire.PartitionOf(found.id),
+		})
+		if err != nil {
+			return result, err
+		}
+		numbers, err := wire.ParseGroups(body)
+		if err != nil {
+			return result, err
+		}
+		number, exists := numbers[name]
+		if !exists {
+			return result, refusal(ErrNoSuchGroup, "%s has no group %q: declare it", q.name, name)
+		}
+		found.groups.Store(name, number)
+		return run(found, number)
+	})
+}
+
+// Bind gives the queue a copy of each message that is published under a name that matches the
+// pattern, such as "orders.*.paid" or "orders.>". It returns false if the binding was there.
+func (q *Queue) Bind(ctx context.Context, pattern string) (bool, error) {
+	changed, err := parseNumber(q.do(ctx, request{kind: wire.Bind, tail: []byte(pattern)}))
+	if err == nil {
+		q.remember(func(r *recipe) { r.extras[extra{wire.Bind, pattern}] = []byte(pattern) })
+	}
+	return changed != 0, err
+}
+
+// Unbind removes a binding. It returns false if there was none.
+func (q *Queue) Unbind(ctx context.Context, pattern string) (bool, error) {
+	changed, err := parseNumber(q.do(ctx, request{kind: wire.Unbind, tail: []byte(pattern)}))
+	if err == nil {
+		q.remember(func(r *recipe) { delete(r.extras, extra{wire.Bind, pattern}) })
+	}
+	return changed != 0, err
+}
+
+// Published counts the queues that a publish has reached.
+type Published struct {
+	Matched, Stored, Refused int
+	// Level is the lowest one of the queues that have stored the messages.
+	Level Level
+}
+
+// Publish puts messages of up to 64 KiB to every queue with a binding that matches the name. A
+// queue that refuses them is counted, and causes no error.
+func (c *Client) Publish(ctx context.Context, name string, messages ...Message) (Published, error) {
+	if err := checkName(name); err != nil {
+		return Published{}, err
+	}
+	var batch records
+	for i := range messages {
+		if err := batch.add(&messages[i], blob{}); err != nil {
+			return Published{}, err
+		}
+	}
+	fields := wire.Body{}.U32(uint32(len(name))).U32(uint32(batch.count)).Text(name)
+	body, err := c.do(ctx, &request{kind: wire.Publish, body: fields, tail: batch.bytes, once: true})
+	if err != nil {
+		return Published{}, err
+	}
+	r := wire.NewReader(body)
+	return Published{int(r.U32()), int(r.U32()), int(r.U32()), Level(r.U8())}, r.Err()
+}

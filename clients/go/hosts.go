@@ -1,0 +1,146 @@
+package ringway
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"ringway/internal/wire"
+)
+
+var errTwoClusters = errors.New("the hosts belong to different clusters: see docs/cluster.md")
+
+// greeted is the outcome of an attempt to connect to a host.
+type greeted struct {
+	address string
+	conn    *conn
+	err     error
+}
+
+// greetAll dials all addresses at once, each until it has greeted or the context has ended. The
+// receiver of a connection has to run or close it.
+func (c *Client) greetAll(ctx context.Context, addresses []string) <-chan greeted {
+	outcomes := make(chan greeted)
+	for _, address := range addresses {
+		c.spawn(func() {
+			for pause := 5 * pauseMin; ; pause = min(2*pause, pauseMax) {
+				conn, err := dial(ctx, c.config, address)
+				select {
+				case outcomes <- greeted{address, conn, err}:
+				case <-ctx.Done():
+					if err == nil {
+						conn.close(errReplaced)
+					}
+				}
+				if err == nil || sleep(ctx, pause) != nil {
+					return
+				}
+			}
+		})
+	}
+	return outcomes
+}
+
+// hosts returns the addresses that the user has named, those of a greeting, and more.
+func (c *Client) hosts(g *wire.Greeting, more ...string) []string {
+	addresses := slices.Concat(c.config.seeds, more)
+	if g != nil {
+		addresses = append(addresses, g.Hosts...)
+	}
+	slices.Sort(addresses)
+	return slices.DeleteFunc(slices.Compact(addresses), func(it string) bool { return it == "" })
+}
+
+// chooseHost connects to the first host that answers for the known cluster. Without one, it
+// chooses the cluster to which most of the named hosts belong.
+func (c *Client) chooseHost(known *wire.Greeting) (chosen *conn, err error) {
+	ctx, cancel := context.WithCancel(c.ctx)
+	defer cancel()
+	addresses := c.hosts(known)
+	outcomes, failures := c.greetAll(ctx, addresses), map[string]error{}
+	ballot := ballot{seeds: c.config.seeds, known: known}
+	defer func() { ballot.closeAllBut(chosen) }()
+	var timeout <-chan time.Time
+	for len(failures)+len(ballot.conns) < len(addresses) {
+		select {
+		case outcome := <-outcomes:
+			if failures[outcome.address] = outcome.err; outcome.err != nil {
+				continue
+			}
+			delete(failures, outcome.address)
+			if ballot.add(outcome.conn) {
+				return outcome.conn, nil
+			}
+			if timeout == nil {
+				timeout = time.After(voteTimeout)
+			}
+		case <-timeout:
+			return ballot.result()
+		case <-ctx.Done():
+			return nil, ErrClosed
+		}
+	}
+	if len(ballot.conns) > 0 {
+		return ballot.result()
+	}
+	// A learned address may be useless from here, so only the named ones show a wrong setting.
+	maps.DeleteFunc(failures, func(address string, _ error) bool {
+		return !slices.Contains(c.config.seeds, address)
+	})
+	return nil, errors.Join(slices.Collect(maps.Values(failures))...)
+}
+
+// ballot has the hosts that have greeted during one attempt to connect.
+type ballot struct {
+	seeds []string
+	known *wire.Greeting
+	conns []*conn
+}
+
+// add returns true if the connection can be used without waiting for other hosts.
+func (b *ballot) add(conn *conn) bool {
+	b.conns = append(b.conns, conn)
+	if !b.knowsCluster() {
+		return b.hasMajority(conn)
+	}
+	// A cluster that was recovered has another id, and the same time of creation.
+	return conn.greeting.Cluster == b.known.Cluster || conn.greeting.CreatedMS == b.known.CreatedMS
+}
+
+// result decides when no more hosts will answer. At least one has.
+func (b *ballot) result() (*conn, error) {
+	agree := true
+	for _, conn := range b.conns {
+		if b.hasMajority(conn) {
+			return conn, nil
+		}
+		agree = agree && conn.greeting.Cluster == b.conns[0].greeting.Cluster
+	}
+	if agree && !b.knowsCluster() {
+		return b.conns[0], nil
+	}
+	return nil, errTwoClusters
+}
+
+func (b *ballot) knowsCluster() bool { return b.known != nil && b.known.Cluster != 0 }
+
+func (b *ballot) hasMajority(candidate *conn) bool {
+	votes := 0
+	for _, conn := range b.conns {
+		if conn.greeting.Cluster == candidate.greeting.Cluster &&
+			slices.Contains(b.seeds, conn.address) {
+			votes++
+		}
+	}
+	return 2*votes > len(b.seeds)
+}
+
+func (b *ballot) closeAllBut(chosen *conn) {
+	for _, conn := range b.conns {
+		if conn != chosen {
+			conn.close(errReplaced)
+		}
+	}
+}

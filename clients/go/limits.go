@@ -1,0 +1,113 @@
+package ringway
+
+import "time"
+
+// The limits of the protocol that the client checks or splits its requests by.
+const (
+	nameBytesMax           = 255
+	tokenBytesMax          = 1024
+	payloadBytesMax        = 64 << 10 // a longer payload travels as a blob, in chunks of this size
+	attributesBytesMax     = 4096
+	attributeValueBytesMax = 1024
+	priorityMax            = 7
+	pageEntriesMax         = 1024
+	creditMax              = 65_536
+	creditBytesMax         = 8 << 20
+	sleepsMax              = 2048 // requests with wait_ms on one connection
+	greetingBytesMax       = 256 << 10
+	resultBytesMax         = 1_000_000
+)
+
+// The limits of connections.
+const (
+	defaultPort             = "7311"
+	defaultConnectTimeout   = 5 * time.Second
+	defaultReconnectTimeout = 30 * time.Second
+
+	// The pause between two attempts doubles. The longest one leaves a pool several attempts in
+	// the 5 s for which its leases outlive a restart.
+	pauseMin = 20 * time.Millisecond
+	pauseMax = 500 * time.Millisecond
+
+	// How long a shard's own address may take to greet, and how long it is avoided after a failure.
+	shardTimeout = 2 * time.Second
+	shardRetry   = 10 * time.Second
+	// How long silent hosts are awaited if the answers so far do not decide on a cluster.
+	voteTimeout = 2 * time.Second
+
+	// Silence is counted in ticks, so that a suspension of this process does not count.
+	tick             = 125 * time.Millisecond
+	clusterPingTicks = 4
+	clusterLateTicks = clusterPingTicks + 2
+	// How long a silent host may take to greet while another one does.
+	ownHostTimeout = 750 * time.Millisecond
+	probeTimeout   = 3 * time.Second
+
+	// Senders wait while this many bytes of a connection are not written yet.
+	outputBytesMax  = 2 << 20
+	inputBytes      = 32 << 10
+	closeTimeout    = 2 * time.Second
+	queueHandlesMax = 65_536
+)
+
+// The limits of puts, takes and calls.
+const (
+	// A gathered batch stays far below a frame, and within the limit for messages with delays.
+	gatherMessagesMax = 4096
+	gatherBytesMax    = 128 << 10
+	// Several batches in flight keep the disk and the network busy.
+	gatherSendersMax = 4
+	// How long a producer relies on the number of parts and the deduplication window of its queue.
+	descriptionAgeMax = 2 * time.Second
+
+	// A take cannot be withdrawn, so a cancelled one stays in the server for up to this time.
+	takeWaitMax = 2 * time.Second
+	takePoll    = 50 * time.Millisecond
+	// The 512 waiting takes of a connection may promise 8 MiB together.
+	waitingTakeBytes = 16 << 10
+
+	chunksInFlight = 16
+	uploadsMax     = 3
+	// Long payloads that one delivery loads. The messages behind them return to the queue.
+	loadedBytesMax = 64 << 20
+	// One request of a wait for a job, a workflow or a move. A cancelled one stays that long.
+	sleepMax = 10 * time.Second
+
+	replyQueueIdle  = 5 * time.Minute
+	replyCredit     = 1024
+	progressPending = 256
+	answerBytesMax  = 64 << 20
+)
+
+// The limits of [Queue.Work].
+const (
+	concurrencyMax      = creditMax - heldMax
+	defaultDrainTimeout = 30 * time.Second
+	// How long outcomes are still offered to the server after a drain has timed out.
+	settleTimeout = 5 * time.Second
+
+	// This lease time tells the server that a subscription is that of a pool.
+	poolLease      = 43_199_999 * time.Millisecond
+	poolRenewEvery = time.Hour
+	// The lease of a job whose subscription has ended, and how often it is renewed.
+	detachedLease      = 10 * time.Second
+	detachedRenewEvery = 2 * time.Second
+	// How long a job waits for a worker or for its key before it returns to the queue.
+	jobWaitMax = 500 * time.Millisecond
+
+	reportEvery       = time.Second
+	reportWorkersMax  = 1024
+	reportPartWorkers = 256
+	// Failures and delays are logged at most this often.
+	complainEvery = 30 * time.Second
+
+	// Outcomes that the server refuses for now, and that leave their credit to other jobs.
+	heldMax      = 1024
+	heldBytesMax = 64 << 20
+	// Outcomes whose lease has ended, and that wait for the next delivery of their job.
+	keptMax      = 8192
+	keptBytesMax = 64 << 20
+	keptAgeMax   = time.Hour
+
+	errorBytesMax = 16 << 10
+)

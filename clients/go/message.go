@@ -1,0 +1,201 @@
+package ringway
+
+import (
+	"strconv"
+	"time"
+
+	"ringway/internal/wire"
+)
+
+// The headers that have a meaning for the server.
+const (
+	headerID          = "ringway-id"
+	headerTenant      = "ringway-tenant"
+	headerTask        = "ringway-task"
+	headerSession     = "ringway-session"
+	headerAttempts    = "ringway-attempts"
+	headerReplyTo     = "ringway-reply-to"
+	headerCorrelation = "ringway-correlation"
+	headerParts       = "ringway-parts"
+	headerPart        = "ringway-part"
+	headerTrailer     = "sqs:trailer"
+)
+
+// Message is a payload with its attributes, for a batch. [NewMessage] creates one with options.
+type Message struct {
+	// Payload is not used after the put has returned.
+	Payload []byte
+
+	attributes []byte
+	traits     traits
+	err        error
+}
+
+// traits has the attributes that choose the part of a spread queue.
+type traits uint8
+
+const (
+	hasKey traits = 1 << iota
+	hasSession
+	hasDedupID
+)
+
+// PutOption gives a message an attribute. An empty text or a zero leaves the attribute out. A
+// message has each attribute at most once, except for headers, and 4 KiB of them together.
+type PutOption func(*Message)
+
+// NewMessage returns a message with attributes. An invalid one is reported by the put.
+func NewMessage(payload []byte, options ...PutOption) Message {
+	if len(options) == 0 {
+		return Message{Payload: payload}
+	}
+	m := &Message{Payload: payload, attributes: make([]byte, 0, 64)}
+	for _, option := range options {
+		option(m)
+	}
+	return *m
+}
+
+// Key keeps the messages with this key in order: a group has one of them in flight at a time.
+func Key(key string) PutOption { return func(m *Message) { m.text(wire.TagKey, key, hasKey) } }
+
+// DedupID identifies a message, so that a queue with [QueueDedup] stores it once.
+func DedupID(id string) PutOption {
+	return func(m *Message) { m.text(wire.TagDedupID, id, hasDedupID) }
+}
+
+// Priority lets a message go before those with a lower one. It ranges from 0 to 7.
+func Priority(priority int) PutOption {
+	return func(m *Message) {
+		if priority < 0 || priority > priorityMax {
+			m.err = refusal(ErrInvalidOption, "a priority is 0 to %d, not %d", priorityMax, priority)
+		} else if priority > 0 {
+			m.attributes = wire.Body(m.attributes).Attribute(wire.TagPriority, 1).U8(uint8(priority))
+		}
+	}
+}
+
+// Delay makes a message ready after this time.
+func Delay(d time.Duration) PutOption {
+	return func(m *Message) { m.number(wire.TagDelay, millis(d)) }
+}
+
+// At makes a message ready at this time, by the clock of the server. It excludes [Delay].
+func At(at time.Time) PutOption { return func(m *Message) { m.number(wire.TagTime, at.UnixMilli()) } }
+
+// TTL lets a message expire if it is not delivered within this time after it is ready.
+func TTL(d time.Duration) PutOption {
+	return func(m *Message) {
+		if d < 0 {
+			m.err = refusal(ErrInvalidOption, "a time to live cannot be negative")
+		}
+		m.number(wire.TagTTL, millis(d))
+	}
+}
+
+// Header adds a header for the consumer. Name and value have 1,023 bytes together, and the value
+// may be empty or binary. Names that begin with "ringway-" are reserved.
+func Header(name, value string) PutOption { return func(m *Message) { m.header(name, value) } }
+
+// JobID names a job. While the job is unfinished, a put with the same id stores nothing.
+func JobID(id string) PutOption { return label(headerID, id) }
+
+// Tenant names the tenant of a job. Tenants take turns, and can have limits.
+func Tenant(tenant string) PutOption { return label(headerTenant, tenant) }
+
+// Task names the kind of a job, so that one queue can have several.
+func Task(task string) PutOption { return label(headerTask, task) }
+
+// Session sends the jobs of a session to the same pool, one after the other.
+func Session(session string) PutOption { return label(headerSession, session) }
+
+// AttemptsMax limits how often this job runs, whatever the limits of its pool and queue are.
+func AttemptsMax(attempts int) PutOption {
+	if attempts == 0 {
+		return label(headerAttempts, "")
+	}
+	return label(headerAttempts, strconv.Itoa(attempts))
+}
+
+func label(name, value string) PutOption {
+	return func(m *Message) {
+		if value != "" {
+			m.header(name, value)
+		}
+	}
+}
+
+func (m *Message) header(name, value string) {
+	length := 1 + len(name) + len(value)
+	if name == "" || len(name) > nameBytesMax || length > attributeValueBytesMax {
+		m.err = refusal(ErrInvalidOption,
+			"the name of a header has 1 to %d bytes, and name and value have %d together",
+			nameBytesMax, attributeValueBytesMax-1)
+		return
+	}
+	if name == headerSession {
+		m.traits |= hasSession
+	}
+	attribute := wire.Body(m.attributes).Attribute(wire.TagHeader, length)
+	m.attributes = attribute.U8(uint8(len(name))).Text(name).Text(value)
+}
+
+func (m *Message) text(tag wire.Tag, value string, trait traits) {
+	if len(value) > attributeValueBytesMax {
+		m.err = refusal(ErrInvalidOption, "a key or a deduplication id has at most %d bytes",
+			attributeValueBytesMax)
+	} else if value != "" {
+		m.attributes = wire.Body(m.attributes).Attribute(tag, len(value)).Text(value)
+		m.traits |= trait
+	}
+}
+
+func (m *Message) number(tag wire.Tag, value int64) {
+	if value > 0 {
+		m.attributes = wire.Body(m.attributes).Attribute(tag, 8).U64(uint64(value))
+	}
+}
+
+// check returns the error of a message whose record cannot be written.
+func (m *Message) check() error {
+	if m.err == nil && len(m.attributes) > attributesBytesMax {
+		return errAttributesTooLarge
+	}
+	return m.err
+}
+
+var errAttributesTooLarge = refusal(ErrTooLarge,
+	"the attributes of a message have at most %d bytes together", attributesBytesMax)
+
+// records is an encoded batch.
+type records struct {
+	bytes wire.Body
+	count int
+	// traits are those that any message has.
+	traits traits
+	// anonymous is true if a message has no deduplication id.
+	anonymous bool
+}
+
+// add appends a message. If it has a blob, that stands for its payload.
+func (r *records) add(m *Message, long blob) error {
+	if err := m.check(); err != nil {
+		return err
+	}
+	attributes, payload := m.attributes, m.Payload
+	if long.id != 0 {
+		named := wire.Body{}.Attribute(wire.TagBlob, 16).U64(long.id).U64(long.length)
+		attributes, payload = append(named, attributes...), nil
+	} else if len(payload) > payloadBytesMax {
+		return refusal(ErrTooLarge, "a payload has at most %d bytes in this request", payloadBytesMax)
+	}
+	r.bytes = r.bytes.Record(attributes, payload)
+	r.note(m.traits)
+	return nil
+}
+
+func (r *records) note(its traits) {
+	r.count++
+	r.traits |= its
+	r.anonymous = r.anonymous || its&hasDedupID == 0
+}

@@ -1,0 +1,119 @@
+package ringway
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"ringway/internal/wire"
+)
+
+// Reject returns an error for a handler whose job cannot succeed. The job becomes a dead letter
+// with the error at once.
+func Reject(err error) error { return &verdict{cause: err, delayMS: delayNever} }
+
+// RetryAfter returns an error for a handler whose job has failed, and should run again after this
+// delay instead of the queue's back-off. The failure uses an attempt.
+func RetryAfter(delay time.Duration, err error) error {
+	return &verdict{cause: err, delayMS: max(millis32(delay), 1)}
+}
+
+// Postpone returns an error for a handler whose job cannot run yet. The job runs again after the
+// delay, and has used no attempt.
+func Postpone(delay time.Duration) error {
+	return &verdict{delayMS: millis32(delay), postpones: true}
+}
+
+// verdict is an error that says when its job runs again.
+type verdict struct {
+	cause     error
+	delayMS   uint32
+	postpones bool
+}
+
+func (v *verdict) Unwrap() error { return v.cause }
+
+func (v *verdict) Error() string {
+	switch {
+	case v.cause != nil:
+		return v.cause.Error()
+	case v.postpones:
+		return "the job was postponed"
+	case v.delayMS == delayNever:
+		return "the job was rejected"
+	}
+	return "the job has asked for a retry"
+}
+
+// The outcomes of a finish.
+const (
+	outcomeDone = 1 + iota
+	outcomeFailed
+	outcomeNotBegun
+	outcomeProgress
+	outcomePostponed // is a request of job control instead
+)
+
+// outcome is the end of one run of a job.
+type outcome struct {
+	kind uint8
+	// text is the result or the error.
+	text                   []byte
+	traceback              string
+	delayMS, deliveriesMax uint32
+}
+
+// newOutcome takes the traceback from the format %+v, where errors usually have their stack.
+func newOutcome(result []byte, failure error) outcome {
+	if failure == nil {
+		return outcome{kind: outcomeDone, text: result}
+	}
+	// Unlike a call of Error, fmt survives a nil pointer in the error.
+	text := fmt.Sprint(failure)
+	o := outcome{kind: outcomeFailed, text: []byte(shortText(text))}
+	if v := (*verdict)(nil); errors.As(failure, &v) {
+		if o.delayMS = v.delayMS; v.postpones {
+			o.kind = outcomePostponed
+		}
+		if failure == error(v) && v.cause != nil {
+			failure = v.cause
+		}
+	}
+	if detailed := fmt.Sprintf("%+v", failure); detailed != text {
+		o.traceback = shortText(detailed)
+	}
+	return o
+}
+
+func shortText(text string) string {
+	return strings.ToValidUTF8(text[:min(len(text), errorBytesMax)], "\uFFFD")
+}
+
+// isFinal returns true if the job must not run again. Any other job's next delivery is its retry.
+func (o outcome) isFinal() bool {
+	return o.kind == outcomeDone || o.kind == outcomeFailed && o.delayMS == delayNever
+}
+
+// fields returns the body of a finish.
+func (o outcome) fields(d *Delivery, messages span) []byte {
+	fields := wire.NewBody(d.queueID).U64(d.lease).U32(uint32(messages.first)).
+		U32(uint32(messages.count)).U32(uint32(o.kind)).U32(o.delayMS).U32(o.deliveriesMax)
+	return append(fields.U32(uint32(len(o.text))), o.text...).Text(o.traceback)
+}
+
+func (d *Delivery) finish(ctx context.Context, index int, o outcome) (Settlement, error) {
+	if o.kind != outcomePostponed {
+		return d.settle(ctx, wire.Finish, o.fields(d, span{index, 1}))
+	}
+	var leased bool
+	err := d.control(ctx, "postpone", object{"index": index, "delay_ms": o.delayMS}, &leased)
+	switch {
+	case err != nil:
+		return Settlement{}, err
+	case leased:
+		return Settlement{Settled: 1}, nil
+	}
+	return Settlement{Stale: 1}, nil
+}

@@ -1,0 +1,361 @@
+package ringway
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"ringway/internal/wire"
+)
+
+// pool is the state of one call of [Queue.Work]. It has credit for one job for each worker, so it
+// fetches nothing in advance. The goroutine of Work subscribes and sets the credit; each job has a
+// goroutine of its own (pool_run.go).
+type pool struct {
+	queue    *Queue
+	handler  Handler
+	settings workSettings
+	logger   *slog.Logger
+
+	// taking ends when no more jobs may begin, working when the running ones have to stop, and
+	// alive when the pool sends no more requests.
+	taking, working, alive context.Context
+	stopWorking            context.CancelCauseFunc
+	stopRequests           context.CancelFunc
+	release                func()
+	goroutines             sync.WaitGroup
+	// idle has the numbers of the workers without a job.
+	idle chan int
+	// changed is signalled when the credit may have to change, or the last active run has ended.
+	changed chan struct{}
+
+	mu sync.Mutex
+	// feed is nil between two subscriptions.
+	feed *feed
+	// announced has the partitions in which the feed has begun a job.
+	announced map[uint64]bool
+	// runs has each job from its delivery until the server has its outcome.
+	runs map[identity]*run
+	// active counts the goroutines of runs.
+	active int
+	// kept has the runs whose outcome waits for another delivery, oldest first.
+	kept      []*run
+	keptBytes int
+	// detachedKeys has the running jobs of earlier feeds, whose keys the server may have freed.
+	detachedKeys map[string]*run
+	cancelling   map[identity]bool
+	workers      []worker
+	// unstored counts the outcomes that were given up at the end.
+	unstored   int
+	complained map[string]time.Time
+}
+
+// identity names a message for ever.
+type identity struct{ queue, sequence uint64 }
+
+func newPool(ctx context.Context, q *Queue, workers int, handler Handler, s workSettings) *pool {
+	p := &pool{
+		queue: q, handler: handler, settings: s, logger: q.client.config.logger.With("queue", q.name),
+		idle: make(chan int, workers), changed: make(chan struct{}, 1),
+		runs: map[identity]*run{}, detachedKeys: map[string]*run{},
+		workers: make([]worker, workers), complained: map[string]time.Time{},
+	}
+	for number := range workers {
+		p.idle <- number
+	}
+	var stopTaking context.CancelFunc
+	p.taking, stopTaking = context.WithCancel(ctx)
+	p.working, p.stopWorking = context.WithCancelCause(context.WithoutCancel(ctx))
+	p.alive, p.stopRequests = context.WithCancel(q.client.ctx)
+	stop := func() {
+		stopTaking()
+		p.stopWorking(ErrClosed)
+		p.stopRequests()
+	}
+	forget := context.AfterFunc(q.client.ctx, stop)
+	p.release = func() {
+		forget()
+		stop()
+	}
+	return p
+}
+
+func (p *pool) close() {
+	p.release()
+	p.goroutines.Wait()
+}
+
+func (p *pool) spawn(run func()) {
+	p.goroutines.Add(1)
+	go func() {
+		defer p.goroutines.Done()
+		run()
+	}()
+}
+
+// consume subscribes and passes jobs on until the pool stops taking.
+func (p *pool) consume() error {
+	hasSubscribed := false
+	for p.taking.Err() == nil {
+		credit := p.credit()
+		if credit == 0 { // all workers have jobs of an earlier feed
+			select {
+			case <-p.changed:
+			case <-p.taking.Done():
+			}
+			continue
+		}
+		f, err := p.subscribe(credit)
+		if err == nil {
+			hasSubscribed = true
+			if err = p.follow(f, credit); p.taking.Err() == nil {
+				p.logger.Info("ringway: the subscription has ended", "error", err)
+				p.detach(f)
+				sleep(p.taking, pauseMin)
+			}
+			continue
+		}
+		wrong := isWrongSetting(err) || refusedWith(err, ErrForbidden, ErrInvalidName)
+		if wrong && !hasSubscribed {
+			return err
+		}
+		if p.taking.Err() == nil && p.alive.Err() == nil {
+			p.complain("ringway: waiting for the queue", "error", err)
+		}
+		sleep(p.taking, pauseMax/2)
+	}
+	return nil
+}
+
+// subscribe also creates the queue if it is missing and the user may.
+func (p *pool) subscribe(credit int) (*feed, error) {
+	q := p.queue
+	settings := feedSettings{p.settings.group, poolLease, credit, len(p.workers) + heldMax}
+	f, err := q.openFeed(p.taking, settings)
+	if refusedWith(err, ErrNoSuchQueue) {
+		_, failure := q.restore(p.taking, err)
+		if failure == err {
+			_, failure = q.declare(p.taking, nil)
+		}
+		if failure == nil {
+			f, err = q.openFeed(p.taking, settings)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.feed, p.announced = f, map[uint64]bool{}
+	return f, nil
+}
+
+// follow passes deliveries on and adjusts the credit, until the feed fails or the pool stops taking.
+func (p *pool) follow(f *feed, credit int) error {
+	for {
+		if err := p.acceptAll(f); err != nil {
+			return err
+		}
+		select {
+		case <-f.arrived:
+		case <-p.changed:
+			if wanted := p.credit(); wanted != credit {
+				if err := f.setCredit(p.taking, wanted); err != nil {
+					return err
+				}
+				credit = wanted
+			}
+		case <-p.taking.Done():
+			return nil
+		}
+	}
+}
+
+// acceptAll accepts the deliveries that have arrived, and returns the error that has ended the feed.
+func (p *pool) acceptAll(f *feed) error {
+	for {
+		d, err := f.poll()
+		if d == nil {
+			return err
+		}
+		p.mu.Lock()
+		for index := range d.Messages {
+			p.acceptLocked(&lease{delivery: d, index: index, feed: f, renewed: time.Now()})
+		}
+		p.mu.Unlock()
+	}
+}
+
+// credit returns how many unsettled messages the current feed may have.
+func (p *pool) credit() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	credit, held, heldBytes := len(p.workers), 0, 0
+	for _, r := range p.runs {
+		attached := r.lease.feed == p.feed
+		if r.stage == stageHeld {
+			held, heldBytes = held+1, heldBytes+len(r.outcome.text)
+		}
+		mayHold := held <= heldMax && heldBytes <= heldBytesMax
+		switch {
+		case r.stage == stageHeld && attached && mayHold:
+			credit++
+		case !attached && (r.stage <= stageRunning || r.stage == stageHeld && !mayHold):
+			credit--
+		}
+	}
+	return max(credit, 0)
+}
+
+// detach closes a feed. After a restart or a failover, the leases of its jobs are valid for a few
+// seconds, so they are renewed from now on.
+func (p *pool) detach(f *feed) {
+	f.close()
+	p.acceptAll(f) // its error is known
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.feed = nil
+	for _, r := range p.runs {
+		if held := r.lease; held.feed == f && r.stage != stageKept {
+			held.unused = make(chan struct{})
+			p.spawn(func() { p.renew(held) })
+			if r.key != "" && r.stage == stageRunning {
+				p.detachedKeys[r.key] = r
+			}
+		}
+	}
+}
+
+// renew extends a lease until it has ended or its job does not need it any more.
+func (p *pool) renew(held *lease) {
+	for {
+		_, err := held.delivery.Extend(p.alive, detachedLease)
+		if refusedWith(err, ErrNoSuchLease) {
+			return
+		}
+		pause := detachedRenewEvery
+		if err != nil {
+			pause = pauseMax
+		}
+		select {
+		case <-time.After(pause):
+		case <-held.unused:
+			return
+		case <-p.alive.Done():
+			return
+		}
+	}
+}
+
+// drain waits for the running jobs and their outcomes, and ends the subscription.
+func (p *pool) drain() error {
+	timeout := time.AfterFunc(p.settings.drainTimeout, func() {
+		p.stopWorking(ErrDrainTimeout)
+		signal(p.changed)
+	})
+	defer timeout.Stop()
+	f, _ := p.state()
+	// The server would take a job for begun that it delivers after the last look at the feed.
+	if f != nil {
+		ctx, cancel := context.WithTimeout(p.alive, settleTimeout)
+		f.setCredit(ctx, 0) // after an error, the loop below returns each job that still arrives
+		cancel()
+	}
+	var giveUp <-chan time.Time
+	for {
+		var arrived <-chan struct{}
+		if f, _ = p.state(); f != nil && p.acceptAll(f) != nil {
+			p.detach(f)
+		} else if f != nil {
+			arrived = f.arrived
+		}
+		if _, active := p.state(); active == 0 {
+			break
+		}
+		if giveUp == nil && p.working.Err() != nil && len(p.idle) == cap(p.idle) {
+			giveUp = time.After(settleTimeout)
+		}
+		select {
+		case <-arrived:
+		case <-p.changed:
+		case <-giveUp:
+			p.stopRequests()
+		}
+	}
+	if f, _ = p.state(); f != nil {
+		ctx, cancel := context.WithTimeout(p.alive, settleTimeout)
+		defer cancel()
+		f.unsubscribe(ctx) // after an error, the end of the connection has the same effect
+	}
+	return p.drainError()
+}
+
+func (p *pool) state() (f *feed, active int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.feed, p.active
+}
+
+func (p *pool) drainError() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.queue.client.ctx.Err() != nil {
+		return ErrClosed
+	}
+	if p.unstored > 0 {
+		return fmt.Errorf("ringway: the outcomes of %d jobs were not stored, so these may run again",
+			p.unstored)
+	}
+	return nil
+}
+
+// watchCancellations follows the list of cancelled jobs.
+func (p *pool) watchCancellations() {
+	for p.alive.Err() == nil {
+		_, err := with(p.alive, p.queue, func(found *foundQueue) (struct{}, error) {
+			return struct{}{}, p.followCancellations(found.id)
+		})
+		p.logger.Debug("ringway: the pool cannot ask for cancelled jobs", "error", err)
+		if refusedWith(err, ErrUnsupported) {
+			sleep(p.alive, sleepMax)
+		}
+		sleep(p.alive, pauseMax)
+	}
+}
+
+func (p *pool) followCancellations(queue uint64) error {
+	r := request{kind: wire.Control, class: classSleep, partition: wire.PartitionOf(queue)}
+	r.body = wire.NewBody(queue)
+	for field, value := "watch", (object{}); ; {
+		var watched struct {
+			Cancelling []uint64 `json:"cancelling"`
+			Limited    bool     `json:"limited"`
+		}
+		if err := p.queue.client.doJSON(p.alive, &r, field, value, &watched); err != nil {
+			return err
+		}
+		p.mu.Lock()
+		p.cancelling = map[identity]bool{}
+		for _, sequence := range watched.Cancelling {
+			p.cancelling[identity{queue, sequence}] = true
+			if run := p.runs[identity{queue, sequence}]; run != nil && run.cancel != nil {
+				run.cancel(ErrJobCancelled)
+			}
+		}
+		p.mu.Unlock()
+		field, value = "wait_watch", object{"known": watched, "wait_ms": millis(sleepMax)}
+	}
+}
+
+// complain logs a warning, or at the level debug if the same message was logged recently.
+func (p *pool) complain(message string, fields ...any) {
+	level := slog.LevelDebug
+	p.mu.Lock()
+	if time.Since(p.complained[message]) >= complainEvery {
+		level, p.complained[message] = slog.LevelWarn, time.Now()
+	}
+	p.mu.Unlock()
+	p.logger.Log(p.working, level, message, fields...)
+}

@@ -1,0 +1,247 @@
+package ringway
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"strconv"
+	"sync"
+	"time"
+
+	"ringway/internal/wire"
+)
+
+// Receipt says that a queue has a message.
+type Receipt struct {
+	// Sequence is the number of the message. A scheduled one gets another when it is due.
+	Sequence uint64
+	// Level says which failures the message survives.
+	Level Level
+	// Duplicate is true if the queue had the message already: by its [DedupID] or its [JobID], or
+	// because the client has repeated the put after a lost reply.
+	Duplicate bool
+	// Scheduled is true if this put has stored the message for later.
+	Scheduled bool
+}
+
+// AssignedID returns the id that a queue with [QueueTrack] has given a job without a [JobID].
+func (r Receipt) AssignedID() string { return "@" + strconv.FormatUint(r.Sequence, 10) }
+
+// Put adds a message to the queue, and returns when the server has it.
+//
+// Concurrent puts to a queue travel together, and each has its own result. A payload over 64 KiB is
+// sent in chunks. If the connection ends before the reply, the put is repeated and stored once in a
+// queue with [QueueDedup]; in other queues it fails with [ErrOutcomeUnknown].
+func (q *Queue) Put(ctx context.Context, payload []byte, options ...PutOption) (Receipt, error) {
+	m := NewMessage(payload, options...)
+	if len(payload) <= payloadBytesMax {
+		return q.gather(ctx, &m)
+	}
+	receipts, err := q.PutBatch(ctx, []Message{m})
+	if err != nil {
+		return Receipt{}, err
+	}
+	return receipts[0], nil
+}
+
+// buffers has the memory of encoded batches.
+var buffers = sync.Pool{New: func() any { return new(wire.Body) }}
+
+// PutBatch adds messages in their order: all of them, or none. It returns a receipt for each.
+// A batch has up to 1 MiB, not counting payloads over 64 KiB, or the error is [ErrTooLarge].
+func (q *Queue) PutBatch(ctx context.Context, messages []Message) (receipts []Receipt, err error) {
+	if len(messages) == 0 {
+		return nil, nil
+	}
+	buffer := buffers.Get().(*wire.Body)
+	defer buffers.Put(buffer)
+	// A restart can lose an upload that no message names yet.
+	for range uploadsMax {
+		batch := records{bytes: (*buffer)[:0]}
+		if err := q.encode(ctx, &batch, messages); err != nil {
+			return nil, err
+		}
+		*buffer = batch.bytes
+		if receipts, err = q.store(ctx, &batch); !refusedWith(err, ErrNoSuchBlob) {
+			break
+		}
+	}
+	return receipts, err
+}
+
+// PutFrom adds a message whose payload is the next length bytes of a reader. It needs 1 MiB of
+// memory whatever the length is. The server accepts 16 MiB unless it was started with more.
+func (q *Queue) PutFrom(
+	ctx context.Context, payload io.Reader, length int64, options ...PutOption,
+) (Receipt, error) {
+	m := NewMessage(nil, options...)
+	if err := m.check(); err != nil {
+		return Receipt{}, err
+	}
+	if length < 0 {
+		return Receipt{}, refusal(ErrInvalidOption, "the length of a payload cannot be negative")
+	}
+	if length <= payloadBytesMax {
+		m.Payload = make([]byte, length)
+		if err := readPayload(payload, m.Payload); err != nil {
+			return Receipt{}, err
+		}
+		return q.gather(ctx, &m)
+	}
+	var batch records
+	long, err := q.upload(ctx, payload, length)
+	if err == nil {
+		err = batch.add(&m, long)
+	}
+	if err != nil {
+		return Receipt{}, err
+	}
+	receipts, err := q.store(ctx, &batch)
+	if err != nil {
+		return Receipt{}, err
+	}
+	return receipts[0], nil
+}
+
+// encode appends messages to a batch, and uploads their long payloads.
+func (q *Queue) encode(ctx context.Context, batch *records, messages []Message) (err error) {
+	for i := range messages {
+		m, long := &messages[i], blob{}
+		if len(m.Payload) > payloadBytesMax && m.check() == nil {
+			for range uploadsMax {
+				long, err = q.upload(ctx, bytes.NewReader(m.Payload), int64(len(m.Payload)))
+				if !refusedWith(err, ErrNoSuchBlob, ErrNoSuchQueue) {
+					break
+				}
+			}
+			if err != nil {
+				return err
+			}
+		}
+		if err := batch.add(m, long); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// source has the records of a put.
+type source interface {
+	// expose returns the records that are about to be sent. They may be none.
+	expose() *records
+	// conceal says that the server has not stored them.
+	conceal()
+}
+
+func (r *records) expose() *records { return r }
+func (r *records) conceal()         {}
+
+// store sends a put, and repeats it as long as that cannot store its messages twice.
+func (q *Queue) store(ctx context.Context, from source) ([]Receipt, error) {
+	return with(ctx, q, func(found *foundQueue) ([]Receipt, error) {
+		q.refresh(found)
+		p := putting{found: found, from: from, part: q.turn.Add(1) % found.Parts}
+		receipts, err := p.run(ctx, q.client)
+		// Messages that a vanished queue may have stored are gone with it.
+		if err != nil && !p.doubted.IsZero() && !refusedWith(err, ErrNoSuchQueue) {
+			return nil, outcomeUnknown(err)
+		}
+		if err != nil {
+			from.conceal()
+		}
+		return receipts, err
+	})
+}
+
+// putting is the state of one put.
+type putting struct {
+	found *foundQueue
+	from  source
+	part  uint64
+	batch *records
+	// fields stand in front of the records.
+	fields wire.Body
+	// repeatable is true if the queue recognizes a repeat.
+	repeatable bool
+	// doubted is when an attempt was sent that may have been stored. The put stays as it is then.
+	doubted time.Time
+}
+
+func (p *putting) run(ctx context.Context, c *Client) ([]Receipt, error) {
+	partition := wire.PartitionOf(p.found.id) + p.part
+	window := time.Duration(p.found.DedupMS) * time.Millisecond
+	for retry := c.newRetry(); ; {
+		conn, err := retry.conn(ctx, partition)
+		if err != nil {
+			return nil, err
+		}
+		if p.doubted.IsZero() {
+			if p.prepare(); p.batch.count == 0 {
+				return nil, nil
+			}
+		} else if time.Since(p.doubted) >= window {
+			return nil, refusal(ErrOutOfWindow, "the queue has forgotten the put: raise its dedup")
+		}
+		sent := time.Now()
+		r := request{kind: wire.Put, class: classPut, body: p.fields, tail: p.batch.bytes}
+		body, err := conn.roundTrip(ctx, &r)
+		if err == nil {
+			return parseReceipts(body, p.batch.count)
+		}
+		if lost := asLost(err); lost != nil && lost.sent && p.doubted.IsZero() {
+			if p.doubted = sent; !p.repeatable {
+				return nil, lost.cause
+			}
+		}
+		// Very many later batches can overtake one, which then needs new numbers.
+		overtaken := p.doubted.IsZero() && refusedWith(err, ErrOutOfWindow)
+		if !isTransient(err) && !overtaken {
+			return nil, err
+		}
+		if p.doubted.IsZero() {
+			p.from.conceal()
+		}
+		if err := retry.pause(ctx, err); err != nil {
+			return nil, err
+		}
+	}
+}
+
+func (p *putting) prepare() {
+	p.batch = p.from.expose()
+	count, dedups := uint64(p.batch.count), p.found.DedupMS > 0
+	p.fields = wire.NewBody(p.found.id).U32(uint32(count))
+	if dedups && !p.found.choosesPart(p.batch.traits) {
+		producer := p.found.producers[p.part]
+		p.fields = p.fields.U32(1).U64(producer.id).U64(producer.next.Add(count) - count)
+		p.repeatable = true
+	} else {
+		p.fields, p.repeatable = p.fields.U32(0), dedups && !p.batch.anonymous
+	}
+}
+
+// choosesPart returns true if attributes choose the part of a message. The id of a producer would
+// choose another one.
+func (found *foundQueue) choosesPart(its traits) bool {
+	if !found.OrderPerKey {
+		its &^= hasKey
+	}
+	return found.Parts > 1 && its != 0
+}
+
+func parseReceipts(body []byte, count int) ([]Receipt, error) {
+	stored, err := wire.ParseStored(body, count)
+	if err != nil {
+		return nil, outcomeUnknown(err)
+	}
+	receipts := make([]Receipt, count)
+	rest := receipts
+	for _, run := range stored.Runs {
+		duplicate, scheduled := run.Value == wire.OutcomeDuplicate, run.Value == wire.OutcomeScheduled
+		for i := range rest[:run.Count] {
+			rest[i] = Receipt{run.First + uint64(i), Level(stored.Level), duplicate, scheduled}
+		}
+		rest = rest[run.Count:]
+	}
+	return receipts, nil
+}

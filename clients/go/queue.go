@@ -1,0 +1,348 @@
+package ringway
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"ringway/internal/wire"
+)
+
+// Queue is the handle of a queue with a name. It is safe for concurrent use.
+//
+// If a restart of the server has lost a queue that this client has declared, the handle declares it
+// again, with its groups and bindings. A queue that was deleted is not restored.
+type Queue struct {
+	client *Client
+	name   string
+	// found is nil until the queue has been looked up.
+	found atomic.Pointer[foundQueue]
+	// finding has one slot, so that callers wait for one look-up.
+	finding    chan struct{}
+	refreshing atomic.Bool
+	gatherer   gatherer
+	// turn chooses the part of a spread queue for the next put.
+	turn atomic.Uint64
+	// lastLease is that of the latest take, which names the part that has had messages.
+	lastLease atomic.Uint64
+
+	mu     sync.Mutex
+	recipe recipe
+}
+
+// recipe has all that is needed to restore a queue.
+type recipe struct {
+	declared bool
+	options  map[string]any
+	// extras are the requests that create groups and bindings, without the id in front.
+	extras map[extra][]byte
+}
+
+type extra struct {
+	kind wire.Kind
+	name string
+}
+
+// foundQueue is what the server has said about a queue.
+type foundQueue struct {
+	wire.Description
+	id uint64
+	// view and at say when that was.
+	view uint64
+	at   time.Time
+	// producers has one for each part if the queue has deduplication.
+	producers []*producer
+	// groups has the numbers of groups by their names.
+	groups *sync.Map
+}
+
+// producer numbers batches, so that the queue recognizes a repeat.
+type producer struct {
+	id   uint64
+	next atomic.Uint64
+}
+
+// Queue returns the handle of a queue without asking the server. The first request looks it up.
+func (c *Client) Queue(name string) *Queue {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	q := c.queues[name]
+	if q == nil {
+		for other := range c.queues {
+			if len(c.queues) < queueHandlesMax {
+				break
+			}
+			delete(c.queues, other) // the handle keeps working
+		}
+		q = &Queue{client: c, name: name, finding: make(chan struct{}, 1)}
+		c.queues[name] = q
+	}
+	return q
+}
+
+// Open returns a queue that exists, or [ErrNoSuchQueue].
+func (c *Client) Open(ctx context.Context, name string) (*Queue, error) {
+	q := c.Queue(name)
+	id, err := q.open(ctx)
+	if err == nil {
+		_, err = q.describe(ctx, id)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return q, nil
+}
+
+// Declare creates a queue, or finds it. Without options it accepts any existing queue. With
+// options, an existing queue must have the same ones, or the error is [ErrConflict]; only the
+// options of job control, such as [QueueRate], are changed instead.
+func (c *Client) Declare(ctx context.Context, name string, options ...QueueOption) (*Queue, error) {
+	q, values := c.Queue(name), optionValues(options)
+	id, err := q.declare(ctx, values)
+	if err == nil {
+		_, err = q.describe(ctx, id)
+	}
+	if err != nil {
+		return nil, err
+	}
+	q.remember(func(r *recipe) {
+		if r.declared = true; len(values) > 0 {
+			r.options = values
+		}
+	})
+	return q, nil
+}
+
+// Name returns the name of the queue.
+func (q *Queue) Name() string { return q.name }
+
+func (q *Queue) remember(change func(*recipe)) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.recipe.extras == nil {
+		q.recipe.options, q.recipe.extras = map[string]any{}, map[extra][]byte{}
+	}
+	change(&q.recipe)
+}
+
+func (q *Queue) open(ctx context.Context) (uint64, error) {
+	r := &request{kind: wire.Open, body: []byte(q.name), partition: wire.HashOf(q.name)}
+	return parseNumber(q.client.do(ctx, r))
+}
+
+func (q *Queue) declare(ctx context.Context, options map[string]any) (uint64, error) {
+	if err := checkName(q.name); err != nil {
+		return 0, err
+	}
+	r := &request{kind: wire.Declare, partition: wire.HashOf(q.name)}
+	if len(options) == 0 {
+		r.body = wire.Body{0, uint8(len(q.name))}.Zeros(98).Text(q.name)
+		return parseNumber(q.client.do(ctx, r))
+	}
+	r.kind, r.body = wire.Control, wire.NewBody(1)
+	var declared struct{ Queue uint64 }
+	err := q.client.doJSON(ctx, r, "declare", object{"name": q.name, "options": options}, &declared)
+	return declared.Queue, err
+}
+
+// describe asks for the options of the queue with this id, and makes it the queue of the handle.
+func (q *Queue) describe(ctx context.Context, id uint64) (*foundQueue, error) {
+	r := &request{kind: wire.Describe, body: wire.NewBody(id), partition: wire.PartitionOf(id)}
+	body, err := q.client.do(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	found := &foundQueue{id: id, view: q.client.viewNumber(), at: time.Now(), groups: &sync.Map{}}
+	if found.Description, err = wire.ParseDescription(body); err != nil {
+		return nil, err
+	}
+	if before := q.found.Load(); before != nil && before.id == id && before.Parts == found.Parts {
+		found.producers, found.groups = before.producers, before.groups
+	}
+	for found.DedupMS > 0 && uint64(len(found.producers)) < found.Parts {
+		if id := rand.Uint64(); wire.PartOf(id, found.Parts) == uint64(len(found.producers)) {
+			found.producers = append(found.producers, &producer{id: id})
+		}
+	}
+	q.found.Store(found)
+	return found, nil
+}
+
+func (c *Client) viewNumber() uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.views
+}
+
+// refresh lets a busy producer notice changed options, without delaying its puts.
+func (q *Queue) refresh(found *foundQueue) {
+	if time.Since(found.at) < descriptionAgeMax || q.refreshing.Swap(true) {
+		return
+	}
+	q.client.spawn(func() {
+		defer q.refreshing.Store(false)
+		if _, err := q.describe(q.client.ctx, found.id); err != nil {
+			sleep(q.client.ctx, descriptionAgeMax) // the puts report the error
+		}
+	})
+}
+
+// find returns the queue. If the server has refused an earlier one, that is passed as gone.
+func (q *Queue) find(ctx context.Context, gone *foundQueue) (*foundQueue, error) {
+	current := func() *foundQueue {
+		if found := q.found.Load(); found != nil && (gone == nil || found.id != gone.id) {
+			return found
+		}
+		return nil
+	}
+	if found := current(); found != nil {
+		return found, nil
+	}
+	select {
+	case q.finding <- struct{}{}:
+		defer func() { <-q.finding }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	if found := current(); found != nil {
+		return found, nil
+	}
+	id, err := q.open(ctx)
+	if refusedWith(err, ErrNoSuchQueue) && gone != nil && gone.view != q.client.viewNumber() {
+		id, err = q.restore(ctx, err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return q.describe(ctx, id)
+}
+
+// restore declares the queue again, or returns missing if this client has not declared it.
+func (q *Queue) restore(ctx context.Context, missing error) (uint64, error) {
+	var saved recipe
+	q.remember(func(r *recipe) {
+		saved = recipe{r.declared, maps.Clone(r.options), maps.Clone(r.extras)}
+	})
+	if !saved.declared {
+		return 0, missing
+	}
+	id, err := q.declare(ctx, saved.options)
+	for extra, fields := range saved.extras {
+		if err == nil {
+			r := request{kind: extra.kind, body: wire.NewBody(id), tail: fields}
+			_, err = q.client.do(ctx, &r)
+		}
+	}
+	return id, err
+}
+
+// with runs a function with the queue, and once more if the queue has got another id.
+func with[T any](ctx context.Context, q *Queue, run func(*foundQueue) (T, error)) (T, error) {
+	var result T
+	found, err := q.find(ctx, nil)
+	if err != nil {
+		return result, err
+	}
+	if result, err = run(found); !refusedWith(err, ErrNoSuchQueue) {
+		return result, err
+	}
+	if found, err = q.find(ctx, found); err != nil {
+		return result, err
+	}
+	return run(found)
+}
+
+// do sends a request whose body is the id of the queue and then the tail.
+func (q *Queue) do(ctx context.Context, r request) ([]byte, error) {
+	return with(ctx, q, func(found *foundQueue) ([]byte, error) {
+		r.body, r.partition = wire.NewBody(found.id), wire.PartitionOf(found.id)
+		return q.client.do(ctx, &r)
+	})
+}
+
+// object is an object of JSON.
+type object = map[string]any
+
+// doJSON sends a request of job control or of a workflow about the queue.
+func (q *Queue) doJSON(ctx context.Context, r request, field string, value, answer any) error {
+	_, err := with(ctx, q, func(found *foundQueue) (struct{}, error) {
+		r.body, r.partition = wire.NewBody(found.id), wire.PartitionOf(found.id)
+		return struct{}{}, q.client.doJSON(ctx, &r, field, value, answer)
+	})
+	return err
+}
+
+// control sends a request of job control that may be repeated.
+func (q *Queue) control(ctx context.Context, field string, value, answer any) error {
+	return q.doJSON(ctx, request{kind: wire.Control}, field, value, answer)
+}
+
+// doJSON sends an object with one field as the tail of a request. It decodes the reply into answer,
+// unless that is nil.
+func (c *Client) doJSON(ctx context.Context, r *request, field string, value, answer any) error {
+	var err error
+	if r.tail, err = json.Marshal(object{field: value}); err != nil {
+		return refusal(ErrInvalidOption, "%v", err)
+	}
+	body, err := c.do(ctx, r)
+	if err != nil || answer == nil {
+		return err
+	}
+	if err := json.Unmarshal(body, answer); err != nil {
+		return fmt.Errorf("%w: %w", ErrProtocol, err)
+	}
+	return nil
+}
+
+func parseNumber(body []byte, err error) (uint64, error) {
+	if err != nil {
+		return 0, err
+	}
+	return wire.ParseNumber(body)
+}
+
+// checkName checks that the length of a name fits its field. The server checks the rest.
+func checkName(name string) error {
+	if name == "" || len(name) > nameBytesMax {
+		return refusal(ErrInvalidName, "a name has 1 to %d bytes, and this one has %d",
+			nameBytesMax, len(name))
+	}
+	return nil
+}
+
+// QueueEntry is a queue in the result of [Client.Queues].
+type QueueEntry struct {
+	Name          string
+	Ready, Leased uint64
+}
+
+// Queues lists the queues whose names begin with a prefix, in the order of their names.
+func (c *Client) Queues(ctx context.Context, prefix string) ([]QueueEntry, error) {
+	queues := map[string]QueueEntry{}
+	for cursor, more := uint64(0), true; more; more = cursor != 0 {
+		fields := wire.NewBody(cursor).U32(pageEntriesMax).Text(prefix)
+		body, err := c.do(ctx, &request{kind: wire.List, body: fields})
+		if err != nil {
+			return nil, err
+		}
+		r := wire.NewReader(body)
+		cursor = r.U64()
+		for range r.Count(r.U32(), 25) {
+			// A spread queue has an entry for each part.
+			_, ready, leased, name := r.U64(), r.U64(), r.U64(), r.Text()
+			queues[name] = QueueEntry{name, queues[name].Ready + ready, queues[name].Leased + leased}
+		}
+		if r.Err() != nil {
+			return nil, r.Err()
+		}
+	}
+	byName := func(a, b QueueEntry) int { return strings.Compare(a.Name, b.Name) }
+	return slices.SortedFunc(maps.Values(queues), byName), nil
+}

@@ -1,0 +1,50 @@
+#!/usr/bin/env bash
+# Tests the Go client: gofmt, go vet, and its tests against the real server with the race detector.
+# RINGWAY is the program to test with; without it, it is built. Arguments go to `go test`, or are:
+# `install` (only Go), `worker` (builds the worker of chaos, and prints its path), `bench FLAGS`.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+oldest=23 pinned=1.26.3 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+export GOTOOLCHAIN=local GOPROXY=off GOFLAGS=-buildvcs=false GOWORK=off
+
+is_recent() { [[ $("$1" version 2>&-) =~ \ go1\.([0-9]+) ]] && ((BASH_REMATCH[1] >= oldest)); }
+find_go() {
+  for go in "$(command -v go)" "$target/go/bin/go" /usr/lib/go-1.*/bin/go; do
+    ! is_recent "$go" || { PATH=$(dirname "$go"):$PATH; return; }
+  done
+  return 1
+}
+install_go() {
+  package=$(apt-cache search '^golang-1\.[0-9]+-go$' 2>&- | cut -d' ' -f1 | sort -V | tail -1) || :
+  if [[ $package =~ 1\.([0-9]+) ]] && ((BASH_REMATCH[1] >= oldest)); then
+    scripts/setup.sh build "+$package"
+  elif command -v micromamba >/dev/null; then
+    micromamba create --quiet --yes --prefix "$target/go" --channel conda-forge "go-nocgo=$pinned"
+  fi
+}
+find_go || { install_go >&2 && find_go; } ||
+  { echo "go: install Go 1.$oldest or newer and put it on PATH, or install micromamba" >&2; exit 1; }
+[[ ${1:-} != install ]] || exit 0
+
+if [[ ${1:-} != bench ]]; then
+  # All builds have the same flags, so that the standard library is compiled only once.
+  export CGO_ENABLED=1 CC=${CC:-cc} GOFLAGS+=" -race -gcflags=all=-dwarf=false"
+  [[ ${1:-} != worker ]] || { go build -C tests/chaos/application/go -o "$target/go-worker" &&
+    echo "$target/go-worker"; exit; }
+fi
+if [[ ! -x ${RINGWAY:-} ]]; then
+  scripts/setup.sh build
+  cargo build --release --quiet --package ringway
+  RINGWAY=$target/release/ringway
+fi
+RINGWAY=$(realpath "$RINGWAY") && export RINGWAY
+if [[ ${1:-} == bench ]]; then
+  scripts/setup.sh build +redis-server +golang-github-gomodule-redigo-dev
+  CGO_ENABLED=0 exec go run -C bench/go . "${@:2}"
+fi
+
+unformatted=$(gofmt -l clients/go bench/go tests/chaos/application/go)
+[[ -z $unformatted ]] || { echo "go: run gofmt -w on:" $unformatted >&2; exit 1; }
+go vet -C tests/chaos/application/go
+go vet -C clients/go ./...
+go test -C clients/go -count=1 ./... "$@"
