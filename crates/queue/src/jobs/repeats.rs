@@ -2,6 +2,9 @@
 //!
 //! A put that is confirmed as a duplicate has to repeat a job that will run. So it is refused if
 //! the job is another one with the same id, or is about to end without running.
+//!
+//! A put can also name the outcome that it may replace. A copy of it that arrives late, such as one
+//! that waited in a frozen host, then finds the outcome of its own job, and is refused.
 
 use std::collections::BTreeMap;
 
@@ -37,6 +40,12 @@ const ENDING: Rejection = conflict(
     "the job with this id was cancelled, has expired or has failed, and is about to end: wait for \
      that job, and put this one again",
 );
+const OTHER_OUTCOME: Rejection =
+    conflict("a job with this id has finished since the put was made: it may be that of the put");
+
+/// The beginning of a deduplication id that names an outcome: `ringway-after-ENDED_MS-RANDOM`.
+/// A header would stay with the message, and so refuse a consumer that puts a copy of it.
+const AFTER: &[u8] = b"ringway-after-";
 
 /// Why the messages of a put cannot have their ids.
 #[derive(Debug)]
@@ -69,6 +78,10 @@ impl Store {
             let new = &records[index];
             let Some(sequence) = sequence else {
                 self.check_reuse(new, jobs[slot].state, jobs.label(slot))?;
+                let is_other = replaced_end_ms(new).is_some_and(|it| it != jobs[slot].ended_ms);
+                if is_other && self.is_known(queue, slot) {
+                    return Err(Obstacle::Refused(OTHER_OUTCOME));
+                }
                 continue;
             };
             let is_stored = sequence < queue.logs.next_sequence(priority_of(sequence));
@@ -171,6 +184,12 @@ impl Store {
         }
         Ok(())
     }
+}
+
+/// Returns the end of the only outcome that a message may replace, if the message names one.
+fn replaced_end_ms(new: &Record<'_>) -> Option<u64> {
+    let rest = std::str::from_utf8(new.deduplication_id()?.strip_prefix(AFTER)?).ok()?;
+    rest.split_once('-')?.0.parse().ok()
 }
 
 /// Refuses a message that is another job than the unfinished one with its id. A message that names
