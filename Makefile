@@ -6,7 +6,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 MAKEFLAGS += --no-print-directory
 .PHONY: help setup demo serve load doctor test bench scale static peers overload soak
-.PHONY: sim chaos fuzz python bridge
+.PHONY: sim chaos fuzz python django bridge
 .PHONY: check coverage
 .PHONY: format build built lint pytest docs examples quick instructions proto generated
 .PHONY: programs test-others bridge-build bridge-test
@@ -121,6 +121,9 @@ fuzz: ## search for bytes that break a parser: make fuzz RUNS=10000000
 
 python: ## the Python client: its tests, types and lints; RINGWAY=PROGRAM tests with that one
 	@RINGWAY="$(RINGWAY)" scripts/python.sh $(ARGS)
+
+django: ## the backend for Django: its tests with PostgreSQL, and its types; needs Python 3.12
+	@RINGWAY="$(RINGWAY)" scripts/django.sh $(ARGS)
 
 bridge: ## the bridge to NATS and Kafka: its lints, and its tests with real servers
 	@RINGWAY="$(RINGWAY)" scripts/bridge.sh $(ARGS)

@@ -24,12 +24,19 @@ Mode = tuple[str, ...]
 
 
 class Pool:
-    """Runs ``tasks:handle`` in a folder, on a queue whose jobs get one attempt."""
+    """Runs a function in a folder, on a queue whose jobs get one attempt."""
 
-    def __init__(self, client: ringway.Client, address: str, name: str, folder: Path) -> None:
+    def __init__(
+        self,
+        client: ringway.Client,
+        address: str,
+        name: str,
+        folder: Path,
+        function: str = "tasks:handle",
+    ) -> None:
         self.folder = folder
         self.queue = client.declare(name, deliveries_max=1)
-        self._command = [PROGRAM, "work", name, "--address", address, "--python", "tasks:handle"]
+        self._command = [PROGRAM, "work", name, "--address", address, "--python", function]
         self._log = folder / "pool.log"
         self.process: subprocess.Popen[bytes] | None = None
 

@@ -2,19 +2,9 @@
 
 from __future__ import annotations
 
-import os
-import pwd
-import shutil
-import signal
-import subprocess
-import tempfile
-from collections.abc import Iterator
-from pathlib import Path
-from typing import Any
-
 import pytest
-from pools import MEET, PATIENCE, Pool, pool_fixture  # noqa: F401
-from server import until
+from pools import MEET, Pool, pool_fixture  # noqa: F401
+from postgres import Postgres, database_fixture  # noqa: F401
 
 
 def test_aiohttp_keeps_its_session_between_jobs(pool: Pool, address: str) -> None:
@@ -35,41 +25,9 @@ async def handle(job):
     assert "--fresh" not in pool.log()
 
 
-@pytest.fixture(scope="module")
-def database() -> Iterator[str]:
-    """A PostgreSQL server on a Unix socket. Yields its connection string."""
-    debian = ":".join(map(str, Path("/usr/lib/postgresql").glob("*/bin")))
-    initdb = shutil.which("initdb", path=f"{debian}:{os.environ['PATH']}")
-    assert initdb, "PostgreSQL is missing: run scripts/setup.sh python"
-    programs = Path(initdb).resolve().parent
-    # The server refuses to run as root, and other users cannot enter the folders of pytest.
-    with tempfile.TemporaryDirectory() as folder:
-        how: dict[str, Any] = {"cwd": folder, "env": {"LC_ALL": "C"}}
-        if os.getuid() == 0:
-            user = pwd.getpwuid(65534)
-            os.chown(folder, user.pw_uid, user.pw_gid)
-            how |= {"user": user.pw_uid, "group": user.pw_gid, "extra_groups": []}
-        create = [initdb, "--no-sync", "--auth=trust", "--username=test", "-E", "UTF8", "data"]
-        subprocess.run(create, check=True, **how)
-        serve = [str(programs / "postgres"), "-D", "data", "-F", "-k", folder, "-h", ""]
-        where = f"host={folder} port=5432 user=test dbname=postgres"
-        with subprocess.Popen(serve, **how) as server:
-            try:
-                ask = [str(programs / "pg_isready"), "-q", "-d", where]
-                until(
-                    lambda: server.poll() is not None or subprocess.call(ask) == 0,
-                    PATIENCE,
-                    pause=0.05,
-                )
-                assert server.poll() is None, "the database server has ended"
-                yield where
-            finally:
-                server.send_signal(signal.SIGQUIT)
-
-
 @pytest.mark.parametrize("at_import", [True, False])
 def test_each_worker_has_its_own_psycopg_connection(
-    pool: Pool, database: str, at_import: bool
+    pool: Pool, database: Postgres, at_import: bool
 ) -> None:
     code = """
 import functools, psycopg
@@ -80,7 +38,7 @@ def handle(job):
         assert connection().execute("select %s", [number]).fetchone() == (number,)
     return str(connection().execute("select pg_backend_pid()").fetchone())
 """
-    pool.start(MEET + code + "connection()" * at_import, workers=2, DATABASE=database)
+    pool.start(MEET + code + "connection()" * at_import, workers=2, DATABASE=database.where)
     assert len(set(pool.ask_each(2))) == 2
     assert ("an open socket" in pool.log()) == at_import
 

@@ -36,6 +36,8 @@ class RingwayError(Exception):
     """The base class of all errors of this package."""
 
     fate = Fate.NOT_SENT
+    job_id: str | None = None
+    """After the put of a task: the id of its job, which may exist if ``fate`` is unknown."""
 
     def __init__(self, sentence: str, fate: Fate | None = None) -> None:
         super().__init__(sentence)
@@ -44,7 +46,8 @@ class RingwayError(Exception):
 
     def __str__(self) -> str:
         """The text with control characters escaped, since it may come from another client."""
-        return re.sub(_CONTROLS, lambda found: ascii(found[0])[1:-1], super().__str__())
+        text = super().__str__() + (f" (job {self.job_id})" if self.job_id else "")
+        return re.sub(_CONTROLS, lambda found: ascii(found[0])[1:-1], text)
 
 
 class ConnectFailed(RingwayError, ConnectionError):

@@ -5,27 +5,58 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
-from ringway.blocking import Queue, connect
-from ringway.blocking.handle import Home
+from ringway.blocking import JobHandle, Queue, connect
+from ringway.core import arguments, requests
+from ringway.core.arguments import Label
+from ringway.core.calls import read_result
+from ringway.core.control import JobDetails
 from ringway.core.deadline import Timeout
-from ringway.errors import Forbidden, NoSuchQueue
+from ringway.core.records import Record
+from ringway.core.replies import State
+from ringway.errors import Forbidden, NoSuchGroup, NoSuchQueue, Unsupported
+from ringway.putting import NewJob, Putting
+from ringway.settings import Settings
 
 if TYPE_CHECKING:
     from ringway.tasks import Tasks
 
 log = logging.getLogger("ringway")
 
+LEASED_PAGES_MAX = 16
+"""Pages in which the message of a running job is looked for. Leases are not in its order."""
+_PRIORITY_BITS = 7 << 60
+"""The cursor of ready messages is a sequence with these bits inverted."""
+_BROWSED: dict[str, tuple[State, ...]] = {
+    "scheduled": ("scheduled", "delayed"),
+    "waiting": ("ready", "blocked"),
+    "retrying": ("delayed", "ready"),
+    "running": ("leased",),
+    "cancelling": ("leased",),
+    "dead": ("ready",),
+}
+"""The states that the message of a job can have."""
 
-class Outlet(Home, Protocol):
+
+class Outlet(Protocol):
     """A queue of the server, or its substitute in :mod:`ringway.testing`."""
 
     def queue(self) -> Queue:
         """The queue, ready for jobs."""
 
-    def put(self, payload: str, id: str, attributes: dict[str, Any]) -> bool:
+    def exists(self) -> bool:
+        """Whether there is such a queue. Each other method declares it."""
+
+    def put(self, job: NewJob) -> bool:
         """Puts a job, and returns whether it was a duplicate."""
+
+    def job(self, id: Label) -> JobHandle[Any]:
+        """The job with this id."""
+
+    def message(self, job: JobDetails) -> Record | None:
+        """The message of an unfinished or dead job, if it is still there and may be read."""
 
 
 class ServerOutlet:
@@ -34,29 +65,75 @@ class ServerOutlet:
     def __init__(self, app: Tasks, track_ms: int, connection: dict[str, Any]) -> None:
         self.name = app.name
         self.client = connect(**connection)
+        self.connect_seconds = arguments.forever(
+            connection.get("connect_timeout", Settings.connect_timeout), "connect_timeout"
+        )
+        self.has_connected = False
+        self.has_job_control = True
+        """An older server treats ids as plain headers."""
+        self.track_seconds = 0.0
+        """For how long the queue kept outcomes when it was last prepared."""
         self._track_ms = track_ms
         self._queue = Queue(self.client, app.name, True, None)
         self._prepared = 0
         """The id of the queue when it was prepared. It changes if a restart loses the queue."""
         self._losses = -1
 
-    def queue(self) -> Queue:
+    def queue(self, timeout: Timeout = None) -> Queue:
         """The queue, ready for jobs."""
-        losses = self.client.carrier.engine.losses
+        queue, losses = self._queue, self.client.carrier.engine.losses
         if losses != self._losses:
-            number = self._queue.confirm()
-            if number != self._prepared:
-                self._prepare()
-            self._prepared, self._losses = number, losses
-        return self._queue
+            number, self.has_connected = queue.confirm(timeout), True
+            track_ms = self.tracked_ms(queue, timeout)
+            if number != self._prepared and not track_ms:
+                track_ms = self._begin_tracking(queue, timeout)
+            self.track_seconds, self._prepared, self._losses = track_ms / 1000, number, losses
+        return queue
 
-    def put(self, payload: str, id: str, attributes: dict[str, Any]) -> bool:
-        """Puts a job, and returns whether it was a duplicate."""
+    def tracked_ms(self, queue: Queue, timeout: Timeout) -> int:
+        """For how long the queue keeps outcomes now."""
+        if not self.has_job_control:
+            return 0
         try:
-            return self.queue().put(payload, id=id, **attributes).duplicate
-        except NoSuchQueue:
-            self._forget_queue()
-            return self.queue().put(payload, id=id, **attributes).duplicate
+            return int(queue.control("controls", {}, timeout).get("track_ms", 0))
+        except Unsupported:
+            if self._track_ms:
+                raise
+            self.has_job_control = False
+            return 0
+
+    def forget_queue(self) -> None:
+        """Lets the next request declare the queue, as in a new process. It was deleted."""
+        self._queue, self._losses, self._prepared = Queue(self.client, self.name, True, None), -1, 0
+
+    def exists(self) -> bool:
+        """Whether there is such a queue that the user may see."""
+        try:
+            self.client.open(self.name)
+        except (NoSuchQueue, Forbidden):
+            return False
+        return True
+
+    def put(self, job: NewJob) -> bool:
+        """Puts a job, and returns whether it was a duplicate."""
+        return Putting(self, job).run()
+
+    def job(self, id: Label) -> JobHandle[Any]:
+        """The job with this id."""
+        return JobHandle(self, id, read_result)
+
+    def message(self, job: JobDetails) -> Record | None:
+        """The message of an unfinished or dead job. This needs the permission to take."""
+        if job.sequence is None:
+            return None
+        try:
+            queue = self.client.open(f"{self.name}.dead") if job.state == "dead" else self._queue
+            for state in _BROWSED.get(job.state, ()):
+                if (found := _browse(queue, state, job.sequence)) and found.id == job.id:
+                    return found
+        except (Forbidden, NoSuchQueue, NoSuchGroup):
+            return None
+        return None
 
     def control(self, name: str, value: object, timeout: Timeout = None) -> Any:
         """Sends a request about a job."""
@@ -74,20 +151,34 @@ class ServerOutlet:
         try:
             return send(self._queue)
         except NoSuchQueue:
-            self._forget_queue()
+            self.forget_queue()
             return send(self._queue)
 
-    def _forget_queue(self) -> None:
-        """Lets the next request declare the queue, as in a new process. It was deleted."""
-        self._queue, self._losses = Queue(self.client, self.name, True, None), -1
-
-    def _prepare(self) -> None:
-        if self._track_ms and not self._queue.controls().track:
+    def _begin_tracking(self, queue: Queue, timeout: Timeout) -> int:
+        """Returns the milliseconds for which the queue tracks jobs afterwards."""
+        if self._track_ms:
             try:
-                self._queue.control("configure", {"track_ms": self._track_ms})
+                queue.control("configure", {"track_ms": self._track_ms}, timeout)
             except Forbidden:
                 log.warning(
                     "%s keeps no results until an operator runs: ringway queue alter %s --track 1d",
                     self.name,
                     self.name,
                 )
+                return 0
+        return self._track_ms
+
+
+def _browse(queue: Queue, state: State, sequence: int) -> Record | None:
+    """The message with a sequence, if it has this state."""
+    is_leased = state == "leased"
+    cursor = 0 if is_leased else sequence ^ _PRIORITY_BITS if state == "ready" else sequence
+    for _ in range(LEASED_PAGES_MAX):
+        limit = 1024 if is_leased else 1
+        page = queue.ask(partial(requests.browse, group=0, state=state, cursor=cursor, limit=limit))
+        for message in page.entries:
+            if message.sequence == sequence:
+                return message.record
+        if not (is_leased and (cursor := page.cursor)):
+            break
+    return None

@@ -1,4 +1,4 @@
-"""Tasks: several functions in one pool, whose arguments and results are JSON.
+"""Tasks: several functions in one pool, whose arguments and results travel as JSON.
 
 The client is imported at the first put, since most workers do not need it.
 """
@@ -11,12 +11,14 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial, update_wrapper
+from importlib import import_module
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, overload
 from weakref import WeakSet
 
+from ringway import hooks
 from ringway.core import arguments
 from ringway.core.arguments import Label, Seconds, Text
-from ringway.core.calls import read_call, read_result, to_json, write_call
+from ringway.core.calls import read_call, write_call, write_result
 from ringway.core.job import TASK, Job, Reject
 from ringway.errors import InvalidArgument
 
@@ -29,6 +31,10 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 R = TypeVar("R")
 T = TypeVar("T")
+H = TypeVar("H", bound=hooks.Hook)
+OnCommit = bool | str | Callable[[Callable[[], None]], object]
+"""Whether a put waits for a commit: of Django's default database, of Django's database with this
+alias, or of any transaction for which this function registers a callback."""
 
 substitutes: list[Callable[[Tasks], Outlet]] = []
 """The last of these replaces the server of all tasks: see :class:`ringway.testing.Pool`."""
@@ -57,6 +63,22 @@ def running(job: Job) -> Iterator[Job]:
         _current.reset(token)
 
 
+def after_commit(on_commit: OnCommit, action: Callable[[], None]) -> None:
+    """Runs an action when the current transaction is committed, or at once if there is none."""
+    if callable(on_commit):
+        on_commit(action)
+    elif on_commit:
+        try:
+            transaction = import_module("django.db.transaction")
+        except ImportError:
+            raise InvalidArgument(
+                "on_commit needs Django, or must be a function that registers a callback"
+            ) from None
+        transaction.on_commit(action, using=None if on_commit is True else on_commit)
+    else:
+        action()
+
+
 class Decorator(Protocol):
     """The value of ``app.task(...)``."""
 
@@ -74,6 +96,7 @@ class Tasks:
     Each process connects at its first put, with ``address`` and further arguments of
     :func:`ringway.connect`. If the queue tracks no jobs then, and the user may change that, it
     begins to keep their outcomes for ``track``. With ``track=None`` the queue stays as it is.
+    ``on_commit`` is the default of :meth:`Task.options`.
     """
 
     def __init__(
@@ -82,11 +105,14 @@ class Tasks:
         address: str | None = None,
         *,
         track: Seconds | str | None = "1d",
+        on_commit: OnCommit = False,
         **connection: Any,
     ) -> None:
         self.name = arguments.name(queue, "queue")
         self.tasks: dict[str, Task[..., Any, Any]] = {}
-        self._track_ms = arguments.milliseconds(track, "track", arguments.U64)
+        self.hooks: list[hooks.Opener] = []
+        self.on_commit = on_commit
+        self.track_ms = arguments.milliseconds(track, "track", arguments.U64)
         self._connection = {"address": address, **connection}
         self._outlets: dict[int, ServerOutlet] = {}
         """By the id of their process. A forked child neither uses nor closes its parent's."""
@@ -123,6 +149,16 @@ class Tasks:
         self.tasks[name] = Task(self, function, name, retries)
         return self.tasks[name]
 
+    def around(self, hook: H, /) -> H:
+        """Adds a hook around each job. The first hook is the outermost one.
+
+        A hook gets the :class:`ringway.Job`. It yields once while the task runs, or returns a
+        context manager. Both can be async. It sees the exception of the task, and an exception of
+        its own fails the attempt.
+        """
+        self.hooks.append(hooks.opener(hook))
+        return hook
+
     @property
     def queue(self) -> Queue:
         """The queue, for its limits and schedules."""
@@ -130,9 +166,7 @@ class Tasks:
 
     def job(self, id: Label) -> JobHandle[Any]:
         """The job with this id, of any task."""
-        from ringway.blocking import JobHandle
-
-        return JobHandle(self.outlet(), id, read_result)
+        return self.outlet().job(id)
 
     def close(self) -> None:
         """Disconnects. The next put connects again."""
@@ -148,8 +182,12 @@ class Tasks:
             return outlet
         from ringway.outlet import ServerOutlet
 
-        outlet = ServerOutlet(self, self._track_ms, self._connection)
+        outlet = ServerOutlet(self, self.track_ms, self._connection)
         return self._outlets.setdefault(os.getpid(), outlet)
+
+    def task_attempts(self) -> dict[str, int]:
+        """The limits of the tasks that have one. The pool reports them to the server."""
+        return {name: it.retries + 1 for name, it in self.tasks.items() if it.retries is not None}
 
     def __call__(self, job: Job) -> str | Awaitable[str]:
         """Runs the task that a job names. This is the function of the pool."""
@@ -201,10 +239,18 @@ class Task(Generic[P, R, T]):
         ttl: Seconds | str = 0,
         priority: int = 0,
         key: Text | None = None,
+        on_commit: OnCommit | None = None,
     ) -> Prepared[P, T]:
-        """The task with attributes for its job; see :class:`ringway.NewMessage`."""
+        """The task with attributes for its job; see :class:`ringway.NewMessage`.
+
+        With ``on_commit``, the job is stored after the commit of the current transaction, and not
+        after a rollback. It is True for Django's default database, the alias of another one, or a
+        function that gets a callback and calls it after the commit.
+        """
+        tenant = None if tenant is None else arguments.label(tenant, "tenant")
         attributes = dict(tenant=tenant, delay=delay, at=at, ttl=ttl, priority=priority, key=key)
-        return Prepared(self, None if id is None else arguments.new_id(id), attributes)
+        on_commit = self.app.on_commit if on_commit is None else on_commit
+        return Prepared(self, None if id is None else arguments.new_id(id), attributes, on_commit)
 
     def payload(self, /, *args: P.args, **kwargs: P.kwargs) -> str:
         """The payload of a job with these arguments, for example for a schedule."""
@@ -221,19 +267,26 @@ class Task(Generic[P, R, T]):
         """Calls the function for a job, and returns its result as JSON."""
         self._check(args, kwargs, Reject)
         job.deliveries_max = 0 if self.retries is None or job.has_own_limit else self.retries + 1
+        work = partial(self._function, *args, **kwargs)
+        around = self.app.hooks
+        result: Any
         with running(job):
-            result = self._function(*args, **kwargs)
-        return self._finish(job, result) if inspect.isawaitable(result) else self._encode(result)
+            if not around:
+                result = work()
+            elif inspect.iscoroutinefunction(self._function):
+                result = hooks.call_async(around, job, work)
+            else:
+                result = hooks.call(around, job, work)
+        return (
+            self._finish(job, result) if inspect.isawaitable(result) else self._write(job, result)
+        )
 
     async def _finish(self, job: Job, result: Awaitable[object]) -> str:
         with running(job):
-            return self._encode(await result)
+            return self._write(job, await result)
 
-    def _encode(self, result: object) -> str:
-        try:
-            return to_json(result, f"the result of {self.name}")
-        except InvalidArgument as error:  # a retry would repeat the work, and fail again
-            raise Reject(str(error)) from None
+    def _write(self, job: Job, result: object) -> str:
+        return write_result(result, self.name, with_types=not job.has_caller)
 
     def _check(self, args: Any, kwargs: Any, refusal: type[Exception]) -> None:
         try:
@@ -245,20 +298,32 @@ class Task(Generic[P, R, T]):
 class Prepared(Generic[P, T]):
     """Made by :meth:`Task.options`."""
 
-    def __init__(self, task: Task[P, Any, T], id: str | None, attributes: dict[str, Any]) -> None:
+    def __init__(
+        self, task: Task[P, Any, T], id: str | None, attributes: dict[str, Any], on_commit: OnCommit
+    ) -> None:
         self._task = task
         self._id = id
-        self._attributes = attributes
+        self._attributes = {**attributes, "headers": {TASK: task.name}}
+        self._on_commit = on_commit
 
     def put(self, /, *args: P.args, **kwargs: P.kwargs) -> JobHandle[T]:
         """Puts a job. If an unfinished one has its id, this stores nothing and returns that job.
 
-        :class:`ringway.Conflict` if that job is of another task or tenant, or is being cancelled.
+        It waits for a server that restarts or fails over, and stores the job once. An error has the
+        id of the job as its ``job_id``. :class:`ringway.Conflict` if the job with the id is of
+        another task or tenant, or is being cancelled.
         """
+        from ringway.putting import NewJob
+
         payload = self._task.payload(*args, **kwargs)
-        job = self._task.job(self._id or os.urandom(12).hex())
-        attributes = {**self._attributes, "headers": {TASK: self._task.name}}
-        job.duplicate = self._task.app.outlet().put(payload, job.id, attributes)
-        if (tenant := attributes["tenant"]) is not None:
-            job.tenant = arguments.label(tenant, "tenant")
+        new = NewJob(payload, self._id or os.urandom(12).hex(), self._attributes, not self._id)
+        job = self._task.job(new.id)
+        job.tenant = self._attributes["tenant"]
+
+        def store() -> None:
+            job.duplicate = self._task.app.outlet().put(new)
+
+        if self._on_commit:
+            new.message().record()  # a wrong attribute should still roll the transaction back
+        after_commit(self._on_commit, store)
         return job

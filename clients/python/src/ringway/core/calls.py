@@ -1,32 +1,54 @@
 """The payload of a task's job, ``{"task": name, "args": [...], "kwargs": {...}}``, and its result.
 
-The name is in the payload, so that each kind of producer can call a task: also a schedule.
+The name is in the payload, so that each kind of producer can call a task: also a schedule. If an
+argument is no plain JSON, the field ``types`` has the table of :mod:`ringway.core.typed`. Such a
+result becomes ``{"value": ..., "ringway-types": {...}}``.
 """
 
 from __future__ import annotations
 
 import json
+from collections.abc import Mapping, Sequence
 from typing import Any
 
+from ringway.core import typed
 from ringway.core.job import Reject
-from ringway.errors import InvalidArgument
+from ringway.errors import Fate, InvalidArgument
 
-_FIELDS = {"task": str, "args": list, "kwargs": dict}
+_FIELDS = {"task": str, "args": list, "kwargs": dict, "types": dict}
+_TYPES = "ringway-types"
+_SUPPORTED = (
+    "None, bool, int, float, str, list, dict, datetime, date, time, timedelta, UUID, Decimal,"
+    " enums, named tuples and dataclasses"
+)
 
 
-def write_call(task: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
-    """The payload of a call. :class:`InvalidArgument` names an argument that is no JSON."""
-    call = {"task": task, "args": args, "kwargs": kwargs}
-    try:
-        return to_json({name: it for name, it in call.items() if it}, f"the call of {task}")
-    except InvalidArgument:
-        for name, value in (*enumerate(args, 1), *kwargs.items()):
-            to_json(value, f"argument {name!r} of {task}")
-        raise
+def write_call(task: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
+    """The payload of a call. :class:`InvalidArgument` names an argument that it cannot carry."""
+    types: typed.Types = {}
+    call = {
+        "task": task,
+        "args": [
+            _write(it, f"/args/{at}", types, f"argument {at + 1} of {task}")
+            for at, it in enumerate(args)
+        ],
+        "kwargs": {
+            name: _write(it, f"/kwargs{typed.step(name)}", types, f"argument {name!r} of {task}")
+            for name, it in kwargs.items()
+        },
+        "types": types,
+    }
+    return _dump({name: it for name, it in call.items() if it}, f"the call of {task}")
 
 
 def read_call(payload: bytes) -> tuple[str, list[Any], dict[str, Any]]:
     """The name and the arguments in a payload. :class:`Reject` if it is no call."""
+    call = parse_call(payload)
+    return call["task"], *arguments_of(call)
+
+
+def parse_call(payload: bytes) -> dict[str, Any]:
+    """The fields of a payload, still as plain JSON. :class:`Reject` if it is no call."""
     try:
         call = json.loads(payload)
     except (ValueError, RecursionError):
@@ -37,34 +59,62 @@ def read_call(payload: bytes) -> tuple[str, list[Any], dict[str, Any]]:
             'the payload is no call of a task: write {"task": "NAME"}, optionally with'
             ' "args": [...] and "kwargs": {...}'
         )
-    return call["task"], call.get("args", []), call.get("kwargs", {})
+    return dict(call)
+
+
+def arguments_of(call: dict[str, Any]) -> tuple[list[Any], dict[str, Any]]:
+    """The arguments of a parsed call, with their types. :class:`Reject` if these do not fit."""
+    arguments = {"args": call.get("args", []), "kwargs": call.get("kwargs", {})}
+    if types := call.get("types"):
+        try:
+            if not all(path.startswith(("/args/", "/kwargs/")) for path in types):
+                raise ValueError('the paths in "types" begin with /args/ or /kwargs/')
+            typed.read(arguments, types)
+        except ValueError as error:
+            raise Reject(f"wrong arguments for the task {call['task']}: {error}") from None
+    return arguments["args"], arguments["kwargs"]
+
+
+def write_result(value: object, task: str, with_types: bool = True) -> str:
+    """The result of a job. :class:`Reject` if it cannot carry the value, since another attempt
+    would repeat the work and fail again."""
+    types: typed.Types = {}
+    what = f"the result of {task}"
+    try:
+        written = _write(value, "", types, what)
+        if with_types and (types or _is_wrapped(written)):
+            written = {"value": written, _TYPES: types}
+        return _dump(written, what)
+    except InvalidArgument as error:
+        raise Reject(str(error)) from None
 
 
 def read_result(result: bytes) -> Any:
     """The value that a task has returned; None if its job was only acknowledged."""
-    return json.loads(result) if result else None
-
-
-def to_json(value: object, what: str) -> str:
-    """A value as JSON. :class:`InvalidArgument` if JSON cannot carry it."""
+    value: Any = json.loads(result) if result else None
+    if not _is_wrapped(value):
+        return value
     try:
-        text = json.dumps(value, allow_nan=False, ensure_ascii=False)
-        _check_keys(value)
+        return typed.read(value["value"], value[_TYPES])
+    except ValueError as error:
+        raise InvalidArgument(f"the result cannot be read: {error}", Fate.UNKNOWN) from None
+
+
+def _is_wrapped(value: object) -> bool:
+    return isinstance(value, dict) and value.keys() == {"value", _TYPES}
+
+
+def _write(value: object, path: str, types: typed.Types, what: str) -> Any:
+    try:
+        return typed.write(value, path, types)
     except (TypeError, ValueError, RecursionError) as error:
-        raise InvalidArgument(
-            f"{what} is no JSON ({error}): use None, bool, int, float, str, list and dict"
-        ) from None
+        raise InvalidArgument(f"{what} is no JSON ({error}): use {_SUPPORTED}") from None
+
+
+def _dump(value: object, what: str) -> str:
+    try:
+        text = json.dumps(value, ensure_ascii=False)
+    except (ValueError, RecursionError) as error:  # such as a number with thousands of digits
+        raise InvalidArgument(f"{what} is no JSON ({error})") from None
     # The surrogates of a file name become escapes of JSON.
     return text.encode(errors="backslashreplace").decode()
-
-
-def _check_keys(value: object) -> None:
-    """``json`` would silently turn the key 7 into "7"."""
-    if isinstance(value, dict):
-        for key, item in value.items():
-            if not isinstance(key, str):
-                raise TypeError(f"the key {key!r} is no str")
-            _check_keys(item)
-    elif isinstance(value, list | tuple):
-        for item in value:
-            _check_keys(item)

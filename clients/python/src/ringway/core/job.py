@@ -14,6 +14,7 @@ ID = "ringway-id"
 TENANT = "ringway-tenant"
 TASK = "ringway-task"
 ATTEMPTS = "ringway-attempts"
+REPLY_TO = "ringway-reply-to"
 
 
 class Reject(Exception):
@@ -60,7 +61,7 @@ class Cancelled(BaseException):
 class Job:
     """A message that ``ringway work`` passes to a function."""
 
-    __slots__ = ("_fields", "_is_cancelled", "_tell", "deliveries_max", "payload")
+    __slots__ = ("_fields", "_is_cancelled", "_tell", "deliveries_max", "error_text", "payload")
 
     def __init__(
         self,
@@ -73,6 +74,8 @@ class Job:
         self._is_cancelled = is_cancelled
         self.deliveries_max = 0
         """If the function sets this, an exception from that delivery on makes a dead letter."""
+        self.error_text = ""
+        """If the function sets this, it is the job's error in place of its exception's text."""
         text = fields.get("payload")
         self.payload: bytes = b64decode(fields["payload_base64"]) if text is None else text.encode()
 
@@ -132,7 +135,12 @@ class Job:
     @property
     def has_own_limit(self) -> bool:
         """Whether the message has a limit of attempts, which replaces those of task and pool."""
-        return any(ATTEMPTS in self._fields.get(it, ()) for it in ("headers", "headers_base64"))
+        return self._has_header(ATTEMPTS)
+
+    @property
+    def has_caller(self) -> bool:
+        """Whether its result goes to a call or a workflow, which may be of any language."""
+        return self._has_header(REPLY_TO)
 
     @property
     def cancelled(self) -> bool:
@@ -142,6 +150,9 @@ class Job:
     def progress(self, message: bytes | str) -> None:
         """Sends a message to the caller of the job, before the result. Any thread may call it."""
         self._tell(self._fields["job"], message)
+
+    def _has_header(self, name: str) -> bool:
+        return any(name in self._fields.get(it, ()) for it in ("headers", "headers_base64"))
 
 
 def text_of(header: bytes | None) -> str | None:

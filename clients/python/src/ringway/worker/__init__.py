@@ -8,6 +8,7 @@
 ``heritage``    repairs state of the import that a fork would duplicate
 ``jobs``        reads jobs, calls the function, and answers
 ``answers``     results and errors as JSON
+``databases``   renews Django's database connections around each job, and before a fork
 ``loop``        the event loop of a worker
 ``signals``     lets a job finish when all processes of a pool get a signal
 ``streams``     the log and other buffered files

@@ -12,7 +12,7 @@ import socket
 import sys
 from contextlib import suppress
 
-from ringway.worker import answers, ending, signals, streams
+from ringway.worker import answers, databases, ending, signals, streams
 from ringway.worker.jobs import PACKET_BYTES, Worker
 from ringway.worker.program import Program
 
@@ -55,6 +55,7 @@ def import_once(pool: socket.socket, program: Program) -> Worker | None:
         pool.sendall(answers.complaint(error).encode())
         raise SystemExit(1) from None
     signals.protect()
+    databases.disconnect()
     if found := ", ".join(hazards.find(descriptors) + handlers):
         why = answers.printable(f"the import of {program.module} leaves {found}")
         if program.pool_is_current:

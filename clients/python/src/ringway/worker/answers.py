@@ -16,7 +16,10 @@ from ringway.worker import streams
 TEXT_CHARACTERS_MAX = 8_000
 """The length of an error or a traceback. As JSON, it fits into one packet."""
 PACKAGE = os.path.dirname(os.path.dirname(__file__))
-OWN_FRAMES = (f"{PACKAGE}/worker/", f"{PACKAGE}/tasks.py", "<frozen importlib")
+OWN_FRAMES = (
+    *(f"{PACKAGE}/{it}" for it in ("worker/", "tasks.py", "hooks.py", "django/")),
+    "<frozen importlib",
+)
 CALLING_FRAMES = tuple(f"{os.path.dirname(os.__file__)}/{it}/" for it in ("asyncio", "importlib"))
 """The frames between those of the worker and the first one of the program."""
 
@@ -47,26 +50,33 @@ def result(value: Any) -> str:
     raise TypeError(f"the function returned a {type(value).__name__}: return bytes, a text or None")
 
 
-def failure(error: BaseException, **more: object) -> str:
+def failure(error: BaseException, /, **more: object) -> str:
     """The fields for an exception of the function, which is also logged, and further ones."""
     told = explain(error)
     whole = "".join(told.format())
     if (single := inner(error)) is not error:
         error, told = single, explain(single)
-    text = "".join(told.format_exception_only()).strip()
+    text = summary(error)
     fields: dict[str, Any] = {}
     if isinstance(error, Reject | Retry | Postpone):
-        text = text.partition(": ")[2] or type(error).__name__
         streams.log(f"{type(error).__name__}: {text}\n")
         retry = False if isinstance(error, Reject) else getattr(error, "delay", None)
         if retry is not None:
             fields["retry"] = retry
     else:
         streams.log(whole)
-    fields["error"] = printable(text)[:TEXT_CHARACTERS_MAX]
+    fields["error"] = text
     if told.stack:
         fields["traceback"] = printable(whole)[-TEXT_CHARACTERS_MAX:]
     return json.dumps(fields | more)[1:-1]
+
+
+def summary(error: BaseException) -> str:
+    """An exception without its traceback, as the error of its job."""
+    text = "".join(traceback.format_exception_only(error)).strip()
+    if isinstance(error, Reject | Retry | Postpone):
+        text = text.partition(": ")[2] or type(error).__name__
+    return printable(text)[:TEXT_CHARACTERS_MAX]
 
 
 def inner(error: BaseException) -> BaseException:

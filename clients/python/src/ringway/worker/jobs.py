@@ -12,11 +12,12 @@ import mmap
 import os
 import socket
 import struct
+import sys
 from _thread import RLock
 from typing import TYPE_CHECKING, Any
 
 from ringway.core.job import Cancelled, Job, Postpone
-from ringway.worker import answers, signals, streams
+from ringway.worker import answers, databases, signals, streams
 from ringway.worker.program import Function
 
 if TYPE_CHECKING:
@@ -66,6 +67,8 @@ class Worker:
         finally:
             # The hooks for forks keep this object, but Python must finalize the program's objects.
             del self._handle
+            if not self._is_child:
+                databases.disconnect()
             if self._loop and not self._is_child and not self._loop.is_closed():
                 streams.flush_files()  # a task may refuse to end
                 self._loop.end()
@@ -104,11 +107,15 @@ class Worker:
         try:
             try:
                 signals.cancel = self._cancel
+                if databases.DJANGO in sys.modules:
+                    databases.before_job(self._await)
                 result = self._handle(job)
                 if type(result) not in PLAIN:
                     result = self._await(result)
             finally:
                 signals.cancel = None
+                if databases.DJANGO in sys.modules and not self._is_child:
+                    databases.after_job(self._await)
             answer = answers.result(result)
         except BaseException as error:
             if self._is_child:
@@ -118,17 +125,17 @@ class Worker:
             if self._pool_postpones and isinstance(postponed := answers.inner(error), Postpone):
                 signals.renew()
                 return self._answer(number, f'"postpone":{postponed.delay}')
-            limit: dict[str, object] = {}
+            more: dict[str, object] = {"error": job.error_text} if job.error_text else {}
             if 0 < job.deliveries_max <= job.deliveries:
                 # Only a pool that sends ids is known to read the first of these fields.
-                limit = {"deliveries_max": job.deliveries} if "id" in fields else {"retry": False}
+                more |= {"deliveries_max": job.deliveries} if "id" in fields else {"retry": False}
             if isinstance(error, SystemExit):
                 # For a number, the pool reports the status with the last lines of the log.
                 if not isinstance(error.code, int | None):
-                    self._answer(number, answers.failure(error, **limit))
+                    self._answer(number, answers.failure(error, **more))
                     raise SystemExit(1) from None
                 raise
-            answer = answers.failure(error, **limit)
+            answer = answers.failure(error, **more)
             if self._pool_is_current and signals.has_interrupted(error):
                 answer += ',"interrupted":true'
         if self._is_child:  # of os.fork(), which has returned from the function as well

@@ -72,9 +72,10 @@ class Program:
 
     def _limits(self, handle: Any) -> str:
         apps = getattr(sys.modules.get("ringway.tasks"), "apps", ())
-        own = [it for it in apps if it is handle] or [it for it in apps if it.name == self.queue]
-        tasks = (task for app in own for task in app.tasks.values())
-        limits = {task.name: task.retries + 1 for task in tasks if task.retries is not None}
+        own = [it for it in apps if it.name == self.queue]
+        if hasattr(type(handle), "task_attempts"):
+            own = [handle]
+        limits = {name: it for app in own for name, it in app.task_attempts().items()}
         if len(text := json.dumps(limits, separators=(",", ":"))) > LIMITS_BYTES_MAX:
             raise SystemExit(f"{len(limits)} tasks have retries, which is too many for one pool")
         return text

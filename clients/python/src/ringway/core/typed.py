@@ -1,0 +1,229 @@
+"""Python values as plain JSON, and a table that has the types which JSON lacks.
+
+    {"due": "2026-03-01", "order": {"total": "9.90"}}
+    {"/due": "date", "/order": "shop.orders:Order", "/order/total": "decimal"}
+
+The keys of the table are JSON pointers. It stands beside the value, so no dict of a user can be
+mistaken for a type. Reading imports no module and calls no constructor of a dataclass: a class
+must be a dataclass, an enum or a named tuple of a module that the process has imported already.
+A class ends with ``?`` if its values equal their JSON forms, which serve a process that lacks it.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import os
+import sys
+from enum import Enum
+from functools import cached_property
+from math import isfinite
+from typing import Any
+
+from ringway.core.scalars import NAMES, SCALARS
+
+Types = dict[str, str]
+
+_PLAIN = frozenset({str, int, bool, type(None)})
+_MISFITS = ValueError, TypeError, LookupError, ArithmeticError, AttributeError, OSError
+
+
+def write(value: Any, path: str, types: Types, keeps_tuples: bool = False) -> Any:
+    """The JSON form of the value at ``path``. Adds to ``types``.
+
+    Raises TypeError or ValueError if reading would give something else. A tuple becomes a list, as
+    it does in JSON, unless it is in a dataclass or a named tuple, which must stay equal.
+    """
+    kind = type(value)
+    if kind in _PLAIN:
+        return value
+    if name := NAMES.get(kind):
+        types[path] = name
+        return SCALARS[name].write(value)
+    if kind not in (dict, list, tuple, float) and _is_supported(kind):
+        is_optional = isinstance(value, str | int | float | tuple)
+        if kind in _classes_named(name := _name_of(kind)):
+            types[path] = name + "?" * is_optional
+            return _write_object(value, path, types)
+        if not is_optional:
+            raise TypeError(f"other processes cannot find {name}: define it at a module's top")
+    if isinstance(value, dict):
+        return _write_fields(value, path, types, keeps_tuples)
+    if isinstance(value, list | tuple):
+        if keeps_tuples and isinstance(value, tuple):
+            types[path] = "tuple"
+        return _write_items(value, path, types, keeps_tuples)
+    if isinstance(value, float) and not isfinite(value):
+        raise ValueError(f"it has the number {value}")
+    if isinstance(value, str | int | float):
+        return value
+    raise TypeError(f"it has a value of the type {kind.__name__}")
+
+
+def read(value: Any, types: object) -> Any:
+    """Gives a JSON value its types, in place. Raises ValueError if they do not fit."""
+    if not isinstance(types, dict):
+        raise ValueError("the types are no object")
+    root = {"": value}
+    # A value inside of an object has the longer path, and so comes before that object.
+    for path in sorted(types, key=len, reverse=True):
+        try:
+            holder, key = _locate(root, path)
+            holder[key] = _read_one(holder[key], types[path])
+        except _MISFITS as why:
+            raise ValueError(f"{path or 'the value'} is no {types[path]}: {why}") from None
+    return root[""]
+
+
+def step(key: object) -> str:
+    """The part of a JSON pointer for a key."""
+    return "/" + str(key).replace("~", "~0").replace("/", "~1")
+
+
+def _write_items(items: Any, path: str, types: Types, keeps_tuples: bool) -> list[Any]:
+    return [
+        item if type(item) in _PLAIN else write(item, f"{path}/{at}", types, keeps_tuples)
+        for at, item in enumerate(items)
+    ]
+
+
+def _write_fields(fields: Any, path: str, types: Types, keeps_tuples: bool) -> dict[str, Any]:
+    written = {}
+    for key, item in fields.items():
+        if not isinstance(key, str):
+            raise TypeError(f"the key {key!r} is no str")
+        key = str.__str__(key)  # the value of an enum, and not its name
+        is_plain = type(item) in _PLAIN
+        written[key] = item if is_plain else write(item, path + step(key), types, keeps_tuples)
+    return written
+
+
+def _write_object(value: Any, path: str, types: Types) -> Any:
+    kind = type(value)
+    if isinstance(value, Enum):
+        return value.value if _has_plain_values(kind) else value.name
+    if isinstance(value, tuple):
+        return _write_items(value, path, types, True)
+    try:
+        fields = {it.name: getattr(value, it.name) for it in dataclasses.fields(value)}
+    except AttributeError as error:
+        raise ValueError(str(error)) from None
+    # The attributes that __post_init__ has added belong to the value too.
+    for name, item in getattr(value, "__dict__", {}).items():
+        is_derived = isinstance(getattr(kind, name, None), cached_property)
+        if name not in fields and name != "__orig_class__" and not is_derived:
+            _check_attribute(kind, name)
+            fields[name] = item
+    return _write_fields(fields, path, types, True)
+
+
+def _locate(root: dict[str, Any], path: str) -> tuple[Any, Any]:
+    """The list or dict that has the value at a path, and its index or key there."""
+    first, *parts = path.split("/")
+    holder: Any = root
+    key: Any = first
+    for part in parts:
+        holder = holder[key]
+        if type(holder) not in (list, dict):
+            raise LookupError("there is no such value")
+        key = int(part) if type(holder) is list else part.replace("~1", "/").replace("~0", "~")
+    return holder, key
+
+
+def _read_one(value: Any, name: str) -> Any:
+    if scalar := SCALARS.get(name):
+        return scalar.read(_expect(value, str))
+    if name == "tuple":
+        return tuple(_expect(value, list))
+    if not (kinds := _classes_named(name.removesuffix("?"))):
+        if name.endswith("?"):
+            return value
+        raise LookupError(
+            "this process has imported no such dataclass, enum or named tuple: import its module"
+        )
+    kind = kinds[0]
+    if issubclass(kind, Enum):
+        return kind(value) if _has_plain_values(kind) else kind[value]
+    if issubclass(kind, tuple):
+        return _read_named_tuple(kind, _expect(value, list))
+    return _read_dataclass(kind, _expect(value, dict))
+
+
+def _read_named_tuple(kind: Any, items: list[Any]) -> Any:
+    if len(items) > len(kind._fields):
+        raise ValueError(f"it has {len(items)} fields")
+    defaults = [kind._field_defaults[name] for name in kind._fields[len(items) :]]
+    return tuple.__new__(kind, items + defaults)
+
+
+def _read_dataclass(kind: Any, given: dict[str, Any]) -> Any:
+    """Sets the attributes as ``copy`` does. ``__post_init__`` has had its effect on them."""
+    fields = {field.name: field for field in dataclasses.fields(kind)}
+    for name in given.keys() - fields.keys():
+        _check_attribute(kind, name)
+    for name, field in fields.items():
+        if name in given:
+            continue
+        if field.default is not dataclasses.MISSING:
+            given[name] = field.default
+        elif field.default_factory is not dataclasses.MISSING:
+            given[name] = field.default_factory()
+        else:
+            raise ValueError(f"it lacks the field {name}")
+    value = object.__new__(kind)
+    for name, item in given.items():
+        object.__setattr__(value, name, item)
+    return value
+
+
+def _check_attribute(kind: type, name: str) -> None:
+    if hasattr(kind, name):
+        raise ValueError(f"{kind.__name__}.{name} is no field, and would hide a part of the class")
+
+
+def _expect(value: Any, kind: type) -> Any:
+    if type(value) is not kind:
+        raise TypeError(f"it is a {type(value).__name__}")
+    return value
+
+
+def _has_plain_values(kind: Any) -> bool:
+    """Whether the members of an enum are written as their values. Otherwise their names are."""
+    values = (member.value for member in kind.__members__.values())
+    return all(type(it) in _PLAIN or (type(it) is float and isfinite(it)) for it in values)
+
+
+def _is_supported(kind: Any) -> bool:
+    """Whether an instance of a class is only data."""
+    if not isinstance(kind, type) or hasattr(kind, "__del__"):
+        return False
+    if issubclass(kind, Enum) or (issubclass(kind, tuple) and hasattr(kind, "_field_defaults")):
+        return True
+    return kind.__new__ is object.__new__ and dataclasses.is_dataclass(kind)
+
+
+def _name_of(kind: type) -> str:
+    module = kind.__module__
+    return f"{_name_of_script() if module == '__main__' else module}:{kind.__qualname__}"
+
+
+def _name_of_script() -> str:
+    """The name under which a worker imports the script that this process runs."""
+    script = vars(sys.modules["__main__"])
+    if spec := script.get("__spec__"):
+        return str(spec.name)
+    return os.path.basename(script.get("__file__") or "__main__").removesuffix(".py")
+
+
+def _classes_named(name: str) -> list[Any]:
+    """The supported classes with this name. A script that is also imported has two."""
+    module, _, qualified = name.partition(":")
+    classes = []
+    for home in ("__main__", module) if module == _name_of_script() else (module,):
+        found: Any = sys.modules.get(home)
+        for part in qualified.split("."):
+            # Unlike getattr, this cannot make a lazy module import another one.
+            is_namespace = issubclass(type(found), type | type(sys))
+            found = vars(found).get(part) if is_namespace else None
+        if _is_supported(found):
+            classes.append(found)
+    return classes

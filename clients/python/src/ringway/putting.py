@@ -1,0 +1,198 @@
+"""Stores one job once, although connections break and servers restart or fail over.
+
+A put whose reply is lost may have been stored, and its job may even have finished. A queue with
+deduplication recognises a repeat. Otherwise the queue is asked for the job, and the put is repeated
+only if the queue would still know that job. The first put can also arrive after its repeat, for
+example from a host that was frozen. So each copy names the one outcome of its id that it may
+replace, and the server refuses the copy that finds another.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from ringway.core.control import JobDetails, read_job
+from ringway.core.job import TASK
+from ringway.core.records import NewMessage
+from ringway.core.waiting import Waiting
+from ringway.errors import (
+    Conflict,
+    ConnectionLost,
+    Fate,
+    NoSuchBlob,
+    NoSuchHost,
+    NoSuchJob,
+    NoSuchQueue,
+    NotRingway,
+    RingwayError,
+    Unreachable,
+    is_outage,
+)
+
+if TYPE_CHECKING:
+    from ringway.blocking import Queue
+    from ringway.outlet import ServerOutlet
+
+CHANGES_MAX = 8
+"""How often a put begins again because its queue was deleted, or another job has used its id."""
+_JITTER_SECONDS = 0.002
+"""The server computes the time of a put from two clocks, so two replies can differ by this."""
+
+
+@dataclass(frozen=True, slots=True)
+class NewJob:
+    """A job that is to be put. ``attributes`` are further arguments of :meth:`Queue.put`."""
+
+    payload: str
+    id: str
+    attributes: dict[str, Any]
+    has_random_id: bool
+    """If so, any job with this id is this job."""
+
+    def message(self) -> NewMessage:
+        """The job as a message."""
+        return NewMessage(self.payload, id=self.id, **self.attributes)
+
+
+class _Unsafe(Exception):
+    """A repeat could store the job twice."""
+
+
+class Putting:
+    """One put with its repeats. It ends within the timeout of the client."""
+
+    def __init__(self, outlet: ServerOutlet, job: NewJob) -> None:
+        self._outlet, self._job = outlet, job
+        self._began = time.monotonic()
+        self._deadline = outlet.client.carrier.engine.deadline(None)
+        self._timeout: float | None = None
+        """The time that is left. The first attempt has the default, which a full queue extends."""
+        self._token = os.urandom(12).hex()
+        self._earlier: JobDetails | None = None
+        """The job that had the id before this put."""
+        self._knows_earlier = job.has_random_id
+        self._doubt: RingwayError | None = None
+        """The error of the first attempt that may have been stored."""
+        self._remembered_seconds = 0.0
+        """For how long the queue would know the job of that attempt."""
+
+    def run(self) -> bool:
+        """Returns whether an unfinished job had the id. An error has the id as its ``job_id``."""
+        waiting, changes = Waiting(None), 0
+        while True:
+            try:
+                if (duplicate := self._attempt()) is not None:
+                    return duplicate
+                error: RingwayError = Conflict("other jobs keep using this id: choose another one")
+            except _Unsafe as unsafe:
+                raise self._explained(ConnectionLost(str(unsafe))) from None
+            except RingwayError as failure:
+                error = failure
+                if isinstance(error, NoSuchQueue):
+                    self._outlet.forget_queue()
+                elif not self._outlasts(error):
+                    raise self._explained(error) from None
+            changes += not is_outage(error)
+            time.sleep(waiting.pause())
+            self._timeout = self._deadline.left()
+            if changes > CHANGES_MAX or not self._timeout:
+                raise self._explained(error)
+
+    def _attempt(self) -> bool | None:
+        """Returns whether the job is a duplicate, or None if the put has to begin again."""
+        queue = self._outlet.queue(self._timeout)
+        if self._doubt:
+            if self._is_stored(found := self._find(queue)):
+                return self._was_taken()
+            self._check_repeat(queue, self._doubt, found)
+        elif not self._knows_earlier:
+            self._earlier, self._knows_earlier = self._find(queue), True
+        try:
+            return self._put(queue)
+        except Conflict:
+            found = self._find(queue)
+            if (self._doubt or self._job.has_random_id) and self._is_stored(found):
+                return self._was_taken()
+            if self._doubt or _end_ms(found) in (0, _end_ms(self._earlier)):
+                raise
+            self._earlier = found
+            return None
+
+    def _put(self, queue: Queue) -> bool:
+        job, engine = self._job, self._outlet.client.carrier.engine
+        losses = engine.losses
+        condition = f"ringway-after-{_end_ms(self._earlier)}-{self._token}"
+        try:
+            placed = queue.put(
+                job.payload, id=job.id, dedup_id=condition, timeout=self._timeout, **job.attributes
+            )
+        except RingwayError as error:
+            if error.fate is Fate.UNKNOWN and not self._doubt:
+                self._doubt, self._remembered_seconds = error, self._outlet.track_seconds
+            raise
+        # In a queue with deduplication the client repeats by itself, and so meets its own job.
+        may_be_repeat = self._doubt or losses != engine.losses or job.has_random_id
+        return placed.duplicate and (self._was_taken() or not may_be_repeat)
+
+    def _find(self, queue: Queue) -> JobDetails | None:
+        if not self._outlet.has_job_control:
+            return None
+        try:
+            return read_job(queue.control("show", self._job.id, self._timeout))
+        except NoSuchJob:
+            return None
+
+    def _was_taken(self) -> bool:
+        """Whether an unfinished job had the id when this put began."""
+        earlier = self._earlier
+        return earlier is not None and not earlier.finished and earlier.state != "cancelling"
+
+    def _is_stored(self, found: JobDetails | None) -> bool:
+        """Whether a job is that of this put, or one of which this put was a duplicate."""
+        if found is None or (found.finished and _end_ms(found) == _end_ms(self._earlier)):
+            return False
+        earlier = self._earlier
+        if earlier and earlier.state == "cancelling" and found.put <= earlier.put + _JITTER_SECONDS:
+            return False  # a job that is being cancelled absorbs no put
+        wanted = self._job.attributes
+        task, tenant = wanted["headers"][TASK], wanted.get("tenant")
+        return found.task in (None, task) and tenant in (None, found.tenant)
+
+    def _check_repeat(self, queue: Queue, doubt: RingwayError, found: JobDetails | None) -> None:
+        """Raises unless the absence of the job shows that the doubtful attempt stored nothing."""
+        if found and found.finished and self._earlier and not self._earlier.finished:
+            self._earlier = found  # the job that has kept the put out has ended
+        tracked = min(
+            self._remembered_seconds, self._outlet.tracked_ms(queue, self._timeout) / 1000
+        )
+        deduplicated = queue.describe_once(self._timeout).options.dedup
+        if time.monotonic() - self._began >= max(tracked, deduplicated):
+            raise _Unsafe(
+                f"{doubt}. The job was not put again, since it may have finished, and the queue"
+                f" would not know that: run `ringway queue alter {queue.name} --track 1d`"
+            )
+
+    def _outlasts(self, error: RingwayError) -> bool:
+        """Whether the put continues after an error."""
+        if self._outlet.has_connected:
+            return is_outage(error) or isinstance(error, NoSuchBlob)  # a restart ends uploads
+        # A process can start during a restart, but a wrong address should not look like a hang.
+        if isinstance(error, Unreachable):
+            return time.monotonic() - self._began < self._outlet.connect_seconds
+        return is_outage(error) and not isinstance(error, NoSuchHost | NotRingway)
+
+    def _explained(self, error: RingwayError) -> RingwayError:
+        if self._doubt:
+            error.fate = Fate.UNKNOWN
+        elif error.fate is Fate.UNKNOWN:  # the fate of a question, not of the put
+            error.fate = Fate.NOT_SENT
+        error.job_id = self._job.id
+        return error
+
+
+def _end_ms(job: JobDetails | None) -> int:
+    """When a job has finished, or 0."""
+    return round(job.ended * 1000) if job and job.ended else 0

@@ -1,0 +1,273 @@
+"""The worker and the clock of a unit test, and the outlet through which tasks reach them."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable
+from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
+from dataclasses import dataclass, field
+from datetime import datetime, timezone
+from functools import partial
+from math import inf
+from typing import Any, NoReturn
+
+from ringway import hooks, tasks
+from ringway.blocking import JobHandle
+from ringway.core import arguments
+from ringway.core.arguments import Label, Seconds
+from ringway.core.calls import read_call, read_result
+from ringway.core.control import JobDetails, read_job
+from ringway.core.deadline import Timeout
+from ringway.core.job import Cancelled, Postpone, Reject, Retry
+from ringway.core.options import Options
+from ringway.core.records import Record
+from ringway.errors import DeadlineExceeded, Fate, RingwayError
+from ringway.putting import NewJob
+from ringway.tasks import Tasks
+from ringway.testing.jobs import job
+from ringway.testing.queue import FINISHED, Entry, Queue
+from ringway.worker.answers import inner, summary
+
+RUNS_MAX = 100_000
+"""Attempts of one run or wait. The clock skips delays, so a task that puts itself never ends."""
+THREAD_POLL_SECONDS = 0.005
+"""How often a wait looks at a job that another thread runs."""
+
+
+@dataclass
+class Put:
+    """A job that was put during a test. The arguments have passed through JSON."""
+
+    queue: str
+    task: str
+    args: list[Any]
+    kwargs: dict[str, Any]
+    id: str
+    tenant: str | None
+    delay: float
+    exceptions: list[BaseException] = field(default_factory=list)
+    """The exception of each failed attempt."""
+
+
+class Pool:
+    """Within its ``with`` block, replaces the server and the workers of all tasks.
+
+    Jobs wait until they are run or a result is asked for. They run one at a time, in the order of
+    the server. Instead of sleeping, the pool moves its clock. The arguments are options of all its
+    queues.
+    """
+
+    def __init__(
+        self,
+        *,
+        deliveries_max: int = Options().deliveries_max,
+        backoff: Seconds | str = 0,
+        backoff_max: Seconds | str = 0,
+    ) -> None:
+        self.puts: list[Put] = []
+        """All jobs that were put, without duplicates."""
+        self._options = Options(
+            deliveries_max=arguments.whole(deliveries_max, "deliveries_max"),
+            backoff=arguments.seconds(backoff, "backoff"),
+            backoff_max=arguments.seconds(backoff_max, "backoff_max"),
+        )
+        self._queues: dict[str, Queue] = {}
+        self._origins: dict[Entry, tuple[Tasks, Put]] = {}
+        self._skipped_seconds = 0.0
+        self._substitute = partial(_Outlet, self)
+        self._loop: asyncio.AbstractEventLoop | None = None
+
+    def __enter__(self) -> Pool:
+        tasks.substitutes.append(self._substitute)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        tasks.substitutes.remove(self._substitute)
+        if self._loop:
+            self._loop.close()
+            self._loop = None
+
+    @property
+    def now(self) -> datetime:
+        """The time of the pool's clock, in UTC: the real time plus the time that it has skipped."""
+        return datetime.fromtimestamp(self._tick(), timezone.utc)
+
+    def advance(self, time: Seconds | str) -> None:
+        """Moves the clock, and runs no job. Delays end, jobs expire, and outcomes are forgotten."""
+        before = self._tick()
+        self._skipped_seconds += arguments.seconds(time, "time", arguments.U32)
+        now = self._tick()
+        # Only this method forgets, so that a test can still read all results after run().
+        for queue in self._queues.values():
+            queue.forget(before, now)
+
+    def run_ready(self) -> None:
+        """Like :meth:`run`, but leaves the clock alone, so delayed jobs and retries wait."""
+        self._run(skips_time=False)
+
+    def run(self) -> None:
+        """Runs all jobs, and those that they put. Raises the exception that makes a job dead."""
+        self._run(skips_time=True)
+
+    def _run(self, skips_time: bool) -> None:
+        for _ in range(RUNS_MAX):
+            if (entry := self._run_next()) is None:
+                if not (skips_time and self._skip_to_change(inf)):
+                    return
+            elif entry.state == "dead":
+                raise self._origins[entry][1].exceptions[-1]
+        raise RuntimeError("the tasks put jobs without end: ask for the result of one instead")
+
+    def _wait(self, entry: Entry, seconds: float) -> None:
+        """Runs jobs until this one has finished, or the clock has moved by ``seconds``."""
+        end = self._tick() + seconds
+        for _ in range(RUNS_MAX):
+            while entry.state in ("running", "cancelling") and self._tick() < end:
+                time.sleep(THREAD_POLL_SECONDS)  # another thread runs it
+            if entry.state in FINISHED or (self._run_next() and self._tick() >= end):
+                return
+            if entry.state not in FINISHED and not self._has_ready():
+                if self._skip_to_change(end):
+                    continue
+                if end == inf:
+                    raise RuntimeError("the job waits for the key of a task that waits for it")
+                self._skipped_seconds += max(end - self._tick(), 0)
+                return
+        raise RuntimeError("the job does not finish: pass a timeout")
+
+    def _tick(self) -> float:
+        """Brings all queues to the time of the clock, and returns that."""
+        now = time.time() + self._skipped_seconds
+        for queue in self._queues.values():
+            queue.pass_time(now)
+        return now
+
+    def _skip_to_change(self, latest: float) -> bool:
+        """Moves the clock until a job is due or expires. False if none does before ``latest``."""
+        change = min((queue.next_change() for queue in self._queues.values()), default=inf)
+        if change == inf or change > latest:
+            return False
+        self._skipped_seconds += max(change - self._tick(), 0)
+        self._tick()
+        return True
+
+    def _has_ready(self) -> bool:
+        return any(queue.next_ready() for queue in self._queues.values())
+
+    def _run_next(self) -> Entry | None:
+        """Makes one attempt at the next job of the queue that has waited longest."""
+        self._tick()
+        ready = [(it, queue) for queue in self._queues.values() if (it := queue.next_ready())]
+        if not ready:
+            return None
+        entry, queue = min(ready, key=lambda it: it[0].put)
+        self._attempt(queue, entry)
+        return entry
+
+    def _attempt(self, queue: Queue, entry: Entry) -> None:
+        app, put = self._origins[entry]
+        queue.begin(entry)
+        delivery = job(
+            entry.message.payload,
+            id=entry.id,
+            tenant=entry.message.tenant,
+            key=entry.key,
+            headers=entry.headers,
+            deliveries=entry.attempts,
+            sequence=entry.sequence or 0,
+            progress=entry.report,
+            cancelled=lambda: entry.state == "cancelling",
+        )
+        token = hooks.finisher.set(self._finish)
+        try:
+            result = app(delivery)
+            text = result if isinstance(result, str) else self._finish(result)
+        except (Exception, SystemExit, Cancelled, asyncio.CancelledError) as raised:
+            if isinstance(error := inner(raised), Postpone):
+                return queue.postpone(entry, error.delay, self._tick())
+            put.exceptions.append(raised)
+            delay = error.delay if isinstance(error, Retry) else None
+            delay = inf if isinstance(error, Reject) else delay
+            text = delivery.error_text or summary(error)
+            queue.fail(entry, text, delay, delivery.deliveries_max, self._tick())
+        else:
+            queue.complete(entry, text, self._tick())
+        finally:
+            hooks.finisher.reset(token)
+
+    def _finish(self, awaitable: Awaitable[Any]) -> Any:
+        """Uses one loop, as a worker does, in another thread, since the test may have a loop."""
+        self._loop = self._loop or asyncio.new_event_loop()
+        run: Any = asyncio.run if self._loop.is_running() else self._loop.run_until_complete
+        with ThreadPoolExecutor(1) as thread:
+            return thread.submit(copy_context().run, run, awaitable).result()
+
+
+class _Outlet:
+    """Answers the requests about one queue."""
+
+    def __init__(self, pool: Pool, app: Tasks) -> None:
+        self.name, self._pool, self._app = app.name, pool, app
+        if app.name not in pool._queues:
+            pool._queues[app.name] = Queue(pool._options, app.track_ms / 1000)
+        self._queue = pool._queues[app.name]
+
+    def queue(self) -> NoReturn:
+        raise RuntimeError("ringway.testing has no queue: test limits and schedules with a server")
+
+    def exists(self) -> bool:
+        return bool(self._queue.jobs)
+
+    def put(self, job: NewJob) -> bool:
+        message = job.message()
+        call = read_call(job.payload.encode())
+        try:
+            entry = self._queue.put(message, self._pool._tick())
+        except RingwayError as error:
+            error.job_id = job.id
+            raise
+        if entry:
+            delay = arguments.forever(message.delay or 0, "delay")
+            put = Put(self.name, *call, job.id, job.attributes.get("tenant"), delay)
+            self._pool._origins[entry] = self._app, put
+            self._pool.puts.append(put)
+        return entry is None
+
+    def job(self, id: Label) -> JobHandle[Any]:
+        return _Handle(self, id)
+
+    def message(self, job: JobDetails) -> Record | None:
+        if job.sequence is None:
+            return None
+        entry = self._queue.find(job.id)
+        return Record(arguments.payload(entry.message.payload), headers=[*entry.headers.items()])
+
+    def control(self, name: str, value: object, timeout: Timeout = None) -> Any:
+        now = self._pool._tick()
+        self._queue.control(name, entry := self._queue.find(str(value)), now)
+        return entry.shown()
+
+    def wait_for_job(self, wait: dict[str, Any], timeout: Timeout) -> Any:
+        self._pool._wait(entry := self._queue.find(wait["id"]), wait["wait_ms"] / 1000)
+        return entry.shown()
+
+    def sleep(self, seconds: float) -> None:
+        self._pool.advance(seconds)
+
+
+class _Handle(JobHandle[Any]):
+    """A job whose waits take the time of the pool's clock."""
+
+    def __init__(self, outlet: _Outlet, id: Label) -> None:
+        super().__init__(outlet, id, read_result)
+
+    def wait(self, timeout: Seconds | None = None) -> JobDetails:
+        seconds = inf if timeout is None else arguments.forever(timeout, "timeout")
+        self.details()  # the id may belong to another task or tenant by now
+        job = read_job(self._queue.wait_for_job({"id": self.id, "wait_ms": seconds * 1000}, None))
+        if not job.finished:
+            why = f", after {job.errors[-1].error}" if job.errors else ""
+            raise DeadlineExceeded(f"{self!r} is still {job.state}{why}", Fate.UNKNOWN)
+        return job

@@ -1,0 +1,70 @@
+"""Treats the database connections of Django around a job as Django does around a web request.
+
+This belongs to the worker and not to tasks: it serves any function of a pool, and a unit test keeps
+its transaction. Nothing happens unless the program has imported Django.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from typing import Any
+
+from ringway.worker import streams
+
+DJANGO = "django.db"
+
+Finish = Callable[[Any], Any]
+"""Runs an awaitable in the event loop of the worker."""
+
+
+def before_job(finish: Finish) -> None:
+    """Drops the connections that are too old, or that have broken while the worker was idle."""
+    _in_each_thread(_prepare, finish)
+
+
+def after_job(finish: Finish) -> None:
+    """Closes connections, or returns them to their pool, as ``CONN_MAX_AGE`` says."""
+    _in_each_thread(_release, finish)
+
+
+def disconnect() -> None:
+    """Closes all connections and their pools, which neither forks nor the end can handle."""
+    _for_each_connection(_close)
+
+
+def _prepare(connection: Any) -> None:
+    connection.queries_log.clear()
+    connection.close_if_unusable_or_obsolete()
+    # A user can repeat a failed request, but a job may have only one attempt.
+    is_unchecked = connection.connection is not None and not connection.health_check_enabled
+    if is_unchecked and not connection.is_usable():
+        connection.close()
+
+
+def _release(connection: Any) -> None:
+    connection.close_if_unusable_or_obsolete()
+
+
+def _close(connection: Any) -> None:
+    connection.close()
+    if connection.settings_dict["OPTIONS"].get("pool") and hasattr(connection, "close_pool"):
+        connection.close_pool()
+
+
+def _in_each_thread(action: Callable[[Any], None], finish: Finish) -> None:
+    """Connections belong to threads, and async code makes its queries in a thread of asgiref."""
+    _for_each_connection(action)
+    asgiref = sys.modules.get("asgiref.sync")
+    if asgiref and getattr(asgiref.SyncToAsync.single_thread_executor, "_threads", True):
+        finish(asgiref.sync_to_async(_for_each_connection)(action))
+
+
+def _for_each_connection(action: Callable[[Any], None]) -> None:
+    if DJANGO not in sys.modules or not sys.modules["django.conf"].settings.configured:
+        return
+    for connection in sys.modules[DJANGO].connections.all(initialized_only=True):
+        try:
+            action(connection)
+        except Exception as error:  # the outcome of the job stands
+            streams.log(f"the connection to the database {connection.alias} failed: {error}\n")

@@ -1,0 +1,1 @@
+"""The Django application of the tests. Its settings come from the environment."""

@@ -1,0 +1,113 @@
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from dataclasses import dataclass
+from decimal import Decimal
+from itertools import count
+from pathlib import Path
+from typing import Any
+
+from asgiref.sync import sync_to_async
+from django.db import connection
+from django.dispatch import receiver
+from django.tasks import TaskContext, TaskResult, task
+from django.tasks.signals import task_finished, task_started
+
+import ringway
+from ringway.django import retries
+
+turns = count()
+signals: list[list[Any]] = []
+
+
+@dataclass
+class Price:
+    amount: Decimal
+
+
+def ask(question: str) -> Any:
+    with connection.cursor() as cursor:
+        cursor.execute(question)
+        return cursor.fetchall()[0][0]
+
+
+@receiver([task_started, task_finished])
+def note(sender: type, task_result: TaskResult[..., Any], **_: object) -> None:
+    if task_result.kwargs.get("noted"):
+        ask("select 1")  # a receiver may make queries, also for an async task
+        signals.append([sender.__name__, task_result.status.value, len(task_result.errors)])
+
+
+@task
+def noted() -> list[list[Any]]:
+    found, signals[:] = signals[:], []
+    return found
+
+
+@task
+def echo(value: Any = None, noted: bool = False) -> Any:
+    return value
+
+
+@task
+async def awaits(value: Any, noted: bool = False) -> Any:
+    await asyncio.sleep(0)
+    return 1 / value
+
+
+@task
+def turn() -> int:
+    return next(turns)
+
+
+@task(takes_context=True)
+@retries(2)
+def fails(context: TaskContext[..., Any], times: int, noted: bool = False) -> list[Any]:
+    if context.attempt <= times:
+        raise LookupError(f"attempt {context.attempt}")
+    return [context.attempt, context.task_result.id, len(context.task_result.errors)]
+
+
+@task
+def misbehaves(how: str) -> object:
+    if how == "crash":
+        os._exit(3)
+    while how == "hang":
+        time.sleep(0.01)
+    if how == "reject":
+        raise ringway.Reject("no such customer")
+    return "x" * 70_000 if how == "large" else {how}
+
+
+@task(backend="immediate")
+def elsewhere() -> int:
+    return os.getpid()
+
+
+def undeclared() -> None:
+    raise AssertionError("a payload has called a function that is no task")
+
+
+@task
+def session() -> list[int]:
+    return [os.getpid(), ask("select pg_backend_pid()")]
+
+
+@task
+def meets() -> list[int]:
+    """Returns when two workers run it."""
+    Path(f"met-{os.getpid()}").touch()
+    while len(list(Path().glob("met-*"))) < 2:
+        time.sleep(0.01)
+    return session.call()
+
+
+@task
+async def async_session() -> list[int]:
+    return [os.getpid(), await sync_to_async(ask)("select pg_backend_pid()")]
+
+
+if os.environ.get("SHOP_QUERIES_AT_IMPORT"):
+    ask("select 1")
