@@ -47,7 +47,7 @@ doctor: ## say what this host allows, and what to do about the rest
 test: setup built $(if $(BUILT),,examples) ## the tests; ARGS=dead_letter chooses by name
 	@scripts/tests.sh $(ARGS)
 
-test-others: $(if $(BUILT),,programs) built ## the tests that need other programs, or root
+test-others: $(if $(BUILT),,programs go-build) built ## the tests that need other programs, or root
 	@scripts/tests.sh others $(ARGS)
 
 .PHONY: test-queue test-drivers
@@ -105,6 +105,7 @@ sim: ## whole servers under a seed: make sim SEED=7, or SEEDS=1000
 
 chaos: ## real processes under faults, judged: make chaos DURATION=1h ARGS=--application
 	cargo build --release --quiet --package ringway --package ringway-chaos
+	@$(if $(filter --application,$(ARGS)),$(if $(filter --without-go,$(ARGS)),,$(MAKE) go-build))
 	@$${CARGO_TARGET_DIR:-target}/release/ringway-chaos --duration $(DURATION) \
 	  $(if $(SEED),--seed $(SEED)) $(ARGS)
 
@@ -124,6 +125,13 @@ python: ## the Python client: its tests, types and lints; RINGWAY=PROGRAM tests 
 
 django: ## the backend for Django: its tests with PostgreSQL, and its types; needs Python 3.12
 	@RINGWAY="$(RINGWAY)" scripts/django.sh $(ARGS)
+
+.PHONY: go go-bench
+go: ## the Go client: gofmt, go vet, its tests; RINGWAY=PROGRAM tests with that one
+	@RINGWAY="$(RINGWAY)" scripts/go.sh $(ARGS)
+
+go-bench: ## measure the Go client beside redigo and `ringway load`
+	@RINGWAY="$(RINGWAY)" scripts/go.sh bench $(ARGS)
 
 bridge: ## the bridge to NATS and Kafka: its lints, and its tests with real servers
 	@RINGWAY="$(RINGWAY)" scripts/bridge.sh $(ARGS)
@@ -169,6 +177,14 @@ docs:
 # The examples in the documentation of the crates.
 examples:
 	cargo test --workspace --quiet --doc
+
+# Installs Go, and compiles its standard library with the worker that `test-others` needs.
+.PHONY: go-build go-test
+go-build:
+	@scripts/go.sh worker >/dev/null
+
+go-test:
+	@RINGWAY=$(TARGET)/debug/ringway scripts/go.sh
 
 bridge-build:
 	@scripts/bridge.sh build

@@ -23,26 +23,26 @@ install_go() {
   fi
 }
 find_go || { install_go >&2 && find_go; } ||
-  { echo "go: install Go 1.$oldest or newer and put it on PATH, or install micromamba" >&2; exit 1; }
+  { echo "go: put Go 1.$oldest or newer on PATH, or install micromamba" >&2; exit 1; }
 [[ ${1:-} != install ]] || exit 0
 
-if [[ ${1:-} != bench ]]; then
-  # All builds have the same flags, so that the standard library is compiled only once.
-  export CGO_ENABLED=1 CC=${CC:-cc} GOFLAGS+=" -race -gcflags=all=-dwarf=false"
-  [[ ${1:-} != worker ]] || { go build -C tests/chaos/application/go -o "$target/go-worker" &&
-    echo "$target/go-worker"; exit; }
-fi
-if [[ ! -x ${RINGWAY:-} ]]; then
+if [[ ${1:-} != worker && ! -x ${RINGWAY:-} ]]; then
   scripts/setup.sh build
   cargo build --release --quiet --package ringway
   RINGWAY=$target/release/ringway
 fi
-RINGWAY=$(realpath "$RINGWAY") && export RINGWAY
+[[ ${1:-} == worker ]] || { RINGWAY=$(realpath "$RINGWAY") && export RINGWAY; }
 if [[ ${1:-} == bench ]]; then
   scripts/setup.sh build +redis-server +golang-github-gomodule-redigo-dev
   CGO_ENABLED=0 exec go run -C bench/go . "${@:2}"
 fi
 
+# All other builds have the same flags, so that the standard library is compiled only once.
+export CGO_ENABLED=1 CC=${CC:-cc} GOFLAGS+=" -race -gcflags=all=-dwarf=false"
+if [[ ${1:-} == worker ]]; then
+  go build -C tests/chaos/application/go -o "$target/go-worker"
+  exec echo "$target/go-worker"
+fi
 unformatted=$(gofmt -l clients/go bench/go tests/chaos/application/go)
 [[ -z $unformatted ]] || { echo "go: run gofmt -w on:" $unformatted >&2; exit 1; }
 go vet -C tests/chaos/application/go

@@ -19,7 +19,8 @@ func (q *Queue) upload(ctx context.Context, payload io.Reader, length int64) (bl
 	window := make([]byte, min(length, chunksInFlight*payloadBytesMax))
 	chunk := func(queue, offset uint64, part []byte) request {
 		fields := wire.NewBody(queue).U64(long.id).U64(offset).U64(long.length)
-		return request{kind: wire.Upload, body: fields, tail: part, partition: wire.PartitionOf(queue)}
+		partition := wire.PartitionOf(queue)
+		return request{kind: wire.Upload, body: fields, tail: part, partition: partition}
 	}
 	if err := readPayload(payload, window[:payloadBytesMax]); err != nil {
 		return blob{}, err
@@ -124,11 +125,11 @@ func (d *Delivery) fetch(ctx context.Context, m *Record, w io.Writer) error {
 func (d *Delivery) download(ctx context.Context, long blob, from, end uint64, w io.Writer) error {
 	for from < end {
 		var chunks []request
-		for offset := from; offset < end && len(chunks) < chunksInFlight; offset += payloadBytesMax {
-			length := uint32(min(end-offset, payloadBytesMax))
+		for at := from; at < end && len(chunks) < chunksInFlight; at += payloadBytesMax {
+			length := uint32(min(end-at, payloadBytesMax))
 			chunks = append(chunks, request{
 				kind: wire.Download, partition: wire.PartitionOf(long.id),
-				body: wire.NewBody(d.queueID).U64(long.id).U64(offset).U32(length).U32(0),
+				body: wire.NewBody(d.queueID).U64(long.id).U64(at).U32(length).U32(0),
 			})
 		}
 		bodies, err := d.queue.client.doAll(ctx, chunks)

@@ -62,7 +62,8 @@ func TestAnUploadContinuesOnAnotherConnection(t *testing.T) {
 	ctx := begin(t)
 	var network network
 	client := connect(t, shared.Address, network.option())
-	q, payload := must(client.Declare(ctx, newName(), ringway.QueueDedup(time.Hour)))(t), noise(3<<20)
+	q := must(client.Declare(ctx, newName(), ringway.QueueDedup(time.Hour)))(t)
+	payload := noise(3 << 20)
 	must(q.PutFrom(ctx, cuttingReader{bytes.NewReader(payload), &network}, 3<<20))(t)
 	equal(t, bytes.Equal(takeAll(ctx, t, q, 1)[0].Payload, payload), true)
 }

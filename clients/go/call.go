@@ -162,7 +162,7 @@ func (r *replyQueue) run(client *Client) {
 		close(state.ready)
 		if state.err == nil {
 			err := in.receive(ctx, state.feed)
-			client.config.logger.Debug("ringway: the answers to calls are interrupted", "error", err)
+			client.config.logger.Debug("ringway: the reply queue is lost", "error", err)
 			state.feed.close()
 		} else {
 			r.mu.Lock()

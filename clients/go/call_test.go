@@ -43,7 +43,9 @@ func TestACallGetsProgressAndErrors(t *testing.T) {
 	})
 	var progress []string
 	var failed *ringway.JobFailedError
-	_, err := q.CallWithProgress(ctx, nil, func(it []byte) { progress = append(progress, string(it)) })
+	_, err := q.CallWithProgress(ctx, nil, func(it []byte) {
+		progress = append(progress, string(it))
+	})
 	equal(t, errors.As(err, &failed), true)
 	equal(t, append(progress, failed.Reason), []string{"one", "two", "sold out"})
 
@@ -102,7 +104,8 @@ func TestJobsAreListedRetriedAndDeleted(t *testing.T) {
 	q := declare(ctx, t, tracked)
 	batch := make([]ringway.Message, 250)
 	for i := range batch {
-		batch[i] = ringway.NewMessage(nil, ringway.Tenant(fmt.Sprint(i%2)), ringway.Delay(time.Hour))
+		tenant := ringway.Tenant(fmt.Sprint(i % 2))
+		batch[i] = ringway.NewMessage(nil, tenant, ringway.Delay(time.Hour))
 	}
 	id := must(q.PutBatch(ctx, batch))(t)[0].AssignedID()
 	listed := 0

@@ -25,9 +25,11 @@ type Client struct {
 	conns      map[*conn]*watched
 	connecting *connecting
 	// known is the greeting of the latest view.
-	known  *wire.Greeting
-	views  uint64
-	queues map[string]*Queue
+	known *wire.Greeting
+	// learned has the hosts of the cluster, the latest first.
+	learned []string
+	views   uint64
+	queues  map[string]*Queue
 	// returning has a channel for each delivery that is on its way back to the queue.
 	returning map[chan struct{}]struct{}
 }
@@ -118,7 +120,7 @@ func (c *Client) giveBack(d *Delivery) {
 	c.returning[done] = struct{}{}
 	c.spawnLocked(func() {
 		if _, err := d.release(c.ctx, 0, len(d.Messages)); err != nil {
-			c.config.logger.Warn("ringway: messages of a cancelled take wait for their lease to end",
+			c.config.logger.Warn("ringway: messages of a cancelled take stay leased",
 				"queue", d.queue.name, "error", err)
 		}
 		c.mu.Lock()

@@ -20,8 +20,8 @@ func startCluster(t *testing.T, size int) []*servertest.Server {
 		members = append(members, hosts[len(hosts)-1].Host)
 	}
 	for _, host := range hosts {
-		flags := []string{"--cluster-listen", host.Host, "--cluster-hosts", strings.Join(members, ",")}
-		flags = append(flags, "--heartbeat", "10m")
+		flags := []string{"--cluster-listen", host.Host, "--heartbeat", "10m"}
+		flags = append(flags, "--cluster-hosts", strings.Join(members, ","))
 		check(t, host.Start(append(flags, withData...)...))
 	}
 	return hosts
@@ -59,6 +59,7 @@ func TestAClientWithOneAddressFollowsElections(t *testing.T) {
 		jobs, _ = client.Declare(ctx, "jobs", tracked, ringway.QueueDedup(time.Hour))
 		return q != nil && jobs != nil
 	})
+	until(ctx, t, "the client knows all hosts", func() bool { return len(client.Hosts()) == 3 })
 	work(ctx, t, jobs, 2, g.handle)
 	put(ctx, t, jobs, "wait", ringway.JobID("a"))
 	receive(ctx, t, g.begun)

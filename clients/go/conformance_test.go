@@ -58,7 +58,8 @@ func TestTheCommonCases(t *testing.T) {
 		check(t, decoder.Decode(&cases))
 		for _, it := range cases {
 			t.Run(it.Name, func(t *testing.T) {
-				r := runner{t: t, ctx: begin(t), client: connect(t, shared.Address), prefix: newName()}
+				r := runner{t: t, ctx: begin(t), prefix: newName()}
+				r.client = connect(t, shared.Address)
 				for number, step := range it.Steps {
 					t.Log("step", number+1)
 					var code ringway.Code

@@ -38,7 +38,7 @@ type request struct {
 	partition uint64
 	// once forbids a repeat if the server may have got the request.
 	once bool
-	// abandoned gets a successful reply for which its caller has stopped waiting. It must not block.
+	// abandoned gets a successful reply whose caller has stopped waiting. It must not block.
 	abandoned func(body []byte)
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"net"
 	"path/filepath"
 	"slices"
@@ -17,6 +18,7 @@ import (
 
 	"ringway"
 	"ringway/internal/servertest"
+	"ringway/internal/wire"
 )
 
 // refusalOf returns the error of one attempt to connect.
@@ -42,7 +44,7 @@ func TestConnectSaysWhatIsWrong(t *testing.T) {
 	is(t, connect(t, server.Address).Queue("jobs").Work(ctx, 1, echo), ringway.ErrUnauthorized)
 
 	server.Stop(syscall.SIGKILL)
-	is(t, refusalOf(ctx, server.Address), syscall.ECONNREFUSED)
+	is(t, refusalOf(ctx, server.Address), ringway.ErrUnavailable)
 	impatient := connect(t, server.Address, ringway.WithReconnectTimeout(50*time.Millisecond))
 	is(t, errorOf(impatient.Queue("jobs").Put(ctx, nil)), ringway.ErrUnavailable)
 
@@ -67,7 +69,9 @@ func TestCloseEndsAllThatWaits(t *testing.T) {
 		inBackground(func() error { return errorOf(empty.Take(ctx, 1)) }),
 		inBackground(func() error { return errorOf(subscription.Next(ctx)) }),
 		inBackground(func() error { return jobs.Work(ctx, 1, g.handle) }),
-		inBackground(func() error { return errorOf(jobs.Call(ctx, []byte("wait"), ringway.JobID("a"))) }),
+		inBackground(func() error {
+			return errorOf(jobs.Call(ctx, []byte("wait"), ringway.JobID("a")))
+		}),
 	}
 	receive(ctx, t, g.begun)
 	waiting = append(waiting, inBackground(func() error { return errorOf(jobs.WaitJob(ctx, "a")) }))
@@ -187,17 +191,18 @@ func TestTwelveShards(t *testing.T) {
 	server := serve(t, "--shards", "12")
 	client := connect(t, server.Address, network.option())
 	const bytes = 60_000
-	for i := range 60 {
-		must(client.Declare(ctx, fmt.Sprint("direct-", i)))(t)
+	var queues []*ringway.Queue
+	for i := 0; len(queues) < 12; i++ {
+		if name := fmt.Sprint("direct-", i); wire.HashOf(name)%12 == uint64(len(queues)) {
+			queues = append(queues, must(client.Declare(ctx, name))(t))
+		}
 	}
-	equal(t, len(must(client.Queues(ctx, "direct-"))(t)), 60)
+	equal(t, len(must(client.Queues(ctx, "direct-"))(t)), 12)
 	until(ctx, t, "each shard has got a put on its own connection", func() bool {
-		together(60, func(i int) {
-			q := client.Queue(fmt.Sprint("direct-", i))
-			if err := errors.Join(errorOf(q.Put(ctx, make([]byte, bytes))), errorOf(q.Purge(ctx))); err != nil {
-				t.Error(err)
-			}
-		})
+		for _, q := range queues {
+			must(q.Put(ctx, make([]byte, bytes)))(t)
+			must(q.Purge(ctx))(t)
+		}
 		used := map[string]bool{}
 		network.each(func(s *socket) {
 			if s.written.Load() > bytes {
@@ -221,7 +226,7 @@ func TestTwelveShards(t *testing.T) {
 		equal(t, len(partsOfKey), 1)
 		takeAll(ctx, t, q, 10)
 		drain := work(ctx, t, q, 3, echo)
-		until(ctx, t, "the pool has done the rest", func() bool { return stats(ctx, t, q).Acks == 25 })
+		until(ctx, t, "all are done", func() bool { return stats(ctx, t, q).Acks == 25 })
 		check(t, drain())
 	}
 
@@ -257,11 +262,13 @@ func TestUsersWithFewPermissions(t *testing.T) {
 	tokens := []ringway.Option{
 		token("operator", "--administer", "*"), token("worker", "--take", "jobs"),
 		token("producer", "--put", "jobs"),
-		token("caller", "--put", "jobs", "--take", "ringway-replies", "--administer", "ringway-replies"),
+		token("caller", "--put", "jobs", "--take", "ringway-replies",
+			"--administer", "ringway-replies"),
 	}
 	server := serve(t, "--users", users, "--shards", "2")
 	as := func(user int) *ringway.Client { return connect(t, server.Address, tokens[user]) }
-	worker, producer, caller, g := as(1).Queue("jobs"), as(2).Queue("jobs"), as(3).Queue("jobs"), newGate()
+	worker, producer, caller := as(1).Queue("jobs"), as(2).Queue("jobs"), as(3).Queue("jobs")
+	g := newGate()
 
 	drain := work(ctx, t, worker, 2, g.handle) // waits, since it may not create the queue
 	must(as(0).Declare(ctx, "jobs", tracked, ringway.QueueDedup(time.Hour)))(t)
@@ -287,7 +294,8 @@ func TestTLS(t *testing.T) {
 	command(t, folder, "cert", "dev", folder, "--name", server.Host)
 	check(t, server.Start("--shards", "2", "--cert", file("server"), "--key", file("server-key"),
 		"--client-ca", file("ca")))
-	trust, own := ringway.WithCA(file("ca")), ringway.WithClientCertificate(file("client"), file("client-key"))
+	trust := ringway.WithCA(file("ca"))
+	own := ringway.WithClientCertificate(file("client"), file("client-key"))
 
 	q := must(connect(t, server.Address, trust, own).Declare(ctx, "jobs"))(t)
 	work(ctx, t, q, 1, echo)
@@ -299,5 +307,5 @@ func TestTLS(t *testing.T) {
 	equal(t, errors.As(refusalOf(ctx, server.Address, otherName, trust, own), &untrusted), true)
 	is(t, refusalOf(ctx, server.Address, trust), ringway.ErrUnavailable)
 	contains(t, fmt.Sprint(refusalOf(ctx, server.Address)), "TLS")
-	contains(t, fmt.Sprint(refusalOf(ctx, server.Address, ringway.WithCA(file("none")))), "none.pem")
+	is(t, refusalOf(ctx, server.Address, ringway.WithCA(file("none"))), fs.ErrNotExist)
 }

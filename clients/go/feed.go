@@ -49,7 +49,8 @@ func (q *Queue) openFeed(ctx context.Context, s feedSettings) (*feed, error) {
 		}
 		fields := wire.NewBody(found.id).U32(group).U32(uint32(s.credit)).U32(f.creditBytes()).
 			U32(0).U32(millis32(s.lease)).Zeros(12)
-		if err = conn.send(ctx, &request{kind: wire.Subscribe, body: fields}, f.receive); err == nil {
+		err = conn.send(ctx, &request{kind: wire.Subscribe, body: fields}, f.receive)
+		if err == nil {
 			select {
 			case <-f.confirmed:
 				err = f.refusal()

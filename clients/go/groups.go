@@ -143,7 +143,8 @@ func (c *Client) Publish(ctx context.Context, name string, messages ...Message) 
 		}
 	}
 	fields := wire.Body{}.U32(uint32(len(name))).U32(uint32(batch.count)).Text(name)
-	body, err := c.do(ctx, &request{kind: wire.Publish, body: fields, tail: batch.bytes, once: true})
+	publish := request{kind: wire.Publish, body: fields, tail: batch.bytes, once: true}
+	body, err := c.do(ctx, &publish)
 	if err != nil {
 		return Published{}, err
 	}

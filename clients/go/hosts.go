@@ -43,12 +43,45 @@ func (c *Client) greetAll(ctx context.Context, addresses []string) <-chan greete
 	return outcomes
 }
 
-// hosts returns the addresses that the user has named, those of a greeting, and more.
-func (c *Client) hosts(g *wire.Greeting, more ...string) []string {
-	addresses := slices.Concat(c.config.seeds, more)
-	if g != nil {
-		addresses = append(addresses, g.Hosts...)
+// learnHosts greets the host of a view again from time to time. A greeting lacks the hosts that
+// have only just joined or started.
+func (c *Client) learnHosts(v *view) {
+	for pause := hostsPauseMin; ; pause = min(2*pause, hostsPauseMax) {
+		select {
+		case <-time.After(pause):
+		case <-v.entry.closed:
+			return
+		}
+		conn, err := dial(c.ctx, c.config, v.entry.address)
+		if err != nil {
+			continue // requests notice a host that is gone
+		}
+		conn.close(errReplaced)
+		c.mu.Lock()
+		if c.view.Load() == v && conn.greeting.Cluster == v.entry.greeting.Cluster {
+			c.noteHostsLocked(conn.greeting)
+		}
+		c.mu.Unlock()
 	}
+}
+
+// noteHostsLocked keeps the hosts of a greeting, and as many earlier ones as there is room for.
+func (c *Client) noteHostsLocked(g *wire.Greeting) {
+	if g.Cluster == 0 {
+		c.learned = nil
+	}
+	earlier := slices.DeleteFunc(c.learned, func(it string) bool {
+		return slices.Contains(g.Hosts, it)
+	})
+	c.learned = slices.Concat(g.Hosts, earlier)
+	c.learned = c.learned[:min(len(c.learned), hostsMax)]
+}
+
+// hosts returns the addresses that the user has named, those of greetings, and more.
+func (c *Client) hosts(more ...string) []string {
+	c.mu.Lock()
+	addresses := slices.Concat(c.config.seeds, c.learned, more)
+	c.mu.Unlock()
 	slices.Sort(addresses)
 	return slices.DeleteFunc(slices.Compact(addresses), func(it string) bool { return it == "" })
 }
@@ -58,7 +91,7 @@ func (c *Client) hosts(g *wire.Greeting, more ...string) []string {
 func (c *Client) chooseHost(known *wire.Greeting) (chosen *conn, err error) {
 	ctx, cancel := context.WithCancel(c.ctx)
 	defer cancel()
-	addresses := c.hosts(known)
+	addresses := c.hosts()
 	outcomes, failures := c.greetAll(ctx, addresses), map[string]error{}
 	ballot := ballot{seeds: c.config.seeds, known: known}
 	defer func() { ballot.closeAllBut(chosen) }()

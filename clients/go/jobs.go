@@ -117,7 +117,9 @@ func (q *Queue) Jobs(ctx context.Context, filter JobFilter) iter.Seq2[*JobInfo, 
 	})
 }
 
-func (q *Queue) jobRequest(ctx context.Context, r request, field string, value any) (*JobInfo, error) {
+func (q *Queue) jobRequest(
+	ctx context.Context, r request, field string, value any,
+) (*JobInfo, error) {
 	var job jobJSON
 	r.kind = wire.Control
 	if err := q.doJSON(ctx, r, field, value, &job); err != nil {

@@ -34,6 +34,10 @@ const (
 	shardRetry   = 10 * time.Second
 	// How long silent hosts are awaited if the answers so far do not decide on a cluster.
 	voteTimeout = 2 * time.Second
+	// The pause before the client asks for the hosts of its cluster again doubles.
+	hostsPauseMin = time.Second
+	hostsPauseMax = 10 * time.Minute
+	hostsMax      = 9
 
 	// Silence is counted in ticks, so that a suspension of this process does not count.
 	tick             = 125 * time.Millisecond

@@ -66,6 +66,10 @@ func runTests(m *testing.M) error {
 // begin makes a test parallel, and returns its context.
 func begin(t *testing.T) context.Context {
 	t.Parallel()
+	return patient(t)
+}
+
+func patient(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), servertest.Patience)
 	t.Cleanup(cancel)
 	return ctx

@@ -68,9 +68,10 @@ func DedupID(id string) PutOption {
 func Priority(priority int) PutOption {
 	return func(m *Message) {
 		if priority < 0 || priority > priorityMax {
-			m.err = refusal(ErrInvalidOption, "a priority is 0 to %d, not %d", priorityMax, priority)
+			m.err = refusal(ErrInvalidOption, "a priority is 0 to %d", priorityMax)
 		} else if priority > 0 {
-			m.attributes = wire.Body(m.attributes).Attribute(wire.TagPriority, 1).U8(uint8(priority))
+			attribute := wire.Body(m.attributes).Attribute(wire.TagPriority, 1)
+			m.attributes = attribute.U8(uint8(priority))
 		}
 	}
 }
@@ -81,7 +82,9 @@ func Delay(d time.Duration) PutOption {
 }
 
 // At makes a message ready at this time, by the clock of the server. It excludes [Delay].
-func At(at time.Time) PutOption { return func(m *Message) { m.number(wire.TagTime, at.UnixMilli()) } }
+func At(at time.Time) PutOption {
+	return func(m *Message) { m.number(wire.TagTime, at.UnixMilli()) }
+}
 
 // TTL lets a message expire if it is not delivered within this time after it is ready.
 func TTL(d time.Duration) PutOption {
@@ -187,7 +190,7 @@ func (r *records) add(m *Message, long blob) error {
 		named := wire.Body{}.Attribute(wire.TagBlob, 16).U64(long.id).U64(long.length)
 		attributes, payload = append(named, attributes...), nil
 	} else if len(payload) > payloadBytesMax {
-		return refusal(ErrTooLarge, "a payload has at most %d bytes in this request", payloadBytesMax)
+		return refusal(ErrTooLarge, "a published payload has at most %d bytes", payloadBytesMax)
 	}
 	r.bytes = r.bytes.Record(attributes, payload)
 	r.note(m.traits)

@@ -57,8 +57,9 @@ type identity struct{ queue, sequence uint64 }
 
 func newPool(ctx context.Context, q *Queue, workers int, handler Handler, s workSettings) *pool {
 	p := &pool{
-		queue: q, handler: handler, settings: s, logger: q.client.config.logger.With("queue", q.name),
-		idle: make(chan int, workers), changed: make(chan struct{}, 1),
+		queue: q, handler: handler, settings: s,
+		logger: q.client.config.logger.With("queue", q.name),
+		idle:   make(chan int, workers), changed: make(chan struct{}, 1),
 		runs: map[identity]*run{}, detachedKeys: map[string]*run{},
 		workers: make([]worker, workers), complained: map[string]time.Time{},
 	}
@@ -152,7 +153,7 @@ func (p *pool) subscribe(credit int) (*feed, error) {
 	return f, nil
 }
 
-// follow passes deliveries on and adjusts the credit, until the feed fails or the pool stops taking.
+// follow passes deliveries on and adjusts the credit, until the feed fails or the drain begins.
 func (p *pool) follow(f *feed, credit int) error {
 	for {
 		if err := p.acceptAll(f); err != nil {
@@ -173,7 +174,7 @@ func (p *pool) follow(f *feed, credit int) error {
 	}
 }
 
-// acceptAll accepts the deliveries that have arrived, and returns the error that has ended the feed.
+// acceptAll accepts the waiting deliveries, and returns the error of a feed that is over.
 func (p *pool) acceptAll(f *feed) error {
 	for {
 		d, err := f.poll()
@@ -305,7 +306,7 @@ func (p *pool) drainError() error {
 		return ErrClosed
 	}
 	if p.unstored > 0 {
-		return fmt.Errorf("ringway: the outcomes of %d jobs were not stored, so these may run again",
+		return fmt.Errorf("ringway: %d outcomes were not stored: their jobs may run again",
 			p.unstored)
 	}
 	return nil

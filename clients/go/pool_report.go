@@ -68,7 +68,8 @@ func (p *pool) tendRuns() {
 				}
 			})
 		}
-		if r.stage != stageKept && held.feed == p.feed && time.Since(held.renewed) >= poolRenewEvery {
+		attached := r.stage != stageKept && held.feed == p.feed
+		if attached && time.Since(held.renewed) >= poolRenewEvery {
 			held.renewed = time.Now()
 			p.spawn(func() {
 				if _, err := held.delivery.Extend(p.alive, poolLease); err != nil {
@@ -109,7 +110,9 @@ func (p *pool) workerReports() []workerReport {
 	reports, pid := make([]workerReport, min(len(p.workers), reportWorkersMax)), os.Getpid()
 	for i := range reports {
 		w := &p.workers[i]
-		reports[i] = workerReport{PID: pid, State: "idle", Jobs: w.jobs, Done: w.done, Errors: w.errors}
+		reports[i] = workerReport{
+			PID: pid, State: "idle", Jobs: w.jobs, Done: w.done, Errors: w.errors,
+		}
 		if w.run != nil {
 			reports[i].State, reports[i].BusyMS = "busy", time.Since(w.run.since).Milliseconds()
 			reports[i].Job = strconv.FormatUint(w.run.id.sequence, 10)

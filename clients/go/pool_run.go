@@ -317,7 +317,7 @@ func (r *run) settle() {
 			return
 		}
 		if err != nil && p.alive.Err() == nil {
-			p.complain("ringway: the outcome of a job waits", "sequence", r.id.sequence, "error", err)
+			p.complain("ringway: an outcome waits", "sequence", r.id.sequence, "error", err)
 			sleep(p.alive, pause)
 		}
 	}

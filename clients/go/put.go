@@ -237,7 +237,8 @@ func parseReceipts(body []byte, count int) ([]Receipt, error) {
 	receipts := make([]Receipt, count)
 	rest := receipts
 	for _, run := range stored.Runs {
-		duplicate, scheduled := run.Value == wire.OutcomeDuplicate, run.Value == wire.OutcomeScheduled
+		duplicate := run.Value == wire.OutcomeDuplicate
+		scheduled := run.Value == wire.OutcomeScheduled
 		for i := range rest[:run.Count] {
 			rest[i] = Receipt{run.First + uint64(i), Level(stored.Level), duplicate, scheduled}
 		}

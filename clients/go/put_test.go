@@ -70,7 +70,8 @@ func TestConcurrentPutsHaveTheirOwnResults(t *testing.T) {
 	together(count, func(i int) {
 		// Only the server refuses the first kind. The second one has ten different messages.
 		options := [][]ringway.PutOption{
-			{ringway.JobID("a\nb")}, {ringway.DedupID(fmt.Sprint(i % 10))}, {ringway.Priority(i % 8)},
+			{ringway.JobID("a\nb")}, {ringway.DedupID(fmt.Sprint(i % 10))},
+			{ringway.Priority(i % 8)},
 		}[i%3]
 		receipts[i], errs[i] = q.Put(ctx, []byte(fmt.Sprint(i)), options...)
 	})
@@ -159,7 +160,8 @@ func TestAPutThatIsCancelledBeforeItIsSentIsNeverStored(t *testing.T) {
 	errs, left := make([]error, 40), make(chan struct{}, 20)
 	ended := inBackground(func() error {
 		together(len(errs), func(i int) {
-			if errs[i] = errorOf(q.Put([]context.Context{ctx, short}[i%2], []byte{byte(i)})); i%2 == 1 {
+			errs[i] = errorOf(q.Put([]context.Context{ctx, short}[i%2], []byte{byte(i)}))
+			if i%2 == 1 {
 				left <- struct{}{}
 			}
 		})
@@ -184,7 +186,8 @@ func TestEachOptionOfAQueueReachesTheServer(t *testing.T) {
 	ctx := begin(t)
 	q := declare(ctx, t, ringway.QueueMessagesMax(5), ringway.QueueBytesMax(2<<20),
 		ringway.QueueWhenFull(ringway.FullDropOldest), ringway.QueueLease(time.Second),
-		ringway.QueueWaitMax(0), ringway.QueueDeliveriesMax(0), ringway.QueueLevel(ringway.LevelMemory),
+		ringway.QueueWaitMax(0), ringway.QueueDeliveriesMax(0),
+		ringway.QueueLevel(ringway.LevelMemory),
 		ringway.QueueWeightedPriorities(), ringway.QueueTTL(time.Hour),
 		ringway.QueueDeadLetterExpired(true), ringway.QueueBackoff(time.Microsecond),
 		ringway.QueueBackoffMax(time.Second), ringway.QueueDedup(time.Second),

@@ -337,7 +337,8 @@ func (c *Client) Queues(ctx context.Context, prefix string) ([]QueueEntry, error
 		for range r.Count(r.U32(), 25) {
 			// A spread queue has an entry for each part.
 			_, ready, leased, name := r.U64(), r.U64(), r.U64(), r.Text()
-			queues[name] = QueueEntry{name, queues[name].Ready + ready, queues[name].Leased + leased}
+			sum := queues[name]
+			queues[name] = QueueEntry{name, sum.Ready + ready, sum.Leased + leased}
 		}
 		if r.Err() != nil {
 			return nil, r.Err()

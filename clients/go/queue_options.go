@@ -76,7 +76,9 @@ func QueueDeadLetterExpired(on bool) QueueOption { return QueueOption{"dead_lett
 func QueueBackoff(d time.Duration) QueueOption { return QueueOption{"backoff_ms", millis(d)} }
 
 // QueueBackoffMax doubles that pause with each delivery, up to this time.
-func QueueBackoffMax(d time.Duration) QueueOption { return QueueOption{"backoff_max_ms", millis(d)} }
+func QueueBackoffMax(d time.Duration) QueueOption {
+	return QueueOption{"backoff_max_ms", millis(d)}
+}
 
 // QueueDedup sets how long the queue recognizes a repeated put. Within that time, the client
 // repeats a put whose reply was lost, and it is stored once.

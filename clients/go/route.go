@@ -78,6 +78,9 @@ func (c *Client) connect(attempt *connecting, known *wire.Greeting) {
 			}
 			c.known, attempt.view = g, v
 			c.view.Store(v)
+			if c.noteHostsLocked(g); g.Cluster != 0 {
+				c.spawnLocked(func() { c.learnHosts(v) })
+			}
 		}
 	}
 	if c.ctx.Err() != nil {

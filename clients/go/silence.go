@@ -88,7 +88,7 @@ func (c *Client) probe(silent *conn, received uint64) {
 	defer cancel()
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
-	outcomes := c.greetAll(ctx, c.hosts(silent.greeting, silent.address))
+	outcomes := c.greetAll(ctx, c.hosts(silent.address))
 	ownGreets, otherGreets, moved, ticks := false, false, false, 0
 	for silent.received.Load() == received && !isClosed(silent.closed) {
 		if moved || otherGreets && !ownGreets && ticks >= int(ownHostTimeout/tick) {

@@ -31,7 +31,7 @@ func (q *Queue) Subscribe(
 		return nil, refusal(ErrInvalidOption, "the credit is 1 to %d messages", creditMax)
 	}
 	if settings.acknowledged || settings.wait != newTakeSettings(nil).wait {
-		return nil, refusal(ErrInvalidOption, "the options Wait and Acknowledged are only for takes")
+		return nil, refusal(ErrInvalidOption, "only a take can have Wait or Acknowledged")
 	}
 	s := &Subscription{
 		queue: q, settings: feedSettings{settings.group, settings.lease, credit, credit},

@@ -49,13 +49,15 @@ func newTakeSettings(options []TakeOption) *takeSettings {
 // Messages that are not acknowledged before their lease ends are delivered again. If messages
 // arrive for a take whose context has ended, they return to the queue and that delivery does not
 // count.
-func (q *Queue) Take(ctx context.Context, messagesMax int, options ...TakeOption) (*Delivery, error) {
+func (q *Queue) Take(
+	ctx context.Context, messagesMax int, options ...TakeOption,
+) (*Delivery, error) {
 	settings := newTakeSettings(options)
 	if messagesMax < 1 || messagesMax > math.MaxInt32 {
 		return nil, refusal(ErrInvalidOption, "a take asks for 1 to 4,096 messages")
 	}
 	if settings.acknowledged && settings.leavesLong {
-		return nil, refusal(ErrInvalidOption, "the payload of an acknowledged message cannot be left")
+		return nil, refusal(ErrInvalidOption, "Acknowledged excludes LeaveLongPayloads")
 	}
 	// The first request does not wait, so it can ask for more bytes than a waiting one may promise.
 	began := time.Now()
@@ -89,7 +91,7 @@ func (q *Queue) Take(ctx context.Context, messagesMax int, options ...TakeOption
 func (q *Queue) takeOnce(
 	ctx context.Context, settings *takeSettings, messagesMax int, wait time.Duration,
 ) (*Delivery, error) {
-	return inGroup(ctx, q, settings.group, func(found *foundQueue, group uint32) (*Delivery, error) {
+	take := func(found *foundQueue, group uint32) (*Delivery, error) {
 		r := request{kind: wire.Take, partition: wire.PartitionOf(found.id)}
 		if last := q.lastLease.Load(); last != 0 && found.Parts > 1 {
 			r.partition = wire.PartitionOf(last)
@@ -121,5 +123,6 @@ func (q *Queue) takeOnce(
 			return nil, err
 		}
 		return parseDelivery(q, found.id, body)
-	})
+	}
+	return inGroup(ctx, q, settings.group, take)
 }

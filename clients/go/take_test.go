@@ -28,7 +28,9 @@ func TestMoreTakesWaitThanOneConnectionMayHave(t *testing.T) {
 	q := declare(ctx, t)
 	errs := make([]error, 1200)
 	ended := inBackground(func() error {
-		together(len(errs), func(i int) { errs[i] = errorOf(q.Take(ctx, 1, ringway.Acknowledged())) })
+		together(len(errs), func(i int) {
+			errs[i] = errorOf(q.Take(ctx, 1, ringway.Acknowledged()))
+		})
 		return errors.Join(errs...)
 	})
 	until(ctx, t, "takes wait", func() bool { return stats(ctx, t, q).WaitingTakes > 100 })
@@ -73,7 +75,8 @@ func TestAGroupThatIsCreatedAgainIsFound(t *testing.T) {
 	for _, text := range []string{"first", "second"} {
 		check(t, q.DeclareGroup(ctx, "audit", ringway.FromLatest()))
 		put(ctx, t, q, text)
-		equal(t, payloads(must(q.Take(ctx, 9, ringway.InGroup("audit")))(t).Messages), []string{text})
+		d := must(q.Take(ctx, 9, ringway.InGroup("audit")))(t)
+		equal(t, payloads(d.Messages), []string{text})
 		check(t, q.DeleteGroup(ctx, "audit"))
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// The causes for which the context of a handler ends; see [context.Cause]. The third is [ErrClosed].
+// The [context.Cause] of a handler whose context has ended is one of these, or [ErrClosed].
 var (
 	// ErrJobCancelled says that the job was cancelled, or that its workflow has stopped it.
 	ErrJobCancelled = errors.New("ringway: the job was cancelled")
@@ -66,7 +66,9 @@ func WorkAttemptsMax(n int) WorkOption { return func(s *workSettings) { s.attemp
 
 // DrainTimeout sets how long running jobs may continue after the context of [Queue.Work] has ended.
 // The default is 30 s.
-func DrainTimeout(d time.Duration) WorkOption { return func(s *workSettings) { s.drainTimeout = d } }
+func DrainTimeout(d time.Duration) WorkOption {
+	return func(s *workSettings) { s.drainTimeout = d }
+}
 
 // Work runs the handler for each message, in up to concurrency goroutines, until the context ends.
 // It needs only the permission to take. It waits for its server, its queue and its group, and

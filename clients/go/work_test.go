@@ -93,7 +93,8 @@ func TestWorkKeepsItsConcurrencyAndTheOrderOfKeys(t *testing.T) {
 	})
 	until(ctx, t, "all are done", func() bool { return stats(ctx, t, q).Acks == 600 })
 	until(ctx, t, "the pool is listed", func() bool {
-		return strings.Contains(command(t, "", "work", "ls", "--address", shared.Address), q.Name()+" ")
+		table := command(t, "", "work", "ls", "--address", shared.Address)
+		return strings.Contains(table, q.Name()+"\t")
 	})
 	check(t, drain())
 	equal(t, most, 8)
@@ -141,7 +142,8 @@ func TestEachEndOfAHandler(t *testing.T) {
 		}
 	}
 	for _, letter := range takeAll(ctx, t, client.Queue(q.Name()+".dead"), 5) {
-		equal(t, strings.Contains(letter.Header("ringway-traceback"), "goroutine"), letter.ID() == "panic")
+		hasStack := strings.Contains(letter.Header("ringway-traceback"), "goroutine")
+		equal(t, hasStack, letter.ID() == "panic")
 	}
 	put(ctx, t, q, "", ringway.JobID("later"))
 	until(ctx, t, "it pauses", func() bool {
@@ -215,7 +217,8 @@ func TestAJobThatLosesItsLeaseDoesNotRunAgainInItsPool(t *testing.T) {
 			ctx := begin(t)
 			var network network
 			q, g := declare(ctx, t, tracked), newGate()
-			work(ctx, t, connect(t, shared.Address, network.option()).Queue(q.Name()), workers, g.handle)
+			client := connect(t, shared.Address, network.option())
+			work(ctx, t, client.Queue(q.Name()), workers, g.handle)
 			put(ctx, t, q, "wait", ringway.JobID("a"))
 			receive(ctx, t, g.begun)
 			network.cut()
