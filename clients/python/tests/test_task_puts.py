@@ -274,6 +274,17 @@ def test_the_first_put_of_a_process_waits_for_a_server_that_starts(tmp_path: Pat
             assert put.result().state() == "waiting"
 
 
+def test_a_put_after_a_restart_without_data_has_a_result(tmp_path: Path) -> None:
+    port = free_port()
+    mail = mail_of("mails", f"127.0.0.1:{port}")
+    with closing(mail.app):
+        for _ in range(2):
+            with serving(tmp_path, port=port) as address, ringway.connect(address) as client:
+                job = mail.put()
+                client.open("mails").take()[0].reply("7")
+                assert job.result(PATIENCE) == 7
+
+
 def test_a_put_waits_for_any_kind_of_commit() -> None:
     callbacks: list[Callable[[], None]] = []
     mail = mail_of("mails", "", on_commit=callbacks.append)

@@ -83,9 +83,10 @@ class ServerOutlet:
         """The queue, ready for jobs."""
         queue, losses = self._queue, self.client.carrier.engine.losses
         if losses != self._losses:
+            prepared = self._prepared  # another thread may change this during the requests
             number, self.has_connected = queue.confirm(timeout), True
             track_ms = self.tracked_ms(queue, timeout)
-            if number != self._prepared and not track_ms:
+            if number != prepared and not track_ms:
                 track_ms = self._begin_tracking(queue, timeout)
             self.track_seconds, self._prepared, self._losses = track_ms / 1000, number, losses
         return queue

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import os
 import time
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
@@ -123,7 +124,7 @@ class Putting:
 
     def _put(self, queue: Queue) -> bool:
         job, engine = self._job, self._outlet.client.carrier.engine
-        losses = engine.losses
+        losses, track_seconds = engine.losses, self._outlet.track_seconds
         condition = f"ringway-after-{_end_ms(self._earlier)}-{self._token}"
         try:
             placed = queue.put(
@@ -131,10 +132,15 @@ class Putting:
             )
         except RingwayError as error:
             if error.fate is Fate.UNKNOWN and not self._doubt:
-                self._doubt, self._remembered_seconds = error, self._outlet.track_seconds
+                self._doubt, self._remembered_seconds = error, track_seconds
             raise
+        was_interrupted = losses != engine.losses
+        if was_interrupted:
+            # A restart may have lost the queue, which the put has then declared without tracking.
+            with suppress(RingwayError):  # the job is stored, and the next put tries again
+                self._outlet.queue(self._deadline.left())
         # In a queue with deduplication the client repeats by itself, and so meets its own job.
-        may_be_repeat = self._doubt or losses != engine.losses or job.has_random_id
+        may_be_repeat = self._doubt or was_interrupted or job.has_random_id
         return placed.duplicate and (self._was_taken() or not may_be_repeat)
 
     def _find(self, queue: Queue) -> JobDetails | None:
