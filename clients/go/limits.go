@@ -28,6 +28,8 @@ const (
 	// the 5 s for which its leases outlive a restart.
 	pauseMin = 20 * time.Millisecond
 	pauseMax = 500 * time.Millisecond
+	// The least time between two attempts of the whole client.
+	connectPause = 100 * time.Millisecond
 
 	// How long a shard's own address may take to greet, and how long it is avoided after a failure.
 	shardTimeout = 2 * time.Second

@@ -31,6 +31,8 @@ type link struct {
 
 // connecting is an attempt to get a view, which all requests wait for together.
 type connecting struct {
+	followsFailure bool
+
 	done chan struct{}
 	view *view
 	err  error
@@ -47,7 +49,7 @@ func (c *Client) currentView(ctx context.Context) (*view, error) {
 		return v, nil
 	}
 	if c.connecting == nil {
-		attempt, known := &connecting{done: make(chan struct{})}, c.known
+		attempt, known := &connecting{followsFailure: c.failed, done: make(chan struct{})}, c.known
 		if !c.spawnLocked(func() { c.connect(attempt, known) }) {
 			c.mu.Unlock()
 			return nil, ErrClosed
@@ -65,6 +67,9 @@ func (c *Client) currentView(ctx context.Context) (*view, error) {
 }
 
 func (c *Client) connect(attempt *connecting, known *wire.Greeting) {
+	if attempt.followsFailure {
+		sleep(c.ctx, connectPause) // many requests that wait must not cause more attempts than one
+	}
 	entry, err := c.chooseHost(known)
 	c.mu.Lock()
 	if err == nil {
@@ -88,7 +93,7 @@ func (c *Client) connect(attempt *connecting, known *wire.Greeting) {
 	} else if err != nil {
 		attempt.err = fmt.Errorf("%w: %w", ErrUnavailable, err)
 	}
-	c.connecting = nil
+	c.connecting, c.failed = nil, err != nil
 	c.mu.Unlock()
 	close(attempt.done)
 	if attempt.err == nil && known != nil {

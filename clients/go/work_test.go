@@ -267,32 +267,34 @@ func TestAResultThatIsRefusedWaitsAndDelaysNoOtherJob(t *testing.T) {
 	equal(t, g.runs.Load(), 3)
 }
 
-// A job keeps its lease only if its pool is back within 5 s, which a busy host cannot promise. So
-// this test counts the runs, and `make chaos` the deliveries.
-func TestARunningJobContinuesThroughARestart(t *testing.T) {
+// A job keeps its lease only if its pool is back within 5 s. A busy host may need several tries.
+func TestARunningJobDoesNotNoticeARestart(t *testing.T) {
 	for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} {
 		t.Run(signal.String(), func(t *testing.T) {
 			ctx := begin(t)
-			server, g := serve(t, withData...), newGate()
-			q := must(connect(t, server.Address).Declare(ctx, "jobs", tracked))(t)
+			server, g, tries := serve(t, withData...), newGate(), int64(0)
+			client := connect(t, server.Address)
+			q := must(client.Declare(ctx, "jobs", tracked, ringway.QueueDedup(time.Hour)))(t)
 			work(ctx, t, q, 2, g.handle)
-			put(ctx, t, q, "wait", ringway.JobID("a"))
-			receive(ctx, t, g.begun)
-			waited := inBackground(func() error { return errorOf(q.WaitJob(ctx, "a")) })
-			server.Stop(signal)
-			check(t, server.Start())
-			until(ctx, t, "the lease is renewed", func() bool {
-				for m, err := range q.Browse(ctx, ringway.MessageLeased) {
-					check(t, err)
-					return time.Until(m.DueAt) > 6*time.Second
-				}
-				return false
+			until(ctx, t, "a job needs only one delivery", func() bool {
+				tries++
+				id := must(q.Put(ctx, []byte("wait")))(t).AssignedID()
+				receive(ctx, t, g.begun)
+				waited := inBackground(func() error { return errorOf(q.WaitJob(ctx, id)) })
+				server.Stop(signal)
+				check(t, server.Start())
+				until(ctx, t, "its lease is renewed or replaced", func() bool {
+					for m, err := range q.Browse(ctx, ringway.MessageLeased) {
+						check(t, err)
+						return time.Until(m.DueAt) > 6*time.Second
+					}
+					return false
+				})
+				g.open <- struct{}{}
+				check(t, receive(ctx, t, waited))
+				equal(t, g.runs.Load(), tries)
+				return finished(ctx, t, q, id) == "done 1 result"
 			})
-			close(g.open)
-			check(t, receive(ctx, t, waited))
-			equal(t, string(must(q.Job(ctx, "a"))(t).Result), "result")
-			equal(t, g.runs.Load(), 1)
-			equal(t, string(must(q.Call(ctx, nil))(t)), "result")
 		})
 	}
 }
