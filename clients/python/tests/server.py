@@ -82,6 +82,7 @@ class Proxy:
         self._target = host, int(port)
         self._listener = socket.create_server(("127.0.0.1", 0))
         self._open: set[socket.socket] = set()
+        self._broken: set[socket.socket] = set()
         self.drop_replies = False
         self.drop_replies_after: bytes | None = None
         """A request with these bytes sets ``drop_replies``."""
@@ -99,8 +100,9 @@ class Proxy:
 
     def break_connections(self, drop_replies: bool | None = None) -> None:
         """Breaks all connections."""
+        self._broken = ends = set(self._open)  # a reply in transit must not pass from now on
         self.drop_replies = self.drop_replies if drop_replies is None else drop_replies
-        for end in list(self._open):
+        for end in ends:
             with suppress(OSError):
                 end.shutdown(socket.SHUT_RDWR)
 
@@ -128,7 +130,7 @@ class Proxy:
             while data := source.recv(65536):
                 if self.drop_replies_after and self.drop_replies_after in data:
                     self.drop_replies = True
-                if is_answer and self.drop_replies:
+                if is_answer and (self.drop_replies or source in self._broken):
                     self.dropped += len(data)
                 else:
                     sink.sendall(data)
