@@ -1,9 +1,8 @@
-"""Many callers of one client: threads, tasks, requests with answers, and a fork."""
+"""Many callers of one client: threads, tasks, and requests with answers."""
 
 from __future__ import annotations
 
 import asyncio
-import os
 import signal
 import threading
 import time
@@ -105,23 +104,6 @@ def test_a_client_that_is_dropped_ends_its_thread(address: str) -> None:
     assert threading.active_count() == before + 1
     del client
     assert threading.active_count() == before
-
-
-@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
-def test_a_client_does_not_survive_a_fork(address: str) -> None:
-    """Threads do not survive a fork: the child gets an error, and its parent's connection
-    continues."""
-    with ringway.connect(address) as client:
-        client.ping()
-        child = os.fork()
-        if child == 0:
-            try:
-                client.ping()
-            except ringway.ClientClosed:
-                os._exit(7)
-            os._exit(1)
-        assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 7
-        client.ping()
 
 
 @pytest.mark.parametrize("way", ["next", "iterate", "consume"])

@@ -25,7 +25,7 @@ import ringway
 from ringway import endpoint, loan
 from ringway.blocking import carrier
 from ringway.core import requests
-from ringway.core.ticket import Callback
+from ringway.core.ticket import Callback, Sleeper
 
 
 @pytest.fixture(autouse=True)
@@ -63,8 +63,9 @@ def test_a_loop_of_puts_does_not_need_the_engine(address: str, name: str) -> Non
         for queue in queues * 2 * loan.LONE_PUTS:
             queue.put(b"")
         running, go_on = client.carrier._run(), threading.Event()
-        until(lambda: not running.told)
-        running.loop.call_soon_threadsafe(go_on.wait)
+        until(lambda: not running.loop.told)
+        running.loop.tell(lambda: running.loop.call_soon(go_on.wait))
+        until(lambda: not running.loop.told)
         sequences = [queue.put(b"x").sequence for queue in queues]
         go_on.set()
         assert sequences == [[*queue.browse()][-1].sequence for queue in queues]
@@ -254,20 +255,6 @@ def test_threads_and_signals_recall_loans_at_any_time(one_port: str, name: str) 
         assert client.carrier.engine.losses == 0
 
 
-@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
-def test_a_child_process_cannot_use_a_loan(address: str, name: str) -> None:
-    with ringway.connect(address) as client:
-        queue = client.declare(name)
-        borrow(client, queue)
-        if (child := os.fork()) == 0:
-            with suppress(BaseException):
-                queue.put(b"child")
-            os._exit(0)
-        os.waitpid(child, 0)
-        queue.put(b"parent")
-        assert stored(queue) == [b"parent"]
-
-
 def test_headers_from_an_iterator_are_kept(address: str, name: str) -> None:
     with ringway.connect(address) as client:
         queue = client.declare(name)
@@ -318,7 +305,7 @@ def test_the_timeout_of_a_signal_handler_reaches_the_program(
 
     def late(_: int, frame: FrameType | None) -> None:
         # Python itself ignores exceptions in finalizers, so only those in a request count.
-        if not raised and frame and frame.f_code.co_name in ("_call", "wake", "_write_to_self"):
+        if not raised and frame and frame.f_code.co_name in ("_call", "tell"):
             raised.append(True)
             raise TimeoutError("mine")
 
@@ -343,9 +330,9 @@ def test_the_timeout_of_a_signal_handler_reaches_the_program(
 def test_an_interrupted_take_returns_its_message(
     address: str, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    result = carrier._Waiter.result
+    result = Sleeper.result
 
-    def interrupted(waiter: carrier._Waiter) -> None:
+    def interrupted(waiter: Sleeper) -> None:
         result(waiter)
         raise TimeoutError("mine")
 
@@ -353,6 +340,6 @@ def test_an_interrupted_take_returns_its_message(
         queue = client.declare(name, lease=600)
         queue.put(b"x")
         with monkeypatch.context() as patch, pytest.raises(TimeoutError, match="mine"):
-            patch.setattr(carrier._Waiter, "result", interrupted)
+            patch.setattr(Sleeper, "result", interrupted)
             queue.take()
         assert [one.payload for one in queue.take(wait=20)] == [b"x"]

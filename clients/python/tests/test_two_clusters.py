@@ -56,7 +56,7 @@ def test_a_name_leads_past_a_host_that_is_no_member(
         hosts = start_cluster(stack, tmp_path / "alone", 1, 2)
         hosts += start_cluster(stack, tmp_path / "right", 1, 1)
 
-        async def resolve(_host: str, _port: int) -> list[Target]:
+        async def resolve(_loop: object, _host: str, _port: int) -> list[Target]:
             return [(socket.AF_INET, host_and_port(host)) for host in hosts]
 
         monkeypatch.setattr("ringway.endpoint.resolve", resolve)

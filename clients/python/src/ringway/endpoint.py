@@ -3,16 +3,14 @@ again."""
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
 import errno
-import select
 import socket
 from collections.abc import Callable
 from math import inf
 from time import monotonic
 from typing import Any
 
+from ringway.connection import Connection
 from ringway.core.clusters import OtherCluster, certain, undisputed
 from ringway.core.link import Abilities, Link
 from ringway.core.replies import Cluster, Greeting
@@ -31,6 +29,7 @@ from ringway.errors import (
 )
 from ringway.loan import LOAN_SECONDS, LONE_PUTS, Loan
 from ringway.settings import Settings, host_and_port, hosts_of
+from ringway.waits import Future, Late, Loop, first_of, sleep, within
 
 GREETING_SECONDS = 2
 """How long one address of a name may take to greet if there are further addresses."""
@@ -60,6 +59,7 @@ class Endpoint:
     def __init__(
         self,
         settings: Settings,
+        loop: Loop,
         addresses: list[str],
         changed: Callable[[], None],
         abilities: Abilities,
@@ -67,14 +67,14 @@ class Endpoint:
         self.link = Link(settings.token, abilities)
         self.addresses = addresses
         self.is_connecting = False
-        self.progress = asyncio.Event()
         self._settings = settings
         self._hosts = hosts_of(settings.address)
         self._abilities = abilities
         self._changed = changed
-        self._loop = asyncio.get_running_loop()
-        self._connection: _Connection | None = None
-        self._task: asyncio.Task[None] | None = None
+        self._loop = loop
+        self._progress: Future[None] | None = None
+        self._connection: Connection | None = None
+        self._task: Future[None] | None = None
         self._is_flushing = False
         self._will_set_timers = False
         self._loan: Loan | None = None
@@ -100,7 +100,7 @@ class Endpoint:
         is_lone = self.link.is_idle() and self._loop.time() - self.link.used < LOAN_SECONDS
         lone_puts = self._lone_puts + 1 if is_lone and not self._loan else 0
         if lone_puts >= LONE_PUTS and self._connection and not self._settings.tls:
-            self._loan = self._connection.lend(self.link.next_number())
+            self._loan = self._connection.lend(self.link.next_number(), self._settings.timeout)
             if self._loan:
                 self._loop.call_later(LOAN_SECONDS, self._recall_if_unused, self._loan)
                 return self._loan
@@ -125,8 +125,7 @@ class Endpoint:
             if self._connection.is_readable():
                 self._end(ConnectionLost("the connection ended"))
             return
-        request = exchange.request
-        ticket = Ticket(request, exchange.waiter, exchange.deadline.end(request.wait))
+        ticket = exchange.ticket(self._settings.timeout)
         self._set_timer(ticket)
         data = self.link.send(ticket, exchange.began + to_loop_time)
         if exchange.is_in_doubt:
@@ -162,20 +161,25 @@ class Endpoint:
             # An error in the same data, or a timeout, may have ended the wait.
             if self._connection and not self._connection.greeted.done():
                 self._connection.greeted.set_result(None)
-        self.progress.set()
+        self.note_progress()
         self.wake()
+
+    def note_progress(self) -> None:
+        """Lets :meth:`stop` check whether a caller still waits."""
+        if self._progress and not self._progress.done():
+            self._progress.set_result(None)
 
     async def stop(self) -> None:
         """Waits for the last replies and ends the connection."""
         while self._task:
             while self.link.is_busy():
-                self.progress.clear()
-                await self.progress.wait()
+                self._progress = self._loop.create_future()
+                await self._progress
             if self._connection:
                 # Late replies may need a further request, for example to return messages. This
                 # opens another connection, and the loop repeats.
                 await self._connection.finish(GOODBYE_SECONDS if self.link.greeting else 0)
-            await asyncio.sleep(0)
+            await sleep(self._loop, 0)
 
     def abort(self) -> None:
         """Ends the connection at once."""
@@ -224,26 +228,26 @@ class Endpoint:
             self._connection = None
             self.link.lost(error or ConnectionLost("it was idle"), self._loop.time())
             self._changed()
-            self.progress.set()
+            self.note_progress()
             if self.link.is_wanted():
-                await asyncio.sleep(self.link.pause())
+                await sleep(self._loop, self.link.pause())
         self._task = None
 
     async def _connect(self) -> RingwayError | None:
         """Connects to the own addresses, or to another host of the cluster if that greets first."""
         if not (others := self._others(self.addresses[0])):
             return await self._try(list(self.addresses))
-        own = asyncio.ensure_future(self._try(list(self.addresses)))
-        other = asyncio.ensure_future(self._first_to_greet(others, own))
+        own = self._loop.create_task(self._try(list(self.addresses)))
+        other = self._loop.create_task(self._first_to_greet(others, own))
         try:
-            await asyncio.wait([own, other], return_when=asyncio.FIRST_COMPLETED)
+            await first_of(self._loop, [own, other])
             if own.done() and not isinstance(own.result(), Unauthorized | None):
-                await asyncio.wait([other], timeout=OTHERS_SECONDS)
+                await first_of(self._loop, [other], OTHERS_SECONDS)
             if self.link.greeting or not (other.done() and (found := other.result())):
                 other.cancel()
                 return await own
             own.cancel()
-            await asyncio.wait([own])
+            await first_of(self._loop, [own])
         finally:
             own.cancel()
             other.cancel()
@@ -259,19 +263,19 @@ class Endpoint:
         return [host for host in hosts if is_cluster and host != own]
 
     async def _first_to_greet(
-        self, hosts: list[str], after: asyncio.Future[RingwayError | None] | None = None
+        self, hosts: list[str], after: Future[RingwayError | None] | None = None
     ) -> tuple[str, Greeting] | None:
         """Greets hosts of the known cluster, as soon as the attempt ``after`` has failed or is
         late."""
         if after:
-            await asyncio.wait([after], timeout=LATE_SECONDS)
+            await first_of(self._loop, [after], LATE_SECONDS)
             if self.link.greeting:
                 return None
-        asked = {asyncio.ensure_future(self._greeting_of(host)): host for host in hosts}
+        asked = {self._loop.create_task(self._greeting_of(host)): host for host in hosts}
         try:
             while asked:
-                done, _ = await asyncio.wait(asked, return_when=asyncio.FIRST_COMPLETED)
-                for task in done:
+                await first_of(self._loop, asked)
+                for task in [one for one in asked if one.done()]:
                     host, greeting = asked.pop(task), task.result()
                     known = self._abilities.cluster
                     if isinstance(greeting, Greeting) and known in (None, greeting.cluster):
@@ -283,12 +287,12 @@ class Endpoint:
 
     async def _is_replaced(self) -> bool:
         """Whether the cluster continues without the silent peer."""
-        own, began = asyncio.ensure_future(self._greeting_of(self._peer)), self._loop.time()
+        own, began = self._loop.create_task(self._greeting_of(self._peer)), self._loop.time()
         try:
             if not (found := await self._first_to_greet(self._others(self._peer))):
                 return False
             if self.link.greeting and self.link.greeting.shards == found[1].shards:
-                await asyncio.wait([own], timeout=began + GRACE_SECONDS - self._loop.time())
+                await first_of(self._loop, [own], began + GRACE_SECONDS - self._loop.time())
             return not (own.done() and isinstance(own.result(), Greeting | TurnedAway))
         finally:
             own.cancel()
@@ -301,8 +305,8 @@ class Endpoint:
             limit = self._settings.connect_timeout / len(addresses)
             self.link.adopts = self._hosts == [address]
             try:
-                await asyncio.wait_for(self._reach(address), limit)
-            except asyncio.TimeoutError:
+                await within(self._loop, self._reach(address), limit)
+            except Late:
                 error = self.link.why_not()
             except OtherCluster as other:
                 error = reason = ConnectFailed(f"{address}: {other}")
@@ -328,13 +332,12 @@ class Endpoint:
         """Asks all hosts for their cluster, and notes the one to use. Returns why there is none."""
         known, hosts = self._abilities.cluster, self._hosts
         answers: dict[str, Cluster | None] = {}
-        asked = {asyncio.ensure_future(self._ask_for_cluster(host, answers)) for host in hosts}
+        asked = {self._loop.create_task(self._ask_for_cluster(host, answers)) for host in hosts}
         until = self._loop.time() + self._settings.connect_timeout
         try:
             while asked and not certain(answers, known, len(hosts)) and self._loop.time() < until:
-                _, asked = await asyncio.wait(
-                    asked, timeout=until - self._loop.time(), return_when=asyncio.FIRST_COMPLETED
-                )
+                await first_of(self._loop, asked, until - self._loop.time())
+                asked = {task for task in asked if not task.done()}
                 if answers:
                     until = min(until, self._loop.time() + CONTRADICTION_SECONDS)
         finally:
@@ -357,10 +360,10 @@ class Endpoint:
 
     async def _greeting_of(self, host: str) -> Greeting | Exception | None:
         """Greets a host on a connection of its own."""
-        probe = Endpoint(self._settings, [host], lambda: None, Abilities())
+        probe = Endpoint(self._settings, self._loop, [host], lambda: None, Abilities())
         try:
-            await asyncio.wait_for(probe._reach(host), self._settings.connect_timeout)
-        except (RingwayError, OSError, ValueError, asyncio.TimeoutError) as error:
+            await within(self._loop, probe._reach(host), self._settings.connect_timeout)
+        except (RingwayError, OSError, ValueError, Late) as error:
             return error
         finally:
             probe._hang_up()
@@ -368,21 +371,21 @@ class Endpoint:
 
     async def _reach(self, address: str) -> None:
         """Connects to the first address of a host at which a Ringway server answers."""
-        targets = await resolve(*host_and_port(address))
+        targets = await resolve(self._loop, *host_and_port(address))
         refusal: TurnedAway | None = None
         while True:
             try:
-                connected = await reach(targets)
+                connected = await reach(self._loop, targets)
             except OSError as error:
                 raise refusal or error from None
-            connection = self._connection = _Connection(self)
+            connection = self._connection = Connection(self._loop, self.received, self.wake)
             try:
                 # One address of a name may lead to another service, or to a host that hangs or is
                 # no member of its cluster, so the next one is tried.
                 limit = GREETING_SECONDS if targets else None
-                await asyncio.wait_for(self._greet(connection, connected), limit)
+                await within(self._loop, self._greet(connection, connected), limit)
                 return
-            except (RingwayError, OSError, asyncio.TimeoutError) as error:
+            except (RingwayError, OSError, Late) as error:
                 if isinstance(error, Unauthorized | UnsupportedVersion | OtherCluster):
                     raise
                 refusal = error if isinstance(error, TurnedAway) else refusal
@@ -395,7 +398,7 @@ class Endpoint:
         if connection:
             connection.close()
 
-    async def _greet(self, connection: _Connection, connected: socket.socket) -> None:
+    async def _greet(self, connection: Connection, connected: socket.socket) -> None:
         tls = self._settings.tls
         if tls:
             from ringway.tls import current
@@ -420,7 +423,7 @@ class Endpoint:
                 error = NotRingway(f"it closes connections instead of greeting{hint}")
             raise error
 
-    async def _until_it_ends(self, connection: _Connection) -> RingwayError:
+    async def _until_it_ends(self, connection: Connection) -> RingwayError:
         """Checks a connection regularly: whether the peer answers, and whether it is still
         needed."""
         greeting = self.link.greeting
@@ -430,13 +433,13 @@ class Endpoint:
         heartbeat = self._settings.heartbeat or usual
         beat = min(heartbeat / 2, self._settings.idle / 2)
         is_cluster = bool(self._others(self._peer))
-        inquiry: asyncio.Future[bool] | None = None
+        inquiry: Future[bool] | None = None
         try:
             while True:
-                ends: list[asyncio.Future[Any]] = [connection.ended]
+                ends: list[Future[Any]] = [connection.ended]
                 ends += [inquiry] if inquiry and not inquiry.done() else []
                 pause = min(beat, LATE_SECONDS) if is_cluster else beat
-                await asyncio.wait(ends, timeout=pause, return_when=asyncio.FIRST_COMPLETED)
+                await first_of(self._loop, ends, pause)
                 self.recall()
                 now = self._loop.time()
                 if connection.ended.done():
@@ -448,7 +451,7 @@ class Endpoint:
                     _cancel(inquiry)
                     inquiry = None
                 elif self.link.is_wanted() and not self.link.ping() and not inquiry:
-                    inquiry = asyncio.ensure_future(self._is_replaced())
+                    inquiry = self._loop.create_task(self._is_replaced())
                 is_replaced = inquiry and inquiry.done() and inquiry.result()
                 if is_replaced or not self.link.is_alive(now, heartbeat):
                     connection.close()
@@ -463,7 +466,7 @@ class Endpoint:
             self._connection.end(error)
 
 
-def _cancel(task: asyncio.Future[bool] | None) -> None:
+def _cancel(task: Future[bool] | None) -> None:
     if task:
         task.cancel()
 
@@ -477,90 +480,3 @@ def _why(address: str, refused: OSError | ValueError) -> RingwayError:
     if isinstance(refused, socket.gaierror | ValueError):
         return NoSuchHost(f"the host of {address} has no address: is its name right?")
     return Unreachable(f"no server listens on {address}: {refused.strerror or refused}")
-
-
-class _Connection(asyncio.Protocol):
-    """One socket. ``greeted`` is set when the server has greeted, or to the error that prevented
-    it; ``ended`` to the reason why the connection has ended."""
-
-    def __init__(self, endpoint: Endpoint) -> None:
-        self.transport: asyncio.Transport | None = None
-        self.can_write = True
-        self.cause: Exception | None = None
-        loop = asyncio.get_running_loop()
-        self.greeted: asyncio.Future[RingwayError | None] = loop.create_future()
-        self.ended: asyncio.Future[RingwayError] = loop.create_future()
-        self._endpoint = endpoint
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        assert isinstance(transport, asyncio.Transport), "a stream"
-        self.transport = transport
-
-    def is_to_itself(self) -> bool:
-        """Whether the socket is connected to itself, which can happen if no server listens."""
-        transport = self.transport
-        return transport is not None and (
-            transport.get_extra_info("sockname") == transport.get_extra_info("peername")
-        )
-
-    def lend(self, number: int) -> Loan | None:
-        """Stops reading and lends the socket. None if that is not possible."""
-        transport = self.transport
-        if not transport or transport.is_closing() or not hasattr(select, "poll"):
-            return None
-        try:
-            loan = Loan(transport.get_extra_info("socket").fileno(), number)
-        except OSError:  # the process has no free descriptors
-            return None
-        transport.pause_reading()
-        return loan
-
-    def is_readable(self) -> bool:
-        """Whether data or the end of the connection waits to be read."""
-        readable = select.poll()
-        if self.transport:
-            readable.register(self.transport.get_extra_info("socket"), select.POLLIN)
-        return bool(readable.poll(0))
-
-    def data_received(self, data: bytes) -> None:
-        if not self.ended.done():
-            self._endpoint.received(data)
-
-    def pause_writing(self) -> None:
-        self.can_write = False
-
-    def resume_writing(self) -> None:
-        self.can_write = True
-        self._endpoint.wake()
-
-    def connection_lost(self, exc: Exception | None) -> None:
-        self.cause = exc
-        self.end(ConnectionLost(f"the connection ended{f' ({exc})' if exc else ''}"))
-
-    def end(self, error: RingwayError) -> None:
-        self.can_write = False
-        for future in (self.greeted, self.ended):
-            if not future.done():
-                future.set_result(error)
-        self.close()
-
-    async def finish(self, seconds: float) -> None:
-        """Stops sending, reads for up to so many seconds, and ends."""
-        if self.transport and self.can_write and not self.ended.done():
-            self.can_write = False
-            if self.transport.can_write_eof():
-                with contextlib.suppress(OSError):
-                    self.transport.write_eof()
-            else:
-                self.transport.close()
-            await asyncio.wait([self.ended], timeout=seconds)
-        self.end(ConnectionLost("the client was closed"))
-
-    def close(self) -> None:
-        if not self.transport or self.transport.is_closing():
-            return
-        if self.transport.can_write_eof():
-            self.transport.close()
-        else:
-            # TLS would keep the socket until the server replies, maybe longer than the loop runs.
-            self.transport.abort()

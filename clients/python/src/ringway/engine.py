@@ -5,13 +5,14 @@ All methods are called in that loop and return at once. Results go to a waiter.
 
 from __future__ import annotations
 
-import asyncio
 import enum
 import logging
+import secrets
 import weakref
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import partial
+from itertools import count
 from math import inf
 from time import monotonic
 from typing import Any
@@ -33,6 +34,7 @@ from ringway.errors import ClientClosed, DeadlineExceeded, NoSuchLease, NoSuchQu
 from ringway.loan import Loan
 from ringway.mailbox import Mailbox
 from ringway.settings import Settings, hosts_of
+from ringway.waits import Loop, first_of
 
 log = logging.getLogger("ringway")
 
@@ -70,7 +72,7 @@ class Engine:
     reached, they use the client's address, since any connection serves any queue.
     """
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: Settings, loop: Loop) -> None:
         self.state = State.IDLE
         self.losses = 0
         """Connections that have ended. Ids of queues from before may be outdated."""
@@ -83,16 +85,18 @@ class Engine:
         """The turns of the spread queues, by their names."""
         self._is_closing = False
         self._settings = settings
-        self._loop = asyncio.get_running_loop()
+        self._loop = loop
+        self._producer = secrets.randbits(64)
+        self._batches = count()
         self._abilities = Abilities()
-        self._first = Endpoint(settings, hosts_of(settings.address), self._changed, self._abilities)
+        self._first = self._endpoint(hosts_of(settings.address), self._changed)
         self._first_shard = 0
         self._further: dict[str, Endpoint] = {}
         """The endpoints of further shards by their addresses, since their numbers can change."""
         self._greeting: Greeting | None = None
         """The latest greeting of the first endpoint. It stays valid without a connection."""
         self._ready: set[Endpoint] = set()
-        self.mailbox = Mailbox(self)
+        self.mailbox = Mailbox(self, loop)
         self.fetched: weakref.WeakSet[Lease] = weakref.WeakSet()
         """The leases of loops, which may have messages that the program has not received."""
 
@@ -101,6 +105,13 @@ class Engine:
         if isinstance(timeout, Deadline):
             return timeout
         return Deadline(timeout, self._settings.timeout)
+
+    def producer(self) -> tuple[int, int]:
+        """The producer id, and the number of the first message of its next batch.
+
+        Each batch gets 2^20 numbers, more than it has messages, so threads need no lock.
+        """
+        return self._producer, next(self._batches) << 20
 
     def start(self, request: Request[Any], timeout: Timeout, waiter: Waiter) -> None:
         """Sends a request; its answer or error goes to ``waiter`` within the deadline."""
@@ -151,7 +162,7 @@ class Engine:
         if self._abilities.finish is not None or self._is_closing:
             waiter.set_result(None)
             return
-        endpoint = Endpoint(self._settings, self._first.addresses[:], lambda: None, self._abilities)
+        endpoint = self._endpoint(self._first.addresses[:], lambda: None)
 
         def ended(_: object) -> None:
             if not all(ticket.waiter.done() for ticket in tickets):
@@ -268,7 +279,7 @@ class Engine:
         def failed(error: Exception) -> None:
             if isinstance(error, DeadlineExceeded) and subscription.id == stop.subscription:
                 stopped(error)
-            endpoint.progress.set()
+            endpoint.note_progress()
             endpoint.wake()
 
         ticket = Ticket(stop, Callback(stopped, failed), is_fence=True)
@@ -345,14 +356,17 @@ class Engine:
                 if not push.closed and not isinstance(push, Answers):
                     self._return_unread(push)
             endpoint.link.close()
-        stops = [asyncio.ensure_future(endpoint.stop()) for endpoint in endpoints]
-        _, late = await asyncio.wait(stops, timeout=timeout)
-        for stop in late:
+        end = monotonic() + timeout
+        for stop in [self._loop.create_task(endpoint.stop()) for endpoint in endpoints]:
+            await first_of(self._loop, [stop], end - monotonic())
             stop.cancel()
         for endpoint in endpoints:
             endpoint.link.abort()
             endpoint.abort()
         self._enter(State.CLOSED)
+
+    def _endpoint(self, addresses: list[str], changed: Callable[[], None]) -> Endpoint:
+        return Endpoint(self._settings, self._loop, addresses, changed, self._abilities)
 
     def _endpoint_of(self, request: Request[Any]) -> Endpoint:
         """The endpoint of the shard that runs the request's partition.
@@ -374,9 +388,7 @@ class Engine:
         if shard == self._first_shard or not address:
             return self._first
         if address not in self._further:
-            endpoint = Endpoint(
-                self._settings, self._ways_to(address), self._changed, self._abilities
-            )
+            endpoint = self._endpoint(self._ways_to(address), self._changed)
             # The server has named this address.
             endpoint.link.was_there = True
             self._further[address] = endpoint

@@ -16,44 +16,58 @@ import select
 import weakref
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import replace
 from itertools import chain
 from time import monotonic, sleep
 from typing import Any
 
 from ringway.core.codes import REPLY, Kind
 from ringway.core.deadline import Deadline
-from ringway.core.fields import Fields
-from ringway.core.frames import HEADER, frame
-from ringway.core.replies import Placed
+from ringway.core.frames import HEADER
+from ringway.core.replies import PLACED, Placed, placed_as_one
 from ringway.core.requests import Request
-from ringway.core.ticket import Waiter
-from ringway.errors import ProtocolBroken
+from ringway.core.ticket import Sleeper, Ticket
 
 LOAN_SECONDS = 0.1
 """How long a loan may be unused, and how long a caller waits for a reply by itself."""
 LONE_PUTS = 8
 """Consecutive puts on an otherwise idle connection after which a loan is worth its cost."""
-READ_BYTES = 256
-"""Enough for the reply to a put with 14 runs. The engine reads the rest of a longer one."""
+FRESH_SECONDS = 0.0002
+"""For so long after the start of an answered put, the connection is not checked for its end."""
+READ_BYTES = HEADER.size + PLACED.size
+"""The reply to a put with one run. The engine reads the rest of a longer one."""
 RECALL_MILLISECONDS = 2000
 """How long a recall waits for a caller's system call, which never blocks."""
+_PUT = int(Kind.PUT)
 _BEGUN, _ENDED = "begun", "ended"
-_PLACED = Kind.PUT | REPLY
+_BEFORE, _AFTER = (_BEGUN,), (_ENDED,)
 
 
-@dataclass(slots=True)
 class Exchange:
-    """A put on a lent connection. ``waiter`` gets its result if the engine has to continue it."""
+    """A put on a lent connection: ``like`` with another body. No deadline means the default."""
 
-    request: Request[Placed]
-    deadline: Deadline
-    waiter: Waiter
-    began: float
-    journal: list[Any]
-    """The results of its system calls, each between the marks ``_BEGUN`` and ``_ENDED``."""
-    is_in_doubt: bool = False
+    is_in_doubt = False
     """Whether the loan has ended during a system call, so that the connection is unusable."""
+
+    def __init__(self, like: Request[Placed], body: bytes, deadline: Deadline | None) -> None:
+        self.like = like
+        self.body = body
+        self.deadline = deadline
+        self.began = monotonic()
+        self.journal: list[Any] = []
+        """The results of its system calls, each between the marks ``_BEGUN`` and ``_ENDED``."""
+
+    @property
+    def waiter(self) -> Sleeper:
+        """Gets the result if the engine has to continue. Either thread may be the first to ask."""
+        waiter: Sleeper = vars(self).setdefault("made", Sleeper())
+        return waiter
+
+    def ticket(self, timeout: float) -> Ticket:
+        """The put as the engine continues it. ``timeout`` is the default of the client."""
+        wait = self.like.wait
+        end = self.deadline.end(wait) if self.deadline else self.began + timeout + wait
+        return Ticket(replace(self.like, body=self.body), self.waiter, end)
 
     def sent_bytes(self) -> int:
         """How much of the request was written."""
@@ -70,10 +84,12 @@ class Loan:
     The engine creates and ends it. Any thread may call :meth:`put`.
     """
 
-    def __init__(self, socket: int, number: int) -> None:
-        self.used = monotonic()
+    def __init__(self, socket: int, number: int, timeout: float) -> None:
+        self.used = monotonic() - FRESH_SECONDS
         """When the last answered put began."""
         self._number = number
+        self._wait_ms = min(timeout, LOAN_SECONDS) * 1000
+        self._success = HEADER.pack(PLACED.size, _PUT | REPLY, 0, 0, 0, number)
         self._recalled, self._recall = os.pipe()
         try:
             self._sockets = [os.dup(socket)]
@@ -95,22 +111,22 @@ class Loan:
         """Sends a put and returns its result, or None if the engine has to send or continue it."""
         if self._slot.setdefault(None, exchange) is not exchange or not self._sockets:
             return None
-        request, journal, poll = exchange.request, exchange.journal, self._readable.poll
+        body, journal = exchange.body, exchange.journal
         # If the server has closed the connection, an unsent put can still use the next one.
-        if poll(0):
+        if exchange.began - self.used > FRESH_SECONDS and self._readable.poll(0):
             return None
-        data = frame(request.kind, self._number, request.body)
+        data = HEADER.pack(len(body), _PUT, 0, 0, 0, self._number) + body
         if self._call(os.write, data, journal) != len(data):
             return None
-        if not poll(min(exchange.deadline.left(), LOAN_SECONDS) * 1000):
+        wait_ms = self._wait_ms
+        if exchange.deadline:
+            wait_ms = min(exchange.deadline.left(), LOAN_SECONDS) * 1000
+        if not self._readable.poll(wait_ms):
             return None
-        reply = self._call(os.read, READ_BYTES, journal) or b""
-        body = reply[HEADER.size :]
-        if not reply.startswith(HEADER.pack(len(body), _PLACED, 0, 0, 0, self._number)):
+        reply = self._call(os.read, READ_BYTES, journal)
+        if not reply or len(reply) != READ_BYTES or not reply.startswith(self._success):
             return None
-        try:
-            placed = request.read(Fields(body))
-        except (ProtocolBroken, IndexError):
+        if (placed := placed_as_one(reply, HEADER.size)) is None:
             return None
         self.used = exchange.began
         return placed if self._slot.pop(None, None) is exchange else None
@@ -131,12 +147,17 @@ class Loan:
         weakref.finalize(self, _close, *descriptors)
         return exchange
 
+    def leave_to_parent(self) -> None:
+        """Closes the descriptors in a forked child."""
+        if self._sockets:
+            _close(self._sockets.pop(), self._recalled, self._recall)
+
     def _call(self, call: Callable[[int, Any], Any], argument: object, journal: list[Any]) -> Any:
         """The result of a system call on the socket; None if it fails or the loan has ended."""
         try:
             # Signal handlers run between bytecodes. This checks the loan, makes the call and notes
             # its result within one bytecode, so a handler finds all of that done or none.
-            journal.extend(chain((_BEGUN,), map(call, self._sockets, (argument,)), (_ENDED,)))
+            journal.extend(chain(_BEFORE, map(call, self._sockets, (argument,)), _AFTER))
         except OSError:
             if not journal or journal[-1] is not _BEGUN:
                 raise  # not of the call, but of a signal handler: TimeoutError is an OSError

@@ -6,7 +6,6 @@ its put is repeated, and the reply queue is declared again under its name.
 
 from __future__ import annotations
 
-import asyncio
 import secrets
 from dataclasses import dataclass
 from functools import partial
@@ -31,6 +30,7 @@ from ringway.errors import (
     RingwayError,
     is_outage,
 )
+from ringway.waits import Loop
 
 if TYPE_CHECKING:
     from ringway.engine import Engine
@@ -63,10 +63,10 @@ class Question:
 class Mailbox:
     """Assigns each answer to the call with its key, and drops late answers."""
 
-    def __init__(self, engine: Engine) -> None:
+    def __init__(self, engine: Engine, loop: Loop) -> None:
         self.name = f"ringway-replies/{secrets.token_hex(16)}"
         self._engine = engine
-        self._loop = asyncio.get_running_loop()
+        self._loop = loop
         self._queue = 0
         self._answers: Answers | None = None
         self._order = Order()

@@ -5,7 +5,9 @@ from __future__ import annotations
 import os
 import ssl
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import NoReturn
+from weakref import WeakKeyDictionary
 
 from ringway.errors import ConnectFailed, InvalidArgument
 
@@ -40,12 +42,16 @@ _ALERTS = {
 }
 
 
-class _FromFiles(ssl.SSLContext):
-    """A context that knows its files, so that :func:`current` can follow them."""
+@dataclass(slots=True)
+class _Files:
+    """The files of a context, so that :func:`current` can follow them."""
 
-    files: tuple[str | None, ...]
+    paths: tuple[str | None, ...]
     versions: list[object]
-    renewed: _FromFiles | None = None
+    renewed: ssl.SSLContext | None = None
+
+
+_files: WeakKeyDictionary[ssl.SSLContext, _Files] = WeakKeyDictionary()
 
 
 def context(ca: Path | None, cert: Path | None, key: Path | None) -> ssl.SSLContext:
@@ -58,13 +64,13 @@ def context(ca: Path | None, cert: Path | None, key: Path | None) -> ssl.SSLCont
 
 def current(first: ssl.SSLContext) -> ssl.SSLContext:
     """The context for a new connection: that of the last files that could be used."""
-    if not isinstance(first, _FromFiles):
+    if (files := _files.get(first)) is None:
         return first
-    if _versions(first.files) != (first.renewed or first).versions:
+    if _versions(files.paths) != _files[files.renewed or first].versions:
         # Only one file of a pair may be new so far.
         with suppress(InvalidArgument):
-            first.renewed = _load(*first.files)
-    return first.renewed or first
+            files.renewed = _load(*files.paths)
+    return files.renewed or first
 
 
 def _versions(files: tuple[str | None, ...]) -> list[object]:
@@ -76,7 +82,7 @@ def _versions(files: tuple[str | None, ...]) -> list[object]:
     return versions
 
 
-def _load(ca: str | None, cert: str | None, key: str | None) -> _FromFiles:
+def _load(ca: str | None, cert: str | None, key: str | None) -> ssl.SSLContext:
     def no_password() -> NoReturn:
         # OpenSSL would ask at the terminal.
         remedy = "decrypt it with `openssl pkey`, or pass a context of your own as `tls`"
@@ -100,10 +106,7 @@ def _load(ca: str | None, cert: str | None, key: str | None) -> _FromFiles:
         if "MISMATCH" in str(error) or "NO_CERTIFICATE_ASSIGNED" in str(error):
             why = f"it does not belong to {cert}; use the key for which that was issued"
         raise fault or _unusable(key or cert, why) from error
-    # The defaults of a context differ between versions of Python, and only that function has them.
-    made.__class__ = _FromFiles
-    assert isinstance(made, _FromFiles), "it has just become one"
-    made.files, made.versions = (ca, cert, key), versions
+    _files[made] = _Files((ca, cert, key), versions)
     return made
 
 

@@ -31,10 +31,17 @@ class Carrier:
     def engine(self) -> Engine:
         """The engine, which is created when it is first needed."""
         if self._engine is None:
-            self._engine = Engine(self._settings)
             self._loop = asyncio.get_running_loop()
+            self._engine = Engine(self._settings, self._loop)
             self._thread = threading.get_ident()
         return self._engine
+
+    def pinned(self) -> Carrier:
+        """The carrier for an object that belongs to the connections of this process."""
+        return self
+
+    def check(self) -> None:
+        """Does nothing: only the blocking client continues in a forked child."""
 
     async def call(self, request: Request[T], timeout: Timeout = None) -> T:
         """Sends a request and returns the value of its reply."""
@@ -50,6 +57,10 @@ class Carrier:
         waiter: asyncio.Future[Placed] = asyncio.Future()
         self.engine.start(request, deadline, waiter)
         return waiter
+
+    def put_like(self, like: Request[Placed], body: bytes) -> Placed | None:
+        """Sends nothing: only the blocking client has a shortcut for a loop of puts."""
+        return None
 
     async def wait(self, begin: Callable[[Waiter], None], undo: Callable[[Any], None]) -> Any:
         """Calls ``begin`` and waits for the result. ``undo`` gets a result that came after a

@@ -56,6 +56,7 @@ class Intake:
 
     async def next(self) -> Message | None:
         """The next message; None if there was none within the consumer's ``idle`` time."""
+        self._carrier.check()
         while not self._stopped:
             with suppress(IndexError):  # other threads take from here, too
                 message = self._ahead.popleft()

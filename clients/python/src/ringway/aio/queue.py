@@ -77,6 +77,15 @@ class _Place:
     losses: int
     description: Description | None = None
     found: tuple[float, float] = field(default_factory=_clocks)
+    single_put: Request[Placed] | None = None
+    """A put of one message that lacks its record, if all such puts are alike."""
+
+    def described(self, description: Description) -> _Place:
+        """The place with a new description."""
+        options, like = description.options, None
+        if description.parts == 1 and not options.dedup and options.when_full != "hold":
+            like = requests.put(self.id, [b""])
+        return replace(self, description=description, single_put=like)
 
     def age(self) -> float:
         """Seconds since the queue was found."""
@@ -134,7 +143,16 @@ class Queue(Source, Scheduled):
             payload, blob = await store(self._carrier, self.ask, payload, timeout)
         is_plain = not (blob or delay or ttl or priority or headers) and at is None
         if is_plain and key is None and dedup_id is None and id is None and tenant is None:
-            return await self._put([plain_record(payload)], False, timeout)
+            record = plain_record(payload)
+            if timeout is None and (place := self._place) and (like := place.single_put):
+                try:
+                    if placed := self._carrier.put_like(like, like.body + record):
+                        if self._spreading.count_put():
+                            await self._follow_spreading()
+                        return placed
+                except NoSuchQueue:
+                    pass  # the usual way finds the queue again
+            return await self._put([record], False, timeout)
         message = NewMessage(
             payload, key, delay, at, ttl, priority, dedup_id, headers, blob, id, tenant
         )
@@ -518,12 +536,15 @@ class Queue(Source, Scheduled):
                 raise
         else:
             if self._spreading.count_put():
-                with suppress(RingwayError):
-                    await self._describe(_ANSWER_SECONDS)
+                await self._follow_spreading()
             return placed
         place = await self._find_again(place, deadline)
         request = requests.put(place.id, records, producer, repeat_for, held)
         return await carrier.put(request, deadline)
+
+    async def _follow_spreading(self) -> None:
+        with suppress(RingwayError):
+            await self._describe(_ANSWER_SECONDS)
 
     async def _put_to_part(
         self,
@@ -573,5 +594,5 @@ class Queue(Source, Scheduled):
     async def _describe(self, timeout: Timeout) -> Description:
         description = await self.ask(requests.describe, timeout)
         if self._place:
-            self._place = replace(self._place, description=description)
+            self._place = self._place.described(description)
         return description

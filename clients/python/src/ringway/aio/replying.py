@@ -50,7 +50,7 @@ class Requester:
         """Puts a request whose progress is wanted too."""
         question = await self._prepare(queue, body, headers, Parts(True), timeout)
         self._carrier.tell(self._carrier.engine.mailbox.ask, question)
-        return Call(self._carrier, question.parts)
+        return Call(self._carrier.pinned(), question.parts)
 
     async def _prepare(
         self,

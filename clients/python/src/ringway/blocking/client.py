@@ -4,10 +4,8 @@
 from __future__ import annotations
 
 import os
-import secrets
 import time
 from collections.abc import Callable, Iterable
-from itertools import count
 from typing import TYPE_CHECKING, Any
 
 from ringway.blocking.carrier import Carrier
@@ -106,8 +104,6 @@ class Client:
     def __init__(self, settings: Settings) -> None:
         self.carrier = Carrier(settings)
         self.requester = Requester(self.carrier)
-        self._producer = secrets.randbits(64)
-        self._batches = count()
 
     def __enter__(self) -> Client:
         return self
@@ -127,7 +123,7 @@ class Client:
     def watch(self, watcher: Callable[[State], None]) -> Callable[[], None]:
         """Calls ``watcher`` with each new state. Returns a function that ends this.
 
-        ``watcher`` runs in the event loop of the connections and must not block.
+        ``watcher`` runs in the loop of the connections and must not block.
         """
         return self.carrier.engine.watch(watcher)
 
@@ -213,8 +209,5 @@ class Client:
         return self.carrier.call(requests.echo(body), timeout)
 
     def producer(self) -> tuple[int, int]:
-        """The client's producer id, and the number of the first message of its next batch.
-
-        Each batch gets 2^20 numbers, more than it has messages, so no lock is needed.
-        """
-        return self._producer, next(self._batches) << 20
+        """The producer id of this process, and the number of the first message of a batch."""
+        return self.carrier.engine.producer()

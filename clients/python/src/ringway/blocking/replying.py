@@ -51,7 +51,7 @@ class Requester:
         """Puts a request whose progress is wanted too."""
         question = self._prepare(queue, body, headers, Parts(True), timeout)
         self._carrier.tell(self._carrier.engine.mailbox.ask, question)
-        return Call(self._carrier, question.parts)
+        return Call(self._carrier.pinned(), question.parts)
 
     def _prepare(
         self,

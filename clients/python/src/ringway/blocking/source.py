@@ -110,8 +110,8 @@ class Source:
         lease = lease or Lease(queue, delivery)
         if delivery.messages:
             self._part = part_of_sequence(delivery.messages[0].sequence)
-        numbered = enumerate(delivery.messages)
-        return [Message(self._carrier, lease, at, delivered) for at, delivered in numbered]
+        carrier, numbered = self._carrier.pinned(), enumerate(delivery.messages)
+        return [Message(carrier, lease, at, delivered) for at, delivered in numbered]
 
     def consume(
         self,
@@ -133,7 +133,7 @@ class Source:
         ahead = arguments.whole(prefetch, "prefetch", TAKE_MESSAGES_MAX, 1)
         leased = arguments.seconds(lease, "lease")
         willing = inf if idle is None else arguments.forever(idle, "idle")
-        return Consumer(Intake(self, self._carrier, ahead, leased, willing))
+        return Consumer(Intake(self, self._carrier.pinned(), ahead, leased, willing))
 
     def subscribe(
         self,
@@ -150,7 +150,7 @@ class Source:
         Each message has to be settled. ``rate`` is the largest number of messages a second. A
         queue with limits pushes only as many messages as the program works on or waits for.
         """
-        pushed = Pushed(self, self._carrier, (credit, bytes_max, batch_max, lease, rate))
+        pushed = Pushed(self, self._carrier.pinned(), (credit, bytes_max, batch_max, lease, rate))
         pushed.begin()
         return pushed
 

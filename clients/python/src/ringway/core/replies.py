@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import struct
 from dataclasses import dataclass, field
 from itertools import chain
 from typing import Generic, Literal, NamedTuple, TypeVar
@@ -107,12 +108,35 @@ class Placed:
         return self.runs[0].first_sequence
 
 
+PLACED = struct.Struct("<QIBBH")
+"""The start of the reply to a put. Its last field counts the runs that follow."""
+# A frozen class sets each field through a call in Python, which costs a tenth of a whole put.
+_set_runs, _set_duplicate, _set_level = (
+    vars(Placed)[name].__set__ for name in ("runs", "duplicate", "level")
+)
+
+
+def placed_as_one(reply: bytes, at: int) -> Placed | None:
+    """The reply to a put that begins at this offset; None unless all messages form one run."""
+    first, count, level, duplicate, runs = PLACED.unpack_from(reply, at)
+    if runs or duplicate >= len(OUTCOMES):
+        return None
+    placed = object.__new__(Placed)
+    _set_runs(placed, (tuple.__new__(Run, (first, count, OUTCOMES[duplicate])),))
+    _set_duplicate(placed, duplicate > 0)
+    _set_level(placed, level)
+    return placed
+
+
 def read_placed(fields: Fields) -> Placed:
     """The reply to a put."""
-    first, count, level, duplicate, runs = fields.take("QIBBH")
+    start = fields.piece(PLACED.size)
+    if placed := placed_as_one(start, 0):
+        return placed
+    _, _, level, duplicate, runs = PLACED.unpack(start)
     if not runs:
-        return Placed((Run(first, count, OUTCOMES[duplicate]),), bool(duplicate), level)
-    found = tuple(Run(start, n, OUTCOMES[what]) for start, n, what in _entries(fields, runs, "QII"))
+        raise ProtocolBroken("the reply to a put has an unknown outcome")
+    found = tuple(Run(first, n, OUTCOMES[what]) for first, n, what in _entries(fields, runs, "QII"))
     return Placed(found, bool(duplicate), level)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable
 from dataclasses import dataclass
 from math import inf
@@ -11,7 +12,7 @@ from ringway.core.requests import Request
 
 
 class Waiter(Protocol):
-    """Receives a result: an asyncio future, a thread's future, or a :class:`Callback`."""
+    """Receives a result: an asyncio future, a :class:`Sleeper`, or a :class:`Callback`."""
 
     def done(self) -> bool:
         """Whether no result is needed any more."""
@@ -55,6 +56,53 @@ class Callback:
         self._is_called = True
         if self.failed:
             self.failed(exception)
+
+
+class Sleeper:
+    """Passes one result from the engine to a thread, at a fraction of the cost of a future."""
+
+    __slots__ = ("_outcome", "_pending", "is_abandoned")
+
+    def __init__(self) -> None:
+        self.is_abandoned = False
+        self._outcome: tuple[Any, Exception | None] | None = None
+        self._pending = threading.Lock()
+        self._pending.acquire()
+
+    def done(self) -> bool:
+        """Whether no result is needed any more."""
+        return self.is_abandoned or self._outcome is not None
+
+    def has_failed(self) -> bool:
+        """Whether it has an error."""
+        return self._outcome is not None and self._outcome[1] is not None
+
+    def set_result(self, result: Any, /) -> None:
+        """Wakes the thread with a result."""
+        self._set(result, None)
+
+    def set_exception(self, exception: Any, /) -> None:
+        """Wakes the thread with an error."""
+        self._set(None, exception)
+
+    def result(self) -> Any:
+        """Waits for the result. Only one call is allowed."""
+        self._pending.acquire()
+        assert self._outcome, "it is set before the lock is released"
+        if self._outcome[1] is not None:
+            raise self._outcome[1]
+        return self._outcome[0]
+
+    def abandon(self, undo: Callable[[Any], None]) -> None:
+        """Notes that the caller has gone, and passes a result that has come to ``undo``."""
+        self.is_abandoned = True
+        if self._outcome and self._outcome[1] is None:
+            undo(self._outcome[0])
+
+    def _set(self, result: Any, error: Exception | None) -> None:
+        if self._outcome is None:
+            self._outcome = result, error
+            self._pending.release()
 
 
 @dataclass(slots=True, eq=False)

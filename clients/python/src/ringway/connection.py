@@ -1,0 +1,110 @@
+"""One socket of an endpoint, as a protocol of asyncio or of the reactor."""
+
+from __future__ import annotations
+
+import contextlib
+import select
+from collections.abc import Callable
+
+from ringway.errors import ConnectionLost, RingwayError
+from ringway.loan import Loan
+from ringway.waits import Future, Loop, Transport, first_of
+
+
+class Connection:
+    """``greeted`` is set when the server has greeted, or to the error that prevented it; ``ended``
+    to the reason why the connection has ended."""
+
+    def __init__(
+        self, loop: Loop, received: Callable[[bytes], None], writable: Callable[[], None]
+    ) -> None:
+        self.transport: Transport | None = None
+        self.can_write = True
+        self.cause: Exception | None = None
+        self.greeted: Future[RingwayError | None] = loop.create_future()
+        self.ended: Future[RingwayError] = loop.create_future()
+        self._loop = loop
+        self._received = received
+        self._writable = writable
+
+    def connection_made(self, transport: Transport) -> None:
+        """Called by the loop, after the handshake of TLS."""
+        self.transport = transport
+
+    def is_to_itself(self) -> bool:
+        """Whether the socket is connected to itself, which can happen if no server listens."""
+        transport = self.transport
+        return transport is not None and (
+            transport.get_extra_info("sockname") == transport.get_extra_info("peername")
+        )
+
+    def lend(self, number: int, timeout: float) -> Loan | None:
+        """Stops reading and lends the socket. None if that is not possible."""
+        transport = self.transport
+        if not transport or transport.is_closing():
+            return None
+        try:
+            loan = Loan(transport.get_extra_info("socket").fileno(), number, timeout)
+        except OSError:  # the process has no free descriptors
+            return None
+        transport.pause_reading()
+        return loan
+
+    def is_readable(self) -> bool:
+        """Whether data or the end of the connection waits to be read."""
+        readable = select.poll()
+        if self.transport:
+            readable.register(self.transport.get_extra_info("socket"), select.POLLIN)
+        return bool(readable.poll(0))
+
+    def data_received(self, data: bytes) -> None:
+        """Called by the transport."""
+        if not self.ended.done():
+            self._received(data)
+
+    def eof_received(self) -> None:
+        """Called by the transport, which then closes."""
+
+    def pause_writing(self) -> None:
+        """Called by the transport when the socket is full."""
+        self.can_write = False
+
+    def resume_writing(self) -> None:
+        """Called by the transport when the socket has room again."""
+        self.can_write = True
+        self._writable()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Called by the transport at its end."""
+        self.cause = exc
+        self.end(ConnectionLost(f"the connection ended{f' ({exc})' if exc else ''}"))
+
+    def end(self, error: RingwayError) -> None:
+        """Ends the connection for this reason."""
+        self.can_write = False
+        for future in (self.greeted, self.ended):
+            if not future.done():
+                future.set_result(error)
+        self.close()
+
+    async def finish(self, seconds: float) -> None:
+        """Stops sending, reads for up to so many seconds, and ends."""
+        if self.transport and self.can_write and not self.ended.done():
+            self.can_write = False
+            if self.transport.can_write_eof():
+                with contextlib.suppress(OSError):
+                    self.transport.write_eof()
+            else:
+                self.transport.close()
+            await first_of(self._loop, [self.ended], seconds)
+        self.end(ConnectionLost("the client was closed"))
+
+    def close(self) -> None:
+        """Closes the socket."""
+        if not self.transport or self.transport.is_closing():
+            return
+        if self.transport.can_write_eof():
+            self.transport.close()
+        else:
+            # TLS would keep the socket until the server replies, maybe longer than the loop runs.
+            self.transport.abort()
