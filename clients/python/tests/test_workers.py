@@ -119,11 +119,11 @@ def test_files_near_the_interpreter_are_reloaded(monkeypatch: pytest.MonkeyPatch
     assert not {subprocess.__file__, pytest.__file__, ringway.__file__} & set(files)
 
 
-def test_the_package_loads_asyncio_only_when_it_is_used() -> None:
+def test_the_package_loads_the_client_only_when_it_is_used() -> None:
     code = """
 import sys, ringway
-assert "asyncio" not in sys.modules
-assert issubclass(ringway.Client, object) and "asyncio" in sys.modules
+assert "ringway.engine" not in sys.modules
+assert issubclass(ringway.Client, object) and "ringway.engine" in sys.modules
 assert set(dir(ringway)) == set(ringway.__all__)
 for name in ringway.__all__: getattr(ringway, name)
 """
