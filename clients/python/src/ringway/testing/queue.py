@@ -1,13 +1,13 @@
 """The rules by which the server orders, retries and ends the jobs of a queue: see docs/jobs.md.
 
-It runs no task and reads no clock. Times are seconds since 1970. tests/task_cases.py has the cases
+It runs no task and reads no clock. Times are seconds since 1970. tests/task_cases.txt has the cases
 in which it is compared with the server.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from dataclasses import dataclass, field
+from heapq import heappop, heappush
 from itertools import count
 from math import inf
 from typing import Any
@@ -42,7 +42,6 @@ class Entry:
     due: float = inf
     expires: float = inf
     ended: float = inf
-    was_delivered: bool = False
     errors: list[dict[str, Any]] = field(default_factory=list)
     notes: dict[str, Any] = field(default_factory=dict)
     """Its progress and its result."""
@@ -91,15 +90,15 @@ class Queue:
         """The latest job with each id."""
         self._options = options
         self._track_seconds = track_seconds or inf
-        self._timed: dict[Entry, None] = {}
-        """The unfinished jobs that are delayed or can expire."""
-        self._quiet_until = inf
-        """None of them changes before this time."""
-        self._placed: dict[int, dict[Entry, None]] = {}
-        """The unfinished jobs that have a sequence, by priority and in its order."""
-        self._turns: dict[tuple[int, object], int] = {}
-        """The place in the line of each tenant that has jobs of a priority."""
-        self._has_tenants = False
+        self._timers: list[tuple[float, int, Entry]] = []
+        """A heap of the times at which jobs are due or expire. Some may be outdated."""
+        self._lines: dict[int, dict[object, dict[Entry, None]]] = {}
+        """The unfinished jobs that have a sequence: by priority, by tenant in the order of their
+        turns, and in the order of their sequences."""
+        self._keyed: dict[tuple[int, bytes], dict[Entry, None]] = {}
+        """Those with a key, by priority and key."""
+        self._holders: dict[bytes, Entry] = {}
+        """The unfinished job of each key that has been delivered."""
         self._numbers = count()
 
     def put(self, message: NewMessage, now: float) -> Entry | None:
@@ -142,7 +141,7 @@ class Queue:
             case "retry", "scheduled" | "retrying":
                 self._make_ready(entry, now)
             case "retry", "dead":
-                entry.attempts, entry.ended, entry.was_delivered = 0, inf, False
+                entry.attempts, entry.ended = 0, inf
                 self._place(entry, now)
             case "retry", state if state in FINISHED:
                 raise Conflict("the job has ended and has no dead letter: put it again")
@@ -153,17 +152,18 @@ class Queue:
 
     def next_change(self) -> float:
         """When the next job is due or expires."""
-        return min(map(_next_change, self._timed), default=inf)
+        while self._timers and self._timers[0][0] != _next_change(self._timers[0][2]):
+            heappop(self._timers)
+        return self._timers[0][0] if self._timers else inf
 
     def pass_time(self, now: float) -> None:
         """Ends the delays and the jobs whose time is over."""
-        if now < self._quiet_until:
-            return
-        for entry in sorted((it for it in self._timed if it.due <= now), key=lambda it: it.due):
-            self._make_ready(entry, entry.due)
-        for entry in [it for it in self._timed if _next_change(it) <= now]:
-            self._end(entry, "expired", entry.expires)
-        self._quiet_until = self.next_change()
+        while self.next_change() <= now:
+            time, _, entry = heappop(self._timers)
+            if time == entry.due:
+                self._make_ready(entry, time)
+            else:
+                self._end(entry, "expired", time)
 
     def forget(self, since: float, now: float) -> None:
         """Forgets the outcomes whose time of tracking has ended between two times."""
@@ -173,21 +173,20 @@ class Queue:
 
     def next_ready(self) -> Entry | None:
         """The job that a worker would get now."""
-        busy_keys: set[bytes] = set()
-        for priority in sorted(self._placed, reverse=True):
-            ready = self._ready(priority, busy_keys)
-            if self._has_tenants:
-                entry = min(ready, key=self._turn_of, default=None)
-            else:
-                entry = next(ready, None)
-            if entry:
-                return entry
+        for priority in sorted(self._lines, reverse=True):
+            for line in self._lines[priority].values():
+                for entry in line:
+                    if entry.state == "waiting" and self._has_its_key(entry):
+                        return entry
         return None
 
     def begin(self, entry: Entry) -> None:
         """Begins an attempt."""
-        entry.state, entry.attempts, entry.was_delivered = "running", entry.attempts + 1, True
-        self._turns[entry.priority, entry.message.tenant] = next(self._numbers)
+        entry.state, entry.attempts = "running", entry.attempts + 1
+        lines = self._lines[entry.priority]
+        lines[entry.message.tenant] = lines.pop(entry.message.tenant)
+        if entry.key:
+            self._holders[entry.key] = entry
 
     def complete(self, entry: Entry, result: str, now: float) -> None:
         """Ends an attempt with its result."""
@@ -223,58 +222,52 @@ class Queue:
             first, most = PAUSE_SECONDS
         return min(first * 2.0 ** min(attempts - 1, 64), most) if most else first
 
-    def _ready(self, priority: int, busy_keys: set[bytes]) -> Iterator[Entry]:
-        """The waiting jobs of a priority that are the first of their keys."""
-        for entry in self._placed[priority]:
-            key = entry.key
-            if entry.state == "waiting" and not (key and self._is_blocked(entry, key, busy_keys)):
-                yield entry
-            if key:
-                busy_keys.add(key)
-
-    def _is_blocked(self, entry: Entry, key: bytes, busy_keys: set[bytes]) -> bool:
+    def _has_its_key(self, entry: Entry) -> bool:
         """A job that has been delivered holds its key, also against higher priorities."""
-        if entry.was_delivered:
-            return False
-        lower = (jobs for priority, jobs in self._placed.items() if priority < entry.priority)
-        return key in busy_keys or any(
-            it.was_delivered and it.key == key for jobs in lower for it in jobs
-        )
-
-    def _turn_of(self, entry: Entry) -> int:
-        return self._turns[entry.priority, entry.message.tenant]
+        if not (key := entry.key):
+            return True
+        return entry is (self._holders.get(key) or next(iter(self._keyed[entry.priority, key])))
 
     def _delay(self, entry: Entry, state: str, due: float) -> None:
         entry.state, entry.due = state, due
-        self._watch(entry)
+        self._set_timer(entry)
 
-    def _watch(self, entry: Entry) -> None:
-        self._timed[entry] = None
-        self._quiet_until = min(self._quiet_until, _next_change(entry))
+    def _set_timer(self, entry: Entry) -> None:
+        if (time := _next_change(entry)) != inf:
+            heappush(self._timers, (time, next(self._numbers), entry))
 
     def _make_ready(self, entry: Entry, now: float) -> None:
         entry.state, entry.due = "waiting", inf
         if entry.sequence is None:
             self._place(entry, now)
-        if entry.expires == inf:
-            del self._timed[entry]
+        else:
+            self._set_timer(entry)
 
     def _place(self, entry: Entry, now: float) -> None:
         """Adds a job at the end of the queue. Its time to live begins."""
-        placed, tenant = self._placed.setdefault(entry.priority, {}), entry.message.tenant
-        self._has_tenants |= tenant is not None
         entry.state, entry.put, entry.sequence = "waiting", now, next(self._numbers)
-        if not any(it.message.tenant == tenant for it in placed):
-            self._turns[entry.priority, tenant] = entry.sequence
-        placed[entry] = None
-        if ttl := arguments.forever(entry.message.ttl or 0, "ttl"):
-            entry.expires = now + ttl
-            self._watch(entry)
+        entry.expires = now + (arguments.forever(entry.message.ttl or 0, "ttl") or inf)
+        lines = self._lines.setdefault(entry.priority, {})
+        lines.setdefault(entry.message.tenant, {})[entry] = None
+        if entry.key:
+            self._keyed.setdefault((entry.priority, entry.key), {})[entry] = None
+        self._set_timer(entry)
 
     def _end(self, entry: Entry, state: str, now: float) -> None:
-        entry.state, entry.ended, entry.due = state, now, inf
-        self._timed.pop(entry, None)
-        self._placed.get(entry.priority, {}).pop(entry, None)
+        entry.state, entry.ended, entry.due, entry.expires = state, now, inf, inf
+        if entry.sequence is None:
+            return
+        _leave(self._lines[entry.priority], entry.message.tenant, entry)
+        if key := entry.key:
+            _leave(self._keyed, (entry.priority, key), entry)
+            if self._holders.get(key) is entry:
+                del self._holders[key]
+
+
+def _leave(lines: dict[Any, dict[Entry, None]], name: object, entry: Entry) -> None:
+    del lines[name][entry]
+    if not lines[name]:
+        del lines[name]
 
 
 def _next_change(entry: Entry) -> float:
