@@ -71,7 +71,8 @@ def test_the_first_example(tmp_path: Path, database: Postgres) -> None:
         command = [str(programs / "python"), *arguments]
         return subprocess.check_output(command, cwd=folder, env=variables, text=True, timeout=240)
 
-    assert run("-c", "import ringway; print(ringway.__file__)").startswith(str(tmp_path))
+    look = "import sys, ringway.testing; print('django' in sys.modules, ringway.__file__)"
+    assert run("-c", look).startswith(f"False {tmp_path}")
     run("-m", "django", "startproject", "mysite", ".")
     (folder / "shop").mkdir()
     (folder / "shop/tasks.py").write_text(block("python shop/tasks.py"))
