@@ -174,7 +174,8 @@ func parseBrowsed(body []byte) ([]Browsed, uint64, error) {
 		it := &page[i]
 		it.Sequence, it.PutAt, it.DueAt = r.U64(), timeOf(int64(r.U64())), timeOf(int64(r.U64()))
 		it.Deliveries, _ = int(r.U32()), r.U32()
-		it.attributes, it.Payload = r.Record()
+		it.more = &recordDetails{}
+		it.more.attributes, it.Payload = r.Record()
 		it.asSent()
 	}
 	return page, next, r.Err()

@@ -117,8 +117,7 @@ func (d *Delivery) fetch(ctx context.Context, m *Record, w io.Writer) error {
 	if err := d.download(ctx, long, end, long.length, &buffer); err != nil {
 		return err
 	}
-	trailer := buffer.Bytes()
-	m.trailer = &trailer
+	m.more = &recordDetails{m.more.attributes, buffer.Bytes()}
 	return nil
 }
 

@@ -42,7 +42,7 @@ func (q *Queue) CallWithProgress(
 	defer replies.end(c)
 	options = append(slices.Clip(options), Header(headerReplyTo, c.replyTo),
 		Header(headerCorrelation, c.correlation), Header(headerParts, "1"))
-	own := Record{attributes: NewMessage(nil, options...).attributes}
+	own := Record{more: &recordDetails{attributes: NewMessage(nil, options...).attributes}}
 	if deadline, ok := ctx.Deadline(); ok && own.attribute(wire.TagTTL) == nil {
 		options = append(options, TTL(max(time.Until(deadline), time.Millisecond)))
 	}

@@ -2,12 +2,14 @@ package ringway
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
 	"net"
+	"runtime"
 	"sync"
 	"sync/atomic"
 
@@ -167,6 +169,7 @@ func (c *conn) write() (written int64) {
 		case <-c.closed:
 			return written
 		}
+		runtime.Gosched() // callers that are ready to run share the system call
 		c.mu.Lock()
 		frames, c.output = c.output, frames[:0]
 		if c.room != nil {
@@ -224,14 +227,26 @@ func (c *conn) readFrame(bytesMax int) (number uint32, answer reply, err error) 
 		return 0, reply{}, ErrProtocol
 	}
 	c.input.Discard(wire.HeaderBytes) // these bytes are in the buffer
-	answer = reply{kind: header.Kind &^ wire.Reply, body: make([]byte, header.Length)}
-	if _, err := io.ReadFull(c.input, answer.body); err != nil {
+	answer.kind = header.Kind &^ wire.Reply
+	if answer.body, err = c.readBody(int(header.Length)); err != nil {
 		return 0, reply{}, err
 	}
 	if header.Code != 0 || answer.kind == wire.Goodbye {
 		answer.body, answer.err = nil, &RefusedError{Code(header.Code), string(answer.body)}
 	}
 	return header.Request, answer, nil
+}
+
+func (c *conn) readBody(length int) ([]byte, error) {
+	if length > c.input.Size() {
+		body := make([]byte, length)
+		_, err := io.ReadFull(c.input, body)
+		return body, err
+	}
+	buffered, err := c.input.Peek(length)
+	body := bytes.Clone(buffered) // unlike make, this does not clear the memory first
+	c.input.Discard(len(buffered))
+	return body, err
 }
 
 // send queues a request when there is room for it. After an error, deliver is not called.

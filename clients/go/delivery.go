@@ -52,6 +52,7 @@ func parseDelivery(q *Queue, queueID uint64, body []byte) (*Delivery, error) {
 		queue: q, queueID: queueID, lease: taken.Lease,
 	}
 	messages, records := d.Messages, taken.Records
+	var details []recordDetails
 	for _, run := range taken.Runs {
 		for i := range messages[:run.Count] {
 			attributes, payload, rest, ok := wire.CutRecord(records)
@@ -61,7 +62,11 @@ func parseDelivery(q *Queue, queueID uint64, body []byte) (*Delivery, error) {
 			m := &messages[i]
 			m.Payload, m.Sequence, m.Deliveries = payload, run.First+uint64(i), int(run.Value)
 			if records = rest; len(attributes) > 0 {
-				m.attributes = attributes
+				if len(details) == 0 {
+					details = make([]recordDetails, len(messages)-i)
+				}
+				m.more, details = &details[0], details[1:]
+				m.more.attributes = attributes
 				d.hasLong = m.asSent() || d.hasLong
 			}
 		}

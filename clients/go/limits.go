@@ -51,7 +51,7 @@ const (
 
 	// Senders wait while this many bytes of a connection are not written yet.
 	outputBytesMax  = 2 << 20
-	inputBytes      = 32 << 10
+	inputBytes      = 128 << 10
 	closeTimeout    = 2 * time.Second
 	queueHandlesMax = 65_536
 )

@@ -17,9 +17,22 @@ type Record struct {
 	// Deliveries counts how often it has been delivered, from 1. It is the attempt of a job.
 	Deliveries int
 
+	// more is nil for a plain message. Records are allocated by the million, so they are short.
+	more *recordDetails
+}
+
+// recordDetails is shared by the copies of a record, and never changes.
+type recordDetails struct {
 	attributes []byte
 	// trailer has the headers that a message of SQS has had behind its payload.
-	trailer *[]byte
+	trailer []byte
+}
+
+func (r *Record) details() recordDetails {
+	if r.more == nil {
+		return recordDetails{}
+	}
+	return *r.more
 }
 
 // Key returns the key, or "" if there is none.
@@ -52,15 +65,15 @@ func (r *Record) Header(name string) string {
 // Headers yields the names and values of all headers, in their order.
 func (r *Record) Headers() iter.Seq2[string, string] {
 	return func(yield func(string, string) bool) {
-		for tag, attribute := range wire.Attributes(r.attributes) {
+		for tag, attribute := range wire.Attributes(r.details().attributes) {
 			name, value, ok := wire.CutHeader(attribute)
 			// A consumer that copies all headers must not announce a trailer that is gone.
-			ok = ok && tag == wire.TagHeader && (r.trailer == nil || string(name) != headerTrailer)
-			if ok && !yield(string(name), string(value)) {
+			hidden := r.more.trailer != nil && string(name) == headerTrailer
+			if ok && tag == wire.TagHeader && !hidden && !yield(string(name), string(value)) {
 				return
 			}
 		}
-		for name, value := range r.trailerHeaders() {
+		for name, value := range wire.TrailerHeaders(r.details().trailer) {
 			if !yield(name, string(value)) {
 				return
 			}
@@ -69,14 +82,14 @@ func (r *Record) Headers() iter.Seq2[string, string] {
 }
 
 func (r *Record) lookUp(wanted string) ([]byte, bool) {
-	for tag, attribute := range wire.Attributes(r.attributes) {
+	for tag, attribute := range wire.Attributes(r.details().attributes) {
 		name, value, ok := wire.CutHeader(attribute)
 		if ok && tag == wire.TagHeader && string(name) == wanted {
 			return value, true
 		}
 	}
-	if r.trailer != nil {
-		for name, value := range r.trailerHeaders() {
+	if r.details().trailer != nil {
+		for name, value := range wire.TrailerHeaders(r.details().trailer) {
 			if name == wanted {
 				return value, true
 			}
@@ -85,15 +98,8 @@ func (r *Record) lookUp(wanted string) ([]byte, bool) {
 	return nil, false
 }
 
-func (r *Record) trailerHeaders() iter.Seq2[string, []byte] {
-	if r.trailer == nil {
-		return wire.TrailerHeaders(nil)
-	}
-	return wire.TrailerHeaders(*r.trailer)
-}
-
 func (r *Record) attribute(wanted wire.Tag) []byte {
-	for tag, value := range wire.Attributes(r.attributes) {
+	for tag, value := range wire.Attributes(r.details().attributes) {
 		if tag == wanted {
 			return value
 		}
@@ -127,8 +133,7 @@ func (r *Record) asSent() (isLong bool) {
 	}
 	if length := r.trailerBytes(uint64(len(r.Payload))); length > 0 {
 		end := len(r.Payload) - int(length)
-		trailer := r.Payload[end:]
-		r.Payload, r.trailer = r.Payload[:end:end], &trailer
+		r.Payload, r.more = r.Payload[:end:end], &recordDetails{r.more.attributes, r.Payload[end:]}
 	}
 	return false
 }

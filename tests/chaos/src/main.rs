@@ -153,6 +153,9 @@ struct Settings {
     /// The folder with the application's Python package `ringway`
     #[arg(long, value_name = "DIR", default_value = PYTHON_CLIENT, hide_default_value = true)]
     python_client: PathBuf,
+    /// Leave out the application's pools in Go, which need a recent server and `scripts/go.sh`
+    #[arg(long, requires = "application")]
+    without_go: bool,
     /// How long the application waits for a call or an instance; more than --round
     #[arg(long, value_name = "TIME", default_value = "3m")]
     patience: humantime::Duration,

@@ -53,7 +53,7 @@ fn what_is_lost_or_doubled_is_found() {
     }
 }
 
-#[ignore = "needs Node.js"]
+#[ignore = "needs Node.js and Go"]
 #[test]
 fn an_application_loses_no_work_while_everything_fails() {
     let (good, said) = run(&["--application", "--duration", "25s", "--every", "500ms"]);

@@ -9,7 +9,7 @@ use ringway_client::{Paused, WORKFLOW_SUFFIX};
 use rustix::process::Signal;
 
 use super::ledger::{Begin, Blow, Entry, Ledger, now_us};
-use super::programs::{USERS, signal_worker};
+use super::programs::{PoolKind, USERS, is_go, signal_worker};
 use super::round::{Round, wait_for};
 use super::servers::Servers;
 use crate::fault::Fault;
@@ -22,10 +22,16 @@ const PAUSE_MS: (u64, u64) = (500, 6_000);
 const AIMING: Duration = Duration::from_secs(10);
 
 impl Round<'_> {
-    /// Causes a fault and removes it again. Returns its details, or `None` if it was left out.
-    pub fn suffer(&mut self, fault: Fault, chance: &mut Chance) -> Result<Option<String>, String> {
+    /// Causes a fault and removes it again. Returns the fault as it was noted with its details, or
+    /// `None` if it was left out.
+    pub fn suffer(
+        &mut self,
+        fault: Fault,
+        chance: &mut Chance,
+    ) -> Result<Option<(Fault, String)>, String> {
         self.look()?;
-        let mut queues = self.programs.pools();
+        let kinds = self.programs.pools().into_iter().filter(|kind| !kind.is_go);
+        let mut queues = Vec::from_iter(kinds.map(|kind| kind.queue));
         queues.dedup();
         queues.retain(|queue| *queue != "held");
         let (user, queue) = (chance.pick(&USERS), chance.pick(&queues));
@@ -38,6 +44,14 @@ impl Round<'_> {
             _ => None,
         });
         let Some((index, Begin { pool, worker, .. })) = begun? else { return Ok(None) };
+        let kind = PoolKind { queue, is_go: is_go(&pool) };
+        // A pool in Go is one process with its workers, and gets new code by a restart.
+        let fault = match fault {
+            Fault::KillWorker if kind.is_go => Fault::KillPool,
+            Fault::StopWorker if kind.is_go => Fault::StopPool,
+            Fault::ReloadPool if kind.is_go => Fault::DrainPool,
+            fault => fault,
+        };
         let (mut since_us, stop) = (now_us(), time(STOP_MS, chance));
         let (mut details, mut victim) = (format!("{pool}, worker {worker}"), Some((pool, worker)));
         match fault {
@@ -53,7 +67,7 @@ impl Round<'_> {
             }
             Fault::KillPool => {
                 drop(self.pools.remove(index));
-                self.start_pool((user, queue))?;
+                self.start_pool((user, kind))?;
             }
             Fault::StopPool => {
                 self.pools[index].signal(Signal::STOP)?;
@@ -63,7 +77,7 @@ impl Round<'_> {
             Fault::DrainPool => {
                 let pool = self.pools.remove(index);
                 pool.signal(Signal::TERM)?;
-                self.start_pool((user, queue))?;
+                self.start_pool((user, kind))?;
                 self.await_end(pool, self.programs.patience)?;
             }
             Fault::ReloadPool => self.pools[index].signal(Signal::HUP)?,
@@ -80,7 +94,7 @@ impl Round<'_> {
         }
         let is_host = fault == Fault::StopServer && matches!(self.servers, Servers::Cluster { .. });
         let fault = if is_host { Fault::StopHost } else { fault };
-        self.note(Blow { fault, since_us, victim }).map(|()| Some(details))
+        self.note(Blow { fault, since_us, victim }).map(|()| Some((fault, details)))
     }
 
     /// Pauses the queues of a user whose names have this ending for a while.

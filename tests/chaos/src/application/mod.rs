@@ -2,7 +2,7 @@
 //!
 //! | file | what it knows |
 //! |---|---|
-//! | `../../application/` | the application itself, in Python and JavaScript |
+//! | `../../application/` | the application itself, in Python, JavaScript and Go |
 //! | `programs` | its users, and the processes of callers and pools |
 //! | `servers` | the server or the cluster, and its faults |
 //! | `round`, `faults` | a round up to its judgement, and the faults of pools and queues |
@@ -63,7 +63,7 @@ pub fn run(
             let until = Instant::now() + time;
             while pause(*settings.every, &mut chance, until, interrupted) {
                 let fault = deck.draw(&mut chance);
-                if let Some(details) = round.suffer(fault, &mut chance.fork())? {
+                if let Some((fault, details)) = round.suffer(fault, &mut chance.fork())? {
                     let seconds = began.elapsed().as_secs_f64();
                     println!("{seconds:8.1} s  {}: {details}", fault.name());
                 }

@@ -17,6 +17,12 @@ pub const USERS: [&str; 2] = ["shop", "lab"];
 /// The queue of each pool of a user. `application/workflows.py` says what they are for.
 /// The last two run the tasks of `application/controlled.py`.
 const POOLS: [&str; 6] = ["jobs", "jobs", "scripts", "held", "limited", "limited"];
+/// The queues that also have a pool in Go, which is one process of `application/go`.
+const GO_POOLS: [&str; 2] = ["jobs", "limited"];
+/// Ends the name of such a pool.
+const GO_ENDING: &str = ".go";
+/// Builds that program with the argument `worker`, and prints its path.
+const GO_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../scripts/go.sh");
 pub const LEDGER: &str = "ledger.jsonl";
 
 /// They are part of this program, so that a copy of it runs anywhere.
@@ -33,6 +39,7 @@ const FILES: [(&str, &str); 6] = [
 pub struct Programs {
     ringway: PathBuf,
     python_client: PathBuf,
+    go_worker: Option<PathBuf>,
     /// Has the files of the application, the tokens, and a folder for each round.
     pub folder: PathBuf,
     pub patience: Duration,
@@ -46,6 +53,13 @@ pub struct Place {
     pub round: u64,
     /// Has the ledger and the logs.
     pub folder: PathBuf,
+}
+
+/// The kind of a pool of a user.
+#[derive(Clone, Copy)]
+pub struct PoolKind {
+    pub queue: &'static str,
+    pub is_go: bool,
 }
 
 /// A caller or a pool, killed when dropped.
@@ -68,7 +82,10 @@ impl Programs {
             fs::canonicalize(path).map_err(|error| format!("{}: {error}", path.display()))
         };
         fs::create_dir_all(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+        let build = || finish(Command::new(GO_SCRIPT).arg("worker"));
+        let go_worker = (!settings.without_go).then(build).transpose()?;
         let programs = Self {
+            go_worker: go_worker.map(|path| path.trim().into()),
             ringway: found(ringway)?,
             python_client: found(&settings.python_client)?,
             folder: found(folder)?,
@@ -87,9 +104,12 @@ impl Programs {
         Ok(programs)
     }
 
-    /// The queue of each pool of a user.
-    pub fn pools(&self) -> Vec<&'static str> {
-        POOLS.into_iter().filter(|queue| self.has_job_control || *queue != "limited").collect()
+    /// The pools of a user.
+    pub fn pools(&self) -> Vec<PoolKind> {
+        let in_go = GO_POOLS.into_iter().filter(|_| self.go_worker.is_some());
+        let kinds = POOLS.into_iter().map(|queue| PoolKind { queue, is_go: false });
+        let kinds = kinds.chain(in_go.map(|queue| PoolKind { queue, is_go: true }));
+        kinds.filter(|kind| self.has_job_control || kind.queue != "limited").collect()
     }
 
     /// The file of users for the server.
@@ -121,17 +141,21 @@ impl Programs {
     pub fn pool(
         &self,
         place: &Place,
-        (user, queue): (&str, &str),
+        (user, PoolKind { queue, is_go }): (&str, PoolKind),
         number: usize,
     ) -> Result<Process, String> {
-        let name = format!("{user}.{queue}.{number}");
-        let mut command = self.command(place);
-        command.arg(&self.ringway).arg("work").arg(place.prefix(user) + queue);
+        let name = format!("{user}.{queue}.{number}{}", if is_go { GO_ENDING } else { "" });
+        let (mut command, full_name) = (self.command(place), place.prefix(user) + queue);
+        match self.go_worker.as_ref().filter(|_| is_go) {
+            Some(worker) => command.arg(worker).args(["--queue", &full_name]),
+            None => command.arg(&self.ringway).args(["work", &full_name]),
+        };
         command.args(["--address", &place.address, "--token-file", &format!("{user}-pool.token")]);
         command.args(["--deliveries-max", &DELIVERIES_MAX.to_string()]);
         command.args(["--drain", &format!("{}s", self.patience.as_secs())]);
         command.env("CHAOS_POOL", &name).args(match queue {
-            "jobs" if number.is_multiple_of(2) => &["-n", "2", "--python", "tasks:handle"][..],
+            _ if is_go => &["-n", "2"][..],
+            "jobs" if number.is_multiple_of(2) => &["-n", "2", "--python", "tasks:handle"],
             "jobs" => &["-n", "2", "--python", "tasks:handle", "--fresh"],
             "limited" => &["-n", "2", "--python", "controlled:app"],
             "scripts" => &["-n", "3", "--", "node", "worker.js"],
@@ -182,6 +206,11 @@ impl Drop for Process {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
+}
+
+/// Returns true if the pool with this name is in Go.
+pub fn is_go(pool: &str) -> bool {
+    pool.ends_with(GO_ENDING)
 }
 
 /// Sends a signal to a worker of this round. Returns false if the worker has ended.

@@ -13,7 +13,7 @@ use rustix::process::Signal;
 
 use super::judge::judge;
 use super::ledger::{self, Blow, Entry, Ledger, Line, now_us};
-use super::programs::{LEDGER, Place, Process, Programs, USERS, write};
+use super::programs::{LEDGER, Place, PoolKind, Process, Programs, USERS, is_go, write};
 use super::servers::Servers;
 use crate::fault::Fault;
 use crate::round::Outcome;
@@ -91,15 +91,13 @@ impl<'r> Round<'r> {
             lines.iter().filter(|it| matches!(it.entry, Entry::Ready)).count() == USERS.len()
         })?;
         for user in USERS {
-            self.programs
-                .pools()
-                .into_iter()
-                .try_for_each(|queue| self.start_pool((user, queue)))?;
+            self.programs.pools().into_iter().try_for_each(|kind| self.start_pool((user, kind)))?;
         }
         // Python pools start last. On a busy host, that would take most of a short round.
         self.await_lines("the Python pools begin no job", |lines| {
             let mut entries = lines.iter().map(|line| &line.entry);
-            entries.any(|entry| matches!(entry, Entry::Began(it) if it.pool.contains(".jobs.")))
+            let is_python = |pool: &str| pool.contains(".jobs.") && !is_go(pool);
+            entries.any(|entry| matches!(entry, Entry::Began(it) if is_python(&it.pool)))
         })
     }
 
@@ -117,9 +115,9 @@ impl<'r> Round<'r> {
         Err(error.to_owned())
     }
 
-    pub(super) fn start_pool(&mut self, queue: (&str, &str)) -> Result<(), String> {
+    pub(super) fn start_pool(&mut self, pool: (&str, PoolKind)) -> Result<(), String> {
         self.pools_started += 1;
-        self.pools.push(self.programs.pool(&self.place, queue, self.pools_started)?);
+        self.pools.push(self.programs.pool(&self.place, pool, self.pools_started)?);
         Ok(())
     }
 
