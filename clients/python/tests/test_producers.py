@@ -26,6 +26,7 @@ from ringway import endpoint, loan
 from ringway.blocking import carrier
 from ringway.core import requests
 from ringway.core.ticket import Callback, Sleeper
+from ringway.reactor.loop import Reactor
 
 
 @pytest.fixture(autouse=True)
@@ -302,10 +303,11 @@ def test_the_timeout_of_a_signal_handler_reaches_the_program(
     address: str, name: str, is_put: bool
 ) -> None:
     raised: list[bool] = []
+    watched = loan.Loan.put.__code__, Reactor.tell.__code__
 
     def late(_: int, frame: FrameType | None) -> None:
         # Python itself ignores exceptions in finalizers, so only those in a request count.
-        if not raised and frame and frame.f_code.co_name in ("_call", "tell"):
+        if not raised and frame and frame.f_code in watched:
             raised.append(True)
             raise TimeoutError("mine")
 

@@ -14,7 +14,6 @@ from __future__ import annotations
 import os
 import select
 import weakref
-from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from itertools import chain
@@ -116,15 +115,27 @@ class Loan:
         if exchange.began - self.used > FRESH_SECONDS and self._readable.poll(0):
             return None
         data = HEADER.pack(len(body), _PUT, 0, 0, 0, self._number) + body
-        if self._call(os.write, data, journal) != len(data):
+        # Signal handlers run between bytecodes. Each `extend` checks the loan, makes the call and
+        # notes its result within one bytecode, so a handler finds all of that done or none.
+        try:
+            journal.extend(chain(_BEFORE, map(os.write, self._sockets, (data,)), _AFTER))
+            if journal[1] != len(data):
+                return None
+            # The server works meanwhile, so the time until the poll costs nothing.
+            reading = chain(_BEFORE, map(os.read, self._sockets, (READ_BYTES,)), _AFTER)
+            wait_ms = self._wait_ms
+            if exchange.deadline:
+                wait_ms = min(exchange.deadline.left(), LOAN_SECONDS) * 1000
+            if not self._readable.poll(wait_ms):
+                return None
+            journal.extend(reading)
+        except OSError:
+            if not journal or journal[-1] is not _BEGUN:
+                raise  # not of the call, but of a signal handler: TimeoutError is an OSError
+            journal.append(_ENDED)  # the engine finds the socket full or closed, too
             return None
-        wait_ms = self._wait_ms
-        if exchange.deadline:
-            wait_ms = min(exchange.deadline.left(), LOAN_SECONDS) * 1000
-        if not self._readable.poll(wait_ms):
-            return None
-        reply = self._call(os.read, READ_BYTES, journal)
-        if not reply or len(reply) != READ_BYTES or not reply.startswith(self._success):
+        reply = journal[-2]
+        if len(reply) != READ_BYTES or not reply.startswith(self._success):
             return None
         if (placed := placed_as_one(reply, HEADER.size)) is None:
             return None
@@ -151,18 +162,6 @@ class Loan:
         """Closes the descriptors in a forked child."""
         if self._sockets:
             _close(self._sockets.pop(), self._recalled, self._recall)
-
-    def _call(self, call: Callable[[int, Any], Any], argument: object, journal: list[Any]) -> Any:
-        """The result of a system call on the socket; None if it fails or the loan has ended."""
-        try:
-            # Signal handlers run between bytecodes. This checks the loan, makes the call and notes
-            # its result within one bytecode, so a handler finds all of that done or none.
-            journal.extend(chain(_BEFORE, map(call, self._sockets, (argument,)), _AFTER))
-        except OSError:
-            if not journal or journal[-1] is not _BEGUN:
-                raise  # not of the call, but of a signal handler: TimeoutError is an OSError
-            journal.append(_ENDED)  # the engine finds the socket full or closed, too
-        return None if journal[-2] is _BEGUN else journal[-2]
 
 
 def _close(*descriptors: int) -> None:
