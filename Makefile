@@ -9,7 +9,7 @@ MAKEFLAGS += --no-print-directory
 .PHONY: sim chaos fuzz python django bridge
 .PHONY: check coverage
 .PHONY: format build built lint pytest docs examples quick instructions proto generated
-.PHONY: programs test-others bridge-build bridge-test
+.PHONY: programs test-others bridge-build bridge-test django-test
 
 RINGWAY ?= cargo run --release --package ringway --
 # What follows the verb: make serve ARGS="--shards 2"
@@ -195,6 +195,9 @@ bridge-test:
 # The Python client with the program that the tests have built.
 pytest:
 	@RINGWAY=$(TARGET)/debug/ringway scripts/python.sh
+
+django-test:
+	@RINGWAY=$(TARGET)/debug/ringway scripts/django.sh
 
 # Whether the generated code is that of the .proto files: `make proto` has written the sums of both.
 generated:

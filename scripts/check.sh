@@ -21,16 +21,16 @@ steps() {
 }
 
 steps setup format generated || exit
-steps programs & installing=$!
+steps programs go-build & installing=$!
 steps build || failed=yes
 wait $installing && [[ -z $failed ]] || exit 1
 
 {
   priority="chrt --idle 0" steps bridge-build lint docs examples instructions || failed=yes
-  steps bridge-test && [[ -z $failed ]]
+  steps bridge-test go-test && [[ -z $failed ]]
 } &
 beside=$!
-steps test test-drivers test-others pytest quick || failed=yes
+steps test test-drivers test-others pytest django-test quick || failed=yes
 wait $beside || failed=yes
 [[ -z $failed ]] || { echo "check: FAILED after $SECONDS s"; exit 1; }
 echo "check: everything passed in $SECONDS s"

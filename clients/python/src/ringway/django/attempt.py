@@ -60,6 +60,7 @@ class Worker:
                 import_module(module)
 
     def __call__(self, job: Job) -> str | Awaitable[str]:
+        """Runs the task that a job names."""
         attempt = Attempt(job)
         return attempt.run_async() if attempt.is_async else attempt.run()
 
