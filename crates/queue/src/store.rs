@@ -16,7 +16,7 @@ use crate::state::caller::Callers;
 use crate::state::catalog::Catalog;
 use crate::state::control::Controlled;
 use crate::state::held::HeldPuts;
-use crate::state::leases::Leases;
+use crate::state::leases::{Cuts, Leases};
 use crate::state::placements::Scratch;
 use crate::state::purges::Purge;
 use crate::state::quota::Uses;
@@ -80,6 +80,7 @@ pub struct Store {
     pub(crate) selection: Selection,
     /// Ranges of a lease's messages that are being settled.
     pub(crate) claimed: Vec<(u32, u32)>,
+    pub(crate) cuts: Cuts,
     /// Messages that are leaving their lease.
     pub(crate) ending: Vec<Piece>,
     /// The parts of a piece, and whether each has expired.
@@ -128,6 +129,7 @@ impl Store {
             random: Random::new(seed),
             selection: Selection::default(),
             claimed: Vec::new(),
+            cuts: Cuts::default(),
             ending: Vec::new(),
             stretches: Vec::new(),
             record: Vec::new(),

@@ -245,7 +245,8 @@ impl Store {
         }
         self.claimed.sort_unstable();
         let mut ending = std::mem::take(&mut self.ending);
-        self.leases[slot].pieces_of(&self.segments, &self.claimed, &mut ending);
+        let Self { leases, segments, claimed, cuts, .. } = self;
+        leases[slot].pieces_at_cuts(segments, claimed, cuts, &mut ending);
         self.refund(slot, &ending);
         let lease = &self.leases[slot];
         let (holder, over) = (lease.holder(), lease.unsettled == 0);

@@ -107,7 +107,43 @@ impl Lease {
     /// Cuts the messages of the given ranges out of the pieces and appends them to `found`. The
     /// ranges must ascend and not overlap.
     pub fn pieces_of(&self, segments: &Segments, claimed: &[(u32, u32)], found: &mut Vec<Piece>) {
+        self.cut(segments, claimed, &[], found, |_| {});
+    }
+
+    /// Like [`Lease::pieces_of`]. A consumer often acknowledges most messages and then rejects the
+    /// rest, so the second request needs the places that the first one has found.
+    pub fn pieces_at_cuts(
+        &self,
+        segments: &Segments,
+        claimed: &[(u32, u32)],
+        cuts: &mut Cuts,
+        found: &mut Vec<Piece>,
+    ) {
+        if cuts.lease == Some(self.id) {
+            return self.cut(segments, claimed, &cuts.places, found, |_| {});
+        }
+        cuts.lease = Some(self.id);
+        cuts.places.clear();
+        self.cut(segments, claimed, &[], found, |cut| cuts.places.push(cut));
+    }
+
+    /// Reads no records for the `earlier` cuts, which ascend, and passes its own to `note`.
+    #[inline(always)]
+    fn cut(
+        &self,
+        segments: &Segments,
+        claimed: &[(u32, u32)],
+        mut earlier: &[Cut],
+        found: &mut Vec<Piece>,
+        mut note: impl FnMut(Cut),
+    ) {
         debug_assert!(found.is_empty());
+        // Many cuts read the lengths of most records, each of which would wait for the one before.
+        let reads_most = earlier.is_empty() && claimed.len() > 1 + self.messages as usize / 32;
+        let mut earlier_at = |index| {
+            earlier = &earlier[earlier.iter().take_while(|cut| cut.index < index).count()..];
+            earlier.first().filter(|cut| cut.index == index).map(|cut| cut.offset)
+        };
         let Some((start, _)) = claimed.first() else { return };
         let (before, after) = self.more.split_at(self.more.partition_point(|it| it.0 <= *start));
         let (mut base, mut piece) = before.last().map_or((0, &self.first), |it| (it.0, &it.1));
@@ -127,8 +163,21 @@ impl Lease {
                 let (offset, bytes) = if here == piece.count {
                     (piece.offset, piece.bytes)
                 } else {
-                    let offset = segment.seek(known, sequence);
-                    (offset, segment.span_from(sequence, offset, here))
+                    if reads_most && known.sequence == piece.sequence {
+                        segment.prefetch_records(piece);
+                    }
+                    let offset = earlier_at(first).unwrap_or_else(|| segment.seek(known, sequence));
+                    let bytes = match earlier_at(first + here) {
+                        Some(end) => end - offset,
+                        None => segment.span_from(sequence, offset, here),
+                    };
+                    if first > base {
+                        note(Cut { index: first, offset });
+                    }
+                    if first + here < base + piece.count {
+                        note(Cut { index: first + here, offset: offset + bytes });
+                    }
+                    (offset, bytes)
                 };
                 found.push(Piece { sequence, offset, bytes, count: here, ..*piece });
                 known = Position { sequence: sequence + u64::from(here), offset: offset + bytes };
@@ -251,6 +300,21 @@ impl Lease {
             at += length;
         }
     }
+}
+
+/// The places at which the first request for a part of a lease has cut its pieces. Only the latest
+/// such lease is kept.
+#[derive(Debug, Default)]
+pub(crate) struct Cuts {
+    lease: Option<LeaseId>,
+    places: Vec<Cut>,
+}
+
+/// The offset in its segment of a lease's message that is not the first one of its piece.
+#[derive(Clone, Copy, Debug)]
+struct Cut {
+    index: u32,
+    offset: u32,
 }
 
 /// The result of looking up a lease's id.
