@@ -130,8 +130,9 @@ django: ## the backend for Django: its tests with PostgreSQL, and its types; nee
 go: ## the Go client: gofmt, go vet, its tests; RINGWAY=PROGRAM tests with that one
 	@RINGWAY="$(RINGWAY)" scripts/go.sh $(ARGS)
 
-go-bench: ## measure the Go client beside redigo and `ringway load`
-	@RINGWAY="$(RINGWAY)" scripts/go.sh bench $(ARGS)
+go-bench: ## measure the Go client beside redigo and the Rust client
+	cargo build --release --quiet --package ringway --package ringway-bench
+	@RINGWAY=$(TARGET)/release/ringway scripts/go.sh bench $(ARGS)
 
 bridge: ## the bridge to NATS and Kafka: its lints, and its tests with real servers
 	@RINGWAY="$(RINGWAY)" scripts/bridge.sh $(ARGS)

@@ -2,10 +2,10 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -82,7 +82,7 @@ func pushes(address string) float64 {
 	return measure(producers, func() int { return do("LPUSH", "bench", payload) })
 }
 
-func batches(address string) float64 {
+func batches(address string, recycles bool) float64 {
 	batch := make([]ringway.Message, batchMessages)
 	for i := range batch {
 		batch[i].Payload = payload
@@ -90,22 +90,21 @@ func batches(address string) float64 {
 	return withQueue(address, batchesInFlight, func(ctx context.Context, queue *ringway.Queue) int {
 		must(queue.PutBatch(ctx, batch))
 		delivery := must(queue.Take(ctx, batchMessages, ringway.Wait(0)))
+		if recycles {
+			defer delivery.Recycle()
+		}
 		return must(delivery.AckAll(ctx)).Settled
 	})
 }
 
-// inRust has the same load as batches.
-func inRust(address string) float64 {
-	load := exec.Command(os.Getenv("RINGWAY"), "load", "--json", "--address", address,
-		"--op", "put-take", "--connections", "1", "--cpus", *loadCPU,
+// inRust has the same load as batches. Its program is built beside the server.
+func inRust(address string) (perSecond float64) {
+	program := filepath.Join(filepath.Dir(os.Getenv("RINGWAY")), "ringway-batches")
+	load := exec.Command(program, "--address", address, "--tasks", fmt.Sprint(batchesInFlight),
 		"--size", fmt.Sprint(payloadBytes), "--batch", fmt.Sprint(batchMessages),
-		"--pipeline", fmt.Sprint(batchesInFlight),
 		"--warmup", fmt.Sprint(warmup.Milliseconds(), "ms"),
 		"--duration", fmt.Sprint(duration.Milliseconds(), "ms"))
 	load.Stderr = os.Stderr
-	var report struct {
-		PerSecond float64 `json:"messages_per_second"`
-	}
-	check(json.Unmarshal(must(load.Output()), &report))
-	return report.PerSecond
+	must(fmt.Sscan(string(must(load.Output())), &perSecond))
+	return perSecond
 }

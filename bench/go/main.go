@@ -1,4 +1,4 @@
-// Measures the Go client beside redigo and `ringway load`: `make go-bench`.
+// Measures the Go client beside redigo and the Rust client: `make go-bench`.
 //
 // The servers have one CPU, and each load has another one. The loads take turns, and each ratio
 // compares two measurements of the same round.
@@ -50,12 +50,15 @@ func main() {
 		check(pprof.StartCPUProfile(must(os.Create(*profile))))
 		defer pprof.StopCPUProfile()
 	}
+	rust := func() float64 { return inRust(ringway) }
 	fmt.Println("| load | Go client | other client | median ratio (range) |\n|---|---|---|---|")
 	for _, it := range []row{
 		{"single puts from 256 goroutines", "redigo with `LPUSH`",
 			func() float64 { return singlePuts(ringway) }, func() float64 { return pushes(redis) }},
-		{"put, take and acknowledge in batches of 256", "`ringway load`",
-			func() float64 { return batches(ringway) }, func() float64 { return inRust(ringway) }},
+		{"put, take and acknowledge in batches of 256", "the Rust client",
+			func() float64 { return batches(ringway, true) }, rust},
+		{"such batches without `Recycle`", "the Rust client",
+			func() float64 { return batches(ringway, false) }, rust},
 	} {
 		if strings.Contains(it.name, *only) {
 			it.compare()

@@ -2,7 +2,6 @@ package ringway
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -239,12 +238,15 @@ func (c *conn) readFrame(bytesMax int) (number uint32, answer reply, err error) 
 
 func (c *conn) readBody(length int) ([]byte, error) {
 	if length > c.input.Size() {
-		body := make([]byte, length)
+		body := recycledBodies.get(length)
+		if body == nil {
+			body = make([]byte, length)
+		}
 		_, err := io.ReadFull(c.input, body)
 		return body, err
 	}
 	buffered, err := c.input.Peek(length)
-	body := bytes.Clone(buffered) // unlike make, this does not clear the memory first
+	body := cloneBody(buffered)
 	c.input.Discard(len(buffered))
 	return body, err
 }

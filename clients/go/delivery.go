@@ -21,6 +21,10 @@ type Delivery struct {
 	queue               *Queue
 	queueID, lease      uint64
 	hasLong, leavesLong bool
+	// body and records are the memory for [Delivery.Recycle]. A program may change Messages.
+	body       []byte
+	records    []Record
+	isRecycled bool
 }
 
 // Settlement counts the messages that a request has named. A request without an error may still
@@ -47,10 +51,11 @@ func parseDelivery(q *Queue, queueID uint64, body []byte) (*Delivery, error) {
 		return nil, err
 	}
 	d := &Delivery{
-		Messages: make([]Record, taken.Count), Dropped: int(taken.Dropped),
+		Messages: newRecords(int(taken.Count), body), Dropped: int(taken.Dropped),
 		Lease: time.Duration(taken.LeaseMS) * time.Millisecond,
 		queue: q, queueID: queueID, lease: taken.Lease,
 	}
+	d.body, d.records = body, d.Messages
 	messages, records := d.Messages, taken.Records
 	var details []recordDetails
 	for _, run := range taken.Runs {
@@ -77,6 +82,9 @@ func parseDelivery(q *Queue, queueID uint64, body []byte) (*Delivery, error) {
 
 // AckAll acknowledges all messages of the delivery.
 func (d *Delivery) AckAll(ctx context.Context) (Settlement, error) {
+	if d.isRecycled {
+		return Settlement{}, errRecycled
+	}
 	if len(d.Messages) == 0 {
 		return Settlement{}, nil
 	}
@@ -183,6 +191,9 @@ func (d *Delivery) spans(indices []int) (spans []span, err error) {
 }
 
 func (d *Delivery) checkIndex(index int) error {
+	if d.isRecycled {
+		return errRecycled
+	}
 	if index < 0 || index >= len(d.Messages) {
 		return refusal(ErrInvalidOption, "the delivery has %d messages, and none with the index %d",
 			len(d.Messages), index)

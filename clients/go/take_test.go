@@ -1,6 +1,7 @@
 package ringway_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"testing"
@@ -96,4 +97,36 @@ func TestASubscriptionOutlivesItsConnectionButNotItsQueue(t *testing.T) {
 	is(t, errorOf(subscription.Next(ctx)), ringway.ErrNoSuchQueue)
 	must(subscription.Close(ctx))(t)
 	is(t, errorOf(subscription.Next(ctx)), ringway.ErrClosed)
+}
+
+func TestRecyclingADeliveryChangesNoOtherOne(t *testing.T) {
+	ctx := begin(t)
+	q := declare(ctx, t, ringway.QueueLease(time.Hour))
+	var kept []*ringway.Delivery
+	for round := range 60 {
+		batch := make([]ringway.Message, 20+round%7)
+		for i := range batch {
+			payload := bytes.Repeat([]byte{byte(round)}, 200)
+			if batch[i] = ringway.NewMessage(payload); round%2 == 0 {
+				batch[i] = ringway.NewMessage(payload, ringway.Header("round", "even"))
+			}
+		}
+		must(q.PutBatch(ctx, batch))(t)
+		d := must(q.Take(ctx, len(batch)))(t)
+		equal(t, must(d.AckAll(ctx))(t).Settled, len(batch))
+		if round%3 == 0 {
+			kept = append(kept, d)
+			continue
+		}
+		d.Recycle()
+		d.Recycle()
+		is(t, errorOf(d.AckAll(ctx)), ringway.ErrInvalidOption)
+		is(t, errorOf(d.Nack(ctx, 0)), ringway.ErrInvalidOption)
+	}
+	for number, d := range kept {
+		for _, message := range d.Messages {
+			equal(t, bytes.Count(message.Payload, []byte{byte(3 * number)}), 200)
+			equal(t, message.Header("round") == "even", number%2 == 0)
+		}
+	}
 }
