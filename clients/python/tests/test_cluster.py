@@ -6,7 +6,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from server import serving
+from server import serving, until
 from test_grpc_page import run_with_services
 
 import ringway
@@ -36,6 +36,12 @@ first = stubs[0].InitCluster(words.InitClusterRequest()).host
 for stub in stubs[1:]:
     stub.JoinCluster(words.JoinClusterRequest(member=first))
 members = wait_for(have(len(hosts) - 1))
+"""
+JOIN = """
+first = wait_for(have(0))[0].address
+for stub in stubs[1:]:
+    stub.JoinCluster(words.JoinClusterRequest(member=first))
+wait_for(have(2))
 """
 LEAVE = """
 stubs[1].LeaveCluster(words.LeaveClusterRequest(member=members[-1].address))
@@ -70,6 +76,23 @@ def start_hosts(stack: ExitStack, at: Path, names: str) -> tuple[list[str], list
         flags += "--data", str(folder / "data"), "--cluster-log-bytes", "1048576"
         hosts.append(stack.enter_context(serving(folder, *flags, started=ids.append)))
     return hosts, ids
+
+
+def knows_all_hosts(client: ringway.Client) -> bool:
+    return len(client.carrier.engine._abilities.hosts) == 3
+
+
+def test_a_client_learns_the_hosts_that_join_later(tmp_path: Path) -> None:
+    with ExitStack() as stack:
+        hosts, ids = start_hosts(stack, tmp_path, "abc")
+        run_with_services(CONNECT + FORM, tmp_path, hosts[0])
+        client = stack.enter_context(ringway.connect(hosts[0], idle=3600))
+        jobs = client.declare("jobs", dedup=600)
+        (later := tmp_path / "later").mkdir()
+        run_with_services(CONNECT + JOIN, later, *hosts)
+        until(lambda: knows_all_hosts(client), seconds=90)
+        os.kill(ids[0], signal.SIGKILL)
+        assert jobs.put("after").acknowledged == "replicated"
 
 
 def test_grpc_distributes_partitions_and_gathers_them(tmp_path: Path) -> None:
@@ -125,6 +148,7 @@ def test_one_address_is_enough_to_leave_a_frozen_host(
         client = stack.enter_context(ringway.connect(hosts[given], heartbeat=3600))
         jobs = client.declare("jobs", dedup=600)
         jobs.put("before")
+        until(lambda: knows_all_hosts(client))
         os.kill(ids[frozen], signal.SIGSTOP)
         jobs.put("after")
         assert [message.payload for message in jobs.take(10)] == [b"before", b"after"]

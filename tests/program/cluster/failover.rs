@@ -130,6 +130,23 @@ fn one_address_is_enough_to_leave_a_frozen_host() {
 }
 
 #[test]
+fn a_client_learns_the_hosts_that_join_later() {
+    let mut cluster = Cluster::of(1, &[]);
+    let client = cluster.server(0).client_with(&Options::default());
+    let with_ids = QueueOptions { dedup_ms: 600_000, ..QueueOptions::default() };
+    let queue = client.declare("jobs", Some(with_ids)).expect("declared");
+    let began = std::time::Instant::now();
+    for host in 1..3 {
+        cluster.start(host);
+        cluster.ask(host, &format!("join {}", cluster.ip(0))).well();
+    }
+    // The client does not show what it knows. Its pauses double, so it has asked again by then.
+    std::thread::sleep(began.elapsed() * 2 + Duration::from_secs(5));
+    cluster.kill(0);
+    client.put(queue, &["job"]).expect("it continues with another host");
+}
+
+#[test]
 fn a_consumer_behind_a_frozen_follower_gets_later_messages() {
     let cluster = Cluster::of(3, &[]);
     let (leader, client) = (cluster.server(0), cluster.client());

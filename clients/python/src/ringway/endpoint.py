@@ -46,6 +46,10 @@ GRACE_SECONDS = 0.75
 """How long the own host has to greet, if another one does so for the same leader."""
 OTHERS_SECONDS = 0.5
 """How long other hosts may take after the own addresses have failed. They may be out of reach."""
+HOSTS_ENOUGH = 3
+"""A client that knows fewer hosts of its cluster asks for them again."""
+LEARN_SECONDS, LEARN_SECONDS_MAX = 0.25, 60
+"""The first pause before that, and the limit of its doubling."""
 GOODBYE_SECONDS = 2
 """How long the last replies may take; the server allows itself one second."""
 TIMERS_SECONDS = 0.25
@@ -432,12 +436,13 @@ class Endpoint:
             usual = min(usual, CLUSTER_HEARTBEAT_SECONDS)
         heartbeat = self._settings.heartbeat or usual
         beat = min(heartbeat / 2, self._settings.idle / 2)
-        is_cluster = bool(self._others(self._peer))
+        learning = self._loop.create_task(self._learn_hosts())
         inquiry: Future[bool] | None = None
         try:
             while True:
+                is_cluster = bool(self._others(self._peer))
                 ends: list[Future[Any]] = [connection.ended]
-                ends += [inquiry] if inquiry and not inquiry.done() else []
+                ends += [it for it in (inquiry, learning) if it and not it.done()]
                 pause = min(beat, LATE_SECONDS) if is_cluster else beat
                 await first_of(self._loop, ends, pause)
                 self.recall()
@@ -460,6 +465,18 @@ class Endpoint:
                 self.wake()
         finally:
             _cancel(inquiry)
+            learning.cancel()
+
+    async def _learn_hosts(self) -> None:
+        """Greets a cluster again while it names few hosts. The other ones may have yet to join or
+        start, and the client cannot ask for them any more when its own host has failed."""
+        known, pause = self._abilities, LEARN_SECONDS
+        while 0 < len(known.hosts) < HOSTS_ENOUGH and self._peer in self._hosts:
+            await sleep(self._loop, pause)
+            pause = min(2 * pause, LEARN_SECONDS_MAX)
+            found = await self._greeting_of(self._peer)
+            if isinstance(found, Greeting) and found.cluster == known.cluster:
+                known.hosts = found.hosts
 
     def _end(self, error: RingwayError) -> None:
         if self._connection:

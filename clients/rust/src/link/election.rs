@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use ringway_protocol::greeting::{ClusterId, Welcome};
 
-use super::state::ClientState;
+use super::state::{ClientState, State};
 use crate::blocking::socket::{Greeted, greeted, greeted_by};
 use crate::error::Error;
 use crate::options::Options;
@@ -25,6 +25,9 @@ const GRACE: Duration = Duration::from_millis(750);
 const OTHERS: Duration = Duration::from_millis(500);
 /// The interval at which a connection looks for the result of its inquiry.
 const LOOK: Duration = Duration::from_millis(20);
+/// A client that knows fewer hosts asks for them again, with pauses that double within this range.
+const HOSTS_ENOUGH: usize = 3;
+const LEARN_PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(60));
 
 /// What a client knows about the hosts of its cluster.
 #[derive(Debug, Default)]
@@ -37,12 +40,47 @@ pub(crate) struct Known {
     /// The hosts that the program gave, if these are several, and those that the cluster has named.
     pub given: Vec<String>,
     pub named: Vec<String>,
+    /// Whether a thread runs [`learn_hosts`].
+    is_learning: bool,
 }
 
 impl Hosts {
     pub fn known(&self) -> MutexGuard<'_, Known> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Greets a cluster again while it names few hosts. The other ones may have yet to join or start,
+/// and a client cannot ask for them any more when its own host has failed.
+pub(crate) fn learn_hosts(address: &str, options: &Options, state: &Arc<ClientState>) {
+    let mut known = state.hosts.known();
+    if known.is_learning || !(1..HOSTS_ENOUGH).contains(&known.named.len()) {
+        return;
+    }
+    let (address, weak) = (address.to_owned(), Arc::downgrade(state));
+    let options = Options { observer: None, ..options.clone() };
+    let learn = move || {
+        let mut pause = LEARN_PAUSES.0;
+        loop {
+            thread::sleep(pause);
+            pause = LEARN_PAUSES.1.min(pause * 2);
+            let Some(state) = weak.upgrade() else { return };
+            let cluster = state.hosts.known().cluster;
+            let is_ready = state.get() == State::Ready;
+            let found = is_ready.then(|| greeted(&address, &options, cluster));
+            let mut known = state.hosts.known();
+            if let Some(Ok(found)) = found.filter(|_| known.named.len() < HOSTS_ENOUGH) {
+                known.named.extend(found.hosts.into_iter().filter(|_| found.cluster == cluster));
+                known.named.sort();
+                known.named.dedup();
+            }
+            known.is_learning = is_ready && known.named.len() < HOSTS_ENOUGH;
+            if !known.is_learning {
+                return;
+            }
+        }
+    };
+    known.is_learning = thread::Builder::new().name("ringway-hosts".into()).spawn(learn).is_ok();
 }
 
 /// A connection, or why there is none. The flag is true for the client's own address.
@@ -142,7 +180,7 @@ struct Inquiry {
 
 impl Liveness {
     pub fn new(greeted: &Greeted, options: &Arc<Options>, state: &Arc<ClientState>) -> Self {
-        let is_cluster = greeted.hosts.len() > 1 || !state.hosts.known().given.is_empty();
+        let is_cluster = !greeted.hosts.is_empty() || !state.hosts.known().given.is_empty();
         let quiet = if is_cluster { options.heartbeat.min(QUIET) } else { options.heartbeat };
         let address = greeted.stream.socket.peer_addr().map(|it| it.to_string());
         Self {
@@ -213,7 +251,7 @@ impl Liveness {
     }
 
     fn inquire(&self) -> Option<Inquiry> {
-        let Known { cluster, mut given, named } = self.state.hosts.known().clone();
+        let Known { cluster, mut given, named, .. } = self.state.hosts.known().clone();
         given.extend(named);
         given.sort();
         given.dedup();

@@ -116,6 +116,9 @@ impl<L: Link> Endpoint<L> {
             _ => {}
         }
         self.state.hosts.known().named.clone_from(&link.shared().hosts);
+        if !self.is_shard {
+            super::election::learn_hosts(&self.address, &self.options, &self.state);
+        }
         Ok(link)
     }
 
