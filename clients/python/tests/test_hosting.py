@@ -142,6 +142,17 @@ def test_a_child_does_not_keep_the_connection_of_a_dead_parent(
     assert run(way, address, name, program) == "held"
 
 
+def test_a_client_that_was_used_before_the_patch_continues(address: str, name: str) -> None:
+    program = """
+    from gevent import joinall, monkey, spawn
+    monkey.patch_all()
+    joinall([spawn(queue.put, "x") for _ in range(5)], raise_error=True)
+    print(queue.stat()["ready"], flush=True)
+    os._exit(0)
+    """
+    assert run("threads", address, name, program) == "5"
+
+
 def test_a_timeout_of_gevent_ends_one_call(address: str, name: str) -> None:
     program = """
     import gevent

@@ -184,6 +184,13 @@ def test_the_job_of_a_schedule_has_a_result(project: Project, shop: Any) -> None
     assert (result.args, result.return_value) == ([1], [2, id, 1])
 
 
+def test_a_put_outside_of_a_transaction_needs_no_database(project: Project, shop: Any) -> None:
+    project.configure(on_commit=True)
+    transaction.get_connection().close()
+    shop.turn.enqueue().refresh()
+    assert transaction.get_connection().connection is None
+
+
 def test_a_put_waits_for_the_commit(project: Project, shop: Any) -> None:
     project.configure(on_commit=True)
     app = ringway.Tasks(f"{project.prefix}default", project.address)

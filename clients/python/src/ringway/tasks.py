@@ -74,7 +74,11 @@ def after_commit(on_commit: OnCommit, action: Callable[[], None]) -> None:
             raise InvalidArgument(
                 "on_commit needs Django, or must be a function that registers a callback"
             ) from None
-        transaction.on_commit(action, using=None if on_commit is True else on_commit)
+        database = transaction.get_connection(None if on_commit is True else on_commit)
+        if database.connection is None and not database.in_atomic_block:
+            action()  # Django would connect first, and so fail while the database is down
+        else:
+            database.on_commit(action)
     else:
         action()
 

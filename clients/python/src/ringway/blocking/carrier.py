@@ -99,7 +99,7 @@ class Carrier:
     def wait(self, begin: Callable[[Waiter], None], undo: Callable[[Any], None]) -> Any:
         """Calls ``begin`` and waits for the result. ``undo`` gets a result that came after a
         cancellation."""
-        waiter = Sleeper()
+        waiter = Sleeper(self._run().make_lock)
         try:
             self.tell(_begin, begin, waiter)
             return waiter.result()
@@ -191,6 +191,8 @@ class _Running:
     def __init__(self, settings: Settings) -> None:
         self.process = os.getpid()
         self.is_inherited = False
+        self.make_lock = threading.Lock
+        """A native thread cannot release the locks that gevent or eventlet may install later."""
         self.loop = Reactor()
         self.engine = Engine(settings, self.loop)
         self._thread = threading.Thread(target=self._run, name="ringway", daemon=True)

@@ -63,10 +63,10 @@ class Sleeper:
 
     __slots__ = ("_outcome", "_pending", "is_abandoned")
 
-    def __init__(self) -> None:
+    def __init__(self, make_lock: Callable[[], threading.Lock] | None = None) -> None:
         self.is_abandoned = False
         self._outcome: tuple[Any, Exception | None] | None = None
-        self._pending = threading.Lock()
+        self._pending = (make_lock or threading.Lock)()
         self._pending.acquire()
 
     def done(self) -> bool:
