@@ -158,6 +158,9 @@ func (r *run) work(held *lease, earlier *run) {
 			p.logger.Error("ringway: a handler has panicked",
 				"sequence", r.id.sequence, "panic", value, "stack", string(stack))
 		}
+		if cause := context.Cause(ctx); cause != nil && errors.Is(failure, context.Canceled) {
+			failure = fmt.Errorf("%w: %w", cause, failure)
+		}
 		cancel(nil)
 		r.conclude(number, newOutcome(job.result, failure))
 	}()

@@ -298,3 +298,18 @@ func TestARunningJobDoesNotNoticeARestart(t *testing.T) {
 		})
 	}
 }
+
+func TestTheErrorOfAJobNamesWhyItsContextHasEnded(t *testing.T) {
+	ctx := begin(t)
+	q := declare(ctx, t, ringway.QueueTrack(time.Hour))
+	began := make(chan struct{})
+	work(ctx, t, q, 1, func(ctx context.Context, _ *ringway.Job) error {
+		close(began)
+		<-ctx.Done()
+		return ctx.Err()
+	})
+	put(ctx, t, q, "a", ringway.JobID("a"))
+	receive(ctx, t, began)
+	must(q.CancelJob(ctx, "a"))(t)
+	contains(t, must(q.WaitJob(ctx, "a"))(t).Errors[0].Error, ringway.ErrJobCancelled.Error())
+}

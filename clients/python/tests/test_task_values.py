@@ -7,6 +7,7 @@ import json
 import subprocess
 import sys
 from collections import OrderedDict
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
@@ -211,3 +212,30 @@ def test_a_script_names_its_classes_as_a_worker_imports_them(tmp_path: Path) -> 
     command = [sys.executable, "shop.py"]
     printed = subprocess.check_output(command, cwd=tmp_path, env={"PYTHONPATH": PACKAGE}, text=True)
     assert printed.endswith('"types": {"/args/0": "shop:Order"}} True False\n')
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_hooks_see_a_result_that_cannot_be_written(is_async: bool) -> None:
+    app, commits = ringway.Tasks("hooked"), []
+
+    @app.around
+    def session(_: ringway.Job) -> Iterator[None]:
+        yield
+        commits.append(True)
+
+    async def later() -> set[int]:
+        return {1}
+
+    task: Any = app.task(name="task")(later if is_async else lambda: {1})
+    with testing.Pool(), pytest.raises(ringway.JobFailed, match="no JSON"):
+        task.put().result()
+    assert not commits
+
+
+def test_a_dataclass_that_is_a_dict_is_refused() -> None:
+    @dataclass
+    class Both(dict[str, int]):
+        lost: int
+
+    with pytest.raises(ringway.InvalidArgument, match="type Both"):
+        ringway.Tasks("shop").task(name="echo")(lambda it: it).payload(Both(2))

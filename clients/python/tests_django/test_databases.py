@@ -49,6 +49,16 @@ def test_forked_workers_share_no_connection(project: Project, shop: Any, kind: s
     assert len(set(workers)) == len(set(sessions)) == 2 and "--fresh" not in pool.log()
 
 
+@pytest.mark.parametrize("kind", ["persistent", "pooled"])
+def test_a_job_inherits_no_state_of_django(project: Project, shop: Any, kind: str) -> None:
+    project.work(SHOP_CONNECTIONS=json.dumps(CONNECTIONS[kind]))
+    for in_generator in (True, False):
+        assert finished(shop.leaves_a_block.enqueue(in_generator)).status == "FAILED"
+        assert finished(shop.session.enqueue()).status == "SUCCESSFUL"
+    first, second = (finished(shop.locale.enqueue()).return_value for _ in range(2))
+    assert first == second
+
+
 def test_plain_tasks_get_new_connections_too(project: Project, database: Postgres) -> None:
     project.work("shop.plain:app", SHOP_CONNECTIONS=json.dumps(CONNECTIONS["persistent"]))
     app = ringway.Tasks(f"{project.prefix}default", project.address)

@@ -21,6 +21,7 @@ from ringway.core.records import NewMessage
 from ringway.core.waiting import Waiting
 from ringway.errors import (
     Conflict,
+    ConnectFailed,
     ConnectionLost,
     Fate,
     NoSuchBlob,
@@ -188,7 +189,8 @@ class Putting:
         # A process can start during a restart, but a wrong address should not look like a hang.
         if isinstance(error, Unreachable):
             return time.monotonic() - self._began < self._outlet.connect_seconds
-        return is_outage(error) and not isinstance(error, NoSuchHost | NotRingway)
+        is_wrong = isinstance(error, NoSuchHost | NotRingway) or type(error) is ConnectFailed  # TLS
+        return is_outage(error) and not is_wrong
 
     def _explained(self, error: RingwayError) -> RingwayError:
         if self._doubt:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import inspect
 import os
-from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial, update_wrapper
@@ -271,23 +271,30 @@ class Task(Generic[P, R, T]):
         """Calls the function for a job, and returns its result as JSON."""
         self._check(args, kwargs, Reject)
         job.deliveries_max = 0 if self.retries is None or job.has_own_limit else self.retries + 1
-        work = partial(self._function, *args, **kwargs)
-        around = self.app.hooks
-        result: Any
+        work: Callable[[], Any] = partial(self._function, *args, **kwargs)
         with running(job):
-            if not around:
-                result = work()
-            elif inspect.iscoroutinefunction(self._function):
-                result = hooks.call_async(around, job, work)
-            else:
-                result = hooks.call(around, job, work)
-        return (
-            self._finish(job, result) if inspect.isawaitable(result) else self._write(job, result)
-        )
+            if self.app.hooks and inspect.iscoroutinefunction(self._function):
+                return self._finish(job, work, self.app.hooks)
+            # A result that cannot be written fails within the hooks, so that they roll back.
+            write = partial(self._call, job, work)
+            written = hooks.call(self.app.hooks, job, write) if self.app.hooks else write()
+        return self._write(job, None) if written is None else written
 
-    async def _finish(self, job: Job, result: Awaitable[object]) -> str:
+    def _call(self, job: Job, work: Callable[[], Any]) -> str | Awaitable[str]:
+        result = work()
+        if inspect.isawaitable(result):
+            return self._finish(job, lambda: result, ())
+        return self._write(job, result)
+
+    async def _finish(
+        self, job: Job, work: Callable[[], Awaitable[object]], around: Sequence[hooks.Opener]
+    ) -> str:
+        async def write() -> str:
+            return self._write(job, await work())
+
         with running(job):
-            return self._write(job, await result)
+            written: str | None = await hooks.call_async(around, job, write)
+        return self._write(job, None) if written is None else written
 
     def _write(self, job: Job, result: object) -> str:
         return write_result(result, self.name, with_types=not job.has_caller)

@@ -3,6 +3,7 @@ from __future__ import annotations
 import asyncio
 import os
 import time
+from collections.abc import Iterator
 from dataclasses import dataclass
 from decimal import Decimal
 from itertools import count
@@ -10,10 +11,11 @@ from pathlib import Path
 from typing import Any
 
 from asgiref.sync import sync_to_async
-from django.db import connection
+from django.db import connection, transaction
 from django.dispatch import receiver
 from django.tasks import TaskContext, TaskResult, task
 from django.tasks.signals import task_finished, task_started
+from django.utils import timezone, translation
 
 import ringway
 from ringway.django import retries
@@ -93,6 +95,25 @@ def undeclared() -> None:
 @task
 def session() -> list[int]:
     return [os.getpid(), ask("select pg_backend_pid()")]
+
+
+@task
+def leaves_a_block(in_generator: bool) -> None:
+    def rows() -> Iterator[Any]:
+        with transaction.atomic():
+            yield ask("select 1")
+
+    generator = rows()
+    next(generator) if in_generator else transaction.atomic().__enter__()
+    raise LookupError("within the block")
+
+
+@task
+def locale() -> list[str | None]:
+    found = [translation.get_language(), timezone.get_current_timezone_name()]
+    translation.activate("de")
+    timezone.activate("UTC" if found[1] != "UTC" else "Asia/Tokyo")
+    return found
 
 
 @task

@@ -203,7 +203,11 @@ class _Running:
 
     def start(self) -> None:
         _running.add(self)
-        self._thread.start()
+        try:
+            self._thread.start()
+        except RuntimeError as error:  # Python 3.12 starts none after the end of the main thread
+            _running.discard(self)
+            raise ClientClosed(f"the client needs a thread: {error}; use it earlier") from None
         _close_at_exit(self.process)
 
     def end(self, timeout: float = EXIT_SECONDS, waits: bool = True) -> None:

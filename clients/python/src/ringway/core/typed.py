@@ -46,6 +46,8 @@ def write(value: Any, path: str, types: Types, keeps_tuples: bool = False) -> An
             return _write_object(value, path, types)
         if not is_optional:
             raise TypeError(f"other processes cannot find {name}: define it at a module's top")
+    if kind not in (dict, list, tuple, float) and dataclasses.is_dataclass(kind):
+        raise TypeError(f"it has a value of the type {kind.__name__}")  # its fields would be lost
     if isinstance(value, dict):
         return _write_fields(value, path, types, keeps_tuples)
     if isinstance(value, list | tuple):

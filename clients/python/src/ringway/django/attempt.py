@@ -19,6 +19,7 @@ from django.tasks import TaskContext, TaskResultStatus, task_backends
 from django.tasks.base import TaskError
 from django.tasks.exceptions import InvalidTask, InvalidTaskBackend
 from django.tasks.signals import task_finished, task_started
+from django.utils import timezone, translation
 from django.utils.module_loading import autodiscover_modules
 
 from ringway.core.calls import arguments_of, parse_call, write_result
@@ -60,7 +61,9 @@ class Worker:
                 import_module(module)
 
     def __call__(self, job: Job) -> str | Awaitable[str]:
-        """Runs the task that a job names."""
+        """Runs the task that a job names, with the default language and time zone."""
+        translation.deactivate()
+        timezone.deactivate()
         attempt = Attempt(job)
         return attempt.run_async() if attempt.is_async else attempt.run()
 

@@ -6,6 +6,7 @@ its transaction. Nothing happens unless the program has imported Django.
 
 from __future__ import annotations
 
+import gc
 import sys
 from collections.abc import Callable
 from typing import Any
@@ -34,6 +35,14 @@ def disconnect() -> None:
 
 
 def _prepare(connection: Any) -> None:
+    if connection.in_atomic_block:
+        gc.collect()  # ends a generator that an earlier job has left within its block
+    if connection.in_atomic_block:
+        streams.log("an earlier job has left an atomic block open, which is rolled back\n")
+        connection.close()
+        connections = sys.modules[DJANGO].connections
+        connections[connection.alias] = connections.create_connection(connection.alias)
+        return
     connection.queries_log.clear()
     connection.close_if_unusable_or_obsolete()
     # A user can repeat a failed request, but a job may have only one attempt.
