@@ -22,12 +22,16 @@ type class int
 
 const (
 	classPrompt class = iota // answered at once
-	classPut                 // may be held by a full queue
+	classPut                 // may wait for the disk
+	classHeld                // a put that a full queue may hold
 	classTake                // waits for messages
 	classSleep               // has wait_ms, and does not count as in flight
 	classPing
 	classes
 )
+
+// waits returns true if the reply can depend on other programs.
+func (c class) waits() bool { return c == classHeld || c == classTake || c == classSleep }
 
 // request is a frame for the server, with the rules for sending it.
 type request struct {
@@ -41,6 +45,10 @@ type request struct {
 	once bool
 	// abandoned gets a successful reply whose caller has stopped waiting. It must not block.
 	abandoned func(body []byte)
+	// answered is called when a request that was sent has left the server. It must not block.
+	answered func()
+	// impatient requests fail with [errNoSlot] instead of waiting for a slot.
+	impatient bool
 }
 
 // reply is the body of a frame, a [RefusedError] or a [lostError].
@@ -113,8 +121,8 @@ func dial(ctx context.Context, config *config, address string) (*conn, error) {
 	}
 	inFlight := min(c.greeting.InFlightMax, 1<<16)
 	for class, slots := range [classes]int{
-		classPrompt: inFlight/4 - 1, classPut: inFlight / 4, classTake: inFlight / 2,
-		classSleep: sleepsMax, classPing: 1,
+		classPrompt: inFlight/4 - 1, classPut: inFlight / 4, classHeld: inFlight / 8,
+		classTake: inFlight / 8 * 3, classSleep: sleepsMax, classPing: 1,
 	} {
 		c.slots[class] = make(chan struct{}, slots)
 	}
@@ -258,7 +266,7 @@ func (c *conn) send(ctx context.Context, r *request, deliver func(reply)) error 
 		return refusal(ErrTooLarge, "the request has %d bytes, and a frame at most %d: split it",
 			length, c.greeting.FrameBytesMax)
 	}
-	if err := c.lockWithRoom(ctx, r.class); err != nil {
+	if err := c.lockWithRoom(ctx, r.class, r.impatient); err != nil {
 		return &lostError{cause: err}
 	}
 	for used := true; used; _, used = c.pending[c.number] {
@@ -274,16 +282,23 @@ func (c *conn) send(ctx context.Context, r *request, deliver func(reply)) error 
 }
 
 // lockWithRoom returns with the lock and a slot of the class, or with an error and neither.
-func (c *conn) lockWithRoom(ctx context.Context, class class) error {
+func (c *conn) lockWithRoom(ctx context.Context, class class, impatient bool) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 	select {
 	case c.slots[class] <- struct{}{}:
-	case <-c.closed:
-		return c.err
-	case <-ctx.Done():
-		return ctx.Err()
+	default:
+		if impatient && !isClosed(c.closed) {
+			return errNoSlot
+		}
+		select {
+		case c.slots[class] <- struct{}{}:
+		case <-c.closed:
+			return c.err
+		case <-ctx.Done():
+			return ctx.Err()
+		}
 	}
 	for {
 		c.mu.Lock()
@@ -310,8 +325,11 @@ func (c *conn) lockWithRoom(ctx context.Context, class class) error {
 func (c *conn) roundTrip(ctx context.Context, r *request) ([]byte, error) {
 	// decided is set by the reply or by the end of the context, whichever comes first.
 	var decided atomic.Bool
-	replies, abandoned := make(chan reply, 1), r.abandoned
+	replies, abandoned, answered := make(chan reply, 1), r.abandoned, r.answered
 	err := c.send(ctx, r, func(answer reply) {
+		if answered != nil {
+			answered()
+		}
 		if !decided.Swap(true) {
 			replies <- answer
 		} else if abandoned != nil && answer.err == nil {

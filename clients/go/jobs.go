@@ -96,7 +96,7 @@ func (q *Queue) WaitJob(ctx context.Context, id string) (*JobInfo, error) {
 		if err != nil || job.State.Finished() {
 			return job, err
 		}
-		wait["found"], wait["wait_ms"] = true, millis(sleepMax)
+		wait["found"], wait["wait_ms"] = true, millis(withinDeadline(ctx, sleepMax))
 	}
 }
 

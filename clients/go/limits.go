@@ -50,9 +50,12 @@ const (
 	probeTimeout   = 3 * time.Second
 
 	// Senders wait while this many bytes of a connection are not written yet.
-	outputBytesMax  = 2 << 20
-	inputBytes      = 128 << 10
-	closeTimeout    = 2 * time.Second
+	outputBytesMax = 2 << 20
+	inputBytes     = 128 << 10
+	closeTimeout   = 2 * time.Second
+	// Further connections to one address, for requests that wait in the server.
+	sparesMax = 15
+	// The client remembers as many queues as the Rust client does, in about 26 MB.
 	queueHandlesMax = 65_536
 )
 
@@ -63,13 +66,15 @@ const (
 	gatherBytesMax    = 128 << 10
 	// Several batches in flight keep the disk and the network busy.
 	gatherSendersMax = 4
+	// Puts in flight to one queue with [FullHold]. Further ones would only wait behind them.
+	heldPutsMax = 32
 	// How long a producer relies on the number of parts and the deduplication window of its queue.
 	descriptionAgeMax = 2 * time.Second
 
 	// A take cannot be withdrawn, so a cancelled one stays in the server for up to this time.
 	takeWaitMax = 2 * time.Second
 	takePoll    = 50 * time.Millisecond
-	// The 512 waiting takes of a connection may promise 8 MiB together.
+	// The 384 waiting takes of a connection may promise 8 MiB together.
 	waitingTakeBytes = 16 << 10
 
 	chunksInFlight = 16

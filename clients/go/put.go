@@ -169,29 +169,17 @@ type putting struct {
 
 func (p *putting) run(ctx context.Context, c *Client) ([]Receipt, error) {
 	partition := wire.PartitionOf(p.found.id) + p.part
-	window := time.Duration(p.found.DedupMS) * time.Millisecond
 	for retry := c.newRetry(); ; {
 		conn, err := retry.conn(ctx, partition)
 		if err != nil {
 			return nil, err
 		}
-		if p.doubted.IsZero() {
-			if p.prepare(); p.batch.count == 0 {
-				return nil, nil
-			}
-		} else if time.Since(p.doubted) >= window {
-			return nil, refusal(ErrOutOfWindow, "the queue has forgotten the put: raise its dedup")
-		}
-		sent := time.Now()
-		r := request{kind: wire.Put, class: classPut, body: p.fields, tail: p.batch.bytes}
-		body, err := conn.roundTrip(ctx, &r)
+		receipts, err := p.attempt(ctx, c, conn)
 		if err == nil {
-			return parseReceipts(body, p.batch.count)
+			return receipts, nil
 		}
-		if lost := asLost(err); lost != nil && lost.sent && p.doubted.IsZero() {
-			if p.doubted = sent; !p.repeatable {
-				return nil, lost.cause
-			}
+		if lost := asLost(err); lost != nil && !p.doubted.IsZero() && !p.repeatable {
+			return nil, lost.cause
 		}
 		// Very many later batches can overtake one, which then needs new numbers.
 		overtaken := p.doubted.IsZero() && refusedWith(err, ErrOutOfWindow)
@@ -205,6 +193,40 @@ func (p *putting) run(ctx context.Context, c *Client) ([]Receipt, error) {
 			return nil, err
 		}
 	}
+}
+
+// attempt sends the put once.
+func (p *putting) attempt(ctx context.Context, c *Client, conn *conn) (_ []Receipt, err error) {
+	r := request{kind: wire.Put, class: classPut}
+	if p.found.Holds {
+		if r.answered, err = p.found.awaitTurn(ctx); err != nil {
+			return nil, err
+		}
+		r.class = classHeld
+		defer func() {
+			// An abandoned put keeps its turn for as long as the server holds it.
+			if lost := asLost(err); lost == nil || !lost.sent {
+				r.answered()
+			}
+		}()
+	}
+	if p.doubted.IsZero() {
+		if p.prepare(); p.batch.count == 0 {
+			return nil, nil
+		}
+	} else if time.Since(p.doubted) >= time.Duration(p.found.DedupMS)*time.Millisecond {
+		return nil, refusal(ErrOutOfWindow, "the queue has forgotten the put: raise its dedup")
+	}
+	sent := time.Now()
+	r.body, r.tail = p.fields, p.batch.bytes
+	body, err := c.roundTrip(ctx, conn, &r)
+	if err == nil {
+		return parseReceipts(body, p.batch.count)
+	}
+	if lost := asLost(err); lost != nil && lost.sent && p.doubted.IsZero() {
+		p.doubted = sent
+	}
+	return nil, err
 }
 
 func (p *putting) prepare() {

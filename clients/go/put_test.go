@@ -120,7 +120,7 @@ func TestHeldPutsDoNotBlockTheirConsumer(t *testing.T) {
 		})
 		return errors.Join(errs...)
 	})
-	until(ctx, t, "puts are held", func() bool { return stats(ctx, t, q).HeldPuts >= 100 })
+	until(ctx, t, "puts are held", func() bool { return stats(ctx, t, q).HeldPuts >= 32 })
 	takeAll(ctx, t, q, len(errs))
 	check(t, receive(ctx, t, ended))
 }

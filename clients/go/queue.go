@@ -61,6 +61,8 @@ type foundQueue struct {
 	producers []*producer
 	// groups has the numbers of groups by their names.
 	groups *sync.Map
+	// held has a slot for each put in flight, if the queue holds puts.
+	held chan struct{}
 }
 
 // producer numbers batches, so that the queue recognizes a repeat.
@@ -164,7 +166,10 @@ func (q *Queue) describe(ctx context.Context, id uint64) (*foundQueue, error) {
 		return nil, err
 	}
 	if before := q.found.Load(); before != nil && before.id == id && before.Parts == found.Parts {
-		found.producers, found.groups = before.producers, before.groups
+		found.producers, found.groups, found.held = before.producers, before.groups, before.held
+	}
+	if found.Holds && found.held == nil {
+		found.held = make(chan struct{}, heldPutsMax)
 	}
 	for found.DedupMS > 0 && uint64(len(found.producers)) < found.Parts {
 		if id := rand.Uint64(); wire.PartOf(id, found.Parts) == uint64(len(found.producers)) {

@@ -16,7 +16,7 @@ func (c *Client) do(ctx context.Context, r *request) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		body, err := conn.roundTrip(ctx, r)
+		body, err := c.roundTrip(ctx, conn, r)
 		if lost := asLost(err); lost != nil && lost.sent && r.once {
 			return nil, outcomeUnknown(lost.cause)
 		}

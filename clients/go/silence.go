@@ -23,6 +23,8 @@ type watched struct {
 	// silentTicks counts how long requests have waited without any byte from the server.
 	silentTicks int
 	pinging     atomic.Bool
+	// spare needs the lock of the client.
+	spare *spare
 }
 
 // watch notices servers that are gone although their connections are open. It also closes the

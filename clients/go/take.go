@@ -67,7 +67,7 @@ func (q *Queue) Take(
 		if left <= 0 {
 			return d, nil
 		}
-		d, err = q.takeOnce(ctx, settings, messagesMax, left)
+		d, err = q.takeOnce(ctx, settings, messagesMax, withinDeadline(ctx, left))
 	}
 	if err != nil {
 		return nil, err

@@ -134,7 +134,8 @@ func (w *Workflow) Instance(ctx context.Context, id string) (*Instance, error) {
 // Wait returns an instance when it is done, has failed or was cancelled.
 func (w *Workflow) Wait(ctx context.Context, id string) (*Instance, error) {
 	r := request{kind: wire.Workflow, class: classSleep}
-	for wait := (object{"id": id, "wait_ms": millis(sleepMax)}); ; {
+	for {
+		wait := object{"id": id, "wait_ms": millis(withinDeadline(ctx, sleepMax))}
 		var instance instanceJSON
 		if err := w.queue.doJSON(ctx, r, "wait", wait, &instance); err != nil {
 			return nil, err

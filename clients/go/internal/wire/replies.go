@@ -77,6 +77,8 @@ type Description struct {
 	DeliveriesMax uint32
 	DedupMS       uint32
 	OrderPerKey   bool
+	// Holds is true if a put waits while the queue is full.
+	Holds bool
 	// Parts is at least 1.
 	Parts uint64
 }
@@ -91,6 +93,7 @@ func ParseDescription(body []byte) (Description, error) {
 		DeliveriesMax: le.Uint32(body[24:]),
 		DedupMS:       le.Uint32(body[48:]),
 		OrderPerKey:   body[90] == 1,
+		Holds:         body[28] == 2,
 		Parts:         max(1, uint64(le.Uint16(body[97:]))),
 	}, nil
 }
