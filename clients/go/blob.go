@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"ringway/internal/wire"
 )
@@ -22,7 +23,7 @@ func (q *Queue) upload(ctx context.Context, payload io.Reader, length int64) (bl
 		partition := wire.PartitionOf(queue)
 		return request{kind: wire.Upload, body: fields, tail: part, partition: partition}
 	}
-	if err := readPayload(payload, window[:payloadBytesMax]); err != nil {
+	if err := q.client.readPayload(ctx, payload, window[:payloadBytesMax]); err != nil {
 		return blob{}, err
 	}
 	queue, err := with(ctx, q, func(found *foundQueue) (_ uint64, err error) {
@@ -32,7 +33,7 @@ func (q *Queue) upload(ctx context.Context, payload io.Reader, length int64) (bl
 	})
 	for offset := uint64(payloadBytesMax); err == nil && offset < long.length; {
 		window = window[:min(long.length-offset, uint64(len(window)))]
-		if err := readPayload(payload, window); err != nil {
+		if err := q.client.readPayload(ctx, payload, window); err != nil {
 			return blob{}, err
 		}
 		var chunks []request
@@ -45,7 +46,50 @@ func (q *Queue) upload(ctx context.Context, payload io.Reader, length int64) (bl
 	return long, err
 }
 
-func readPayload(payload io.Reader, into []byte) error {
+// readPayload fills a buffer. After an error, a read that has blocked may still write to it.
+func (c *Client) readPayload(ctx context.Context, payload io.Reader, into []byte) error {
+	switch payload.(type) {
+	case *bytes.Reader, *bytes.Buffer, *strings.Reader:
+		return readFull(payload, into)
+	}
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	// Close must not wait for the reader, so this is no goroutine of the client.
+	ended, panicked := make(chan error, 1), make(chan any, 1)
+	go func() {
+		defer func() {
+			if value := recover(); value != nil {
+				panicked <- value
+			}
+		}()
+		ended <- readFull(stoppableReader{ctx, payload}, into)
+	}()
+	select {
+	case err := <-ended:
+		return err
+	case value := <-panicked:
+		panic(value) // the caller may recover from the panics of its reader
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-c.ctx.Done():
+		return ErrClosed
+	}
+}
+
+// stoppableReader begins no read after the end of its context.
+type stoppableReader struct {
+	ctx    context.Context
+	reader io.Reader
+}
+
+func (r stoppableReader) Read(into []byte) (int, error) {
+	if err := r.ctx.Err(); err != nil {
+		return 0, err
+	}
+	return r.reader.Read(into)
+}
+
+func readFull(payload io.Reader, into []byte) error {
 	_, err := io.ReadFull(payload, into)
 	if err == io.EOF {
 		err = io.ErrUnexpectedEOF

@@ -112,3 +112,18 @@ func sendWithSQS(t *testing.T, queue, body string, headers map[string]string) {
 		shared.Address, len(request), request))(t)
 	contains(t, must(bufio.NewReader(conn).ReadString('\n'))(t), " 200 ")
 }
+
+func TestPutFromEndsWithItsContextWhileTheReaderBlocks(t *testing.T) {
+	ctx := begin(t)
+	q := declare(ctx, t)
+	for _, length := range []int64{100, 200_000} {
+		reader, writer := io.Pipe()
+		defer reader.Close()
+		putting, cancel := context.WithCancel(ctx)
+		ended := inBackground(func() error { return errorOf(q.PutFrom(putting, reader, length)) })
+		must(writer.Write(make([]byte, length/2)))(t)
+		cancel()
+		is(t, receive(ctx, t, ended), context.Canceled)
+	}
+	equal(t, stats(ctx, t, q).Puts, 0)
+}

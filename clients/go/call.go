@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
-	"time"
+	"sync/atomic"
 
 	"ringway/internal/wire"
 )
@@ -23,8 +23,12 @@ func (e *JobFailedError) Error() string { return "ringway: the job has failed: "
 // Call puts a job and waits for its result. If the job fails for good, the error is a
 // [JobFailedError].
 //
-// Give the context a deadline: it becomes the job's time to live, so a job that no worker has
-// begun by then never runs. An error of the context does not say whether the job has run.
+// Give the context a deadline: a job that no worker has begun by then never runs. If the context is
+// cancelled, the job is removed unless it is running. For this, a job without a [JobID] gets one.
+// An error of the context does not say whether the job has run.
+//
+// A call whose [DedupID] is a repeat fails with [ErrConflict]. If a restart has lost the job, the
+// error matches [ErrOutcomeUnknown] and [ErrNoSuchQueue].
 func (q *Queue) Call(ctx context.Context, payload []byte, options ...PutOption) ([]byte, error) {
 	return q.CallWithProgress(ctx, payload, nil, options...)
 }
@@ -34,19 +38,27 @@ func (q *Queue) Call(ctx context.Context, payload []byte, options ...PutOption) 
 func (q *Queue) CallWithProgress(
 	ctx context.Context, payload []byte, progress func(message []byte), options ...PutOption,
 ) ([]byte, error) {
+	found, err := q.find(ctx, nil)
+	if err != nil {
+		return nil, err
+	}
 	replies := &q.client.replies
 	c, err := replies.begin(ctx, q.client, progress != nil)
+	if refusedWith(err, ErrForbidden) {
+		err = about(err, "a call needs the permissions to take from and to administer "+
+			"ringway-replies, where its result arrives")
+	}
 	if err != nil {
 		return nil, err
 	}
 	defer replies.end(c)
-	options = append(slices.Clip(options), Header(headerReplyTo, c.replyTo),
-		Header(headerCorrelation, c.correlation), Header(headerParts, "1"))
-	own := Record{more: &recordDetails{attributes: NewMessage(nil, options...).attributes}}
-	if deadline, ok := ctx.Deadline(); ok && own.attribute(wire.TagTTL) == nil {
-		options = append(options, TTL(max(time.Until(deadline), time.Millisecond)))
-	}
-	if _, err := q.Put(ctx, payload, options...); err != nil {
+	job := &callJob{queue: q, found: found}
+	defer func() {
+		if ctx.Err() != nil && !isClosed(c.done) {
+			job.withdraw(ctx.Err())
+		}
+	}()
+	if err := job.put(ctx, c, payload, options); err != nil {
 		return nil, err
 	}
 	for {
@@ -58,6 +70,10 @@ func (q *Queue) CallWithProgress(
 				progress(<-c.progress)
 			}
 			return c.result, c.err
+		case <-c.restarted:
+			if err := job.checkLost(ctx); err != nil && !isClosed(c.done) {
+				return nil, err
+			}
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		case <-q.client.ctx.Done():
@@ -73,10 +89,15 @@ type call struct {
 	done                 chan struct{}
 	result               []byte
 	err                  error
+	// restarted is signalled when the server has lost the reply queue.
+	restarted chan struct{}
 }
 
 // replyQueue gets the answers to all calls of a client, from the first call on.
 type replyQueue struct {
+	// queue is nil until it has been declared.
+	queue atomic.Pointer[Queue]
+
 	mu    sync.Mutex
 	name  string
 	calls map[string]*call
@@ -131,7 +152,8 @@ func (r *replyQueue) add(hasProgress bool) *call {
 	defer r.mu.Unlock()
 	r.count++
 	c := &call{replyTo: r.name, correlation: strconv.FormatUint(r.count, 36)}
-	if c.done = make(chan struct{}); hasProgress {
+	c.done, c.restarted = make(chan struct{}), make(chan struct{}, 1)
+	if hasProgress {
 		c.progress = make(chan []byte, progressPending)
 	}
 	r.calls[c.correlation] = c
@@ -144,6 +166,14 @@ func (r *replyQueue) end(c *call) {
 	delete(r.calls, c.correlation)
 }
 
+func (r *replyQueue) noteRestart() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, c := range r.calls {
+		signal(c.restarted)
+	}
+}
+
 // run receives answers until the client is closed, or may not have a reply queue.
 func (r *replyQueue) run(client *Client) {
 	r.mu.Lock()
@@ -154,6 +184,7 @@ func (r *replyQueue) run(client *Client) {
 		var q *Queue
 		q, state.err = client.Declare(ctx, name, QueueIdle(replyQueueIdle), QueueDeliveriesMax(0))
 		if state.err == nil {
+			r.queue.Store(q)
 			state.feed, state.err = q.openFeed(ctx, feedSettings{"", 0, replyCredit, replyCredit})
 		}
 		if ctx.Err() != nil {
@@ -192,6 +223,9 @@ type answers struct {
 
 func (a *answers) receive(ctx context.Context, f *feed) error {
 	if a.queueID != f.queueID {
+		if a.queueID != 0 {
+			a.replies.noteRestart()
+		}
 		a.queueID, a.next = f.queueID, 0
 	}
 	for {

@@ -67,8 +67,76 @@ func TestACallEndsWithItsDeadlineAndItsJobExpires(t *testing.T) {
 	})
 	until(ctx, t, "the job has expired", func() bool {
 		must(q.Take(ctx, 9, ringway.Wait(0), ringway.Lease(time.Millisecond)))(t)
-		return stats(ctx, t, q).Expired > 0
+		return stats(ctx, t, q).Messages == 0
 	})
+}
+
+func TestTheTimeToLiveOfACallEndsWithItsDeadline(t *testing.T) {
+	ctx := begin(t)
+	q := declare(ctx, t)
+	for _, late := range []ringway.PutOption{
+		ringway.Delay(time.Hour), ringway.At(time.Now().Add(time.Hour)),
+	} {
+		is(t, errorOf(q.Call(ctx, nil, late)), ringway.ErrInvalidOption)
+	}
+	deadline := time.Now().Add(3 * time.Hour)
+	for _, own := range []time.Duration{0, 9 * time.Hour, time.Minute} {
+		ttl := ringway.TTLUntil(deadline, ringway.Delay(time.Hour), ringway.TTL(own))
+		equal(t, ttl > time.Hour && ttl <= 2*time.Hour, own != time.Minute)
+	}
+}
+
+func TestTheJobOfACancelledCallIsRemoved(t *testing.T) {
+	ctx := begin(t)
+	plain, spread := declare(ctx, t), declare(ctx, t, ringway.QueueSpread(2))
+	for _, q := range []*ringway.Queue{plain, spread} {
+		for _, delay := range []time.Duration{0, time.Hour} {
+			// Without an id, only a put that has its receipt can be undone.
+			until(ctx, t, "the job is removed", func() bool {
+				before := stats(ctx, t, q).Messages
+				calling, cancel := context.WithCancel(context.Background())
+				defer cancel()
+				called := inBackground(func() error {
+					return errorOf(q.Call(calling, nil, ringway.Delay(delay)))
+				})
+				until(ctx, t, "it is put", func() bool {
+					return stats(ctx, t, q).Messages > before
+				})
+				cancel()
+				err := receive(ctx, t, called)
+				is(t, err, context.Canceled)
+				if q == spread && errors.Is(err, ringway.ErrOutcomeUnknown) {
+					return false
+				}
+				until(ctx, t, "it is gone", func() bool {
+					return stats(ctx, t, q).Messages == before
+				})
+				return true
+			})
+		}
+	}
+}
+
+func TestACallWithARepeatedDedupID(t *testing.T) {
+	ctx := begin(t)
+	var network network
+	q := declare(ctx, t, ringway.QueueDedup(time.Hour))
+	caller := connect(t, serve(t).Address, network.option())
+	drain := work(ctx, t, q, 1, echo)
+	must(q.Call(ctx, nil, ringway.DedupID("a")))(t)
+	is(t, errorOf(q.Call(ctx, nil, ringway.DedupID("a"))), ringway.ErrConflict)
+	check(t, drain())
+
+	// A call whose own put is repeated still gets its result.
+	q = must(caller.Declare(ctx, "jobs", ringway.QueueDedup(time.Hour)))(t)
+	work(ctx, t, connect(t, caller.Hosts()[0]).Queue("jobs"), 1, echo)
+	must(q.Call(ctx, nil))(t)
+	network.deafen()
+	called := inBackground(func() error { return errorOf(q.Call(ctx, nil, ringway.DedupID("b"))) })
+	seen := connect(t, caller.Hosts()[0]).Queue("jobs")
+	until(ctx, t, "it is done", func() bool { return stats(ctx, t, seen).Acks == 2 })
+	network.cut()
+	check(t, receive(ctx, t, called))
 }
 
 // After the restart, the first part is still leased to the old connection, and the last is ready.
@@ -155,7 +223,7 @@ func TestSchedules(t *testing.T) {
 func TestWorkflows(t *testing.T) {
 	ctx := begin(t)
 	client, g := connect(t, shared.Address), newGate()
-	steps, order := client.Queue(newName()), client.Workflow(newName())
+	steps, order := must(client.Declare(ctx, newName()))(t), client.Workflow(newName())
 	equal(t, must(order.Define(ctx, strings.ReplaceAll(`
 		charge = { queue = "@" }
 		approve = { signal = true }
@@ -168,9 +236,10 @@ func TestWorkflows(t *testing.T) {
 		case "fail":
 			return ringway.Reject(errors.New("declined"))
 		}
-		earlier := job.StepResult("charge") + job.StepResult("approve")
-		job.SetResult([]byte(job.Tenant() + "(" + earlier + ")"))
-		return nil
+		charged, first := job.StepResult(ctx, "charge")
+		approved, second := job.StepResult(ctx, "approve")
+		job.SetResult(fmt.Appendf(nil, "%s(%s%s)", job.Tenant(), charged, approved))
+		return errors.Join(first, second)
 	})
 	start := func(id string, options ...ringway.StartOption) bool {
 		return must(order.Start(ctx, id, []byte(id), options...))(t)
@@ -181,6 +250,15 @@ func TestWorkflows(t *testing.T) {
 	done := must(order.Wait(ctx, "a"))(t)
 	equal(t, []any{done.State, string(done.Input), string(done.Result), len(done.Steps)},
 		[]any{ringway.InstanceDone, "a", "shop(shop()\xff)", 3})
+
+	start("long/1")
+	check(t, order.Signal(ctx, "long/1", "approve", noise(60_000)))
+	equal(t, string(must(order.Wait(ctx, "long/1"))(t).Result), "(()"+string(noise(60_000))+")")
+
+	is(t, errorOf(order.Start(ctx, "a\xff", nil)), ringway.ErrInvalidOption)
+	is(t, errorOf(steps.CancelJob(ctx, "a\xff")), ringway.ErrInvalidOption)
+	contains(t, errorOf(order.Start(ctx, "b", make([]byte, 2<<20))).Error(), "the input")
+	contains(t, errorOf(client.Workflow("none").Start(ctx, "a", nil)).Error(), `workflow "none"`)
 
 	start("fail")
 	check(t, order.Signal(ctx, "fail", "approve", nil))

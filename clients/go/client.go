@@ -32,15 +32,16 @@ type Client struct {
 	learned []string
 	views   uint64
 	queues  map[string]*Queue
-	// returning has a channel for each delivery that is on its way back to the queue.
+	// returning has a channel for each clean-up in progress.
 	returning map[chan struct{}]struct{}
 }
 
 // Connect returns a client that has greeted its server. It fails if the first attempt does; later
 // the client connects again by itself. The context applies only to this call.
 //
-// The address is HOST:PORT, or HOST for port 7311. Several hosts of one cluster are separated by
-// commas. "ringways://" in front selects TLS, and "ringways://TOKEN@" also gives the token.
+// The address is HOST:PORT, HOST for port 7311, or :PORT for localhost. Several hosts of one
+// cluster are separated by commas. "ringways://" in front selects TLS, and "ringways://TOKEN@" also
+// gives the token.
 func Connect(ctx context.Context, address string, options ...Option) (*Client, error) {
 	c, err := New(address, options...)
 	if err != nil {
@@ -116,15 +117,22 @@ func (c *Client) spawnLocked(run func()) bool {
 
 // giveBack returns the messages of a cancelled take to their queue, in the background.
 func (c *Client) giveBack(d *Delivery) {
+	c.cleanUp(func() {
+		if _, err := d.release(c.ctx, 0, len(d.Messages)); err != nil {
+			c.config.logger.Warn("ringway: messages of a cancelled take stay leased",
+				"queue", d.queue.name, "error", err)
+		}
+	})
+}
+
+// cleanUp undoes the effect of an abandoned request in the background. Close gives it some time.
+func (c *Client) cleanUp(undo func()) {
 	done := make(chan struct{})
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.returning[done] = struct{}{}
 	c.spawnLocked(func() {
-		if _, err := d.release(c.ctx, 0, len(d.Messages)); err != nil {
-			c.config.logger.Warn("ringway: messages of a cancelled take stay leased",
-				"queue", d.queue.name, "error", err)
-		}
+		undo()
 		c.mu.Lock()
 		delete(c.returning, done)
 		c.mu.Unlock()
@@ -132,8 +140,8 @@ func (c *Client) giveBack(d *Delivery) {
 	})
 }
 
-// awaitReturns lets the messages of cancelled takes get back to their queues. The reply to a ping
-// follows the deliveries that are on their way.
+// awaitReturns waits for the clean-ups. The reply to a ping follows the deliveries that are on
+// their way to cancelled takes.
 func (c *Client) awaitReturns() {
 	ctx, cancel := context.WithTimeout(c.ctx, closeTimeout)
 	defer cancel()

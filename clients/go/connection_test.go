@@ -39,6 +39,15 @@ func TestConnectSaysWhatIsWrong(t *testing.T) {
 	server := serve(t, "--token", "secret")
 	is(t, refusalOf(ctx, server.Address), ringway.ErrUnauthorized)
 	is(t, refusalOf(ctx, server.Address, ringway.WithToken("wrong")), ringway.ErrUnauthorized)
+	equal(t, errors.Is(refusalOf(ctx, server.Address), ringway.ErrUnavailable), false)
+	check(t, refusalOf(ctx, server.Address, ringway.WithToken("secret\r\n")))
+	check(t, refusalOf(ctx, ":7311", ringway.WithToken("secret"), ringway.WithDialer(
+		func(ctx context.Context, kind, address string) (net.Conn, error) {
+			if address != "localhost:7311" {
+				return nil, errors.New(address)
+			}
+			return new(net.Dialer).DialContext(ctx, kind, server.Address)
+		})))
 	check(t, refusalOf(ctx, "ringway://secret@"+server.Address))
 	is(t, connect(t, server.Address).Ping(ctx), ringway.ErrUnauthorized)
 	is(t, connect(t, server.Address).Queue("jobs").Work(ctx, 1, echo), ringway.ErrUnauthorized)
@@ -165,7 +174,7 @@ func TestDeclaredQueuesReturnAfterARestartWithoutData(t *testing.T) {
 	deleted := must(client.Declare(ctx, "deleted"))(t)
 	must(deleted.Delete(ctx))(t)
 	must(other.Declare(ctx, "opened"))(t)
-	opened, calls := must(client.Open(ctx, "opened"))(t), client.Queue("calls")
+	opened, calls := must(client.Open(ctx, "opened"))(t), must(client.Declare(ctx, "calls"))(t)
 	work(ctx, t, calls, 1, echo)
 	answers := func() bool {
 		short, cancel := context.WithTimeout(ctx, 5*time.Second)
@@ -173,7 +182,7 @@ func TestDeclaredQueuesReturnAfterARestartWithoutData(t *testing.T) {
 		result, _ := calls.Call(short, []byte("a"))
 		return string(result) == "a"
 	}
-	until(ctx, t, "the pool has created its queue", answers)
+	until(ctx, t, "the pool answers", answers)
 
 	server.Stop(syscall.SIGKILL)
 	check(t, server.Start())
@@ -182,7 +191,7 @@ func TestDeclaredQueuesReturnAfterARestartWithoutData(t *testing.T) {
 	equal(t, must(q.Take(ctx, 1, ringway.InGroup("audit")))(t).Lease, time.Hour)
 	is(t, errorOf(deleted.Put(ctx, nil)), ringway.ErrNoSuchQueue)
 	is(t, errorOf(opened.Put(ctx, nil)), ringway.ErrNoSuchQueue)
-	until(ctx, t, "the pool has created its queue again", answers)
+	until(ctx, t, "the pool answers again", answers)
 }
 
 func TestTwelveShards(t *testing.T) {
@@ -270,7 +279,7 @@ func TestUsersWithFewPermissions(t *testing.T) {
 	worker, producer, caller := as(1).Queue("jobs"), as(2).Queue("jobs"), as(3).Queue("jobs")
 	g := newGate()
 
-	drain := work(ctx, t, worker, 2, g.handle) // waits, since it may not create the queue
+	drain := work(ctx, t, worker, 2, g.handle) // waits for the queue
 	must(as(0).Declare(ctx, "jobs", tracked, ringway.QueueDedup(time.Hour)))(t)
 	equal(t, string(must(caller.Call(ctx, noise(100_000)))(t)), "result")
 	receive(ctx, t, g.begun)
@@ -282,6 +291,7 @@ func TestUsersWithFewPermissions(t *testing.T) {
 	is(t, errorOf(worker.Put(ctx, nil)), ringway.ErrForbidden)
 	is(t, errorOf(producer.Take(ctx, 1)), ringway.ErrForbidden)
 	is(t, errorOf(producer.Call(ctx, nil)), ringway.ErrForbidden)
+	contains(t, errorOf(producer.Call(ctx, nil)).Error(), "administer ringway-replies")
 	is(t, producer.Work(ctx, 1, echo), ringway.ErrForbidden)
 	is(t, as(1).Queue("other").Work(ctx, 1, echo), ringway.ErrForbidden)
 	check(t, drain())
@@ -305,7 +315,9 @@ func TestTLS(t *testing.T) {
 	equal(t, errors.As(connect(t, "ringways://"+server.Address, own).Ping(ctx), &untrusted), true)
 	otherName := ringway.WithTLS(&tls.Config{ServerName: "other.example"})
 	equal(t, errors.As(refusalOf(ctx, server.Address, otherName, trust, own), &untrusted), true)
-	is(t, refusalOf(ctx, server.Address, trust), ringway.ErrUnavailable)
+	equal(t, errors.Is(refusalOf(ctx, server.Address, own), ringway.ErrUnavailable), false)
+	contains(t, fmt.Sprint(refusalOf(ctx, server.Address, own)), "WithCA")
+	equal(t, refusalOf(ctx, server.Address, trust) != nil, true)
 	contains(t, fmt.Sprint(refusalOf(ctx, server.Address)), "TLS")
 	is(t, refusalOf(ctx, server.Address, ringway.WithCA(file("none"))), fs.ErrNotExist)
 }

@@ -25,6 +25,8 @@ type Delivery struct {
 	body       []byte
 	records    []Record
 	isRecycled bool
+	// pushed is when a subscription has received it.
+	pushed time.Time
 }
 
 // Settlement counts the messages that a request has named. A request without an error may still
@@ -102,10 +104,13 @@ func (d *Delivery) Nack(ctx context.Context, indices ...int) (Settlement, error)
 	return d.settleEach(ctx, wire.Nack, delayBackoff, indices)
 }
 
-// NackAfter is like [Delivery.Nack] with a delay instead of the back-off.
+// NackAfter is like [Delivery.Nack] with a delay of up to 49.7 days instead of the back-off.
 func (d *Delivery) NackAfter(
 	ctx context.Context, delay time.Duration, indices ...int,
 ) (Settlement, error) {
+	if err := checkDelay(delay); err != nil {
+		return Settlement{}, err
+	}
 	return d.settleEach(ctx, wire.Nack, max(millis32(delay), 1), indices)
 }
 
@@ -121,6 +126,9 @@ func (d *Delivery) Finish(
 	ctx context.Context, index int, result []byte, failure error,
 ) (Settlement, error) {
 	if err := d.checkIndex(index); err != nil {
+		return Settlement{}, err
+	}
+	if err := checkVerdict(failure); err != nil {
 		return Settlement{}, err
 	}
 	return d.finish(ctx, index, newOutcome(result, failure))
@@ -221,7 +229,11 @@ func (d *Delivery) fields(delay uint32, spans []span) wire.Body {
 }
 
 func (d *Delivery) settle(ctx context.Context, kind wire.Kind, body []byte) (Settlement, error) {
-	return parseSettlement(d.queue.client.do(ctx, d.request(kind, body)))
+	body, err := d.queue.client.do(ctx, d.request(kind, body))
+	if refusedWith(err, ErrNoSuchQueue) {
+		err = refusal(ErrNoSuchQueue, "the queue %q of the delivery is gone", d.queue.name)
+	}
+	return parseSettlement(body, err)
 }
 
 func (d *Delivery) request(kind wire.Kind, body []byte) *request {

@@ -14,6 +14,7 @@ var (
 	// ErrClosed is returned after [Client.Close], and by a closed [Subscription].
 	ErrClosed = errors.New("ringway: closed")
 	// ErrUnavailable says that no server could be reached. The error also wraps the last cause.
+	// A wrong token or certificate is another error, since waiting does not help.
 	ErrUnavailable = errors.New("ringway: no server is available")
 	// ErrOutcomeUnknown marks the error of a request that the server may have carried out, and
 	// that is not safe to repeat. An example is a put whose connection ended before the reply.
@@ -106,6 +107,14 @@ func refusal(code Code, format string, arguments ...any) error {
 	return &RefusedError{code, fmt.Sprintf(format, arguments...)}
 }
 
+// about puts a subject in front of the reason of a refusal. Other errors stay as they are.
+func about(err error, format string, arguments ...any) error {
+	if refused, ok := err.(*RefusedError); ok {
+		return refusal(refused.Code, "%s: %s", fmt.Sprintf(format, arguments...), refused.Reason)
+	}
+	return err
+}
+
 // lostError says that a request has got no reply, because its connection or its context has ended.
 type lostError struct {
 	cause error
@@ -123,6 +132,8 @@ func asLost(err error) *lostError {
 
 func outcomeUnknown(cause error) error { return fmt.Errorf("%w: %w", ErrOutcomeUnknown, cause) }
 
+func isOutcomeUnknown(err error) bool { return errors.Is(err, ErrOutcomeUnknown) }
+
 // refusedWith returns true if err is the refusal of a request with one of the codes. Unlike
 // [errors.Is], it ignores the goodbyes and the earlier attempts that an error may wrap.
 func refusedWith(err error, codes ...Code) bool {
@@ -133,6 +144,20 @@ func refusedWith(err error, codes ...Code) bool {
 		}
 	}
 	return false
+}
+
+// connectError returns the error of a failed attempt to connect.
+func connectError(cause error) error {
+	var certificate *tls.CertificateVerificationError
+	switch {
+	case errors.Is(cause, ErrUnauthorized):
+		return fmt.Errorf("ringway: the server refuses the token: %w", cause)
+	case errors.As(cause, &certificate):
+		return fmt.Errorf("ringway: the server is not trusted (see WithCA): %w", cause)
+	case isWrongSetting(cause):
+		return fmt.Errorf("ringway: the address or the settings of TLS are wrong: %w", cause)
+	}
+	return fmt.Errorf("%w: %w", ErrUnavailable, cause)
 }
 
 // isWrongSetting returns true if connecting again cannot help.

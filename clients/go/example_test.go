@@ -147,10 +147,14 @@ func ExampleWorkflow() {
 	}
 	defer client.Close()
 
-	go client.Queue("printing").Work(ctx, 1, func(ctx context.Context, job *ringway.Job) error {
-		text := strings.ToUpper(string(job.Payload))
-		job.SetResult([]byte(text + ", " + job.StepResult("approve")))
-		return nil
+	printing, err := client.Declare(ctx, "printing")
+	if err != nil {
+		log.Fatal(err)
+	}
+	go printing.Work(ctx, 1, func(ctx context.Context, job *ringway.Job) error {
+		approval, err := job.StepResult(ctx, "approve")
+		job.SetResult([]byte(strings.ToUpper(string(job.Payload)) + ", " + string(approval)))
+		return err
 	})
 	poster := client.Workflow("poster")
 	_, err = poster.Define(ctx, `

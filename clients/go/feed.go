@@ -87,6 +87,7 @@ func (f *feed) receive(frame reply) {
 		if d, f.err = parseDelivery(f.queue, f.queueID, frame.body); f.err != nil {
 			return
 		}
+		d.pushed = time.Now()
 		f.inbox, f.messages = append(f.inbox, d), f.messages+len(d.Messages)
 		// The server exceeds the credit only if the leases of the oldest messages have ended.
 		for f.messages > f.capacity && len(f.inbox) > 1 {

@@ -69,7 +69,7 @@ func parseAsEach(t *testing.T, body []byte) {
 			_ = g.Shards[g.ShardOf(partition)]
 		}
 	}
-	if receipts, err := parseReceipts(body, 2); err == nil && len(receipts) != 2 {
+	if receipts, err := parseReceipts(body, 2, false); err == nil && len(receipts) != 2 {
 		t.Fatalf("%x has %d receipts", body, len(receipts))
 	}
 	if described, err := wire.ParseDescription(body); err == nil && described.Parts == 0 {

@@ -49,6 +49,8 @@ func (q *Queue) DeclareGroup(ctx context.Context, name string, options ...GroupO
 	// A repeat finds the group that the first request has created.
 	_, err := q.do(ctx, request{kind: wire.Group, tail: fields})
 	if err == nil {
+		// All messages of a restored queue are later than the start of the group.
+		fields := groupSettings{flags: settings.flags}.fields(groupCreate, name)
 		q.remember(func(r *recipe) { r.extras[extra{wire.Group, name}] = fields })
 	}
 	return err
@@ -139,14 +141,14 @@ func (c *Client) Publish(ctx context.Context, name string, messages ...Message) 
 	var batch records
 	for i := range messages {
 		if err := batch.add(&messages[i], blob{}); err != nil {
-			return Published{}, err
+			return Published{}, aboutMessage(err, i, messages)
 		}
 	}
 	fields := wire.Body{}.U32(uint32(len(name))).U32(uint32(batch.count)).Text(name)
 	publish := request{kind: wire.Publish, body: fields, tail: batch.bytes, once: true}
 	body, err := c.do(ctx, &publish)
 	if err != nil {
-		return Published{}, err
+		return Published{}, blameMessage(err, messages)
 	}
 	r := wire.NewReader(body)
 	return Published{int(r.U32()), int(r.U32()), int(r.U32()), Level(r.U8())}, r.Err()

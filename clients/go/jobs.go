@@ -47,7 +47,8 @@ type JobInfo struct {
 	Errors   []JobFailure
 	Progress string
 	Result   []byte
-	// DroppedResultBytes is the length of a result that was too long to be kept.
+	// DroppedResultBytes is the length of a result that was too long to be kept. It counts up to
+	// 1 MB, since a pool sends no more.
 	DroppedResultBytes int
 }
 
@@ -175,6 +176,15 @@ func withBytes(fields object, name string, value []byte) object {
 		fields[name+"_base64"] = base64.StdEncoding.EncodeToString(value)
 	}
 	return fields
+}
+
+// checkLength refuses bytes that are too long for a field of JSON.
+func checkLength(what string, value []byte) error {
+	if len(value) > payloadBytesMax {
+		return refusal(ErrTooLarge, "%s has at most %d bytes, and this one has %d",
+			what, payloadBytesMax, len(value))
+	}
+	return nil
 }
 
 func withoutEmpty(fields object) object {

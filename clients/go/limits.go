@@ -9,6 +9,9 @@ const (
 	payloadBytesMax        = 64 << 10 // a longer payload travels as a blob, in chunks of this size
 	attributesBytesMax     = 4096
 	attributeValueBytesMax = 1024
+	delayMSMax             = 3_155_760_000_000 // also of a time to live
+	timeMSMax              = 10_000_000_000_000
+	retryDelayMax          = (1<<32 - 2) * time.Millisecond
 	priorityMax            = 7
 	pageEntriesMax         = 1024
 	creditMax              = 65_536
@@ -57,6 +60,9 @@ const (
 	sparesMax = 15
 	// The client remembers as many queues as the Rust client does, in about 26 MB.
 	queueHandlesMax = 65_536
+	// How many declared queues are passed over in search of another handle to forget.
+	sparedHandlesMax  = 16
+	uptimeRequestsMax = 8
 )
 
 // The limits of puts, takes and calls.

@@ -25,6 +25,8 @@ import (
 // shared is the server of the examples, and of all tests that neither stop nor configure theirs.
 var shared *servertest.Server
 
+var sharedStarted time.Time
+
 func TestMain(m *testing.M) {
 	flag.Set("test.parallel", "6") // the tests wait for most of their time
 	flag.Parse()
@@ -45,6 +47,7 @@ func runTests(m *testing.M) error {
 	if err := shared.Start("--shards", "2"); err != nil {
 		return err
 	}
+	sharedStarted = time.Now()
 	os.Setenv("RINGWAY_ADDRESS", shared.Address)
 	slog.SetDefault(slog.New(slog.NewTextHandler(io.Discard, nil)))
 	if m.Run() != 0 {

@@ -2,6 +2,7 @@ package ringway
 
 import (
 	"strconv"
+	"strings"
 	"time"
 
 	"ringway/internal/wire"
@@ -59,7 +60,8 @@ func NewMessage(payload []byte, options ...PutOption) Message {
 // Key keeps the messages with this key in order: a group has one of them in flight at a time.
 func Key(key string) PutOption { return func(m *Message) { m.text(wire.TagKey, key, hasKey) } }
 
-// DedupID identifies a message, so that a queue with [QueueDedup] stores it once.
+// DedupID identifies a message, so that a queue with [QueueDedup] stores it once. A put to a queue
+// without that option fails with [ErrInvalidOption].
 func DedupID(id string) PutOption {
 	return func(m *Message) { m.text(wire.TagDedupID, id, hasDedupID) }
 }
@@ -101,7 +103,15 @@ func TTL(d time.Duration) PutOption {
 func Header(name, value string) PutOption { return func(m *Message) { m.header(name, value) } }
 
 // JobID names a job. While the job is unfinished, a put with the same id stores nothing.
-func JobID(id string) PutOption { return label(headerID, id) }
+// Only the ids that the server assigns begin with "@".
+func JobID(id string) PutOption {
+	if strings.HasPrefix(id, "@") {
+		return func(m *Message) {
+			m.err = refusal(ErrInvalidOption, "only the server gives ids that begin with '@'")
+		}
+	}
+	return label(headerID, id)
+}
 
 // Tenant names the tenant of a job. Tenants take turns, and can have limits.
 func Tenant(tenant string) PutOption { return label(headerTenant, tenant) }
@@ -157,6 +167,11 @@ func (m *Message) number(tag wire.Tag, value int64) {
 	if value > 0 {
 		m.attributes = wire.Body(m.attributes).Attribute(tag, 8).U64(uint64(value))
 	}
+}
+
+// asRecord gives access to the attributes.
+func (m *Message) asRecord() *Record {
+	return &Record{more: &recordDetails{attributes: m.attributes}}
 }
 
 // check returns the error of a message whose record cannot be written.

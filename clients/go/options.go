@@ -17,6 +17,7 @@ import (
 type Option func(*config)
 
 // WithToken sets the token of the server or of a user. It replaces a token in the address.
+// A line break at its end, as in a file, is ignored.
 func WithToken(token string) Option { return func(c *config) { c.token = token } }
 
 // WithTLS encrypts all connections. [WithCA] and [WithClientCertificate] add to this configuration.
@@ -85,6 +86,7 @@ func newConfig(address string, options []Option) (*config, error) {
 	if c.dial == nil {
 		c.dial = new(net.Dialer).DialContext
 	}
+	c.token = strings.TrimRight(c.token, "\r\n")
 	if len(c.token) > tokenBytesMax {
 		return nil, refusal(ErrInvalidOption, "a token has at most %d bytes", tokenBytesMax)
 	}
@@ -114,6 +116,8 @@ func (c *config) parseAddress(address string) error {
 		host, port, err := net.SplitHostPort(seed)
 		if err != nil {
 			host, port = strings.Trim(seed, "[]"), defaultPort
+		} else if host == "" {
+			host = "localhost"
 		}
 		_, err = strconv.ParseUint(port, 10, 16)
 		if err != nil || host == "" || strings.ContainsAny(host, "/ ") {

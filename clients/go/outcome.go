@@ -16,19 +16,23 @@ func Reject(err error) error { return &verdict{cause: err, delayMS: delayNever} 
 
 // RetryAfter returns an error for a handler whose job has failed, and should run again after this
 // delay instead of the queue's back-off. The failure uses an attempt.
+//
+// The longest delay is 49.7 days. [Queue.Work] shortens a longer one and logs a warning, and
+// [Delivery.Finish] refuses it.
 func RetryAfter(delay time.Duration, err error) error {
-	return &verdict{cause: err, delayMS: max(millis32(delay), 1)}
+	return &verdict{cause: err, delay: delay, delayMS: max(millis32(delay), 1)}
 }
 
 // Postpone returns an error for a handler whose job cannot run yet. The job runs again after the
-// delay, and has used no attempt.
+// delay, and has used no attempt. The delay has the limit of [RetryAfter].
 func Postpone(delay time.Duration) error {
-	return &verdict{delayMS: millis32(delay), postpones: true}
+	return &verdict{delay: delay, delayMS: millis32(delay), postpones: true}
 }
 
 // verdict is an error that says when its job runs again.
 type verdict struct {
 	cause     error
+	delay     time.Duration
 	delayMS   uint32
 	postpones bool
 }
@@ -45,6 +49,25 @@ func (v *verdict) Error() string {
 		return "the job was rejected"
 	}
 	return "the job has asked for a retry"
+}
+
+// checkVerdict returns an error if a failure asks for a delay that the protocol cannot express.
+func checkVerdict(failure error) error {
+	if failure == nil {
+		return nil
+	}
+	if v := (*verdict)(nil); errors.As(failure, &v) {
+		return checkDelay(v.delay)
+	}
+	return nil
+}
+
+func checkDelay(delay time.Duration) error {
+	if delay > retryDelayMax {
+		return refusal(ErrInvalidOption, "a message returns after at most 49.7 days, not after "+
+			"%v: put a new one with Delay", delay)
+	}
+	return nil
 }
 
 // The outcomes of a finish.

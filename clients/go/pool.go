@@ -130,20 +130,11 @@ func (p *pool) consume() error {
 	return nil
 }
 
-// subscribe also creates the queue if it is missing and the user may.
+// subscribe does not create a missing queue: the pool knows neither its options, nor whether it
+// was deleted on purpose.
 func (p *pool) subscribe(credit int) (*feed, error) {
-	q := p.queue
 	settings := feedSettings{p.settings.group, poolLease, credit, len(p.workers) + heldMax}
-	f, err := q.openFeed(p.taking, settings)
-	if refusedWith(err, ErrNoSuchQueue) {
-		_, failure := q.restore(p.taking, err)
-		if failure == err {
-			_, failure = q.declare(p.taking, nil)
-		}
-		if failure == nil {
-			f, err = q.openFeed(p.taking, settings)
-		}
-	}
+	f, err := p.queue.openFeed(p.taking, settings)
 	if err != nil {
 		return nil, err
 	}
@@ -221,7 +212,7 @@ func (p *pool) detach(f *feed) {
 	for _, r := range p.runs {
 		if held := r.lease; held.feed == f && r.stage != stageKept {
 			held.unused = make(chan struct{})
-			p.spawn(func() { p.renew(held) })
+			p.spawn(func() { p.renew(r, held) })
 			if r.key != "" && r.stage == stageRunning {
 				p.detachedKeys[r.key] = r
 			}
@@ -230,10 +221,11 @@ func (p *pool) detach(f *feed) {
 }
 
 // renew extends a lease until it has ended or its job does not need it any more.
-func (p *pool) renew(held *lease) {
+func (p *pool) renew(r *run, held *lease) {
 	for {
 		_, err := held.delivery.Extend(p.alive, detachedLease)
 		if refusedWith(err, ErrNoSuchLease) {
+			p.watchUnleased(r, held)
 			return
 		}
 		pause := detachedRenewEvery
@@ -245,6 +237,36 @@ func (p *pool) renew(held *lease) {
 		case <-held.unused:
 			return
 		case <-p.alive.Done():
+			return
+		}
+	}
+}
+
+// watchUnleased asks for a job that runs without a lease, until it is cancelled or has another one.
+// The server's list of cancelled jobs has only leased ones.
+func (p *pool) watchUnleased(r *run, held *lease) {
+	id := held.record().ID()
+	for id != "" && !isClosed(held.unused) {
+		var job struct {
+			State    JobState
+			Sequence uint64
+		}
+		ask := held.delivery.request(wire.Control, wire.NewBody(r.id.queue))
+		err := p.queue.client.doJSON(p.alive, ask, "show", id, &job)
+		// A queue that tracks no jobs forgets a cancelled one, and its id can start another job.
+		// Both also happen when the oldest group is done, which says nothing about a later group.
+		isGone := refusedWith(err, ErrNoSuchJob) ||
+			err == nil && !job.State.Finished() && job.Sequence != r.id.sequence
+		if job.State == JobCancelled || job.State == JobCancelling ||
+			isGone && (p.settings.group == "" || p.settings.group == "default") {
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			if r.cancel != nil {
+				r.cancel(ErrJobCancelled)
+			}
+			return
+		}
+		if refusedWith(err, ErrNoSuchQueue) || sleep(p.alive, pauseMax) != nil {
 			return
 		}
 	}

@@ -161,8 +161,17 @@ func (r *run) work(held *lease, earlier *run) {
 		if cause := context.Cause(ctx); cause != nil && errors.Is(failure, context.Canceled) {
 			failure = fmt.Errorf("%w: %w", cause, failure)
 		}
+		o := newOutcome(job.result, failure)
+		drained := context.Cause(ctx) == ErrDrainTimeout
+		if drained && o.kind == outcomeFailed && o.delayMS == delayBackoff {
+			o.delayMS = 1 // the job is not to blame, so another pool continues at once
+		}
+		if err := checkVerdict(failure); err != nil {
+			p.complain("ringway: a job runs again earlier than its handler has asked",
+				"sequence", r.id.sequence, "error", err)
+		}
 		cancel(nil)
-		r.conclude(number, newOutcome(job.result, failure))
+		r.conclude(number, o)
 	}()
 	failure = p.handler(ctx, job)
 }

@@ -22,6 +22,9 @@ type Receipt struct {
 	Duplicate bool
 	// Scheduled is true if this put has stored the message for later.
 	Scheduled bool
+
+	// repeated is true if a duplicate may be the first attempt of the same put.
+	repeated bool
 }
 
 // AssignedID returns the id that a queue with [QueueTrack] has given a job without a [JobID].
@@ -34,10 +37,14 @@ func (r Receipt) AssignedID() string { return "@" + strconv.FormatUint(r.Sequenc
 // queue with [QueueDedup]; in other queues it fails with [ErrOutcomeUnknown].
 func (q *Queue) Put(ctx context.Context, payload []byte, options ...PutOption) (Receipt, error) {
 	m := NewMessage(payload, options...)
-	if len(payload) <= payloadBytesMax {
-		return q.gather(ctx, &m)
+	return q.put(ctx, &m)
+}
+
+func (q *Queue) put(ctx context.Context, m *Message) (Receipt, error) {
+	if len(m.Payload) <= payloadBytesMax {
+		return q.gather(ctx, m)
 	}
-	receipts, err := q.PutBatch(ctx, []Message{m})
+	receipts, err := q.PutBatch(ctx, []Message{*m})
 	if err != nil {
 		return Receipt{}, err
 	}
@@ -66,11 +73,14 @@ func (q *Queue) PutBatch(ctx context.Context, messages []Message) (receipts []Re
 			break
 		}
 	}
-	return receipts, err
+	return receipts, blameMessage(err, messages)
 }
 
 // PutFrom adds a message whose payload is the next length bytes of a reader. It needs 1 MiB of
 // memory whatever the length is. The server accepts 16 MiB unless it was started with more.
+//
+// If the context ends while the reader blocks, PutFrom returns, and that one read continues in the
+// background until the reader is closed or has bytes.
 func (q *Queue) PutFrom(
 	ctx context.Context, payload io.Reader, length int64, options ...PutOption,
 ) (Receipt, error) {
@@ -83,10 +93,13 @@ func (q *Queue) PutFrom(
 	}
 	if length <= payloadBytesMax {
 		m.Payload = make([]byte, length)
-		if err := readPayload(payload, m.Payload); err != nil {
+		if err := q.client.readPayload(ctx, payload, m.Payload); err != nil {
 			return Receipt{}, err
 		}
 		return q.gather(ctx, &m)
+	}
+	if err := q.checkDedupID(ctx, &m); err != nil {
+		return Receipt{}, err
 	}
 	var batch records
 	long, err := q.upload(ctx, payload, length)
@@ -107,6 +120,11 @@ func (q *Queue) PutFrom(
 func (q *Queue) encode(ctx context.Context, batch *records, messages []Message) (err error) {
 	for i := range messages {
 		m, long := &messages[i], blob{}
+		if m.traits&hasDedupID != 0 {
+			if err := q.checkDedupID(ctx, m); err != nil {
+				return aboutMessage(err, i, messages)
+			}
+		}
 		if len(m.Payload) > payloadBytesMax && m.check() == nil {
 			for range uploadsMax {
 				long, err = q.upload(ctx, bytes.NewReader(m.Payload), int64(len(m.Payload)))
@@ -115,14 +133,34 @@ func (q *Queue) encode(ctx context.Context, batch *records, messages []Message) 
 				}
 			}
 			if err != nil {
-				return err
+				return aboutMessage(err, i, messages)
 			}
 		}
 		if err := batch.add(m, long); err != nil {
-			return err
+			return aboutMessage(err, i, messages)
 		}
 	}
 	return nil
+}
+
+// checkDedupID refuses an id that the server would ignore.
+func (q *Queue) checkDedupID(ctx context.Context, m *Message) error {
+	if found := q.found.Load(); m.traits&hasDedupID == 0 || found != nil && found.DedupMS > 0 {
+		return nil
+	}
+	// Such an id names the outcome of a job, which needs no window.
+	if bytes.HasPrefix(m.asRecord().attribute(wire.TagDedupID), []byte("ringway-after-")) {
+		return nil
+	}
+	// The queue may have been altered a moment ago.
+	found, err := with(ctx, q, func(found *foundQueue) (*foundQueue, error) {
+		return q.describe(ctx, found.id)
+	})
+	if err == nil && found.DedupMS == 0 {
+		return refusal(ErrInvalidOption,
+			"the queue %q would ignore the DedupID: give it the option QueueDedup", q.name)
+	}
+	return err
 }
 
 // source has the records of a put.
@@ -221,7 +259,7 @@ func (p *putting) attempt(ctx context.Context, c *Client, conn *conn) (_ []Recei
 	r.body, r.tail = p.fields, p.batch.bytes
 	body, err := c.roundTrip(ctx, conn, &r)
 	if err == nil {
-		return parseReceipts(body, p.batch.count)
+		return parseReceipts(body, p.batch.count, !p.doubted.IsZero())
 	}
 	if lost := asLost(err); lost != nil && lost.sent && p.doubted.IsZero() {
 		p.doubted = sent
@@ -251,7 +289,7 @@ func (found *foundQueue) choosesPart(its traits) bool {
 	return found.Parts > 1 && its != 0
 }
 
-func parseReceipts(body []byte, count int) ([]Receipt, error) {
+func parseReceipts(body []byte, count int, repeated bool) ([]Receipt, error) {
 	stored, err := wire.ParseStored(body, count)
 	if err != nil {
 		return nil, outcomeUnknown(err)
@@ -261,8 +299,10 @@ func parseReceipts(body []byte, count int) ([]Receipt, error) {
 	for _, run := range stored.Runs {
 		duplicate := run.Value == wire.OutcomeDuplicate
 		scheduled := run.Value == wire.OutcomeScheduled
+		receipt := Receipt{0, Level(stored.Level), duplicate, scheduled, duplicate && repeated}
 		for i := range rest[:run.Count] {
-			rest[i] = Receipt{run.First + uint64(i), Level(stored.Level), duplicate, scheduled}
+			receipt.Sequence = run.First + uint64(i)
+			rest[i] = receipt
 		}
 		rest = rest[run.Count:]
 	}

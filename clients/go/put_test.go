@@ -39,9 +39,13 @@ func TestInvalidArgumentsAreRefused(t *testing.T) {
 	for _, option := range []ringway.PutOption{
 		ringway.Priority(8), ringway.Priority(-1), ringway.TTL(-1), ringway.Key(long + long),
 		ringway.Header("", "v"), ringway.Header(long, ""), ringway.Header("n", long+long),
-		ringway.AttemptsMax(-1), ringway.JobID("a\nb"),
+		ringway.AttemptsMax(-1), ringway.JobID("a\nb"), ringway.JobID("@bob"),
+		ringway.DedupID("the queue has no window"), ringway.Delay(200 * 365 * 24 * time.Hour),
 	} {
 		is(t, errorOf(q.Put(ctx, nil, option)), ringway.ErrInvalidOption)
+		err := errorOf(q.PutBatch(ctx, []ringway.Message{{}, ringway.NewMessage(nil, option), {}}))
+		is(t, err, ringway.ErrInvalidOption)
+		contains(t, err.Error(), "index 1")
 	}
 	header := ringway.Header("n", long)
 	is(t, errorOf(q.Put(ctx, nil, header, header, header, header, header)), ringway.ErrTooLarge)
@@ -59,7 +63,11 @@ func TestInvalidArgumentsAreRefused(t *testing.T) {
 		is(t, errorOf(client.Declare(ctx, name)), ringway.ErrInvalidName)
 	}
 	is(t, errorOf(client.Open(ctx, newName())), ringway.ErrNoSuchQueue)
+	contains(t, errorOf(client.Queue("missing").Put(ctx, nil)).Error(), `queue "missing"`)
 	equal(t, stats(ctx, t, q).Puts, 0)
+
+	check(t, client.Queue(q.Name()).Alter(ctx, ringway.QueueDedup(time.Hour)))
+	put(ctx, t, q, "", ringway.DedupID("the queue has a window now"))
 }
 
 func TestConcurrentPutsHaveTheirOwnResults(t *testing.T) {

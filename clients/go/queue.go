@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+	"unicode/utf8"
 
 	"ringway/internal/wire"
 )
@@ -18,7 +19,8 @@ import (
 // Queue is the handle of a queue with a name. It is safe for concurrent use.
 //
 // If a restart of the server has lost a queue that this client has declared, the handle declares it
-// again, with its groups and bindings. A queue that was deleted is not restored.
+// again, with its groups and bindings. If another program was faster and has created the queue
+// without options, it gets its options back. A queue that was deleted is not restored.
 type Queue struct {
 	client *Client
 	name   string
@@ -35,19 +37,6 @@ type Queue struct {
 
 	mu     sync.Mutex
 	recipe recipe
-}
-
-// recipe has all that is needed to restore a queue.
-type recipe struct {
-	declared bool
-	options  map[string]any
-	// extras are the requests that create groups and bindings, without the id in front.
-	extras map[extra][]byte
-}
-
-type extra struct {
-	kind wire.Kind
-	name string
 }
 
 // foundQueue is what the server has said about a queue.
@@ -77,21 +66,37 @@ func (c *Client) Queue(name string) *Queue {
 	defer c.mu.Unlock()
 	q := c.queues[name]
 	if q == nil {
-		for other := range c.queues {
-			if len(c.queues) < queueHandlesMax {
-				break
-			}
-			delete(c.queues, other) // the handle keeps working
+		// The name may be a small part of a long text.
+		q = &Queue{client: c, name: strings.Clone(name), finding: make(chan struct{}, 1)}
+		if len(name) <= nameBytesMax {
+			c.makeRoomLocked()
+			c.queues[q.name] = q
 		}
-		q = &Queue{client: c, name: name, finding: make(chan struct{}, 1)}
-		c.queues[name] = q
 	}
 	return q
+}
+
+// makeRoomLocked forgets a handle if there are too many, if possible one without a declaration to
+// restore. That handle keeps working.
+func (c *Client) makeRoomLocked() {
+	if len(c.queues) < queueHandlesMax {
+		return
+	}
+	spared := 0
+	for name, q := range c.queues {
+		if spared++; spared > sparedHandlesMax || !q.isDeclared() {
+			delete(c.queues, name)
+			return
+		}
+	}
 }
 
 // Open returns a queue that exists, or [ErrNoSuchQueue].
 func (c *Client) Open(ctx context.Context, name string) (*Queue, error) {
 	q := c.Queue(name)
+	if err := q.revive(ctx); err != nil {
+		return nil, err
+	}
 	id, err := q.open(ctx)
 	if err == nil {
 		_, err = q.describe(ctx, id)
@@ -107,9 +112,14 @@ func (c *Client) Open(ctx context.Context, name string) (*Queue, error) {
 // options of job control, such as [QueueRate], are changed instead.
 func (c *Client) Declare(ctx context.Context, name string, options ...QueueOption) (*Queue, error) {
 	q, values := c.Queue(name), optionValues(options)
+	if err := q.revive(ctx); err != nil {
+		return nil, err
+	}
 	id, err := q.declare(ctx, values)
 	if err == nil {
 		_, err = q.describe(ctx, id)
+	} else if refusedWith(err, ErrConflict) {
+		err = q.explainConflict(ctx, values, err)
 	}
 	if err != nil {
 		return nil, err
@@ -125,18 +135,21 @@ func (c *Client) Declare(ctx context.Context, name string, options ...QueueOptio
 // Name returns the name of the queue.
 func (q *Queue) Name() string { return q.name }
 
-func (q *Queue) remember(change func(*recipe)) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if q.recipe.extras == nil {
-		q.recipe.options, q.recipe.extras = map[string]any{}, map[extra][]byte{}
-	}
-	change(&q.recipe)
-}
-
 func (q *Queue) open(ctx context.Context) (uint64, error) {
 	r := &request{kind: wire.Open, body: []byte(q.name), partition: wire.HashOf(q.name)}
-	return parseNumber(q.client.do(ctx, r))
+	id, err := parseNumber(q.client.do(ctx, r))
+	return id, q.named(err)
+}
+
+// named puts the name of the queue into the error that it does not exist.
+func (q *Queue) named(err error) error {
+	if !refusedWith(err, ErrNoSuchQueue) {
+		return err
+	}
+	if workflow, is := strings.CutSuffix(q.name, workflowSuffix); is {
+		return refusal(ErrNoSuchQueue, "there is no workflow %q: define it first", workflow)
+	}
+	return refusal(ErrNoSuchQueue, "there is no queue %q: declare it first", q.name)
 }
 
 func (q *Queue) declare(ctx context.Context, options map[string]any) (uint64, error) {
@@ -219,33 +232,17 @@ func (q *Queue) find(ctx context.Context, gone *foundQueue) (*foundQueue, error)
 	if found := current(); found != nil {
 		return found, nil
 	}
-	id, err := q.open(ctx)
-	if refusedWith(err, ErrNoSuchQueue) && gone != nil && gone.view != q.client.viewNumber() {
-		id, err = q.restore(ctx, err)
+	var id uint64
+	var err error
+	if gone == nil {
+		id, err = q.open(ctx)
+	} else {
+		id, err = q.reopen(ctx, gone)
 	}
 	if err != nil {
 		return nil, err
 	}
 	return q.describe(ctx, id)
-}
-
-// restore declares the queue again, or returns missing if this client has not declared it.
-func (q *Queue) restore(ctx context.Context, missing error) (uint64, error) {
-	var saved recipe
-	q.remember(func(r *recipe) {
-		saved = recipe{r.declared, maps.Clone(r.options), maps.Clone(r.extras)}
-	})
-	if !saved.declared {
-		return 0, missing
-	}
-	id, err := q.declare(ctx, saved.options)
-	for extra, fields := range saved.extras {
-		if err == nil {
-			r := request{kind: extra.kind, body: wire.NewBody(id), tail: fields}
-			_, err = q.client.do(ctx, &r)
-		}
-	}
-	return id, err
 }
 
 // with runs a function with the queue, and once more if the queue has got another id.
@@ -261,7 +258,10 @@ func with[T any](ctx context.Context, q *Queue, run func(*foundQueue) (T, error)
 	if found, err = q.find(ctx, found); err != nil {
 		return result, err
 	}
-	return run(found)
+	if result, err = run(found); refusedWith(err, ErrNoSuchQueue) {
+		err = about(err, "a request about the queue %q", q.name)
+	}
+	return result, err
 }
 
 // do sends a request whose body is the id of the queue and then the tail.
@@ -292,7 +292,10 @@ func (q *Queue) control(ctx context.Context, field string, value, answer any) er
 // doJSON sends an object with one field as the tail of a request. It decodes the reply into answer,
 // unless that is nil.
 func (c *Client) doJSON(ctx context.Context, r *request, field string, value, answer any) error {
-	var err error
+	err := checkTexts(field, value)
+	if err != nil {
+		return err
+	}
 	if r.tail, err = json.Marshal(object{field: value}); err != nil {
 		return refusal(ErrInvalidOption, "%v", err)
 	}
@@ -302,6 +305,23 @@ func (c *Client) doJSON(ctx context.Context, r *request, field string, value, an
 	}
 	if err := json.Unmarshal(body, answer); err != nil {
 		return fmt.Errorf("%w: %w", ErrProtocol, err)
+	}
+	return nil
+}
+
+// checkTexts refuses invalid UTF-8. JSON would replace it, and so merge different ids.
+func checkTexts(field string, value any) error {
+	switch value := value.(type) {
+	case string:
+		if !utf8.ValidString(value) {
+			return refusal(ErrInvalidOption, "%s: %.100q is not valid UTF-8", field, value)
+		}
+	case object:
+		for name, inner := range value {
+			if err := checkTexts(name, inner); err != nil {
+				return err
+			}
+		}
 	}
 	return nil
 }

@@ -53,10 +53,6 @@ func (r *Record) Task() string { return r.Header(headerTask) }
 // Session returns the session, or "" if there is none.
 func (r *Record) Session() string { return r.Header(headerSession) }
 
-// StepResult returns the result of an earlier step, in the message of a workflow's step. It is
-// empty for a result over 1,000 bytes, which [Workflow.Instance] has; see docs/workflows.md.
-func (r *Record) StepResult(step string) string { return r.Header("ringway-result-" + step) }
-
 // Header returns the value of the first header with this name, or "" if there is none.
 func (r *Record) Header(name string) string {
 	value, _ := r.lookUp(name)

@@ -91,7 +91,7 @@ func (c *Client) connect(attempt *connecting, known *wire.Greeting) {
 	if c.ctx.Err() != nil {
 		attempt.view, attempt.err = nil, ErrClosed
 	} else if err != nil {
-		attempt.err = fmt.Errorf("%w: %w", ErrUnavailable, err)
+		attempt.err = connectError(err)
 	}
 	c.connecting, c.failed = nil, err != nil
 	c.mu.Unlock()
@@ -195,7 +195,7 @@ func (c *Client) dialOwn(ctx context.Context, partition uint64) (own *conn, err 
 			if ctx.Err() == nil && !errors.Is(err, ErrTooManyConnections) {
 				c.dropView(v)
 			}
-			return nil, fmt.Errorf("%w: %w", ErrUnavailable, err)
+			return nil, connectError(err)
 		}
 	}
 	c.mu.Lock()

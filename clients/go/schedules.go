@@ -40,6 +40,9 @@ type ScheduleInfo struct {
 
 // SetSchedule creates a schedule of the queue, or replaces the one with this name.
 func (q *Queue) SetSchedule(ctx context.Context, s Schedule) (*ScheduleInfo, error) {
+	if err := checkLength("the payload of a schedule", s.Payload); err != nil {
+		return nil, err
+	}
 	rule := withoutEmpty(object{"zone": s.Zone, "tenant": s.Tenant})
 	rule["name"], rule["cron"] = s.Name, s.Cron
 	rule["overlap"], rule["skip_missed"] = s.Overlap, s.SkipMissed

@@ -3,6 +3,7 @@ package ringway
 import (
 	"context"
 	"sync"
+	"time"
 )
 
 // Subscription has the server push messages, which saves a request for each delivery.
@@ -45,6 +46,8 @@ func (q *Queue) Subscribe(
 
 // Next waits for a delivery. If the connection has ended, it subscribes again, and the unsettled
 // messages are delivered again. If the context ends, the subscription continues.
+//
+// Next skips a delivery whose lease has ended while it waited, and renews one that is half over.
 func (s *Subscription) Next(ctx context.Context) (*Delivery, error) {
 	select {
 	case s.turn <- struct{}{}:
@@ -69,6 +72,12 @@ func (s *Subscription) Next(ctx context.Context) (*Delivery, error) {
 			}
 			continue
 		}
+		if leased, err := d.confirmLease(ctx); err != nil {
+			d.abandon(ctx)
+			return nil, err
+		} else if !leased {
+			continue
+		}
 		d.leavesLong = s.leavesLong
 		if err := d.loadAll(ctx); err != nil {
 			d.abandon(ctx)
@@ -76,6 +85,25 @@ func (s *Subscription) Next(ctx context.Context) (*Delivery, error) {
 		}
 		return d, nil
 	}
+}
+
+// confirmLease renews the lease of a delivery that has waited for long. It returns false if the
+// messages have returned to the queue. Only the server knows that, since each settlement of an
+// earlier message lets the time of the lease start again.
+func (d *Delivery) confirmLease(ctx context.Context) (bool, error) {
+	if time.Since(d.pushed) < d.Lease/2 {
+		return true, nil
+	}
+	unsettled, err := d.Extend(ctx, d.Lease)
+	if refusedWith(err, ErrNoSuchLease) {
+		return false, nil
+	}
+	if err == nil && unsettled < len(d.Messages) {
+		// The reply does not say which messages have returned, so the others follow them.
+		_, err = d.release(ctx, 0, len(d.Messages))
+		return false, err
+	}
+	return err == nil, err
 }
 
 // Close ends the subscription. Its unsettled messages return to the queue at once, and it returns

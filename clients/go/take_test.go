@@ -51,6 +51,9 @@ func TestEachWayToSettleAMessage(t *testing.T) {
 	equal(t, must(d.Ack(ctx))(t), ringway.Settlement{})
 	equal(t, must(d.Ack(ctx, 2, 0, 2))(t), ringway.Settlement{Settled: 2})
 	equal(t, must(d.NackAfter(ctx, time.Hour, 0, 1))(t), ringway.Settlement{Settled: 1, Stale: 1})
+	const tooLong = 50 * 24 * time.Hour
+	is(t, errorOf(d.NackAfter(ctx, tooLong, 3)), ringway.ErrInvalidOption)
+	is(t, errorOf(d.Finish(ctx, 3, nil, ringway.Postpone(tooLong))), ringway.ErrInvalidOption)
 	must(d.Finish(ctx, 3, nil, nil))(t)
 	must(d.Finish(ctx, 4, nil, ringway.Postpone(time.Hour)))(t)
 	must(d.Finish(ctx, 5, nil, ringway.Reject(errors.New("no such \xff customer"))))(t)
@@ -129,4 +132,19 @@ func TestRecyclingADeliveryChangesNoOtherOne(t *testing.T) {
 			equal(t, message.Header("round") == "even", number%2 == 0)
 		}
 	}
+}
+
+func TestNextSkipsADeliveryWhoseLeaseHasEnded(t *testing.T) {
+	ctx := begin(t)
+	const lease = 50 * time.Millisecond
+	q := declare(ctx, t, ringway.QueueLease(lease), ringway.QueueDeliveriesMax(1))
+	subscription := must(q.Subscribe(ctx, 4))(t)
+	put(ctx, t, q, "a")
+	until(ctx, t, "it has arrived and expired", func() bool {
+		return subscription.Waiting() == 1 && stats(ctx, t, q).DeadLettered == 1
+	})
+	time.Sleep(lease)
+	short, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
+	defer cancel()
+	is(t, errorOf(subscription.Next(short)), context.DeadlineExceeded)
 }

@@ -71,8 +71,8 @@ func DrainTimeout(d time.Duration) WorkOption {
 }
 
 // Work runs the handler for each message, in up to concurrency goroutines, until the context ends.
-// It needs only the permission to take. It waits for its server, its queue and its group, and
-// creates the queue if its user may.
+// It needs only the permission to take. It waits for its server, its queue and its group. It does
+// not create the queue: [Client.Declare] does that.
 //
 // A job may take any time, and continues through a restart or a failover of the server. Within one
 // call of Work, a job never overlaps itself or another job of its key or session.
@@ -80,7 +80,7 @@ func DrainTimeout(d time.Duration) WorkOption {
 // The context of a handler has the values of ctx, but does not end with it. When ctx ends, Work
 // drains: it begins no more jobs, and returns nil when the running ones have ended and their
 // outcomes are stored. After the [DrainTimeout] it cancels their contexts, and still waits for the
-// handlers to return.
+// handlers to return. A job that fails then has used an attempt, unless it returns [Postpone].
 //
 // Work returns an error if the client is closed, if outcomes could not be stored during the drain,
 // or if the token, the certificates, the permission or an argument is wrong at the start.

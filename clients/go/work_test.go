@@ -186,13 +186,14 @@ func TestADrainFinishesRunningJobsAndBeginsNoOthers(t *testing.T) {
 
 func TestADrainCancelsJobsAfterItsTimeout(t *testing.T) {
 	ctx := begin(t)
-	q, g := declare(ctx, t, tracked), newGate()
+	q, g := declare(ctx, t, tracked, ringway.QueueBackoff(time.Hour)), newGate()
 	put(ctx, t, q, "wait", ringway.JobID("a"))
 	drain := work(ctx, t, q, 1, g.handle, ringway.DrainTimeout(time.Millisecond))
 	receive(ctx, t, g.begun)
 	drain() // on a busy host, the server may be too slow for the outcome
 	until(ctx, t, "it has failed", func() bool { return len(must(q.Job(ctx, "a"))(t).Errors) > 0 })
 	equal(t, must(q.Job(ctx, "a"))(t).Errors[0].Error, ringway.ErrDrainTimeout.Error())
+	equal(t, takeAll(ctx, t, q, 1)[0].Deliveries, 2) // without the back-off
 }
 
 func TestWorkWaitsForItsGroupAndKeepsTheLimitsOfItsQueue(t *testing.T) {
@@ -312,4 +313,48 @@ func TestTheErrorOfAJobNamesWhyItsContextHasEnded(t *testing.T) {
 	receive(ctx, t, began)
 	must(q.CancelJob(ctx, "a"))(t)
 	contains(t, must(q.WaitJob(ctx, "a"))(t).Errors[0].Error, ringway.ErrJobCancelled.Error())
+}
+
+func TestAJobThatIsCancelledWhileItsPoolIsAwaySeesItsContextEnd(t *testing.T) {
+	for _, track := range []time.Duration{0, time.Hour} {
+		t.Run(fmt.Sprint("track ", track), func(t *testing.T) {
+			ctx := begin(t)
+			var network network
+			q, g := declare(ctx, t, ringway.QueueTrack(track)), newGate()
+			ended := make(chan error, 2)
+			away := connect(t, shared.Address, network.option()).Queue(q.Name())
+			work(ctx, t, away, 2, func(ctx context.Context, job *ringway.Job) error {
+				ended <- g.handle(ctx, job)
+				return nil
+			})
+			put(ctx, t, q, "wait", ringway.JobID("a"))
+			put(ctx, t, q, "wait", ringway.JobID("b"), ringway.Delay(time.Millisecond))
+			receive(ctx, t, g.begun)
+			receive(ctx, t, g.begun)
+			network.down.Store(true)
+			network.cut()
+			until(ctx, t, "the leases have ended", func() bool {
+				return stats(ctx, t, q).Leased == 0
+			})
+			must(q.CancelJob(ctx, "a"))(t)
+			check(t, q.Pause(ctx, ringway.PauseTakes))
+			network.down.Store(false)
+			is(t, receive(ctx, t, ended), ringway.ErrJobCancelled)
+			time.Sleep(100 * time.Millisecond) // the other job must not be cancelled
+			close(g.open)
+			check(t, receive(ctx, t, ended))
+		})
+	}
+}
+
+func TestWorkWarnsOfADelayThatItShortens(t *testing.T) {
+	ctx := begin(t)
+	log := &lockedText{}
+	q := must(connect(t, shared.Address, logTo(log)).Declare(ctx, newName()))(t)
+	work(ctx, t, q, 1, func(context.Context, *ringway.Job) error {
+		return ringway.Postpone(60 * 24 * time.Hour)
+	})
+	put(ctx, t, q, "")
+	until(ctx, t, "it is postponed", func() bool { return stats(ctx, t, q).Delayed == 1 })
+	contains(t, log.String(), "49.7 days")
 }

@@ -7,6 +7,8 @@ import (
 	"ringway/internal/wire"
 )
 
+const workflowSuffix = ".flow"
+
 // Workflow is the handle of a graph of steps, each of which is a job in a queue. docs/workflows.md
 // describes its definition. It is safe for concurrent use.
 type Workflow struct {
@@ -63,7 +65,9 @@ func StepPriority(priority int) StartOption {
 }
 
 // Workflow returns the handle of a workflow without asking the server.
-func (c *Client) Workflow(name string) *Workflow { return &Workflow{c.Queue(name + ".flow")} }
+func (c *Client) Workflow(name string) *Workflow {
+	return &Workflow{c.Queue(name + workflowSuffix)}
+}
 
 // Queue returns the queue NAME.flow. Each message there starts an instance, so the queue can have
 // schedules and be called.
@@ -85,6 +89,9 @@ func (w *Workflow) Define(ctx context.Context, definition string) (version int, 
 func (w *Workflow) Start(
 	ctx context.Context, id string, input []byte, options ...StartOption,
 ) (started bool, err error) {
+	if err := checkLength("the input of a workflow", input); err != nil {
+		return false, err
+	}
 	start := object{}
 	for _, option := range options {
 		option(start)
@@ -97,12 +104,19 @@ func (w *Workflow) Start(
 
 // Signal gives a step that waits for a signal its result, also before the step has begun.
 func (w *Workflow) Signal(ctx context.Context, id, step string, result []byte) error {
-	return w.do(ctx, "signal", withBytes(object{"id": id, "step": step}, "result", result), nil)
+	return w.setResult(ctx, "signal", id, step, result)
 }
 
 // Complete sets the result of any step that is not done.
 func (w *Workflow) Complete(ctx context.Context, id, step string, result []byte) error {
-	return w.do(ctx, "complete", withBytes(object{"id": id, "step": step}, "result", result), nil)
+	return w.setResult(ctx, "complete", id, step, result)
+}
+
+func (w *Workflow) setResult(ctx context.Context, field, id, step string, result []byte) error {
+	if err := checkLength("the result of a step", result); err != nil {
+		return err
+	}
+	return w.do(ctx, field, withBytes(object{"id": id, "step": step}, "result", result), nil)
 }
 
 // Retry sends a step again. With an empty name, it sends all that have failed or are lost.

@@ -1,0 +1,138 @@
+package ringway
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"ringway/internal/wire"
+)
+
+// callJob is the job of a call, as its caller knows it.
+type callJob struct {
+	queue *Queue
+	found *foundQueue
+	// id is empty if the job has none. isGenerated says that no other job can have it.
+	id          string
+	isGenerated bool
+	receipt     Receipt
+	// isStored is true if the receipt is that of this job, and isDoubted if it may lack one.
+	isStored, isDoubted bool
+}
+
+// put stores the job. It gets an id if the context can end, so that it can be withdrawn then.
+func (j *callJob) put(ctx context.Context, c *call, payload []byte, options []PutOption) error {
+	options = append(slices.Clip(options), Header(headerReplyTo, c.replyTo),
+		Header(headerCorrelation, c.correlation), Header(headerParts, "1"))
+	m, q := NewMessage(payload, options...), j.queue
+	if deadline, ok := ctx.Deadline(); ok {
+		m.expireAt(deadline)
+	}
+	j.id = m.asRecord().ID()
+	// The id of a message in the queue of a workflow would replace its key as that of the instance.
+	if j.id == "" && ctx.Done() != nil && j.found.Parts == 1 &&
+		!strings.HasSuffix(q.name, workflowSuffix) && !strings.HasSuffix(q.name, ".dead") {
+		named := m
+		named.attributes = slices.Clip(m.attributes)
+		j.id, j.isGenerated = "call-"+randomName(), true
+		named.header(headerID, j.id)
+		err := j.store(ctx, &named)
+		if !refusedWith(err, ErrUnsupported) && err != errAttributesTooLarge {
+			return err
+		}
+		j.id, j.isGenerated = "", false // the queue was spread, or its cluster has older hosts
+	}
+	return j.store(ctx, &m)
+}
+
+func (j *callJob) store(ctx context.Context, m *Message) (err error) {
+	j.receipt, err = j.queue.put(ctx, m)
+	if j.found = j.queue.found.Load(); err != nil {
+		j.isDoubted = isOutcomeUnknown(err)
+		return err
+	}
+	if j.receipt.Duplicate && !j.receipt.repeated {
+		return refusal(ErrConflict, "the call has not put a job, since the queue %q has had one "+
+			"with its DedupID: only the first caller gets the result", j.queue.name)
+	}
+	j.isStored = true
+	return nil
+}
+
+// expireAt lets the time to live end at a deadline, unless it ends earlier. The server counts it
+// from when the message is ready.
+func (m *Message) expireAt(deadline time.Time) {
+	number := func(tag wire.Tag) int64 {
+		return int64(wire.NewReader(m.asRecord().attribute(tag)).U64())
+	}
+	delay := max(number(wire.TagDelay), number(wire.TagTime)-time.Now().UnixMilli())
+	ttl := max(millis(time.Until(deadline)), 1) - delay
+	if ttl <= 0 {
+		m.err = refusal(ErrInvalidOption, "the job of the call would be due after its deadline")
+	}
+	if own := number(wire.TagTTL); own == 0 {
+		m.number(wire.TagTTL, min(ttl, delayMSMax))
+	} else if own > ttl && ttl > 0 {
+		copy(m.asRecord().attribute(wire.TagTTL), wire.NewBody(uint64(ttl)))
+	}
+}
+
+// checkLost returns an error if the job has vanished with its queue, so that no answer can come.
+func (j *callJob) checkLost(ctx context.Context) error {
+	id := j.found.id
+	r := &request{kind: wire.Describe, body: wire.NewBody(id), partition: wire.PartitionOf(id)}
+	if _, err := j.queue.client.do(ctx, r); !refusedWith(err, ErrNoSuchQueue) {
+		return nil
+	}
+	return outcomeUnknown(refusal(ErrNoSuchQueue,
+		"the job was lost with the queue %q: was the server restarted without --data?",
+		j.queue.name))
+}
+
+// withdraw removes the job of an abandoned call in the background, unless it is running.
+func (j *callJob) withdraw(cause error) {
+	if !j.isStored && !(j.isDoubted && j.isGenerated) {
+		return
+	}
+	c, level := j.queue.client, slog.LevelWarn
+	if cause == context.DeadlineExceeded {
+		level = slog.LevelDebug // the job also expires by itself
+	}
+	c.cleanUp(func() {
+		if err := j.remove(c.ctx); err != nil && !refusedWith(err, ErrNoSuchJob, ErrNoSuchQueue) {
+			c.config.logger.Log(c.ctx, level, "ringway: the job of an abandoned call may still run",
+				"queue", j.queue.name, "error", err)
+		}
+	})
+}
+
+func (j *callJob) remove(ctx context.Context) error {
+	q := j.queue
+	if j.id == "" {
+		if q.found.Load().id != j.found.id {
+			return nil
+		}
+		// This request must not follow the name, since a new queue has the same sequences.
+		fields := wire.NewBody(j.found.id).U32(1).U32(0).U64(j.receipt.Sequence)
+		_, err := q.client.do(ctx,
+			&request{kind: wire.Remove, body: fields, partition: wire.PartitionOf(j.found.id)})
+		return err
+	}
+	// A put without a reply may still be on its way, or be held by its queue.
+	patience := pauseMax
+	if j.found.Holds {
+		patience += time.Duration(j.found.WaitMaxMS) * time.Millisecond
+	}
+	for end := time.Now().Add(patience); ; {
+		isLast := j.isStored || time.Now().After(end)
+		job, err := q.Job(ctx, j.id)
+		if err == nil && job.State != JobRunning && !job.State.Finished() {
+			_, err = q.CancelJob(ctx, j.id)
+		}
+		if isLast || !refusedWith(err, ErrNoSuchJob) || sleep(ctx, pauseMax) != nil {
+			return err
+		}
+	}
+}
