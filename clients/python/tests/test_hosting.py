@@ -40,9 +40,14 @@ def in_child(work):
 
 
 def run(way: str, address: str, name: str, program: str, **variables: str) -> str:
+    """The output of a program that has a client and a queue."""
+    return run_plain(address, name, PATCHES[way] + HEAD + dedent(program), **variables)
+
+
+def run_plain(address: str, name: str, program: str, **variables: str) -> str:
     """The output of a program, which must end well and print no traceback."""
     ended = subprocess.run(
-        [sys.executable, "-W", "ignore", "-c", PATCHES[way] + HEAD + dedent(program), name],
+        [sys.executable, "-W", "ignore", "-c", program, name],
         env=os.environ | {"RINGWAY_ADDRESS": address} | variables,
         capture_output=True,
         text=True,
@@ -142,15 +147,85 @@ def test_a_child_does_not_keep_the_connection_of_a_dead_parent(
     assert run(way, address, name, program) == "held"
 
 
-def test_a_client_that_was_used_before_the_patch_continues(address: str, name: str) -> None:
-    program = """
-    from gevent import joinall, monkey, spawn
-    monkey.patch_all()
-    joinall([spawn(queue.put, "x") for _ in range(5)], raise_error=True)
-    print(queue.stat()["ready"], flush=True)
-    os._exit(0)
-    """
-    assert run("threads", address, name, program) == "5"
+LIBRARIES = {
+    "gevent": """
+import gevent.monkey
+gevent.monkey.patch_all()
+in_pool = lambda work, *arguments: gevent.get_hub().threadpool.apply(work, arguments)
+spawn = lambda work: gevent.spawn(work).get
+""",
+    "eventlet": """
+import eventlet
+eventlet.monkey_patch()
+from eventlet.tpool import execute as in_pool
+spawn = lambda work: eventlet.spawn(work).wait
+""",
+}
+NEW_CLIENT = """
+import os, sys, time, ringway
+client = ringway.connect("localhost:" + os.environ["RINGWAY_ADDRESS"].split(":")[1], idle=0.05)
+"""
+FIRST_USE = "queue = client.declare(sys.argv[1])\n"
+ALL_CALLERS = """
+waiting = spawn(lambda: queue.take(wait=40))
+time.sleep(0.01)
+in_pool(queue.put, "wakes")  # The take must not have stopped the other greenlets.
+waiting()[0].ack()
+for _ in range(2):
+    while client.state is not ringway.State.IDLE:  # The next connection needs a lookup.
+        time.sleep(0.01)
+    puts = [lambda: queue.put("x"), lambda: in_pool(queue.put, "x")] * 5
+    for join in [spawn(put) for put in puts]:
+        join()
+print(queue.stat()["ready"])
+"""
+
+
+@pytest.mark.parametrize("library", LIBRARIES)
+@pytest.mark.parametrize("first", ["in a greenlet", "in a real thread", "before the patch"])
+def test_greenlets_and_real_threads_share_a_client(
+    library: str, first: str, address: str, name: str
+) -> None:
+    patch, in_pool = LIBRARIES[library], "queue = in_pool(client.declare, sys.argv[1])\n"
+    program = {
+        "in a greenlet": patch + NEW_CLIENT + FIRST_USE + ALL_CALLERS + "in_pool(client.close)",
+        "in a real thread": patch + NEW_CLIENT + in_pool + ALL_CALLERS,
+        "before the patch": NEW_CLIENT + FIRST_USE + patch + ALL_CALLERS,
+    }[first]
+    assert run_plain(address, name, program) == "20"
+
+
+ENDING = """
+import atexit, sys, threading, time, ringway.blocking
+def refuse(_):
+    raise RuntimeError("can't create new thread at interpreter shutdown")
+def finish():
+    if sys.version_info[:2] != (3, 12):  # This is the behaviour of that version.
+        threading.Thread.start = refuse
+    for number in range(20):
+        mail.put(number)
+    [message] = mail.app.queue.take()
+    message.ack()
+def after_main():
+    threading.main_thread().join()
+    finish()
+mail = ringway.Tasks(sys.argv[1]).task(name="mail")(lambda number: None)
+"""
+
+
+@pytest.mark.parametrize(
+    ("program", "left"),
+    [
+        ("atexit.register(finish)", 19),
+        ("atexit.register(finish); mail.put(0)", 20),
+        ("for _ in range(3): threading.Thread(target=after_main).start()", 57),
+    ],
+)
+def test_puts_after_the_end_of_the_main_thread(
+    program: str, left: int, address: str, name: str
+) -> None:
+    run_plain(address, name, ENDING + program)
+    assert len(stored(address, name)) == left
 
 
 def test_a_timeout_of_gevent_ends_one_call(address: str, name: str) -> None:

@@ -26,6 +26,7 @@ from ringway.core.frames import HEADER
 from ringway.core.replies import PLACED, Placed, placed_as_one
 from ringway.core.requests import Request
 from ringway.core.ticket import Sleeper, Ticket
+from ringway.reactor.threads import lock_across_threads
 
 LOAN_SECONDS = 0.1
 """How long a loan may be unused, and how long a caller waits for a reply by itself."""
@@ -59,7 +60,7 @@ class Exchange:
     @property
     def waiter(self) -> Sleeper:
         """Gets the result if the engine has to continue. Either thread may be the first to ask."""
-        waiter: Sleeper = vars(self).setdefault("made", Sleeper())
+        waiter: Sleeper = vars(self).setdefault("made", Sleeper(lock_across_threads()))
         return waiter
 
     def ticket(self, timeout: float) -> Ticket:

@@ -2,7 +2,8 @@
 
 The engine runs in a thread of its own, or under gevent in a greenlet. So it extends leases and
 keeps connections while the program works, and no signal handler interrupts it. Any thread may use a
-client, and a forked child gets its own engine.
+client, and a forked child gets its own engine. At the end of a program, when Python starts no more
+threads, the callers run the engine while they wait.
 """
 
 from __future__ import annotations
@@ -20,18 +21,23 @@ from typing import Any, TypeVar
 from ringway.core.deadline import Deadline, Timeout
 from ringway.core.replies import Placed
 from ringway.core.requests import Request
-from ringway.core.ticket import Sleeper, Waiter
+from ringway.core.ticket import Lock, Sleeper, Waiter
 from ringway.engine import Engine
 from ringway.errors import ClientClosed
 from ringway.loan import Exchange, Loan
-from ringway.reactor.loop import Reactor, can_poll, is_cooperative
+from ringway.reactor.loop import Reactor, can_poll
+from ringway.reactor.threads import Background, PolledLock, is_cooperative
 from ringway.settings import Settings
 
 T = TypeVar("T")
 EXIT_SECONDS = 5
 """How long a program that ends may wait for replies to its last requests."""
+STEP_SECONDS = 0.02
+"""The longest wait of a caller that runs the loop until it has ended."""
 _running: set[_Running] = set()
 """The engines of this process that have not ended."""
+_exited: set[int] = set()
+"""Has the id of this process once its exit handler has ended the engines."""
 
 
 class Carrier:
@@ -99,7 +105,7 @@ class Carrier:
     def wait(self, begin: Callable[[Waiter], None], undo: Callable[[Any], None]) -> Any:
         """Calls ``begin`` and waits for the result. ``undo`` gets a result that came after a
         cancellation."""
-        waiter = Sleeper(self._run().make_lock)
+        waiter = Sleeper(self._run().make_lock())
         try:
             self.tell(_begin, begin, waiter)
             return waiter.result()
@@ -111,7 +117,7 @@ class Carrier:
 
     def tell(self, do: Callable[..., object], *arguments: Any) -> None:
         """Calls a function of the engine without waiting for its result."""
-        if not self._run().loop.tell(partial(do, *arguments)):
+        if not self._run().tell(partial(do, *arguments)):
             raise ClientClosed("the client was closed")
 
     tell_soon = tell
@@ -130,17 +136,19 @@ class Carrier:
         if self._closed:
             raise ClientClosed("the client was closed")
         running = self._by_process.get(os.getpid())
-        return running if running and not running.is_inherited else self._start()
+        return running if running and not running.is_over else self._start()
 
     def _start(self) -> _Running:
         """Uses no lock: another thread could hold it during a fork, or this one during a signal."""
+        if os.getpid() in _exited and threading.current_thread().daemon:
+            raise ClientClosed("the client was closed at the end of the program")
         made = _Running(self._settings)
         for process, earlier in list(self._by_process.items()):
-            if earlier.is_foreign():
+            if earlier.is_foreign() or earlier.is_over:
                 # The ids of the parent's queues may be outdated.
                 made.engine.losses = max(made.engine.losses, earlier.engine.losses + 1)
                 made.engine.watchers = earlier.engine.watchers
-                if process == made.process:  # the id of an ancestor that has ended
+                if process == made.process:  # also the id of an ancestor that has ended
                     self._by_process.pop(process, None)
         try:
             made.start()
@@ -191,11 +199,13 @@ class _Running:
     def __init__(self, settings: Settings) -> None:
         self.process = os.getpid()
         self.is_inherited = False
-        self.make_lock = threading.Lock
-        """A native thread cannot release the locks that gevent or eventlet may install later."""
+        self.is_over = False
+        """Whether a fork or the exit handler has ended it, so that a further call needs another."""
         self.loop = Reactor()
         self.engine = Engine(settings, self.loop)
-        self._thread = threading.Thread(target=self._run, name="ringway", daemon=True)
+        self._thread = Background(self._run, "ringway")
+        self._stepping: threading.Lock | None = None
+        """Exists if there is no thread. The caller that holds it runs the loop."""
 
     def is_foreign(self) -> bool:
         """Whether this is a forked child. Some servers fork without calling Python's hooks."""
@@ -203,25 +213,55 @@ class _Running:
 
     def start(self) -> None:
         _running.add(self)
+        if self.process in _exited:  # no handler would wait for the thread's last requests
+            self._stepping = threading.Lock()
+            return
         try:
             self._thread.start()
-        except RuntimeError as error:  # Python 3.12 starts none after the end of the main thread
-            _running.discard(self)
-            raise ClientClosed(f"the client needs a thread: {error}; use it earlier") from None
+        except RuntimeError as error:
+            # Python 3.12 starts none at its end. Before that, leases must not expire unnoticed.
+            if "interpreter shutdown" not in str(error):
+                _running.discard(self)
+                raise ClientClosed(f"the client needs a thread: {error}") from None
+            self._stepping = threading.Lock()
         _close_at_exit(self.process)
+
+    def make_lock(self) -> Lock:
+        """The lock on which a caller waits for the engine."""
+        return PolledLock(self._step) if self._stepping else self._thread.make_lock()
+
+    def tell(self, call: Callable[[], object]) -> bool:
+        """Makes a call in the loop. Returns False if that has ended."""
+        is_told = self.loop.tell(call)
+        if self._stepping:
+            self._step(0)
+        return is_told
 
     def end(self, timeout: float = EXIT_SECONDS, waits: bool = True) -> None:
         """Closes the engine and ends the thread."""
         if self.is_foreign():
             return
         self.loop.tell(partial(self._close, timeout))
-        if waits and self._thread.is_alive() and threading.current_thread() is not self._thread:
+        if waits and self._stepping:
+            while not self.loop.has_ended:
+                self._step(STEP_SECONDS)
+            _running.discard(self)
+        elif waits:
             self._thread.join()
 
     def drop(self) -> None:
         """Ends the engine of a client that is garbage. Under gevent, the collector may run in the
-        scheduler, which must not wait."""
-        self.end(waits=not is_cooperative())
+        scheduler, and without a thread within the loop. Neither can wait."""
+        self.end(waits=not (is_cooperative() or self._stepping))
+
+    def _step(self, seconds: float) -> None:
+        """Runs the loop once, or waits for the caller that is running it."""
+        assert self._stepping, "only an engine without a thread is run by its callers"
+        if self._stepping.acquire(timeout=seconds):
+            try:
+                self.loop.step(seconds)
+            finally:
+                self._stepping.release()
 
     def _run(self) -> None:
         self.loop.run()
@@ -242,15 +282,20 @@ def _close_at_exit(_process: int) -> None:
 
 
 def _end_all() -> None:
+    """Exit handlers that were registered earlier run after this one, and get new engines."""
+    ending = list(_running)
     for waits in (False, True):
-        for running in list(_running):
+        for running in ending:
             running.end(waits=waits)
+    _exited.add(os.getpid())
+    for running in ending:
+        running.is_over = True
 
 
 def _leave_to_parent() -> None:
     for running in _running:
         if not running.is_inherited:
-            running.is_inherited = True
+            running.is_inherited = running.is_over = True
             running.loop.leave_to_parent()
             for loan in running.engine.loans.values():
                 loan.leave_to_parent()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable
 from dataclasses import dataclass
 from math import inf
@@ -29,6 +28,16 @@ class Timer(Protocol):
 
     def cancel(self) -> None:
         """Cancels the call."""
+
+
+class Lock(Protocol):
+    """The lock on which a :class:`Sleeper` waits."""
+
+    def acquire(self) -> bool:
+        """Waits until it is free, and holds it."""
+
+    def release(self) -> None:
+        """Frees it, also from another thread."""
 
 
 @dataclass(slots=True)
@@ -63,10 +72,10 @@ class Sleeper:
 
     __slots__ = ("_outcome", "_pending", "is_abandoned")
 
-    def __init__(self, make_lock: Callable[[], threading.Lock] | None = None) -> None:
+    def __init__(self, pending: Lock) -> None:
         self.is_abandoned = False
         self._outcome: tuple[Any, Exception | None] | None = None
-        self._pending = (make_lock or threading.Lock)()
+        self._pending = pending
         self._pending.acquire()
 
     def done(self) -> bool:

@@ -9,7 +9,6 @@ import os
 import select
 import selectors
 import socket
-import threading
 from collections import deque
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
@@ -22,6 +21,7 @@ from weakref import WeakSet
 
 from ringway.reactor.futures import Future, Task
 from ringway.reactor.stream import Stream
+from ringway.reactor.threads import Background
 
 T = TypeVar("T")
 log = logging.getLogger("ringway")
@@ -37,11 +37,6 @@ _CONNECTING = (0, errno.EINPROGRESS, errno.EWOULDBLOCK, errno.EINTR)
 def can_poll() -> bool:
     """Whether ``select.poll`` is that of the kernel: not on Windows, under gevent or eventlet."""
     return isinstance(getattr(select, "poll", None), BuiltinFunctionType)
-
-
-def is_cooperative() -> bool:
-    """Whether gevent or eventlet has replaced threads with greenlets."""
-    return not isinstance(threading.get_ident, BuiltinFunctionType)
 
 
 class _Call:
@@ -80,12 +75,27 @@ class Reactor:
     def run(self) -> None:
         """Runs until :meth:`stop`, and closes all sockets. A greenlet also runs in a forked child,
         where it ends at once."""
+        self._open()
+        while not self._is_stopping and self._iterate(WAIT_SECONDS_MAX):
+            pass
+        self._close()
+
+    def step(self, seconds: float) -> None:
+        """Makes one iteration of :meth:`run`, for a process in which the loop has no thread."""
+        if self.has_ended:
+            return
+        if not hasattr(self, "_selector"):
+            self._open()
+        if not self._iterate(seconds) or self._is_stopping:
+            self._close()
+
+    def _open(self) -> None:
         # Unlike epoll, these keep no state in the kernel that a forked child would share. Under
         # gevent a selector only works in the thread that has made it.
         self._selector = getattr(selectors, "PollSelector", selectors.SelectSelector)()
         self.watch(self._heard, selectors.EVENT_READ, self._hear)
-        while not self._is_stopping and self._iterate():
-            pass
+
+    def _close(self) -> None:
         if self._process == os.getpid():
             self.has_ended = True
             self._call_told()
@@ -173,7 +183,7 @@ class Reactor:
                 self.tell(partial(found.set_exception, error))
 
         try:
-            threading.Thread(target=look_up, name="ringway-lookup", daemon=True).start()
+            Background(look_up, "ringway-lookup").start()
         except RuntimeError:  # the interpreter is ending, or the process has too many threads
             look_up()
         return await found
@@ -204,9 +214,8 @@ class Reactor:
             raise
         return stream
 
-    def _iterate(self) -> bool:
+    def _iterate(self, seconds: float) -> bool:
         """Waits once, and makes the calls that are due. Returns False in a forked child."""
-        seconds: float = WAIT_SECONDS_MAX
         if self._soon:
             seconds = 0
         elif self._timers:
