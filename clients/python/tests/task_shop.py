@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import builtins
 import enum
 import os
 import threading
@@ -92,10 +93,18 @@ def add_tasks(app: ringway.Tasks) -> None:
             raise ringway.Postpone("1h")
         return ringway.current_job().deliveries
 
-    @app.task
-    def reports(text: str, size: int = 0) -> object:
+    @app.task(retries=0)
+    def reports(text: Any, size: int = 0) -> object:
         ringway.current_job().progress(text)
         return "x" * size if size >= 0 else object()
+
+    @app.task(retries=0)
+    def raises(kind: str) -> None:
+        raise getattr(builtins, kind)("stop")
+
+    @app.task(retries=0)
+    async def raises_later(kind: str) -> None:
+        raises(kind)
 
     @app.task
     def parent(id: str) -> bool:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import datetime
+import signal
 import time
+from collections import namedtuple
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from decimal import Decimal
@@ -67,7 +69,7 @@ def check(case: str, shop: Any, work: Callable[[], object], **world: Any) -> Non
         return bool(returned == value)
 
     names = {**vars(task_shop), **vars(datetime), **vars(shop), **world}
-    for it in (result, end, order, pause, reaches, travels, Decimal, UUID, ZoneInfo):
+    for it in (result, end, order, pause, reaches, travels, Decimal, UUID, ZoneInfo, namedtuple):
         names[it.__name__] = it
     for line in CASES[case]:
         code, _, wanted = line.strip().partition(" => ")
@@ -132,3 +134,14 @@ def test_the_clock_of_a_unit_test() -> None:
         assert all(
             it >= least - 0.01 for it, least in zip(pauses, [1, 2, 4, 8, 16, 30], strict=True)
         )
+
+
+@pytest.mark.usefixtures("interrupts")
+def test_ctrl_c_and_the_outcomes_of_pytest_end_a_unit_test() -> None:
+    app = ringway.Tasks("interrupted")
+    interrupted = app.task(name="interrupted")(lambda: signal.raise_signal(signal.SIGINT))
+    failed: Any = app.task(name="failed")(lambda: pytest.fail("wrong"))
+    for task, outcome in (interrupted, KeyboardInterrupt), (failed, pytest.fail.Exception):
+        with testing.Pool(), pytest.raises(outcome):
+            task.put().wait()
+    assert signal.getsignal(signal.SIGINT) is signal.default_int_handler

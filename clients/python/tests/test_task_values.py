@@ -35,6 +35,10 @@ class Rights(enum.Flag):
     WRITE = 2
 
 
+class Colour(str, enum.Enum):
+    RED = "red"
+
+
 class Planet(enum.Enum):
     EARTH = (5.97, 6.37)
 
@@ -71,7 +75,13 @@ FORMS = [
         "2026-03-29T02:30:00+01:00[Europe/Berlin]",
         "datetime",
     ),
+    (datetime(2026, 10, 25, 2, 30, fold=1), "2026-10-25T02:30:00", "datetime+fold"),
     (date(2026, 3, 1), "2026-03-01", "date"),
+    ({7: "a"}, {"7": "a"}, "dict[int]"),
+    ({7: "a", "b": 1}, {"7": "a", "b": 1}, {"7": "int"}),
+    ({Colour.RED: 1}, {"red": 1}, f"dict[{__name__}:Colour?]"),
+    ({Level.LOW: 1}, {"1": 1}, "dict[int task_shop:Level?]"),
+    (Point(1), [1, 0], "task_shop:Point?(x,y)"),  # type: ignore[arg-type]
     (time(8, 30, tzinfo=BERLIN), "08:30:00[Europe/Berlin]", "time"),
     (timedelta(days=1, seconds=90.5), "P1DT90.5S", "timedelta"),
     (timedelta(microseconds=-1), "-P0DT0.000001S", "timedelta"),
@@ -126,7 +136,7 @@ def circle() -> object:
         (object(), "type object"),
         ([Box({1})], "type set"),
         (Box(float("inf")), "number inf"),
-        ({UUID(int=1): 1}, "is no str"),
+        ({(1, 2): 1}, "the key .1, 2. is no text"),
         (Moment(2026, 3, 1), "type Moment"),
         (Order, "type type"),
         (Finalized(), "type Finalized"),
@@ -156,6 +166,7 @@ def argument(value: object, types: dict[str, object]) -> Any:
         ("PT1H30M", "timedelta", timedelta(minutes=90)),
         ([1], "task_shop:Point?", Point(Decimal(1), 0)),
         (1, "elsewhere:Level?", 1),
+        ([1, 2], "elsewhere:Row?(id,size)", (1, 2)),
         ({"price": 1, "size": None}, "task_shop:Line", Line(Decimal(1), ANY)),
     ],
 )
@@ -180,6 +191,9 @@ def test_other_producers_and_versions(value: object, name: str, wanted: object) 
         (7, {"/args/1": "date"}),
         ("text", {"/args/0/0": "date"}),
         (7, {"/args": "tuple"}),
+        ({"[]": 1}, {"/args/0": "dict[int]"}),
+        ({"7": 1}, {"/args/0": {"7": 7}}),
+        ([1, 2], {"/args/0": ":Row?(id)"}),
     ],
 )
 def test_a_worker_rejects_types_that_do_not_fit(value: object, types: dict[str, object]) -> None:

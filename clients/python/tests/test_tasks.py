@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 import faulthandler
 import os
+import pickle
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -112,7 +114,7 @@ def test_arguments_and_results(tasks: Any) -> None:
     assert (job.result(PATIENCE), job.details().progress) == (["0", "t", False], "half")
     assert tasks.parent.put().result(PATIENCE) is None
     assert tasks.app.job("child").result(PATIENCE) == [[1], {}]
-    for wrong in [b"", {1}, float("nan"), [{1: 2}]]:
+    for wrong in [b"", {1}, float("nan"), [{(1,): 2}]]:
         with pytest.raises(ringway.InvalidArgument, match="argument 'it' of echo is no JSON"):
             tasks.echo.put(1, it=wrong)
     with pytest.raises(ringway.InvalidArgument, match="missing a required argument: 'times'"):
@@ -183,7 +185,9 @@ def test_a_running_task_notices_its_cancellation(tasks: Any, pool: Pool) -> None
     assert "Traceback" not in pool.log()
 
 
-def test_tracking_and_permissions(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_tracking_and_permissions(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
     users = str(tmp_path / "users.toml")
     make = [PROGRAM, "token", "--users", users, "create"]
     shop, boss = (
@@ -196,6 +200,11 @@ def test_tracking_and_permissions(tmp_path: Path, caplog: pytest.LogCaptureFixtu
             with closing(ringway.Tasks("jobs", address, **arguments)) as app:
                 return app.queue.controls().track
 
+        with pytest.raises(ringway.Forbidden, match=r"jobs does not exist.*queue declare jobs"):
+            tracked(token=shop)
+        monkeypatch.setenv("RINGWAY_TOKEN", boss)
+        with pytest.raises(ringway.Unauthorized, match="RINGWAY_TOKEN is not read"):
+            tracked()
         assert tracked(token=boss, track=None) is None
         with closing(ringway.Tasks("jobs", address, token=shop)) as app:
             assert app.task(retries=16)(lambda: 0).put().cancel() == "cancelled"
@@ -265,3 +274,19 @@ def test_a_task_that_exits_fails_its_job_in_a_unit_test() -> None:
     leave: Any = ringway.Tasks("exits").task(name="leave", retries=0)(lambda: sys.exit(3))
     with testing.Pool(), pytest.raises(ringway.JobFailed, match="SystemExit"):
         leave.put().result()
+
+
+def test_the_handle_of_a_task_can_be_pickled_without_its_token(address: str, name: str) -> None:
+    with closing(ringway.Tasks(name, f"ringway://secret@{address}")) as app:
+        job = app.task(name="mail")(lambda: 7).options(tenant="ann").put()
+        pickled = pickle.dumps(job)
+        assert b"secret" not in pickled and vars(pickle.loads(pickled)) == vars(job)
+        program = "import pickle, sys; print(pickle.load(sys.stdin.buffer).state())"
+        printed = subprocess.check_output([sys.executable, "-c", program], input=pickled)
+        assert printed == b"waiting\n"
+        plain = app.queue.job(job.id)
+        assert copy.copy(plain).state() == "waiting"
+        with pytest.raises(TypeError, match="keep its id"):
+            pickle.dumps(plain)
+        with testing.Pool():
+            assert pickle.loads(pickle.dumps(app.tasks["mail"].put())).result() == 7

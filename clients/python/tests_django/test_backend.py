@@ -4,22 +4,30 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
+import subprocess
+import sys
 from contextlib import suppress
-from datetime import timedelta
+from datetime import datetime, timedelta
 from decimal import Decimal
+from pathlib import Path
 from typing import Any
 from uuid import uuid4
+from zoneinfo import ZoneInfo
 
 import pytest
+from asgiref.sync import async_to_sync
 from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
 from django.db import transaction
 from django.tasks import default_task_backend
 from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist, TaskResultMismatch
 from django.tasks.signals import task_enqueued
-from django.utils import timezone
-from pools import PATIENCE
+from django.utils import timezone, translation
+from django.utils.functional import SimpleLazyObject
+from pools import PACKAGE, PATIENCE
 from project import Project, Result, finished, reach
+from server import serving
 
 import ringway
 from ringway import testing
@@ -67,6 +75,31 @@ def test_rich_arguments_and_results(project: Project, shop: Any) -> None:
     with pytest.raises(TypeError, match=r"argument 'value' of shop\.tasks\.echo"):
         shop.echo.enqueue(value=object())
     assert finished(shop.echo.enqueue("x" * 40_000)).return_value == "x" * 40_000
+
+
+def test_keys_and_lazy_values(project: Project, shop: Any) -> None:
+    project.work()
+    keyed = {7: {None: 1.5}, b"text": True}
+    result = shop.echo.get_result(finished(shop.echo.enqueue(keyed)).id)
+    wanted = shop.echo.using(backend="immediate").enqueue(keyed).return_value
+    assert result.return_value == result.args[0] == wanted
+    yes = translation.gettext_lazy("Yes")
+    lazy = [SimpleLazyObject(lambda: 7), SimpleLazyObject(lambda: {yes: b"a"}), shop.Price(yes)]
+    with translation.override("de"):
+        result = shop.echo.enqueue(lazy)
+    assert finished(result).return_value == [7, {"Ja": "a"}, shop.Price("Ja")]
+    with pytest.raises(TypeError, match=r"argument 1 .* type Project"):
+        shop.echo.enqueue(SimpleLazyObject(lambda: project))
+
+
+def test_the_first_and_the_last_datetime(project: Project, shop: Any) -> None:
+    project.work()
+    for zone in map(ZoneInfo, ("UTC", "Asia/Tokyo", "America/Lima")):
+        never = shop.turn.using(run_after=datetime.max.replace(tzinfo=zone)).enqueue()
+        found = shop.turn.get_result(never.id)
+        assert (found.status, found.task.run_after.year) == ("READY", 9999)
+        past = shop.turn.using(run_after=datetime.min.replace(tzinfo=zone)).enqueue()
+        assert finished(past).status == "SUCCESSFUL"
 
 
 def test_retries_and_errors(project: Project, shop: Any) -> None:
@@ -229,6 +262,29 @@ def test_checks(project: Project, options: dict[str, Any], text: str) -> None:
     assert error.id == "ringway.E001" and text in error.msg
 
 
+def test_the_application_makes_django_run_the_checks(tmp_path: Path) -> None:
+    backend = {"BACKEND": "ringway.django.RingwayBackend", "OPTIONS": {"adress": "host"}}
+    settings = f"INSTALLED_APPS = ['ringway.django']\nTASKS = {{'default': {backend}}}"
+    (tmp_path / "bare.py").write_text(settings)
+    command = [sys.executable, "-m", "django", "check", "--settings", "bare"]
+    variables = os.environ | {"PYTHONPATH": PACKAGE}
+    ended = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, text=True)
+    assert ended.returncode == 1 and "ringway.E001" in ended.stderr
+
+
+def test_the_environment_has_the_token_for_an_address(
+    project: Project, shop: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with serving(tmp_path, "--token", "secret") as address:
+        monkeypatch.setenv("RINGWAY_TOKEN", "secret")
+        monkeypatch.setenv("RINGWAY_CA", "only for TLS")
+        project.configure(address=address)
+        shop.turn.enqueue().refresh()
+        project.configure(token="")
+        with pytest.raises(ringway.Unauthorized):
+            shop.turn.enqueue()
+
+
 def test_wrong_options_are_refused_without_a_check(project: Project, shop: Any) -> None:
     project.configure(retrys=1)
     with pytest.raises(ImproperlyConfigured, match="retrys"):
@@ -248,3 +304,23 @@ def test_a_unit_test_needs_no_server(project: Project, shop: Any) -> None:
         assert finished(flaky).return_value == [2, flaky.id, 1]
         assert finished(reminder).return_value == 0.5
         assert [put.task for put in pool.puts] == ["shop.tasks.fails", "shop.tasks.awaits"]
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_the_tasks_of_a_unit_test_share_its_connection(shop: Any, is_async: bool) -> None:
+    app = ringway.Tasks("plain")
+    plain, awaiting = app.task(shop.session.func), app.task(shop.async_session.func)
+
+    def story() -> list[Any]:
+        results = [shop.session.enqueue(), shop.async_session.enqueue()]
+        jobs = [plain.put(), awaiting.put()]
+        pool.run()
+        return [finished(it).return_value for it in results] + [it.result() for it in jobs]
+
+    async def async_story() -> list[Any]:
+        return story()
+
+    with testing.Pool() as pool:
+        # Django's TestCase runs an async method in this way.
+        sessions = async_to_sync(async_story)() if is_async else story()
+    assert sessions == [shop.session.call()] * 4

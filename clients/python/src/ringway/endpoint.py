@@ -28,7 +28,7 @@ from ringway.errors import (
     UnsupportedVersion,
 )
 from ringway.loan import LOAN_SECONDS, LONE_PUTS, Loan
-from ringway.settings import Settings, host_and_port, hosts_of
+from ringway.settings import Settings, host_and_port, hosts_of, missing_token
 from ringway.waits import Future, Late, Loop, first_of, sleep, within
 
 GREETING_SECONDS = 2
@@ -319,7 +319,8 @@ class Endpoint:
                     failure = await self._choose_cluster()
                     return failure or await self._try(list(self.addresses), may_choose=False)
             except RingwayError as refused:
-                error = type(refused)(f"{address}: {refused}")
+                has_none = isinstance(refused, Unauthorized) and not self._settings.token
+                error = type(refused)(f"{address}: {refused}{missing_token() if has_none else ''}")
             except (OSError, ValueError) as refused:
                 error = _why(address, refused)
             else:

@@ -63,7 +63,7 @@ class ServerOutlet:
     """The client of one process. Threads can share it, since preparing twice does no harm."""
 
     def __init__(self, app: Tasks, track_ms: int, connection: dict[str, Any]) -> None:
-        self.name = app.name
+        self.name, self.app = app.name, app
         self.client = connect(**connection)
         self.connect_seconds = arguments.forever(
             connection.get("connect_timeout", Settings.connect_timeout), "connect_timeout"
@@ -84,7 +84,7 @@ class ServerOutlet:
         queue, losses = self._queue, self.client.carrier.engine.losses
         if losses != self._losses:
             prepared = self._prepared  # another thread may change this during the requests
-            number, self.has_connected = queue.confirm(timeout), True
+            number, self.has_connected = self._confirm(queue, timeout), True
             track_ms = self.tracked_ms(queue, timeout)
             if number != prepared and not track_ms:
                 track_ms = self._begin_tracking(queue, timeout)
@@ -147,6 +147,20 @@ class ServerOutlet:
     def sleep(self, seconds: float) -> None:
         """Waits between two requests."""
         time.sleep(seconds)
+
+    def _confirm(self, queue: Queue, timeout: Timeout) -> int:
+        """Finds or declares the queue. The server's refusal names neither it nor the remedy."""
+        try:
+            return queue.confirm(timeout)
+        except Forbidden as error:
+            why = f"{self.name} cannot be used: {error}"
+            if "'administer'" in str(error):
+                why = (
+                    f"the queue {self.name} does not exist, and the user lacks the permission"
+                    " 'administer' to declare it: an operator has to run"
+                    f" `ringway queue declare {self.name} --track 1d`"
+                )
+            raise Forbidden(why) from None
 
     def _ask(self, send: Callable[[Queue], Any]) -> Any:
         try:

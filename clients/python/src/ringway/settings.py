@@ -41,6 +41,18 @@ class Settings:
     """How connections are encrypted; None for plain ones."""
 
 
+def variable(name: str) -> str | None:
+    """A variable of the environment. An empty one counts as not set."""
+    return os.environ.get(f"RINGWAY_{name}") or None
+
+
+def missing_token() -> str:
+    """The end of the error for a client without a token."""
+    unread = [f"RINGWAY_{name}" for name in ("TOKEN", "TOKEN_FILE") if variable(name)]
+    why = f", since {unread[0]} is not read if an address is passed" if unread else ""
+    return f"; the client has sent none{why}: pass token or token_file"
+
+
 def is_encrypted(address: str) -> bool:
     """Whether the scheme of an address stands for TLS."""
     return address.strip().partition("://")[0].lower() in _SCHEMES_OF_TLS

@@ -7,10 +7,11 @@ from __future__ import annotations
 
 import inspect
 import os
+import re
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
-from functools import partial, update_wrapper
+from functools import cache, partial, update_wrapper
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, overload
 from weakref import WeakSet
@@ -172,6 +173,15 @@ class Tasks:
         """The job with this id, of any task."""
         return self.outlet().job(id)
 
+    def reduce_job(self, id: str) -> tuple[Any, ...]:
+        """How pickle finds a job again. It keeps no token, since caches and sessions store it."""
+        return _find_job, (self.name, self.address(), id)
+
+    def address(self) -> str | None:
+        """The address that was given, without a token."""
+        address = self._connection["address"]
+        return re.sub("(?<=://).*@", "", address) if isinstance(address, str) else None
+
     def close(self) -> None:
         """Disconnects. The next put connects again."""
         if outlet := self._outlets.get(os.getpid()):
@@ -200,6 +210,20 @@ class Tasks:
             known = ", ".join(sorted(self.tasks)) or "none"
             raise Reject(f"the pool of {self.name} has no task {name!r}; its tasks: {known}")
         return self.tasks[name].run(job, args, kwargs)
+
+
+def _find_job(queue: str, address: str | None, id: str) -> JobHandle[Any]:
+    """The job of a pickled handle, through the connection that this process has for its queue."""
+    own = (app for app in list(apps) if (app.name, app.address()) == (queue, address))
+    return (next(own, None) or _stand_in(queue, address)).job(id)
+
+
+@cache
+def _stand_in(queue: str, address: str | None) -> Tasks:
+    """For a process that has not imported the tasks of a queue."""
+    app = Tasks(queue, address, track=None)
+    apps.discard(app)
+    return app
 
 
 class Task(Generic[P, R, T]):

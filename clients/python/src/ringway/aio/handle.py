@@ -59,6 +59,20 @@ class JobHandle(Generic[T_co]):
     def __repr__(self) -> str:
         return f"<Job {self.id!r} of {self._queue.name}>"
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        if (app := getattr(self._queue, "app", None)) is None:
+            raise TypeError(
+                f"{self!r} belongs to a client, and cannot be pickled: keep its id, and call"
+                " queue.job(id)"
+            )
+        facts = {"duplicate": self.duplicate, "task": self.task, "tenant": self.tenant}
+        return *app.reduce_job(self.id), facts
+
+    def __copy__(self) -> JobHandle[T_co]:
+        copy = object.__new__(type(self))
+        vars(copy).update(vars(self))
+        return copy
+
     async def state(self) -> JobState:
         """The state, such as ``waiting``, ``running``, ``done`` or ``dead``."""
         return (await self.details()).state

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import os
 import time
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
@@ -21,7 +20,7 @@ from ringway.core.records import NewMessage
 from ringway.core.replies import Binding, Listed, Published
 from ringway.engine import State
 from ringway.errors import InvalidArgument
-from ringway.settings import Settings, hosts_of, is_encrypted, read_token, token_of
+from ringway.settings import Settings, hosts_of, is_encrypted, read_token, token_of, variable
 
 if TYPE_CHECKING:
     import ssl
@@ -59,16 +58,12 @@ def connect(
     """
     wants_tls: object = tls
     if address is None:
-        address = _variable("ADDRESS") or Settings.address
+        address = variable("ADDRESS") or Settings.address
         if not token and token_file is None and not token_of(address):
-            token, token_file = _variable("TOKEN"), _variable("TOKEN_FILE")
+            token, token_file = variable("TOKEN"), variable("TOKEN_FILE")
         if tls is None:
-            wants_tls = _variable("TLS")
-            ca, cert, key = (
-                ca or _variable("CA"),
-                cert or _variable("CERT"),
-                key or _variable("KEY"),
-            )
+            wants_tls = variable("TLS")
+            ca, cert, key = ca or variable("CA"), cert or variable("CERT"), key or variable("KEY")
     hosts_of(address)
     if token_file is not None and not token:
         token = read_token(token_file)
@@ -91,11 +86,6 @@ def connect(
         context,
     )
     return Client(settings)
-
-
-def _variable(name: str) -> str | None:
-    """A variable of the environment. An empty one counts as not set."""
-    return os.environ.get(f"RINGWAY_{name}") or None
 
 
 class Client:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import operator
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from datetime import datetime, timedelta
+from datetime import datetime, timedelta, timezone
 from decimal import Decimal
 from math import inf, isnan
 from typing import Any, TypeVar
@@ -25,6 +25,8 @@ Label = str | int | UUID
 
 U32 = 0xFFFF_FFFF
 U64 = 0xFFFF_FFFF_FFFF_FFFF
+LATEST_SECONDS = 1e10
+"""The latest time of a message that the server accepts, in the year 2286."""
 _TEXTS = str, bytes, bytearray, memoryview
 """Python iterates over these, but each is one value."""
 _CONTROL = re.compile("[\x00-\x1f\x7f-\x9f]")
@@ -71,7 +73,7 @@ def moment(value: object, name: str) -> int:
     if isinstance(value, str):
         value = _read(values.moment, value, name)
     if isinstance(value, datetime):
-        value = value.timestamp()
+        value = min(max(timestamp(value), 0), LATEST_SECONDS)
     if isinstance(value, timedelta):
         raise InvalidArgument(f"{name} is a time of day: a timedelta from now on is a delay")
     found = _number(value, name, "a datetime, or seconds since 1970")
@@ -80,6 +82,14 @@ def moment(value: object, name: str) -> int:
             f"{name} is {found}: pass a datetime, or seconds (not milliseconds) since 1970"
         )
     return round(found * 1000)
+
+
+def timestamp(value: datetime) -> float:
+    """Seconds since 1970, also for ``datetime.min`` and ``datetime.max``."""
+    try:
+        return value.timestamp()
+    except (ValueError, OverflowError, OSError):  # the local zone has no offset for such a time
+        return value.replace(tzinfo=timezone.utc).timestamp()
 
 
 def whole(value: Any, name: str, most: int = U32, least: int = 0) -> int:

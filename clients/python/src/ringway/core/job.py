@@ -149,6 +149,8 @@ class Job:
 
     def progress(self, message: bytes | str) -> None:
         """Sends a message to the caller of the job, before the result. Any thread may call it."""
+        if not isinstance(message, bytes | str | bytearray | memoryview):
+            raise TypeError(f"the progress is a {type(message).__name__}: give bytes or a text")
         self._tell(self._fields["job"], message)
 
     def _has_header(self, name: str) -> bool:

@@ -7,6 +7,8 @@ The keys of the table are JSON pointers. It stands beside the value, so no dict 
 mistaken for a type. Reading imports no module and calls no constructor of a dataclass: a class
 must be a dataclass, an enum or a named tuple of a module that the process has imported already.
 A class ends with ``?`` if its values equal their JSON forms, which serve a process that lacks it.
+The fields of a named tuple follow, as in ``shop:Point?(x,y)``, so that such a process can make a
+class like it. :mod:`ringway.core.keys` has the entries for dicts whose keys are no plain texts.
 """
 
 from __future__ import annotations
@@ -14,15 +16,19 @@ from __future__ import annotations
 import dataclasses
 import os
 import sys
+from collections import namedtuple
 from enum import Enum
-from functools import cached_property
+from functools import cached_property, lru_cache
 from math import isfinite
 from typing import Any
 
+from ringway.core import keys
 from ringway.core.scalars import NAMES, SCALARS
 
-Types = dict[str, str]
+Types = dict[str, Any]
 
+_FOLD = "+fold"
+"""Marks the second of two equal times at the end of daylight saving, which ISO 8601 cannot."""
 _PLAIN = frozenset({str, int, bool, type(None)})
 _MISFITS = ValueError, TypeError, LookupError, ArithmeticError, AttributeError, OSError
 
@@ -37,26 +43,33 @@ def write(value: Any, path: str, types: Types, keeps_tuples: bool = False) -> An
     if kind in _PLAIN:
         return value
     if name := NAMES.get(kind):
-        types[path] = name
+        types[path] = name + _FOLD * getattr(value, "fold", 0)
         return SCALARS[name].write(value)
     if kind not in (dict, list, tuple, float) and _is_supported(kind):
         is_optional = isinstance(value, str | int | float | tuple)
-        if kind in _classes_named(name := _name_of(kind)):
+        is_found = kind in _classes_named(name := _name_of(kind))
+        if isinstance(value, tuple) and not isinstance(value, Enum):
+            name = name if is_found else f":{kind.__name__}"
+            types[path] = f"{name}?({','.join(kind._fields)})"
+            return _write_items(value, path, types, True)
+        if is_found:
             types[path] = name + "?" * is_optional
             return _write_object(value, path, types)
         if not is_optional:
             raise TypeError(f"other processes cannot find {name}: define it at a module's top")
     if kind not in (dict, list, tuple, float) and dataclasses.is_dataclass(kind):
         raise TypeError(f"it has a value of the type {kind.__name__}")  # its fields would be lost
+    if kind not in (dict, list, tuple, float) and (plain := evaluated(value)) is not value:
+        return write(plain, path, types, keeps_tuples)
     if isinstance(value, dict):
-        return _write_fields(value, path, types, keeps_tuples)
+        return _write_dict(value, path, types, keeps_tuples)
     if isinstance(value, list | tuple):
         if keeps_tuples and isinstance(value, tuple):
             types[path] = "tuple"
         return _write_items(value, path, types, keeps_tuples)
     if isinstance(value, float) and not isfinite(value):
         raise ValueError(f"it has the number {value}")
-    if isinstance(value, str | int | float):
+    if issubclass(kind, str | int | float):  # a proxy can pass isinstance, and is no JSON
         return value
     raise TypeError(f"it has a value of the type {kind.__name__}")
 
@@ -71,9 +84,20 @@ def read(value: Any, types: object) -> Any:
         try:
             holder, key = _locate(root, path)
             holder[key] = _read_one(holder[key], types[path])
-        except _MISFITS as why:
+        except (*_MISFITS, RecursionError) as why:
             raise ValueError(f"{path or 'the value'} is no {types[path]}: {why}") from None
     return root[""]
+
+
+def evaluated(value: Any) -> Any:
+    """The value behind a lazy object or a lazy translation of Django, or else the value itself."""
+    if lazy := sys.modules.get("django.utils.functional"):
+        if issubclass(type(value), lazy.LazyObject):
+            _, (wrapped,) = lazy.LazyObject.__reduce__(value)
+            return evaluated(wrapped)
+        if issubclass(type(value), lazy.Promise):
+            return evaluated(getattr(value, "_proxy____cast", value.__str__)())
+    return value
 
 
 def step(key: object) -> str:
@@ -88,14 +112,20 @@ def _write_items(items: Any, path: str, types: Types, keeps_tuples: bool) -> lis
     ]
 
 
-def _write_fields(fields: Any, path: str, types: Types, keeps_tuples: bool) -> dict[str, Any]:
-    written = {}
+def _write_dict(fields: Any, path: str, types: Types, keeps_tuples: bool) -> dict[str, Any]:
+    written, names = {}, {}
     for key, item in fields.items():
-        if not isinstance(key, str):
-            raise TypeError(f"the key {key!r} is no str")
-        key = str.__str__(key)  # the value of an enum, and not its name
+        if type(key) is not str:
+            own: Types = {}
+            key, name = keys.write(key, write(key, "", own), own.get("", ""))
+            if name:
+                names[key] = name
+        if key in written:
+            raise ValueError(f"two keys of a dict have the text {key!r}")
         is_plain = type(item) in _PLAIN
         written[key] = item if is_plain else write(item, path + step(key), types, keeps_tuples)
+    if names:
+        types[path] = keys.entry(names, len(written))
     return written
 
 
@@ -103,8 +133,6 @@ def _write_object(value: Any, path: str, types: Types) -> Any:
     kind = type(value)
     if isinstance(value, Enum):
         return value.value if _has_plain_values(kind) else value.name
-    if isinstance(value, tuple):
-        return _write_items(value, path, types, True)
     try:
         fields = {it.name: getattr(value, it.name) for it in dataclasses.fields(value)}
     except AttributeError as error:
@@ -114,8 +142,8 @@ def _write_object(value: Any, path: str, types: Types) -> Any:
         is_derived = isinstance(getattr(kind, name, None), cached_property)
         if name not in fields and name != "__orig_class__" and not is_derived:
             _check_attribute(kind, name)
-            fields[name] = item
-    return _write_fields(fields, path, types, True)
+            fields[str.__str__(name)] = item
+    return _write_dict(fields, path, types, True)
 
 
 def _locate(root: dict[str, Any], path: str) -> tuple[Any, Any]:
@@ -132,11 +160,18 @@ def _locate(root: dict[str, Any], path: str) -> tuple[Any, Any]:
 
 
 def _read_one(value: Any, name: str) -> Any:
-    if scalar := SCALARS.get(name):
-        return scalar.read(_expect(value, str))
+    if keys.is_entry(name):
+        return keys.read(_expect(value, dict), name, _read_one)
+    if scalar := SCALARS.get(name.removesuffix(_FOLD)):
+        value = scalar.read(_expect(value, str))
+        return value.replace(fold=1) if name.endswith(_FOLD) else value
     if name == "tuple":
         return tuple(_expect(value, list))
-    if not (kinds := _classes_named(name.removesuffix("?"))):
+    name, has_fields, fields = name.removesuffix(")").partition("?(")
+    kinds = _classes_named(name.removesuffix("?"))
+    if has_fields and not kinds:
+        kinds = [_named_tuple_like(name.partition(":")[2], fields)]
+    if not kinds:
         if name.endswith("?"):
             return value
         raise LookupError(
@@ -155,6 +190,14 @@ def _read_named_tuple(kind: Any, items: list[Any]) -> Any:
         raise ValueError(f"it has {len(items)} fields")
     defaults = [kind._field_defaults[name] for name in kind._fields[len(items) :]]
     return tuple.__new__(kind, items + defaults)
+
+
+@lru_cache(256)
+def _named_tuple_like(name: str, fields: str) -> Any:
+    """A class in place of one that this process cannot find. ``namedtuple`` checks the fields."""
+    kind: Any = namedtuple("Row", fields, rename=True)  # type: ignore[misc]
+    kind.__name__ = kind.__qualname__ = name.rpartition(".")[2]
+    return kind
 
 
 def _read_dataclass(kind: Any, given: dict[str, Any]) -> Any:

@@ -6,6 +6,7 @@
 
 ==============  ==========================================================================
 ``backend``     enqueues tasks, and finds their results
+``apps``        registers the checks, if ``ringway.django`` is an installed application
 ``options``     the ``OPTIONS`` of a backend, and their checks
 ``declared``    finds the task that a job names, and nothing else
 ``attempt``     runs a task in a worker, and sends its signals

@@ -24,6 +24,7 @@ from ringway.core.calls import arguments_of, parse_call, write_call
 from ringway.core.control import JobDetails
 from ringway.core.job import ATTEMPTS, TASK, Job, Reject
 from ringway.core.records import Record
+from ringway.core.typed import evaluated
 from ringway.django import RETRIES, declared
 from ringway.django.history import HEADER, History, change, moment, read_error, read_outcome
 from ringway.django.options import Options, read_options
@@ -118,7 +119,7 @@ class RingwayBackend(BaseTaskBackend):
             attributes = {
                 "headers": {TASK: task.module_path, ATTEMPTS: attempts, HEADER: history.text()},
                 "priority": bisect_right(PRIORITY_STEPS, task.priority),
-                "at": None if history.run_after is None else max(history.run_after, 0),
+                "at": task.run_after,
             }
             queue.outlet().put(NewJob(payload, id, attributes, has_random_id=True))
             change(result, enqueued_at=moment(history.enqueued))
@@ -229,14 +230,20 @@ def errors_of(job: JobDetails) -> list[TaskError]:
 
 def as_django(value: Any) -> Any:
     """A value with the conversions that Django's own backends make, such as bytes to text."""
+    value = evaluated(value)
     if isinstance(value, bytes):
         with suppress(UnicodeDecodeError):
             return value.decode()
     elif isinstance(value, Mapping):
-        return {key: as_django(item) for key, item in value.items()}
+        return {_as_key(key): as_django(item) for key, item in value.items()}
     elif isinstance(value, Sequence) and not (isinstance(value, str) or hasattr(value, "_fields")):
         return [as_django(item) for item in value]
     return value
+
+
+def _as_key(key: Any) -> Any:
+    """A tuple stays one, so that the error can name it."""
+    return as_django(key) if isinstance(key, bytes) else key
 
 
 def _fits_id(queue_name: str) -> bool:

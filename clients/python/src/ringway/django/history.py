@@ -19,6 +19,7 @@ from django.conf import settings
 from django.tasks import Task, TaskResult, TaskResultStatus
 from django.tasks.base import TaskError
 
+from ringway.core.arguments import timestamp
 from ringway.core.calls import read_result, write_result
 from ringway.core.job import Reject
 from ringway.core.records import PAYLOAD_BYTES_MAX
@@ -53,7 +54,7 @@ class History:
     @classmethod
     def of(cls, task: Task[..., Any], enqueued: float | None) -> History:
         """The history of a job that has not begun."""
-        run_after = task.run_after.timestamp() if task.run_after else None
+        run_after = timestamp(task.run_after) if task.run_after else None
         names = task.module_path, task.backend, task.queue_name
         return cls(*names, int(task.priority), run_after, enqueued)
 
@@ -113,7 +114,11 @@ def moment(seconds: float | None) -> datetime | None:
     """A time in the form of ``django.utils.timezone.now()``."""
     if seconds is None:
         return None
-    return datetime.fromtimestamp(seconds, timezone.utc if settings.USE_TZ else None)
+    zone = timezone.utc if settings.USE_TZ else None
+    try:
+        return datetime.fromtimestamp(seconds, zone)
+    except (ValueError, OverflowError, OSError):  # rounding or a zone has led past the last year
+        return (datetime.max if seconds > 0 else datetime.min).replace(tzinfo=zone)
 
 
 def write_outcome(history: History, value: object, call: dict[str, Any]) -> str:

@@ -9,6 +9,7 @@ from typing import Any
 
 from ringway.core import arguments
 from ringway.errors import InvalidArgument
+from ringway.settings import is_encrypted, token_of, variable
 
 CONNECTION = (
     *("address", "token", "token_file", "tls", "ca", "cert", "key"),
@@ -52,10 +53,26 @@ def read_options(given: Mapping[str, Any]) -> Options:
     if isinstance(imports, str) or not isinstance(imports, Iterable):
         raise InvalidArgument(f"imports is {imports!r}: pass a list of the names of modules")
     return Options(
-        tuple((name, given[name]) for name in CONNECTION if name in given),
+        tuple(_connection(given).items()),
         arguments.whole(given.get("retries", 0), "retries", arguments.U32 - 1),
         on_commit,
         arguments.milliseconds(given.get("track", "1d"), "track", arguments.U64) / 1000,
         arguments.name(given.get("prefix", ""), "prefix"),
         tuple(arguments.name(module, "a module in imports") for module in imports),
     )
+
+
+def _connection(given: Mapping[str, Any]) -> dict[str, Any]:
+    """With an address, ``connect`` reads no variable. But settings often have the address and leave
+    the secrets to the environment, as the flags of the pool do."""
+    found = {name: given[name] for name in CONNECTION if name in given}
+    if not isinstance(address := found.get("address"), str):
+        return found
+    names = ["tls"]
+    if found.get("token") is None and found.get("token_file") is None and not token_of(address):
+        names += "token", "token_file"
+    tls = variable("TLS") if found.get("tls") is None else found["tls"]
+    if is_encrypted(address) if tls is None else arguments.switch(tls, "tls"):
+        names += "ca", "cert", "key"
+    unset = (name for name in names if found.get(name) is None)
+    return found | {name: value for name in unset if (value := variable(name.upper()))}

@@ -39,7 +39,6 @@ def job(
     }
 
     def tell(_: int, message: Text) -> None:
-        arguments.payload(message, "the progress")
         progress(message)
 
     return Job(fields, tell, lambda _: cancelled() if callable(cancelled) else cancelled)

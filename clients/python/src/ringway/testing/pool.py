@@ -4,9 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable
-from concurrent.futures import ThreadPoolExecutor
-from contextvars import copy_context
 from dataclasses import dataclass, field
 from datetime import datetime, timezone
 from functools import partial
@@ -20,7 +17,7 @@ from ringway.core.arguments import Label, Seconds
 from ringway.core.calls import read_call, read_result
 from ringway.core.control import JobDetails, read_job
 from ringway.core.deadline import Timeout
-from ringway.core.job import Cancelled, Postpone, Reject, Retry
+from ringway.core.job import Postpone, Reject, Retry
 from ringway.core.options import Options
 from ringway.core.records import Record
 from ringway.errors import DeadlineExceeded, Fate, RingwayError
@@ -28,6 +25,7 @@ from ringway.putting import NewJob
 from ringway.tasks import Tasks
 from ringway.testing.jobs import job
 from ringway.testing.queue import FINISHED, Entry, Queue
+from ringway.testing.threads import Interrupts, in_thread, outside_of_loop, serving_queries
 from ringway.worker.answers import inner, summary
 
 RUNS_MAX = 100_000
@@ -163,10 +161,11 @@ class Pool:
         if not ready:
             return None
         entry, queue = min(ready, key=lambda it: it[0].put)
-        self._attempt(queue, entry)
+        with Interrupts() as interrupts:
+            outside_of_loop(partial(self._attempt, queue, entry, interrupts))
         return entry
 
-    def _attempt(self, queue: Queue, entry: Entry) -> None:
+    def _attempt(self, queue: Queue, entry: Entry, interrupts: Interrupts) -> None:
         app, put = self._origins[entry]
         queue.begin(entry)
         delivery = job(
@@ -183,8 +182,11 @@ class Pool:
         token = hooks.finisher.set(self._finish)
         try:
             result = app(delivery)
-            text = result if isinstance(result, str) else self._finish(result)
-        except (Exception, SystemExit, Cancelled, asyncio.CancelledError) as raised:
+            finish = partial(self._finish, result)
+            text = result if isinstance(result, str) else serving_queries(finish)
+        except BaseException as raised:
+            if interrupts.ends_test(raised):
+                raise
             if isinstance(error := inner(raised), Postpone):
                 return queue.postpone(entry, error.delay, self._tick())
             put.exceptions.append(raised)
@@ -197,19 +199,18 @@ class Pool:
         finally:
             hooks.finisher.reset(token)
 
-    def _finish(self, awaitable: Awaitable[Any]) -> Any:
+    def _finish(self, awaitable: Any) -> Any:
         """Uses one loop, as a worker does, in another thread, since the test may have a loop."""
         self._loop = self._loop or asyncio.new_event_loop()
         run: Any = asyncio.run if self._loop.is_running() else self._loop.run_until_complete
-        with ThreadPoolExecutor(1) as thread:
-            return thread.submit(copy_context().run, run, awaitable).result()
+        return in_thread(run, awaitable)
 
 
 class _Outlet:
     """Answers the requests about one queue."""
 
     def __init__(self, pool: Pool, app: Tasks) -> None:
-        self.name, self._pool, self._app = app.name, pool, app
+        self.name, self._pool, self.app = app.name, pool, app
         if app.name not in pool._queues:
             pool._queues[app.name] = Queue(pool._options, app.track_ms / 1000)
         self._queue = pool._queues[app.name]
@@ -231,7 +232,7 @@ class _Outlet:
         if entry:
             delay = arguments.forever(message.delay or 0, "delay")
             put = Put(self.name, *call, job.id, job.attributes.get("tenant"), delay)
-            self._pool._origins[entry] = self._app, put
+            self._pool._origins[entry] = self.app, put
             self._pool.puts.append(put)
         return entry is None
 

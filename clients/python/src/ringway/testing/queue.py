@@ -63,7 +63,9 @@ class Entry:
 
     def report(self, progress: arguments.Text) -> None:
         """Keeps a report of progress."""
-        self.notes["progress"] = shortened(arguments.payload(progress).decode(errors="replace"))
+        if isinstance(progress, str):  # the surrogates of a file name stand for its bytes
+            progress = progress.encode(errors="surrogateescape")
+        self.notes["progress"] = shortened(bytes(progress).decode(errors="replace"))
 
     def shown(self) -> dict[str, Any]:
         """The fields with which the server would describe it."""
@@ -107,6 +109,9 @@ class Queue:
         delay = arguments.forever(message.delay or 0, "delay")
         if delay and message.at is not None:
             raise InvalidOption("a message has either a delay or a time")
+        at = None if message.at is None else arguments.moment(message.at, "at") / 1000
+        if at and at > arguments.LATEST_SECONDS:
+            raise InvalidOption("the time of a message is at most 10,000,000,000,000 ms after 1970")
         if message.key is not None and not arguments.text(message.key, "key"):
             raise InvalidOption("a key has 1 to 1,024 bytes")
         headers = dict(arguments.pairs(message.headers, "headers"))
@@ -118,7 +123,7 @@ class Queue:
                 raise Conflict("an unfinished job of another task or tenant has this id")
             return None
         self.jobs[entry.id] = entry
-        due = now + delay if message.at is None else arguments.moment(message.at, "at") / 1000
+        due = now + delay if at is None else at
         if due > now:
             self._delay(entry, "scheduled", due)
         else:

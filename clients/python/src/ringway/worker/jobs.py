@@ -174,8 +174,6 @@ class Worker:
         return number == self._cancelled
 
     def _progress(self, number: int, message: bytes | str) -> None:
-        if not isinstance(message, bytes | str | bytearray | memoryview):
-            raise TypeError(f"the progress is a {type(message).__name__}: give bytes or a text")
         if not self._pool_is_current:
             text = message if isinstance(message, str) else str(message, "utf-8", "replace")
             message = answers.printable(text)

@@ -1,0 +1,80 @@
+"""``enqueue()`` and the results of its tasks while a cluster of three hosts changes its leader."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+from pools import PATIENCE
+from project import Project, Result, finished
+from server import PROGRAM, serving, until
+
+import ringway
+
+
+def form_cluster(stack: ExitStack, at: Path) -> dict[str, int]:
+    """The addresses and the process ids of three hosts. The first one leads."""
+    hosts: list[str] = []
+    pids: list[int] = []
+    for folder in (at / name for name in "abc"):
+        folder.mkdir()
+        flags = ["--listen", "127.0.0.1:0", "--cluster-listen", "127.0.0.1:0"]
+        flags += "--data", str(folder / "data"), "--cluster-log-bytes", "1048576"
+        hosts.append(stack.enter_context(serving(folder, *flags, started=pids.append)))
+
+    def cluster(host: str, *words: str) -> Any:
+        command = [PROGRAM, "cluster", *words, "--address", host, "--json"]
+        return json.loads(subprocess.check_output(command))
+
+    def followers() -> int:
+        return sum(it["role"] == "follower" for it in cluster(hosts[0], "ls")["members"])
+
+    first = cluster(hosts[0], "init")["host"]
+    for host in hosts[1:]:
+        cluster(host, "join", first)
+    until(lambda: followers() == 2, PATIENCE)
+    return dict(zip(hosts, pids, strict=True))
+
+
+def test_each_job_is_stored_once(project: Project, shop: Any, tmp_path: Path) -> None:
+    results: list[tuple[int, Result]] = []
+    is_over = threading.Event()
+
+    def produce(number: int) -> None:
+        while not is_over.is_set():
+            results.append((number, result := shop.echo.enqueue(number)))
+            if number % 2:
+                result.refresh()
+
+    def progress() -> None:
+        wanted = len(results) + 30
+        until(lambda: len(results) >= wanted or any(it.done() for it in producers), PATIENCE)
+
+    with ExitStack() as stack:
+        hosts = form_cluster(stack, tmp_path)
+        project.address = ",".join(hosts)
+        project.client = stack.enter_context(ringway.connect(project.address, timeout=PATIENCE))
+        project.configure(address=project.address, timeout=PATIENCE, retries=5)
+        pool = project.work(SHOP_SERVER=project.address)
+        with ThreadPoolExecutor(4) as threads:
+            producers = [threads.submit(produce, number) for number in range(4)]
+            try:
+                progress()
+                os.kill(next(iter(hosts.values())), signal.SIGKILL)
+                progress()
+            finally:
+                is_over.set()
+        for producer in producers:
+            producer.result()
+        assert all(finished(it).return_value == number for number, it in results)
+        pool.stop()
+        # Each message that is stored takes the next sequence. The high bits are its priority.
+        sequence = pool.queue.job(shop.turn.enqueue().id).details().sequence
+        assert sequence and sequence % 2**60 == len(results)
