@@ -3,15 +3,16 @@
 //! real sockets.
 //!
 //! [`peer`] is one connection with its requests; [`worker`] puts, takes and settles messages;
-//! [`workflows`] and [`jobs`] are each a [`script`]; [`vandal`] violates the protocol; [`glutton`]
-//! requests much and does not read; [`sweeper`] empties every queue at the end. The checker records
-//! all their requests and replies.
+//! [`workflows`], [`jobs`], [`fifo`] and [`relay`] are each a [`script`]; [`vandal`] violates the
+//! protocol; [`glutton`] requests much and does not read; [`sweeper`] empties every queue at the
+//! end. The checker records all their requests and replies.
 
 pub mod fifo;
 pub mod glutton;
 pub mod jobs;
 pub mod peer;
 pub mod queues;
+pub mod relay;
 pub mod script;
 mod side;
 pub mod sweeper;

@@ -15,7 +15,6 @@ use crate::machine::executor::{ParkEvent, has_glommio, has_tasks_beside};
 use crate::machine::linux::{LinuxConfig, LinuxWorld, StartError};
 use crate::machine::listeners::Listener;
 use crate::path::handoff::Handoffs;
-use crate::queue::Store;
 use crate::shard::Restored;
 use crate::shard::{Life, Shard, ShardConfig, Turn};
 use crate::stats::ShardStats;
@@ -119,13 +118,9 @@ fn restore(
             waiting.into_iter().for_each(|connection| shard.take_on(connection));
         }
         Source::Leader(feed) => {
-            shard.stores().iter_mut().for_each(Store::keep_outlines);
             ready.send(Ok(Restored::default())).ok()?;
-            for (partition, changes) in feed.sections.into_iter().flatten() {
-                let applied = shard.stores().at(partition.into()).apply(&changes);
-                applied.expect("the leader has made these changes to the same state");
-            }
-            ready.send(Ok(shard.restored(feed.created_ms))).ok()?;
+            let restored = shard.follow(feed.sections.into_iter().flatten(), feed.created_ms);
+            ready.send(Ok(restored)).ok()?;
             let (begin, place) = feed.begin.recv().ok()?;
             if let Some(place) = place {
                 shard = shard.moved_to(place);

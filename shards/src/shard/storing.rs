@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use ringway_protocol::{Code, QueueId, Rejection};
 
 use super::{Life, Shard, ShardConfig, read_clocks};
@@ -140,8 +141,23 @@ impl<W: World> Shard<W> {
         Ok(Restored { last, ..self.restored(archive.folder().created_ms()) })
     }
 
+    /// Applies the changes of a cluster's log, each with its partition, and keeps no payloads. The
+    /// queues were created at `created_ms`.
+    pub fn follow(
+        &mut self,
+        sections: impl Iterator<Item = (u16, Bytes)>,
+        created_ms: u64,
+    ) -> Restored {
+        self.performer.stores.iter_mut().for_each(Store::keep_outlines);
+        for (partition, changes) in sections {
+            let applied = self.performer.stores.at(partition.into()).apply(&changes);
+            applied.expect("the leader has made these changes to the same state");
+        }
+        self.restored(created_ms)
+    }
+
     /// Summarizes the changes that this shard has applied, for the start of all shards.
-    pub(crate) fn restored(&mut self, created_ms: u64) -> Restored {
+    fn restored(&mut self, created_ms: u64) -> Restored {
         let stores = &self.performer.stores;
         let time_ns = stores.iter().map(Store::time_ns).max().unwrap_or(0);
         let mut known = Known::default();

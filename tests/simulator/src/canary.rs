@@ -79,6 +79,7 @@ canaries! {
     CheckpointUnsynced = "checkpoint-unsynced", "a checkpoint refers to bytes that were not synced";
     FileFreed = "file-freed", "a file is freed although its payloads are needed";
     ReadUnchecked = "read-unchecked", "the checksum of a read is skipped";
+    TransferEarly = "transfer-early", "a transfer acknowledges before its put is committed";
     CloseForgotten = "close-forgotten", "the socket of a connection that has gone is never closed";
 }
 
@@ -95,6 +96,7 @@ impl Canary {
             | Canary::SyncRepeated
             | Canary::ChecksumSkipped
             | Canary::NameForgotten
+            | Canary::TransferEarly
             | Canary::CheckpointTwice => {
                 (faults.stores, faults.crash, faults.disk_error) = (true, Rate(500), Rate(100_000));
             }

@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use crate::backlog::{Account, Backlog};
 use crate::canary::Canary;
+use crate::cluster::Cluster;
 use crate::faults::{Faults, StorageFaults};
 use crate::network::Network;
 use crate::scheduler::Scheduler;
@@ -17,8 +18,10 @@ use ringway_checker::clients::ClientSide;
 use ringway_checker::clients::fifo::Fifo;
 use ringway_checker::clients::jobs::Jobs;
 use ringway_checker::clients::queues::{self, Scene};
+use ringway_checker::clients::relay::Relay;
 use ringway_checker::clients::workflows::Workflows;
 use ringway_protocol::Level;
+use ringway_shards::queue::partitions::Partitions;
 
 thread_local! {
     /// Whether a panic of this thread is a part of the run.
@@ -62,7 +65,8 @@ pub struct Options {
     pub planted: bool,
     /// Whether every event is printed on stderr.
     pub trace: bool,
-    /// Whether clients use workflows and job control. It changes what else happens under a seed.
+    /// Whether clients use workflows, job control and a relay of transfers. It changes what else
+    /// happens under a seed.
     pub workflows: bool,
     /// Whether the plane has a data directory in any case. Otherwise half of the seeds have one.
     pub data: bool,
@@ -155,6 +159,24 @@ pub fn run_in(
     options: Options,
     change: impl FnOnce(&mut Faults),
 ) -> Result<Report, Failure> {
+    run_with(seed, options, change, |_| None)
+}
+
+/// Runs a seed on the cluster that `cluster` creates for the partitions of the plane.
+pub fn run_on(
+    seed: u64,
+    options: Options,
+    cluster: impl FnOnce(Partitions) -> Box<dyn Cluster>,
+) -> Result<Report, Failure> {
+    run_with(seed, Options { data: true, ..options }, |_| (), |it| Some(cluster(it)))
+}
+
+fn run_with(
+    seed: u64,
+    options: Options,
+    change: impl FnOnce(&mut Faults),
+    cluster: impl FnOnce(Partitions) -> Option<Box<dyn Cluster>>,
+) -> Result<Report, Failure> {
     let mut chance = Chance::new(seed);
     let mut faults = Faults::draw(&mut chance, StorageFaults::draw(&mut Chance::new(!seed)));
     faults.stores |= options.data;
@@ -182,11 +204,14 @@ pub fn run_in(
         plans.iter_mut().skip(1).for_each(|plan| plan.options.level = Level::Written);
     }
     let plans: Rc<[_]> = plans.into();
-    let mut scheduler = Scheduler::new(network.clone(), shards, plans, chance.fork());
+    let mut scheduler = Scheduler::new(network.clone(), shards, plans, chance.fork(), cluster);
     if options.workflows {
         scheduler.run_script(Box::<Workflows>::default(), chance.fork());
         scheduler.run_script(Box::<Jobs>::default(), chance.fork());
         scheduler.run_script(Box::<Fifo>::default(), chance.fork());
+    }
+    if options.workflows || options.canary == Some(Canary::TransferEarly) {
+        scheduler.run_script(Box::<Relay>::default(), chance.fork());
     }
     let account = options.backlog.then(Rc::<Account>::default);
     if let Some(account) = &account {

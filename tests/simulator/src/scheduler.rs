@@ -3,13 +3,15 @@
 
 mod crashes;
 mod ending;
+mod replicating;
 
 use std::cell::RefCell;
 use std::rc::Rc;
 
 use crate::canary::Canary;
+use crate::cluster::{Cluster, Standing};
 use crate::network::Network;
-use crate::shards_under_test::ShardsUnderTest;
+use crate::shards_under_test::{Data, ShardsUnderTest, Storage};
 use ringway_checker::chance::Chance;
 use ringway_checker::clients::glutton::Glutton;
 use ringway_checker::clients::queues::{HOUR_MS, QueuePlan};
@@ -74,6 +76,8 @@ pub struct Scheduler {
     /// What clients saw.
     pub checker: Checker,
     sleep: Vec<Sleep>,
+    /// Of the layout, if the shards run on a cluster.
+    standing: Standing,
     starved_until_ns: Vec<u64>,
     workers: Vec<Worker>,
     vandals: Vec<Vandal>,
@@ -87,12 +91,14 @@ pub struct Scheduler {
 }
 
 impl Scheduler {
-    /// So many shards with clients drawn by `chance`.
+    /// So many shards with clients drawn by `chance`. `cluster` creates the hosts for their
+    /// partitions, if they run on a cluster.
     pub fn new(
         network: Rc<RefCell<Network>>,
         shards: usize,
         plans: Rc<[QueuePlan]>,
         mut chance: Chance,
+        cluster: impl FnOnce(Partitions) -> Option<Box<dyn Cluster>>,
     ) -> Self {
         let workers = chance.between(1, 8);
         let vandals = if chance.once_in(2) { chance.between(1, 3) } else { 0 };
@@ -105,10 +111,17 @@ impl Scheduler {
         let workers = (0..workers).map(worker).collect();
         let vandals = (0..vandals).map(|_| Vandal::new(chance.fork(), shards + 1)).collect();
         // Names stay in their partition when they are renamed if it is one of 12, 6, 4, 3, 2 or 1.
-        let partitions = chance.pick(&[shards, shards, 6, 12]);
-        let stores = faults.stores.then(|| chance.between(1, u64::MAX >> 1));
+        let partitions = Partitions::new(chance.pick(&[shards, shards, 6, 12]), shards);
+        let storage = match cluster(partitions) {
+            Some(cluster) => Storage::Cluster(cluster),
+            None if faults.stores => {
+                Storage::Data(Box::new(Data::new(chance.between(1, u64::MAX >> 1))))
+            }
+            None => Storage::Memory,
+        };
         Self {
-            shards: ShardsUnderTest::new(&network, Partitions::new(partitions, shards), stores),
+            shards: ShardsUnderTest::new(&network, partitions, storage),
+            standing: Standing::Serves,
             network,
             checker: Checker::new(),
             sleep: vec![Sleep::Awake; shards],
@@ -149,6 +162,7 @@ impl Scheduler {
         for _ in 0..steps {
             self.pass_time();
             self.crash_at_times();
+            self.replicate_at_times();
             let shard = self.chance.below(self.sleep.len());
             match self.chance.below(10) {
                 0..=2 => self.visit(shard),

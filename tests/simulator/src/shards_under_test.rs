@@ -10,8 +10,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use ringway_checker::Event;
-use ringway_checker::clients::ClientSide;
-use ringway_protocol::reply::GROUP_COLUMNS;
+use ringway_checker::clients::{ClientSide, relay};
+use ringway_protocol::reply::{GROUP_COLUMNS, ListEntry};
 use ringway_protocol::{GroupId, Level, QueueId, QueueOptions};
 use ringway_shards::gateway::GatewayPorts;
 use ringway_shards::limits;
@@ -19,13 +19,15 @@ use ringway_shards::path::dispatch::Reception;
 use ringway_shards::path::handoff::Handoffs;
 use ringway_shards::queue::ids::{FIRST_NUMBER, NS_PER_NUMBER};
 use ringway_shards::queue::partitions::Partitions;
-use ringway_shards::shard::{Life, Shard, ShardConfig, Turn};
+use ringway_shards::shard::{Begin, Destination, Known, Life, Shard, ShardConfig, Turn};
 use ringway_shards::shedding::Budget;
 use ringway_shards::stats::ShardStats;
 
+use crate::canary::Canary;
+use crate::cluster::{Cluster, Lead};
 use crate::network::{MEMORY_BYTES, Network};
 use crate::world::SimWorld;
-use data::Data;
+pub use data::Data;
 
 /// Queues looked at in one go.
 const QUEUES_LISTED: u32 = 64;
@@ -38,20 +40,24 @@ pub struct ShardsUnderTest {
     shards: Vec<Shard<SimWorld>>,
     network: Rc<RefCell<Network>>,
     partitions: Partitions,
-    data: Option<Data>,
+    storage: Storage,
+}
+
+/// Where the shards store their changes.
+pub enum Storage {
+    /// Nowhere.
+    Memory,
+    /// In a data directory.
+    Data(Box<Data>),
+    /// On the hosts of a cluster.
+    Cluster(Box<dyn Cluster>),
 }
 
 impl ShardsUnderTest {
-    /// Shards in a network that has one listener for each of them and a shared one after those. If
-    /// `stores` has a seed, they store what they do.
-    pub fn new(
-        network: &Rc<RefCell<Network>>,
-        partitions: Partitions,
-        stores: Option<u64>,
-    ) -> Self {
-        let data = stores.map(Data::new);
+    /// Shards in a network that has one listener for each of them and a shared one after those.
+    pub fn new(network: &Rc<RefCell<Network>>, partitions: Partitions, storage: Storage) -> Self {
         let (shards, network) = (Vec::new(), network.clone());
-        let mut under_test = Self { shards, network, partitions, data };
+        let mut under_test = Self { shards, network, partitions, storage };
         under_test.start();
         under_test
     }
@@ -61,7 +67,7 @@ impl ShardsUnderTest {
     pub fn restart(&mut self, has_power: bool) {
         self.shards.clear();
         let canary = self.network.borrow().canary();
-        if let (Some(canary), Some(data)) = (canary, &self.data) {
+        if let (Some(canary), Storage::Data(data)) = (canary, &self.storage) {
             canary.tamper_with_files(data.path(), has_power);
         }
         self.start();
@@ -116,16 +122,27 @@ impl ShardsUnderTest {
     pub fn has_room(&self, queues: &[QueueId]) -> bool {
         let files = 2 * self.shards.len() as u64 + FILES_KEPT;
         let bytes_max = files * self.network.borrow().faults().storage.log_bytes;
-        let wasted = self.data.as_ref().and_then(|data| data.wasted_bytes(queues));
-        wasted.is_some_and(|bytes| bytes <= bytes_max)
+        let Storage::Data(data) = &self.storage else { return false };
+        data.wasted_bytes(queues).is_some_and(|bytes| bytes <= bytes_max)
     }
 
     /// Whether they store what they do.
     pub fn store(&self) -> bool {
-        self.data.is_some()
+        !matches!(self.storage, Storage::Memory)
+    }
+
+    /// Returns the cluster, if they run on one.
+    pub fn cluster(&mut self) -> Option<&mut dyn Cluster> {
+        if let Storage::Cluster(cluster) = &mut self.storage { Some(&mut **cluster) } else { None }
+    }
+
+    /// Whether changes of a shard are on their way to a disk.
+    pub fn waits_for_disk(&self) -> bool {
+        self.shards.iter().any(Shard::waits_for_disk)
     }
 
     fn start(&mut self) {
+        let layout = self.cluster().map(|cluster| cluster.next_layout());
         let count = self.partitions.shards();
         let stats: Arc<[ShardStats]> = (0..count).map(|_| ShardStats::default()).collect();
         let budget = Arc::new(Budget::new(MEMORY_BYTES));
@@ -135,31 +152,63 @@ impl ShardsUnderTest {
                 listeners.push(count);
             }
             let mut config = config(number, (self.partitions, &budget), listeners.len());
-            if self.data.is_some() {
-                config.defaults.level = Level::Durable;
+            if self.store() {
+                (config.defaults.level, config.seed) = match &layout {
+                    Some(layout) => (Level::Replicated, layout.seed),
+                    None => (Level::Durable, config.seed),
+                };
                 let now_ns = self.network.borrow().now_ns();
                 config.first_id_number = FIRST_NUMBER + now_ns / NS_PER_NUMBER;
             }
             let world = SimWorld::new(self.network.clone(), number, listeners);
             self.shards.push(Shard::new(config, world, handoffs, stats.clone()));
         }
-        if let Some(data) = &mut self.data {
-            let faults = self.network.borrow().faults().storage;
+        let faults = self.network.borrow().faults().storage;
+        if self.store() {
             self.shards.iter_mut().for_each(|shard| shard.limit_cache(faults.cache_bytes));
+        }
+        if let Storage::Data(data) = &mut self.storage {
             let restored = data.restore(&mut self.shards, (self.partitions, faults));
             restored.expect("what was stored is intact");
+        }
+        layout.into_iter().for_each(|layout| self.lead(layout.leads));
+    }
+
+    /// Lets each shard apply the log of its host, and then serve.
+    fn lead(&mut self, leads: Vec<Lead>) {
+        let partitions = self.partitions;
+        let follow = |(number, (shard, lead)): (usize, (&mut Shard<SimWorld>, &Lead))| {
+            let own = lead.sections.iter().filter(|it| partitions.shard(it.0.into()) == number);
+            shard.follow(own.cloned(), 0)
+        };
+        let mut restored: Vec<_> =
+            self.shards.iter_mut().zip(&leads).enumerate().map(follow).collect();
+        let known = Known::of_all(&mut restored);
+        let first_id_number = FIRST_NUMBER + self.network.borrow().now_ns() / NS_PER_NUMBER;
+        for (shard, Lead { proposer, archive, .. }) in self.shards.iter_mut().zip(leads) {
+            let destination = Destination::Cluster { proposer, first_id_number, archive };
+            shard.begin_to_serve(Begin { destination, known: known.clone() });
         }
     }
 
     /// Prepares log files that shards have asked for, and writes checkpoints if it is time. Returns
     /// true if the power has failed in the middle of that.
     pub fn tend_files(&mut self) -> bool {
-        self.data.as_mut().is_some_and(|data| data.tend(&self.network))
+        let Storage::Data(data) = &mut self.storage else { return false };
+        data.tend(&self.network)
     }
 
     /// Lets a shard do one turn; says whether it did anything.
     pub fn turn(&mut self, shard: usize) -> bool {
-        self.shards[shard].turn() == Turn::Worked
+        let shard = &mut self.shards[shard];
+        let is_hasty = self.network.borrow().canary() == Some(Canary::TransferEarly);
+        let before = is_hasty.then(|| messages_of_relay(shard));
+        let turn = shard.turn();
+        if before.is_some_and(|before| before < messages_of_relay(shard)) {
+            let journal = shard.stores().journal();
+            journal.commit(journal.appended());
+        }
+        turn == Turn::Worked
     }
 
     /// Whether a turn would find something.
@@ -217,6 +266,19 @@ impl ShardsUnderTest {
     pub fn have_stopped(&self) -> bool {
         self.shards.iter().all(|shard| shard.life() == Life::Stopped)
     }
+}
+
+/// Returns the number of messages in those queues of a shard that only transfers fill.
+fn messages_of_relay(shard: &mut Shard<SimWorld>) -> u64 {
+    let mut messages = 0;
+    for store in shard.stores().iter() {
+        let mut from = Some(0);
+        while let Some(slot) = from {
+            let mut count = |entry: ListEntry<'_>| messages += entry.ready + entry.leased;
+            from = store.list(slot, QUEUES_LISTED, relay::PREFIX, &mut count);
+        }
+    }
+    messages
 }
 
 fn config(

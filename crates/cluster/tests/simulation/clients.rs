@@ -16,7 +16,7 @@ use ringway_shards::origin::Origin;
 use ringway_shards::queue::{Store, Stored, Taken};
 use ringway_shards::world::Now;
 
-use crate::shards::PARTITIONS;
+use crate::stores::PARTITIONS;
 
 /// The name of the queue in each partition.
 pub const QUEUE: &str = "jobs";

@@ -7,7 +7,8 @@ use ringway_proto::{LeaveClusterRequest, MoveLeaderRequest};
 use crate::world::World;
 
 impl World {
-    pub fn cause_fault(&mut self) {
+    /// Only a fault that `may_wait` until the cluster is whole can lose a disk.
+    pub fn cause_fault(&mut self, may_wait: bool) {
         let (count, leader) = (self.hosts.len(), self.leader());
         let chance = &mut self.shared.chance;
         let any = chance.below(count);
@@ -33,12 +34,8 @@ impl World {
                 self.left_ms = self.shared.now_ms;
                 self.ask_any(Request::Leave(LeaveClusterRequest { member }));
             }
-            14 if chance.once_in(2) => self.outdate(victim),
-            14 => {
-                self.make_whole();
-                self.shared.count("erased disks");
-                self.hosts[victim].erase(&mut self.shared);
-            }
+            14 if may_wait && chance.once_in(2) => self.outdate(victim),
+            14 if may_wait => self.lose_disk(victim),
             _ => self.heal(),
         }
     }
@@ -49,11 +46,17 @@ impl World {
         self.loss = Rate::NEVER;
     }
 
+    pub fn lose_disk(&mut self, victim: usize) {
+        self.make_whole();
+        self.shared.count("erased disks");
+        self.hosts[victim].erase(&mut self.shared);
+    }
+
     fn isolate(&mut self, host: usize) {
         self.cut.extend((0..self.hosts.len()).flat_map(|other| [(host, other), (other, host)]));
     }
 
-    fn make_whole(&mut self) {
+    pub fn make_whole(&mut self) {
         self.heal();
         self.until("the cluster is whole", |world| {
             let now_ms = world.shared.now_ms;

@@ -17,12 +17,13 @@ use ringway_shards::storage::StorageError;
 use ringway_shards::storage::archive::Archive;
 use ringway_shards::storage::files::FileSizes;
 use ringway_shards::storage::folder::Folder;
-use ringway_shards::storage::format::JOBS_VERSION;
+use ringway_shards::storage::format::OWNERS_VERSION;
 use ringway_shards::storage::inspect::Snapshot;
 use ringway_shards::storage::replicated::{DISCARD, VOTE};
 use tempfile::TempDir;
 
-use crate::shards::{PARTITIONS, Shards};
+use crate::planes::Standby;
+use crate::stores::{PARTITIONS, Queues};
 use crate::world::{Bug, Shared};
 
 /// Little, so that a run has many files and checkpoints.
@@ -55,7 +56,7 @@ struct Process {
     jobs: [VecDeque<Job>; Job::WORKERS],
     orders: VecDeque<Order>,
     inbox: Vec<Envelope>,
-    shards: Shards,
+    shards: Box<dyn Shards>,
     /// How long a tick takes by the clock of this host, and when the next one is.
     tick_ms: u64,
     ticks_at_ms: u64,
@@ -63,6 +64,30 @@ struct Process {
     /// The last write, if a planted bug has not synced it.
     unsynced: Option<Write>,
     is_stopping: bool,
+}
+
+/// What carries out the orders of a host's node.
+pub trait Shards {
+    fn obey(&mut self, order: Order, shared: &mut Shared) -> Option<Done>;
+
+    /// Returns the layout in which they lead.
+    fn served_layout(&self) -> Option<LayoutId>;
+
+    /// Returns the addresses and ids of the hosts of that layout.
+    fn hosts(&self) -> &[(String, u64)];
+
+    /// Lets the queues that lead have one turn, if these are all of the shards.
+    fn serve(&mut self, _: &mut Shared) {}
+
+    /// Returns the number of partitions that those queues lead and that have no message.
+    fn empty_partitions(&self) -> usize {
+        0
+    }
+
+    /// Returns the standby from which real shards begin, if the run has those.
+    fn standby(&mut self) -> Option<&mut Standby> {
+        None
+    }
 }
 
 fn new_folder() -> TempDir {
@@ -105,6 +130,10 @@ impl Host {
         self.process.as_ref()?.shards.served_layout()
     }
 
+    pub fn standby(&mut self) -> Option<&mut Standby> {
+        self.process.as_mut()?.shards.standby()
+    }
+
     pub fn empty_partitions(&self) -> usize {
         self.process.as_ref().map_or(0, |process| process.shards.empty_partitions())
     }
@@ -112,7 +141,7 @@ impl Host {
     /// Breaks the connection of the shards to those of the host with this address, if there is one.
     pub fn lose_shards_of(&mut self, address: &str) {
         let Some(Process { node, shards, .. }) = &mut self.process else { return };
-        let host = shards.hosts.iter().find(|host| host.0 == address && host.1 != self.id);
+        let host = shards.hosts().iter().find(|host| host.0 == address && host.1 != self.id);
         shards.served_layout().zip(host).into_iter().for_each(|(it, host)| node.lost(it, host.1));
     }
 
@@ -225,12 +254,13 @@ impl Host {
     }
 
     fn start(&self, shared: &mut Shared) -> Process {
-        let folder = Folder::open(self.folder.path(), PARTITIONS, (0, [self.id; 2]));
+        let folder = Folder::open(self.folder.path(), shared.partitions(), (0, [self.id; 2]));
         let archive = folder.and_then(|folder| Archive::open(Arc::new(folder), SIZES));
         let (archive, chance) = (archive.expect("it is intact"), &mut shared.chance);
         // Checkpoints are made from abstracts, from the log files, or from both in turn.
         archive.limit_abstracts(chance.pick(&[usize::MAX, 0, SIZES.log_bytes as usize]));
-        let shards = 1 + chance.below(PARTITIONS + 1);
+        let real = shared.real_shards.map(|partitions| partitions.shards());
+        let shards = real.map_or_else(|| 1 + chance.below(PARTITIONS + 1), Standby::proposers_for);
         let node = Node::open(NodeConfig {
             archive: archive.clone(),
             address: self.address.clone(),
@@ -238,7 +268,7 @@ impl Host {
             hosts: self.list.clone(),
             shards: vec![String::new(); shards],
             piece_bytes: chance.pick(&[1 << 10, 1 << 20]),
-            format: if self.is_old { 0 } else { JOBS_VERSION.into() },
+            format: if self.is_old { 0 } else { OWNERS_VERSION.into() },
             run: chance.between(1, u64::MAX),
         });
         let node = node.expect("what was stored is intact");
@@ -250,7 +280,10 @@ impl Host {
             jobs: Default::default(),
             orders: VecDeque::new(),
             inbox: Vec::new(),
-            shards: Shards::new(archive, shards, chance.pick(&[0, 0, 300, 5_000])),
+            shards: match real {
+                Some(_) => Box::new(Standby::new(archive)),
+                None => Box::new(Queues::new(archive, shards, chance.pick(&[0, 0, 300, 5_000]))),
+            },
             tick_ms: chance.between(75, 120),
             ticks_at_ms: 0,
             last_written: 0,

@@ -1,5 +1,6 @@
 //! Clusters of three and five hosts under one seed: the real nodes, files and queues, with
-//! simulated clocks, networks and disks.
+//! simulated clocks, networks and disks. The runs of `planes` have whole shards, one plane at a
+//! time. The others have only `stores`, so that old and new leaders can serve side by side.
 //!
 //! `SEEDS=1000` tries more seeds, and `SEED=7` begins with that one.
 
@@ -8,12 +9,14 @@ mod faults;
 mod forming;
 mod host;
 mod payloads;
+mod planes;
 mod scripted;
-mod shards;
+mod stores;
 mod upgrades;
 mod world;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::panic::catch_unwind;
 
 use world::{Bug, World};
@@ -25,16 +28,22 @@ fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().expect("a number"))
 }
 
+/// Returns the seeds that the environment asks for, or else so many.
+fn seeds(usual: u64) -> Range<u64> {
+    let count = number("SEEDS").unwrap_or(if number("SEED").is_some() { 1 } else { usual });
+    let first = number("SEED").unwrap_or(1);
+    first..first + count
+}
+
 #[test]
 fn clusters_keep_what_they_have_acknowledged() {
-    let seeds = number("SEEDS").unwrap_or(if number("SEED").is_some() { 1 } else { SEEDS });
-    let mut happened = BTreeMap::<_, u64>::new();
-    for seed in (number("SEED").unwrap_or(1)..).take(seeds as usize) {
+    let (seeds, mut happened) = (seeds(SEEDS), BTreeMap::<_, u64>::new());
+    for seed in seeds.clone() {
         let counts = catch_unwind(|| World::run(seed, None));
         let counts = counts.unwrap_or_else(|_| panic!("to repeat this: SEED={seed}"));
         counts.into_iter().for_each(|(what, count)| *happened.entry(what).or_default() += count);
     }
-    println!("{seeds} seeds: {happened:#?}");
+    println!("seeds {seeds:?}: {happened:#?}");
     let expected = ["checkpoints", "erased disks", "outdated disks", "pieces", "torn writes"];
     for what in expected.into_iter().chain([
         "compared states",
@@ -43,7 +52,7 @@ fn clusters_keep_what_they_have_acknowledged() {
         "replaced entries",
         "followers that led partitions",
     ]) {
-        assert!(seeds < SEEDS || happened.contains_key(what), "there were no {what}");
+        assert!(seeds.end - seeds.start < SEEDS || happened.contains_key(what), "no {what}");
     }
 }
 

@@ -4,18 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
 use ringway_checker::chance::{Chance, Rate};
-use ringway_cluster::wire::{Body, Envelope, LayoutId};
+use ringway_cluster::wire::{Body, Envelope, Layout, LayoutId};
 use ringway_gateway::cluster::Request;
 use ringway_proto::JoinClusterRequest;
+use ringway_shards::queue::partitions::Partitions;
 
 use crate::clients::Clients;
 use crate::host::Host;
-use crate::shards::PARTITIONS;
+use crate::stores::PARTITIONS;
 
 /// Faults in each run.
 const FAULTS: u32 = 25;
 /// Milliseconds within which a cluster without faults is whole, and its queues are empty.
-const RECOVERY_MS: u64 = 120_000;
+pub const RECOVERY_MS: u64 = 120_000;
 
 /// A planted bug.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -32,6 +33,9 @@ pub struct Shared {
     pub now_ms: u64,
     pub chance: Chance,
     pub bug: Option<Bug>,
+    /// The partitions and shards of the plane, if real shards run on the hosts.
+    pub real_shards: Option<Partitions>,
+    /// The clients of the hosts otherwise.
     pub clients: Clients,
     /// The last entry that a host has applied.
     pub applied: u64,
@@ -45,13 +49,26 @@ pub struct Shared {
     pub old_readers: BTreeSet<bool>,
     /// Whether the clients send no requests.
     pub is_idle: bool,
-    counts: Counts,
+    pub counts: Counts,
 }
 
 impl Shared {
     /// Returns the newest layout that a host has begun.
     pub fn layout(&self) -> LayoutId {
         self.led.last().map_or((0, 0), |it| it.0)
+    }
+
+    pub fn partitions(&self) -> usize {
+        self.real_shards.map_or(PARTITIONS, |partitions| partitions.count())
+    }
+
+    /// Notes that the host with this index in a layout begins to lead its partitions.
+    pub fn note_lead(&mut self, layout: &Layout, here: usize) {
+        for partition in layout.partitions_of(layout.hosts[here].id, self.partitions() as u32) {
+            let is_first = self.led.insert((layout.id(), partition));
+            assert!(is_first, "partition {partition} has two leaders in {layout:?}");
+        }
+        self.count(if here == 0 { "layouts" } else { "followers that led partitions" });
     }
 
     pub fn count(&mut self, what: &'static str) {
@@ -79,11 +96,15 @@ pub struct World {
 impl World {
     /// Creates a cluster of one host, which the others begin to join.
     pub fn new(seed: u64, bug: Option<Bug>) -> Self {
-        let mut world = Self::without_cluster(seed, bug);
-        world.pass(10);
-        world.hosts[0].ask(Request::Init);
-        world.until("the cluster is created", |world| world.leader().is_some());
-        world
+        Self::without_cluster(seed, bug).found()
+    }
+
+    /// Lets the first host create the cluster.
+    pub fn found(mut self) -> Self {
+        self.pass(10);
+        self.hosts[0].ask(Request::Init);
+        self.until("the cluster is created", |world| world.leader().is_some());
+        self
     }
 
     /// Creates three or five hosts that have not started yet.
@@ -95,6 +116,7 @@ impl World {
             now_ms: 0,
             chance,
             bug,
+            real_shards: None,
             clients,
             applied,
             states,
@@ -130,7 +152,7 @@ impl World {
             }
             let pause = world.shared.chance.pick(&[20, 300, 1_000, 2_000, 4_000]);
             world.pass(pause);
-            world.cause_fault();
+            world.cause_fault(true);
         }
         world.heal();
         world.until("the cluster is whole", Self::is_whole);
@@ -199,7 +221,7 @@ impl World {
         members.len() == self.hosts.len() && self.hosts.iter().all(votes)
     }
 
-    fn step(&mut self) {
+    pub fn step(&mut self) {
         self.shared.now_ms += self.shared.chance.between(1, 10);
         while let Some(due) =
             self.in_flight.first_entry().filter(|it| *it.key() <= self.shared.now_ms)

@@ -1,6 +1,7 @@
 //! Crashes of a plane that stores what it does, alone or with its host, and failures of its disk.
 
 use super::{Scheduler, Sleep};
+use crate::cluster::Standing;
 use crate::run::expect_panic;
 use ringway_checker::clients::ClientSide;
 
@@ -12,7 +13,8 @@ impl Scheduler {
     /// stored.
     pub(super) fn crash_at_times(&mut self) {
         let rate = self.network.borrow().faults().crash;
-        if self.shards.store() && self.chance.happens(rate) {
+        // A cluster has faults of its own.
+        if self.shards.store() && self.shards.cluster().is_none() && self.chance.happens(rate) {
             self.crash();
         }
     }
@@ -30,11 +32,15 @@ impl Scheduler {
         self.network.borrow_mut().advance(START_NS);
         self.shards.restart(has_power);
         self.sleep.fill(Sleep::Awake);
+        self.standing = Standing::Serves;
     }
 
     /// Lets a shard do one turn. Returns true if it did anything. A shard whose disk has failed
     /// panics, which ends the process.
     pub(super) fn turn(&mut self, shard: usize) -> bool {
+        if self.standing == Standing::Ends {
+            self.network.borrow_mut().excuse_all();
+        }
         if !self.network.borrow().disk.has_failed() {
             return self.shards.turn(shard);
         }

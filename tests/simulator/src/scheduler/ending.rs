@@ -10,6 +10,7 @@ impl Scheduler {
             // A shard will hear of it and end the process.
             self.crash();
         }
+        self.calm_cluster();
         self.network.borrow_mut().calm();
         // Every time of day for which a message was scheduled has come.
         self.set_wall(2 * HOUR_MS as i64);
@@ -143,6 +144,7 @@ impl Scheduler {
 
     /// Everything gets on once.
     fn round(&mut self) {
+        self.replicate();
         for shard in 0..self.sleep.len() {
             self.network.borrow_mut().progress_all(shard);
             // Turn, announce, sleep: three visits.

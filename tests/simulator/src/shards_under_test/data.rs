@@ -52,6 +52,7 @@ struct Open {
 }
 
 impl Data {
+    /// Creates an empty one.
     pub fn new(seed: u64) -> Self {
         let memory = Path::new("/dev/shm");
         let path = if memory.is_dir() { tempdir_in(memory) } else { tempdir() };
@@ -59,6 +60,7 @@ impl Data {
         Self { path, seed, chance: Chance::new(seed), visits_per_step: VISITS_PER_STEP, open: None }
     }
 
+    /// Returns its path.
     pub fn path(&self) -> &Path {
         self.path.path()
     }

@@ -124,6 +124,7 @@ fn workflows_end_whatever_happens() {
         "jobs cancelled",
         "batches of a key",
         "dead letters moved on",
+        "transfers of the relay without a reply",
         "process crashes",
         "power failures",
     ] {

@@ -12,7 +12,7 @@ use ringway_protocol::{QueueId, Reply, Request};
 use ringway_shards::queue::partitions::Partitions;
 use ringway_simulator::faults::Faults;
 use ringway_simulator::network::Network;
-use ringway_simulator::shards_under_test::ShardsUnderTest;
+use ringway_simulator::shards_under_test::{ShardsUnderTest, Storage};
 use ringway_simulator::trace::Trace;
 
 /// Two shards and the clients that are connected to them.
@@ -38,7 +38,7 @@ impl Plane {
     pub fn of(faults: Faults) -> Self {
         let network = Network::new((2, 3), faults, Chance::new(1), Trace::new(false));
         let network = Rc::new(RefCell::new(network));
-        let shards = ShardsUnderTest::new(&network, Partitions::one_per_shard(2), None);
+        let shards = ShardsUnderTest::new(&network, Partitions::one_per_shard(2), Storage::Memory);
         let (checker, chance) = (Checker::new(), Chance::new(2));
         let (peers, ended, found) = (vec![], vec![], Found::default());
         Self { network, shards, checker, chance, peers, ended, connections: 0, messages: 0, found }

@@ -1,4 +1,5 @@
-//! The queues of a simulated host. As in a real shard, replies wait for the journal.
+//! The queues of a simulated host, without the rest of its shards. As in a real shard, replies wait
+//! for the journal. Each host has its own clock, and an old leader can serve beside a new one.
 
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -19,6 +20,7 @@ use ringway_shards::storage::loader::Loader;
 use ringway_shards::world::Now;
 
 use crate::clients::{QUEUE, Reply, message_of};
+use crate::host::Shards;
 use crate::payloads::{Reads, filled_state};
 use crate::world::{Bug, Shared};
 
@@ -31,7 +33,7 @@ const START_MS: u64 = 1_800_000_000_000;
 /// A message with its sequence, its state and its deliveries.
 type Message = (u64, u64, u8, u32);
 
-pub struct Shards {
+pub struct Queues {
     archive: Arc<Archive>,
     partitions: Partitions,
     /// The standby, and the last entry that it has applied.
@@ -42,7 +44,7 @@ pub struct Shards {
     leading: Vec<Leading>,
     layout: LayoutId,
     /// The addresses and ids of the hosts of that layout.
-    pub hosts: Vec<(String, u64)>,
+    hosts: Vec<(String, u64)>,
 }
 
 struct Leading {
@@ -55,24 +57,29 @@ struct Leading {
     replies: VecDeque<(u64, Reply)>,
 }
 
-impl Shards {
+impl Queues {
     pub fn new(archive: Arc<Archive>, shards: usize, skew_ms: u64) -> Self {
         let (partitions, ahead_ms) = (Partitions::new(PARTITIONS, shards), START_MS + skew_ms);
         let (stores, index, leading, layout, hosts) = Default::default();
         Self { archive, partitions, stores, index, ahead_ms, leading, layout, hosts }
     }
+}
 
-    pub fn served_layout(&self) -> Option<LayoutId> {
+impl Shards for Queues {
+    fn served_layout(&self) -> Option<LayoutId> {
         self.leading.first().filter(|it| !it.proposer.is_deposed()).map(|_| self.layout)
     }
 
-    /// Returns the number of partitions that these shards lead and that have no message.
-    pub fn empty_partitions(&self) -> usize {
+    fn hosts(&self) -> &[(String, u64)] {
+        &self.hosts
+    }
+
+    fn empty_partitions(&self) -> usize {
         let empty = self.leading.iter().filter(|it| it.stores.messages() == 0);
         empty.map(|it| it.stores.partitions().of_shard(it.number).count()).sum()
     }
 
-    pub fn obey(&mut self, order: Order, shared: &mut Shared) -> Option<Done> {
+    fn obey(&mut self, order: Order, shared: &mut Shared) -> Option<Done> {
         match order {
             Order::Restore(number, _) if !self.leading.is_empty() && shared.chance.once_in(30) => {
                 self.stores.clear();
@@ -100,45 +107,7 @@ impl Shards {
         None
     }
 
-    fn lead(
-        &mut self,
-        (layout, here): (&Layout, usize),
-        proposers: Vec<Proposer>,
-        shared: &mut Shared,
-    ) {
-        assert!(self.leading.is_empty(), "the last shards were not deposed");
-        if let Some(state) = self.state() {
-            shared.clients.check_kept(layout.id(), &state.iter().map(|it| it.0).collect());
-        }
-        for partition in layout.partitions_of(layout.hosts[here].id, PARTITIONS as u32) {
-            let is_first = shared.led.insert((layout.id(), partition));
-            assert!(is_first, "partition {partition} has two leaders in {layout:?}");
-        }
-        shared.count(if here == 0 { "layouts" } else { "followers that led partitions" });
-        let last_ms = self.all().map(|store| store.time_ns() / 1_000_000).max();
-        self.ahead_ms += (last_ms.unwrap_or(0) + 1).saturating_sub(self.now(shared).ms());
-        let now = self.now(shared);
-        for (index, (before, proposer)) in self.stores.drain(..).zip(proposers).enumerate() {
-            let number = layout.first_shard(here) + index;
-            let mut stores = new_stores(layout.partitions(PARTITIONS), number, 0);
-            stores.adopt(number, (before, index));
-            let loader = Loader::new(self.archive.clone(), &mut stores);
-            loader.cache().set_bytes_max(shared.chance.pick(&[0, u64::MAX]));
-            for store in stores.iter_mut() {
-                store.tell_time(now);
-                store.lead();
-                store.continue_ids_at(now.ns / NS_PER_NUMBER);
-                store.record_changes();
-            }
-            let (reads, replies) = Default::default();
-            self.leading.push(Leading { number, stores, proposer, loader, reads, replies });
-        }
-        self.layout = layout.id();
-        self.hosts = layout.hosts.iter().map(|host| (host.address.clone(), host.id)).collect();
-    }
-
-    /// One turn of each shard of a leader.
-    pub fn serve(&mut self, shared: &mut Shared) {
+    fn serve(&mut self, shared: &mut Shared) {
         let now = self.now(shared);
         let is_old = shared.layout() > self.layout;
         let delivers_at_once = is_old && shared.bug == Some(Bug::OldLeaderDelivers);
@@ -171,6 +140,41 @@ impl Shards {
                 shared.clients.receive(reply);
             }
         }
+    }
+}
+
+impl Queues {
+    fn lead(
+        &mut self,
+        (layout, here): (&Layout, usize),
+        proposers: Vec<Proposer>,
+        shared: &mut Shared,
+    ) {
+        assert!(self.leading.is_empty(), "the last shards were not deposed");
+        if let Some(state) = self.state() {
+            shared.clients.check_kept(layout.id(), &state.iter().map(|it| it.0).collect());
+        }
+        shared.note_lead(layout, here);
+        let last_ms = self.all().map(|store| store.time_ns() / 1_000_000).max();
+        self.ahead_ms += (last_ms.unwrap_or(0) + 1).saturating_sub(self.now(shared).ms());
+        let now = self.now(shared);
+        for (index, (before, proposer)) in self.stores.drain(..).zip(proposers).enumerate() {
+            let number = layout.first_shard(here) + index;
+            let mut stores = new_stores(layout.partitions(PARTITIONS), number, 0);
+            stores.adopt(number, (before, index));
+            let loader = Loader::new(self.archive.clone(), &mut stores);
+            loader.cache().set_bytes_max(shared.chance.pick(&[0, u64::MAX]));
+            for store in stores.iter_mut() {
+                store.tell_time(now);
+                store.lead();
+                store.continue_ids_at(now.ns / NS_PER_NUMBER);
+                store.record_changes();
+            }
+            let (reads, replies) = Default::default();
+            self.leading.push(Leading { number, stores, proposer, loader, reads, replies });
+        }
+        self.layout = layout.id();
+        self.hosts = layout.hosts.iter().map(|host| (host.address.clone(), host.id)).collect();
     }
 
     fn apply(&mut self, index: u64, sections: Vec<(u16, bytes::Bytes)>, shared: &mut Shared) {

@@ -1,0 +1,267 @@
+//! Real shards on the simulated hosts, with the clients and the checker of `ringway-simulator`.
+//!
+//! In a layout with several hosts, the shards belong to these hosts in turn. So their changes reach
+//! the log in any order, and a failure can take those of one shard and leave those of another.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use ringway_cluster::jobs::Done;
+use ringway_cluster::node::Order;
+use ringway_cluster::wire::LayoutId;
+use ringway_gateway::cluster::Request;
+use ringway_proto::MoveLeaderRequest;
+use ringway_shards::plane::Sections;
+use ringway_shards::queue::partitions::Partitions;
+use ringway_shards::replication::Proposer;
+use ringway_shards::storage::archive::Archive;
+use ringway_simulator::canary::Canary;
+use ringway_simulator::cluster::{Cluster, Layout, Lead, Standing};
+use ringway_simulator::run::{Failure, Options, Report, run_on};
+
+use crate::host::Shards;
+use crate::world::{Counts, Shared, World};
+
+/// Seeds in which each kind of event happens. `make night` tries more.
+const SEEDS: u64 = 16;
+/// Steps between two faults, on average: 1.5 s.
+const STEPS_PER_FAULT: u32 = 270;
+/// Milliseconds without a layout after which the network is healed.
+const WEDGED_MS: u64 = 3_000;
+
+/// The changes that a host has applied, and its part in the layout.
+pub struct Standby {
+    archive: Arc<Archive>,
+    seed: u64,
+    sections: Sections,
+    leading: Option<Leading>,
+    hosts: Vec<(String, u64)>,
+}
+
+struct Leading {
+    layout: LayoutId,
+    /// The shards of this host with their numbers, until they begin.
+    leads: Vec<(usize, Lead)>,
+    /// The proposers that no shard gets. They tell what the node asks of the shards.
+    spare: Vec<Proposer>,
+}
+
+impl Standby {
+    pub fn new(archive: Arc<Archive>) -> Self {
+        Self { archive, seed: 0, sections: Vec::new(), leading: None, hosts: Vec::new() }
+    }
+
+    /// Returns the number of proposers that a host needs for a plane with so many shards.
+    pub fn proposers_for(shards: usize) -> usize {
+        shards + 1
+    }
+
+    fn standing(&self, layout: LayoutId) -> Standing {
+        match &self.leading {
+            _ if self.served_layout() != Some(layout) => Standing::IsOver,
+            Some(leading) if leading.spare[0].must_stop() => Standing::Ends,
+            _ => Standing::Serves,
+        }
+    }
+}
+
+impl Shards for Standby {
+    fn obey(&mut self, order: Order, shared: &mut Shared) -> Option<Done> {
+        match order {
+            Order::Restore(number, checkpoint) => {
+                self.seed = checkpoint.roster.seed;
+                self.sections = checkpoint.sections().map(|it| it.expect("it is intact")).collect();
+                return Some(Done::Applied(number));
+            }
+            Order::Apply(number, entries) => {
+                let sections = entries.iter().flat_map(|it| it.sections().expect("it is intact"));
+                self.sections.extend(sections);
+                return Some(Done::Applied(number));
+            }
+            Order::Lead(layout, here, mut spare) => {
+                shared.note_lead(&layout, here);
+                let (sections, shards) = (std::mem::take(&mut self.sections), spare.len() - 1);
+                let lead = |shard| {
+                    let (proposer, archive) = (spare.remove(0), self.archive.clone());
+                    (shard, Lead { sections: sections.clone(), proposer, archive })
+                };
+                let leads = (here..shards).step_by(layout.hosts.len()).map(lead).collect();
+                self.leading = Some(Leading { layout: layout.id(), leads, spare });
+                self.hosts = layout.hosts.iter().map(|it| (it.address.clone(), it.id)).collect();
+            }
+            Order::Depose => {
+                self.leading = None;
+                self.archive.unpin_all();
+            }
+        }
+        None
+    }
+
+    fn served_layout(&self) -> Option<LayoutId> {
+        self.leading.as_ref().filter(|it| !it.spare[0].is_deposed()).map(|it| it.layout)
+    }
+
+    fn hosts(&self) -> &[(String, u64)] {
+        &self.hosts
+    }
+
+    fn standby(&mut self) -> Option<&mut Standby> {
+        Some(self)
+    }
+}
+
+/// The hosts under a plane.
+struct Hosts {
+    world: World,
+    /// The layout of the plane, and its hosts.
+    layout: LayoutId,
+    serving: Vec<usize>,
+    balances: bool,
+    is_calm: bool,
+    /// Gets the counts of the world at the end.
+    counts: Rc<RefCell<Counts>>,
+}
+
+impl Hosts {
+    fn new(seed: u64, partitions: Partitions, counts: Rc<RefCell<Counts>>) -> Self {
+        let mut world = World::without_cluster(seed, None);
+        world.shared.real_shards = Some(partitions);
+        let (mut world, balances) = (world.found(), seed.is_multiple_of(2));
+        if balances {
+            world.until("the cluster is whole", World::is_whole);
+            world.ask_any(Request::Balance);
+        }
+        Self { world, layout: (0, 0), serving: Vec::new(), balances, is_calm: false, counts }
+    }
+
+    /// Returns true if all hosts of a layout after that of the plane have begun to lead.
+    fn has_next_layout(&mut self) -> bool {
+        let serving = self.world.serving();
+        let standby = serving.first().and_then(|host| self.world.hosts[*host].standby());
+        let is_complete = standby.is_some_and(|standby| standby.hosts.len() == serving.len());
+        is_complete && self.world.shared.layout() > self.layout
+    }
+
+    /// Lets one host lead everything, since partitions would return to a host that has failed.
+    fn settle(&mut self) {
+        self.world.make_whole();
+        let leader = self.world.leader().expect("it is whole");
+        let member = self.world.hosts[leader].address.clone();
+        self.world.hosts[leader].ask(Request::Lead(MoveLeaderRequest { member }));
+        self.world.pass(3_000);
+        if self.world.shared.layout() == self.layout {
+            self.world.hosts[leader].stop();
+            self.world.pass(3_000);
+        }
+        self.world.make_whole();
+    }
+}
+
+impl Cluster for Hosts {
+    fn step(&mut self) -> Standing {
+        self.world.step();
+        if !self.is_calm && self.world.shared.chance.once_in(STEPS_PER_FAULT) {
+            if self.balances {
+                self.world.ask_any(Request::Balance);
+            }
+            // A host that ends meanwhile could not start again, because the shards have its files.
+            self.world.cause_fault(false);
+        }
+        let standing = |host: &usize| {
+            let standby = self.world.hosts[*host].standby();
+            standby.map_or(Standing::IsOver, |standby| standby.standing(self.layout))
+        };
+        let worst = self.serving.iter().map(standing).max().expect("a layout has a host");
+        if self.has_next_layout() { Standing::IsOver } else { worst }
+    }
+
+    fn next_layout(&mut self) -> Layout {
+        if self.is_calm {
+            self.settle();
+        } else if self.world.shared.chance.once_in(12) {
+            let victim = self.world.shared.chance.below(self.world.hosts.len());
+            self.world.lose_disk(victim);
+        }
+        let since_ms = self.world.shared.now_ms;
+        while !self.has_next_layout() {
+            let waited_ms = self.world.shared.now_ms - since_ms;
+            assert!(waited_ms < crate::world::RECOVERY_MS, "no layout begins");
+            if waited_ms > WEDGED_MS {
+                self.world.heal();
+            }
+            self.world.step();
+        }
+        (self.layout, self.serving) = (self.world.shared.layout(), self.world.serving());
+        let (mut seed, mut leads) = (0, Vec::new());
+        for host in &self.serving {
+            let standby = self.world.hosts[*host].standby().expect("it serves");
+            leads.append(&mut standby.leading.as_mut().expect("it serves").leads);
+            seed = standby.seed;
+        }
+        let is_shared = self.serving.len() > 1;
+        self.world.shared.count(if is_shared { "planes of several hosts" } else { "other planes" });
+        leads.sort_by_key(|(shard, _)| *shard);
+        Layout { seed, leads: leads.into_iter().map(|(_, lead)| lead).collect() }
+    }
+
+    fn calm(&mut self) {
+        self.is_calm = true;
+    }
+}
+
+impl Drop for Hosts {
+    fn drop(&mut self) {
+        *self.counts.borrow_mut() = std::mem::take(&mut self.world.shared.counts);
+    }
+}
+
+/// Runs a seed. The tally of the report includes what has happened to the hosts.
+fn run(seed: u64, canary: Option<Canary>) -> Result<Report, Failure> {
+    let (options, counts) =
+        (Options { canary, workflows: true, ..Options::default() }, Rc::default());
+    let hosts = |partitions| Box::new(Hosts::new(seed, partitions, Rc::clone(&counts))) as _;
+    let mut report = run_on(seed, options, hosts)
+        .map_err(|failure| Failure { replay: format!("SEED={seed}"), ..failure })?;
+    report.tally.append(&mut counts.take());
+    Ok(report)
+}
+
+#[test]
+fn real_shards_keep_their_promises_through_failovers() {
+    let (seeds, mut happened) = (crate::seeds(SEEDS), Counts::new());
+    for seed in seeds.clone() {
+        let report = run(seed, None).unwrap_or_else(|failure| panic!("{failure}"));
+        for (what, count) in report.tally {
+            *happened.entry(what).or_default() += count;
+        }
+    }
+    println!("seeds {seeds:?}: {happened:#?}");
+    for what in [
+        "planes of several hosts",
+        "other planes",
+        "checkpoints",
+        "pieces",
+        "whole reads",
+        "transfers",
+        "transfers of the relay without a reply",
+        "queues published to",
+        "messages of further parts",
+        "workflows done",
+        "jobs done",
+    ] {
+        assert!(seeds.end - seeds.start < SEEDS || happened.contains_key(what), "no {what}");
+    }
+}
+
+#[test]
+fn a_seed_repeats_its_plane() {
+    assert_eq!(run(2, None), run(2, None));
+}
+
+#[test]
+fn a_transfer_that_acknowledges_before_its_put_is_committed_is_found() {
+    let failures = (1..=60).filter_map(|seed| run(seed, Some(Canary::TransferEarly)).err());
+    let mut sentences = failures.flat_map(|failure| failure.sentences);
+    assert!(sentences.any(|sentence| sentence.contains("a transfer has lost its message")));
+}

@@ -1,0 +1,53 @@
+//! What the shards need of a simulated cluster, which stores their changes in place of a data
+//! directory. The tests of the crate `ringway-cluster` have one.
+//!
+//! One plane serves at a time. It has the same shards in every layout, and each of them belongs to
+//! one of the layout's hosts.
+
+use std::sync::Arc;
+
+use ringway_shards::plane::Sections;
+use ringway_shards::replication::Proposer;
+use ringway_shards::storage::archive::Archive;
+
+/// The hosts of a cluster, with their own faults. They keep their own time.
+pub trait Cluster {
+    /// Lets each host continue for a moment.
+    fn step(&mut self) -> Standing;
+
+    /// Lets the hosts continue until the next layout has begun. The shards of the last one are
+    /// gone.
+    fn next_layout(&mut self) -> Layout;
+
+    /// Ends all faults. The next layout is the last one.
+    fn calm(&mut self);
+}
+
+/// How far the layout of the current shards is from its end.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Standing {
+    /// The shards serve.
+    Serves,
+    /// They were asked to end their connections.
+    Ends,
+    /// They are deposed, or one of their hosts has failed.
+    IsOver,
+}
+
+/// What the shards of a layout begin with.
+pub struct Layout {
+    /// The cluster's seed for hashes.
+    pub seed: u64,
+    /// One for each shard.
+    pub leads: Vec<Lead>,
+}
+
+/// What a shard gets from its host.
+pub struct Lead {
+    /// The changes of all partitions, as the standby of this host has got them.
+    pub sections: Sections,
+    /// Passes the changes of the shard to the host's node.
+    pub proposer: Proposer,
+    /// The files of the host.
+    pub archive: Arc<Archive>,
+}
