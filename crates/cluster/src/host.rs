@@ -5,7 +5,7 @@
 //! | `cluster` | `drive`, `network` | runs the node, and its connections to other nodes |
 //! | `log-writes`, `log-files`, `checkpoints` | `drive` | do the node's jobs |
 //! | `planes` | `planes` | starts the shards, gives them entries, and replaces them |
-//! | `proxy` | `proxy` | passes clients on while this host does not lead |
+//! | `proxy`, `proxy-N` | `proxy` | pass clients on while this host does not lead |
 //! | `handoffs` | `handoffs` | connects the shards with those of other hosts |
 //!
 //! `handshake` begins each connection between hosts. While there is no leader, a small plane
@@ -22,7 +22,9 @@ mod proxy;
 pub use handshake::Credentials;
 pub use network::loopback_warning;
 
-use crate::limits::{DESCRIPTORS_PER_CLIENT, PIECE_BYTES, QUEUED_ENVELOPES_MAX};
+use crate::limits::{
+    DESCRIPTORS_PER_CLIENT, DESCRIPTORS_PER_PROXY_THREAD, PIECE_BYTES, QUEUED_ENVELOPES_MAX,
+};
 use crate::node::{Node, NodeConfig, Route};
 use drive::Event;
 use handoffs::Handoffs;
@@ -107,7 +109,9 @@ impl Host {
     pub fn start(config: HostConfig, mut plane: PlaneConfig) -> Result<Self, StartError> {
         let path = plane.data.take().ok_or(StartError::Config("a cluster needs --data"))?;
         // The log must not run out of descriptors. A standby and the stand-in have shards too.
-        let fit = probe::connections_that_fit(2 * plane.shards + 1) / DESCRIPTORS_PER_CLIENT;
+        let fit = probe::connections_that_fit(2 * plane.shards + 1);
+        let fit = fit.saturating_sub(plane.shards.saturating_sub(1) * DESCRIPTORS_PER_PROXY_THREAD);
+        let fit = fit / DESCRIPTORS_PER_CLIENT;
         plane.connections_max = plane.connections_max.min(fit).max(1);
         let ports = Ports::bind(&plane)?;
         let listener = Listener::bind(config.listen, Duration::from_millis(plane.heartbeat_ms))
@@ -158,13 +162,13 @@ impl Host {
         let orders = planes.start(handoffs.clone(), handle.events.clone())?;
         let of_stand_in = Handle { stands_in: true, ..handle.clone() };
         let stand_in = Plane::start(of_stand_in.attach(without_queues(&plane), &config.gateway))?;
-        let proxy = Proxy::new(
-            &handle,
-            &config.credentials,
+        let tunnels = Proxy::start(
+            (&handle, &config.credentials),
             (ports, &stand_in),
             (&plane, config.gateway.departure()),
-        );
-        let tunnels = proxy.start(requests, waiting.end())?;
+            requests,
+            waiting.end(),
+        )?;
         spawn("handoffs", run_handoffs)?;
         let workers = drive::start_workers(&archive, &handle.events)?;
         let network = network::Network::new(config.credentials, handle.events.clone());

@@ -80,6 +80,8 @@ pub const QUEUED_ENVELOPES_MAX: usize = 4 * APPENDS_IN_FLIGHT_MAX;
 /// File descriptors that the leader needs for a client of another host: the tunnel, and both ends
 /// of the connection to the shards.
 pub const DESCRIPTORS_PER_CLIENT: usize = 3;
+/// Those of each further thread of the proxy. It has at most one thread for each shard.
+pub const DESCRIPTORS_PER_PROXY_THREAD: usize = 4;
 /// How long metrics and health checks wait for a leader: longer than a usual election, and well
 /// below the 10 s after which Prometheus gives up.
 pub const PROBES_WAIT: Duration = Duration::from_secs(2);
