@@ -4,20 +4,19 @@
 //! Messages of Raft's core have a type of their own here. So the format does not depend on that
 //! crate, and its parser, which has a security advisory, never gets bytes from the network.
 
+mod encoding;
 mod layout;
 mod payloads;
 
+pub(crate) use encoding::Encoder;
 pub use layout::{Layout, LayoutId, Leader, Receipt, Share};
 pub use payloads::Payloads;
 
 use crate::roster::Roster;
 use bytes::Bytes;
-use prost::Message as _;
 use raft::eraftpb::{self, EntryType, MessageType};
 use ringway_gateway::resources::{DriverInUse, Resources};
 use ringway_proto::ClusterStatus;
-use ringway_shards::storage::checksum::crc32c;
-use std::io;
 
 /// A message between two nodes. It may be lost.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -52,38 +51,6 @@ pub struct Envelope {
         tags = "8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 24, 25"
     )]
     pub body: Option<Body>,
-}
-
-/// The key of the field 15,000 with the type `fixed32`. It ends an envelope, and has the CRC-32C of
-/// the bytes before it.
-const CHECKSUM_KEY: [u8; 3] = [0xc5, 0xa9, 0x07];
-/// Bytes of this field.
-pub(crate) const CHECKSUM_BYTES: usize = CHECKSUM_KEY.len() + 4;
-
-/// That field. The hosts of earlier versions neither send nor know it.
-#[derive(prost::Message)]
-struct Trailer {
-    #[prost(fixed32, optional, tag = 15_000)]
-    checksum: Option<u32>,
-}
-
-impl Envelope {
-    /// Appends the encoding with its checksum. That of TCP is too weak for what a follower stores.
-    pub(crate) fn encode_checked(&self, out: &mut Vec<u8>) {
-        let start = out.len();
-        self.encode(out).expect("a vector grows");
-        let checksum = crc32c(&out[start..]);
-        out.extend(CHECKSUM_KEY.into_iter().chain(checksum.to_le_bytes()));
-    }
-
-    /// Decodes an envelope, and verifies its checksum if it has one.
-    pub(crate) fn decode_checked(bytes: Bytes) -> io::Result<Self> {
-        let covered = &bytes[..bytes.len().saturating_sub(CHECKSUM_BYTES)];
-        if Trailer::decode(&*bytes)?.checksum.is_some_and(|it| it != crc32c(covered)) {
-            return Err(io::Error::other("a message has changed on its way"));
-        }
-        Ok(Self::decode(bytes)?)
-    }
 }
 
 /// The content of an [`Envelope`].
@@ -419,28 +386,5 @@ impl Raft {
             context,
             ..Default::default()
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_changed_payload_is_refused_and_other_versions_are_understood() {
-        let entries = vec![Entry { sections: vec![7; 100].into(), ..Entry::default() }];
-        let body = Some(Body::Raft(Raft { entries, ..Raft::default() }));
-        let (envelope, mut bytes) = (Envelope { body, ..Envelope::default() }, Vec::new());
-        envelope.encode_checked(&mut bytes);
-        assert_eq!(Envelope::decode(&*bytes).ok().as_ref(), Some(&envelope));
-        for whole in [bytes.clone(), envelope.encode_to_vec()] {
-            assert_eq!(Envelope::decode_checked(whole.into()).ok().as_ref(), Some(&envelope));
-        }
-        let end = bytes.len() - CHECKSUM_BYTES;
-        for bit in 8 * (end - 100)..8 * end {
-            let mut changed = bytes.clone();
-            changed[bit / 8] ^= 1 << (bit % 8);
-            assert!(Envelope::decode_checked(changed.into()).is_err(), "bit {bit}");
-        }
     }
 }

@@ -98,7 +98,7 @@ impl Driver {
         // These threads end only with the process.
         jobs.into_iter().for_each(|job| _ = self.workers[job.worker()].send(job));
         orders.into_iter().for_each(|order| _ = self.orders.send(order));
-        envelopes.into_iter().for_each(|(to, envelope)| self.network.send(to, envelope));
+        self.network.send(envelopes);
         self.publish_route();
         if self.node.has_stopped() { Poll::Ready(()) } else { Poll::Pending }
     }

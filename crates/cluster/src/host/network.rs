@@ -1,35 +1,39 @@
-//! The connections between nodes. Each carries messages in one direction, each after its length
-//! (u32, little-endian). A slow host only fills its own queue.
+//! The connections between nodes. Each carries [envelopes](Encoder) in one direction. A slow host
+//! only fills its own queue.
 
 use super::drive::Event;
 use super::handoffs::Handoffs;
-use super::handshake::{Credentials, Purpose, Stream, send};
+use super::handshake::{Credentials, Purpose, Stream};
 use super::proxy::Tunnels;
 use crate::limits::{
-    APPEND_BYTES, ENVELOPE_BYTES_MAX, HANDSHAKES_MAX, LOOKUP_PAUSE, QUEUED_ENVELOPES_MAX, TICK,
-    UNCONFIRMED,
+    ENVELOPE_BYTES_MAX, HANDSHAKES_MAX, LOOKUP_PAUSE, QUEUED_ENVELOPES_MAX, TICK, UNCONFIRMED,
 };
-use crate::wire::{CHECKSUM_BYTES, Envelope};
-use bytes::BufMut;
-use prost::Message;
+use crate::wire::{Encoder, Envelope};
+use bytes::{BufMut, Bytes};
 use std::collections::BTreeMap;
-use std::io::{self, Error, ErrorKind};
+use std::io::{self, Error, ErrorKind, IoSlice};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use tokio::io::{AsyncRead, AsyncReadExt, BufReader};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 /// What serves the connections that are not for the node.
 pub type Others = (Tunnels, Handoffs);
 
+/// The bytes of an envelope.
+type Pieces = Vec<Bytes>;
+
+/// Pieces after which no further envelope joins a write. The kernel takes 1,024 at once.
+const PIECES_PER_WRITE: usize = 256;
+
 /// The connections of a node.
 pub struct Network {
     shared: Shared,
     /// By address in lower case, each with whether its connection has to be opened again. All
     /// tasks run on one thread.
-    queues: BTreeMap<String, (mpsc::Sender<Envelope>, Arc<AtomicBool>)>,
+    queues: BTreeMap<String, (mpsc::Sender<Pieces>, Arc<AtomicBool>)>,
 }
 
 #[derive(Clone)]
@@ -61,8 +65,18 @@ impl Network {
         });
     }
 
-    /// Sends a message, or drops it if too many wait.
-    pub fn send(&mut self, mut address: String, envelope: Envelope) {
+    /// Sends messages to their addresses. One is dropped if too many wait for its host.
+    pub fn send(&mut self, envelopes: Vec<(String, Envelope)>) {
+        let mut encoder = Encoder::default();
+        for (address, envelope) in envelopes {
+            // The checksum of a dropped message would be wasted.
+            if let Ok(slot) = self.queue_for(address).try_reserve() {
+                slot.send(encoder.encode(envelope));
+            }
+        }
+    }
+
+    fn queue_for(&mut self, mut address: String) -> &mpsc::Sender<Pieces> {
         address.make_ascii_lowercase();
         let (queue, _) = self.queues.entry(address).or_insert_with_key(|address| {
             let (queue, queued) = mpsc::channel(QUEUED_ENVELOPES_MAX);
@@ -70,7 +84,7 @@ impl Network {
             tokio::spawn(shared.stay_connected(address.clone(), queued, is_doubted.clone()));
             (queue, is_doubted)
         });
-        let _ = queue.try_send(envelope);
+        queue
     }
 
     /// Lets the next message to an address use a new connection.
@@ -103,7 +117,7 @@ impl Shared {
     async fn stay_connected(
         self,
         address: String,
-        mut queued: mpsc::Receiver<Envelope>,
+        mut queued: mpsc::Receiver<Pieces>,
         is_doubted: Arc<AtomicBool>,
     ) {
         let (mut reported, mut warned, mut kept) = (String::new(), None, None);
@@ -162,21 +176,19 @@ pub fn loopback_warning(address: &str, found: IpAddr) -> Option<String> {
 /// next message, and the kernel still delivers the earlier ones.
 async fn write_all(
     mut stream: Stream,
-    first: Envelope,
-    (queued, is_doubted): (&mut mpsc::Receiver<Envelope>, &AtomicBool),
-) -> io::Result<Envelope> {
-    let (mut next, mut bytes) = (first, Vec::new());
+    first: Pieces,
+    (queued, is_doubted): (&mut mpsc::Receiver<Pieces>, &AtomicBool),
+) -> io::Result<Pieces> {
+    let mut next = first;
     while !is_doubted.load(Relaxed) {
-        bytes.clear();
-        write(&next, &mut bytes);
-        while bytes.len() < APPEND_BYTES as usize
-            && let Ok(envelope) = queued.try_recv()
+        while next.len() < PIECES_PER_WRITE
+            && let Ok(pieces) = queued.try_recv()
         {
-            write(&envelope, &mut bytes);
+            next.extend(pieces);
         }
-        send(&mut stream, &bytes).await?;
+        write(&mut stream, std::mem::take(&mut next)).await?;
         tokio::select! {
-            Some(envelope) = queued.recv() => next = envelope,
+            Some(pieces) = queued.recv() => next = pieces,
             // The other side never sends, so this notices the end of its process at once.
             _ = stream.read_u8() => return Err(Error::other("the connection has ended")),
         }
@@ -184,9 +196,16 @@ async fn write_all(
     Ok(next)
 }
 
-fn write(envelope: &Envelope, bytes: &mut Vec<u8>) {
-    bytes.put_u32_le((envelope.encoded_len() + CHECKSUM_BYTES) as u32);
-    envelope.encode_checked(bytes);
+async fn write(stream: &mut Stream, pieces: Pieces) -> io::Result<()> {
+    let mut slices = Vec::from_iter(pieces.iter().map(|piece| IoSlice::new(piece)));
+    let mut rest = &mut slices[..];
+    while !rest.is_empty() {
+        match stream.write_vectored(rest).await? {
+            0 => return Err(ErrorKind::WriteZero.into()),
+            written => IoSlice::advance_slices(&mut rest, written),
+        }
+    }
+    stream.flush().await
 }
 
 /// Reads a message into memory of its own, in which its entries stay.
@@ -226,9 +245,9 @@ mod tests {
         let msg_type = MessageType::MsgAppend;
         let message =
             eraftpb::Message { msg_type, term: 2, index: 7, entries, ..Default::default() };
-        let (body, mut bytes) = (Raft::of(message.clone()).map(Body::Raft), Vec::new());
-        write(&Envelope { body, address: "a:1".into(), ..Envelope::default() }, &mut bytes);
-        (message, bytes)
+        let body = Raft::of(message.clone()).map(Body::Raft);
+        let envelope = Envelope { body, address: "a:1".into(), ..Envelope::default() };
+        (message, Encoder::default().encode(envelope).concat())
     }
 
     fn understood(mut bytes: &[u8]) -> Option<eraftpb::Message> {
@@ -241,7 +260,7 @@ mod tests {
     fn fields_of_later_versions_are_ignored() {
         let (message, mut bytes) = append();
         // Such a field takes the place of the checksum, which earlier versions do not send either.
-        bytes.splice(bytes.len() - CHECKSUM_BYTES.., [0xf8, 0x07, 1]);
+        bytes.splice(bytes.len() - 7.., [0xf8, 0x07, 1]);
         bytes[0] = bytes.len() as u8 - 4;
         assert_eq!(understood(&bytes), Some(message));
         assert!((0..bytes.len()).all(|end| understood(&bytes[..end]).is_none()));
