@@ -27,6 +27,9 @@ func (e *JobFailedError) Error() string { return "ringway: the job has failed: "
 // cancelled, the job is removed unless it is running. For this, a job without a [JobID] gets one.
 // An error of the context does not say whether the job has run.
 //
+// In the queue of a workflow, the end of the context cancels the instance: steps that have begun
+// run to their end, and no other step begins. An instance of [Workflow.Start] outlives its caller.
+//
 // A call whose [DedupID] is a repeat fails with [ErrConflict]. If a restart has lost the job, the
 // error matches [ErrOutcomeUnknown] and [ErrNoSuchQueue].
 func (q *Queue) Call(ctx context.Context, payload []byte, options ...PutOption) ([]byte, error) {
@@ -51,14 +54,13 @@ func (q *Queue) CallWithProgress(
 	if err != nil {
 		return nil, err
 	}
-	defer replies.end(c)
-	job := &callJob{queue: q, found: found}
+	job := &callJob{queue: q, found: found, call: c}
 	defer func() {
-		if ctx.Err() != nil && !isClosed(c.done) {
-			job.withdraw(ctx.Err())
+		if ctx.Err() == nil || isClosed(c.done) || !job.withdraw(ctx.Err()) {
+			replies.end(c)
 		}
 	}()
-	if err := job.put(ctx, c, payload, options); err != nil {
+	if err := job.put(ctx, payload, options); err != nil {
 		return nil, err
 	}
 	for {
@@ -75,7 +77,7 @@ func (q *Queue) CallWithProgress(
 				return nil, err
 			}
 		case <-ctx.Done():
-			return nil, ctx.Err()
+			return nil, q.client.contextError(ctx)
 		case <-q.client.ctx.Done():
 			return nil, outcomeUnknown(ErrClosed)
 		}
@@ -127,7 +129,7 @@ func (r *replyQueue) begin(ctx context.Context, client *Client, hasProgress bool
 		select {
 		case <-state.ready:
 		case <-ctx.Done():
-			return nil, ctx.Err()
+			return nil, client.contextError(ctx)
 		case <-client.ctx.Done():
 			return nil, ErrClosed
 		}

@@ -14,26 +14,29 @@ import (
 type callJob struct {
 	queue *Queue
 	found *foundQueue
-	// id is empty if the job has none. isGenerated says that no other job can have it.
+	call  *call
+	// id is that of the job or its instance, or empty. isGenerated says that no other job has it.
 	id          string
 	isGenerated bool
 	receipt     Receipt
+	storedAt    time.Time
 	// isStored is true if the receipt is that of this job, and isDoubted if it may lack one.
 	isStored, isDoubted bool
 }
 
 // put stores the job. It gets an id if the context can end, so that it can be withdrawn then.
-func (j *callJob) put(ctx context.Context, c *call, payload []byte, options []PutOption) error {
-	options = append(slices.Clip(options), Header(headerReplyTo, c.replyTo),
-		Header(headerCorrelation, c.correlation), Header(headerParts, "1"))
+func (j *callJob) put(ctx context.Context, payload []byte, options []PutOption) error {
+	options = append(slices.Clip(options), Header(headerReplyTo, j.call.replyTo),
+		Header(headerCorrelation, j.call.correlation), Header(headerParts, "1"))
 	m, q := NewMessage(payload, options...), j.queue
 	if deadline, ok := ctx.Deadline(); ok {
 		m.expireAt(deadline)
 	}
-	j.id = m.asRecord().ID()
-	// The id of a message in the queue of a workflow would replace its key as that of the instance.
+	if j.id = m.asRecord().ID(); j.id == "" && q.isWorkflow() {
+		j.id = m.asRecord().Key()
+	}
 	if j.id == "" && ctx.Done() != nil && j.found.Parts == 1 &&
-		!strings.HasSuffix(q.name, workflowSuffix) && !strings.HasSuffix(q.name, ".dead") {
+		!strings.HasSuffix(q.name, ".dead") {
 		named := m
 		named.attributes = slices.Clip(m.attributes)
 		j.id, j.isGenerated = "call-"+randomName(), true
@@ -57,7 +60,7 @@ func (j *callJob) store(ctx context.Context, m *Message) (err error) {
 		return refusal(ErrConflict, "the call has not put a job, since the queue %q has had one "+
 			"with its DedupID: only the first caller gets the result", j.queue.name)
 	}
-	j.isStored = true
+	j.isStored, j.storedAt = true, time.Now()
 	return nil
 }
 
@@ -91,48 +94,88 @@ func (j *callJob) checkLost(ctx context.Context) error {
 		j.queue.name))
 }
 
-// withdraw removes the job of an abandoned call in the background, unless it is running.
-func (j *callJob) withdraw(cause error) {
+// withdraw removes the job of an abandoned call in the background, unless it is running, and then
+// ends the call. It returns false if there is no job to remove.
+func (j *callJob) withdraw(cause error) bool {
 	if !j.isStored && !(j.isDoubted && j.isGenerated) {
-		return
+		return false
 	}
 	c, level := j.queue.client, slog.LevelWarn
-	if cause == context.DeadlineExceeded {
+	if cause == context.DeadlineExceeded && !j.queue.isWorkflow() {
 		level = slog.LevelDebug // the job also expires by itself
 	}
 	c.cleanUp(func() {
-		if err := j.remove(c.ctx); err != nil && !refusedWith(err, ErrNoSuchJob, ErrNoSuchQueue) {
+		defer c.replies.end(j.call)
+		err := j.remove(c.ctx)
+		if err != nil && !refusedWith(err, ErrNoSuchJob, ErrNoSuchInstance, ErrNoSuchQueue) {
 			c.config.logger.Log(c.ctx, level, "ringway: the job of an abandoned call may still run",
 				"queue", j.queue.name, "error", err)
 		}
 	})
+	return true
 }
 
 func (j *callJob) remove(ctx context.Context) error {
-	q := j.queue
 	if j.id == "" {
-		if q.found.Load().id != j.found.id {
-			return nil
-		}
-		// This request must not follow the name, since a new queue has the same sequences.
-		fields := wire.NewBody(j.found.id).U32(1).U32(0).U64(j.receipt.Sequence)
-		_, err := q.client.do(ctx,
-			&request{kind: wire.Remove, body: fields, partition: wire.PartitionOf(j.found.id)})
+		_, err := j.removeMessage(ctx)
 		return err
 	}
-	// A put without a reply may still be on its way, or be held by its queue.
-	patience := pauseMax
-	if j.found.Holds {
-		patience += time.Duration(j.found.WaitMaxMS) * time.Millisecond
+	cancel := j.cancelJob
+	if j.queue.isWorkflow() {
+		cancel = j.cancelInstance
 	}
-	for end := time.Now().Add(patience); ; {
+	// A put without a reply may still be on its way.
+	for end := time.Now().Add(pauseMax); ; {
 		isLast := j.isStored || time.Now().After(end)
-		job, err := q.Job(ctx, j.id)
-		if err == nil && job.State != JobRunning && !job.State.Finished() {
-			_, err = q.CancelJob(ctx, j.id)
-		}
-		if isLast || !refusedWith(err, ErrNoSuchJob) || sleep(ctx, pauseMax) != nil {
+		err := cancel(ctx)
+		if isLast || !refusedWith(err, ErrNoSuchJob, ErrNoSuchInstance) ||
+			sleep(ctx, pauseMax) != nil {
 			return err
 		}
 	}
+}
+
+// removeMessage removes the job by its sequence. It returns false if that is leased or gone.
+func (j *callJob) removeMessage(ctx context.Context) (bool, error) {
+	// This request must not follow the name, since a new queue has the same sequences.
+	fields := wire.NewBody(j.found.id).U32(1).U32(0).U64(j.receipt.Sequence)
+	counts, err := parseNumber(j.queue.client.do(ctx,
+		&request{kind: wire.Remove, body: fields, partition: wire.PartitionOf(j.found.id)}))
+	return uint32(counts) > 0, err
+}
+
+func (j *callJob) cancelJob(ctx context.Context) error {
+	job, err := j.queue.Job(ctx, j.id)
+	if err == nil && job.State != JobRunning && !job.State.Finished() {
+		_, err = j.queue.CancelJob(ctx, j.id)
+	}
+	return err
+}
+
+// cancelInstance is needed after a deadline too, since steps do not inherit the time to live.
+func (j *callJob) cancelInstance(ctx context.Context) error {
+	var removal error
+	if j.isStored {
+		// The message is still there if it has a delay, or if the workflow is paused.
+		var removed bool
+		removed, removal = j.removeMessage(ctx)
+		if removed || refusedWith(removal, ErrNoSuchQueue) {
+			return nil
+		}
+	}
+	if !j.isGenerated {
+		// If the instance with this id belongs to another caller, an answer says so at once.
+		sleep(ctx, pauseMax-time.Since(j.storedAt))
+		if isClosed(j.call.done) {
+			return nil
+		}
+	}
+	err := (&Workflow{j.queue}).Cancel(ctx, j.id)
+	switch {
+	case refusedWith(err, ErrConflict):
+		return nil // the instance has ended
+	case refusedWith(err, ErrNoSuchInstance) && removal != nil:
+		return removal
+	}
+	return err
 }

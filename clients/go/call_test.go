@@ -236,6 +236,10 @@ func TestWorkflows(t *testing.T) {
 		case "fail":
 			return ringway.Reject(errors.New("declined"))
 		}
+		if strings.Contains(job.Header("ringway-correlation"), "/charge/") {
+			job.SetResult([]byte(job.Tenant() + "()"))
+			return nil
+		}
 		charged, first := job.StepResult(ctx, "charge")
 		approved, second := job.StepResult(ctx, "approve")
 		job.SetResult(fmt.Appendf(nil, "%s(%s%s)", job.Tenant(), charged, approved))

@@ -24,8 +24,8 @@ type Client struct {
 	// conns has all connections that run, also those of earlier views and of subscriptions.
 	conns      map[*conn]*watched
 	connecting *connecting
-	// failed is true if the latest attempt to connect has failed.
-	failed bool
+	// failure is the error of the latest attempt to connect.
+	failure error
 	// known is the greeting of the latest view.
 	known *wire.Greeting
 	// learned has the hosts of the cluster, the latest first.

@@ -292,8 +292,12 @@ func TestUsersWithFewPermissions(t *testing.T) {
 	is(t, errorOf(producer.Take(ctx, 1)), ringway.ErrForbidden)
 	is(t, errorOf(producer.Call(ctx, nil)), ringway.ErrForbidden)
 	contains(t, errorOf(producer.Call(ctx, nil)).Error(), "administer ringway-replies")
-	is(t, producer.Work(ctx, 1, echo), ringway.ErrForbidden)
-	is(t, as(1).Queue("other").Work(ctx, 1, echo), ringway.ErrForbidden)
+	contains(t, errorOf(worker.Put(ctx, nil)).Error(), `"jobs"`)
+	for _, q := range []*ringway.Queue{producer, as(1).Queue("other")} {
+		err := q.Work(ctx, 1, echo)
+		is(t, err, ringway.ErrForbidden)
+		contains(t, err.Error(), fmt.Sprintf("permission to take: the queue %q", q.Name()))
+	}
 	check(t, drain())
 }
 

@@ -137,6 +137,9 @@ func (d *Delivery) Finish(
 // Extend lets the lease end after this time from now; 0 stands for the queue's time. It returns how
 // many messages are not settled, or [ErrNoSuchLease] if the lease has ended.
 func (d *Delivery) Extend(ctx context.Context, lease time.Duration) (unsettled int, err error) {
+	if err := checkUnit("the lease", lease); err != nil {
+		return 0, err
+	}
 	fields := wire.NewBody(d.queueID).U64(d.lease).U32(millis32(lease)).U32(0)
 	numbers, err := parseNumber(d.queue.client.do(ctx, d.request(wire.Extend, fields)))
 	if refusedWith(err, ErrNoSuchQueue) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"time"
 
 	"ringway/internal/wire"
@@ -14,7 +15,8 @@ var (
 	// ErrClosed is returned after [Client.Close], and by a closed [Subscription].
 	ErrClosed = errors.New("ringway: closed")
 	// ErrUnavailable says that no server could be reached. The error also wraps the last cause.
-	// A wrong token or certificate is another error, since waiting does not help.
+	// A wrong token or certificate is another error, since waiting does not help. If a context ends
+	// while the client has no connection, the error matches that of the context as well.
 	ErrUnavailable = errors.New("ringway: no server is available")
 	// ErrOutcomeUnknown marks the error of a request that the server may have carried out, and
 	// that is not safe to repeat. An example is a put whose connection ended before the reply.
@@ -147,7 +149,8 @@ func refusedWith(err error, codes ...Code) bool {
 }
 
 // connectError returns the error of a failed attempt to connect.
-func connectError(cause error) error {
+func (c *Client) connectError(cause error) error {
+	cause = fmt.Errorf("connecting to %s: %w", strings.Join(c.config.seeds, ","), cause)
 	var certificate *tls.CertificateVerificationError
 	switch {
 	case errors.Is(cause, ErrUnauthorized):

@@ -87,7 +87,7 @@ func (q *Queue) gather(ctx context.Context, m *Message) (Receipt, error) {
 		case <-b.done:
 		case <-cancelled:
 			if !isClosed(b.done) {
-				return Receipt{}, b.leave(index, ctx.Err())
+				return Receipt{}, b.leave(index, q.client.contextError(ctx))
 			}
 		}
 	}

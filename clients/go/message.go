@@ -93,6 +93,8 @@ func TTL(d time.Duration) PutOption {
 	return func(m *Message) {
 		if d < 0 {
 			m.err = refusal(ErrInvalidOption, "a time to live cannot be negative")
+		} else if err := checkUnit("the time to live", d); err != nil {
+			m.err = err
 		}
 		m.number(wire.TagTTL, millis(d))
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"net/netip"
 	"os"
 	"strconv"
 	"strings"
@@ -90,8 +91,8 @@ func newConfig(address string, options []Option) (*config, error) {
 	if len(c.token) > tokenBytesMax {
 		return nil, refusal(ErrInvalidOption, "a token has at most %d bytes", tokenBytesMax)
 	}
-	if c.connectTimeout <= 0 || c.reconnectTimeout <= 0 {
-		return nil, refusal(ErrInvalidOption, "a timeout must be longer than 0")
+	if min(c.connectTimeout, c.reconnectTimeout) < time.Millisecond {
+		return nil, refusal(ErrInvalidOption, "a timeout is at least 1 ms, as in 5*time.Second")
 	}
 	_, err := c.tlsFor(c.seeds[0])
 	return c, err
@@ -120,12 +121,18 @@ func (c *config) parseAddress(address string) error {
 			host = "localhost"
 		}
 		_, err = strconv.ParseUint(port, 10, 16)
-		if err != nil || host == "" || strings.ContainsAny(host, "/ ") {
+		if err != nil || !isHost(host) {
 			return invalid
 		}
 		c.seeds = append(c.seeds, net.JoinHostPort(host, port))
 	}
 	return nil
+}
+
+// isHost returns false for a text in which a misplaced token could reach errors and the log.
+func isHost(text string) bool {
+	_, err := netip.ParseAddr(text)
+	return err == nil || text != "" && !strings.ContainsAny(text, "/ :?#=%;&")
 }
 
 // tlsFor returns the configuration for a new connection, or nil without encryption. Addresses from

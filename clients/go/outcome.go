@@ -127,6 +127,15 @@ func (o outcome) fields(d *Delivery, messages span) []byte {
 }
 
 func (d *Delivery) finish(ctx context.Context, index int, o outcome) (Settlement, error) {
+	if o.kind == outcomeProgress {
+		if err := checkLength("a message about the progress", o.text); err != nil {
+			return Settlement{}, err
+		}
+	}
+	if len(o.text) > resultBytesMax {
+		return Settlement{}, refusal(ErrTooLarge, "the result has %d bytes, and may have %d for a "+
+			"call and %d otherwise", len(o.text), resultBytesMax, payloadBytesMax)
+	}
 	if o.kind != outcomePostponed {
 		return d.settle(ctx, wire.Finish, o.fields(d, span{index, 1}))
 	}

@@ -118,6 +118,9 @@ func (p *pool) consume() error {
 			}
 			continue
 		}
+		if refusedWith(err, ErrForbidden) {
+			err = about(err, "Work needs the permission to take")
+		}
 		wrong := isWrongSetting(err) || refusedWith(err, ErrForbidden, ErrInvalidName)
 		if wrong && !hasSubscribed {
 			return err

@@ -328,7 +328,13 @@ func (r *run) settle() {
 		if r.note(held, settlement, err) {
 			return
 		}
-		if err != nil && p.alive.Err() == nil {
+		p.mu.Lock()
+		next := r.outcome
+		p.mu.Unlock()
+		if o.kind == outcomeDone && next.kind == outcomeFailed {
+			p.complain("ringway: a job has failed",
+				"sequence", r.id.sequence, "error", string(next.text))
+		} else if err != nil && next.kind == o.kind && p.alive.Err() == nil {
 			p.complain("ringway: an outcome waits", "sequence", r.id.sequence, "error", err)
 			sleep(p.alive, pause)
 		}

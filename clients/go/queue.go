@@ -111,7 +111,11 @@ func (c *Client) Open(ctx context.Context, name string) (*Queue, error) {
 // options, an existing queue must have the same ones, or the error is [ErrConflict]; only the
 // options of job control, such as [QueueRate], are changed instead.
 func (c *Client) Declare(ctx context.Context, name string, options ...QueueOption) (*Queue, error) {
-	q, values := c.Queue(name), optionValues(options)
+	values, err := optionValues(options)
+	if err != nil {
+		return nil, err
+	}
+	q := c.Queue(name)
 	if err := q.revive(ctx); err != nil {
 		return nil, err
 	}
@@ -120,6 +124,8 @@ func (c *Client) Declare(ctx context.Context, name string, options ...QueueOptio
 		_, err = q.describe(ctx, id)
 	} else if refusedWith(err, ErrConflict) {
 		err = q.explainConflict(ctx, values, err)
+	} else if refusedWith(err, ErrForbidden) {
+		err = q.named(err)
 	}
 	if err != nil {
 		return nil, err
@@ -141,8 +147,11 @@ func (q *Queue) open(ctx context.Context) (uint64, error) {
 	return id, q.named(err)
 }
 
-// named puts the name of the queue into the error that it does not exist.
+// named puts the name of the queue into the error that it is forbidden or does not exist.
 func (q *Queue) named(err error) error {
+	if refusedWith(err, ErrForbidden) {
+		return about(err, "the queue %q", q.name)
+	}
 	if !refusedWith(err, ErrNoSuchQueue) {
 		return err
 	}
@@ -227,7 +236,7 @@ func (q *Queue) find(ctx context.Context, gone *foundQueue) (*foundQueue, error)
 	case q.finding <- struct{}{}:
 		defer func() { <-q.finding }()
 	case <-ctx.Done():
-		return nil, ctx.Err()
+		return nil, q.client.contextError(ctx)
 	}
 	if found := current(); found != nil {
 		return found, nil
@@ -253,12 +262,12 @@ func with[T any](ctx context.Context, q *Queue, run func(*foundQueue) (T, error)
 		return result, err
 	}
 	if result, err = run(found); !refusedWith(err, ErrNoSuchQueue) {
-		return result, err
+		return result, q.named(err)
 	}
 	if found, err = q.find(ctx, found); err != nil {
 		return result, err
 	}
-	if result, err = run(found); refusedWith(err, ErrNoSuchQueue) {
+	if result, err = run(found); refusedWith(err, ErrNoSuchQueue, ErrForbidden) {
 		err = about(err, "a request about the queue %q", q.name)
 	}
 	return result, err

@@ -7,7 +7,7 @@ import (
 )
 
 // QueueOption is an option for [Client.Declare] and [Queue.Alter]. docs/options.md has the ranges
-// and the defaults.
+// and the defaults. A duration between 0 and 1 ms is refused, since it lacks its unit.
 type QueueOption struct {
 	name  string
 	value any
@@ -39,7 +39,8 @@ func (l Level) String() string {
 	return [...]string{"memory", "written", "durable", "replicated", "unknown"}[min(l, 4)]
 }
 
-// QueueSetting sets any option by its name in docs/options.md, to a value as JSON has it.
+// QueueSetting sets any option by its name in docs/options.md, to a value as JSON has it or to a
+// [time.Duration].
 func QueueSetting(name string, value any) QueueOption { return QueueOption{name, value} }
 
 // QueueMessagesMax limits the messages of the queue.
@@ -52,10 +53,10 @@ func QueueBytesMax(n int64) QueueOption { return QueueOption{"bytes_max", n} }
 func QueueWhenFull(policy FullPolicy) QueueOption { return QueueOption{"full_policy", policy} }
 
 // QueueLease sets how long a lease lasts unless the take says otherwise.
-func QueueLease(d time.Duration) QueueOption { return QueueOption{"lease_ms", millis(d)} }
+func QueueLease(d time.Duration) QueueOption { return QueueOption{"lease_ms", d} }
 
 // QueueWaitMax sets how long a full queue holds a put.
-func QueueWaitMax(d time.Duration) QueueOption { return QueueOption{"wait_max_ms", millis(d)} }
+func QueueWaitMax(d time.Duration) QueueOption { return QueueOption{"wait_max_ms", d} }
 
 // QueueDeliveriesMax sets the deliveries after which a message is a dead letter; 0 for no limit.
 func QueueDeliveriesMax(n int) QueueOption { return QueueOption{"deliveries_max", n} }
@@ -67,28 +68,28 @@ func QueueLevel(level Level) QueueOption { return QueueOption{"level", level.Str
 func QueueWeightedPriorities() QueueOption { return QueueOption{"priority", "weighted"} }
 
 // QueueTTL sets how long a message may wait for its consumers.
-func QueueTTL(d time.Duration) QueueOption { return QueueOption{"ttl_ms", millis(d)} }
+func QueueTTL(d time.Duration) QueueOption { return QueueOption{"ttl_ms", d} }
 
 // QueueDeadLetterExpired makes dead letters of expired messages, instead of dropping them.
 func QueueDeadLetterExpired(on bool) QueueOption { return QueueOption{"dead_letter_expired", on} }
 
 // QueueBackoff sets the pause before a failed message is delivered again.
-func QueueBackoff(d time.Duration) QueueOption { return QueueOption{"backoff_ms", millis(d)} }
+func QueueBackoff(d time.Duration) QueueOption { return QueueOption{"backoff_ms", d} }
 
 // QueueBackoffMax doubles that pause with each delivery, up to this time.
 func QueueBackoffMax(d time.Duration) QueueOption {
-	return QueueOption{"backoff_max_ms", millis(d)}
+	return QueueOption{"backoff_max_ms", d}
 }
 
 // QueueDedup sets how long the queue recognizes a repeated put. Within that time, the client
 // repeats a put whose reply was lost, and it is stored once.
-func QueueDedup(d time.Duration) QueueOption { return QueueOption{"dedup_ms", millis(d)} }
+func QueueDedup(d time.Duration) QueueOption { return QueueOption{"dedup_ms", d} }
 
 // QueueKeep sets how long settled messages are kept, so that a new group can replay them.
-func QueueKeep(d time.Duration) QueueOption { return QueueOption{"keep_ms", millis(d)} }
+func QueueKeep(d time.Duration) QueueOption { return QueueOption{"keep_ms", d} }
 
 // QueueIdle deletes the queue when it is empty and has not been used for this time.
-func QueueIdle(d time.Duration) QueueOption { return QueueOption{"idle_ms", millis(d)} }
+func QueueIdle(d time.Duration) QueueOption { return QueueOption{"idle_ms", d} }
 
 // QueueSpread spreads the queue over several shards, which gives up its overall order.
 func QueueSpread(shards int) QueueOption { return QueueOption{"spread", shards} }
@@ -109,20 +110,23 @@ func QueueTenantRate(rate string) QueueOption { return QueueOption{"tenant_rate"
 func QueueTenantConcurrency(n int) QueueOption { return QueueOption{"tenant_concurrency", n} }
 
 // QueueTrack gives each job an id, and keeps its outcome for this time.
-func QueueTrack(d time.Duration) QueueOption { return QueueOption{"track_ms", millis(d)} }
+func QueueTrack(d time.Duration) QueueOption { return QueueOption{"track_ms", d} }
 
 // QueueDeadLetters moves dead letters on from NAME.dead to another queue.
 func QueueDeadLetters(queue string) QueueOption { return QueueOption{"dead_letters", queue} }
 
 // Alter changes some options, all of them or none.
 func (q *Queue) Alter(ctx context.Context, options ...QueueOption) error {
-	values := optionValues(options)
+	values, err := optionValues(options)
+	if err != nil {
+		return err
+	}
 	var altered struct{ Queue uint64 }
 	if err := q.control(ctx, "alter", values, &altered); err != nil {
 		return err
 	}
 	q.remember(func(r *recipe) { maps.Copy(r.options, values) })
-	_, err := q.describe(ctx, altered.Queue)
+	_, err = q.describe(ctx, altered.Queue)
 	return err
 }
 
@@ -133,12 +137,28 @@ func (q *Queue) Options(ctx context.Context) (map[string]any, error) {
 	return defined.Options, err
 }
 
-func optionValues(options []QueueOption) map[string]any {
+func optionValues(options []QueueOption) (map[string]any, error) {
 	values := map[string]any{}
 	for _, option := range options {
 		values[option.name] = option.value
+		if d, ok := option.value.(time.Duration); ok {
+			if err := checkUnit("the option "+option.name, d); err != nil {
+				return nil, err
+			}
+			values[option.name] = millis(d)
+		}
 	}
-	return values
+	return values, nil
+}
+
+// checkUnit refuses a setting such as 30, which Go takes for nanoseconds. It does not suit delays
+// and waits, which programs compute from the clock.
+func checkUnit(setting string, d time.Duration) error {
+	if d != 0 && d.Abs() < time.Millisecond {
+		return refusal(ErrInvalidOption, "%s is %v, which is less than 1 ms: give it a unit, "+
+			"as in 30*time.Second", setting, d)
+	}
+	return nil
 }
 
 // millis rounds up, since 0 has a meaning of its own in most fields.

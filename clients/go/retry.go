@@ -102,7 +102,7 @@ func (r *retry) pause(ctx context.Context, cause error) error {
 	case r.client.ctx.Err() != nil:
 		return ErrClosed
 	case ctx.Err() != nil:
-		return ctx.Err()
+		return r.client.contextError(ctx)
 	case isWrongSetting(cause):
 		return cause
 	}
@@ -125,6 +125,9 @@ func (r *retry) pause(ctx context.Context, cause error) error {
 	case <-r.client.ctx.Done():
 		return ErrClosed
 	case <-ctx.Done():
+		if err := r.client.contextError(ctx); err != ctx.Err() {
+			return err
+		}
 		return fmt.Errorf("%w: %w", ctx.Err(), cause)
 	}
 }

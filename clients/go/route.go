@@ -49,7 +49,8 @@ func (c *Client) currentView(ctx context.Context) (*view, error) {
 		return v, nil
 	}
 	if c.connecting == nil {
-		attempt, known := &connecting{followsFailure: c.failed, done: make(chan struct{})}, c.known
+		attempt, known := &connecting{done: make(chan struct{})}, c.known
+		attempt.followsFailure = c.failure != nil
 		if !c.spawnLocked(func() { c.connect(attempt, known) }) {
 			c.mu.Unlock()
 			return nil, ErrClosed
@@ -62,8 +63,23 @@ func (c *Client) currentView(ctx context.Context) (*view, error) {
 	case <-attempt.done:
 		return attempt.view, attempt.err
 	case <-ctx.Done():
-		return nil, ctx.Err()
+		return nil, c.contextError(ctx)
 	}
+}
+
+// contextError returns the error of a context that has ended. If the client has no connection, the
+// error also says why.
+func (c *Client) contextError(ctx context.Context) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.view.Load() != nil || c.ctx.Err() != nil {
+		return ctx.Err()
+	}
+	cause := c.failure
+	if cause == nil {
+		cause = c.connectError(errors.New("no answer has arrived yet"))
+	}
+	return fmt.Errorf("%w: %w", ctx.Err(), cause)
 }
 
 func (c *Client) connect(attempt *connecting, known *wire.Greeting) {
@@ -91,9 +107,9 @@ func (c *Client) connect(attempt *connecting, known *wire.Greeting) {
 	if c.ctx.Err() != nil {
 		attempt.view, attempt.err = nil, ErrClosed
 	} else if err != nil {
-		attempt.err = connectError(err)
+		attempt.err = c.connectError(err)
 	}
-	c.connecting, c.failed = nil, err != nil
+	c.connecting, c.failure = nil, attempt.err
 	c.mu.Unlock()
 	close(attempt.done)
 	if attempt.err == nil && known != nil {
@@ -195,7 +211,7 @@ func (c *Client) dialOwn(ctx context.Context, partition uint64) (own *conn, err 
 			if ctx.Err() == nil && !errors.Is(err, ErrTooManyConnections) {
 				c.dropView(v)
 			}
-			return nil, connectError(err)
+			return nil, c.connectError(err)
 		}
 	}
 	c.mu.Lock()

@@ -8,10 +8,12 @@ import (
 )
 
 // StepResult returns the result of an earlier step, in the job of a workflow's step. It is empty if
-// that step was skipped, or is not among the `results` of this one.
+// that step was skipped, and in a job that a test has created itself. The error is [ErrInvalidName]
+// if the workflow has no such step, and [ErrConflict] if the step is not done.
 //
-// A message has only results of less than 1,000 bytes. A longer one is read from the server, which
-// needs the permission to take from the queue of the workflow.
+// A message has the results of the steps in its `results` that are shorter than 1,000 bytes. For
+// any other step the client asks the server, which needs the permission to take from the queue of
+// the workflow.
 func (j *Job) StepResult(ctx context.Context, step string) ([]byte, error) {
 	if j.run == nil {
 		return nil, nil
@@ -33,18 +35,30 @@ func (r *Record) stepResult(ctx context.Context, c *Client, step string) ([]byte
 	}
 	// The correlation of a step is ID/STEP/ATTEMPT/TASK, and only the id can have slashes.
 	parts := strings.Split(r.Header(headerCorrelation), "/")
-	if len(parts) < 4 || !slices.Contains(strings.Split(r.Header("ringway-omitted"), ","), step) {
-		return nil, nil
+	name, isStep := strings.CutSuffix(r.Header(headerReplyTo), workflowSuffix)
+	if len(parts) < 4 || !isStep {
+		return nil, refusal(ErrInvalidOption, "the job is not a step of a workflow")
 	}
-	id, workflow := strings.Join(parts[:len(parts)-3], "/"), c.Queue(r.Header(headerReplyTo))
-	instance, err := (&Workflow{workflow}).Instance(ctx, id)
+	id := strings.Join(parts[:len(parts)-3], "/")
+	instance, err := c.Workflow(name).Instance(ctx, id)
 	if err != nil {
-		return nil, about(err, "reading the long result of %q from %q", step, workflow.name)
+		cause := "is unknown, was skipped, or is not among the `results` of this step"
+		if slices.Contains(strings.Split(r.Header("ringway-omitted"), ","), step) {
+			cause = "has a long result"
+		}
+		return nil, about(err, "the step %q %s, and asking the workflow for it has failed",
+			step, cause)
+	}
+	if strconv.FormatInt(instance.StartedAt.UnixMilli(), 16) != r.Header("ringway-run") {
+		return nil, refusal(ErrNoSuchInstance, "a later instance has replaced %q", id)
 	}
 	index := slices.IndexFunc(instance.Steps, func(it Step) bool { return it.Name == step })
-	run := strconv.FormatInt(instance.StartedAt.UnixMilli(), 16)
-	if index < 0 || run != r.Header("ringway-run") {
-		return nil, refusal(ErrNoSuchInstance, "a later instance has replaced %q", id)
+	if index < 0 {
+		return nil, refusal(ErrInvalidName, "the workflow %q has no step %q", name, step)
+	}
+	if state := instance.Steps[index].State; state != "done" && state != "skipped" {
+		return nil, refusal(ErrConflict, "the step %q has no result, since its state is %q: "+
+			"name it in the `after` of this step", step, state)
 	}
 	return instance.Steps[index].Result, nil
 }

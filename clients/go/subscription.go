@@ -31,6 +31,9 @@ func (q *Queue) Subscribe(
 	if credit < 1 || credit > creditMax {
 		return nil, refusal(ErrInvalidOption, "the credit is 1 to %d messages", creditMax)
 	}
+	if err := checkUnit("the lease", settings.lease); err != nil {
+		return nil, err
+	}
 	if settings.acknowledged || settings.wait != newTakeSettings(nil).wait {
 		return nil, refusal(ErrInvalidOption, "only a take can have Wait or Acknowledged")
 	}
@@ -53,7 +56,7 @@ func (s *Subscription) Next(ctx context.Context) (*Delivery, error) {
 	case s.turn <- struct{}{}:
 		defer func() { <-s.turn }()
 	case <-ctx.Done():
-		return nil, ctx.Err()
+		return nil, s.queue.client.contextError(ctx)
 	}
 	for {
 		f, err := s.attach(ctx)
@@ -62,7 +65,7 @@ func (s *Subscription) Next(ctx context.Context) (*Delivery, error) {
 		}
 		d, err := f.next(ctx)
 		if err != nil && ctx.Err() != nil {
-			return nil, ctx.Err()
+			return nil, s.queue.client.contextError(ctx)
 		}
 		// Other consumers may have the messages of a connection that has ended.
 		if err != nil || isClosed(f.conn.closed) {

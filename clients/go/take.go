@@ -56,6 +56,9 @@ func (q *Queue) Take(
 	if messagesMax < 1 || messagesMax > math.MaxInt32 {
 		return nil, refusal(ErrInvalidOption, "a take asks for 1 to 4,096 messages")
 	}
+	if err := checkUnit("the lease", settings.lease); err != nil {
+		return nil, err
+	}
 	if settings.acknowledged && settings.leavesLong {
 		return nil, refusal(ErrInvalidOption, "Acknowledged excludes LeaveLongPayloads")
 	}

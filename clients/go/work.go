@@ -99,6 +99,9 @@ func (q *Queue) Work(
 	case settings.attemptsMax < 0 || settings.attemptsMax > math.MaxInt32:
 		return refusal(ErrInvalidOption, "the limit of attempts is 0 to %d", math.MaxInt32)
 	}
+	if err := checkUnit("the drain timeout", settings.drainTimeout); err != nil {
+		return err
+	}
 	p := newPool(ctx, q, concurrency, handler, settings)
 	defer p.close()
 	p.spawn(p.watchCancellations)

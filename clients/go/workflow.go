@@ -2,6 +2,7 @@ package ringway
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"ringway/internal/wire"
@@ -63,6 +64,8 @@ func StepTenant(tenant string) StartOption {
 func StepPriority(priority int) StartOption {
 	return func(fields map[string]any) { fields["priority"] = priority }
 }
+
+func (q *Queue) isWorkflow() bool { return strings.HasSuffix(q.name, workflowSuffix) }
 
 // Workflow returns the handle of a workflow without asking the server.
 func (c *Client) Workflow(name string) *Workflow {
