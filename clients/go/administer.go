@@ -33,7 +33,10 @@ type Stats struct {
 
 // Stats returns the figures of the queue.
 func (q *Queue) Stats(ctx context.Context) (Stats, error) {
-	body, err := q.do(ctx, request{kind: wire.Stat})
+	return parseStats(q.do(ctx, request{kind: wire.Stat}))
+}
+
+func parseStats(body []byte, err error) (Stats, error) {
 	if err != nil {
 		return Stats{}, err
 	}
@@ -66,7 +69,11 @@ const (
 
 // Pause stops puts, takes or both. It replaces an earlier pause.
 func (q *Queue) Pause(ctx context.Context, what Paused) error {
-	_, err := q.do(ctx, request{kind: wire.Pause, tail: wire.Body{uint8(what)}.Zeros(7)})
+	fields := wire.Body{uint8(what)}.Zeros(7)
+	_, err := q.do(ctx, request{kind: wire.Pause, tail: fields})
+	if err == nil {
+		q.keep(extra{extraPause, q.name}, fields, what != 0)
+	}
 	return err
 }
 

@@ -84,9 +84,7 @@ func (m *Message) expireAt(deadline time.Time) {
 
 // checkLost returns an error if the job has vanished with its queue, so that no answer can come.
 func (j *callJob) checkLost(ctx context.Context) error {
-	id := j.found.id
-	r := &request{kind: wire.Describe, body: wire.NewBody(id), partition: wire.PartitionOf(id)}
-	if _, err := j.queue.client.do(ctx, r); !refusedWith(err, ErrNoSuchQueue) {
+	if !refusedWith(j.queue.client.checkExists(ctx, j.found.id), ErrNoSuchQueue) {
 		return nil
 	}
 	return outcomeUnknown(refusal(ErrNoSuchQueue,

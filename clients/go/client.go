@@ -19,6 +19,8 @@ type Client struct {
 	replies    replyQueue
 	// view is nil while the client is not connected. It changes only under mu.
 	view atomic.Pointer[view]
+	// checkConnection wakes [Client.stayConnected].
+	checkConnection chan struct{}
 
 	mu sync.Mutex
 	// conns has all connections that run, also those of earlier views and of subscriptions.
@@ -68,7 +70,9 @@ func New(address string, options ...Option) (*Client, error) {
 		returning: map[chan struct{}]struct{}{},
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.checkConnection = make(chan struct{}, 1)
 	c.spawn(c.watch)
+	c.spawn(c.stayConnected)
 	return c, nil
 }
 

@@ -30,8 +30,8 @@ const (
 	classes
 )
 
-// waits returns true if the reply can depend on other programs.
-func (c class) waits() bool { return c == classHeld || c == classTake || c == classSleep }
+// waits returns true if a request on a shared connection can wait for other programs.
+func (c class) waits() bool { return c == classTake || c == classSleep }
 
 // request is a frame for the server, with the rules for sending it.
 type request struct {
@@ -45,8 +45,10 @@ type request struct {
 	once bool
 	// abandoned gets a successful reply whose caller has stopped waiting. It must not block.
 	abandoned func(body []byte)
-	// answered is called when a request that was sent has left the server. It must not block.
-	answered func()
+	// last closes the sending side behind this request. The socket has to be a [halfCloser].
+	last bool
+	// restored requests wait for [Client.awaitRestored].
+	restored bool
 	// impatient requests fail with [errNoSlot] instead of waiting for a slot.
 	impatient bool
 }
@@ -82,10 +84,13 @@ type conn struct {
 	closed chan struct{}
 	// received counts the reads that have returned bytes.
 	received atomic.Uint64
+	// endsWhenIdle lets [Client.watch] close the connection.
+	endsWhenIdle atomic.Bool
 
 	mu      sync.Mutex
 	output  []byte
 	queued  int64
+	ending  bool          // the output has the last request
 	room    chan struct{} // if senders wait, it is closed when the writer takes output
 	pending map[uint32]exchange
 	number  uint32
@@ -179,6 +184,7 @@ func (c *conn) write() (written int64) {
 		runtime.Gosched() // callers that are ready to run share the system call
 		c.mu.Lock()
 		frames, c.output = c.output, frames[:0]
+		ending := c.ending
 		if c.room != nil {
 			close(c.room)
 			c.room = nil
@@ -193,8 +199,19 @@ func (c *conn) write() (written int64) {
 			// The reader ends the connection, after the replies that have arrived.
 			return written
 		}
+		if ending {
+			// After an error, the sender of the last request closes the connection.
+			if encrypted, ok := c.stream.(*tls.Conn); ok {
+				encrypted.CloseWrite()
+			}
+			c.socket.(halfCloser).CloseWrite()
+			return written
+		}
 	}
 }
+
+// halfCloser is a socket that can close its sending side alone, such as [net.TCPConn].
+type halfCloser interface{ CloseWrite() error }
 
 func (c *conn) read() error {
 	for {
@@ -275,6 +292,7 @@ func (c *conn) send(ctx context.Context, r *request, deliver func(reply)) error 
 	c.output = wire.Header{Length: uint32(length), Kind: r.kind, Request: c.number}.Append(c.output)
 	c.output = append(append(c.output, r.body...), r.tail...)
 	c.queued += int64(wire.HeaderBytes + length)
+	c.ending = c.ending || r.last
 	c.pending[c.number] = exchange{r.kind, r.class, c.queued, deliver}
 	c.mu.Unlock()
 	signal(c.wake)
@@ -325,11 +343,8 @@ func (c *conn) lockWithRoom(ctx context.Context, class class, impatient bool) er
 func (c *conn) roundTrip(ctx context.Context, r *request) ([]byte, error) {
 	// decided is set by the reply or by the end of the context, whichever comes first.
 	var decided atomic.Bool
-	replies, abandoned, answered := make(chan reply, 1), r.abandoned, r.answered
+	replies, abandoned := make(chan reply, 1), r.abandoned
 	err := c.send(ctx, r, func(answer reply) {
-		if answered != nil {
-			answered()
-		}
 		if !decided.Swap(true) {
 			replies <- answer
 		} else if abandoned != nil && answer.err == nil {

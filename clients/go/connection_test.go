@@ -174,6 +174,7 @@ func TestDeclaredQueuesReturnAfterARestartWithoutData(t *testing.T) {
 	deleted := must(client.Declare(ctx, "deleted"))(t)
 	must(deleted.Delete(ctx))(t)
 	must(other.Declare(ctx, "opened"))(t)
+	other.Close() // it would restore its queue
 	opened, calls := must(client.Open(ctx, "opened"))(t), must(client.Declare(ctx, "calls"))(t)
 	work(ctx, t, calls, 1, echo)
 	answers := func() bool {

@@ -35,6 +35,8 @@ type gathered struct {
 	callers int
 	// exposed is true while the server may have the batch.
 	exposed bool
+	// onLeave is called when a caller leaves an exposed batch, unless it is nil.
+	onLeave func()
 
 	done     chan struct{}
 	receipts []Receipt
@@ -187,15 +189,18 @@ func (b *gathered) leave(index int, cause error) error {
 		g.waiting = slices.DeleteFunc(g.waiting, func(it *gathered) bool { return it == b })
 	}
 	if b.exposed {
+		if b.onLeave != nil {
+			b.onLeave()
+		}
 		return outcomeUnknown(cause)
 	}
 	return cause
 }
 
-func (b *gathered) expose() *records {
+func (b *gathered) expose(onLeave func()) *records {
 	b.gatherer.mu.Lock()
 	defer b.gatherer.mu.Unlock()
-	b.exposed = true
+	b.exposed, b.onLeave = true, onLeave
 	if b.callers == len(b.members) {
 		return &b.all
 	}

@@ -51,7 +51,8 @@ func (q *Queue) DeclareGroup(ctx context.Context, name string, options ...GroupO
 	if err == nil {
 		// All messages of a restored queue are later than the start of the group.
 		fields := groupSettings{flags: settings.flags}.fields(groupCreate, name)
-		q.remember(func(r *recipe) { r.extras[extra{wire.Group, name}] = fields })
+		q.keep(extra{extraGroup, name}, fields, true)
+		q.keep(extra{extraDeletedGroup, name}, nil, false)
 	}
 	return err
 }
@@ -64,7 +65,9 @@ func (q *Queue) DeleteGroup(ctx context.Context, name string) error {
 	fields := groupSettings{}.fields(groupDelete, name)
 	_, err := q.do(ctx, request{kind: wire.Group, tail: fields, once: true})
 	if err == nil {
-		q.remember(func(r *recipe) { delete(r.extras, extra{wire.Group, name}) })
+		q.keep(extra{extraGroup, name}, nil, false)
+		// A restored queue begins with this group, which would keep all of its messages.
+		q.keep(extra{extraDeletedGroup, name}, fields, name == "default")
 	}
 	return err
 }
@@ -111,7 +114,7 @@ func inGroup[T any](
 func (q *Queue) Bind(ctx context.Context, pattern string) (bool, error) {
 	changed, err := parseNumber(q.do(ctx, request{kind: wire.Bind, tail: []byte(pattern)}))
 	if err == nil {
-		q.remember(func(r *recipe) { r.extras[extra{wire.Bind, pattern}] = []byte(pattern) })
+		q.keep(extra{extraBinding, pattern}, []byte(pattern), true)
 	}
 	return changed != 0, err
 }
@@ -120,7 +123,7 @@ func (q *Queue) Bind(ctx context.Context, pattern string) (bool, error) {
 func (q *Queue) Unbind(ctx context.Context, pattern string) (bool, error) {
 	changed, err := parseNumber(q.do(ctx, request{kind: wire.Unbind, tail: []byte(pattern)}))
 	if err == nil {
-		q.remember(func(r *recipe) { delete(r.extras, extra{wire.Bind, pattern}) })
+		q.keep(extra{extraBinding, pattern}, nil, false)
 	}
 	return changed != 0, err
 }
@@ -134,6 +137,9 @@ type Published struct {
 
 // Publish puts messages of up to 64 KiB to every queue with a binding that matches the name. A
 // queue that refuses them is counted, and causes no error.
+//
+// After a restart without --data, it waits until this client has restored its bindings, and gives
+// other clients a second for theirs.
 func (c *Client) Publish(ctx context.Context, name string, messages ...Message) (Published, error) {
 	if err := checkName(name); err != nil {
 		return Published{}, err
@@ -145,11 +151,21 @@ func (c *Client) Publish(ctx context.Context, name string, messages ...Message) 
 		}
 	}
 	fields := wire.Body{}.U32(uint32(len(name))).U32(uint32(batch.count)).Text(name)
-	publish := request{kind: wire.Publish, body: fields, tail: batch.bytes, once: true}
-	body, err := c.do(ctx, &publish)
-	if err != nil {
-		return Published{}, blameMessage(err, messages)
+	publish := request{kind: wire.Publish, body: fields, tail: batch.bytes}
+	publish.once, publish.restored = true, true
+	for {
+		body, err := c.do(ctx, &publish)
+		if err != nil {
+			return Published{}, blameMessage(err, messages)
+		}
+		r, v := wire.NewReader(body), c.view.Load()
+		published := Published{int(r.U32()), int(r.U32()), int(r.U32()), Level(r.U8())}
+		// A client without queues cannot see a restart, but may repeat a publish without a match.
+		if published.Matched > 0 || v == nil || v.number == 1 || time.Since(v.at) >= restoreGrace {
+			return published, r.Err()
+		}
+		if err := v.awaitGrace(ctx); err != nil {
+			return Published{}, err
+		}
 	}
-	r := wire.NewReader(body)
-	return Published{int(r.U32()), int(r.U32()), int(r.U32()), Level(r.U8())}, r.Err()
 }

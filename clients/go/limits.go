@@ -63,6 +63,11 @@ const (
 	// How many declared queues are passed over in search of another handle to forget.
 	sparedHandlesMax  = 16
 	uptimeRequestsMax = 8
+	// How many other queues are asked whether they have survived, without the server's uptime.
+	witnessesMax     = 8
+	restoresInFlight = 32
+	// The time that other clients get after a restart. It has two of their longest pauses.
+	restoreGrace = 2 * pauseMax
 )
 
 // The limits of puts, takes and calls.
@@ -74,6 +79,10 @@ const (
 	gatherSendersMax = 4
 	// Puts in flight to one queue with [FullHold]. Further ones would only wait behind them.
 	heldPutsMax = 32
+	// How long the connection of such a queue stays open without a put.
+	heldIdleTicks = int(10 * time.Second / tick)
+	// How long the server sends replies after the client has closed its sending side.
+	lastRepliesTime = time.Second
 	// How long a producer relies on the number of parts and the deduplication window of its queue.
 	descriptionAgeMax = 2 * time.Second
 

@@ -53,6 +53,7 @@ func WithReconnectTimeout(timeout time.Duration) Option {
 }
 
 // WithDialer replaces the function that opens TCP connections, such as [net.Dialer.DialContext].
+// If they lack the method CloseWrite, a held put is withdrawn only when no other one waits with it.
 func WithDialer(dial func(ctx context.Context, network, address string) (net.Conn, error)) Option {
 	return func(c *config) { c.dial = dial }
 }

@@ -35,6 +35,9 @@ func (r Receipt) AssignedID() string { return "@" + strconv.FormatUint(r.Sequenc
 // Concurrent puts to a queue travel together, and each has its own result. A payload over 64 KiB is
 // sent in chunks. If the connection ends before the reply, the put is repeated and stored once in a
 // queue with [QueueDedup]; in other queues it fails with [ErrOutcomeUnknown].
+//
+// If the context ends while a queue with [FullHold] holds the put, it is withdrawn. The error still
+// matches [ErrOutcomeUnknown], since the queue may have had room in that moment.
 func (q *Queue) Put(ctx context.Context, payload []byte, options ...PutOption) (Receipt, error) {
 	m := NewMessage(payload, options...)
 	return q.put(ctx, &m)
@@ -165,14 +168,15 @@ func (q *Queue) checkDedupID(ctx context.Context, m *Message) error {
 
 // source has the records of a put.
 type source interface {
-	// expose returns the records that are about to be sent. They may be none.
-	expose() *records
+	// expose returns the records that are about to be sent. They may be none. If one of
+	// several callers leaves afterwards, onLeave is called unless it is nil.
+	expose(onLeave func()) *records
 	// conceal says that the server has not stored them.
 	conceal()
 }
 
-func (r *records) expose() *records { return r }
-func (r *records) conceal()         {}
+func (r *records) expose(func()) *records { return r }
+func (r *records) conceal()               {}
 
 // store sends a put, and repeats it as long as that cannot store its messages twice.
 func (q *Queue) store(ctx context.Context, from source) ([]Receipt, error) {
@@ -216,6 +220,12 @@ func (p *putting) run(ctx context.Context, c *Client) ([]Receipt, error) {
 		if err == nil {
 			return receipts, nil
 		}
+		if err == errWithdrawn {
+			if p.doubted.IsZero() {
+				p.from.conceal()
+			}
+			continue
+		}
 		if lost := asLost(err); lost != nil && !p.doubted.IsZero() && !p.repeatable {
 			return nil, lost.cause
 		}
@@ -234,30 +244,35 @@ func (p *putting) run(ctx context.Context, c *Client) ([]Receipt, error) {
 }
 
 // attempt sends the put once.
-func (p *putting) attempt(ctx context.Context, c *Client, conn *conn) (_ []Receipt, err error) {
-	r := request{kind: wire.Put, class: classPut}
-	if p.found.Holds {
-		if r.answered, err = p.found.awaitTurn(ctx); err != nil {
+func (p *putting) attempt(ctx context.Context, c *Client, conn *conn) ([]Receipt, error) {
+	holding, intact := p.found.holding, ctx
+	var onLeave func()
+	if holding != nil {
+		if err := acquire(ctx, holding.turns); err != nil {
 			return nil, err
 		}
-		r.class = classHeld
-		defer func() {
-			// An abandoned put keeps its turn for as long as the server holds it.
-			if lost := asLost(err); lost == nil || !lost.sent {
-				r.answered()
-			}
-		}()
+		defer func() { <-holding.turns }()
+		intact, onLeave = context.WithCancel(ctx)
+		defer onLeave()
 	}
 	if p.doubted.IsZero() {
-		if p.prepare(); p.batch.count == 0 {
+		if p.prepare(onLeave); p.batch.count == 0 {
 			return nil, nil
 		}
 	} else if time.Since(p.doubted) >= time.Duration(p.found.DedupMS)*time.Millisecond {
 		return nil, refusal(ErrOutOfWindow, "the queue has forgotten the put: raise its dedup")
 	}
 	sent := time.Now()
-	r.body, r.tail = p.fields, p.batch.bytes
-	body, err := c.roundTrip(ctx, conn, &r)
+	r := request{kind: wire.Put, class: classPut, body: p.fields, tail: p.batch.bytes}
+	var body []byte
+	var err error
+	if holding == nil {
+		body, err = conn.roundTrip(ctx, &r)
+	} else {
+		r.class, r.partition = classHeld, wire.PartitionOf(p.found.id)+p.part
+		held := heldPut{client: c, line: &holding.lines[p.part], queueID: p.found.id, shared: conn}
+		body, err = held.roundTrip(ctx, intact, &r)
+	}
 	if err == nil {
 		return parseReceipts(body, p.batch.count, !p.doubted.IsZero())
 	}
@@ -267,8 +282,8 @@ func (p *putting) attempt(ctx context.Context, c *Client, conn *conn) (_ []Recei
 	return nil, err
 }
 
-func (p *putting) prepare() {
-	p.batch = p.from.expose()
+func (p *putting) prepare(onLeave func()) {
+	p.batch = p.from.expose(onLeave)
 	count, dedups := uint64(p.batch.count), p.found.DedupMS > 0
 	p.fields = wire.NewBody(p.found.id).U32(uint32(count))
 	if dedups && !p.found.choosesPart(p.batch.traits) {

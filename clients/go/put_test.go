@@ -197,7 +197,7 @@ func TestEachOptionOfAQueueReachesTheServer(t *testing.T) {
 		ringway.QueueWaitMax(0), ringway.QueueDeliveriesMax(0),
 		ringway.QueueLevel(ringway.LevelMemory),
 		ringway.QueueWeightedPriorities(), ringway.QueueTTL(time.Hour),
-		ringway.QueueDeadLetterExpired(true), ringway.QueueBackoff(time.Microsecond),
+		ringway.QueueDeadLetterExpired(true), ringway.QueueBackoff(time.Millisecond),
 		ringway.QueueBackoffMax(time.Second), ringway.QueueDedup(time.Second),
 		ringway.QueueKeep(time.Second), ringway.QueueIdle(time.Hour), ringway.QueueRate("10/s"))
 	check(t, q.Alter(ctx, ringway.QueueConcurrency(4), ringway.QueueTenantRate("1/s"),

@@ -18,9 +18,11 @@ import (
 
 // Queue is the handle of a queue with a name. It is safe for concurrent use.
 //
-// If a restart of the server has lost a queue that this client has declared, the handle declares it
-// again, with its groups and bindings. If another program was faster and has created the queue
-// without options, it gets its options back. A queue that was deleted is not restored.
+// If a restart of the server has lost a queue that this client has declared, the client declares it
+// again as soon as the server is back, with the groups, bindings, pauses and schedules that it has
+// set. If another program was faster and has created the queue without options, it gets its options
+// back. A queue that was deleted is not restored, except that one with [QueueIdle] is when it is
+// used again.
 type Queue struct {
 	client *Client
 	name   string
@@ -46,12 +48,14 @@ type foundQueue struct {
 	// view and at say when that was.
 	view uint64
 	at   time.Time
+	// firstView is the first view in which the queue had this id.
+	firstView uint64
 	// producers has one for each part if the queue has deduplication.
 	producers []*producer
 	// groups has the numbers of groups by their names.
 	groups *sync.Map
-	// held has a slot for each put in flight, if the queue holds puts.
-	held chan struct{}
+	// holding is nil unless the queue holds puts.
+	holding *holding
 }
 
 // producer numbers batches, so that the queue recognizes a repeat.
@@ -84,7 +88,7 @@ func (c *Client) makeRoomLocked() {
 	}
 	spared := 0
 	for name, q := range c.queues {
-		if spared++; spared > sparedHandlesMax || !q.isDeclared() {
+		if spared++; spared > sparedHandlesMax || !q.hasRecipe() {
 			delete(c.queues, name)
 			return
 		}
@@ -94,7 +98,7 @@ func (c *Client) makeRoomLocked() {
 // Open returns a queue that exists, or [ErrNoSuchQueue].
 func (c *Client) Open(ctx context.Context, name string) (*Queue, error) {
 	q := c.Queue(name)
-	if err := q.revive(ctx); err != nil {
+	if err := q.revive(ctx); err != nil && !refusedWith(err, ErrNoSuchQueue) {
 		return nil, err
 	}
 	id, err := q.open(ctx)
@@ -116,10 +120,13 @@ func (c *Client) Declare(ctx context.Context, name string, options ...QueueOptio
 		return nil, err
 	}
 	q := c.Queue(name)
-	if err := q.revive(ctx); err != nil {
+	if err := q.revive(ctx); err != nil && !refusedWith(err, ErrNoSuchQueue) {
 		return nil, err
 	}
 	id, err := q.declare(ctx, values)
+	if before := q.found.Load(); err == nil && before != nil && before.id != id {
+		err = q.replay(ctx, id, q.savedRecipe().extras)
+	}
 	if err == nil {
 		_, err = q.describe(ctx, id)
 	} else if refusedWith(err, ErrConflict) {
@@ -187,11 +194,15 @@ func (q *Queue) describe(ctx context.Context, id uint64) (*foundQueue, error) {
 	if found.Description, err = wire.ParseDescription(body); err != nil {
 		return nil, err
 	}
+	found.firstView = found.view
 	if before := q.found.Load(); before != nil && before.id == id && before.Parts == found.Parts {
-		found.producers, found.groups, found.held = before.producers, before.groups, before.held
+		found.producers, found.groups = before.producers, before.groups
+		found.holding, found.firstView = before.holding, before.firstView
 	}
-	if found.Holds && found.held == nil {
-		found.held = make(chan struct{}, heldPutsMax)
+	if !found.Holds {
+		found.holding = nil
+	} else if found.holding == nil {
+		found.holding = newHolding(found.Parts)
 	}
 	for found.DedupMS > 0 && uint64(len(found.producers)) < found.Parts {
 		if id := rand.Uint64(); wire.PartOf(id, found.Parts) == uint64(len(found.producers)) {
@@ -223,6 +234,11 @@ func (q *Queue) refresh(found *foundQueue) {
 
 // find returns the queue. If the server has refused an earlier one, that is passed as gone.
 func (q *Queue) find(ctx context.Context, gone *foundQueue) (*foundQueue, error) {
+	return q.lookUp(ctx, gone, true)
+}
+
+// lookUp is like find. It restores a queue that was deleted for being idle only if it is needed.
+func (q *Queue) lookUp(ctx context.Context, gone *foundQueue, needed bool) (*foundQueue, error) {
 	current := func() *foundQueue {
 		if found := q.found.Load(); found != nil && (gone == nil || found.id != gone.id) {
 			return found
@@ -246,7 +262,7 @@ func (q *Queue) find(ctx context.Context, gone *foundQueue) (*foundQueue, error)
 	if gone == nil {
 		id, err = q.open(ctx)
 	} else {
-		id, err = q.reopen(ctx, gone)
+		id, err = q.reopen(ctx, gone, needed)
 	}
 	if err != nil {
 		return nil, err

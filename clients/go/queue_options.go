@@ -88,7 +88,8 @@ func QueueDedup(d time.Duration) QueueOption { return QueueOption{"dedup_ms", d}
 // QueueKeep sets how long settled messages are kept, so that a new group can replay them.
 func QueueKeep(d time.Duration) QueueOption { return QueueOption{"keep_ms", d} }
 
-// QueueIdle deletes the queue when it is empty and has not been used for this time.
+// QueueIdle deletes the queue when it is empty and has not been used for this time. A client
+// that has declared it declares it again when it uses the queue.
 func QueueIdle(d time.Duration) QueueOption { return QueueOption{"idle_ms", d} }
 
 // QueueSpread spreads the queue over several shards, which gives up its overall order.

@@ -12,85 +12,62 @@ import (
 	"ringway/internal/wire"
 )
 
-// recipe has all that is needed to restore a queue.
-type recipe struct {
-	declared bool
-	options  map[string]any
-	// extras are the requests that create groups and bindings, without the id in front.
-	extras map[extra][]byte
-	// deleted is the id of an earlier queue with this name that is known to have been deleted.
-	deleted uint64
-}
-
-type extra struct {
-	kind wire.Kind
-	name string
-}
-
-func (q *Queue) remember(change func(*recipe)) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if q.recipe.extras == nil {
-		q.recipe.options, q.recipe.extras = map[string]any{}, map[extra][]byte{}
-	}
-	change(&q.recipe)
-}
-
-func (q *Queue) isDeclared() bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.recipe.declared
-}
-
 // revive restores the queue if a restart has lost it. Looking up its name would hide that loss.
 func (q *Queue) revive(ctx context.Context) error {
-	if q.found.Load() == nil {
+	found := q.found.Load()
+	if found == nil {
 		return nil
 	}
-	_, err := q.do(ctx, request{kind: wire.Describe})
+	err := q.client.checkExists(ctx, found.id)
 	if refusedWith(err, ErrNoSuchQueue) {
-		return nil
+		_, err = q.lookUp(ctx, found, false)
 	}
+	return q.named(err)
+}
+
+func (c *Client) checkExists(ctx context.Context, id uint64) error {
+	r := &request{kind: wire.Describe, body: wire.NewBody(id), partition: wire.PartitionOf(id)}
+	_, err := c.do(ctx, r)
 	return err
 }
 
 // reopen returns the id that follows one which the server has refused.
-func (q *Queue) reopen(ctx context.Context, gone *foundQueue) (uint64, error) {
+func (q *Queue) reopen(ctx context.Context, gone *foundQueue, needed bool) (uint64, error) {
 	id, missing := q.open(ctx)
-	var saved recipe
-	q.remember(func(r *recipe) {
-		saved = recipe{r.declared, maps.Clone(r.options), maps.Clone(r.extras), r.deleted}
-	})
-	if missing != nil && !refusedWith(missing, ErrNoSuchQueue) ||
-		id == gone.id || saved.deleted == gone.id {
+	if missing != nil && !refusedWith(missing, ErrNoSuchQueue) || id == gone.id {
 		return id, missing
 	}
-	lost, err := q.client.hasRestartedSince(ctx, gone)
-	if err != nil {
-		return 0, err
-	}
-	if !lost {
-		q.remember(func(r *recipe) { r.deleted = gone.id })
-		return id, missing
-	}
-	// The server would drop the result of a call that is put before its reply queue is back.
-	if replies := q.client.replies.queue.Load(); replies != nil && replies != q {
-		if err := replies.revive(ctx); err != nil && ctx.Err() != nil {
+	saved, lost := q.savedRecipe(), false
+	if saved.deleted != gone.id {
+		var err error
+		if lost, err = q.client.hasRestartedSince(ctx, gone); err != nil {
 			return 0, err
 		}
 	}
-	if !saved.declared {
-		return id, missing
+	if lost {
+		q.client.noteRestart()
+		// The server would drop the result of a call that is put before its reply queue is back.
+		if replies := q.client.replies.queue.Load(); replies != nil && replies != q {
+			if err := replies.revive(ctx); err != nil && ctx.Err() != nil {
+				return 0, err
+			}
+		}
+	} else {
+		idle, _ := saved.options["idle_ms"].(int64)
+		expired := saved.declared && (gone.IdleMS > 0 || idle > 0)
+		q.remember(func(r *recipe) {
+			if r.deleted = gone.id; !expired {
+				clear(r.extras)
+			}
+		})
+		if !expired || !needed {
+			return id, missing
+		}
 	}
-	restored, err := q.restore(ctx, saved)
-	if !refusedWith(err, ErrForbidden, ErrConflict) {
-		return restored, err
+	if !saved.declared && missing != nil {
+		return 0, missing
 	}
-	if missing == nil || refusedWith(err, ErrConflict) {
-		q.client.config.logger.Warn("ringway: after a restart, a queue is not as it was declared",
-			"queue", q.name, "error", err)
-	}
-	return q.open(ctx)
+	return q.restore(ctx, id, saved)
 }
 
 // hasRestartedSince returns true if the queues of the server are younger than a description, and
@@ -105,7 +82,7 @@ func (c *Client) hasRestartedSince(ctx context.Context, found *foundQueue) (bool
 		least := time.Since(found.at)
 		body, err := c.do(ctx, &request{kind: wire.Stat, body: wire.NewBody(0)})
 		if refusedWith(err, ErrForbidden) {
-			break // for this user, the new connection is the only sign of a restart
+			return !c.hasWitness(ctx, found), ctx.Err()
 		}
 		if err != nil {
 			return false, err
@@ -124,28 +101,47 @@ func (c *Client) hasRestartedSince(ctx context.Context, found *foundQueue) (bool
 	return true, nil
 }
 
-// restore declares the queue again, with its groups and bindings. After [ErrConflict], the queue
-// has those but other options.
-func (q *Queue) restore(ctx context.Context, saved recipe) (uint64, error) {
-	id, err := q.declare(ctx, saved.options)
-	var conflict error
-	if refusedWith(err, ErrConflict) {
-		if id, err = q.open(ctx); err == nil {
-			conflict = q.replaceDefaults(ctx, id, saved.options)
-		}
-	}
-	for extra, fields := range saved.extras {
-		if err == nil {
-			r := request{kind: extra.kind, body: wire.NewBody(id), tail: fields}
-			if _, err = q.client.do(ctx, &r); refusedWith(err, ErrConflict) {
-				conflict, err = err, nil
+// hasWitness returns true if a queue still exists that was there together with a missing one. This
+// excludes a restart for a user who may not see the uptime of the server.
+func (c *Client) hasWitness(ctx context.Context, missing *foundQueue) bool {
+	var ids []uint64
+	c.mu.Lock()
+	for _, q := range c.queues {
+		found := q.found.Load()
+		if found != nil && found.id != missing.id && found.firstView <= missing.view {
+			if ids = append(ids, found.id); len(ids) == witnessesMax {
+				break
 			}
 		}
 	}
-	if err != nil {
+	c.mu.Unlock()
+	return slices.ContainsFunc(ids, func(id uint64) bool { return c.checkExists(ctx, id) == nil })
+}
+
+// restore follows a recipe. The id is that of the queue which has the name now, or 0. It logs the
+// differences that it cannot remove.
+func (q *Queue) restore(ctx context.Context, id uint64, saved recipe) (_ uint64, err error) {
+	if saved.declared {
+		var declared uint64
+		if declared, err = q.declare(ctx, saved.options); err == nil {
+			id = declared
+		} else if refusedWith(err, ErrConflict) {
+			if id, err = q.open(ctx); err == nil {
+				err = q.replaceDefaults(ctx, id, saved.options)
+			}
+		}
+	} else if len(saved.options) > 0 {
+		err = q.alter(ctx, id, saved.options)
+	}
+	switch {
+	case id == 0 && refusedWith(err, ErrForbidden):
+		return 0, q.named(refusal(ErrNoSuchQueue, "this user may not create it"))
+	case id != 0 && isRefusedForGood(err):
+		q.warnOfDifference(err)
+	case err != nil:
 		return 0, err
 	}
-	return id, conflict
+	return id, q.replay(ctx, id, saved.extras)
 }
 
 // replaceDefaults gives a queue its options back if another program, such as a pool, was the first
@@ -165,6 +161,10 @@ func (q *Queue) replaceDefaults(ctx context.Context, id uint64, options map[stri
 	if err != nil {
 		return err
 	}
+	return q.alter(ctx, id, options)
+}
+
+func (q *Queue) alter(ctx context.Context, id uint64, options map[string]any) error {
 	r := &request{kind: wire.Control, body: wire.NewBody(id), partition: wire.PartitionOf(id)}
 	return q.client.doJSON(ctx, r, "alter", options, nil)
 }

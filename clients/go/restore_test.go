@@ -2,8 +2,10 @@ package ringway_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -19,18 +21,22 @@ func logTo(log *lockedText) ringway.Option {
 func TestOptionsReturnIfAnotherProgramDeclaresFirstAfterARestart(t *testing.T) {
 	ctx := begin(t)
 	server, log := serve(t, "--queue-lease", "2m"), &lockedText{}
-	client, own := connect(t, server.Address, logTo(log)), ringway.QueueDeliveriesMax(3)
+	var network network
+	client := connect(t, server.Address, logTo(log), network.option())
+	own := ringway.QueueDeliveriesMax(3)
 	plain := must(client.Declare(ctx, "plain", own, tracked))(t)
 	chosen := must(client.Declare(ctx, "chosen", own))(t)
 	check(t, plain.DeclareGroup(ctx, "audit", ringway.FromLatest()))
 	check(t, must(client.Declare(ctx, "opened", own))(t).DeclareGroup(ctx, "audit"))
 
+	network.down.Store(true)
 	server.Stop(syscall.SIGKILL)
 	check(t, server.Start())
 	other := connect(t, server.Address)
 	put(ctx, t, must(other.Declare(ctx, "plain"))(t), "early")
 	must(other.Declare(ctx, "opened"))(t)
 	must(other.Declare(ctx, "chosen", ringway.QueueLease(time.Hour)))(t)
+	network.down.Store(false)
 
 	options := must(plain.Options(ctx))(t)
 	equal(t, []any{options["deliveries_max"], options["track_ms"]}, []any{3., 36e5})
@@ -39,6 +45,108 @@ func TestOptionsReturnIfAnotherProgramDeclaresFirstAfterARestart(t *testing.T) {
 	equal(t, stats(ctx, t, must(client.Open(ctx, "opened"))(t)).Groups, 2)
 	equal(t, must(chosen.Options(ctx))(t)["deliveries_max"], 16.)
 	contains(t, log.String(), "deliveries_max 16 instead of 3")
+}
+
+func TestAnIdleClientRestoresAllThatItHasDeclared(t *testing.T) {
+	ctx := begin(t)
+	server, log := serve(t), &lockedText{}
+	owner, guest := connect(t, server.Address, logTo(log)), connect(t, server.Address)
+	q := must(owner.Declare(ctx, "jobs", ringway.QueueConcurrency(1)))(t)
+	check(t, q.DeclareGroup(ctx, "audit"))
+	check(t, q.DeleteGroup(ctx, "default"))
+	check(t, q.Pause(ctx, ringway.PauseTakes))
+	for _, name := range []string{"paused", "removed"} {
+		must(q.SetSchedule(ctx, ringway.Schedule{Name: name, Cron: "0 3 29 2 *"}))(t)
+	}
+	must(q.PauseSchedule(ctx, "paused"))(t)
+	must(q.RemoveSchedule(ctx, "removed"))(t)
+	must(owner.Workflow("order").Define(ctx, `approve = { signal = true }`))(t)
+	must(guest.Queue("jobs").Bind(ctx, "orders.*"))(t)
+
+	server.Stop(syscall.SIGKILL)
+	check(t, server.Start())
+	other := connect(t, server.Address)
+	seen := other.Queue("jobs")
+	until(ctx, t, "all is restored", func() bool {
+		var schedules []string
+		for it, err := range seen.Schedules(ctx) {
+			if err == nil {
+				schedules = append(schedules, fmt.Sprint(it.Name, " ", it.Paused))
+			}
+		}
+		return fmt.Sprint(schedules) == "[paused true]" &&
+			errorOf(other.Workflow("order").Start(ctx, "a", nil)) == nil &&
+			must(other.Publish(ctx, "orders.eu", ringway.Message{}))(t).Stored == 1
+	})
+	equal(t, must(seen.Options(ctx))(t)["concurrency"], 1.)
+	equal(t, stats(ctx, t, seen).Paused, ringway.PauseTakes)
+	equal(t, stats(ctx, t, seen).Groups, 1)
+	contains(t, log.String(), "has lost its queues")
+}
+
+func TestAPublishWaitsForTheBindingsOfItsClient(t *testing.T) {
+	ctx := begin(t)
+	var network network
+	server := serve(t)
+	client := connect(t, server.Address, network.option())
+	for i := range 50 {
+		must(must(client.Declare(ctx, fmt.Sprint("jobs-", i)))(t).Bind(ctx, "orders.*"))(t)
+	}
+	network.down.Store(true)
+	server.Stop(syscall.SIGKILL)
+	check(t, server.Start())
+	until(ctx, t, "the client has noticed", func() bool { return network.refused.Load() > 0 })
+	network.down.Store(false)
+	equal(t, must(client.Publish(ctx, "orders.eu", ringway.Message{}))(t).Stored, 50)
+}
+
+func TestAGroupGetsAllPutsAfterARestartOrAWarning(t *testing.T) {
+	for _, isLate := range []bool{false, true} {
+		t.Run(fmt.Sprint("late=", isLate), func(t *testing.T) {
+			ctx := begin(t)
+			var network network
+			server, log, dedup := serve(t), &lockedText{}, ringway.QueueDedup(time.Hour)
+			q := must(connect(t, server.Address).Declare(ctx, "jobs", dedup))(t)
+			auditor := connect(t, server.Address, network.option(), logTo(log))
+			audit := must(auditor.Declare(ctx, "jobs"))(t)
+			check(t, audit.DeclareGroup(ctx, "audit"))
+			first, second := newGate(), newGate()
+			work(ctx, t, q, 1, first.handle)
+			work(ctx, t, audit, 1, second.handle, ringway.WorkGroup("audit"))
+			network.down.Store(isLate)
+			server.Stop(syscall.SIGKILL)
+			check(t, server.Start())
+			for range 30 {
+				put(ctx, t, q, "a")
+			}
+			until(ctx, t, "the jobs are done", func() bool { return stats(ctx, t, q).Acks >= 30 })
+			network.down.Store(false)
+			// On a busy machine, the group can be late in both cases.
+			until(ctx, t, "each job is audited or reported", func() bool {
+				runs := second.runs.Load()
+				return runs == 30 || strings.Contains(log.String(), "group=audit missed=")
+			})
+			if isLate {
+				contains(t, log.String(), "group=audit missed=30")
+			}
+		})
+	}
+}
+
+func TestAQueueThatWasIdleReturnsWhenItIsUsed(t *testing.T) {
+	ctx := begin(t)
+	client := connect(t, shared.Address)
+	q := must(client.Declare(ctx, newName()))(t)
+	check(t, q.DeclareGroup(ctx, "audit"))
+	// The queue can be deleted between two requests of the client.
+	until(ctx, t, "it has the option", func() bool {
+		return q.Alter(ctx, ringway.QueueIdle(200*time.Millisecond)) == nil
+	})
+	until(ctx, t, "it is deleted", func() bool {
+		return errors.Is(errorOf(client.Open(ctx, q.Name())), ringway.ErrNoSuchQueue)
+	})
+	until(ctx, t, "it takes a put", func() bool { return errorOf(q.Put(ctx, nil)) == nil })
+	equal(t, stats(ctx, t, q).Groups, 2)
 }
 
 func TestWorkLeavesItsQueueToTheProgramThatDeclaresIt(t *testing.T) {
@@ -80,6 +188,22 @@ func TestADeletedQueueStaysDeleted(t *testing.T) {
 	}
 	must(other.Declare(ctx, worked.Name()))(t)
 	must(worked.Call(ctx, nil))(t)
+}
+
+func TestAUserWithoutTheUptimeDoesNotRestoreADeletedQueue(t *testing.T) {
+	ctx := begin(t)
+	var network network
+	folder := t.TempDir()
+	users := filepath.Join(folder, "users.toml")
+	token := ringway.WithToken(command(t, folder,
+		"token", "create", "shop", "--users", users, "--administer", "*", "--put", "*"))
+	server := serve(t, "--users", users)
+	client := connect(t, server.Address, token, network.option())
+	must(client.Declare(ctx, "kept"))(t)
+	deleted := must(client.Declare(ctx, "deleted"))(t)
+	must(connect(t, server.Address, token).Queue("deleted").Delete(ctx))(t)
+	network.cut()
+	is(t, errorOf(deleted.Stats(ctx)), ringway.ErrNoSuchQueue)
 }
 
 func TestACallEndsIfARestartLosesItsJob(t *testing.T) {

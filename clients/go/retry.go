@@ -12,11 +12,17 @@ import (
 // draining, and repeats the request if that is harmless.
 func (c *Client) do(ctx context.Context, r *request) ([]byte, error) {
 	for retry := c.newRetry(); ; {
-		conn, err := retry.conn(ctx, r.partition)
+		v, err := retry.view(ctx)
+		if err == nil && r.restored {
+			err = c.awaitRestored(ctx, v)
+		}
 		if err != nil {
 			return nil, err
 		}
-		body, err := c.roundTrip(ctx, conn, r)
+		if r.restored && c.view.Load() != v {
+			continue
+		}
+		body, err := c.roundTrip(ctx, c.route(v, r.partition), r)
 		if lost := asLost(err); lost != nil && lost.sent && r.once {
 			return nil, outcomeUnknown(lost.cause)
 		}
@@ -85,10 +91,18 @@ func (c *Client) newRetry() retry { return retry{client: c} }
 
 // conn returns the connection for a partition, and connects as often as necessary.
 func (r *retry) conn(ctx context.Context, partition uint64) (*conn, error) {
+	v, err := r.view(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return r.client.route(v, partition), nil
+}
+
+func (r *retry) view(ctx context.Context) (*view, error) {
 	for {
 		v, err := r.client.currentView(ctx)
 		if err == nil {
-			return r.client.route(v, partition), nil
+			return v, nil
 		}
 		if err := r.pause(ctx, err); err != nil {
 			return nil, err

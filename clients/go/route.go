@@ -20,6 +20,11 @@ type view struct {
 	number uint64
 	entry  *conn
 	links  []link
+	at     time.Time
+	// restored is closed when the client has restored its declarations as far as it can.
+	restored chan struct{}
+	// followsRestart is set when the server turns out to have lost its queues.
+	followsRestart atomic.Bool
 }
 
 // link is the way to the own address of a shard.
@@ -92,6 +97,7 @@ func (c *Client) connect(attempt *connecting, known *wire.Greeting) {
 		c.views++
 		g := entry.greeting
 		v := &view{number: c.views, entry: entry, links: make([]link, len(g.Shards))}
+		v.at, v.restored = time.Now(), make(chan struct{})
 		if c.adoptLocked(entry, v) {
 			// A host of a cluster may only pass the connection on to the shard.
 			if g.Cluster == 0 && g.Shard < len(v.links) {
@@ -99,6 +105,7 @@ func (c *Client) connect(attempt *connecting, known *wire.Greeting) {
 			}
 			c.known, attempt.view = g, v
 			c.view.Store(v)
+			c.spawnLocked(func() { c.restoreAll(v) })
 			if c.noteHostsLocked(g); g.Cluster != 0 {
 				c.spawnLocked(func() { c.learnHosts(v) })
 			}
@@ -127,6 +134,7 @@ func (c *Client) adoptLocked(conn *conn, v *view) bool {
 		wasCurrent := v != nil && c.view.CompareAndSwap(v, nil)
 		c.mu.Unlock()
 		if wasCurrent {
+			signal(c.checkConnection)
 			c.config.logger.Info("ringway: the connection has ended",
 				"address", conn.address, "error", conn.err)
 		}
@@ -144,6 +152,7 @@ func (c *Client) dropView(v *view) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.view.CompareAndSwap(v, nil)
+	signal(c.checkConnection)
 }
 
 func (c *Client) connections() map[*conn]*watched {
@@ -196,7 +205,7 @@ func (c *Client) dialShard(ctx context.Context, v *view, shard int) (*conn, erro
 	return conn, nil
 }
 
-// dialOwn returns a connection for one subscription, which the caller has to close.
+// dialOwn returns a connection for one subscription or for held puts, which has to be closed.
 func (c *Client) dialOwn(ctx context.Context, partition uint64) (own *conn, err error) {
 	v, err := c.currentView(ctx)
 	if err != nil {

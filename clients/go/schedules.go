@@ -46,17 +46,35 @@ func (q *Queue) SetSchedule(ctx context.Context, s Schedule) (*ScheduleInfo, err
 	rule := withoutEmpty(object{"zone": s.Zone, "tenant": s.Tenant})
 	rule["name"], rule["cron"] = s.Name, s.Cron
 	rule["overlap"], rule["skip_missed"] = s.Overlap, s.SkipMissed
-	return q.scheduleRequest(ctx, request{}, "set_schedule", withBytes(rule, "payload", s.Payload))
+	rule = withBytes(rule, "payload", s.Payload)
+	info, err := q.scheduleRequest(ctx, request{}, "set_schedule", rule)
+	if err == nil {
+		q.keepJSON(extra{extraSchedule, s.Name}, "set_schedule", rule, true)
+		q.keepSchedulePause(s.Name, info.Paused)
+	}
+	return info, err
 }
 
 // PauseSchedule lets a schedule leave out its times.
 func (q *Queue) PauseSchedule(ctx context.Context, name string) (*ScheduleInfo, error) {
-	return q.scheduleRequest(ctx, request{}, "pause_schedule", name)
+	info, err := q.scheduleRequest(ctx, request{}, "pause_schedule", name)
+	if err == nil {
+		q.keepSchedulePause(name, true)
+	}
+	return info, err
 }
 
 // ResumeSchedule lets a paused schedule continue with its next time.
 func (q *Queue) ResumeSchedule(ctx context.Context, name string) (*ScheduleInfo, error) {
-	return q.scheduleRequest(ctx, request{}, "resume_schedule", name)
+	info, err := q.scheduleRequest(ctx, request{}, "resume_schedule", name)
+	if err == nil {
+		q.keepSchedulePause(name, false)
+	}
+	return info, err
+}
+
+func (q *Queue) keepSchedulePause(name string, paused bool) {
+	q.keepJSON(extra{extraPausedSchedule, name}, "pause_schedule", name, paused)
 }
 
 // RunSchedule runs a schedule now, in addition to its times.
@@ -66,7 +84,12 @@ func (q *Queue) RunSchedule(ctx context.Context, name string) (*ScheduleInfo, er
 
 // RemoveSchedule deletes a schedule, and returns it as it was.
 func (q *Queue) RemoveSchedule(ctx context.Context, name string) (*ScheduleInfo, error) {
-	return q.scheduleRequest(ctx, request{once: true}, "remove_schedule", name)
+	info, err := q.scheduleRequest(ctx, request{once: true}, "remove_schedule", name)
+	if err == nil || isOutcomeUnknown(err) || refusedWith(err, ErrNoSuchSchedule) {
+		q.keep(extra{extraSchedule, name}, nil, false)
+		q.keepSchedulePause(name, false)
+	}
+	return info, err
 }
 
 // Schedules lists the schedules of the queue by their names. An error ends the sequence.

@@ -22,7 +22,9 @@ type watched struct {
 	received uint64
 	// silentTicks counts how long requests have waited without any byte from the server.
 	silentTicks int
-	pinging     atomic.Bool
+	// idleTicks counts how long the connection has had no reply.
+	idleTicks int
+	pinging   atomic.Bool
 	// spare needs the lock of the client.
 	spare *spare
 }
@@ -45,7 +47,11 @@ func (c *Client) watch() {
 			}
 		}
 		for conn, state := range c.connections() {
-			if state.view != nil && state.view != c.view.Load() {
+			if state.idleTicks++; conn.received.Load() != state.received {
+				state.idleTicks = 0
+			}
+			if state.view != nil && state.view != c.view.Load() ||
+				conn.endsWhenIdle.Load() && state.idleTicks >= heldIdleTicks {
 				conn.closeIfIdle(errReplaced)
 			}
 			if c.isLate(conn, state) && probing[conn.address] == nil {

@@ -3,7 +3,6 @@ package ringway
 import (
 	"context"
 	"errors"
-	"sync"
 	"time"
 )
 
@@ -77,17 +76,6 @@ func (c *Client) dialSpare(full *conn, state *watched, s *spare) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		state.spare = nil
-	}
-}
-
-// awaitTurn lets a put wait in the client while its queue may hold many earlier ones. The returned
-// function ends the turn, and may be called again.
-func (found *foundQueue) awaitTurn(ctx context.Context) (end func(), err error) {
-	select {
-	case found.held <- struct{}{}:
-		return sync.OnceFunc(func() { <-found.held }), nil
-	case <-ctx.Done():
-		return nil, ctx.Err()
 	}
 }
 

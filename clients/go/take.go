@@ -95,6 +95,9 @@ func (q *Queue) takeOnce(
 	ctx context.Context, settings *takeSettings, messagesMax int, wait time.Duration,
 ) (*Delivery, error) {
 	take := func(found *foundQueue, group uint32) (*Delivery, error) {
+		if err := q.client.awaitGrace(ctx); err != nil {
+			return nil, err
+		}
 		r := request{kind: wire.Take, partition: wire.PartitionOf(found.id)}
 		if last := q.lastLease.Load(); last != 0 && found.Parts > 1 {
 			r.partition = wire.PartitionOf(last)

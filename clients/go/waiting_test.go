@@ -2,40 +2,103 @@ package ringway_test
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
 	"testing"
 	"time"
 
 	"ringway"
 )
 
+func holding(messagesMax int64) []ringway.QueueOption {
+	return []ringway.QueueOption{
+		ringway.QueueMessagesMax(messagesMax), ringway.QueueWhenFull(ringway.FullHold),
+		ringway.QueueWaitMax(time.Hour),
+	}
+}
+
 // Together the full queues hold more puts than one connection has slots for.
 func TestHeldPutsDoNotBlockPutsToOtherQueues(t *testing.T) {
 	ctx := begin(t)
 	client := connect(t, serve(t).Address)
-	holding := func() *ringway.Queue {
-		return must(client.Declare(ctx, newName(), ringway.QueueMessagesMax(1),
-			ringway.QueueWhenFull(ringway.FullHold), ringway.QueueWaitMax(time.Hour)))(t)
-	}
-	var full *ringway.Queue
 	for range 9 {
-		full = holding()
+		full := must(client.Declare(ctx, newName(), holding(1)...))(t)
 		put(ctx, t, full, "first")
-		putting, abandon := context.WithCancel(ctx)
-		ended := inBackground(func() error {
-			together(60, func(int) { full.PutBatch(putting, make([]ringway.Message, 1)) })
-			return nil
-		})
-		until(ctx, t, "puts are held", func() bool { return stats(ctx, t, full).HeldPuts >= 32 })
-		abandon()
-		receive(ctx, t, ended)
+		go together(60, func(int) { full.PutBatch(ctx, make([]ringway.Message, 1)) })
+		until(ctx, t, "puts are held", func() bool { return stats(ctx, t, full).HeldPuts == 32 })
 	}
 	put(ctx, t, must(client.Declare(ctx, newName()))(t), "a")
-	put(ctx, t, holding(), "a")
+	put(ctx, t, must(client.Declare(ctx, newName(), holding(1)...))(t), "a")
+}
 
-	// The abandoned puts end their turns when they are stored.
-	equal(t, stats(ctx, t, full).HeldPuts, 32)
-	takeAll(ctx, t, full, 33)
-	put(ctx, t, full, "last")
+func TestAbandonedPutsAndCallsAreNotHeld(t *testing.T) {
+	ctx := begin(t)
+	var network network // its sockets cannot close one side alone
+	for _, options := range [][]ringway.Option{nil, {network.option()}} {
+		q := must(connect(t, shared.Address, options...).Declare(ctx, newName(), holding(1)...))(t)
+		put(ctx, t, q, "first")
+		for _, request := range []func(context.Context) error{
+			func(ctx context.Context) error { return errorOf(q.Put(ctx, nil)) },
+			func(ctx context.Context) error { return errorOf(q.Call(ctx, nil)) },
+		} {
+			waiting, abandon := context.WithCancel(ctx)
+			ended := inBackground(func() error { return request(waiting) })
+			until(ctx, t, "it is held", func() bool { return stats(ctx, t, q).HeldPuts == 1 })
+			abandon()
+			is(t, receive(ctx, t, ended), context.Canceled)
+			until(ctx, t, "it is dropped", func() bool { return stats(ctx, t, q).HeldPuts == 0 })
+		}
+		takeAll(ctx, t, q, 1)
+		put(ctx, t, q, "last")
+		equal(t, payloads(takeAll(ctx, t, q, 1)), []string{"last"})
+	}
+}
+
+// The impatient puts share batches and the connection with the patient ones.
+func TestWithdrawingHeldPutsStoresTheOtherOnesOnce(t *testing.T) {
+	ctx := begin(t)
+	withdrawMany(ctx, t, declare(ctx, t, holding(4)...))
+
+	// With only the first address, most queues are reached through another shard.
+	folder, server := t.TempDir(), newServer(t)
+	file := func(name string) string { return filepath.Join(folder, name+".pem") }
+	command(t, folder, "cert", "dev", folder, "--name", server.Host)
+	check(t, server.Start("--shards", "2", "--shard-ports", "none",
+		"--cert", file("server"), "--key", file("server-key")))
+	client := connect(t, server.Address, ringway.WithCA(file("ca")))
+	withdrawMany(ctx, t, must(client.Declare(ctx, newName(), holding(4)...))(t))
+}
+
+func withdrawMany(ctx context.Context, t *testing.T, q *ringway.Queue) {
+	errs := make([]error, 160)
+	ended := inBackground(func() error {
+		together(16, func(first int) {
+			for i := first; i < len(errs); i += 16 {
+				patience := []time.Duration{time.Hour, 3 * time.Millisecond}[first%2]
+				putting, cancel := context.WithTimeout(ctx, patience)
+				errs[i] = errorOf(q.Put(putting, fmt.Append(nil, i)))
+				cancel()
+			}
+		})
+		return nil
+	})
+	stored := map[string]int{}
+	for len(ended) == 0 || stats(ctx, t, q).Ready > 0 {
+		d := must(q.Take(ctx, 4, ringway.Acknowledged(), ringway.Wait(10*time.Millisecond)))(t)
+		for _, payload := range payloads(d.Messages) {
+			stored[payload]++
+		}
+	}
+	receive(ctx, t, ended)
+	for i, err := range errs {
+		// A withdrawal that takes over a second leaves the outcome of patient puts unknown.
+		count, unknown := stored[fmt.Sprint(i)], errors.Is(err, ringway.ErrOutcomeUnknown)
+		isWrong := (count == 1) != (err == nil) || i%2 == 0 && err != nil
+		if count > 1 || isWrong && !unknown {
+			t.Errorf("put %d is stored %d times, and has the error %v", i, count, err)
+		}
+	}
 }
 
 func TestAbandonedTakesDoNotBlockOtherOnes(t *testing.T) {

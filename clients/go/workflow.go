@@ -83,7 +83,9 @@ func (w *Workflow) Define(ctx context.Context, definition string) (version int, 
 		return 0, err
 	}
 	var defined struct{ Version int }
-	err = w.do(ctx, "define", definition, &defined)
+	if err = w.do(ctx, "define", definition, &defined); err == nil {
+		w.queue.keepJSON(extra{extraDefinition, w.queue.name}, "define", definition, true)
+	}
 	return defined.Version, err
 }
 

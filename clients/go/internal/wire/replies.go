@@ -76,6 +76,7 @@ type Description struct {
 	WaitMaxMS     uint32
 	DeliveriesMax uint32
 	DedupMS       uint32
+	IdleMS        uint64
 	OrderPerKey   bool
 	// Holds is true if a put waits while the queue is full.
 	Holds bool
@@ -92,6 +93,7 @@ func ParseDescription(body []byte) (Description, error) {
 		WaitMaxMS:     le.Uint32(body[20:]),
 		DeliveriesMax: le.Uint32(body[24:]),
 		DedupMS:       le.Uint32(body[48:]),
+		IdleMS:        le.Uint64(body[80:]),
 		OrderPerKey:   body[90] == 1,
 		Holds:         body[28] == 2,
 		Parts:         max(1, uint64(le.Uint16(body[97:]))),
