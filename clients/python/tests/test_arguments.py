@@ -16,7 +16,7 @@ from uuid import UUID
 import pytest
 
 import ringway
-from ringway.settings import host_and_port
+from ringway.settings import Settings, host_and_port
 
 SOON = datetime(2030, 1, 1, tzinfo=timezone.utc)
 ID = UUID(int=7)
@@ -200,6 +200,27 @@ def test_addresses(address: str, expected: tuple[str, int]) -> None:
 def test_what_is_no_address(address: Any) -> None:
     with pytest.raises(ringway.InvalidArgument, match="address"):
         ringway.connect(address)
+
+
+@pytest.mark.parametrize(
+    "address",
+    [
+        *("ringway://SECRET@host:73111", "SECRET@host", "ringwy://SECRET@host", "u:SECRET@host:1"),
+        *("ringway://SECRET@", "ringway://SECRET@[::1", "ringway://a@SECRET,SECRET@host,host:x"),
+        *("ringway://SECRET@a,ringway://SECRET@b", "ringway://host?token=SECRET"),
+        *(b"ringway://SECRET@host", ["ringway://SECRET@host"]),
+    ],
+)
+def test_no_error_shows_the_token(address: Any) -> None:
+    with pytest.raises(ringway.InvalidArgument, match="address") as raised:
+        ringway.connect(address)
+    assert "SECRET" not in repr(raised.value)
+
+
+def test_no_repr_shows_the_token() -> None:
+    assert "SECRET" not in repr(Settings("ringway://SECRET@host", b"SECRET"))
+    with pytest.raises(ringway.InvalidArgument, match="token is a tuple: "):
+        ringway.connect(token=("SECRET",))  # type: ignore[arg-type]
 
 
 def test_what_an_environment_does_not_set() -> None:

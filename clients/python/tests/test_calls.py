@@ -18,6 +18,11 @@ from test_grpc_page import run_with_services
 
 import ringway
 from ringway import JobFailed, Message, NewMessage, Queue
+from ringway.core import question
+from ringway.core.deadline import Deadline
+from ringway.core.link import Link
+from ringway.core.parts import Parts
+from ringway.core.ticket import Callback, Ticket
 
 LONG = bytes(range(256)) * 1000
 """A result in several parts, which is no text."""
@@ -270,3 +275,43 @@ def test_an_answer_for_a_caller_that_is_gone_is_dropped(client: ringway.Client, 
     jobs.put("x", headers={"ringway-reply-to": "ringway-replies/gone"})
     job_of(jobs).reply("result")
     assert jobs.stat()["messages"] == 0
+
+
+def test_a_held_job_ends_with_its_call(address: str, name: str) -> None:
+    async def story(watched: Queue) -> None:
+        async def reach(figure: str, value: int) -> None:
+            await asyncio.to_thread(until, lambda: watched.stat()[figure] == value)
+
+        async with ringway.aio.connect(address) as client:
+            jobs = await client.open(name)
+            await jobs.put("first")
+            early, late = (asyncio.create_task(jobs.request(it, timeout=600)) for it in "ab")
+            await reach("held_puts", 2)
+            early.cancel()
+            await reach("held_puts", 1)
+            await (await jobs.take())[0].ack()
+            await reach("ready", 1)
+            assert [message.payload for message in watched.browse()] == [b"b"]
+            late.cancel()
+            await reach("ready", 0)
+
+    with ringway.connect(address) as client:
+        jobs = client.declare(name, messages_max=1, when_full="hold", wait_max=600)
+        asyncio.run(story(jobs))
+        jobs.put("first")
+        with pytest.raises(ringway.DeadlineExceeded):
+            jobs.request("late", timeout=0.2)
+        until(lambda: jobs.stat()["held_puts"] == 0)
+        job_of(jobs).ack()
+        call = jobs.call("in time")
+        job = job_of(jobs)
+        job.reply(job.payload)
+        assert call.result() == b"in time"
+
+
+def test_a_repeated_put_has_the_time_that_is_left(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(question, "STALE_SECONDS", 0)
+    deadline = Deadline(600, 0)
+    put = question.Question(b"1", 1, NewMessage(), deadline, Parts(False), may_be_held=False).put
+    monkeypatch.setattr(Deadline, "left", lambda _: 7)
+    assert Link().send(Ticket(put, Callback()), 0).endswith(NewMessage(ttl=7.001).record())

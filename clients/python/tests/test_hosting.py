@@ -300,3 +300,27 @@ def test_the_workers_of_gunicorn_put(
         until(lambda: server.poll() is not None)
     assert stored(address, name) == sorted(b"%d" % number for number in range(100))
     assert "ringway/" not in (tmp_path / "log").read_text()
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
+def test_gevent_needs_no_resolver_at_the_end(host: str, address: str, name: str) -> None:
+    program = """
+    import atexit, gevent, sys, ringway
+    def refuse(*_):  # This is the behaviour of Python 3.12.
+        raise RuntimeError("can't create new thread at interpreter shutdown")
+    gevent.get_hub().resolver.getaddrinfo = refuse
+    atexit.register(lambda: ringway.connect().declare(sys.argv[1]).put("last"))
+    """
+    run_plain(address.replace("127.0.0.1", host), name, f"{PATCHES['gevent']}{dedent(program)}")
+    assert stored(address, name) == [b"last"]
+
+
+def test_an_unexpected_error_of_a_lookup_reaches_the_caller(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: dict[str, int]()["no resolver"])
+    with (
+        ringway.connect("localhost:1") as client,
+        pytest.raises(ringway.ConnectFailed, match="no resolver"),
+    ):
+        client.ping()

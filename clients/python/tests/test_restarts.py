@@ -325,3 +325,22 @@ def test_a_group_that_another_program_changed(address: str, name: str) -> None:
             gone.take()
         audit.resume()
         assert len(group.take()) == 1
+
+
+def test_a_client_that_only_publishes_restores_its_bindings(
+    server: Server, caplog: pytest.LogCaptureFixture
+) -> None:
+    with ringway.connect(server.address) as client, ringway.connect(server.address) as other:
+        for name in ("kept", "unbound", "deleted"):
+            client.declare(name).bind("news.*")
+        client.open("unbound").unbind("news.*")
+        client.open("deleted").delete()
+        other.declare("opened")
+        client.open("opened").bind("news.*")
+        server.stop()
+        until(lambda: ringway.State.READY not in (client.state, other.state))
+        server.start()
+        assert client.publish("news.eu", "x").stored == 1
+        assert "opened gets no published messages" in caplog.text
+        other.declare("opened")
+        assert client.publish("news.eu", "x").stored == 2

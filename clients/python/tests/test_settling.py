@@ -236,3 +236,16 @@ def test_a_cancelled_take_uses_no_delivery(one_port: str, name: str) -> None:
             assert message.deliveries == 1
 
     asyncio.run(run())
+
+
+def test_an_extension_behind_the_last_ack_is_no_loss(
+    address: str, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    with ringway.connect(address) as client:
+        queue = client.declare(name, lease=600)
+        queue.put("x")
+        [message] = queue.take(wait=20)
+        message.ack()
+        client.carrier.tell(client.carrier.engine.extend, message.lease)
+        until(lambda: message.lease.lost)
+    assert not message.lost and "a lease ended" not in caplog.text

@@ -290,3 +290,12 @@ def test_the_handle_of_a_task_can_be_pickled_without_its_token(address: str, nam
             pickle.dumps(plain)
         with testing.Pool():
             assert pickle.loads(pickle.dumps(app.tasks["mail"].put())).result() == 7
+
+
+def test_pickling_a_connection_names_the_remedy(address: str, name: str) -> None:
+    with closing(ringway.Tasks(name, address)) as app, ringway.connect(address) as client:
+        app.queue.put("x")
+        queue = client.open(name)
+        for connected in (app, client, queue, queue.group("audit"), *queue.take(wait=PATIENCE)):
+            with pytest.raises(TypeError, match=r"call ringway\.connect\(\)"):
+                pickle.dumps(connected)

@@ -23,6 +23,7 @@ class Connection:
         self.cause: Exception | None = None
         self.greeted: Future[RingwayError | None] = loop.create_future()
         self.ended: Future[RingwayError] = loop.create_future()
+        self._has_stopped = False
         self._loop = loop
         self._received = received
         self._writable = writable
@@ -71,7 +72,7 @@ class Connection:
 
     def resume_writing(self) -> None:
         """Called by the transport when the socket has room again."""
-        self.can_write = True
+        self.can_write = not self._has_stopped
         self._writable()
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -90,14 +91,20 @@ class Connection:
     async def finish(self, seconds: float) -> None:
         """Stops sending, reads for up to so many seconds, and ends."""
         if self.transport and self.can_write and not self.ended.done():
-            self.can_write = False
-            if self.transport.can_write_eof():
-                with contextlib.suppress(OSError):
-                    self.transport.write_eof()
-            else:
-                self.transport.close()
+            self.stop_sending()
             await first_of(self._loop, [self.ended], seconds)
         self.end(ConnectionLost("the client was closed"))
+
+    def stop_sending(self) -> None:
+        """Closes the sending side, after which the server answers and ends the connection."""
+        if self._has_stopped or not self.transport or self.ended.done():
+            return
+        self.can_write, self._has_stopped = False, True
+        if self.transport.can_write_eof():
+            with contextlib.suppress(OSError):
+                self.transport.write_eof()
+        else:
+            self.transport.close()
 
     def close(self) -> None:
         """Closes the socket."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import _socket
 import socket
 from typing import Any
 
@@ -17,9 +18,9 @@ Target = tuple[socket.AddressFamily, tuple[Any, ...]]
 async def resolve(loop: Loop, host: str, port: int) -> list[Target]:
     """The addresses of a host in the order of preference, alternating between families."""
     try:
-        # Numbers need no lookup, which would start a thread.
+        # Numbers need no lookup, which would start a thread. gevent's function always uses one.
         numbers = socket.AI_NUMERICHOST
-        found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=numbers)
+        found: list[Any] = _socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=numbers)
     except socket.gaierror:
         found = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     targets = list(dict.fromkeys((family, where) for family, _, _, _, where in found))

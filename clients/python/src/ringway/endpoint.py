@@ -185,6 +185,12 @@ class Endpoint:
                 await self._connection.finish(GOODBYE_SECONDS if self.link.greeting else 0)
             await sleep(self._loop, 0)
 
+    def reconnect(self) -> None:
+        """Ends the connection after the replies that are due. Other requests get a new one."""
+        if self._connection:
+            self._connection.stop_sending()
+            self._loop.call_later(GOODBYE_SECONDS, self._connection.close)
+
     def abort(self) -> None:
         """Ends the connection at once."""
         if self._task:
@@ -321,7 +327,7 @@ class Endpoint:
             except RingwayError as refused:
                 has_none = isinstance(refused, Unauthorized) and not self._settings.token
                 error = type(refused)(f"{address}: {refused}{missing_token() if has_none else ''}")
-            except (OSError, ValueError) as refused:
+            except Exception as refused:  # also an unexpected one has to reach the callers
                 error = _why(address, refused)
             else:
                 # The next attempt starts with the address that has worked.
@@ -368,7 +374,7 @@ class Endpoint:
         probe = Endpoint(self._settings, self._loop, [host], lambda: None, Abilities())
         try:
             await within(self._loop, probe._reach(host), self._settings.connect_timeout)
-        except (RingwayError, OSError, ValueError, Late) as error:
+        except Exception as error:
             return error
         finally:
             probe._hang_up()
@@ -376,7 +382,10 @@ class Endpoint:
 
     async def _reach(self, address: str) -> None:
         """Connects to the first address of a host at which a Ringway server answers."""
-        targets = await resolve(self._loop, *host_and_port(address))
+        host, port = host_and_port(address)
+        self.link.unresolved = host
+        targets = await resolve(self._loop, host, port)
+        self.link.unresolved = None
         refusal: TurnedAway | None = None
         while True:
             try:
@@ -489,12 +498,14 @@ def _cancel(task: Future[bool] | None) -> None:
         task.cancel()
 
 
-def _why(address: str, refused: OSError | ValueError) -> RingwayError:
+def _why(address: str, refused: Exception) -> RingwayError:
     """The error of an address that could not be reached."""
+    if not isinstance(refused, OSError | ValueError):
+        return ConnectFailed(f"{address}: the client could not connect: {refused!r}")
     if type(refused).__module__ == "ssl":
         from ringway.tls import failure
 
         return failure(address, refused)
     if isinstance(refused, socket.gaierror | ValueError):
-        return NoSuchHost(f"the host of {address} has no address: is its name right?")
+        return NoSuchHost(f"the host of {address} has no address: is its name right? ({refused})")
     return Unreachable(f"no server listens on {address}: {refused.strerror or refused}")

@@ -93,6 +93,8 @@ class Engine:
         self._first_shard = 0
         self._further: dict[str, Endpoint] = {}
         """The endpoints of further shards by their addresses, since their numbers can change."""
+        self._apart: dict[Endpoint, Endpoint] = {}
+        """For an endpoint, a second one whose connection may be ended to withdraw a held put."""
         self._greeting: Greeting | None = None
         """The latest greeting of the first endpoint. It stays valid without a connection."""
         self._ready: set[Endpoint] = set()
@@ -120,6 +122,25 @@ class Engine:
             return
         ticket = Ticket(request, waiter, self.deadline(timeout).end(request.wait))
         self._endpoint_of(request).submit(ticket)
+
+    def start_apart(self, put: Request[Any], timeout: Timeout, waiter: Waiter) -> None:
+        """Like :meth:`start`, for a put that :meth:`withdraw` can take back."""
+        if self._is_closing:
+            self.start(put, timeout, waiter)
+            return
+        usual = self._endpoint_of(put)
+        if usual not in self._apart:
+            self._apart = {at: one for at, one in self._apart.items() if one.is_in_use()}
+            self._apart[usual] = self._endpoint(usual.addresses[:], lambda: None)
+            self._apart[usual].link.was_there = True
+        self._apart[usual].submit(Ticket(put, waiter, self.deadline(timeout).end(put.wait)))
+
+    def withdraw(self, put: Request[Any]) -> None:
+        """Takes a held put back. The server drops one only at the end of its connection, so the
+        other held puts of that connection are sent again."""
+        for endpoint in self._apart.values():
+            if any(ticket.request is put for ticket in endpoint.link.flight.values()):
+                endpoint.reconnect()
 
     def lend_or_start(self, put: Request[Any], deadline: Deadline, waiter: Waiter) -> None:
         """Like :meth:`start`, but may answer with a :class:`Loan` instead of sending the put."""
@@ -314,7 +335,9 @@ class Engine:
                 lease.rest()
             elif isinstance(error, NoSuchLease | NoSuchQueue):
                 lease.end()
-                log.warning("a lease ended before its messages were settled: %s", error)
+                # An extension also fails if it was sent just after the last acknowledgement.
+                if lease.open:
+                    log.warning("a lease ended before its messages were settled: %s", error)
             else:
                 self.keep(lease)
 
@@ -327,7 +350,7 @@ class Engine:
         return partial(self.watchers.remove, watcher)
 
     def endpoints(self) -> set[Endpoint]:
-        """All endpoints that there are."""
+        """The endpoints of the shards."""
         return {self._first, *self._further.values()}
 
     def at_part(self, request: Request[Any], queue: int, part: int) -> None:
@@ -347,7 +370,7 @@ class Engine:
         self._is_closing = True
         self.recall()
         self._enter(State.DRAINING)
-        endpoints = self.endpoints()
+        endpoints = self.endpoints() | set(self._apart.values())
         self.mailbox.close()
         for request in settling.unread(lease for lease in self.fetched if not lease.lost):
             self.start(request, inf, Callback())

@@ -15,6 +15,8 @@ from __future__ import annotations
 
 import enum
 import re
+from collections.abc import Mapping
+from types import MappingProxyType
 
 from ringway.core.codes import RETRY_AFTER, Code
 
@@ -38,6 +40,8 @@ class RingwayError(Exception):
     fate = Fate.NOT_SENT
     job_id: str | None = None
     """After the put of a task: the id of its job, which may exist if ``fate`` is unknown."""
+    unstored: Mapping[str, RingwayError] = MappingProxyType({})
+    """After a commit: the error of each of its puts that has failed, by the id of the job."""
 
     def __init__(self, sentence: str, fate: Fate | None = None) -> None:
         super().__init__(sentence)
@@ -47,6 +51,8 @@ class RingwayError(Exception):
     def __str__(self) -> str:
         """The text with control characters escaped, since it may come from another client."""
         text = super().__str__() + (f" (job {self.job_id})" if self.job_id else "")
+        if others := [id for id in self.unstored if id != self.job_id]:
+            text += f"; the puts of these jobs of the transaction failed too: {', '.join(others)}"
         return re.sub(_CONTROLS, lambda found: ascii(found[0])[1:-1], text)
 
 
@@ -288,6 +294,15 @@ class OutOfWindow(Refused):
 
 _BY_CODE = {kind.code: kind for kind in Refused.__subclasses__()}
 _BY_CODE[Code.UNKNOWN_KIND] = Unsupported
+
+
+def unpicklable() -> TypeError:
+    """The error for pickling or deep-copying an object that has connections."""
+    return TypeError(
+        "a Ringway client has connections, so it cannot be pickled, and neither can its queues,"
+        " messages or Tasks: pass the address and the queue's name, and call ringway.connect() in"
+        " the other process, or import the module of the Tasks there"
+    )
 
 
 def is_outage(error: Exception) -> bool:

@@ -7,19 +7,18 @@ its put is repeated, and the reply queue is declared again under its name.
 from __future__ import annotations
 
 import secrets
-from dataclasses import dataclass
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from ringway.core import requests
 from ringway.core.answers import CORRELATION, Answers, Order
 from ringway.core.deadline import Deadline
 from ringway.core.options import Options
-from ringway.core.parts import PART, Parts
-from ringway.core.replies import Delivered, Delivery
-from ringway.core.requests import Request
-from ringway.core.ticket import Callback, Ticket, Timer, Waiter
+from ringway.core.parts import PART
+from ringway.core.question import Question
+from ringway.core.replies import Delivered, Delivery, Placed
+from ringway.core.ticket import Callback, Ticket, Waiter
 from ringway.errors import (
     ClientClosed,
     ConnectionLost,
@@ -41,23 +40,6 @@ LEASE_SECONDS = 5
 """Seconds after which answers come again that were pushed to a broken connection."""
 RETRY_SECONDS = 0.1
 """The pause before a request is repeated that the server could not carry out."""
-
-
-@dataclass(slots=True, eq=False)
-class Question:
-    """A call. ``put`` stores its job in the queue with the id ``queue``."""
-
-    key: bytes
-    queue: int
-    put: Request[Any]
-    deadline: Deadline
-    parts: Parts
-    timer: Timer | None = None
-    may_be_stored: bool = False
-
-    def done(self) -> bool:
-        """Whether it has its result or its error."""
-        return self.parts.end is not None
 
 
 class Mailbox:
@@ -104,6 +86,8 @@ class Mailbox:
 
     def end(self, question: Question, error: Exception) -> None:
         """Ends a call with an error, unless it has ended."""
+        if question.may_be_held and not question.done() and not self._is_closed:
+            self._withdraw(question)
         question.parts.fail(error)
         self._forget_if_done(question)
 
@@ -116,9 +100,22 @@ class Mailbox:
         def is_obsolete() -> bool:
             return question.done() and not self._is_closed
 
+        def stored(placed: Placed) -> None:
+            question.placed = placed
+
         if not question.done():
-            waiter = Callback(None, partial(self._not_put, question), is_obsolete)
-            self._engine.start(question.put, question.deadline, waiter)
+            waiter = Callback(stored, partial(self._not_put, question), is_obsolete)
+            start = self._engine.start_apart if question.may_be_held else self._engine.start
+            start(question.put, question.deadline, waiter)
+
+    def _withdraw(self, question: Question) -> None:
+        """Keeps a job from beginning late. Its put may still be held, or may have been held for a
+        time that its time to live does not count."""
+        question.is_given_up = True
+        if question.placed is None:
+            self._engine.withdraw(question.put)
+        elif removal := question.removal(question.placed):
+            self._engine.start(removal, None, Callback())
 
     def _not_put(self, question: Question, error: Exception) -> None:
         is_unknown = isinstance(error, RingwayError) and error.fate is Fate.UNKNOWN

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import ipaddress
 import os
-from dataclasses import dataclass
+import re
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from ringway.errors import InvalidArgument
@@ -24,7 +25,7 @@ class Settings:
     address: str = f"127.0.0.1:{DEFAULT_PORT}"
     """``host:port``, ``host``, or ``[v6]:port``. ``ringway://`` may precede it, or ``ringways://``
     for TLS, and ``token@`` after these. Commas separate the hosts of a cluster."""
-    token: bytes = b""
+    token: bytes = field(default=b"", repr=False)
     """The token with which the server was started, if any."""
     timeout: float = 30
     """The timeout of calls without their own, in addition to the time that the server is asked to
@@ -39,6 +40,10 @@ class Settings:
     one."""
     tls: ssl.SSLContext | None = None
     """How connections are encrypted; None for plain ones."""
+
+    def __post_init__(self) -> None:
+        # Errors name the address, so it must not keep a token.
+        object.__setattr__(self, "address", self.address.rpartition("@")[2])
 
 
 def variable(name: str) -> str | None:
@@ -66,12 +71,26 @@ def token_of(address: str) -> str:
     return unquote(rest.rpartition("@")[0]) if found else ""
 
 
+def masked(address: str) -> str:
+    """An address for an error. It may be wrong in any way, so each part that could have been meant
+    as a token is hidden: the text before the last ``@``, and a query."""
+    front, at, rest = address.rpartition("@")
+    scheme = re.match(r"\s*\w+://", front)
+    if re.search(r"[?&;]token=", front, re.IGNORECASE):  # the @ may be a part of that token
+        rest = "***"
+    hidden = f"{scheme[0] if scheme else ''}***@" if at else ""
+    return hidden + re.sub("(?s)(?<=[?#=]).+", "***", rest)
+
+
 def read_token(path: str | os.PathLike[str]) -> str:
     """The first line of a file."""
     with open(path, "rb") as file:
         content = file.read()
     is_wide = content.startswith((b"\xff\xfe", b"\xfe\xff"))
-    token = content.decode("utf-16" if is_wide else "utf-8-sig").partition("\n")[0].rstrip("\r")
+    try:
+        token = content.decode("utf-16" if is_wide else "utf-8-sig").partition("\n")[0].rstrip("\r")
+    except UnicodeDecodeError:  # its repr has the content of the file
+        raise InvalidArgument(f"token_file: {path} is no text") from None
     if not token:
         raise InvalidArgument(f"token_file: the first line of {path} is empty")
     return token
@@ -94,11 +113,14 @@ def host_and_port(address: str) -> tuple[str, int]:
     """Splits an address into host and port. :class:`InvalidArgument` if it is invalid."""
     if not isinstance(address, str):
         raise InvalidArgument(
-            f"address is {address!r}: pass a text like 'localhost:{DEFAULT_PORT}'"
+            f"address is a {type(address).__name__}: pass a text like 'localhost:{DEFAULT_PORT}'"
         )
     scheme, found, rest = address.strip().rpartition("://")
     if found and scheme.lower() not in (*_SCHEMES, *_SCHEMES_OF_TLS):
-        raise InvalidArgument(f"address begins with {scheme}://: pass host:port, or ringways://")
+        raise InvalidArgument(
+            f"address is {masked(address)!r}: pass host:port, or begin it once with ringway:// or"
+            " ringways://"
+        )
     rest = rest.removesuffix("/").strip()
     if found:
         rest = rest.rpartition("@")[2]
@@ -112,7 +134,9 @@ def host_and_port(address: str) -> tuple[str, int]:
     host, port = host.strip(), port.strip()
     number = int(port or DEFAULT_PORT) if (port or "0").isdecimal() else 0
     if not 0 < number < 65536 or not host or any(one in " \t\n/?#@" for one in host):
-        raise InvalidArgument(f"address is host:port, with a port up to 65535, not {address!r}")
+        raise InvalidArgument(
+            f"address is host:port, with a port up to 65535, not {masked(address)!r}"
+        )
     return host, number
 
 
@@ -121,7 +145,9 @@ def _without_brackets(text: str) -> str:
     front, _, last = text.rpartition(":")
     if _is_version_6(text) and not (len(last) > 3 and last.isdecimal() and _is_version_6(front)):
         return text
-    raise InvalidArgument(f"address is {text!r}: write an address of IP version 6 as [::1]:port")
+    raise InvalidArgument(
+        f"address is {masked(text)!r}: write an address of IP version 6 as [::1]:port"
+    )
 
 
 def _is_version_6(text: str) -> bool:

@@ -13,6 +13,7 @@ from ringway.core.replies import Placed
 from ringway.core.requests import Request
 from ringway.core.ticket import Waiter
 from ringway.engine import Engine
+from ringway.errors import unpicklable
 from ringway.settings import Settings
 
 T = TypeVar("T")
@@ -26,6 +27,11 @@ class Carrier:
         self._engine: Engine | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread = 0
+
+    def __getstate__(self) -> dict[str, Any]:
+        if self._engine or self._settings.tls:
+            raise unpicklable()
+        return vars(self)
 
     @property
     def engine(self) -> Engine:

@@ -6,13 +6,14 @@ import time
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
+from ringway.aio.bound import Bound
 from ringway.aio.carrier import Carrier
 from ringway.aio.flow import Flow
 from ringway.aio.message import as_messages
 from ringway.aio.queue import Queue
 from ringway.aio.replying import Requester
 from ringway.core import arguments, requests
-from ringway.core.arguments import Seconds, Text, forever, text
+from ringway.core.arguments import Seconds, Text, forever
 from ringway.core.control import FIRST_PARTITION, Schedule, read_schedule
 from ringway.core.options import OptionValues, patch_of
 from ringway.core.records import NewMessage
@@ -75,9 +76,8 @@ def connect(
     elif context is None and (ca or cert):
         raise InvalidArgument("there are certificates, and no TLS: begin address with ringways://")
     settings = Settings(
-        # Errors name the address, but never the token.
-        address.rpartition("@")[2],
-        text(token or token_of(address), "token"),
+        address,
+        arguments.secret(token or token_of(address), "token"),
         forever(timeout, "timeout"),
         forever(connect_timeout, "connect_timeout"),
         forever(heartbeat, "heartbeat"),
@@ -93,6 +93,7 @@ class Client:
     def __init__(self, settings: Settings) -> None:
         self.carrier = Carrier(settings)
         self.requester = Requester(self.carrier)
+        self.bound = Bound(self.carrier)
 
     async def __aenter__(self) -> Client:
         return self
@@ -181,7 +182,8 @@ class Client:
     ) -> Published:
         """Puts a message, or a batch, to every queue that is bound to this name."""
         records = [message.record() for message in as_messages(messages)]
-        return await self.carrier.call(requests.publish(name, records), timeout)
+        deadline = self.carrier.engine.deadline(timeout)
+        return await self.bound.publish(requests.publish(name, records), deadline)
 
     async def stat(self) -> list[dict[str, int]]:
         """The figures of each shard by name; see docs/protocol-reference.md."""

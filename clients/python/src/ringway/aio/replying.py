@@ -5,19 +5,20 @@ from __future__ import annotations
 from contextlib import suppress
 from functools import partial
 from itertools import count
-from math import inf
 from typing import TYPE_CHECKING
 
 from ringway.aio.calling import Call
 from ringway.aio.carrier import Carrier
-from ringway.core import requests
+from ringway.core import arguments, requests
 from ringway.core.answers import CORRELATION, REPLY_TO
 from ringway.core.arguments import Text
 from ringway.core.deadline import Deadline, Timeout
+from ringway.core.options import Options
 from ringway.core.parts import PARTS, Parts
+from ringway.core.question import Question
 from ringway.core.records import Blob, NewMessage
 from ringway.errors import ClientClosed, Draining
-from ringway.mailbox import RETRY_SECONDS, Question
+from ringway.mailbox import RETRY_SECONDS
 
 if TYPE_CHECKING:
     from ringway.aio.queue import Queue
@@ -63,24 +64,21 @@ class Requester:
         """Makes a job that expires when the caller's deadline has passed."""
         deadline = self._carrier.engine.deadline(timeout)
         mailbox = self._carrier.engine.mailbox
-        place, has_dedup = await self._find(queue, deadline)
+        place, options = await self._find(queue, deadline)
         if not mailbox.is_open:
             await self._carrier.wait(partial(mailbox.open, deadline), lambda _: None)
         key = str(next(self._asked))
-        seconds = deadline.left()
-        message = NewMessage(
-            body[0],
-            ttl=0 if seconds == inf else seconds + 0.001,
-            dedup_id=f"{mailbox.name[-32:]}/{key}" if has_dedup else None,
+        job = NewMessage(
+            arguments.payload(body[0]),
+            dedup_id=f"{mailbox.name[-32:]}/{key}" if options.dedup else None,
             headers=headers | {REPLY_TO: mailbox.name, CORRELATION: key, PARTS: b"1"},
             blob=body[1],
         )
-        # A job may run twice anyway, and its caller gets one result.
-        put = requests.put(place, [message.record()], repeat_for=inf)
-        return Question(key.encode(), place, put, deadline, parts)
+        may_be_held = options.when_full == "hold"
+        return Question(key.encode(), place, job, deadline, parts, may_be_held=may_be_held)
 
-    async def _find(self, queue: Queue, deadline: Deadline) -> tuple[int, bool]:
-        """The current id of the queue, and whether it detects repeated puts."""
+    async def _find(self, queue: Queue, deadline: Deadline) -> tuple[int, Options]:
+        """The current id of the queue, and its options."""
         while True:
             try:
                 return await queue.ask(_described, deadline)
@@ -90,5 +88,5 @@ class Requester:
             await self._carrier.sleep(RETRY_SECONDS)
 
 
-def _described(queue: int) -> requests.Request[tuple[int, bool]]:
-    return requests.describe(queue).then(lambda found: (queue, found.options.dedup > 0))
+def _described(queue: int) -> requests.Request[tuple[int, Options]]:
+    return requests.describe(queue).then(lambda found: (queue, found.options))

@@ -23,7 +23,7 @@ from ringway.core.replies import Placed
 from ringway.core.requests import Request
 from ringway.core.ticket import Lock, Sleeper, Waiter
 from ringway.engine import Engine
-from ringway.errors import ClientClosed
+from ringway.errors import ClientClosed, unpicklable
 from ringway.loan import Exchange, Loan
 from ringway.reactor.loop import Reactor, can_poll
 from ringway.reactor.threads import Background, PolledLock, is_cooperative
@@ -47,6 +47,11 @@ class Carrier:
         self._settings = settings
         self._by_process: dict[int, _Running] = {}
         self._closed = False
+
+    def __getstate__(self) -> dict[str, Any]:
+        if self._by_process or self._settings.tls:
+            raise unpicklable()
+        return vars(self)
 
     @property
     def engine(self) -> Engine:
@@ -165,6 +170,9 @@ class _Pinned(Carrier):
     def __init__(self, carrier: Carrier, running: _Running) -> None:
         self._carrier = carrier
         self._running = running
+
+    def __getstate__(self) -> dict[str, Any]:
+        raise unpicklable()
 
     @property
     def engine(self) -> Engine:

@@ -7,13 +7,14 @@ import time
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
+from ringway.blocking.bound import Bound
 from ringway.blocking.carrier import Carrier
 from ringway.blocking.flow import Flow
 from ringway.blocking.message import as_messages
 from ringway.blocking.queue import Queue
 from ringway.blocking.replying import Requester
 from ringway.core import arguments, requests
-from ringway.core.arguments import Seconds, Text, forever, text
+from ringway.core.arguments import Seconds, Text, forever
 from ringway.core.control import FIRST_PARTITION, Schedule, read_schedule
 from ringway.core.options import OptionValues, patch_of
 from ringway.core.records import NewMessage
@@ -76,9 +77,8 @@ def connect(
     elif context is None and (ca or cert):
         raise InvalidArgument("there are certificates, and no TLS: begin address with ringways://")
     settings = Settings(
-        # Errors name the address, but never the token.
-        address.rpartition("@")[2],
-        text(token or token_of(address), "token"),
+        address,
+        arguments.secret(token or token_of(address), "token"),
         forever(timeout, "timeout"),
         forever(connect_timeout, "connect_timeout"),
         forever(heartbeat, "heartbeat"),
@@ -94,6 +94,7 @@ class Client:
     def __init__(self, settings: Settings) -> None:
         self.carrier = Carrier(settings)
         self.requester = Requester(self.carrier)
+        self.bound = Bound(self.carrier)
 
     def __enter__(self) -> Client:
         return self
@@ -182,7 +183,8 @@ class Client:
     ) -> Published:
         """Puts a message, or a batch, to every queue that is bound to this name."""
         records = [message.record() for message in as_messages(messages)]
-        return self.carrier.call(requests.publish(name, records), timeout)
+        deadline = self.carrier.engine.deadline(timeout)
+        return self.bound.publish(requests.publish(name, records), deadline)
 
     def stat(self) -> list[dict[str, int]]:
         """The figures of each shard by name; see docs/protocol-reference.md."""

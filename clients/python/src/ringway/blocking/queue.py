@@ -235,6 +235,7 @@ class Queue(Source, Scheduled):
         :class:`ringway.OtherShard` if the new name belongs to another partition.
         """
         number = self.ask(lambda queue: requests.rename(queue, name))
+        self._client.bound.rename(self.name, name)
         self.name = name
         self._place = _Place(number, self._carrier.engine.losses)
 
@@ -256,6 +257,7 @@ class Queue(Source, Scheduled):
         """Deletes the queue and returns the number of its messages."""
         messages = self.ask(requests.delete)
         self._declare = False
+        self._client.bound.remove(self.name)
         return messages
 
     def stat(self) -> dict[str, int]:
@@ -293,12 +295,14 @@ class Queue(Source, Scheduled):
         names. Returns whether the binding is new."""
         changed = self.ask(lambda queue: requests.bind(queue, pattern))
         self.restore(f"bind {pattern}", partial(requests.bind, pattern=pattern))
+        self._client.bound.add(self, pattern)
         return changed > 0
 
     def unbind(self, pattern: str) -> bool:
         """Removes a binding, and returns whether it existed."""
         changed = self.ask(lambda queue: requests.unbind(queue, pattern))
         self.restore(f"bind {pattern}", None)
+        self._client.bound.remove(self.name, pattern)
         return changed > 0
 
     def remove(self, sequences: Sequence[int] | int) -> Removed:
@@ -494,6 +498,11 @@ class Queue(Source, Scheduled):
                     self._carrier.call(restore(place.id), deadline)
             self._place, self._was_found = place, True
         return self._place
+
+    def known_id(self) -> int | None:
+        """The id that the queue had last; None while it has to be found again."""
+        place = self._place
+        return place.id if place else None
 
     def restore(self, what: str, request: Callable[[int], Request[Any]] | None) -> None:
         """Stores a request that restores a part of the queue after a restart; None removes it."""

@@ -130,6 +130,13 @@ def text(value: object, name: str) -> bytes:
     raise InvalidArgument(f"{name} is {_shown(value)}: pass bytes or text")
 
 
+def secret(value: object, name: str) -> bytes:
+    """Like :func:`text`, but an error does not show the value."""
+    if isinstance(value, (*_TEXTS, int, UUID)):
+        return text(value, name)
+    raise InvalidArgument(f"{name} is a {type(value).__name__}: pass bytes or text")
+
+
 def payload(value: object, name: str = "payload") -> bytes:
     """The payload of a message: bytes, or text as UTF-8."""
     if type(value) is bytes:

@@ -86,6 +86,8 @@ class Link:
         self.pushes: dict[int, Subscription] = {}
         self.trouble: ConnectFailed | None = None
         """Why there is no connection."""
+        self.unresolved: str | None = None
+        """The name of a host while its addresses are being looked up."""
         self.was_there = False
         """Whether the server has answered before. Requests then wait for it to return."""
         self.adopts = True
@@ -192,7 +194,8 @@ class Link:
         self._sleeping += ticket.request.sleeps
         self.flight[self._number] = ticket
         self._fence = ticket if ticket.is_fence else None
-        return frame(ticket.request.kind, self._number, ticket.request.body)
+        request = ticket.request
+        return frame(request.kind, self._number, request.renew() if request.renew else request.body)
 
     def lost(self, error: RingwayError, now: float) -> None:
         """Handles the end of a connection, or a failed attempt to connect.
@@ -241,6 +244,8 @@ class Link:
             return NotRingway("it accepts connections and says nothing, as Redis does for example")
         if self.trouble:
             return type(self.trouble)(str(self.trouble), Fate.NOT_SENT)
+        if self.unresolved:
+            return Unreachable(f"the lookup of {self.unresolved} did not end within the deadline")
         return Unreachable("no connection within the deadline: the host does not answer")
 
     def pause(self) -> float:

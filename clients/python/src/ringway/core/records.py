@@ -17,10 +17,12 @@ from ringway.core import arguments
 from ringway.core.arguments import Label, Seconds, Text
 from ringway.core.fields import Fields
 from ringway.core.job import ID, TENANT, text_of
-from ringway.errors import InvalidArgument, ProtocolBroken
+from ringway.errors import InvalidArgument, InvalidOption, ProtocolBroken
 
 PAYLOAD_BYTES_MAX = 65_536
 """Most bytes of a payload in a message; a larger one becomes a blob."""
+MESSAGE_BYTES_MAX = 16 << 20
+"""Most bytes of a blob, unless the server was started with another limit."""
 BATCH_BYTES_MAX = 1_048_560
 """Most bytes of the records of one put."""
 
@@ -68,6 +70,19 @@ class NewMessage:
         return _RECORD.pack(len(attributes) + len(payload), len(attributes), 0) + (
             attributes + payload
         )
+
+    def check(self) -> None:
+        """Raises the error with which any server would refuse the attributes."""
+        self.record()
+        if self.at is not None:
+            if arguments.forever(self.delay or 0, "delay"):
+                raise InvalidOption("a message has either a delay or a time")
+            if arguments.moment(self.at, "at") > arguments.LATEST_SECONDS * 1000:
+                raise InvalidOption(
+                    "the time of a message is at most 10,000,000,000,000 ms after 1970"
+                )
+        if self.key is not None and not arguments.text(self.key, "key"):
+            raise InvalidOption("a key has 1 to 1,024 bytes")
 
     def _attributes(self) -> Iterable[bytes]:
         if self.key is not None:

@@ -61,6 +61,8 @@ class Request(Generic[T]):
     none, the request is not sent and returns None."""
     sleeps: bool = False
     """Whether it sleeps in the server until an event, without counting as in flight there."""
+    renew: Callable[[], bytes] | None = None
+    """Makes the body at each sending, if that has a time which counts from then."""
 
     def then(
         self,

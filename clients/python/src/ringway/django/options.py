@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from ringway.core import arguments
@@ -25,7 +25,8 @@ _QUEUE_NAME = re.compile("[A-Za-z0-9._/-]{1,250}")
 class Options:
     """Checked options. docs/django.md explains them."""
 
-    connection: tuple[tuple[str, Any], ...]
+    connection: tuple[tuple[str, Any], ...] = field(repr=False)
+    """These may have a token."""
     retries: int
     on_commit: bool | str
     track_seconds: float

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import _socket
 import errno
 import heapq
 import logging
@@ -178,8 +179,8 @@ class Reactor:
 
         def look_up() -> None:
             try:
-                self.tell(partial(found.set_result, socket.getaddrinfo(host, port, type=type)))
-            except (OSError, ValueError) as error:
+                self.tell(partial(found.set_result, _addresses(host, port, type)))
+            except Exception as error:  # the caller would otherwise wait for its deadline
                 self.tell(partial(found.set_exception, error))
 
         try:
@@ -246,6 +247,13 @@ class Reactor:
         for _ in range(len(self.told)):
             _make(self.told[0])
             self.told.popleft()
+
+
+def _addresses(host: str, port: int, type: int) -> Any:
+    try:
+        return socket.getaddrinfo(host, port, type=type)
+    except RuntimeError:  # gevent's resolver needs a thread, and Python starts none at its end
+        return _socket.getaddrinfo(host, port, type=type)
 
 
 def _make(call: Callable[..., object], *arguments: Any) -> None:
