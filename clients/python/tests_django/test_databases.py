@@ -9,6 +9,7 @@ import pytest
 from pools import PATIENCE
 from postgres import Postgres
 from project import Project, finished
+from server import until
 
 import ringway
 
@@ -70,3 +71,21 @@ def test_plain_tasks_get_new_connections_too(project: Project, database: Postgre
         session.put().result(PATIENCE)
     database.start()
     assert session.put().result(PATIENCE)[0] == worker
+
+
+def test_a_task_fails_if_it_leaves_changes_uncommitted(project: Project, shop: Any) -> None:
+    pool = project.work()
+    for task in (shop.forgets_to_commit, shop.async_forgets_to_commit):
+        for how in ("manual", "atomic"):
+            [error] = finished(task.enqueue(how)).errors
+            assert "changes are rolled back" in error.traceback
+        for how in ("reads", "commits"):
+            assert finished(task.enqueue(how)).status == "SUCCESSFUL"
+    until(lambda: "call commit() after set_autocommit(False)" in pool.log())
+
+
+def test_so_does_a_plain_task(project: Project) -> None:
+    project.work("shop.plain:app")
+    app = ringway.Tasks(f"{project.prefix}default", project.address)
+    with pytest.raises(ringway.JobFailed, match="changes are rolled back"):
+        app.task(name="forgets_to_commit")(lambda: None).put().result(PATIENCE)

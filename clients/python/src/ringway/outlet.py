@@ -13,10 +13,10 @@ from ringway.core import arguments, requests
 from ringway.core.arguments import Label
 from ringway.core.calls import read_result
 from ringway.core.control import JobDetails
-from ringway.core.deadline import Timeout
-from ringway.core.records import Record
+from ringway.core.deadline import ANSWER_SECONDS, Timeout
+from ringway.core.records import PAYLOAD_BYTES_MAX, Record
 from ringway.core.replies import State
-from ringway.errors import Forbidden, NoSuchGroup, NoSuchQueue, Unsupported
+from ringway.errors import Forbidden, NoSuchGroup, NoSuchQueue, RingwayError, TooLarge, Unsupported
 from ringway.putting import NewJob, Putting
 from ringway.settings import Settings
 
@@ -49,6 +49,9 @@ class Outlet(Protocol):
     def exists(self) -> bool:
         """Whether there is such a queue. Each other method declares it."""
 
+    def check(self, job: NewJob) -> None:
+        """Raises if the job's attributes or its size would be refused. It stores nothing."""
+
     def put(self, job: NewJob) -> bool:
         """Puts a job, and returns whether it was a duplicate."""
 
@@ -74,6 +77,9 @@ class ServerOutlet:
         self.track_seconds = 0.0
         """For how long the queue kept outcomes when it was last prepared."""
         self._track_ms = track_ms
+        self._connection = connection
+        self._accepted_bytes = PAYLOAD_BYTES_MAX
+        """The size up to which payloads are known to fit."""
         self._queue = Queue(self.client, app.name, True, None)
         self._prepared = 0
         """The id of the queue when it was prepared. It changes if a restart loses the queue."""
@@ -114,6 +120,22 @@ class ServerOutlet:
         except (NoSuchQueue, Forbidden):
             return False
         return True
+
+    def check(self, job: NewJob) -> None:
+        """Raises if the job's attributes or its size would be refused. It stores nothing."""
+        job.message().check()
+        if (size := len(job.payload.encode())) <= self._accepted_bytes:
+            return
+        # Only an upload reveals the limits. It takes room in the queue until its connection ends.
+        try:
+            queue = self.queue(ANSWER_SECONDS).confirm(ANSWER_SECONDS)
+            with connect(**self._connection) as probe:
+                probe.carrier.call(requests.upload(queue, 0, 0, size, b""), ANSWER_SECONDS)
+        except TooLarge as error:
+            raise TooLarge(f"the job has {size:,} bytes: {error}") from None
+        except RingwayError:
+            return  # the cause may have ended at the commit, and otherwise the put reports it
+        self._accepted_bytes = size
 
     def put(self, job: NewJob) -> bool:
         """Puts a job, and returns whether it was a duplicate."""

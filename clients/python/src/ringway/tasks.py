@@ -12,11 +12,12 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import cache, partial, update_wrapper
-from importlib import import_module
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, overload
 from weakref import WeakSet
 
 from ringway import hooks
+from ringway.commits import OnCommit as OnCommit
+from ringway.commits import put_after_commit
 from ringway.core import arguments
 from ringway.core.arguments import Label, Seconds, Text
 from ringway.core.calls import read_call, write_call, write_result
@@ -33,9 +34,6 @@ P = ParamSpec("P")
 R = TypeVar("R")
 T = TypeVar("T")
 H = TypeVar("H", bound=hooks.Hook)
-OnCommit = bool | str | Callable[[Callable[[], None]], object]
-"""Whether a put waits for a commit: of Django's default database, of Django's database with this
-alias, or of any transaction for which this function registers a callback."""
 
 substitutes: list[Callable[[Tasks], Outlet]] = []
 """The last of these replaces the server of all tasks: see :class:`ringway.testing.Pool`."""
@@ -62,26 +60,6 @@ def running(job: Job) -> Iterator[Job]:
         yield job
     finally:
         _current.reset(token)
-
-
-def after_commit(on_commit: OnCommit, action: Callable[[], None]) -> None:
-    """Runs an action when the current transaction is committed, or at once if there is none."""
-    if callable(on_commit):
-        on_commit(action)
-    elif on_commit:
-        try:
-            transaction = import_module("django.db.transaction")
-        except ImportError:
-            raise InvalidArgument(
-                "on_commit needs Django, or must be a function that registers a callback"
-            ) from None
-        database = transaction.get_connection(None if on_commit is True else on_commit)
-        if database.connection is None and not database.in_atomic_block:
-            action()  # Django would connect first, and so fail while the database is down
-        else:
-            database.on_commit(action)
-    else:
-        action()
 
 
 class Decorator(Protocol):
@@ -358,7 +336,5 @@ class Prepared(Generic[P, T]):
         def store() -> None:
             job.duplicate = self._task.app.outlet().put(new)
 
-        if self._on_commit:
-            new.message().record()  # a wrong attribute should still roll the transaction back
-        after_commit(self._on_commit, store)
+        put_after_commit(self._on_commit, self._task.app, new, store)
         return job

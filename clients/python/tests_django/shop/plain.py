@@ -16,3 +16,10 @@ def session() -> Any:
     from shop import tasks
 
     return tasks.session.call()
+
+
+@app.task(retries=0)
+def forgets_to_commit() -> None:
+    from shop import tasks
+
+    tasks.forgets_to_commit.call("manual")

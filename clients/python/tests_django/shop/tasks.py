@@ -109,6 +109,27 @@ def leaves_a_block(in_generator: bool) -> None:
 
 
 @task
+def forgets_to_commit(how: str) -> None:
+    transaction.atomic().__enter__() if how == "atomic" else transaction.set_autocommit(False)
+    ask("select 1" if how == "reads" else "select lo_create(0)")
+    if how == "commits":
+        transaction.commit()
+        ask("select 1")
+
+
+@task
+async def async_forgets_to_commit(how: str) -> None:
+    await sync_to_async(forgets_to_commit.func)(how)
+
+
+@task
+def parent() -> None:
+    with transaction.atomic():
+        echo.enqueue("child")
+        transaction.on_commit(lambda: echo.enqueue("by hand"))
+
+
+@task
 def locale() -> list[str | None]:
     found = [translation.get_language(), timezone.get_current_timezone_name()]
     translation.activate("de")

@@ -38,6 +38,7 @@ from ringway.django.history import (
 )
 from ringway.errors import RingwayError
 from ringway.tasks import running
+from ringway.worker import databases
 from ringway.worker.answers import inner
 from ringway.worker.program import LIMITS_BYTES_MAX
 
@@ -64,7 +65,7 @@ class Worker:
         """Runs the task that a job names, with the default language and time zone."""
         translation.deactivate()
         timezone.deactivate()
-        attempt = Attempt(job)
+        attempt = Attempt(job, owns_connections=True)
         return attempt.run_async() if attempt.is_async else attempt.run()
 
     def task_attempts(self) -> dict[str, int]:
@@ -81,7 +82,9 @@ class Worker:
 class Attempt:
     """One attempt at a job. It has begun when this is made, which raises Reject for a wrong job."""
 
-    def __init__(self, job: Job) -> None:
+    def __init__(self, job: Job, *, owns_connections: bool) -> None:
+        self._owns_connections = owns_connections
+        """In a unit test, an open transaction is that of the test."""
         self._job, self._call = job, parse_call(job.payload)
         path = self._call["task"]
         if (task := declared.find(path)) is None:
@@ -154,6 +157,8 @@ class Attempt:
 
     def _succeed(self, value: object) -> str:
         value = as_django(value)
+        if self._owns_connections:
+            databases.require_commit()
         if self._job.has_caller:
             text = write_result(value, self._history.task, with_types=False)
         else:

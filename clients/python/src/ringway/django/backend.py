@@ -20,6 +20,7 @@ from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
 from django.tasks.signals import task_enqueued
 
 from ringway.blocking import connect
+from ringway.commits import put_after_commit
 from ringway.core.calls import arguments_of, parse_call, write_call
 from ringway.core.control import JobDetails
 from ringway.core.job import ATTEMPTS, TASK, Job, Reject
@@ -30,7 +31,7 @@ from ringway.django.history import HEADER, History, change, moment, read_error, 
 from ringway.django.options import Options, read_options
 from ringway.errors import InvalidArgument, NoSuchJob
 from ringway.putting import NewJob
-from ringway.tasks import Tasks, after_commit
+from ringway.tasks import Tasks
 
 PRIORITY_STEPS = (-49, -9, 0, 1, 10, 50, 100)
 """The lowest priority of Django for each of the server's priorities 1 to 7."""
@@ -55,7 +56,7 @@ class _Queue(Tasks):
         from ringway.django.attempt import Attempt
 
         # The queries of an async task stay in this thread, and so in the test's transaction.
-        return Attempt(job).run()
+        return Attempt(job, owns_connections=False).run()
 
 
 _queues: dict[tuple[str, Options], _Queue] = {}
@@ -113,19 +114,25 @@ class RingwayBackend(BaseTaskBackend):
         call = arguments_of(parse_call(payload.encode()))
         result = history.result(task, id, TaskResultStatus.READY, call)
 
-        def store() -> None:
-            history.enqueued = time.time()
+        def new_job() -> NewJob:
             attempts = str(self.attempts_of(task))
             attributes = {
                 "headers": {TASK: task.module_path, ATTEMPTS: attempts, HEADER: history.text()},
                 "priority": bisect_right(PRIORITY_STEPS, task.priority),
                 "at": task.run_after,
             }
-            queue.outlet().put(NewJob(payload, id, attributes, has_random_id=True))
+            return NewJob(payload, id, attributes, has_random_id=True)
+
+        def store() -> None:
+            history.enqueued = time.time()
+            queue.outlet().put(new_job())
             change(result, enqueued_at=moment(history.enqueued))
             task_enqueued.send(type(self), task_result=result)
 
-        after_commit(self.checked.on_commit, store)
+        if self.checked.on_commit:
+            put_after_commit(self.checked.on_commit, queue, new_job(), store)
+        else:
+            store()
         return result
 
     def get_result(self, result_id: str) -> TaskResult[..., Any]:

@@ -10,7 +10,7 @@ from functools import partial
 from math import inf
 from typing import Any, NoReturn
 
-from ringway import hooks, tasks
+from ringway import commits, hooks, tasks
 from ringway.blocking import JobHandle
 from ringway.core import arguments
 from ringway.core.arguments import Label, Seconds
@@ -19,13 +19,14 @@ from ringway.core.control import JobDetails, read_job
 from ringway.core.deadline import Timeout
 from ringway.core.job import Postpone, Reject, Retry
 from ringway.core.options import Options
-from ringway.core.records import Record
-from ringway.errors import DeadlineExceeded, Fate, RingwayError
+from ringway.core.records import MESSAGE_BYTES_MAX, Record
+from ringway.errors import DeadlineExceeded, Fate, RingwayError, TooLarge
 from ringway.putting import NewJob
 from ringway.tasks import Tasks
 from ringway.testing.jobs import job
 from ringway.testing.queue import FINISHED, Entry, Queue
 from ringway.testing.threads import Interrupts, in_thread, outside_of_loop, serving_queries
+from ringway.testing.transactions import Commits, committing
 from ringway.worker.answers import inner, summary
 
 RUNS_MAX = 100_000
@@ -64,8 +65,8 @@ class Pool:
         backoff: Seconds | str = 0,
         backoff_max: Seconds | str = 0,
     ) -> None:
-        self.puts: list[Put] = []
-        """All jobs that were put, without duplicates."""
+        self._puts: list[Put] = []
+        self._commits = Commits()
         self._options = Options(
             deliveries_max=arguments.whole(deliveries_max, "deliveries_max"),
             backoff=arguments.seconds(backoff, "backoff"),
@@ -79,13 +80,24 @@ class Pool:
 
     def __enter__(self) -> Pool:
         tasks.substitutes.append(self._substitute)
+        commits.stand_ins.append(self._commits.note)
         return self
 
     def __exit__(self, *_: object) -> None:
-        tasks.substitutes.remove(self._substitute)
-        if self._loop:
-            self._loop.close()
-            self._loop = None
+        try:
+            self._commits.catch_up()
+        finally:
+            commits.stand_ins.remove(self._commits.note)
+            tasks.substitutes.remove(self._substitute)
+            if self._loop:
+                self._loop.close()
+                self._loop = None
+
+    @property
+    def puts(self) -> list[Put]:
+        """All jobs that were put, without duplicates."""
+        self._commits.catch_up()
+        return self._puts
 
     @property
     def now(self) -> datetime:
@@ -137,6 +149,7 @@ class Pool:
 
     def _tick(self) -> float:
         """Brings all queues to the time of the clock, and returns that."""
+        self._commits.catch_up()
         now = time.time() + self._skipped_seconds
         for queue in self._queues.values():
             queue.pass_time(now)
@@ -181,9 +194,10 @@ class Pool:
         )
         token = hooks.finisher.set(self._finish)
         try:
-            result = app(delivery)
-            finish = partial(self._finish, result)
-            text = result if isinstance(result, str) else serving_queries(finish)
+            with committing():
+                result = app(delivery)
+                finish = partial(self._finish, result)
+                text = result if isinstance(result, str) else serving_queries(finish)
         except BaseException as raised:
             if interrupts.ends_test(raised):
                 raise
@@ -219,12 +233,19 @@ class _Outlet:
         raise RuntimeError("ringway.testing has no queue: test limits and schedules with a server")
 
     def exists(self) -> bool:
+        self._pool._tick()
         return bool(self._queue.jobs)
+
+    def check(self, job: NewJob) -> None:
+        job.message().check()
+        if (size := len(job.payload.encode())) > MESSAGE_BYTES_MAX:
+            raise TooLarge(f"the job has {size:,} bytes, and a server takes 16 MiB by default")
 
     def put(self, job: NewJob) -> bool:
         message = job.message()
         call = read_call(job.payload.encode())
         try:
+            self.check(job)
             entry = self._queue.put(message, self._pool._tick())
         except RingwayError as error:
             error.job_id = job.id
@@ -233,7 +254,7 @@ class _Outlet:
             delay = arguments.forever(message.delay or 0, "delay")
             put = Put(self.name, *call, job.id, job.attributes.get("tenant"), delay)
             self._pool._origins[entry] = self.app, put
-            self._pool.puts.append(put)
+            self._pool._puts.append(put)
         return entry is None
 
     def job(self, id: Label) -> JobHandle[Any]:

@@ -16,7 +16,7 @@ from ringway.core import arguments
 from ringway.core.job import ATTEMPTS, TASK
 from ringway.core.options import Options
 from ringway.core.records import PAYLOAD_BYTES_MAX, NewMessage
-from ringway.errors import Conflict, InvalidOption, NoSuchJob
+from ringway.errors import Conflict, NoSuchJob
 
 NOTE_BYTES = 1_000
 """Errors and progress are shortened to this."""
@@ -105,15 +105,9 @@ class Queue:
 
     def put(self, message: NewMessage, now: float) -> Entry | None:
         """Returns the new job, or None if the message is a duplicate."""
-        message.record()  # refuses wrong attributes
+        message.check()
         delay = arguments.forever(message.delay or 0, "delay")
-        if delay and message.at is not None:
-            raise InvalidOption("a message has either a delay or a time")
         at = None if message.at is None else arguments.moment(message.at, "at") / 1000
-        if at and at > arguments.LATEST_SECONDS:
-            raise InvalidOption("the time of a message is at most 10,000,000,000,000 ms after 1970")
-        if message.key is not None and not arguments.text(message.key, "key"):
-            raise InvalidOption("a key has 1 to 1,024 bytes")
         headers = dict(arguments.pairs(message.headers, "headers"))
         entry = Entry(message, str(message.id), headers, now)
         if (old := self.jobs.get(entry.id)) and old.state not in FINISHED:

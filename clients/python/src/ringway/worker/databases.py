@@ -9,6 +9,7 @@ from __future__ import annotations
 import gc
 import sys
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from ringway.worker import streams
@@ -24,9 +25,25 @@ def before_job(finish: Finish) -> None:
     _in_each_thread(_prepare, finish)
 
 
-def after_job(finish: Finish) -> None:
-    """Closes connections, or returns them to their pool, as ``CONN_MAX_AGE`` says."""
-    _in_each_thread(_release, finish)
+def after_job(finish: Finish) -> Exception | None:
+    """Closes connections, or returns them to their pool, as ``CONN_MAX_AGE`` says. Returns the
+    error for a job that has left changes uncommitted."""
+    errors: list[Exception] = []
+
+    def release(connection: Any) -> None:
+        _note_uncommitted(errors, connection)
+        connection.close_if_unusable_or_obsolete()
+
+    _in_each_thread(release, finish)
+    return errors[0] if errors else None
+
+
+def require_commit() -> None:
+    """Raises if this thread has left changes uncommitted, so that its job does not succeed."""
+    errors: list[Exception] = []
+    _for_each_connection(partial(_note_uncommitted, errors))
+    if errors:
+        raise errors[0]
 
 
 def disconnect() -> None:
@@ -51,8 +68,38 @@ def _prepare(connection: Any) -> None:
         connection.close()
 
 
-def _release(connection: Any) -> None:
-    connection.close_if_unusable_or_obsolete()
+def _note_uncommitted(errors: list[Exception], connection: Any) -> None:
+    is_manual = connection.settings_dict["AUTOCOMMIT"] and not connection.autocommit
+    is_open = connection.connection is not None and (connection.in_atomic_block or is_manual)
+    if not is_open or not _has_changes(connection):
+        return
+    remedy = "leave each atomic block"
+    if not connection.in_atomic_block:
+        remedy = "call commit() after set_autocommit(False)"
+        connection.close()  # the receivers of task_finished need a connection that commits
+    errors.append(
+        RuntimeError(
+            f"the job has left a transaction of the database {connection.alias!r} open, so its"
+            f" changes are rolled back: {remedy}"
+        )
+    )
+
+
+def _has_changes(connection: Any) -> bool:
+    """Whether the open transaction may have written. A job that has only read loses no work."""
+    if connection.in_atomic_block and connection.run_on_commit:
+        return True
+    if connection.vendor == "postgresql":
+        try:
+            with connection.cursor() as cursor:
+                cursor.execute("select txid_current_if_assigned()")
+                return cursor.fetchone()[0] is not None
+        except Exception:  # the transaction has failed, or its connection has
+            return True
+    if connection.vendor == "sqlite":
+        return bool(connection.connection.in_transaction)
+    # Django sets this flag in commit().
+    return connection.in_atomic_block or not connection.run_commit_hooks_on_set_autocommit_on
 
 
 def _close(connection: Any) -> None:

@@ -104,6 +104,7 @@ class Worker:
         number = self._current = fields["job"]
         signals.received.clear()
         job = Job(fields, self._progress, self._is_cancelled)
+        uncommitted = None
         try:
             try:
                 signals.cancel = self._cancel
@@ -115,7 +116,9 @@ class Worker:
             finally:
                 signals.cancel = None
                 if databases.DJANGO in sys.modules and not self._is_child:
-                    databases.after_job(self._await)
+                    uncommitted = databases.after_job(self._await)
+            if uncommitted:
+                raise uncommitted
             answer = answers.result(result)
         except BaseException as error:
             if self._is_child:

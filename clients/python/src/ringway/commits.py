@@ -1,0 +1,121 @@
+"""Puts that wait for the commit of a transaction.
+
+Django calls no further callback of a commit after one has raised. So a put that fails keeps its
+error, and the last put of the transaction raises it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from importlib import import_module
+from itertools import count
+from typing import TYPE_CHECKING, Any
+from weakref import WeakValueDictionary
+
+from ringway.errors import ConnectFailed, DeadlineExceeded, Fate, InvalidArgument, RingwayError
+
+if TYPE_CHECKING:
+    from ringway.putting import NewJob
+    from ringway.tasks import Tasks
+
+OnCommit = bool | str | Callable[[Callable[[], None]], object]
+"""Whether a put waits for a commit: of Django's default database, of Django's database with this
+alias, or of any transaction for which this function registers a callback."""
+
+stand_ins: list[Callable[[Any], None]] = []
+"""The last of these gets the database of each put that waits, to stand in for the commit that the
+transaction of a unit test never has."""
+
+
+def put_after_commit(
+    on_commit: OnCommit, app: Tasks, job: NewJob, store: Callable[[], None]
+) -> None:
+    """Calls ``store`` when the current transaction is committed, or at once if there is none.
+
+    A job that would be refused raises here, so that its transaction is rolled back.
+    """
+    if callable(on_commit):
+        app.outlet().check(job)
+        on_commit(store)
+        return
+    database = _database(on_commit) if on_commit else None
+    # Without a connection Django would connect first, and so fail while the database is down.
+    if database is None or (database.connection is None and not database.in_atomic_block):
+        store()
+    elif not database.in_atomic_block:
+        database.on_commit(store)
+    else:
+        app.outlet().check(job)
+        earlier = (it for _, it, _ in reversed(database.run_on_commit) if isinstance(it, LatePut))
+        commit = next((it.commit for it in earlier), None) or _Commit()
+        database.on_commit(LatePut(commit, app, job.id, store))
+        if stand_ins:
+            stand_ins[-1](database)
+
+
+def _database(on_commit: bool | str) -> Any:
+    try:
+        transaction = import_module("django.db.transaction")
+    except ImportError:
+        raise InvalidArgument(
+            "on_commit needs Django, or must be a function that registers a callback"
+        ) from None
+    return transaction.get_connection(None if on_commit is True else on_commit)
+
+
+class _Commit:
+    """The puts of one transaction."""
+
+    def __init__(self) -> None:
+        self.numbers = count()
+        self.waiting: WeakValueDictionary[int, LatePut] = WeakValueDictionary()
+        """Django reports no rollback to a savepoint, but it drops the callbacks."""
+        self.errors: list[tuple[str, Exception]] = []
+        """With the id of their job."""
+        self.outages: dict[Tasks, RingwayError] = {}
+        """The queues whose server has stayed away for a whole timeout."""
+
+    def report(self) -> None:
+        """Raises the first error, which names all jobs that were not stored."""
+        errors, self.errors, self.outages = self.errors, [], {}
+        unstored = [(id, it) for id, it in errors if isinstance(it, RingwayError)]
+        if unstored:
+            unstored[0][1].unstored = dict(unstored)
+        raise (unstored or errors)[0][1]
+
+
+class LatePut:
+    """The callback for one job. Only its first call has an effect."""
+
+    def __init__(self, commit: _Commit, app: Tasks, id: str, store: Callable[[], None]) -> None:
+        self.commit, self._app, self._id, self._store = commit, app, id, store
+        self._number = next(commit.numbers)
+        commit.waiting[self._number] = self
+
+    def __call__(self) -> None:
+        """Stores the job. The last put of a transaction raises the errors of all."""
+        commit = self.commit
+        if commit.waiting.pop(self._number, None) is None:
+            return
+        try:
+            self._attempt()
+        except Exception as error:
+            import logging  # each worker imports this module, and most need no logging
+
+            # This is the only report if a callback of the application raises before the last put.
+            log = logging.getLogger("ringway")
+            log.error("the put of the job %s failed after the commit: %s", self._id, error)
+            commit.errors.append((self._id, error))
+        if commit.errors and not any(number > self._number for number in commit.waiting):
+            commit.report()
+
+    def _attempt(self) -> None:
+        if outage := self.commit.outages.get(self._app):  # each job would wait for as long again
+            skipped = type(outage)(outage.args[0], Fate.NOT_SENT)
+            skipped.job_id = self._id
+            raise skipped
+        try:
+            self._store()
+        except (ConnectFailed, DeadlineExceeded) as error:
+            self.commit.outages[self._app] = error
+            raise
