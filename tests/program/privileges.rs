@@ -36,6 +36,18 @@ fn the_server_gives_up_the_privileges_of_its_start() {
 }
 
 #[test]
+fn errors_and_help_do_not_show_the_token_of_an_address() {
+    for words in ["queue ls", "queue ls --json", "queue ls --help", "load", "load --help", "top"] {
+        let mut command = ringway();
+        command.args(words.split(' ')).env("RINGWAY_ADDRESS", "ringway://sesame@127.0.0.1:73111");
+        let output = command.output().expect("it starts");
+        let shown = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        let expected = if words.ends_with("help") { "RINGWAY_ADDRESS" } else { "***@127.0.0.1" };
+        assert!(shown.contains(expected) && !shown.contains("sesame"), "{words}: {shown}");
+    }
+}
+
+#[test]
 fn tokens_do_not_stay_in_the_list_of_processes() {
     let server = Server::start(&["--token", "open-sesame", "--shards", "1"]);
     let shown = |pid: u32| {

@@ -26,7 +26,10 @@ const CLUSTER_HEARTBEAT: Duration = Duration::from_secs(2);
 /// assert!(complete_address("localhost:none").is_err());
 /// ```
 pub fn complete_address(text: &str) -> Result<String, String> {
-    let wrong = || format!("'{text}' is not an address: write HOST:PORT, such as localhost:7311");
+    let wrong = || {
+        let text = hide_token(text);
+        format!("'{text}' is not an address: write HOST:PORT, such as localhost:7311")
+    };
     let (scheme, address) = match text.trim().split_once("://") {
         Some((scheme, rest)) if is_plain(scheme) => ("ringway://", rest),
         Some((scheme, rest)) if is_encrypted(scheme) => ("ringways://", rest),
@@ -43,6 +46,17 @@ pub fn complete_address(text: &str) -> Result<String, String> {
             Ok(if scheme == "ringways://" { scheme.to_owned() + &host } else { host })
         }
     }
+}
+
+/// Replaces the token of an address by `***`, also if the address is not valid.
+///
+/// ```
+/// assert_eq!(ringway_client::hide_token("ringway://secret@a:1"), "ringway://***@a:1");
+/// ```
+pub fn hide_token(address: &str) -> String {
+    let Some((before, hosts)) = address.rsplit_once('@') else { return address.to_owned() };
+    let scheme = before.find("://").map_or("", |at| &before[..at + "://".len()]);
+    format!("{scheme}***@{hosts}")
 }
 
 fn hosts_and_ports(hosts: &str) -> Option<String> {
@@ -102,7 +116,8 @@ pub fn resolve_url(address: &str, mut options: Options) -> (String, Options) {
     if let Some(tls) = &mut options.tls {
         tls.name.get_or_insert_with(|| host(rest).to_owned());
     }
-    (rest.to_owned(), options)
+    // A token that is left belongs to a wrong address, which errors will show.
+    (hide_token(rest), options)
 }
 
 /// The first host of an address, without port and brackets.
@@ -128,6 +143,15 @@ mod tests {
         for plain in ["ringway://localhost", "localhost:7311"] {
             let (address, options) = resolve_url(plain, Options::default());
             assert_eq!((&*address, &*options.token, options.tls), ("localhost:7311", "", None));
+        }
+    }
+
+    #[test]
+    fn a_wrong_address_does_not_show_its_token() {
+        for text in ["ringway://secret@a:73111", "secret@a", "ringwy://x:secret@y@a"] {
+            let (address, _) = resolve_url(text, Options::default());
+            let shown = address + &complete_address(text).expect_err(text);
+            assert!(!shown.contains("secret"), "{shown}");
         }
     }
 

@@ -81,7 +81,7 @@ pub mod tokio;
 mod wire;
 mod workflow;
 
-pub use address::{complete_address, resolve_url};
+pub use address::{complete_address, hide_token, resolve_url};
 pub use batch::Batch;
 pub use blocking::{Body, Client, Sender, Subscription};
 pub use error::Error;

@@ -1,10 +1,11 @@
 //! The flags with which every command says how to connect to a server, beside its address and the
 //! token.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
-use ringway_client::{Options, Tls, complete_address};
+use clap::builder::TypedValueParser;
+use ringway_client::{Options, Tls, complete_address, hide_token};
 
 use crate::failure::Failure;
 use crate::{text, values};
@@ -14,6 +15,25 @@ const HEADING: &str = "Connection";
 
 /// Where the help lists the flags of all commands.
 pub const EVERYWHERE: &str = "With every command";
+
+/// Reads the address of a server. Its errors do not show the token, as those of clap would.
+#[derive(Clone, Copy, Debug)]
+pub struct AddressParser;
+
+impl TypedValueParser for AddressParser {
+    type Value = String;
+
+    fn parse_ref(
+        &self,
+        command: &clap::Command,
+        flag: Option<&clap::Arg>,
+        text: &OsStr,
+    ) -> Result<String, clap::Error> {
+        let parse = |text: &OsStr| complete_address.parse_ref(command, flag, text);
+        let hidden = hide_token(&text.to_string_lossy());
+        parse(text).map_err(|error| parse(hidden.as_ref()).err().unwrap_or(error))
+    }
+}
 
 /// How to reach the server.
 #[derive(clap::Args, Clone, Debug)]
@@ -25,7 +45,8 @@ pub struct ServerArguments {
         value_name = "HOST:PORT",
         env = "RINGWAY_ADDRESS",
         default_value = "127.0.0.1:7311",
-        value_parser = complete_address,
+        value_parser = AddressParser,
+        hide_env_values = true,
         help_heading = EVERYWHERE
     )]
     pub address: String,

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use ringway_client::{FullPolicy, Options, QueueOptions, Tls, complete_address};
+use ringway_client::{FullPolicy, Options, QueueOptions, Tls};
 use ringway_command::values::{count_as, duration as parse_duration, number, size as bytes};
 use ringway_protocol::frame::HEADER_BYTES;
 use ringway_protocol::limits::{FRAME_BYTES_MAX, PAYLOAD_BYTES_MAX, TAKE_MESSAGES_MAX};
@@ -91,7 +91,8 @@ pub struct Settings {
         value_name = "HOST:PORT",
         env = "RINGWAY_ADDRESS",
         default_value = "127.0.0.1:7311",
-        value_parser = complete_address
+        value_parser = ringway_command::connect::AddressParser,
+        hide_env_values = true
     )]
     pub address: String,
     /// What to do again and again

@@ -78,7 +78,16 @@ client_methods! {
             return Err(invalid(Code::TooLarge, "the batch does not fit a frame of 1 MiB"));
         }
         let publish = Request::Publish(Publish { name, records: records(batch) });
-        self.call(&publish, read!(Reply::Published(published) => published)).await
+        let deadline = self.deadline();
+        self.restore_bound(deadline).await?;
+        loop {
+            let read = read!(Reply::Published(published) => published);
+            let published = self.call_within(deadline, &publish, read).await?;
+            // The request itself may have been the first to reach a new server.
+            if published.matched > 0 || !self.restore_bound(deadline).await? {
+                return Ok(published);
+            }
+        }
     }
 }
 

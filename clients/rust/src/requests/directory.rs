@@ -29,6 +29,8 @@ struct Known {
     names: HashMap<String, usize>,
     /// The places by id, for old and new ids.
     ids: HashMap<QueueId, usize>,
+    /// When the server was last known to have all bindings; `None` if the client has made none.
+    bound_at: Option<Instant>,
 }
 
 /// The setup of a queue, and the ids that it has had.
@@ -253,12 +255,30 @@ impl Directory {
 
     /// Stores or removes a binding of a queue.
     pub fn learn_pattern(&self, queue: QueueId, pattern: &str, is_bound: bool) {
+        self.known().bound_at.get_or_insert_with(Instant::now);
         self.change(queue, |known| {
             known.patterns.retain(|known| known != pattern);
             if is_bound {
                 known.patterns.push(pattern.to_owned());
             }
         });
+    }
+
+    /// When the server was last known to have all bindings; `None` if the client has made none.
+    pub(super) fn bound_at(&self) -> Option<Instant> {
+        self.known().bound_at
+    }
+
+    /// Notes that the server had all bindings at this time.
+    pub(super) fn set_bound_at(&self, at: Instant) {
+        self.known().bound_at = Some(at);
+    }
+
+    /// The queues that have bindings.
+    pub(super) fn bound(&self) -> Vec<QueueId> {
+        let known = self.known();
+        let queues = known.names.values().map(|place| &known.queues[*place]);
+        queues.filter(|queue| !queue.patterns.is_empty()).map(Remembered::id).collect()
     }
 }
 

@@ -9,7 +9,7 @@
 //! the id. A server with a data directory keeps them, and all ids stay valid.
 
 use std::pin::Pin;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ringway_jobs::words::{Ask, Controls};
 use ringway_protocol::reply::SHARD_COLUMNS;
@@ -69,6 +69,24 @@ impl<L: Link> Hub<L> {
         let restored = self.restore_boxed(*queue, deadline).await?;
         *queue = restored.unwrap_or(*queue);
         Ok(restored.is_some())
+    }
+
+    /// Restores the queues with bindings if the connection is newer than these. A publish names no
+    /// queue that the server could refuse. Returns whether any was restored.
+    pub(super) async fn restore_bound(&self, deadline: Deadline) -> Result<bool, Error> {
+        let Some(bound_at) = self.directory.bound_at() else { return Ok(false) };
+        let (link, _) = self.link(To::Any, deadline.at).await?;
+        if link.shared().since <= bound_at {
+            return Ok(false);
+        }
+        let (now, mut has_restored) = (Instant::now(), false);
+        for queue in self.directory.bound() {
+            let restored = self.restore_boxed(queue, deadline).await;
+            // A queue that this client has only opened may not be back yet.
+            has_restored |= !is_unknown(&restored) && restored?.is_some();
+        }
+        self.directory.set_bound_at(now);
+        Ok(has_restored)
     }
 
     /// Keeps this rare and long work out of the future of each request, and out of other crates.

@@ -78,6 +78,23 @@ fn ids_groups_and_bindings_outlive_the_server() {
     client.put_long(results, &NewMessage::new(""), &[7; 100_000]).expect("long messages, too");
 }
 
+#[test]
+fn a_client_that_only_publishes_restores_its_bindings() {
+    let (plane, batch) = (start(None, false), Batch::of(&["x"]).unwrap());
+    let (client, other) = (connect(&plane), connect(&plane));
+    other.declare("foreign", None).unwrap();
+    for queue in [client.open("foreign"), client.declare("a", None), client.declare("b", None)] {
+        client.bind(queue.unwrap(), "shop.>").unwrap();
+    }
+    assert_eq!(client.publish("shop.eu", &batch).unwrap().stored, 3);
+
+    let _plane = restart(plane);
+    // A publish on the old connection would have an unknown outcome.
+    client.list("").unwrap();
+    assert_eq!(client.publish("shop.eu", &batch).unwrap().stored, 2);
+    assert_eq!(client.publish("other", &batch).unwrap().matched, 0);
+}
+
 /// One part of a program may open the queue again before another part uses its old id.
 #[test]
 fn an_old_id_works_after_the_name_was_declared_or_opened_again() {
