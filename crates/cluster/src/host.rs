@@ -3,6 +3,7 @@
 //! | thread | file | purpose |
 //! |---|---|---|
 //! | `cluster` | `drive`, `network` | runs the node, and its connections to other nodes |
+//! | `log-sends-N` | `network` | write long messages to these connections |
 //! | `log-writes`, `log-files`, `checkpoints` | `drive` | do the node's jobs |
 //! | `planes` | `planes` | starts the shards, gives them entries, and replaces them |
 //! | `proxy`, `proxy-N` | `proxy` | pass clients on while this host does not lead |
@@ -18,12 +19,13 @@ mod handshake;
 mod network;
 mod planes;
 mod proxy;
+mod threads;
 
 pub use handshake::Credentials;
 pub use network::loopback_warning;
 
 use crate::limits::{
-    DESCRIPTORS_PER_CLIENT, DESCRIPTORS_PER_PROXY_THREAD, PIECE_BYTES, QUEUED_ENVELOPES_MAX,
+    DESCRIPTORS_PER_CLIENT, DESCRIPTORS_PER_THREAD, PIECE_BYTES, QUEUED_ENVELOPES_MAX, SENDERS_MAX,
 };
 use crate::node::{Node, NodeConfig, Route};
 use drive::Event;
@@ -110,7 +112,9 @@ impl Host {
         let path = plane.data.take().ok_or(StartError::Config("a cluster needs --data"))?;
         // The log must not run out of descriptors. A standby and the stand-in have shards too.
         let fit = probe::connections_that_fit(2 * plane.shards + 1);
-        let fit = fit.saturating_sub(plane.shards.saturating_sub(1) * DESCRIPTORS_PER_PROXY_THREAD);
+        let senders = plane.shards.saturating_sub(1).min(SENDERS_MAX);
+        let fit =
+            fit.saturating_sub((plane.shards.saturating_sub(1) + senders) * DESCRIPTORS_PER_THREAD);
         let fit = fit / DESCRIPTORS_PER_CLIENT;
         plane.connections_max = plane.connections_max.min(fit).max(1);
         let ports = Ports::bind(&plane)?;
@@ -171,7 +175,7 @@ impl Host {
         )?;
         spawn("handoffs", run_handoffs)?;
         let workers = drive::start_workers(&archive, &handle.events)?;
-        let network = network::Network::new(config.credentials, handle.events.clone());
+        let network = network::Network::new(config.credentials, handle.events.clone(), senders);
         let monitor = config.gateway.monitor();
         let driver = drive::Driver {
             node,

@@ -63,6 +63,12 @@ pub const CACHED_BYTES_MAX: usize = 32 << 20;
 pub const CACHED_DIVISOR: u64 = 16;
 /// Bytes of a checkpoint that are sent at once, and of entries that the shards get at once.
 pub const PIECE_BYTES: usize = 1 << 20;
+/// Bytes from which another thread sends messages to a host. Shorter ones would wait longer for
+/// that thread to wake than for their write.
+pub const LONG_SEND_BYTES: usize = 64 << 10;
+/// Such threads of a host: one for each of four followers. It has fewer than it has shards, because
+/// the node keeps up with one shard alone, and then needs less CPU time.
+pub const SENDERS_MAX: usize = 4;
 /// Runs of payloads for which a follower asks at once: a piece of scattered short messages.
 pub const WANTED_RUNS: usize = 4_096;
 /// Entries after which a checkpoint is due, however large the last one was. Each needs memory, and
@@ -80,8 +86,8 @@ pub const QUEUED_ENVELOPES_MAX: usize = 4 * APPENDS_IN_FLIGHT_MAX;
 /// File descriptors that the leader needs for a client of another host: the tunnel, and both ends
 /// of the connection to the shards.
 pub const DESCRIPTORS_PER_CLIENT: usize = 3;
-/// Those of each further thread of the proxy. It has at most one thread for each shard.
-pub const DESCRIPTORS_PER_PROXY_THREAD: usize = 4;
+/// Those of each thread that copies bytes for clients or to other hosts.
+pub const DESCRIPTORS_PER_THREAD: usize = 4;
 /// How long metrics and health checks wait for a leader: longer than a usual election, and well
 /// below the 10 s after which Prometheus gives up.
 pub const PROBES_WAIT: Duration = Duration::from_secs(2);

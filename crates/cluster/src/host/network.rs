@@ -1,12 +1,17 @@
 //! The connections between nodes. Each carries [envelopes](Encoder) in one direction. A slow host
 //! only fills its own queue.
+//!
+//! Copying and encrypting each entry for each follower is most of a leader's work, so other threads
+//! do the long writes.
 
 use super::drive::Event;
 use super::handoffs::Handoffs;
 use super::handshake::{Credentials, Purpose, Stream};
 use super::proxy::Tunnels;
+use super::threads::Threads;
 use crate::limits::{
-    ENVELOPE_BYTES_MAX, HANDSHAKES_MAX, LOOKUP_PAUSE, QUEUED_ENVELOPES_MAX, TICK, UNCONFIRMED,
+    ENVELOPE_BYTES_MAX, HANDSHAKES_MAX, LONG_SEND_BYTES, LOOKUP_PAUSE, QUEUED_ENVELOPES_MAX, TICK,
+    UNCONFIRMED,
 };
 use crate::wire::{Encoder, Envelope};
 use bytes::{BufMut, Bytes};
@@ -40,11 +45,14 @@ pub struct Network {
 struct Shared {
     credentials: Credentials,
     events: mpsc::Sender<Event>,
+    senders: Arc<Threads>,
 }
 
 impl Network {
-    pub fn new(credentials: Credentials, events: mpsc::Sender<Event>) -> Self {
-        Self { shared: Shared { credentials, events }, queues: BTreeMap::new() }
+    /// Long writes get up to so many threads.
+    pub fn new(credentials: Credentials, events: mpsc::Sender<Event>, senders: usize) -> Self {
+        let senders = Arc::new(Threads::new("log-sends", None, senders));
+        Self { shared: Shared { credentials, events, senders }, queues: BTreeMap::new() }
     }
 
     /// Accepts connections of other hosts from now on.
@@ -136,7 +144,7 @@ impl Shared {
                     .connect_to_any(&found, Purpose::Node, Some(UNCONFIRMED))
                     .await?;
                 is_doubted.store(false, Relaxed);
-                write_all(stream, first, (&mut queued, &is_doubted)).await
+                write_all((stream, &self.senders), first, (&mut queued, &is_doubted)).await
             };
             let why = match used.await {
                 Ok(unsent) => {
@@ -175,7 +183,7 @@ pub fn loopback_warning(address: &str, found: IpAddr) -> Option<String> {
 /// Sends messages until the connection fails, or the node doubts it. In that case it returns the
 /// next message, and the kernel still delivers the earlier ones.
 async fn write_all(
-    mut stream: Stream,
+    (mut stream, senders): (Stream, &Threads),
     first: Pieces,
     (queued, is_doubted): (&mut mpsc::Receiver<Pieces>, &AtomicBool),
 ) -> io::Result<Pieces> {
@@ -186,7 +194,9 @@ async fn write_all(
         {
             next.extend(pieces);
         }
-        write(&mut stream, std::mem::take(&mut next)).await?;
+        let is_long = next.iter().map(Bytes::len).sum::<usize>() >= LONG_SEND_BYTES;
+        let written = write(stream, std::mem::take(&mut next));
+        stream = if is_long { senders.spawn(written).await?? } else { written.await? };
         tokio::select! {
             Some(pieces) = queued.recv() => next = pieces,
             // The other side never sends, so this notices the end of its process at once.
@@ -196,7 +206,7 @@ async fn write_all(
     Ok(next)
 }
 
-async fn write(stream: &mut Stream, pieces: Pieces) -> io::Result<()> {
+async fn write(mut stream: Stream, pieces: Pieces) -> io::Result<Stream> {
     let mut slices = Vec::from_iter(pieces.iter().map(|piece| IoSlice::new(piece)));
     let mut rest = &mut slices[..];
     while !rest.is_empty() {
@@ -205,7 +215,7 @@ async fn write(stream: &mut Stream, pieces: Pieces) -> io::Result<()> {
             written => IoSlice::advance_slices(&mut rest, written),
         }
     }
-    stream.flush().await
+    stream.flush().await.map(|()| stream)
 }
 
 /// Reads a message into memory of its own, in which its entries stay.

@@ -7,13 +7,13 @@
 
 mod clients;
 mod copying;
-mod threads;
 mod tunnels;
 
 pub use clients::Clients;
 pub use tunnels::Tunnels;
 
 use super::handshake::{Credentials, Stream};
+use super::threads::Threads;
 use super::{Handle, runtime, spawn, without_blocking};
 use crate::limits::{MAJORITY_TICKS, PROBES_WAIT, SPARE_CONNECTIONS, STAND_IN_LASTS, TICK};
 use crate::node::Route;
@@ -32,7 +32,6 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use threads::Threads;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -111,7 +110,7 @@ impl Proxy {
             departure,
             tunnelled: watch::Sender::default(),
             stage: watch::Sender::new(Stage::Serving),
-            threads: Threads::new(runtime.handle().clone(), config.shards),
+            threads: Threads::new("proxy", Some(runtime.handle().clone()), config.shards),
         });
         for ((port, _), sockets) in proxy.listeners.iter().zip(waiting) {
             runtime.spawn(proxy.clone().take_over(*port, sockets));
@@ -183,6 +182,7 @@ impl Proxy {
             seat = self.connections.clone().acquire_owned() => (seat, false),
             seat = self.spare.clone().acquire_owned() => (seat, true),
         };
+        // The thread that serves the socket has to watch it too.
         let (proxy, socket) = (self.clone(), socket.into_std());
         self.threads.spawn(async move {
             let from = (from.0, client);
