@@ -30,7 +30,7 @@ while PROPTEST_RNG_SEED=$SEED && echo "night: $1 with seed $SEED"; do
         tests queue the_store_agrees_with_the_model
         PROPTEST_CASES=10 tests queue compaction_changes_only
         ;;
-    hosts) SEEDS=$CLUSTERS tests simulation clusters_keep ;;
+    hosts) SEEDS=$CLUSTERS tests simulation clusters_keep real_shards ;;
     sim) "$simulator" --seed "$SEED" --seeds "$SEEDS" ;;
     backlogs) "$simulator" --seed "$SEED" --seeds $((SEEDS / 4)) --backlog ;;
     chaos) make chaos DURATION=1m ;;

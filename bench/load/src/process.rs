@@ -24,6 +24,20 @@ pub fn cpu_ns(process: u32) -> io::Result<u64> {
     Ok(sum)
 }
 
+/// Returns the CPU time of the running threads of `process` whose names begin with `prefix`.
+pub fn threads_cpu_ns(process: u32, prefix: &str) -> io::Result<u64> {
+    let mut sum = 0;
+    for thread in fs::read_dir(format!("/proc/{process}/task"))? {
+        // A thread may have ended since it was listed.
+        let thread = thread?.path();
+        let read = |name| fs::read_to_string(thread.join(name)).unwrap_or_default();
+        if read("comm").starts_with(prefix) {
+            sum += first_number(&read("schedstat")).unwrap_or(0);
+        }
+    }
+    Ok(sum)
+}
+
 /// Returns the CPU time of the children for which `process` has waited: `cutime` and `cstime`.
 fn ended_children_ns(process: u32) -> io::Result<u64> {
     let stat = fs::read_to_string(format!("/proc/{process}/stat"))?;

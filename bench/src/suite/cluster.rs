@@ -12,6 +12,7 @@ use ringway_measure::floors::latency::Recorder;
 use ringway_measure::runner::bare::{EpollEcho, of_latency};
 use ringway_measure::runner::figure::{Failure, Figure, Figures};
 use ringway_measure::runner::load_run::LoadRun;
+use ringway_measure::runner::process::threads_cpu_ns;
 use ringway_measure::runner::server::{Folder, Server};
 use ringway_measure::runner::subject::{Bench, Subject};
 use serde_json::Value;
@@ -29,6 +30,8 @@ const KILLS: u32 = 9;
 /// The running hosts. The first one leads at first, and listens on 127.0.0.1.
 pub(super) struct Cluster<'a> {
     bench: &'a Bench,
+    /// Of each host.
+    shards: usize,
     /// Dropped before their folders.
     pub servers: Vec<Server>,
     /// The folder of each host, and its address for the others.
@@ -39,7 +42,12 @@ pub(super) struct Cluster<'a> {
 
 impl<'a> Cluster<'a> {
     pub fn start(bench: &'a Bench) -> Result<Self, Failure> {
-        let mut cluster = Self { bench, servers: Vec::new(), hosts: Vec::new(), ports: Vec::new() };
+        Self::with_shards(bench, 1)
+    }
+
+    fn with_shards(bench: &'a Bench, shards: usize) -> Result<Self, Failure> {
+        let (servers, hosts, ports) = Default::default();
+        let mut cluster = Self { bench, shards, servers, hosts, ports };
         for host in 0..HOSTS {
             let ports = [Port::reserve()?, Port::reserve()?];
             let [for_hosts, for_clients] =
@@ -58,7 +66,8 @@ impl<'a> Cluster<'a> {
     fn serve(&self, host: usize, address: &str) -> Result<Server, Failure> {
         let (folder, for_hosts) = &self.hosts[host];
         let (cpu, data) = (self.bench.cpus.server.to_string(), folder.data().display().to_string());
-        let mut flags = vec!["--shards", "1", "--cpus", &cpu, "--data", &data, "--spin", "0us"];
+        let shards = self.shards.to_string();
+        let mut flags = vec!["--shards", &shards, "--cpus", &cpu, "--data", &data, "--spin", "0us"];
         flags.extend(["--shard-ports", "0", "--cluster-listen", for_hosts]);
         flags.extend(self.bench.is_quick.then_some("--cluster-log-bytes=1048576"));
         let flags: Vec<_> = flags.into_iter().map(str::to_owned).collect();
@@ -83,6 +92,24 @@ pub(super) fn batches(bench: &Bench) -> Result<Figures, Failure> {
     // Three hosts on one disk need longer than one.
     (0..2).try_for_each(|_| fill_log_files(bench, &cluster.servers, run))?;
     drive(&Bench { duration: 3 * bench.duration, ..bench.clone() }, &cluster.servers, run)
+}
+
+/// Puts in batches. The ratio is the CPU time of the leader's node against that of its shards. With
+/// several shards, the node has further threads for sending, which count only if `WITH_SENDERS`.
+pub(super) fn node<const SHARDS: usize, const WITH_SENDERS: bool>(
+    bench: &Bench,
+) -> Result<Figures, Failure> {
+    let load_flags = &["--queues", "4", "--shard-aware"];
+    let run = LoadRun { wait: "block", load_flags, ..BATCHES };
+    let cluster = Cluster::with_shards(bench, SHARDS)?;
+    fill_log_files(bench, &cluster.servers, run)?;
+    let times = || {
+        let of = |prefix| threads_cpu_ns(cluster.servers[0].id(), prefix).map(|ns| ns as f64);
+        let senders = if WITH_SENDERS { of("log-sends")? } else { 0.0 };
+        Ok::<_, Failure>((of("cluster")? + senders, of("shard")?))
+    };
+    let (before, figures, after) = (times()?, drive(bench, &cluster.servers, run)?, times()?);
+    Ok(figures.with(Figure::Ratio, Some((after.0 - before.0) / (after.1 - before.1))))
 }
 
 /// One put at a time.

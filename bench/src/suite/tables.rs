@@ -50,7 +50,7 @@ pub const TABLES: &[&Table] = &[
 ];
 
 /// Tables that are not on the page.
-pub const FURTHER: [&Table; 2] = [&super::jobs::JOBS, &ENCRYPTION];
+pub const FURTHER: [&Table; 3] = [&super::jobs::JOBS, &ENCRYPTION, &NODE];
 
 /// The tables whose first rows the README shows, with their labels there.
 pub const HEADLINES: [(&Table, &str); 7] = [
@@ -458,6 +458,22 @@ const CLUSTER: Table = Table {
         )
         .showing(P50Ns)
         .once(),
+    ],
+};
+
+/// How many shards one node can keep busy.
+const NODE: Table = Table {
+    name: "node",
+    head: "replicated batches",
+    columns: &[
+        (Figure::Ratio, "node against shards"),
+        (MessagesPerSecond, "messages"),
+        (ServerCpuNsPerMessage, "CPU time of all hosts"),
+    ],
+    rows: &[
+        Row::ours("1 shard", &Run(cluster::node::<1, false>)),
+        Row::ours("2 shards", &Run(cluster::node::<2, false>)),
+        Row::ours("2 shards, with the threads for sending", &Run(cluster::node::<2, true>)),
     ],
 };
 

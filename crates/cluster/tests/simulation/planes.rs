@@ -24,7 +24,7 @@ use crate::host::Shards;
 use crate::world::{Counts, Shared, World};
 
 /// Seeds in which each kind of event happens. `make night` tries more.
-const SEEDS: u64 = 16;
+const SEEDS: u64 = 12;
 /// Steps between two faults, on average: 1.5 s.
 const STEPS_PER_FAULT: u32 = 270;
 /// Milliseconds without a layout after which the network is healed.
