@@ -200,10 +200,12 @@ mod tests {
             let entries = Vec::from_iter((0..).zip(lengths).map(entry));
             let mut encoder = Encoder::default();
             for (first, to, is_share) in sent {
-                let mut envelope = Envelope { to, ..append(entries[first % entries.len()..].into()) };
+                let some = entries[first % entries.len()..].to_vec();
+                let mut envelope = Envelope { to, ..append(some) };
                 if is_share {
                     let sections = entries.get(first).map(|entry| entry.sections.clone());
-                    envelope.body = Some(Body::Share(Share { sections, lost: to, ..Share::default() }));
+                    let share = Share { sections, lost: to, ..Share::default() };
+                    envelope.body = Some(Body::Share(share));
                 }
                 let bytes = encoded(&mut encoder, &envelope);
                 prop_assert!(Trailer::decode(&*bytes)?.checksum.is_some());

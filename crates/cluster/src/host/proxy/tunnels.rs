@@ -1,9 +1,10 @@
 //! Both ends of the tunnels from a follower to the leader.
 //!
 //! The bytes go through a tunnel to the leader's port for hosts, since its ports for clients may
-//! only be open to its own host. A tunnel begins with the number of the [port](super::Targets) (u16), and
-//! the client's address after its length (u8). The leader answers with one byte. If the follower
-//! is not ready, that address has the port 0, and the leader answers `/readyz` accordingly.
+//! only be open to its own host. A tunnel begins with the number of the [port](super::Targets)
+//! (u16), and the client's address after its length (u8). The leader answers with one byte. If the
+//! follower is not ready, that address has the port 0, and the leader answers `/readyz`
+//! accordingly.
 //!
 //! The end of a client passes through a tunnel as an orderly end. Any other end resets the tunnel,
 //! so the leader knows that the client has not failed.
