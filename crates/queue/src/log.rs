@@ -242,6 +242,22 @@ impl Log {
         self.gone(segments, piece.segment, piece.count, piece.bytes);
     }
 
+    /// Like [`Log::settle`] for several pieces of one segment.
+    #[inline]
+    pub fn settle_all(&mut self, segments: &mut Segments, pieces: &[Piece]) {
+        let slot = pieces[0].segment;
+        let segment = &mut segments[slot];
+        if self.cursors.active > 1 || segment.done.is_shared() || segment.names_blobs() {
+            return pieces.iter().for_each(|piece| self.settle(segments, piece));
+        }
+        let (mut count, mut bytes) = (0, 0);
+        for piece in pieces {
+            segment.settle(piece.sequence, piece.count, piece.bytes);
+            (count, bytes) = (count + piece.count, bytes + piece.bytes);
+        }
+        self.gone(segments, slot, count, bytes);
+    }
+
     #[cold]
     fn settle_shared(&mut self, segments: &mut Segments, piece: &Piece) {
         let segment = &mut segments[piece.segment];

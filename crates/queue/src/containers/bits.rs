@@ -25,11 +25,12 @@ pub fn alike(bits: &[u64], index: u32, end: u32, set: bool) -> u32 {
 /// Sets adjacent bits that are not set yet, and adds words if necessary.
 #[inline(always)]
 pub fn set(bits: &mut Vec<u64>, first: u32, count: u32) {
-    if count == 1
+    if count.wrapping_sub(1) < 64 - first % 64
         && let Some(word) = bits.get_mut(first as usize / 64)
     {
-        debug_assert_eq!(*word >> (first % 64) & 1, 0, "a bit is set once");
-        *word |= 1 << (first % 64);
+        let mask = u64::MAX >> (64 - count) << (first % 64);
+        debug_assert_eq!(*word & mask, 0, "a bit is set once");
+        *word |= mask;
     } else {
         set_many(bits, first, count);
     }

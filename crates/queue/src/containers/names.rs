@@ -3,6 +3,8 @@
 //! Counting the uses of a slot would cost time for each message. Instead, each new name pays for
 //! a look at two other slots, and those that are not in use are freed.
 
+use ringway_memory::prefetch;
+
 use super::index::Index;
 use super::slab::Slab;
 
@@ -64,6 +66,24 @@ impl Names {
     pub fn slot(&mut self, hash: u64) -> u32 {
         let found = self.index.find(hash as u32, |slot| self.hashes[slot] == hash);
         found.unwrap_or_else(|| self.create(hash))
+    }
+
+    /// Appends the slots of many hashes. Calls `prepare` early with each likely slot, so that all
+    /// waits for memory overlap.
+    #[inline(always)]
+    pub fn append_slots(&mut self, hashes: &[u64], slots: &mut Vec<u32>, prepare: impl Fn(u32)) {
+        let before = slots.len();
+        slots.extend(hashes.iter().map(|hash| {
+            let likely = self.index.find(*hash as u32, |_| true).unwrap_or(NO_NAME);
+            prefetch(&self.hashes[likely]);
+            prepare(likely);
+            likely
+        }));
+        for (slot, hash) in slots[before..].iter_mut().zip(hashes) {
+            if self.hashes[*slot] != *hash {
+                *slot = self.slot(*hash);
+            }
+        }
     }
 
     #[inline(never)]

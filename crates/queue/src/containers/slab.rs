@@ -67,6 +67,20 @@ impl<T> Slab<T> {
         self.slots.get(slot as usize)
     }
 
+    /// Prefetches the object in a slot, which may be [`NIL`]. This needs no branch on the slot.
+    #[inline(always)]
+    pub fn prefetch(&self, slot: u32) {
+        if let Some(last) = self.slots.len().checked_sub(1) {
+            ringway_memory::prefetch(&self.slots[last.min(slot as usize)]);
+        }
+    }
+
+    /// Prefetches the free slots that are used next.
+    #[inline]
+    pub fn prefetch_free(&self, count: usize) {
+        self.free.iter().rev().take(count).for_each(|slot| self.prefetch(*slot));
+    }
+
     /// Returns the objects of all slots, free ones included.
     pub fn iter(&self) -> impl Iterator<Item = &T> {
         self.slots.iter()

@@ -556,7 +556,7 @@ impl Field<'_> for Piece {
         self.sequence.write(out);
         let numbers = [self.count, self.deliveries, self.first_ms].map(u32::to_le_bytes);
         out.extend_from_slice(numbers.as_flattened());
-        self.losses.write(out);
+        (self.losses as u8).write(out);
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, Rejection> {
@@ -565,7 +565,7 @@ impl Field<'_> for Piece {
             count: reader.u32()?,
             deliveries: reader.u32()?,
             first_ms: reader.u32()?,
-            losses: reader.u8()?,
+            losses: reader.u8()?.into(),
             segment: NIL,
             offset: 0,
             bytes: 0,

@@ -150,7 +150,9 @@ impl Log {
             self.sparse.append(&mut segments.slots, slot, Segment::links);
         } else {
             segments[slot].place = Place::Open;
-            self.held_bytes -= segments[slot].compact();
+            let (saved, memory) = segments[slot].compact();
+            self.held_bytes -= saved;
+            segments.pool(memory);
             if segments[slot].cached_bytes > 0 {
                 segments.count_cached(slot, segments[slot].capacity());
             }

@@ -467,6 +467,15 @@ impl Cursor {
         }
     }
 
+    /// Like [`Cursor::give_back`] for each of the pieces.
+    pub fn give_back_all(&mut self, pieces: &[Piece]) {
+        if self.returns.is_some() || pieces.iter().any(Piece::is_suspect) {
+            pieces.iter().for_each(|piece| self.give_back(*piece));
+        } else {
+            self.ready.insert_all(pieces);
+        }
+    }
+
     /// Removes and returns a range of sequences that has returned since the first call.
     pub fn next_return(&mut self) -> Option<(u64, u64)> {
         self.returns.get_or_insert_default().pop_front()

@@ -21,13 +21,13 @@ pub(crate) struct Piece {
     /// delivery.
     pub first_ms: u32,
     /// How often the messages returned because their consumer disappeared or was too slow, up to
-    /// [`SUSPECT`].
-    pub losses: u8,
+    /// [`SUSPECT`]. A byte would leave padding whose copies stall the CPU.
+    pub losses: u32,
 }
 
 /// The number of losses that makes a message a suspect. It may crash its consumer, and is delivered
 /// alone.
-pub(crate) const SUSPECT: u8 = 2;
+pub(crate) const SUSPECT: u32 = 2;
 
 /// Returns the time in the form in which a piece stores it: the low 32 bits of the monotonic
 /// clock's milliseconds.

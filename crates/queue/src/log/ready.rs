@@ -4,9 +4,12 @@
 //! A message that the cursor has only passed costs one bit, and whoever knows its [`Place`] takes
 //! it out without a search. A message that has come back is a piece, which has its history.
 
-use std::collections::{BTreeMap, VecDeque};
+mod pieces;
+
+use std::collections::VecDeque;
 use std::ops::Range;
 
+use self::pieces::Pieces;
 use super::piece::{Budget, FreeRun, Piece};
 use super::segments::Segments;
 use crate::containers::pages::Table;
@@ -20,7 +23,7 @@ const EMPTY_BLOCKS_MIN: usize = 4_096;
 /// Ready messages of one log, none of which is there twice.
 #[derive(Debug, Default)]
 pub(crate) struct Ready {
-    pieces: BTreeMap<u64, Piece>,
+    pieces: Rarely<Pieces>,
     passed: Rarely<Passed>,
     messages: u64,
 }
@@ -67,7 +70,13 @@ impl Ready {
     /// Adds any messages.
     pub fn insert(&mut self, piece: Piece) {
         self.messages += u64::from(piece.count);
-        self.pieces.insert(piece.sequence, piece);
+        self.pieces.insert(piece);
+    }
+
+    /// Adds any messages, which will probably leave soon and in their order.
+    pub fn insert_all(&mut self, pieces: &[Piece]) {
+        self.messages += pieces.iter().map(|piece| u64::from(piece.count)).sum::<u64>();
+        self.pieces.insert_all(pieces);
     }
 
     /// Adds messages that the cursor has just passed.
@@ -104,23 +113,24 @@ impl Ready {
         block.has(sequence).then_some(block.segment)
     }
 
-    /// Removes a message that [`Ready::segment_at`] has found.
+    /// Removes a message and returns its segment, if it is at this place.
     #[inline(always)]
-    pub fn remove_at(&mut self, place: Place, sequence: u64) {
+    pub fn take_at(&mut self, place: Place, sequence: u64) -> Option<u32> {
         let passed = &mut *self.passed;
-        passed.clear(place.0.wrapping_sub(passed.first) as usize, sequence, 1);
+        let block = passed.blocks.get_mut(place.0.wrapping_sub(passed.first) as usize)?;
+        let segment = block.has(sequence).then_some(block.segment)?;
+        block.bits &= !block.mask(sequence, 1);
+        if block.bits == 0 {
+            passed.note_empty();
+        }
         self.messages -= 1;
+        Some(segment)
     }
 
     /// Returns the segment of a message, if it is ready.
     pub fn segment_of(&self, sequence: u64) -> Option<u32> {
-        let piece = || self.piece_with(sequence).map(|piece| piece.segment);
+        let piece = || self.pieces.with(sequence).map(|piece| piece.segment);
         self.passed.block_with(sequence).map(|(_, block)| block.segment).or_else(piece)
-    }
-
-    fn piece_with(&self, sequence: u64) -> Option<&Piece> {
-        let (_, piece) = self.pieces.range(..=sequence).next_back()?;
-        (sequence < piece.end()).then_some(piece)
     }
 
     /// Returns the sequence of the passed message that has so many before it. If that one is far
@@ -140,7 +150,7 @@ impl Ready {
     /// Returns the lowest sequence.
     #[inline]
     pub fn first(&self) -> Option<u64> {
-        let piece = self.pieces.first_key_value().map(|(sequence, _)| *sequence);
+        let piece = self.pieces.first().map(|piece| piece.sequence);
         piece.into_iter().chain(self.passed.first_sequence()).min()
     }
 
@@ -149,17 +159,30 @@ impl Ready {
     #[inline]
     pub fn take_first(&mut self, segments: &Segments, budget: Budget, one: bool) -> Option<Piece> {
         let passed = self.passed.first_sequence().unwrap_or(u64::MAX);
-        let Some(entry) = self.pieces.first_entry().filter(|it| *it.key() < passed) else {
+        let Some(mut rest) = self.pieces.first().filter(|it| it.sequence < passed).copied() else {
             return self.take_first_passed(segments, budget, one);
         };
-        let (count, bytes) = within(segments, entry.get(), budget, one)?;
-        let mut rest = entry.remove();
+        let (count, bytes) = within(segments, &rest, budget, one)?;
+        self.pieces.remove(rest.sequence);
         let front = rest.split_front(count, bytes);
         if rest.count > 0 {
-            self.pieces.insert(rest.sequence, rest);
+            self.pieces.insert(rest);
         }
         self.messages -= u64::from(count);
         Some(front)
+    }
+
+    /// Removes the oldest pieces while `accept` returns true, as far as that is quick.
+    #[inline(always)]
+    pub fn drain_first(&mut self, mut accept: impl FnMut(&Piece) -> bool) {
+        if self.pieces.first().is_none() {
+            return;
+        }
+        self.pieces.drain_recent(self.passed.first_sequence().unwrap_or(u64::MAX), |piece| {
+            let is_accepted = accept(piece);
+            self.messages -= u64::from(if is_accepted { piece.count } else { 0 });
+            is_accepted
+        });
     }
 
     fn take_first_passed(
@@ -186,12 +209,12 @@ impl Ready {
             self.remove_passed(sequence, run.count);
             return Some(segments.piece(run.slot, sequence, run.count));
         }
-        let at = self.piece_with(sequence)?.sequence;
-        let mut rest = self.pieces.remove(&at).expect("it was found a moment ago");
+        let at = self.pieces.with(sequence)?.sequence;
+        let mut rest = self.pieces.remove(at).expect("it was found a moment ago");
         let front = segments.split(&mut rest, sequence);
         let found = segments.split(&mut rest, sequence + u64::from(messages_max));
         for left in [front, rest].into_iter().filter(|left| left.count > 0) {
-            self.pieces.insert(left.sequence, left);
+            self.pieces.insert(left);
         }
         self.messages -= u64::from(found.count);
         Some(found)
@@ -210,7 +233,7 @@ impl Ready {
 
     /// Returns the runs of messages that end after `sequence`, in order.
     pub fn runs_from(&self, sequence: u64) -> impl Iterator<Item = FreeRun> {
-        let pieces = self.own_pieces_from(sequence).map(|piece| piece.run());
+        let pieces = self.pieces.after(sequence).map(|piece| piece.run());
         merged(pieces, self.passed.runs_from(sequence), |run| run.sequence)
     }
 
@@ -222,12 +245,7 @@ impl Ready {
     ) -> impl Iterator<Item = Piece> {
         let runs = self.passed.runs_from(sequence);
         let passed = runs.map(|run| segments.piece(run.slot, run.sequence, run.count));
-        merged(self.own_pieces_from(sequence), passed, |piece| piece.sequence)
-    }
-
-    fn own_pieces_from(&self, sequence: u64) -> impl Iterator<Item = Piece> {
-        let from = self.piece_with(sequence).map_or(sequence, |piece| piece.sequence);
-        self.pieces.range(from..).map(|(_, piece)| *piece)
+        merged(self.pieces.after(sequence), passed, |piece| piece.sequence)
     }
 
     /// Returns the first messages in a range, at most `most`.
@@ -236,7 +254,7 @@ impl Ready {
         let first = run.sequence.max(range.start);
         let end = range.end.min(run.end()).min(first + u64::from(most));
         let count = end.checked_sub(first).filter(|count| *count > 0)? as u32;
-        let Some(mut piece) = self.piece_with(first).copied() else {
+        let Some(mut piece) = self.pieces.with(first).copied() else {
             return Some(segments.piece(run.slot, first, count));
         };
         segments.split(&mut piece, first);
@@ -392,7 +410,7 @@ pub(crate) fn merged<T>(
 
 impl Nothing for Ready {
     const NOTHING: &'static Self =
-        &Self { pieces: BTreeMap::new(), passed: Rarely::new(), messages: 0 };
+        &Self { pieces: Rarely::new(), passed: Rarely::new(), messages: 0 };
 }
 
 impl Nothing for Passed {
@@ -427,8 +445,8 @@ mod tests {
                 let at = 1 + random.next() as usize % (waiting.len() - 1);
                 let (sequence, place, segment) = waiting.swap_remove(at);
                 assert_eq!(ready.segment_of(sequence), Some(segment));
-                match ready.segment_at(place, sequence) {
-                    Some(_) => ready.remove_at(place, sequence),
+                match ready.take_at(place, sequence) {
+                    Some(found) => assert_eq!(found, segment),
                     None => ready.remove_passed(sequence, 1),
                 }
                 assert_eq!(ready.segment_of(sequence), None);

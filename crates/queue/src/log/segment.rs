@@ -13,7 +13,7 @@ pub(crate) mod outline;
 pub(crate) mod stamps;
 pub(crate) mod windows;
 
-use ringway_memory::{PinnedSlice, SegmentMemory, prefetch, prefetch_all};
+use ringway_memory::{PinnedSlice, SegmentMemory, prefetch, prefetch_all, prefetch_bytes};
 use ringway_protocol::{Record, Records};
 
 use self::cold::Origin;
@@ -297,6 +297,14 @@ impl Segment {
             Some(memory) => memory.pin(self.locate(offset), bytes as usize),
             None => self.windows().pin(offset, bytes),
         }
+    }
+
+    /// Like [`Segment::pin`] for a segment that is not cold. Also prefetches the first bytes.
+    #[inline(always)]
+    pub fn pin_and_prefetch(&self, offset: u32, bytes: u32) -> PinnedSlice {
+        let (memory, start) = (self.memory(), self.locate(offset));
+        prefetch_bytes(&memory.as_slice()[start..][..bytes as usize]);
+        memory.pin(start, bytes as usize)
     }
 
     /// Marks messages as gone. They must be live.
@@ -744,11 +752,11 @@ impl Segment {
     }
 
     /// Moves the needed and kept messages into memory of exactly their size. Returns the number of
-    /// bytes saved.
-    pub fn compact(&mut self) -> u64 {
+    /// bytes saved, and the previous memory.
+    pub fn compact(&mut self) -> (u64, Option<SegmentMemory>) {
         assert!(!self.is_pinned() && self.live + self.kept > 0, "of use, and nobody reads it");
         if self.outline.is_some() {
-            return self.compact_outline();
+            return (self.compact_outline(), None);
         }
         self.is_plain = false;
         let from = self.memory.take().expect("a segment in use has memory");
@@ -780,6 +788,6 @@ impl Segment {
         let saved = (from.capacity() - to.capacity()) as u64;
         self.memory = Some(to);
         self.moves = Moves::new(moved);
-        saved
+        (saved, Some(from))
     }
 }

@@ -247,7 +247,7 @@ impl Segments {
     }
 
     /// Pools memory that has left its segment, if it has a usual size and no send refers to it.
-    fn pool(&mut self, memory: Option<SegmentMemory>) {
+    pub fn pool(&mut self, memory: Option<SegmentMemory>) {
         let Some(mut memory) = memory.filter(|memory| !memory.is_pinned()) else { return };
         let capacity = memory.capacity();
         let Some(size) = SEGMENT_BYTES.iter().position(|bytes| *bytes == capacity) else { return };

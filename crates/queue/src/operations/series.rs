@@ -170,7 +170,6 @@ impl Store {
         log(counted);
         leases.count_ended(consumer, count);
         self.ending.push(run);
-        queue.prefetch_keys(segments, group.into(), &self.ending);
         let offers = queue.settle_leased(segments, group.into(), &self.ending, uses, now);
         self.ending.clear();
         if offers {

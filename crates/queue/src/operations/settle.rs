@@ -96,8 +96,7 @@ impl Store {
         let Lease { id: lease, queue, group, subscription, position, messages, .. } =
             self.leases[slot];
         let (mut pieces, group) = (std::mem::take(&mut self.ending), usize::from(group));
-        pieces.extend(self.leases[slot].pieces());
-        self.catalog.at(queue).prefetch_keys(&self.segments, group, &pieces);
+        self.leases[slot].append_pieces(&mut pieces);
         self.segments.changes.record(|| Change::Acknowledged { queue, lease });
         self.refund(slot, &pieces);
         self.close_lease(slot);
@@ -274,7 +273,7 @@ impl Store {
         let change = Change::Released { queue: lease.queue, lease: lease.id, first: 0, count };
         self.segments.changes.record(|| change);
         if lease.unsettled == lease.messages && count == lease.messages {
-            ending.extend(lease.pieces());
+            lease.append_pieces(&mut ending);
         } else {
             self.claimed.clear();
             lease.claim(0, count, |first, count, was_settled| {
@@ -456,11 +455,13 @@ impl Queue {
         if has_limits {
             pieces.iter().for_each(|piece| self.discharge(segments, group, piece));
         }
-        let mut count = 0;
-        for piece in pieces {
-            self.settle(segments, group, piece, true);
-            count += piece.count;
+        match pieces {
+            [only] if self.keys.is_none() || only.count == 1 => {
+                self.settle(segments, group, only, true);
+            }
+            _ => self.settle_all(segments, group, pieces),
         }
+        let count = pieces.iter().map(|piece| piece.count).sum::<u32>();
         self.groups.at_mut(group).leased -= u64::from(count);
         self.count_acks(group, count, now);
         uses.note(self, now.ns);

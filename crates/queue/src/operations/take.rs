@@ -2,7 +2,7 @@
 
 pub(crate) mod batches;
 
-use ringway_memory::{PinnedSlice, prefetch_bytes};
+use ringway_memory::PinnedSlice;
 use ringway_protocol::options::LEASE_MS_MAX;
 use ringway_protocol::reply::Run;
 use ringway_protocol::request::Take;
@@ -461,6 +461,7 @@ impl Queue {
         if !mortal && segments.outlined == 0 {
             // These keep their own keys busy, so they need no look.
             let ready = &mut self.logs.at_mut(priority).cursors.at_mut(group).ready;
+            ready.drain_first(|piece| selection.add_within(piece, limits));
             while !ready.is_empty() && selection.wants_more(limits) {
                 match ready.take_first(segments, selection.left(limits), selection.count == 0) {
                     Some(piece) => selection.add(piece),
@@ -534,14 +535,13 @@ impl Queue {
             if segments.outlined == 0 {
                 turns.serve_together(segments, limits, selection);
             }
-            while let Some(one) = turns.next(segments, limits, selection) {
-                selection.add(one);
-            }
+            while turns.serve_one(segments, limits, selection, Selection::add) {}
             return;
         }
-        while selection.sifted < SIFTED_PER_TAKE_MAX
-            && let Some(one) = self.turns(log).next(segments, limits, selection)
-        {
+        while selection.sifted < SIFTED_PER_TAKE_MAX {
+            let mut next = None;
+            self.turns(log).serve_one(segments, limits, selection, |_, one| next = Some(one));
+            let Some(one) = next else { break };
             selection.sifted += 1;
             match self.has_expired(segments, &one, now) {
                 true => selection.expired.push((one, true)),
@@ -587,7 +587,7 @@ impl Queue {
             return selection.add(piece);
         }
         let states = &mut self.groups.at_mut(group).keys;
-        Queue::claim_keys(states, segments, piece, |piece| selection.add(piece));
+        states.claim_all(segments, piece, |piece| selection.add(piece));
     }
 }
 
@@ -775,14 +775,20 @@ pub(crate) fn settle_at_once(
 /// does not change before the slice is dropped.
 #[inline(always)]
 fn pin(segments: &Segments, pieces: &[Piece], taken: &mut Taken) {
-    for piece in pieces {
+    let run = |piece: &Piece| {
         let Piece { sequence: first_sequence, count, deliveries, .. } = *piece;
+        Run { first_sequence, count, deliveries }
+    };
+    if pieces.len() > 1 && segments.outlined == 0 {
+        // Scattered records are about to be copied.
+        return taken.runs.extend(pieces.iter().map(|piece| {
+            let slice = segments[piece.segment].pin_and_prefetch(piece.offset, piece.bytes);
+            TakenRun { run: run(piece), slice }
+        }));
+    }
+    for piece in pieces {
         let slice = segments[piece.segment].pin(piece.offset, piece.bytes);
-        if pieces.len() > 1 {
-            // Scattered records are about to be copied.
-            prefetch_bytes(&slice);
-        }
-        taken.runs.push(TakenRun { run: Run { first_sequence, count, deliveries }, slice });
+        taken.runs.push(TakenRun { run: run(piece), slice });
     }
 }
 

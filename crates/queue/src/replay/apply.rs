@@ -13,7 +13,6 @@ use crate::log::changes::{Change, List, UNFIT};
 use crate::log::dead_letter::{LastError, Reason};
 use crate::log::logs::{LOGS, SCHEDULED, priority_of};
 use crate::log::piece::{Budget, FreeRun, Piece};
-use crate::log::segment::NO_KEY;
 use crate::log::segments::{Segments, Spot};
 use crate::state::ending::Ending;
 use crate::state::groups::GroupSlot;
@@ -656,9 +655,7 @@ impl Queue {
             if is_in_flight {
                 holder.keys.claim_or_follow(segments, &piece);
             } else {
-                Self::claim_keys(&mut holder.keys, segments, piece, |piece| {
-                    cursor.give_back(piece)
-                });
+                holder.keys.claim_all(segments, piece, |piece| cursor.give_back(piece));
             }
         }
         self.count_keys(segments, group);
@@ -669,5 +666,5 @@ impl Queue {
 fn need_all(states: &mut KeyStates, segments: &Segments, piece: &Piece) {
     let segment = &segments[piece.segment];
     let keys = segment.keys(segment.index(piece.sequence), piece.count);
-    keys.iter().filter(|key| **key != NO_KEY).for_each(|key| states.need(*key));
+    states.need_all(keys);
 }

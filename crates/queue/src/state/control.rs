@@ -351,7 +351,7 @@ fn pass(
             visit(ready, segments, free);
         };
         match &mut keys {
-            Some(states) => Queue::claim_keys(states, segments, piece, keep),
+            Some(states) => states.claim_all(segments, piece, keep),
             None => keep(piece),
         }
     }

@@ -74,6 +74,24 @@ impl Queue {
         self.end(segments, group, piece, claimed, Ending::Done);
     }
 
+    /// Like [`Queue::settle`] for messages that were leased, however scattered they are.
+    #[inline(never)]
+    pub fn settle_all(&mut self, segments: &mut Segments, group: usize, pieces: &[Piece]) {
+        if let Some(jobs) = self.jobs_in(Some(group)).filter(|jobs| jobs.are_any_unfinished()) {
+            pieces.iter().for_each(|piece| tracking::end(jobs, segments, piece, Ending::Done));
+        }
+        if self.keys.is_some() {
+            self.release_all(segments, group, pieces);
+        }
+        for near in pieces.chunk_by(|one, next| one.segment == next.segment) {
+            self.logs.of_mut(near[0].sequence).settle_all(segments, near);
+        }
+        if !self.logs.is_single() {
+            self.logs.shrink(segments);
+        }
+        self.trim_kept(segments);
+    }
+
     /// Ends messages for a group. `claimed` is true if they keep their keys busy, because they were
     /// leased or returned.
     #[inline(always)]

@@ -16,6 +16,7 @@
 //! keys, and can have several messages with the same key in flight.
 
 mod aside;
+mod batches;
 pub(crate) mod followers;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -24,12 +25,14 @@ use ringway_memory::prefetch;
 use ringway_protocol::Record;
 
 use self::aside::{Aside, Split};
+use self::batches::Buffers;
 use super::groups::Group;
 use super::queue::Queue;
 use crate::containers::names::Names;
 use crate::containers::pages::{Discarded, Table};
 use crate::containers::rarely::Nothing;
 use crate::containers::slab::NIL;
+use crate::log::logs::priority_of;
 use crate::log::piece::{Budget, Piece};
 use crate::log::segment::NO_KEY;
 use crate::log::segments::Segments;
@@ -92,13 +95,15 @@ impl Queue {
         keys.names.sweep(|slot| self.groups.iter().any(|(_, group)| group.keys.needed(slot) > 0));
     }
 
-    /// Prefetches what the end of these messages changes. Their keys lie anywhere in the tables.
-    pub fn prefetch_keys(&self, segments: &Segments, group: usize, pieces: &[Piece]) {
-        let states = &self.groups.at(group).keys.states;
-        for piece in pieces.iter().filter(|_| self.keys.is_some()) {
-            let segment = &segments[piece.segment];
-            let slots = segment.keys(segment.index(piece.sequence), piece.count);
-            slots.iter().for_each(|slot| states.prefetch(*slot));
+    /// Releases the keys of leased messages that are done for a group.
+    pub(super) fn release_all(&mut self, segments: &Segments, group: usize, pieces: &[Piece]) {
+        let states = &mut *self.groups.at_mut(group).keys;
+        if states.are_ignored || states.has_followers() || !states.passed.is_empty() {
+            return pieces.iter().for_each(|it| self.release_keys(segments, group, it, true));
+        }
+        let next = states.finish_all(segments, pieces);
+        for alike in next.chunk_by(|a, b| priority_of(a.sequence) == priority_of(b.sequence)) {
+            self.logs.of_mut(alike[0].sequence).cursors.at_mut(group).give_back_all(alike);
         }
     }
 
@@ -128,9 +133,7 @@ impl Queue {
         }
         self.logs.at_mut(priority).label(segments, slots);
         for group in self.groups.iter_mut() {
-            let states = &mut *group.keys;
-            slots.iter().for_each(|slot| states.states.prefetch(*slot));
-            slots.iter().filter(|slot| **slot != NO_KEY).for_each(|slot| states.need(*slot));
+            group.keys.need_all(slots);
         }
     }
 
@@ -142,50 +145,8 @@ impl Queue {
         for priority in self.logs.urgent_first() {
             let states = &mut *self.groups.at_mut(group).keys;
             for (slot, index, count) in self.logs.at(priority).ahead(segments, group, 0) {
-                let slots = segments[slot].keys(index, count).iter();
-                slots.filter(|slot| **slot != NO_KEY).for_each(|slot| states.need(*slot));
+                states.need_all(segments[slot].keys(index, count));
             }
-        }
-    }
-
-    /// Delivers the messages of a new piece whose keys are free, and sets the remaining messages
-    /// aside.
-    pub fn claim_keys(
-        states: &mut KeyStates,
-        segments: &Segments,
-        piece: Piece,
-        mut deliver: impl FnMut(Piece),
-    ) {
-        let segment = &segments[piece.segment];
-        let slots = segment.keys(segment.index(piece.sequence), piece.count);
-        slots.iter().for_each(|slot| states.states.prefetch(*slot));
-        let is_free = |states: &mut KeyStates, slot: u32| slot == NO_KEY || states.claim(slot);
-        let Some(first) = slots.iter().position(|slot| !is_free(states, *slot)) else {
-            return deliver(piece);
-        };
-        // The records are read for their lengths now, and are copied soon.
-        segment.prefetch_records(&piece);
-        let (mut free, mut index) = (Piece { count: 0, bytes: 0, ..piece }, 0);
-        segment.for_each_message(
-            piece,
-            #[inline(always)]
-            |one| {
-                let slot = slots.get(index).copied().unwrap_or(NO_KEY);
-                if index < first || index > first && is_free(states, slot) {
-                    (free.count, free.bytes) = (free.count + 1, free.bytes + one.bytes);
-                } else {
-                    if free.count > 0 {
-                        deliver(free);
-                    }
-                    let (sequence, offset) = (one.end(), one.offset + one.bytes);
-                    free = Piece { sequence, offset, count: 0, bytes: 0, ..piece };
-                    states.set_aside(slot, one);
-                }
-                index += 1;
-            },
-        );
-        if free.count > 0 {
-            deliver(free);
         }
     }
 
@@ -311,6 +272,7 @@ pub(crate) struct KeyStates {
     hints: Vec<u32>,
     /// The sequences of messages with pending letters. Their keys do not count them.
     passed: BTreeSet<u64>,
+    buffers: Buffers,
 }
 
 impl Nothing for KeyStates {
@@ -324,19 +286,11 @@ impl Nothing for KeyStates {
         recent: VecDeque::new(),
         hints: Vec::new(),
         passed: BTreeSet::new(),
+        buffers: Buffers::EMPTY,
     };
 }
 
 impl KeyStates {
-    /// Notes that the group needs one more message with this key.
-    #[inline]
-    pub fn need(&mut self, slot: u32) {
-        let state = self.states.get_mut(slot);
-        state.needed += 1;
-        let is_behind = state.needed > 1 && !self.are_ignored;
-        self.blocked_messages += u64::from(is_behind);
-    }
-
     /// Notes that the group is done with a message with this key.
     #[inline]
     pub fn finish(&mut self, slot: u32) {

@@ -15,6 +15,7 @@ use super::waits::AskerName;
 use crate::clock::Now;
 use crate::containers::bits::{alike, fill, has};
 use crate::containers::ids::Ids;
+use crate::containers::rarely::{Nothing, Rarely};
 use crate::containers::slab::{Links, NIL, Slab, bypass, index_by_slot, prepend};
 use crate::containers::tally::{Tally, Total};
 use crate::containers::wheel::{TimerId, Wheel};
@@ -30,8 +31,7 @@ use crate::state::groups::GroupSlot;
 /// connection, or has started again.
 pub(crate) const GRACE_NS: u64 = 5_000_000_000;
 
-/// Maximum number of empty vectors that are kept for later leases. It applies separately to vectors
-/// of pieces and of bits.
+/// Maximum number of empty [`Many`] that are kept for later leases.
 const SPARES_MAX: usize = 4096;
 /// The number of bits in a consumer's hash.
 const HASH_BITS: u32 = 16;
@@ -59,12 +59,10 @@ pub(crate) struct Lease {
     pub messages: u32,
     pub unsettled: u32,
     pub(crate) first: Piece,
-    /// The further pieces, each with the index of its first message.
-    more: Vec<(u32, Piece)>,
-    /// One bit for each message, set when the message is settled. Leases of up to 64 messages use
-    /// `settled`, longer ones use `settled_many`.
+    many: Rarely<Many>,
+    /// One bit for each message, set when the message is settled. Leases of more than 64 messages
+    /// have their bits in `many`.
     pub(crate) settled: u64,
-    settled_many: Vec<u64>,
     /// The neighbours in the group's list of leases.
     pub of_group: Links,
     /// The neighbours in the subscription's list of leases.
@@ -73,6 +71,20 @@ pub(crate) struct Lease {
     pub position: u64,
     /// Settlements of earlier messages extend this lease only if they happen at this time or later.
     pub progress_from_ns: u64,
+}
+
+/// What only a lease with several pieces or many messages needs.
+#[derive(Debug, Default)]
+struct Many {
+    /// The pieces after the first one, and for each the index of its first message.
+    pieces: Vec<Piece>,
+    starts: Vec<u32>,
+    settled: Vec<u64>,
+}
+
+impl Nothing for Many {
+    const NOTHING: &'static Self =
+        &Self { pieces: Vec::new(), starts: Vec::new(), settled: Vec::new() };
 }
 
 /// What has taken the messages of a lease.
@@ -145,9 +157,11 @@ impl Lease {
             earlier.first().filter(|cut| cut.index == index).map(|cut| cut.offset)
         };
         let Some((start, _)) = claimed.first() else { return };
-        let (before, after) = self.more.split_at(self.more.partition_point(|it| it.0 <= *start));
-        let (mut base, mut piece) = before.last().map_or((0, &self.first), |it| (it.0, &it.1));
-        let mut pieces = after.iter().map(|(_, piece)| piece);
+        let Many { pieces, starts, .. } = &*self.many;
+        let passed = starts.partition_point(|it| it <= start);
+        let (mut base, mut piece) =
+            passed.checked_sub(1).map_or((0, &self.first), |at| (starts[at], &pieces[at]));
+        let mut pieces = pieces[passed..].iter();
         let mut known = piece.position();
         for (mut first, mut count) in claimed.iter().copied() {
             while count > 0 {
@@ -200,9 +214,8 @@ impl Lease {
             messages: 0,
             unsettled: 0,
             first,
-            more: Vec::new(),
+            many: Rarely::new(),
             settled: 0,
-            settled_many: Vec::new(),
             of_group: Links::NONE,
             of_subscription: Links::NONE,
             position: 0,
@@ -214,7 +227,13 @@ impl Lease {
     /// segment.
     #[inline]
     pub fn pieces(&self) -> impl Iterator<Item = &Piece> {
-        std::iter::once(&self.first).chain(self.more.iter().map(|(_, piece)| piece))
+        std::iter::once(&self.first).chain(&self.many.pieces)
+    }
+
+    /// Appends all pieces to a vector.
+    pub fn append_pieces(&self, to: &mut Vec<Piece>) {
+        to.push(self.first);
+        to.extend_from_slice(&self.many.pieces);
     }
 
     /// Returns the messages in their order, with placeholders for settled ones.
@@ -258,7 +277,7 @@ impl Lease {
         if self.messages <= 64 {
             std::slice::from_mut(&mut self.settled)
         } else {
-            &mut self.settled_many
+            &mut self.many.settled
         }
     }
 
@@ -266,7 +285,7 @@ impl Lease {
     pub fn is_settled(&self, index: u32) -> bool {
         let bits = match self.messages <= 64 {
             true => std::slice::from_ref(&self.settled),
-            false => &self.settled_many,
+            false => &self.many.settled,
         };
         has(bits, index)
     }
@@ -337,8 +356,7 @@ pub(crate) struct Leases {
     /// The number of leases, and its limit for the shard.
     count: Tally,
     active_max: usize,
-    spare_pieces: Vec<Vec<(u32, Piece)>>,
-    spare_bits: Vec<Vec<u64>>,
+    spares: Vec<Rarely<Many>>,
     /// A consumer whose lease has expired recently. It is stored here until the shard reports it.
     pub late: Option<Late>,
     /// The earliest time at which the next late consumer is noted.
@@ -356,7 +374,7 @@ pub(crate) struct Leases {
 
 impl Leases {
     pub fn new(shard: u8, active_max: usize) -> Self {
-        let (slots, count, spare_pieces, spare_bits) = Default::default();
+        let (slots, count, spares) = Default::default();
         let (ids, consumers) = (Ids::new(shard), Consumers::new(shard));
         let (late, late_again_ns) = (None, 0);
         Self {
@@ -365,8 +383,7 @@ impl Leases {
             slots,
             count,
             active_max,
-            spare_pieces,
-            spare_bits,
+            spares,
             late,
             late_again_ns,
             begun: BTreeMap::new(),
@@ -408,7 +425,7 @@ impl Leases {
     ) -> (LeaseId, u32) {
         self.count_granted(terms.consumer, 1);
         let (id, slot) = self.link(terms, list, pieces[0], messages, wheel);
-        if messages > 1 {
+        if pieces.len() > 1 || messages > 64 {
             self.note_many(slot, pieces);
         }
         (id, slot)
@@ -457,28 +474,24 @@ impl Leases {
     /// Stores the additional state of a lease with several messages.
     fn note_many(&mut self, slot: u32, pieces: &[Piece]) {
         let lease = &mut self.slots[slot];
-        if pieces.len() > 1 {
-            lease.more = self.spare_pieces.pop().unwrap_or_default();
-            let mut index = 0;
-            lease.more.extend(pieces.windows(2).map(|pair| {
-                index += pair[0].count;
-                (index, pair[1])
-            }));
-        }
-        if lease.messages > 64 {
-            lease.settled_many = self.spare_bits.pop().unwrap_or_default();
-            lease.settled_many.resize((lease.messages as usize).div_ceil(64), 0);
-        }
+        lease.many = self.spares.pop().unwrap_or_default();
+        let (many, mut index) = (&mut *lease.many, 0);
+        many.pieces.extend_from_slice(&pieces[1..]);
+        many.starts.extend(pieces[..pieces.len() - 1].iter().map(|piece| {
+            index += piece.count;
+            index
+        }));
+        many.settled.resize((lease.messages as usize).div_ceil(64), 0);
     }
 
     /// Releases the memory that [`Leases::note_many`] has used.
     fn forget_many(&mut self, slot: u32) {
-        let lease = &mut self.slots[slot];
-        if !lease.more.is_empty() {
-            keep(&mut self.spare_pieces, std::mem::take(&mut lease.more));
-        }
-        if !lease.settled_many.is_empty() {
-            keep(&mut self.spare_bits, std::mem::take(&mut lease.settled_many));
+        let mut many = std::mem::take(&mut self.slots[slot].many);
+        if !many.settled.is_empty() && self.spares.len() < SPARES_MAX {
+            many.pieces.clear();
+            many.starts.clear();
+            many.settled.clear();
+            self.spares.push(many);
         }
     }
 
@@ -625,14 +638,6 @@ impl Leases {
                 write(&Change::Begun { queue, lease, sequence, attempts_max })
             },
         )
-    }
-}
-
-/// Keeps the memory of a vector for a later lease, unless there are enough spare vectors.
-fn keep<T>(spares: &mut Vec<Vec<T>>, mut spare: Vec<T>) {
-    if spares.len() < SPARES_MAX {
-        spare.clear();
-        spares.push(spare);
     }
 }
 

@@ -188,7 +188,7 @@ impl Queue {
         for record in records.iter() {
             hashes.push(names.hash_of(record.key()));
         }
-        part.keys.extend(hashes.iter().map(|hash| names.slot(*hash)));
+        names.append_slots(hashes, &mut part.keys, |_| ());
     }
 
     /// Notes the time to live of a record. Also notes its session or key, if `sessions` or `keys`

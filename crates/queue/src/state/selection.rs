@@ -98,7 +98,18 @@ impl Selection {
         }
     }
 
-    #[inline]
+    /// Adds a piece if all of it fits the limits, and returns whether it does.
+    #[inline(always)]
+    pub(crate) fn add_within(&mut self, piece: &Piece, limits: Budget) -> bool {
+        let left = self.left(limits);
+        let fits = piece.count <= left.messages_max && piece.bytes <= left.bytes_max;
+        if fits {
+            self.add(*piece);
+        }
+        fits
+    }
+
+    #[inline(always)]
     pub(crate) fn add(&mut self, mut piece: Piece) {
         if piece.deliveries == 0 {
             piece.first_ms = self.first_ms;

@@ -201,7 +201,7 @@ impl Store {
         // A message whose key is busy is set aside instead, until the message in flight with that
         // key ends.
         let (mut free, states) = (Vec::new(), &mut queue.groups.at_mut(group).keys);
-        Queue::claim_keys(states, &self.segments, piece, |piece| free.push(piece));
+        states.claim_all(&self.segments, piece, |piece| free.push(piece));
         for piece in free {
             self.delay(GroupSlot { slot, group }, piece, due_ns, false);
         }

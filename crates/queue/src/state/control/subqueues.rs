@@ -50,17 +50,16 @@ pub(crate) struct Subqueues {
     /// Whether ready messages have no entries yet, because the work of a call is limited.
     pub is_behind: bool,
     skipped: u32,
-    /// A reused buffer.
-    arrived: Vec<Arrived>,
+    arrived: Arrived,
     picked: Picked,
 }
 
-/// The tenant of a message that is being listed, and the bytes of its record.
-#[derive(Debug)]
+/// Reused buffers for the messages that are being listed: their tenants, and their records' bytes.
+#[derive(Default, Debug)]
 struct Arrived {
-    hash: u64,
-    slot: u32,
-    bytes: u32,
+    hashes: Vec<u64>,
+    slots: Vec<u32>,
+    lengths: Vec<u32>,
 }
 
 /// The subqueues of one priority.
@@ -84,25 +83,28 @@ struct Priority {
 }
 
 #[derive(Clone, Copy, Debug)]
+#[repr(align(32))]
 struct Subqueue {
     /// The oldest appended entry. Most tenants have only one, which thus needs no further memory.
     first: Entry,
     /// The last of its entries in `later`, if it has any.
     last: u32,
-    /// The number of its entries in `returned`.
-    returned: u32,
+    /// Whether it has entries in `returned`.
+    has_returned: bool,
     takes_turns: bool,
     /// How far it is ahead of its share of large takes: see `together`.
     lead: i16,
 }
 
+const _: () = assert!(size_of::<Subqueue>() == 32, "a subqueue is within one cache line");
+
 impl Subqueue {
     const EMPTY: Self =
-        Self { first: Entry::NONE, last: NIL, returned: 0, takes_turns: false, lead: 0 };
+        Self { first: Entry::NONE, last: NIL, has_returned: false, takes_turns: false, lead: 0 };
 
     #[inline(always)]
     fn is_empty(&self) -> bool {
-        self.first.bytes | self.returned == 0
+        self.first.bytes | u32::from(self.has_returned) == 0
     }
 }
 
@@ -128,7 +130,7 @@ impl Subqueues {
             priorities: Vec::new(),
             is_behind: false,
             skipped: 0,
-            arrived: Vec::new(),
+            arrived: Arrived::default(),
             picked: Picked::default(),
         }
     }
@@ -217,7 +219,7 @@ impl Subqueues {
         self.add(priority, ready, segments, piece, Priority::append);
     }
 
-    /// Adds entries in three passes, each of which prefetches what the next one needs.
+    /// Adds entries in passes, each of which prefetches what the next one needs.
     #[inline(never)]
     fn add(
         &mut self,
@@ -227,26 +229,25 @@ impl Subqueues {
         piece: Piece,
         add: impl Fn(&mut Priority, u32, Entry),
     ) {
-        let Self { names, arrived, priorities, .. } = self;
-        arrived.clear();
+        let Self { names, arrived: Arrived { hashes, slots, lengths }, priorities, .. } = self;
+        hashes.clear();
+        slots.clear();
+        lengths.clear();
         segments[piece.segment].for_each_traits(
             piece,
             #[inline(always)]
             |one, traits| {
-                arrived.push(Arrived {
-                    hash: names.hash_of(traits.tenant()),
-                    slot: NIL,
-                    bytes: one.bytes,
-                })
+                hashes.push(names.hash_of(traits.tenant()));
+                lengths.push(one.bytes);
             },
         );
         let of_priority = &mut priorities[priority];
-        for Arrived { hash, slot, .. } in arrived.iter_mut() {
-            *slot = names.slot(*hash);
-            of_priority.subqueues.get(*slot as usize).into_iter().for_each(prefetch);
-        }
+        names.append_slots(hashes, slots, |slot| {
+            of_priority.subqueues.get(slot as usize).into_iter().for_each(prefetch);
+        });
+        of_priority.later.prefetch_free(slots.len());
         let (mut offset, place_of) = (piece.offset, ready.places_from(piece.sequence));
-        for (sequence, &Arrived { slot, bytes, .. }) in (piece.sequence..).zip(&*arrived) {
+        for (sequence, (&slot, &bytes)) in (piece.sequence..).zip(slots.iter().zip(&*lengths)) {
             of_priority.prepare(slot);
             add(
                 of_priority,
@@ -286,18 +287,20 @@ pub(crate) struct Turns<'a> {
 }
 
 impl Turns<'_> {
-    /// Returns the next message, if it fits the limits of a selection. The first one may exceed the
-    /// limit on bytes. Marks the selection as cold if the message has to be loaded.
+    /// Passes the next message to `deliver` and returns true, if it fits the limits of a selection.
+    /// The first one may exceed the limit on bytes. Marks the selection as cold if the message has
+    /// to be loaded.
     #[inline(always)]
-    pub fn next(
+    pub fn serve_one(
         &mut self,
         segments: &Segments,
         limits: Budget,
         selection: &mut Selection,
-    ) -> Option<Piece> {
+        deliver: impl FnOnce(&mut Selection, Piece),
+    ) -> bool {
         while selection.wants_more(limits) {
-            let slot = self.order.next_subqueue(self.tenants, self.skipped)?;
-            let Entry { sequence, offset, bytes, place, .. } = self.order.first(slot);
+            let Some(slot) = self.order.next_subqueue(self.tenants, self.skipped) else { break };
+            let Entry { sequence, offset, bytes, place, .. } = *self.order.first(slot);
             let at_place = self.ready.segment_at(place, sequence);
             let Some(segment) = at_place.or_else(|| self.ready.segment_of(sequence)) else {
                 *self.skipped += 1;
@@ -317,13 +320,15 @@ impl Turns<'_> {
             if self.tenants.is_limited(slot) {
                 *self.tenants.allowance(slot).1 += 1;
             }
-            if at_place.is_none() {
-                return self.ready.take_out(segments, sequence, 1);
+            if self.ready.take_at(place, sequence).is_some() {
+                deliver(selection, Piece { bytes, ..Piece::unseen(sequence, segment, offset, 1) });
+            } else {
+                let one = self.ready.take_out(segments, sequence, 1);
+                deliver(selection, one.expect("it was found a moment ago"));
             }
-            self.ready.remove_at(place, sequence);
-            return Some(Piece { bytes, ..Piece::unseen(sequence, segment, offset, 1) });
+            return true;
         }
-        None
+        false
     }
 }
 
@@ -370,12 +375,15 @@ impl Priority {
 
     /// Returns the entries of a subqueue in the order of their delivery.
     fn entries(&self, slot: u32) -> impl Iterator<Item = Entry> + '_ {
-        let Subqueue { first, returned, .. } = self.subqueues[slot as usize];
-        let range = (returned > 0).then(|| self.returned.range((slot, 0)..));
-        let returned = range.into_iter().flatten().take(returned as usize).map(|(_, it)| *it);
+        let Subqueue { first, has_returned, .. } = self.subqueues[slot as usize];
+        let returned = has_returned.then(|| self.returned_of(slot)).into_iter().flatten();
         let later = |entry: &Entry| (entry.next != NIL).then(|| self.later[entry.next]);
         let appended = std::iter::successors(Some(first).filter(|it| it.bytes > 0), later);
         merged(returned, appended, |entry| entry.sequence)
+    }
+
+    fn returned_of(&self, slot: u32) -> impl Iterator<Item = Entry> + '_ {
+        self.returned.range((slot, 0)..=(slot, u64::MAX)).map(|(_, entry)| *entry)
     }
 
     /// Returns the first subqueue whose tenant may get another message.
@@ -418,19 +426,26 @@ impl Priority {
 
     #[inline(always)]
     fn remove_first(&mut self, slot: u32, sequence: u64) {
-        let subqueue = &mut self.subqueues[slot as usize];
-        if subqueue.returned > 0 && self.returned.remove(&(slot, sequence)).is_some() {
-            subqueue.returned -= 1;
-        } else {
-            self.appended -= 1;
-            subqueue.first = match subqueue.first.next {
-                NIL => Entry::NONE,
-                next => {
-                    self.later.free(next);
-                    self.later[next]
-                }
-            };
+        if self.subqueues[slot as usize].has_returned && self.remove_returned(slot, sequence) {
+            return;
         }
+        self.appended -= 1;
+        let first = &mut self.subqueues[slot as usize].first;
+        if first.next == NIL {
+            *first = Entry::NONE;
+        } else {
+            self.later.free(first.next);
+            *first = self.later[first.next];
+            self.later.prefetch(first.next);
+        }
+    }
+
+    #[inline(never)]
+    fn remove_returned(&mut self, slot: u32, sequence: u64) -> bool {
+        let was_there = self.returned.remove(&(slot, sequence)).is_some();
+        let has_more = self.returned_of(slot).next().is_some();
+        self.subqueues[slot as usize].has_returned = has_more;
+        was_there
     }
 
     /// Creates a subqueue that is about to get an entry, and gives it a turn if it is empty.
@@ -479,18 +494,21 @@ impl Priority {
 
     /// Adds any message.
     fn insert(&mut self, slot: u32, entry: Entry) {
-        let is_new = self.returned.insert((slot, entry.sequence), entry).is_none();
-        self.subqueues[slot as usize].returned += u32::from(is_new);
+        self.returned.insert((slot, entry.sequence), entry);
+        self.subqueues[slot as usize].has_returned = true;
     }
 
     /// Returns the entry of the oldest message of a subqueue.
     #[inline(always)]
-    fn first(&self, slot: u32) -> Entry {
-        let Subqueue { first, returned, .. } = self.subqueues[slot as usize];
-        if returned == 0 {
-            return first;
-        }
-        let (_, oldest) = self.returned.range((slot, 0)..).next().expect("it is counted");
-        if oldest.sequence <= first.sequence { *oldest } else { first }
+    fn first(&self, slot: u32) -> &Entry {
+        let subqueue = &self.subqueues[slot as usize];
+        if subqueue.has_returned { self.oldest(slot) } else { &subqueue.first }
+    }
+
+    #[inline(never)]
+    fn oldest(&self, slot: u32) -> &Entry {
+        let first = &self.subqueues[slot as usize].first;
+        let (_, returned) = self.returned.range((slot, 0)..).next().expect("it has one");
+        if returned.sequence <= first.sequence { returned } else { first }
     }
 }

@@ -44,6 +44,13 @@ pub(super) struct Blocked {
     is_indexed: bool,
 }
 
+impl Blocked {
+    const FREE: Self = {
+        let piece = Piece::unseen(0, NIL, 0, 0);
+        Self { piece, key: NO_KEY, previous: NIL, next: NIL, is_indexed: false }
+    };
+}
+
 /// Knows the lengths of records.
 pub(crate) trait Split {
     /// Cuts off and returns the messages of a piece before a sequence.
@@ -59,7 +66,7 @@ impl Split for Segments {
 
 impl KeyStates {
     /// Sets messages of one key aside. The key must be busy.
-    #[inline]
+    #[inline(always)]
     pub fn set_aside(&mut self, key: u32, piece: Piece) {
         let state = self.states.known(key);
         debug_assert!(state.busy);
@@ -79,11 +86,12 @@ impl KeyStates {
     }
 
     /// Inserts messages after the place `before`, or first if that is `NIL`.
-    #[inline]
+    #[inline(always)]
     pub(super) fn link(&mut self, key: u32, before: u32, piece: Piece, is_indexed: bool) {
         let (state, places) = (self.states.known(key), &mut self.aside.places);
         let next = if before == NIL { state.first } else { places[before].next };
-        let place = places.insert(Blocked { piece, key, previous: before, next, is_indexed });
+        let place = places.reuse(|| Blocked::FREE);
+        places[place] = Blocked { piece, key, previous: before, next, is_indexed };
         *(if before == NIL { &mut state.first } else { &mut places[before].next }) = place;
         *(if next == NIL { &mut state.last } else { &mut places[next].previous }) = place;
         if is_indexed {
@@ -105,7 +113,7 @@ impl KeyStates {
     }
 
     /// Takes all messages of a place out, and frees it.
-    #[inline]
+    #[inline(always)]
     fn unlink(&mut self, at: u32) -> Piece {
         let places = &mut self.aside.places;
         let Blocked { piece, key, previous, next, is_indexed } = places[at];
@@ -124,7 +132,7 @@ impl KeyStates {
     }
 
     /// Takes the messages in a range out of a place.
-    #[inline]
+    #[inline(always)]
     pub(super) fn cut(&mut self, at: u32, range: Range<u64>, records: &impl Split) -> Piece {
         let Piece { sequence, count, .. } = self.aside.places[at].piece;
         match range.start <= sequence && sequence + u64::from(count) <= range.end {

@@ -38,11 +38,11 @@ fn a_key_is_in_flight_once_and_in_order() {
 fn what_is_set_aside_can_be_dropped_from_the_middle() {
     let mut states = KeyStates::default();
     for slot in [1, 3] {
-        states.need(slot);
+        states.need_all(&[slot]);
         assert!(states.claim(slot), "one message of each key is in flight");
     }
     for (slot, sequence) in [(3, 5), (1, 6), (3, 7), (3, 8), (1, 9)] {
-        states.need(slot);
+        states.need_all(&[slot]);
         states.set_aside(slot, piece(sequence));
     }
     assert_eq!(states.blocked_messages, 5);
@@ -104,7 +104,7 @@ fn messages_of_long_and_short_lists_are_found_and_keep_their_order() {
 fn ignored_keys_are_never_busy() {
     let mut states = KeyStates { are_ignored: true, ..KeyStates::default() };
     for _ in 0..3 {
-        states.need(3);
+        states.need_all(&[3]);
         assert!(states.claim(3));
     }
     assert_eq!((states.blocked_messages, states.is_busy(3)), (0, false));

@@ -48,6 +48,7 @@ struct Quota {
 
 impl Turns<'_> {
     /// Selects the messages of a take, if it is large. All messages must be in memory.
+    #[inline(never)]
     pub fn serve_together(
         &mut self,
         segments: &Segments,
@@ -59,6 +60,7 @@ impl Turns<'_> {
         if left.messages_max < MESSAGES_MIN || tenants < TENANTS_MIN || self.tenants.have_limits() {
             return;
         }
+        self.order.prefetch_turns(left.messages_max);
         let share = left.messages_max / tenants;
         let most = share + (share / 4).clamp(EXCESS.0, EXCESS.1);
         // Some room stays for tenants that have none of the oldest messages.
@@ -100,9 +102,8 @@ impl Turns<'_> {
         left: &mut Budget,
     ) -> bool {
         let (slot, mut count, mut has_room) = (self.order.turns[0], before, true);
-        self.order.prefetch_turns();
         while count < quota.most && !self.order.is_empty(slot) {
-            let entry = self.order.first(slot);
+            let entry = *self.order.first(slot);
             has_room = left.messages_max > 0
                 && entry.bytes <= left.bytes_max
                 && *self.skipped < SKIPPED_PER_CALL_MAX;
@@ -137,28 +138,26 @@ impl Turns<'_> {
     #[inline(always)]
     fn pick(&mut self, segments: &Segments, entry: Entry) -> bool {
         let Entry { sequence, offset, bytes, place, .. } = entry;
-        let Some(segment) = self.ready.segment_at(place, sequence) else {
-            return self
-                .ready
-                .take_out(segments, sequence, 1)
-                .map(|it| self.picked.add(it))
-                .is_some();
+        let Some(segment) = self.ready.take_at(place, sequence) else {
+            return self.pick_elsewhere(segments, sequence);
         };
-        self.ready.remove_at(place, sequence);
         self.picked.add(Piece { bytes, ..Piece::unseen(sequence, segment, offset, 1) });
         true
+    }
+
+    #[inline(never)]
+    fn pick_elsewhere(&mut self, segments: &Segments, sequence: u64) -> bool {
+        self.ready.take_out(segments, sequence, 1).map(|one| self.picked.add(one)).is_some()
     }
 }
 
 impl Priority {
-    /// Prefetches the entries of the next turns, which lie anywhere.
-    #[inline(always)]
-    fn prefetch_turns(&self) {
-        let subqueue = |ahead| self.turns.get(ahead).map(|slot| &self.subqueues[*slot as usize]);
-        let after = |entry: &Entry| self.later.get(entry.next);
-        subqueue(6).into_iter().for_each(prefetch);
-        subqueue(3).and_then(|it| after(&it.first)).into_iter().for_each(prefetch);
-        subqueue(1).and_then(|it| after(after(&it.first)?)).into_iter().for_each(prefetch);
+    /// Prefetches the first two entries of the next turns, which lie anywhere.
+    fn prefetch_turns(&self, count: u32) {
+        let next =
+            || self.turns.iter().take(count as usize).map(|it| &self.subqueues[*it as usize]);
+        next().for_each(prefetch);
+        next().for_each(|subqueue| self.later.prefetch(subqueue.first.next));
     }
 }
 
