@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use ringway_client::{
     Attribute, Batch, Client, FullPolicy, NewMessage, Options, QueueOptions, Tls,
 };
-use ringway_measure::floors::disk::{synced_echo, synced_writes};
+use ringway_measure::floors::disk::{growing_writes, synced_echo, synced_writes};
 use ringway_measure::load::Settings;
 use ringway_measure::runner::bare::of_latency;
 use ringway_measure::runner::figure::{Failure, Figure, Figures};
@@ -29,6 +29,8 @@ pub(super) const BATCHES: LoadRun =
 /// write under way, and the requests that arrive meanwhile form the next one.
 pub(super) const IN_A_WRITE: usize =
     (BATCHES.batch * BATCHES.pipeline * BATCHES.connections / 2) as usize;
+/// Each connection waits for the reply to its batch.
+const GROWING: LoadRun = LoadRun { batch: 900, pipeline: 1, connections: 8, ..BATCHES };
 pub(super) const MESSAGE_BYTES: usize = PAYLOAD.len() + RECORD_HEADER_BYTES;
 /// After so much load a server has written its first checkpoints and reuses its log files. Before
 /// that it fills new files with zeros, which doubles the bytes that the disk writes.
@@ -149,10 +151,21 @@ impl OnDisk {
 /// Puts payloads of so many bytes into 8 stored queues that keep them all.
 pub(super) fn growing(bench: &Bench, message_bytes: u32) -> Result<Figures, Failure> {
     let load_flags = &["--queues", "8", "--queue-bytes", "64GiB"];
-    let run =
-        LoadRun { message_bytes, batch: 900, pipeline: 1, connections: 8, load_flags, ..BATCHES };
+    let run = LoadRun { message_bytes, load_flags, ..GROWING };
     let stored = Stored::start(bench, &[NO_SPIN, &["--memory", "1GiB"]].concat())?;
     drive(bench, &stored.server, LoadRun { wait: "block", ..run })
+}
+
+/// Does only the writes of [`growing`], each of which has half of the messages in flight.
+pub(super) fn writes_of_growing(bench: &Bench, message_bytes: usize) -> Result<Figures, Failure> {
+    let messages = (GROWING.batch * GROWING.connections / 2) as usize;
+    let (folder, bytes) =
+        (Folder::on_disk(bench)?, messages * (message_bytes + RECORD_HEADER_BYTES));
+    let writes = || Ok(growing_writes(&folder.data(), bytes, bench.duration)?);
+    let latency = on_cpu(bench.cpus.server, writes)?;
+    let payloads = latency.count as f64 * (messages * message_bytes) as f64;
+    let rate = payloads / bench.duration.as_secs_f64();
+    Ok(of_latency(latency).with(Figure::BytesPerSecond, Some(rate)))
 }
 
 /// Returns a folder with the files of `ringway cert dev`.
@@ -202,8 +215,7 @@ pub(super) fn writes(bench: &Bench, messages: usize) -> Result<Figures, Failure>
     let writes = || Ok(synced_writes(&folder.data(), bytes, bench.duration)?);
     let latency = on_cpu(bench.cpus.server, writes)?;
     let rate = latency.count as f64 * messages as f64 / bench.duration.as_secs_f64();
-    let figures = of_latency(latency).with(Figure::MessagesPerSecond, Some(rate));
-    Ok(figures.with(Figure::BytesPerSecond, Some(rate * PAYLOAD.len() as f64)))
+    Ok(of_latency(latency).with(Figure::MessagesPerSecond, Some(rate)))
 }
 
 /// The least that a server can do for one synced message.

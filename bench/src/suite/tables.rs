@@ -37,6 +37,7 @@ pub const TABLES: &[&Table] = &[
     &SQS,
     &FEATURES,
     &FEATURES_SINGLY,
+    &QUEUES,
     &QUEUE_ALONE,
     &DISK,
     &GROWING,
@@ -216,6 +217,19 @@ const OWN_TOOLS: Table = rates(
         .against(LPUSH),
         Row::new("Valkey LPUSH, by `valkey-benchmark`", Role::PeerWithLess, &OwnTool(ValkeyLists))
             .against(LPUSH),
+    ],
+);
+
+const QUEUES: Table = rates(
+    "queues",
+    "defaults of `ringway load`",
+    &[
+        Row::reference("one queue", &InMemory(LEASED_SINGLY)),
+        Row::ours(
+            "100 queues",
+            &InMemory(LoadRun { load_flags: &["--queues", "100"], ..LEASED_SINGLY }),
+        )
+        .against("one queue"),
     ],
 );
 
@@ -402,9 +416,9 @@ const GROWING: Table = Table {
     rows: &[
         Row::reference("1 KB", &Run(|bench| server::growing(bench, 1_000))),
         Row::ours("100 B", &Run(|bench| server::growing(bench, 100))).against("1 KB"),
-        Row::reference("plain writes of 3.6 MB", &Run(|bench| server::writes(bench, 33_333))),
-        Row::reference("plain writes of 390 KB", &Run(|bench| server::writes(bench, 3_600)))
-            .against("plain writes of 3.6 MB"),
+        Row::reference("plain writes, 1 KB", &Run(|bench| server::writes_of_growing(bench, 1_000))),
+        Row::reference("plain writes, 100 B", &Run(|bench| server::writes_of_growing(bench, 100)))
+            .against("plain writes, 1 KB"),
     ],
 };
 

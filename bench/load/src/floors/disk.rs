@@ -3,9 +3,11 @@
 use std::fs::File;
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
+use rustix::fs::{FallocateFlags, OFlags, fallocate, fcntl_setfl};
 use rustix::io::{ReadWriteFlags, pwritev2};
 
 use super::client::{ClientWait, now_or_later, ping_pong};
@@ -18,10 +20,33 @@ use super::pair;
 const FILE_BYTES: usize = 64 << 20;
 /// Bytes of zeros that are written at once: the size with which the following writes are fastest.
 const ZEROS_BYTES: usize = 64 << 10;
+/// The alignment of writes that bypass the page cache.
+const BLOCK_BYTES: usize = 4 << 10;
 
 /// Writes so many bytes at a time into a new file and syncs them, and returns how long that took.
 pub fn synced_writes(path: &Path, bytes: usize, duration: Duration) -> io::Result<Latency> {
     of_trips(duration, writer(path, bytes)?)
+}
+
+/// Like [`synced_writes`], as a log does whose backlog grows: whole blocks bypass the page cache,
+/// and go to room that is allocated but was never written.
+pub fn growing_writes(path: &Path, bytes: usize, duration: Duration) -> io::Result<Latency> {
+    let file = File::create(path)?;
+    // If the file system refuses this, a log uses the page cache too.
+    let _ = fcntl_setfl(&file, OFlags::DIRECT);
+    let buffer = vec![0x5a_u8; bytes + 2 * BLOCK_BYTES];
+    let blocks = &buffer[buffer.as_ptr().align_offset(BLOCK_BYTES)..];
+    let blocks = &blocks[..bytes.next_multiple_of(BLOCK_BYTES)];
+    let (mut at, mut allocated) = (0, 0);
+    of_trips(duration, || {
+        while allocated < at + blocks.len() {
+            fallocate(&file, FallocateFlags::empty(), allocated as u64, FILE_BYTES as u64)?;
+            allocated += FILE_BYTES;
+        }
+        file.write_all_at(blocks, at as u64)?;
+        at += blocks.len();
+        file.sync_data()
+    })
 }
 
 /// Ping-pong with a server that writes and syncs each message before it answers. Both sides poll.
