@@ -20,6 +20,8 @@ pub(crate) mod quota;
 pub(crate) mod schedule;
 pub(crate) mod selection;
 pub(crate) mod sessions;
+pub(crate) mod shrinking;
 pub(crate) mod subscriptions;
 pub(crate) mod waits;
+pub(crate) mod weights;
 pub(crate) mod workflows;

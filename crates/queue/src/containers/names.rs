@@ -51,9 +51,15 @@ impl Names {
         hash
     }
 
-    /// Returns true if the table has become so large that an empty queue should not keep it.
-    pub fn are_many(&self) -> bool {
-        self.hashes.len() > 2 * KEPT_MAX
+    /// Returns the number of slots, free ones included.
+    #[inline]
+    pub fn slots(&self) -> usize {
+        self.hashes.slots()
+    }
+
+    /// Returns an empty table in which names have the same hashes.
+    pub fn emptied(&self) -> Self {
+        Self::new(self.seed)
     }
 
     /// Returns the hash of the name in a slot.

@@ -27,6 +27,12 @@ impl<T> Slab<T> {
         self.slots.len() - self.free.len()
     }
 
+    /// Returns the number of slots, free ones included.
+    #[inline]
+    pub fn slots(&self) -> usize {
+        self.slots.len()
+    }
+
     /// Returns true if no slot is in use.
     #[inline]
     pub fn is_empty(&self) -> bool {

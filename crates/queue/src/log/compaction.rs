@@ -16,6 +16,7 @@ use super::logs::{Logs, SCHEDULED, priority_of};
 use super::segment::{Amount, Place, Segment};
 use super::segments::Segments;
 use crate::containers::slab::NIL;
+use crate::state::shrinking::REBUILT_MAX;
 
 /// Maximum number of segments that one call compacts.
 const COMPACTIONS_PER_CALL_MAX: usize = 8;
@@ -42,9 +43,13 @@ impl Log {
         self.free(segments, slot);
     }
 
-    /// Frees a segment without needed or kept messages.
+    /// Frees a segment without needed or kept messages. If few messages are left, the end of the
+    /// turn looks whether the queue can shrink its tables.
     #[inline(never)]
     pub(super) fn free_dead(&mut self, segments: &mut Segments, slot: u32) {
+        if !self.is_lingering && self.live <= REBUILT_MAX {
+            self.begin_to_linger(segments, segments[slot].queue);
+        }
         if slot == self.tail {
             self.release_dead_tail(segments);
         } else {

@@ -385,6 +385,17 @@ impl Segment {
         self.keys.extend_from_slice(slots);
     }
 
+    /// Replaces the slots of the keys of the messages that are not gone.
+    pub fn change_keys(&mut self, mut change: impl FnMut(u32) -> u32) {
+        let (mut index, end) = (0, self.keys.len() as u32);
+        while index < end {
+            let first = index + self.done.alike(index, end, true);
+            index = first + self.done.alike(first, end, false);
+            let keys = self.keys[first as usize..index as usize].iter_mut();
+            keys.filter(|key| **key != NO_KEY).for_each(|key| *key = change(*key));
+        }
+    }
+
     /// Returns when a message was put, in milliseconds of the monotonic clock.
     pub fn put_at_ms(&self, sequence: u64) -> u64 {
         self.stamps.at_ms(self.index(sequence))

@@ -364,6 +364,7 @@ impl Store {
         if log.is_lingering {
             self.segments.lingering.old.push_back((slot, priority));
         }
+        queue.rest(&mut self.segments, &mut self.discarded);
         self.segments.note_room(slot);
         self.note_held(id);
     }

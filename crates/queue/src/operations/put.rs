@@ -408,7 +408,7 @@ impl Store {
         if queue.held_puts.puts > 0 && !first && !queue.has_all_jobs(put.records.as_bytes()) {
             return Err(queue.refusal_behind_held_puts(put));
         }
-        queue.rest(&mut self.discarded);
+        queue.rest(&mut self.segments, &mut self.discarded);
         queue.decide(put.records, now, scratch);
         queue.note_tags(put.records.tags());
         queue.review_tenants(&self.segments, put.records.count(), &mut self.discarded);

@@ -1,6 +1,7 @@
 //! Takes: ready messages are delivered as runs, under a lease or acknowledged at once.
 
 pub(crate) mod batches;
+mod weighted;
 
 use ringway_memory::PinnedSlice;
 use ringway_protocol::options::LEASE_MS_MAX;
@@ -12,7 +13,6 @@ use crate::clock::{Now, deadline_ns};
 use crate::containers::wheel::Wheel;
 use crate::log::blobs::Blobs;
 use crate::log::changes::{Change, List};
-use crate::log::logs::SCHEDULED;
 use crate::log::piece::{Budget, Piece, short_ms};
 use crate::log::segments::Segments;
 use crate::log::timers::Timer;
@@ -130,7 +130,7 @@ impl Store {
         {
             return Ok(());
         }
-        self.catalog.at_mut(slot).rest(&mut self.discarded);
+        self.catalog.at_mut(slot).rest(&mut self.segments, &mut self.discarded);
         Ok(())
     }
 
@@ -402,43 +402,7 @@ impl Queue {
             }
             return;
         }
-        // Take turns between the priorities, starting where the last take stopped. Each priority
-        // delivers as many messages as its share.
-        let (mut unserved, mut held_turn) = (0, None);
-        while selection.wants_more(limits) && unserved <= SCHEDULED {
-            let (priority, left) = self.groups.at(group).turn;
-            let priority = usize::from(priority);
-            let before = selection.count;
-            if left > 0 && self.logs.get(priority).is_some_and(|log| log.ready(group) > 0) {
-                let messages_max = limits.messages_max.min(selection.count + u32::from(left));
-                self.sift(
-                    group,
-                    priority,
-                    segments,
-                    Budget { messages_max, ..limits },
-                    now,
-                    selection,
-                );
-            }
-            let served = (selection.count - before) as u8;
-            let is_held = served < left
-                && self.has_tenants()
-                && self.logs.get(priority).is_some_and(|log| log.ready(group) > 0);
-            held_turn = held_turn.filter(|_| served == 0);
-            held_turn = held_turn.or(is_held.then(|| (priority as u8, left - served)));
-            let turn = &mut self.groups.at_mut(group).turn;
-            unserved = if served == 0 { unserved + 1 } else { 0 };
-            if served < left && !selection.wants_more(limits) {
-                turn.1 = left - served;
-            } else {
-                let next = if priority == 0 { SCHEDULED - 1 } else { priority - 1 };
-                *turn = (next as u8, share(next));
-            }
-        }
-        // A priority whose tenants are at their limits keeps its turn, unless another has used it.
-        if let Some(turn) = held_turn {
-            self.groups.at_mut(group).turn = turn;
-        }
+        self.collect_by_weight(group, segments, limits, now, selection);
     }
 
     /// Adds messages of one priority, except those that have expired or whose keys are busy.
@@ -465,11 +429,12 @@ impl Queue {
             while !ready.is_empty() && selection.wants_more(limits) {
                 match ready.take_first(segments, selection.left(limits), selection.count == 0) {
                     Some(piece) => selection.add(piece),
-                    None => return,
+                    None => return selection.lacks_bytes = true,
                 }
             }
         }
-        while selection.wants_more(limits) && selection.sifted < SIFTED_PER_TAKE_MAX {
+        let sifted_max = selection.turn_ends_at.unwrap_or(u32::MAX).min(SIFTED_PER_TAKE_MAX);
+        while selection.wants_more(limits) && selection.sifted < sifted_max {
             if !keyed && let Some(piece) = self.next_expired(segments, group, priority, now) {
                 selection.sifted += EXPIRED_TOGETHER;
                 selection.expired.push((piece, false));
@@ -477,12 +442,13 @@ impl Queue {
             }
             let claimed = self.logs.at(priority).cursors.at(group).returned() > 0;
             let Budget { messages_max: mut messages, bytes_max: bytes } = selection.left(limits);
-            messages = messages.min(SIFTED_PER_TAKE_MAX - selection.sifted);
+            messages = messages.min(sifted_max - selection.sifted);
             if keyed && !claimed {
                 // This limit does not apply to returned messages, since the messages that are set
                 // aside wait for them.
                 messages = messages.min(self.room_aside(group));
                 if messages > 0
+                    && selection.turn_ends_at.is_none()
                     && let Some(passed) = self.pass_busy_run(segments, group, priority)
                 {
                     selection.sifted += passed.div_ceil(PASSED_TOGETHER);
@@ -500,7 +466,7 @@ impl Queue {
                 break;
             }
             let piece = log.next_piece(segments, group, left.at_most(loaded), selection.count == 0);
-            let Some(piece) = piece else { break };
+            let Some(piece) = piece else { return selection.note_no_piece(log, group) };
             selection.sifted += piece.count;
             if mortal {
                 let mut stretches = std::mem::take(&mut selection.stretches);
@@ -790,10 +756,4 @@ fn pin(segments: &Segments, pieces: &[Piece], taken: &mut Taken) {
         let slice = segments[piece.segment].pin(piece.offset, piece.bytes);
         taken.runs.push(TakenRun { run: run(piece), slice });
     }
-}
-
-/// Returns how many messages in a row a priority may deliver if priorities have shares. Priority 0
-/// has 1.
-fn share(priority: usize) -> u8 {
-    priority as u8 + 1
 }

@@ -14,7 +14,7 @@ pub(crate) mod tracking;
 
 use std::collections::{BTreeSet, VecDeque};
 
-use ringway_protocol::{QueueId, Tags};
+use ringway_protocol::{PriorityOrder, QueueId, Tags};
 
 use self::jobs::Jobs;
 use self::limits::{Limiter, Limits};
@@ -232,6 +232,16 @@ impl Queue {
         }
     }
 
+    /// Sorts messages that have just become ready again into their subqueues. Otherwise the next
+    /// take would have to do that for any number of them.
+    #[inline]
+    pub fn list_returns(&mut self, segments: &Segments, group: usize, priority: usize) {
+        if let Some(control) = self.control.as_mut().filter(|it| it.tenants.is_some()) {
+            let cursor = self.logs.at_mut(priority).cursors.at_mut(group);
+            control.limiter(group).subqueues.list_returns(priority, cursor, segments);
+        }
+    }
+
     fn list_group(&mut self, segments: &mut Segments, group: usize, most: u32) {
         let limiter = self.control.as_mut().expect("the queue has tenants").limiter(group);
         let (subqueues, has_keys) = (&mut limiter.subqueues, self.keys.is_some());
@@ -264,7 +274,11 @@ impl Queue {
 
     /// Prepares the selection of a group's next messages. Returns how many it may have.
     pub fn begin_turns(&mut self, segments: &mut Segments, group: usize, now: Now) -> u32 {
-        self.control().limiter(group).begin(now.ns);
+        let is_weighted = self.options.priority == PriorityOrder::Weighted;
+        let (has_weights, limiter) =
+            (is_weighted && !self.logs.is_single(), self.control().limiter(group));
+        limiter.subqueues.hold_contests(has_weights && limiter.tenants.have_limits());
+        limiter.begin(now.ns);
         if self.has_tenants() {
             self.list_group(segments, group, LISTED_PER_CALL_MAX);
         }

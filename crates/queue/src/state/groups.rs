@@ -9,6 +9,7 @@ use ringway_protocol::{Code, GroupId, Rejection};
 use super::delayed::Delayed;
 use super::keys::KeyStates;
 use super::waits::Turns;
+use super::weights::Rotation;
 use crate::containers::rarely::Rarely;
 use crate::containers::slab::NIL;
 
@@ -99,7 +100,7 @@ pub(crate) struct Group {
     pub delayed: Option<Box<Delayed>>,
     pub counters: Counters,
     /// If priorities have shares: the priority that is served now, and the rest of its share.
-    pub turn: (u8, u8),
+    pub turn: Rotation,
     /// Number of dropped messages that no delivery has reported yet.
     pub untold_drops: u32,
 }
@@ -143,7 +144,7 @@ impl Group {
             keys: Rarely::new(),
             delayed: None,
             counters: Counters::default(),
-            turn: (7, 8),
+            turn: Rotation::default(),
             untold_drops: 0,
         }
     }

@@ -18,6 +18,7 @@
 mod aside;
 mod batches;
 pub(crate) mod followers;
+mod renumbering;
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -32,7 +33,7 @@ use crate::containers::names::Names;
 use crate::containers::pages::{Discarded, Table};
 use crate::containers::rarely::Nothing;
 use crate::containers::slab::NIL;
-use crate::log::logs::priority_of;
+use crate::log::logs::{SCHEDULED, priority_of};
 use crate::log::piece::{Budget, Piece};
 use crate::log::segment::NO_KEY;
 use crate::log::segments::Segments;
@@ -101,9 +102,13 @@ impl Queue {
         if states.are_ignored || states.has_followers() || !states.passed.is_empty() {
             return pieces.iter().for_each(|it| self.release_keys(segments, group, it, true));
         }
-        let next = states.finish_all(segments, pieces);
+        let (next, mut priorities) = (states.finish_all(segments, pieces), 0_u8);
         for alike in next.chunk_by(|a, b| priority_of(a.sequence) == priority_of(b.sequence)) {
             self.logs.of_mut(alike[0].sequence).cursors.at_mut(group).give_back_all(alike);
+            priorities |= 1 << priority_of(alike[0].sequence);
+        }
+        for priority in (0..SCHEDULED).filter(|it| priorities >> it & 1 == 1) {
+            self.list_returns(segments, group, priority);
         }
     }
 
@@ -114,13 +119,14 @@ impl Queue {
         if slots.is_empty() {
             return;
         }
-        let states = &mut *self.groups.at_mut(group).keys;
         for (sequence, slot) in (piece.sequence..).zip(slots).filter(|(_, it)| **it != NO_KEY) {
+            let states = &mut *self.groups.at_mut(group).keys;
             if !claimed {
                 states.finish(*slot);
             } else if let Some(next) = states.finish_claimed(*slot, sequence, segments) {
                 // The next message with this key may have another priority.
                 self.logs.of_mut(next.sequence).cursors.at_mut(group).give_back(next);
+                self.list_returns(segments, group, priority_of(next.sequence));
             }
         }
     }
@@ -179,19 +185,6 @@ impl Queue {
         })??;
         states.set_aside(key, piece);
         Some(piece.count)
-    }
-
-    /// If the queue is empty, frees key tables that have become very large, and forgets that the
-    /// queue had messages with their own time to live.
-    #[inline]
-    pub fn rest(&mut self, discarded: &mut Discarded) {
-        let many = self.keys.as_deref().is_some_and(|keys| keys.names.are_many());
-        if (many || self.mortal) && self.logs.live() == 0 && self.logs.kept().messages == 0 {
-            self.mortal = false;
-            if many {
-                self.discard_keys(discarded);
-            }
-        }
     }
 
     /// Discards the keys of the queue, and the key states of each group.

@@ -44,8 +44,12 @@ pub(crate) struct Selection {
     pub stretches: Vec<(Piece, bool)>,
     /// The number of examined messages.
     pub sifted: u32,
+    /// The number at which the turn of a weighted priority ends, if it has to.
+    pub turn_ends_at: Option<u32>,
     /// Whether the selection has ended before messages that have to be loaded.
     pub is_cold: bool,
+    /// Whether a message did not fit the limit on bytes.
+    pub lacks_bytes: bool,
 }
 
 impl Selection {
@@ -55,6 +59,7 @@ impl Selection {
         self.pieces.clear();
         self.expired.clear();
         (self.count, self.bytes, self.sifted, self.is_cold) = (0, 0, 0, false);
+        self.lacks_bytes = false;
     }
 
     /// Replaces the selection by messages that were found in another way.
@@ -79,9 +84,15 @@ impl Selection {
                 break;
             }
             let piece = log.next_piece(segments, group, left.at_most(loaded), self.count == 0);
-            let Some(piece) = piece else { break };
+            let Some(piece) = piece else { return self.note_no_piece(log, group) };
             self.add(piece);
         }
+    }
+
+    /// Notes that a log has given no further piece.
+    #[inline]
+    pub(crate) fn note_no_piece(&mut self, log: &Log, group: usize) {
+        self.lacks_bytes = self.count > 0 && log.ready(group) > 0;
     }
 
     #[inline]

@@ -1,9 +1,11 @@
 //! Job control: ids, limits, turns of tenants and schedules, also after another store takes over.
 
+mod bursts;
 mod jobs;
 mod limits;
 mod random;
 mod schedules;
+mod weights;
 
 use ringway_jobs::words::{Job, State, from_json};
 use ringway_protocol::record::{self, ID, TENANT};

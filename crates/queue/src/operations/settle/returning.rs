@@ -5,6 +5,7 @@ use ringway_protocol::request::{BACK_OFF, DEAD_LETTER};
 use crate::clock::{Now, deadline_ns};
 use crate::log::changes::Change;
 use crate::log::dead_letter::Reason;
+use crate::log::logs::priority_of;
 use crate::log::piece::{Piece, SUSPECT};
 use crate::log::segments::Segments;
 use crate::log::timers::{Timer, arm_earlier};
@@ -142,13 +143,14 @@ impl Store {
         now: Now,
     ) {
         self.sift_returned(GroupSlot { slot, group }, piece, now, |store, piece| {
-            let Queue { logs, groups, .. } = store.catalog.at_mut(slot);
-            let cursor = logs.of_mut(piece.sequence).cursors.at_mut(group);
-            let keys = &mut groups.at_mut(group).keys;
+            let queue = store.catalog.at_mut(slot);
+            let cursor = queue.logs.of_mut(piece.sequence).cursors.at_mut(group);
+            let keys = &mut queue.groups.at_mut(group).keys;
             match keys.has_followers() {
                 true => keys.return_followers(&store.segments, piece, |one| cursor.give_back(one)),
                 false => cursor.give_back(piece),
             }
+            queue.list_returns(&store.segments, group, priority_of(piece.sequence));
             let (queue, of_group) = (slot, group as u16);
             let change = Change::Ready { queue, group: of_group, messages: piece };
             store.segments.changes.record(|| change);

@@ -27,6 +27,7 @@ use crate::log::changes::job::{Job, OUTCOMES};
 use crate::log::changes::{Change, Changes};
 use crate::log::events::{Event, News};
 use crate::log::job_ends::JobEnd;
+use crate::state::shrinking::is_oversized;
 
 /// A job that ends this much later than now has ended while the clock was wrong.
 const WRONG_CLOCK_MS: u64 = 60_000;
@@ -323,6 +324,41 @@ impl Jobs {
     pub fn remove_unfinished(&mut self) {
         Vec::from_iter(self.unfinished()).into_iter().for_each(|slot| self.remove(slot));
         self.cancelling.clear();
+    }
+
+    /// Moves the jobs to the lowest slots, if most slots are free.
+    #[inline]
+    pub fn shrink(&mut self) {
+        if is_oversized(self.slots.slots(), self.slots.len()) {
+            self.renumber();
+        }
+    }
+
+    #[cold]
+    fn renumber(&mut self) {
+        let mut unfinished = Vec::from_iter(self.unfinished().map(|slot| self[slot]));
+        unfinished.sort_unstable_by_key(|job| job.sequence);
+        let finished = Vec::from_iter(self.latest_first(None));
+        let mut old = std::mem::take(&mut self.slots);
+        (self.index, self.kept, self.finished) = (Index::default(), List::EMPTY, List::EMPTY);
+        (self.last_added, self.reviewed) = (NIL, NIL);
+        for job in unfinished {
+            let slot = self.add(job.id, job.sequence);
+            self[slot] = job;
+        }
+        for (job, label) in
+            finished.into_iter().rev().map(|it| (old[it].0, std::mem::take(&mut old[it].2)))
+        {
+            let slot = self.slots.insert((job, Links::NONE, label));
+            self.index.insert(job.id as u32, slot);
+            let list = if job.is_kept { &mut self.kept } else { &mut self.finished };
+            list.append(&mut self.slots, slot, |it| &mut it.1);
+        }
+        let letters = std::mem::take(&mut self.letters).into_iter().map(|mut letter| {
+            letter.3 = self.find(old[letter.3].0.id).expect("each job has moved");
+            letter
+        });
+        self.letters = letters.collect();
     }
 
     /// Marks the cancelled jobs again, and finds the notes without a job.

@@ -10,11 +10,12 @@ use ringway_jobs::interval_ns;
 use ringway_jobs::words::Controls;
 
 use super::subqueues::Subqueues;
-use crate::containers::names::{NO_HASH, NO_NAME};
+use crate::containers::names::{NO_HASH, NO_NAME, Names};
 use crate::log::changes::{Change, Changes};
 use crate::log::piece::Piece;
 use crate::log::segments::Segments;
 use crate::state::groups::GroupSlot;
+use crate::state::shrinking::is_oversized;
 
 /// Unused time counts up to this much, so that a late timer or consumer does not lower the rate.
 const BURST_NS: u64 = 50_000_000;
@@ -104,6 +105,8 @@ pub(crate) struct Tenants {
     usage: Vec<Usage>,
     /// The tenants that have used their rate, by a time at or before their next message.
     resting: BinaryHeap<Reverse<(u64, u32)>>,
+    /// No tenant rests beyond this time.
+    rests_until_ns: u64,
     /// The number and the time of the current selection.
     selection: u64,
     now_ns: u64,
@@ -158,7 +161,7 @@ impl Limiter {
             due_ns: 0,
             last: u64::MAX,
             tenants,
-            subqueues: Subqueues::new(seed),
+            subqueues: Subqueues::new(Names::new(seed)),
         }
     }
 
@@ -250,6 +253,7 @@ impl Limiter {
 
     /// Sets when the next message of a tenant is due.
     fn rest(&mut self, slot: u32, due_ns: u64) {
+        self.tenants.rests_until_ns = self.tenants.rests_until_ns.max(due_ns);
         let usage = self.tenants.of(slot);
         usage.due_ns = due_ns;
         if !std::mem::replace(&mut usage.is_resting, true) {
@@ -355,6 +359,33 @@ impl Limiter {
         let usage = |slot| self.tenants.usage.get(slot as usize);
         self.subqueues
             .sweep(|slot| usage(slot).is_some_and(|it: &Usage| it.leased > 0 || it.is_resting));
+    }
+
+    /// Builds the tables again if they are too large for so many messages. The next selection
+    /// lists the ready ones.
+    #[inline]
+    pub fn shrink(&mut self, messages: usize, now_ns: u64) {
+        let resting =
+            if now_ns < self.tenants.rests_until_ns { self.tenants.resting.len() } else { 0 };
+        if is_oversized(self.subqueues.slots(), messages + resting) {
+            self.renumber(now_ns);
+        }
+    }
+
+    #[cold]
+    fn renumber(&mut self, now_ns: u64) {
+        let emptied = Subqueues::new(self.subqueues.names.emptied());
+        let old = std::mem::replace(&mut self.subqueues, emptied).names;
+        self.tenants.resting = BinaryHeap::new();
+        for (slot, usage) in (0..).zip(std::mem::take(&mut self.tenants.usage)) {
+            if usage.leased > 0 || usage.due_ns > now_ns {
+                let slot = self.subqueues.names.slot(old.hash(slot));
+                *self.tenants.of(slot) = usage;
+                self.tenants
+                    .resting
+                    .extend(usage.is_resting.then_some(Reverse((usage.due_ns, slot))));
+            }
+        }
     }
 
     /// Applies a recorded time of the group or of a tenant.

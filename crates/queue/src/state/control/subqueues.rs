@@ -6,12 +6,14 @@
 //! of [`Ready`] ones, where purges, moves and expiry find them as usual. An entry whose message has
 //! gone is skipped when it is next, and the subqueues are built again when most entries are such.
 
+mod contests;
 mod together;
 
 use std::collections::{BTreeMap, VecDeque};
 
 use ringway_memory::prefetch;
 
+use self::contests::Contests;
 use self::together::Picked;
 use super::limits::Tenants;
 use crate::containers::names::Names;
@@ -52,6 +54,7 @@ pub(crate) struct Subqueues {
     skipped: u32,
     arrived: Arrived,
     picked: Picked,
+    contests: Contests,
 }
 
 /// Reused buffers for the messages that are being listed: their tenants, and their records' bytes.
@@ -124,15 +127,22 @@ impl Entry {
 }
 
 impl Subqueues {
-    pub fn new(seed: u64) -> Self {
+    pub fn new(names: Names) -> Self {
         Self {
-            names: Names::new(seed),
+            names,
             priorities: Vec::new(),
             is_behind: false,
             skipped: 0,
             arrived: Arrived::default(),
             picked: Picked::default(),
+            contests: Contests::default(),
         }
+    }
+
+    /// Returns the number of slots in the largest table.
+    #[inline]
+    pub fn slots(&self) -> usize {
+        self.priorities.iter().map(|it| it.later.slots()).fold(self.names.slots(), usize::max)
     }
 
     /// Frees the slots of some tenants that have no entries, and do not pass `is_used`.
@@ -145,17 +155,21 @@ impl Subqueues {
     pub fn begin(&mut self) {
         (self.is_behind, self.skipped) = (false, 0);
         self.priorities.iter_mut().for_each(|it| it.turns.extend(it.spent.drain(..)));
+        self.rejoin_contestants();
     }
 
     /// Returns true if there are entries, and all their subqueues have left the turns.
     pub fn are_limited(&self) -> bool {
         self.priorities.iter().any(|it| it.appended > 0 || !it.returned.is_empty())
             && self.priorities.iter().all(|it| it.turns.is_empty() && it.spent.is_empty())
+            && self.contests.are_settled()
     }
 
     /// Lets the subqueues of a tenant take turns again.
     pub fn rejoin(&mut self, slot: u32) {
-        self.priorities.iter_mut().for_each(|priority| priority.rejoin(slot));
+        for (priority, order) in self.priorities.iter_mut().enumerate() {
+            order.rejoin(slot, self.contests.has_claim(slot, priority));
+        }
     }
 
     /// Makes the subqueue of a listed message the next one.
@@ -186,17 +200,10 @@ impl Subqueues {
         let entries_max = 2 * cursor.returned() as usize + STALE_MIN + subqueues.len() / 8;
         if appended + returned.len() > entries_max {
             self.priorities[priority] = Priority::default();
+            self.end_contests();
         }
+        self.list_returns(priority, cursor, segments);
         let mut until = self.priorities[priority].listed_until;
-        while let Some((mut from, end)) = cursor.next_return() {
-            while from < end.min(until)
-                && let Some(piece) =
-                    cursor.ready.first_within(segments, from..end.min(until), u32::MAX)
-            {
-                from = piece.end();
-                self.add(priority, &cursor.ready, segments, piece, Priority::insert);
-            }
-        }
         while until < cursor.sequence
             && let Some(piece) = cursor.ready.first_within(segments, until..u64::MAX, most)
         {
@@ -206,6 +213,21 @@ impl Subqueues {
         self.note_listed(priority, until);
         self.is_behind |= most == 0;
         most > 0
+    }
+
+    /// Adds entries for the messages that have returned to a cursor, unless later work lists them.
+    #[inline]
+    pub fn list_returns(&mut self, priority: usize, cursor: &mut Cursor, segments: &Segments) {
+        let until = self.priorities.get(priority).map_or(0, |it| it.listed_until);
+        while let Some((mut from, end)) = cursor.next_return() {
+            while from < end.min(until)
+                && let Some(piece) =
+                    cursor.ready.first_within(segments, from..end.min(until), u32::MAX)
+            {
+                from = piece.end();
+                self.add(priority, &cursor.ready, segments, piece, Priority::insert);
+            }
+        }
     }
 
     /// Notes that each ready message before a sequence has an entry.
@@ -266,8 +288,10 @@ impl Subqueues {
         ready: &'a mut Ready,
         tenants: &'a mut Tenants,
     ) -> Turns<'a> {
-        let Self { priorities, skipped, picked, .. } = self;
-        Turns { group, order: &mut priorities[priority], ready, tenants, skipped, picked }
+        self.rejoin_contestants();
+        let Self { priorities, skipped, picked, contests, .. } = self;
+        let order = &mut priorities[priority];
+        Turns { group, priority, order, ready, tenants, skipped, picked, contests }
     }
 
     /// Returns true if the last selection has stopped only because its work was limited.
@@ -279,11 +303,13 @@ impl Subqueues {
 /// Takes the messages of one log out in the turns of their tenants.
 pub(crate) struct Turns<'a> {
     group: usize,
+    priority: usize,
     order: &'a mut Priority,
     ready: &'a mut Ready,
     tenants: &'a mut Tenants,
     skipped: &'a mut u32,
     picked: &'a mut Picked,
+    contests: &'a mut Contests,
 }
 
 impl Turns<'_> {
@@ -299,16 +325,21 @@ impl Turns<'_> {
         deliver: impl FnOnce(&mut Selection, Piece),
     ) -> bool {
         while selection.wants_more(limits) {
-            let Some(slot) = self.order.next_subqueue(self.tenants, self.skipped) else { break };
+            let Some(slot) = self.next_subqueue() else { break };
             let Entry { sequence, offset, bytes, place, .. } = *self.order.first(slot);
             let at_place = self.ready.segment_at(place, sequence);
             let Some(segment) = at_place.or_else(|| self.ready.segment_of(sequence)) else {
                 *self.skipped += 1;
                 self.order.pop(slot, sequence, VecDeque::push_front);
+                if self.order.is_empty(slot) && self.contests.withdraw(slot, self.priority) {
+                    // This counts as progress, so the other priorities get another turn.
+                    selection.sifted += 1;
+                }
                 continue;
             };
             let budget = selection.left(limits);
             if bytes > budget.bytes_max && selection.count > 0 {
+                selection.lacks_bytes = true;
                 break;
             }
             let next = Next { way: Way::InTurn(self.group), slot: segment, sequence, budget };
@@ -319,6 +350,7 @@ impl Turns<'_> {
             self.order.pop(slot, sequence, VecDeque::push_back);
             if self.tenants.is_limited(slot) {
                 *self.tenants.allowance(slot).1 += 1;
+                self.contests.note_served(slot, self.priority);
             }
             if self.ready.take_at(place, sequence).is_some() {
                 deliver(selection, Piece { bytes, ..Piece::unseen(sequence, segment, offset, 1) });
@@ -328,6 +360,31 @@ impl Turns<'_> {
             }
             return true;
         }
+        false
+    }
+
+    /// Returns the first subqueue whose tenant may get another message from it.
+    #[inline(always)]
+    fn next_subqueue(&mut self) -> Option<u32> {
+        while *self.skipped < SKIPPED_PER_CALL_MAX {
+            let slot = *self.order.turns.front()?;
+            if !self.tenants.is_limited(slot) || self.keeps_turn(slot) {
+                return Some(slot);
+            }
+            self.order.turns.pop_front();
+            *self.skipped += 1;
+        }
+        None
+    }
+
+    #[cold]
+    fn keeps_turn(&mut self, slot: u32) -> bool {
+        match self.tenants.allowance(slot) {
+            (allowed @ 1.., picked) if *picked >= allowed => self.order.spent.push(slot),
+            (1.., _) if self.contests.is_next(slot, self.priority) => return true,
+            _ => self.order.subqueues[slot as usize].takes_turns = false,
+        }
+        self.contests.claim(slot, self.priority);
         false
     }
 }
@@ -386,30 +443,6 @@ impl Priority {
         self.returned.range((slot, 0)..=(slot, u64::MAX)).map(|(_, entry)| *entry)
     }
 
-    /// Returns the first subqueue whose tenant may get another message.
-    #[inline(always)]
-    fn next_subqueue(&mut self, tenants: &mut Tenants, skipped: &mut u32) -> Option<u32> {
-        while *skipped < SKIPPED_PER_CALL_MAX {
-            let slot = *self.turns.front()?;
-            if !tenants.is_limited(slot) || self.keeps_turn(slot, tenants) {
-                return Some(slot);
-            }
-            self.turns.pop_front();
-            *skipped += 1;
-        }
-        None
-    }
-
-    #[cold]
-    fn keeps_turn(&mut self, slot: u32, tenants: &mut Tenants) -> bool {
-        match tenants.allowance(slot) {
-            (0, _) => self.subqueues[slot as usize].takes_turns = false,
-            (allowed, picked) if *picked >= allowed => self.spent.push(slot),
-            _ => return true,
-        }
-        false
-    }
-
     /// Removes the first entry of the first subqueue. If the subqueue has more, `place` gives it a
     /// turn.
     #[inline(always)]
@@ -466,12 +499,13 @@ impl Priority {
         self.subqueues.get(slot as usize).is_none_or(Subqueue::is_empty)
     }
 
+    /// Gives a subqueue the next turn if it has a claim, and otherwise the last one.
     #[inline]
-    fn rejoin(&mut self, slot: u32) {
+    fn rejoin(&mut self, slot: u32, has_claim: bool) {
         if !self.is_empty(slot)
             && !std::mem::replace(&mut self.subqueues[slot as usize].takes_turns, true)
         {
-            self.turns.push_back(slot);
+            if has_claim { self.turns.push_front(slot) } else { self.turns.push_back(slot) }
         }
     }
 

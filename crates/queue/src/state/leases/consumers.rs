@@ -1,0 +1,143 @@
+//! The consumers that hold leases: their hashes, and how many leases each of them has.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use crate::origin::Origin;
+use crate::state::waits::AskerName;
+
+/// The number of bits in a consumer's hash.
+const HASH_BITS: u32 = 16;
+
+/// The hash of a consumer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Consumer(pub u16);
+
+/// A consumer that has not settled its messages before their lease ended.
+#[derive(Clone, Debug)]
+pub struct Late {
+    /// The consumer.
+    pub consumer: Consumer,
+    /// The name of the queue.
+    pub queue: String,
+    /// The number of messages that return to the queue.
+    pub messages: u32,
+}
+
+impl Consumer {
+    /// Used for leases that belong to no known consumer.
+    pub const NONE: Consumer = Consumer(0);
+
+    /// Returns the hash of the consumer that has made a request.
+    #[inline]
+    pub fn of(origin: Origin) -> Self {
+        Self::of_peer(origin.shard, origin.peer)
+    }
+
+    /// Returns the hash of a connection, by its shard and its id there.
+    #[inline]
+    pub fn of_peer(shard: u8, peer: u64) -> Self {
+        let name = peer ^ u64::from(shard) << 48;
+        Self((name.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (64 - HASH_BITS)) as u16)
+    }
+}
+
+/// Which other messages a consumer may get while it holds a suspect.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Meanwhile {
+    /// No other messages. The consumer held none when it got the suspect.
+    Nothing,
+    /// All messages that are not suspects. The consumer held other messages when it got the
+    /// suspect.
+    Others,
+}
+
+/// The number of leases for each hash of a consumer and a partition. The stores of a shard share
+/// one such table.
+#[derive(Clone, Debug)]
+pub(crate) struct LeasesByConsumer(Rc<RefCell<Vec<u32>>>);
+
+impl Default for LeasesByConsumer {
+    fn default() -> Self {
+        Self(Rc::new(RefCell::new(vec![0; 1 << HASH_BITS])))
+    }
+}
+
+/// The consumers that hold messages of a partition.
+///
+/// A **suspect** is a message that returned twice because its consumer disappeared or was too slow,
+/// so the message itself may crash consumers. From then on it is delivered alone, so that a crash
+/// does not affect other messages (see `waits`). A consumer is a connection, and only the messages
+/// that it holds in this partition count.
+///
+/// Leases are counted by a hash of their consumer, which costs a take almost nothing. If two
+/// consumers have the same hash, each appears busy while the other one holds messages. The only
+/// effect is that a suspect may wait longer than necessary.
+#[derive(Debug)]
+pub(crate) struct Consumers {
+    pub(super) leases: LeasesByConsumer,
+    /// The hash of the partition.
+    salt: u16,
+    /// True if a consumer's last lease has ended since the waiting suspects were last offered.
+    pub is_any_free: bool,
+    /// The consumers that hold a suspect, and the lease slots of those suspects.
+    holders: BTreeMap<AskerName, Meanwhile>,
+    suspects: BTreeMap<u32, AskerName>,
+}
+
+impl Consumers {
+    pub fn new(partition: u8) -> Self {
+        let (leases, holders, suspects) = Default::default();
+        // The factor is unrelated to that of a consumer's hash, so that the two do not cancel out.
+        let salt = u16::from(partition).wrapping_mul(0x6a09);
+        Self { leases, salt, is_any_free: false, holders, suspects }
+    }
+
+    #[inline]
+    fn index(&self, consumer: Consumer) -> usize {
+        usize::from(consumer.0 ^ self.salt)
+    }
+
+    #[inline(always)]
+    pub(super) fn add_leases(&mut self, consumer: Consumer, count: u32) {
+        self.leases.0.borrow_mut()[self.index(consumer)] += count;
+    }
+
+    #[inline(always)]
+    pub(super) fn end_leases(&mut self, consumer: Consumer, count: u32) {
+        let leases = &mut self.leases.0.borrow_mut()[self.index(consumer)];
+        *leases -= count;
+        self.is_any_free |= *leases == 0;
+    }
+
+    /// Returns true if a consumer holds no message.
+    pub fn is_free(&self, origin: Origin) -> bool {
+        self.leases.0.borrow()[self.index(Consumer::of(origin))] == 0
+    }
+
+    /// Returns true if no consumer holds a suspect.
+    #[inline]
+    pub fn hold_no_suspect(&self) -> bool {
+        self.holders.is_empty()
+    }
+
+    /// Returns which other messages a consumer may get, or `None` if it holds no suspect.
+    #[inline]
+    pub fn meanwhile(&self, asker: AskerName) -> Option<Meanwhile> {
+        if self.holders.is_empty() { None } else { self.holders.get(&asker).copied() }
+    }
+
+    /// Records that a consumer holds a suspect under this lease.
+    pub fn hold_suspect(&mut self, lease: u32, asker: AskerName, meanwhile: Meanwhile) {
+        self.holders.insert(asker, meanwhile);
+        self.suspects.insert(lease, asker);
+    }
+
+    /// Records that the lease of a suspect has ended. Returns the consumer that held it.
+    pub fn end_suspect(&mut self, lease: u32) -> Option<AskerName> {
+        let asker = self.suspects.remove(&lease)?;
+        self.holders.remove(&asker);
+        Some(asker)
+    }
+}

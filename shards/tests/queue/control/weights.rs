@@ -1,0 +1,119 @@
+//! Weighted priorities keep their shares when they compete for a key, a tenant's limit or bytes.
+
+use ringway_protocol::request::Take;
+use ringway_protocol::{Attribute, GroupId, PriorityOrder, QueueOptions};
+use ringway_shards::queue::Taken;
+
+use super::{Shop, tenant};
+use crate::leases::stage::take_of;
+
+fn weighted(controls: &str) -> Shop {
+    Shop::with(controls, QueueOptions { priority: PriorityOrder::Weighted, ..Default::default() })
+}
+
+/// Takes and acknowledges messages, and joins their payloads.
+fn consume(shop: &mut Shop, most: u32) -> String {
+    let (lease, payloads) = shop.take(most);
+    shop.stage.ack(shop.queue, lease, &[(0, most)]);
+    payloads
+}
+
+/// Asserts that there are about eight urgent messages for each other one.
+#[track_caller]
+fn assert_shares(delivered: &str, [urgent, other]: [&str; 2], case: &str) {
+    let [urgent, other] = [urgent, other].map(|payload| delivered.matches(payload).count());
+    assert!(other > 9 && (6 * other..=10 * other).contains(&urgent), "{urgent}:{other}, {case}");
+}
+
+#[test]
+fn priorities_share_busy_keys() {
+    for (keys, most) in [(1, 1), (1, 2), (1, 100), (5, 10), (20, 100), (20, 1_000)] {
+        let mut shop = weighted("");
+        for (payload, priority) in [("l", 0), ("H", 7)] {
+            for key in (0..keys).cycle().take(10_000) {
+                shop.put(payload, &[Attribute::Key(&[key]), Attribute::Priority(priority)], 1)
+                    .unwrap();
+            }
+        }
+        let delivered = String::from_iter((0..300).map(|_| consume(&mut shop, most)));
+        assert_shares(&delivered, ["H", "l"], &format!("{keys} keys, takes of {most}"));
+    }
+}
+
+#[test]
+fn priorities_share_the_limit_of_each_tenant() {
+    let limits = [r#""tenant_rate": "50/s""#, r#""tenant_concurrency": 1"#];
+    for (limit, most) in limits.into_iter().flat_map(|it| [(it, 1), (it, 100)]) {
+        for tenants in [1, 2, 3, 6, 9] {
+            let mut shop = weighted(limit);
+            for name in (0..tenants).map(|number| number.to_string()) {
+                shop.put(&format!("l{name}"), &[tenant(&name)], 500).unwrap();
+                shop.put(&format!("H{name}"), &[tenant(&name), Attribute::Priority(7)], 500)
+                    .unwrap();
+            }
+            let mut delivered = String::new();
+            for _ in 0..200 {
+                let takes = std::iter::repeat_with(|| shop.take(most));
+                for (lease, payloads) in Vec::from_iter(takes.take_while(|it| !it.1.is_empty())) {
+                    shop.stage.ack(shop.queue, lease, &[(0, most)]);
+                    delivered += &payloads;
+                }
+                shop.stage.advance(20);
+            }
+            for name in 0..tenants {
+                let case = format!("{limit}, tenant {name} of {tenants}, takes of {most}");
+                assert_shares(&delivered, [&format!("H{name}"), &format!("l{name}")], &case);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_crowded_priority_does_not_leave_the_limit_of_a_tenant_to_its_other_one() {
+    for (crowded, other) in [(0, 7), (7, 0)] {
+        let mut shop = weighted(r#""tenant_rate": "1/s""#);
+        shop.put("c", &[tenant("a"), Attribute::Priority(crowded)], 100).unwrap();
+        shop.put("o", &[tenant("a"), Attribute::Priority(other)], 100).unwrap();
+        let mut delivered = String::new();
+        for number in 0..4_000 {
+            let name = number.to_string();
+            shop.put("-", &[tenant(&name), Attribute::Priority(crowded)], 1).unwrap();
+            if number > 20 {
+                delivered += &consume(&mut shop, 1);
+                shop.stage.advance(10);
+            }
+        }
+        assert!(["c", "o"].iter().all(|it| delivered.matches(it).count() >= 3), "{crowded}");
+    }
+}
+
+#[test]
+fn a_claim_whose_messages_have_gone_holds_nothing_back() {
+    let mut shop = weighted(r#""tenant_concurrency": 1"#);
+    shop.put("H", &[tenant("a"), Attribute::Priority(7)], 1).unwrap();
+    shop.put("X", &[tenant("a"), Attribute::Priority(7), Attribute::TimeToLiveMs(50)], 3).unwrap();
+    shop.put("l", &[tenant("a")], 1).unwrap();
+    let (lease, first) = shop.take(9);
+    shop.stage.advance(1_000);
+    shop.ack(lease, 0);
+    assert_eq!(first + &shop.take(9).1, "Hl");
+}
+
+#[test]
+fn a_long_message_gets_its_turn_among_short_ones() {
+    for attribute in [Attribute::Header { name: "h", value: b"" }, tenant("a")] {
+        let mut shop = weighted("");
+        shop.put("H", &[attribute, Attribute::Priority(7)], 4_000).unwrap();
+        shop.put(&"l".repeat(2_000), &[attribute], 100).unwrap();
+        let take = Take { bytes_max: 1_000, ..take_of(shop.queue, GroupId::DEFAULT, 100) };
+        let (mut taken, mut delivered) = (Taken::new(), String::new());
+        for _ in 0..100 {
+            shop.stage.store.take(&take, shop.stage.now, &mut taken).unwrap();
+            for run in taken.runs.iter().map(|it| it.run) {
+                let letter = if run.first_sequence >> 60 == 7 { "H" } else { "l" };
+                delivered += &letter.repeat(run.count as usize);
+            }
+        }
+        assert_shares(&delivered, ["H", "l"], &format!("{attribute:?}"));
+    }
+}
