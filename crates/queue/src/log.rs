@@ -15,7 +15,7 @@
 pub(crate) mod blobs;
 pub mod cache;
 pub(crate) mod changes;
-mod compaction;
+pub(crate) mod compaction;
 pub(crate) mod cursor;
 pub(crate) mod dead_letter;
 pub(crate) mod events;

@@ -16,12 +16,13 @@ use super::logs::{Logs, SCHEDULED, priority_of};
 use super::segment::{Amount, Place, Segment};
 use super::segments::Segments;
 use crate::containers::slab::NIL;
-use crate::state::shrinking::REBUILT_MAX;
 
 /// Maximum number of segments that one call compacts.
 const COMPACTIONS_PER_CALL_MAX: usize = 8;
 /// Maximum number of segments in the list `pending_free` that one call checks.
 const REAPED_PER_CALL_MAX: usize = 4;
+/// With so few messages, a queue can build its tables again in one call.
+pub(crate) const FEW_MESSAGES_MAX: u64 = 16_384;
 
 impl Log {
     /// Removes a segment without needed or kept messages from the log. Returns it to the pool, or
@@ -47,7 +48,7 @@ impl Log {
     /// turn looks whether the queue can shrink its tables.
     #[inline(never)]
     pub(super) fn free_dead(&mut self, segments: &mut Segments, slot: u32) {
-        if !self.is_lingering && self.live <= REBUILT_MAX {
+        if !self.is_lingering && self.live <= FEW_MESSAGES_MAX {
             self.begin_to_linger(segments, segments[slot].queue);
         }
         if slot == self.tail {

@@ -98,11 +98,12 @@ impl Queue {
 
     /// Releases the keys of leased messages that are done for a group.
     pub(super) fn release_all(&mut self, segments: &Segments, group: usize, pieces: &[Piece]) {
-        let states = &mut *self.groups.at_mut(group).keys;
+        // Tenants get their turns in the order in which their messages become ready.
+        let (sorts, states) = (!self.has_tenants(), &mut *self.groups.at_mut(group).keys);
         if states.are_ignored || states.has_followers() || !states.passed.is_empty() {
             return pieces.iter().for_each(|it| self.release_keys(segments, group, it, true));
         }
-        let (next, mut priorities) = (states.finish_all(segments, pieces), 0_u8);
+        let (next, mut priorities) = (states.finish_all(segments, pieces, sorts), 0_u8);
         for alike in next.chunk_by(|a, b| priority_of(a.sequence) == priority_of(b.sequence)) {
             self.logs.of_mut(alike[0].sequence).cursors.at_mut(group).give_back_all(alike);
             priorities |= 1 << priority_of(alike[0].sequence);

@@ -5,19 +5,18 @@
 
 use super::queue::Queue;
 use crate::containers::pages::Discarded;
+use crate::log::compaction::FEW_MESSAGES_MAX;
 use crate::log::segments::Segments;
 
 /// Tables with so many slots always stay.
 const KEPT_SLOTS_MAX: usize = 32_768;
 /// Larger ones are built again if they have so many slots for each entry that is needed.
 const SLOTS_PER_ENTRY_MAX: usize = 16;
-/// That happens in one call, which visits at most so many messages.
-pub(crate) const REBUILT_MAX: u64 = 16_384;
 
 /// Returns true if a table with so many slots should be built again for so many entries.
 #[inline]
 pub(crate) fn is_oversized(slots: usize, entries: usize) -> bool {
-    slots > KEPT_SLOTS_MAX.max(SLOTS_PER_ENTRY_MAX * entries) && entries as u64 <= REBUILT_MAX
+    slots > KEPT_SLOTS_MAX.max(SLOTS_PER_ENTRY_MAX * entries) && entries as u64 <= FEW_MESSAGES_MAX
 }
 
 impl Queue {

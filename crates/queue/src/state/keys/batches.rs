@@ -84,8 +84,13 @@ impl KeyStates {
     }
 
     /// Like [`KeyStates::finish_claimed`] for messages that keep their own keys busy. Returns the
-    /// next messages of these keys, usually the newest one first.
-    pub(super) fn finish_all(&mut self, segments: &Segments, pieces: &[Piece]) -> &[Piece] {
+    /// next messages of these keys: if `sorts`, usually the newest one first.
+    pub(super) fn finish_all(
+        &mut self,
+        segments: &Segments,
+        pieces: &[Piece],
+        sorts: bool,
+    ) -> &[Piece] {
         let Buffers { mut slots, mut words, offsets, mut next } = std::mem::take(&mut self.buffers);
         slots.clear();
         for piece in pieces {
@@ -118,11 +123,13 @@ impl KeyStates {
         // Numbers are sorted much faster than pieces.
         words.clear();
         words.extend(
-            slots[..count].iter().map(|it| places[*it].piece.sequence << 32 | u64::from(*it)),
+            slots[..count].iter().map(|it| !places[*it].piece.sequence << 32 | u64::from(*it)),
         );
-        words.sort_unstable();
+        if sorts {
+            words.sort_unstable();
+        }
         next.clear();
-        next.extend(words.iter().rev().map(|word| {
+        next.extend(words.iter().map(|word| {
             let sequence = self.aside.places[*word as u32].piece.sequence;
             self.cut(*word as u32, sequence..sequence + 1, segments)
         }));

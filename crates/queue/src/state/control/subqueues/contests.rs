@@ -39,10 +39,16 @@ impl Contests {
 
     /// Notes that a subqueue has lost its turn.
     pub fn claim(&mut self, slot: u32, priority: usize) {
-        if self.are_held {
-            self.all.resize(self.all.len().max(slot as usize + 1), Contest::default());
-            self.all[slot as usize].claims |= 1 << priority;
+        if let Some(contest) = self.of(slot) {
+            contest.claims |= 1 << priority;
         }
+    }
+
+    fn of(&mut self, slot: u32) -> Option<&mut Contest> {
+        if self.are_held && self.all.len() <= slot as usize {
+            self.all.resize(slot as usize + 1, Contest::default());
+        }
+        self.all.get_mut(slot as usize)
     }
 
     /// Returns true if no claim of a tenant comes before this priority.
@@ -53,8 +59,9 @@ impl Contests {
 
     /// Notes that a subqueue has delivered a message.
     pub fn note_served(&mut self, slot: u32, priority: usize) {
-        if self.withdraw(slot, priority) {
-            self.all[slot as usize].rotation.spend(priority, 1);
+        if let Some(contest) = self.of(slot) {
+            contest.rotation.spend(priority, 1);
+            self.withdraw(slot, priority);
         }
     }
 
