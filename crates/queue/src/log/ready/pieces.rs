@@ -1,8 +1,8 @@
 //! Keeps pieces in the order of their sequences.
 //!
 //! An acknowledgement with keys makes many pieces ready at once, and the next take gets them. They
-//! are merged into a short sorted vector, which costs a third of what a tree does. All other
-//! pieces are in the tree.
+//! are merged into a short sorted vector, which is cheaper than a tree. All other pieces are in the
+//! tree.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
