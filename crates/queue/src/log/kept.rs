@@ -17,7 +17,8 @@ use ringway_protocol::Record;
 use super::Log;
 use super::changes::Change;
 use super::piece::Piece;
-use super::segment::{Amount, Revival, Segment};
+use super::segment::kept::Revival;
+use super::segment::{Amount, Segment};
 use super::segments::Segments;
 use crate::containers::slab::NIL;
 

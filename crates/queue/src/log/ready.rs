@@ -117,12 +117,9 @@ impl Ready {
     #[inline(always)]
     pub fn take_at(&mut self, place: Place, sequence: u64) -> Option<u32> {
         let passed = &mut *self.passed;
-        let block = passed.blocks.get_mut(place.0.wrapping_sub(passed.first) as usize)?;
-        let segment = block.has(sequence).then_some(block.segment)?;
-        block.bits &= !block.mask(sequence, 1);
-        if block.bits == 0 {
-            passed.note_empty();
-        }
+        let at = place.0.wrapping_sub(passed.first) as usize;
+        let segment = passed.blocks.get(at).filter(|block| block.has(sequence))?.segment;
+        passed.clear(at, sequence, 1);
         self.messages -= 1;
         Some(segment)
     }
