@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ringway_jobs::words::{Controls, Watched};
+use ringway_jobs::words::{Controls, State, Watched};
 use ringway_protocol::limits::TAKE_MESSAGES_MAX;
 use ringway_protocol::{Code, QueueId, Rejection};
 
@@ -13,7 +13,6 @@ use crate::log::timers::{Timer, arm_earlier};
 use crate::state::control::jobs::TOGETHER_MAX;
 use crate::state::control::limits::Limits;
 use crate::state::control::tracking;
-use crate::state::ending::Ending;
 use crate::store::Store;
 
 /// Milliseconds between two looks for the letters of dead jobs that are no longer tracked.
@@ -159,7 +158,7 @@ impl Store {
                     && let Some(one) = queue.message(&self.segments, sequence)
                 {
                     queue.jobs().add(id, sequence);
-                    tracking::end(queue.jobs(), &mut self.segments, &one, Ending::GroupDeleted);
+                    tracking::end(queue.jobs(), &mut self.segments, &one, State::Removed, None);
                 }
             }
             queue.jobs().review_notes();

@@ -81,6 +81,8 @@ pub struct DeadLetter<'a> {
     pub message: &'a Piece,
     /// When the message was put, in milliseconds of the monotonic clock.
     pub put_ms: u64,
+    /// When it has died, by the wall clock.
+    pub died_ms: u64,
     pub now: Now,
 }
 
@@ -130,7 +132,7 @@ impl DeadLetter<'_> {
             decimal(self.message.sequence, &mut sequence),
             self.group.as_bytes(),
             first.map_or(&[], |first| decimal(first, &mut first_ms)),
-            decimal(self.now.wall_ms, &mut last_ms),
+            decimal(self.died_ms, &mut last_ms),
         ];
         let mut names = DEAD_LETTER_HEADERS.iter();
         values.map(|value| {
@@ -340,7 +342,7 @@ mod tests {
         let (queue, group, put_ms, now) = ("jobs", "audit", 1_000, NOW);
         let reason = Reason::Rejected;
         check(
-            DeadLetter { reason, queue, group, message, put_ms, now },
+            DeadLetter { reason, queue, group, message, put_ms, died_ms: now.wall_ms, now },
             &[
                 ("reason", "rejected"),
                 ("deliveries", "3"),
@@ -360,7 +362,8 @@ mod tests {
             let message = &piece(deliveries, 1_500);
             let (queue, group, put_ms) = ("jobs", "audit", 1_000);
             let reason = Reason::Expired;
-            let dead_letter = DeadLetter { reason, queue, group, message, put_ms, now };
+            let dead_letter =
+                DeadLetter { reason, queue, group, message, put_ms, died_ms: now.wall_ms, now };
             let (headers, _) = write(&[], dead_letter);
             let first = headers.iter().any(|(name, _)| name == "first-ms");
             assert_eq!(first, known, "{deliveries} deliveries at {now:?}");
@@ -380,8 +383,10 @@ mod tests {
         let message = &piece(1, 0);
         let (queue, group, put_ms, now) = ("jobs", "audit", 0, NOW);
         let reason = Reason::Deliveries;
-        let (headers, others) =
-            write(&own, DeadLetter { reason, queue, group, message, put_ms, now });
+        let (headers, others) = write(
+            &own,
+            DeadLetter { reason, queue, group, message, put_ms, died_ms: now.wall_ms, now },
+        );
         assert_eq!(
             (headers.len(), others),
             (DEAD_LETTER_HEADERS.len(), 3),
@@ -398,7 +403,15 @@ mod tests {
             let own: Vec<_> =
                 (0..own).map(|_| Attribute::Header { name: "x", value: &value }).collect();
             let (reason, queue, group) = (Reason::Deliveries, &*queue, &*group);
-            let dead_letter = DeadLetter { reason, queue, group, message, put_ms: 0, now: NOW };
+            let dead_letter = DeadLetter {
+                reason,
+                queue,
+                group,
+                message,
+                put_ms: 0,
+                died_ms: NOW.wall_ms,
+                now: NOW,
+            };
             let (headers, others) = write(&own, dead_letter);
             assert_eq!(others, own.len(), "its own attributes stay");
             assert_eq!(headers.last().map(|(name, _)| &**name), Some(last));

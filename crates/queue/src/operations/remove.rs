@@ -171,7 +171,8 @@ impl Queue {
                     self.jobs(),
                     segments,
                     &Piece { deliveries: it.deliveries, ..part },
-                    ending,
+                    ending.state(),
+                    None,
                 );
             }
         }
@@ -223,7 +224,8 @@ impl Queue {
         }
         let key = segments[slot].key_of(sequence);
         if key != NO_KEY
-            && let Some(next) = group.keys.finish_claimed(key, sequence, segments)
+            && let Some(next) =
+                group.keys.finish_claimed(key, sequence, segments)
         {
             self.logs.of_mut(next.sequence).cursors.at_mut(index).give_back(next);
         }

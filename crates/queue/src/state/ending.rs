@@ -1,5 +1,5 @@
 //! Ends messages. Every path that ends one names its reason here, which gives the job its outcome,
-//! frees its id, and tells its caller or workflow.
+//! frees its id, and tells its caller or workflow. [`Queue::report_death`] reports dead letters.
 
 use ringway_jobs::words::State;
 
@@ -16,8 +16,6 @@ use crate::log::segments::Segments;
 pub(crate) enum Ending {
     /// It was acknowledged, or moved to another queue.
     Done,
-    /// It has failed for good, and its caller knows. Its dead letter has this sequence.
-    Dead(u64),
     Expired,
     Cancelled,
     /// Its workflow does not need it any more, or its end was reported already.
@@ -43,7 +41,6 @@ impl Ending {
     pub fn state(self) -> State {
         match self {
             Self::Done => State::Done,
-            Self::Dead(_) => State::Dead,
             Self::Expired => State::Expired,
             Self::Cancelled | Self::Withdrawn => State::Cancelled,
             _ => State::Removed,
@@ -54,7 +51,7 @@ impl Ending {
     #[inline(always)]
     fn error(self) -> Option<&'static str> {
         Some(match self {
-            Self::Done | Self::Dead(_) | Self::Withdrawn | Self::Repeated => return None,
+            Self::Done | Self::Withdrawn | Self::Repeated => return None,
             Self::Expired => "no worker had time for it before it expired",
             Self::Cancelled => "it was cancelled",
             Self::Purged => "it was purged",
@@ -78,7 +75,7 @@ impl Queue {
     #[inline(never)]
     pub fn settle_all(&mut self, segments: &mut Segments, group: usize, pieces: &[Piece]) {
         if let Some(jobs) = self.jobs_in(Some(group)).filter(|jobs| jobs.are_any_unfinished()) {
-            pieces.iter().for_each(|piece| tracking::end(jobs, segments, piece, Ending::Done));
+            pieces.iter().for_each(|piece| tracking::end(jobs, segments, piece, State::Done, None));
         }
         if self.keys.is_some() {
             self.release_all(segments, group, pieces);
@@ -122,7 +119,7 @@ impl Queue {
         ending: Ending,
     ) {
         if let Some(jobs) = self.jobs_in(group).filter(|jobs| jobs.are_any_unfinished()) {
-            tracking::end(jobs, segments, piece, ending);
+            tracking::end(jobs, segments, piece, ending.state(), None);
         }
         if ending.error().is_some() && self.has_headers && group.is_none_or(|it| self.answers(it)) {
             self.tell_callers(segments, piece, ending);

@@ -1,10 +1,11 @@
 //! The ids of jobs, from their put until their outcome is forgotten.
 
 use ringway_jobs::words::State::*;
-use ringway_protocol::request::{DEAD_LETTER, Failed, GroupFlags, Outcome, Start};
-use ringway_protocol::{Attribute, Code, QueueOptions};
+use ringway_protocol::request::{DEAD_LETTER, Failed, GroupFlags, Move, Outcome, Start};
+use ringway_protocol::{Attribute, Code, GroupId, QueueOptions};
 
 use super::{Shop, id};
+use crate::support::moving::move_within;
 use crate::support::purge;
 
 const TRACK: &str = r#""track_ms": 60000"#;
@@ -45,6 +46,31 @@ fn an_id_follows_its_job_through_delay_retry_dead_letter_and_replay() {
     assert_eq!(shop.state("a"), Some(Done));
     shop.stage.advance(2_000);
     assert_eq!(shop.state("a"), None);
+}
+
+#[test]
+fn letters_of_one_id_that_die_in_the_same_millisecond_stay_apart() {
+    for (deaths, restarts) in [(2, false), (3, true), (300, false)] {
+        let mut shop = Shop::with("", QueueOptions { deliveries_max: 1, ..Default::default() });
+        for number in 1..=deaths {
+            assert_eq!(shop.put(&number.to_string(), &[id("a")], 1), Ok(1));
+            let (lease, _) = shop.take(1);
+            shop.nack(lease, 0);
+            shop.stage.advance(0);
+        }
+        if restarts {
+            shop.restart(true);
+        }
+        let (store, now) = (&mut shop.stage.store, shop.stage.now);
+        let job = store.job(shop.queue, "a", now).unwrap();
+        assert_eq!(job.other_letters, (deaths - 1).min(100));
+        let from = store.open("q.dead").unwrap();
+        let (to, group) = (None, GroupId::DEFAULT);
+        let all = Move { from, to, group, limit: 1_000, redrive: true, filter: None };
+        let moved = move_within(store, &all, now).unwrap();
+        assert_eq!((moved.moved, moved.refused), (1, (deaths - 1).into()));
+        assert_eq!(shop.take(9).1, deaths.to_string());
+    }
 }
 
 #[test]

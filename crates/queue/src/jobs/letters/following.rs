@@ -126,7 +126,8 @@ impl Store {
                     || jobs.other_letters(id, true).any(|it| jobs[it].is_moving);
                 drop(known);
                 if !is_known && jobs.of_letter(id, one.sequence).is_none() {
-                    let died_ms = wall_ms(segment.put_at_ms(one.sequence), now);
+                    let put_ms = wall_ms(segment.put_at_ms(one.sequence), now);
+                    let died_ms = jobs.unused_time(id, [name.as_str()].into_iter(), put_ms);
                     jobs.adopt(
                         dead_job(id, one.sequence, died_ms),
                         (&name, Label::of(&traits)),

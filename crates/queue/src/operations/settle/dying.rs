@@ -19,6 +19,7 @@ use crate::log::logs::priority_of;
 use crate::log::notices::{Condemned, Notice};
 use crate::log::piece::Piece;
 use crate::state::caller::Caller;
+use crate::state::control::tracking::Letter;
 use crate::state::ending::Ending;
 use crate::state::free::FULL;
 use crate::state::groups::GroupSlot;
@@ -141,14 +142,12 @@ impl Store {
         let segment = &self.segments[message.segment];
         let record = segment.records(message.offset, message.bytes);
         let queue = self.catalog.at(slot);
+        let put_ms = segment.put_at_ms(message.sequence);
+        let died_ms = queue.time_of_death(&self.segments, groups, message, now);
         for group in groups {
-            let group = queue.groups.at(*group).name();
-            let put_ms = segment.put_at_ms(message.sequence);
-            DeadLetter { reason, queue: queue.name.as_str(), group, message, put_ms, now }.write(
-                record,
-                error,
-                &mut dead_letters,
-            );
+            let (group, queue) = (queue.groups.at(*group).name(), queue.name.as_str());
+            let letter = DeadLetter { reason, queue, group, message, put_ms, died_ms, now };
+            letter.write(record, error, &mut dead_letters);
         }
         let log = queue.logs.at(priority_of(message.sequence));
         let is_last = log.kept.is_none() && log.needing(segment, message.sequence) == 1;
@@ -159,7 +158,8 @@ impl Store {
         let outcome = outcome.map(|first| {
             self.segments.changes.journal.use_room(bytes);
             let queue = self.catalog.at_mut(slot);
-            for (group, letter) in groups.iter().zip(first..) {
+            for (group, sequence) in groups.iter().zip(first..) {
+                let letter = Letter { sequence, died_ms };
                 queue.report_death(&mut self.segments, *group, message, (reason, error), letter);
             }
             if queue.known_jobs().is_some() {

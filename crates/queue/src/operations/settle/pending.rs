@@ -14,6 +14,7 @@ use crate::log::dead_letter::{LastError, Reason};
 use crate::log::notices::Condemned;
 use crate::log::piece::Piece;
 use crate::log::segments::Segments;
+use crate::state::control::tracking::Letter;
 use crate::state::delayed::PENDING_NS;
 use crate::state::ending::Ending;
 use crate::state::groups::GroupSlot;
@@ -94,7 +95,7 @@ impl Store {
             let next = rest.sequence + 1;
             let one = self.segments.split(&mut rest, next);
             let error = self.callers.told.get(&(queue.id, holder.group, one.sequence));
-            let letter = PENDING | one.sequence;
+            let letter = Letter { sequence: PENDING | one.sequence, died_ms: now.wall_ms };
             queue.report_death(&mut self.segments, holder.group, &one, (reason, error), letter);
         }
         if queue.known_jobs().is_some() {
@@ -221,7 +222,9 @@ impl Queue {
         for sequence in piece.sequence..piece.end() {
             let key = segments[piece.segment].key_of(sequence);
             let keys = &mut self.groups.at_mut(group).keys;
-            if let Some(next) = keys.let_pass(key, sequence, claimed, segments) {
+            if let Some(next) =
+                keys.let_pass(key, sequence, claimed, segments)
+            {
                 self.logs.of_mut(next.sequence).cursors.at_mut(group).give_back(next);
             }
         }

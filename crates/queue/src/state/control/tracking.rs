@@ -38,6 +38,14 @@ pub(crate) enum Putting {
     Dead,
 }
 
+/// The dead letter of a message.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Letter {
+    /// Its sequence in `NAME.dead`, or that of the message with [`PENDING`].
+    pub sequence: u64,
+    pub died_ms: u64,
+}
+
 /// The ids that a put has claimed before it is known whether its messages fit.
 #[derive(Default, Debug)]
 pub(crate) struct Claims {
@@ -112,16 +120,29 @@ impl Queue {
         }
     }
 
-    /// Reports that a message has become the dead letter with this sequence for a group, or that
-    /// its letter is [`PENDING`]. The caller of an expired one is told now, and any other caller
-    /// has been told.
+    /// Returns the time for the letters of a message that dies in these groups now.
+    pub fn time_of_death(
+        &self,
+        segments: &Segments,
+        groups: &[usize],
+        one: &Piece,
+        now: Now,
+    ) -> u64 {
+        let known = self.known_jobs().and_then(|it| Some((it, segments.traits_of(one).id()?)));
+        let Some((jobs, id)) = known else { return now.wall_ms };
+        let names = groups.iter().map(|group| self.groups.at(*group).name());
+        jobs.unused_time(jobs.hash(id), names, now.wall_ms)
+    }
+
+    /// Reports that a message has become a dead letter for a group. The caller of an expired one is
+    /// told now, and any other caller has been told.
     pub fn report_death(
         &mut self,
         segments: &mut Segments,
         group: usize,
         one: &Piece,
         (reason, error): (Reason, Option<&LastError>),
-        letter: u64,
+        letter: Letter,
     ) {
         if self.known_jobs().is_some() && segments.changes.allow_owners() {
             self.note_letter(segments, group, one, error, letter);
@@ -134,7 +155,9 @@ impl Queue {
                 self.tell_callers(segments, one, Ending::Expired);
             }
         }
-        self.report_end(segments, Some(group), one, Ending::Dead(letter));
+        if let Some(jobs) = self.jobs_in(Some(group)).filter(|jobs| jobs.are_any_unfinished()) {
+            end(jobs, segments, one, State::Dead, Some(letter));
+        }
     }
 
     /// Notes a letter that was pending, or that belongs to another group than the oldest one.
@@ -144,7 +167,7 @@ impl Queue {
         group: usize,
         one: &Piece,
         error: Option<&LastError>,
-        letter: u64,
+        letter: Letter,
     ) {
         let Some(jobs) = self.control.as_mut().and_then(|it| it.jobs.as_mut()) else { return };
         let (segment, changes) = (&segments.slots[one.segment], &mut segments.changes);
@@ -156,9 +179,9 @@ impl Queue {
                 jobs.find(id).filter(|it| is_oldest && jobs[*it].pending() == Some(one.sequence));
             let job = Job {
                 id,
-                sequence: letter,
+                sequence: letter.sequence,
                 put_ms: wall_ms(segment.put_at_ms(one.sequence), changes.now()),
-                ended_ms: changes.now().wall_ms,
+                ended_ms: letter.died_ms,
                 attempts: one.deliveries,
                 state: State::Dead,
                 ..Job::default()
@@ -233,7 +256,13 @@ impl Queue {
 
 /// Ends the jobs of messages.
 #[inline(never)]
-pub(crate) fn end(jobs: &mut Jobs, segments: &mut Segments, piece: &Piece, ending: Ending) {
+pub(crate) fn end(
+    jobs: &mut Jobs,
+    segments: &mut Segments,
+    piece: &Piece,
+    state: State,
+    letter: Option<Letter>,
+) {
     if segments.changes.follows {
         return;
     }
@@ -241,10 +270,10 @@ pub(crate) fn end(jobs: &mut Jobs, segments: &mut Segments, piece: &Piece, endin
     let (first_ms, last_ms) =
         (segment.put_at_ms(piece.sequence), segment.put_at_ms(piece.end() - 1));
     let outcome = Job {
-        sequence: if let Ending::Dead(letter) = ending { letter } else { 0 },
-        ended_ms: now.wall_ms,
+        sequence: letter.map_or(0, |it| it.sequence),
+        ended_ms: letter.map_or(now.wall_ms, |it| it.died_ms),
         attempts: piece.deliveries,
-        state: ending.state(),
+        state,
         ..Job::default()
     };
     let put_ms = |sequence| {

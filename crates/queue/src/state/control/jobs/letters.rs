@@ -4,12 +4,13 @@
 //! Each such **other letter** is a dead job that is only kept for its letter. Its hash covers the
 //! id, the group and the time of its death, so it needs no changes of its own kind. While its
 //! message is in the queue itself, because the letter is pending or has returned to its group, the
-//! sequence of that message takes the place of the time.
+//! sequence of that message takes the place of the time. No two letters of an id and a group get
+//! the same time.
 
 use ringway_jobs::words::{Failure, State};
 
 use super::{Jobs, Label, Notes, noted};
-use crate::log::changes::job::Job;
+use crate::log::changes::job::{Job, PENDING};
 use crate::log::changes::{Change, Changes, List};
 
 /// The hash of the id, whether the letter is replaced, its sequence, and its slot.
@@ -49,6 +50,30 @@ impl Jobs {
     /// Returns the slot of an other letter: see [`hash_of_letter`].
     pub fn other_letter(&self, id: u128, group: &str, mark: u64) -> Option<u32> {
         self.has_other_letters().then(|| self.find(hash_of_letter(id, group, mark)))?
+    }
+
+    /// Returns a time of death that no letter of an id has in these groups: `now_ms` if possible.
+    pub fn unused_time<'a>(
+        &self,
+        id: u128,
+        groups: impl Iterator<Item = &'a str> + Clone,
+        now_ms: u64,
+    ) -> u64 {
+        let has_letter = |job: &&Job| job.state == State::Dead && job.pending().is_none();
+        let latest_ms = self.find(id).map(|it| &self[it]).filter(has_letter).map(|it| it.ended_ms);
+        let is_used = |ms: u64| {
+            latest_ms == Some(ms)
+                || groups.clone().any(|it| self.other_letter(id, it, ms).is_some())
+        };
+        if !is_used(now_ms) {
+            return now_ms;
+        }
+        // Many letters may have died at once, so the search begins at the newest ones.
+        let newest = [false, true].into_iter().filter_map(|is_replaced| {
+            self.letters.range((id, is_replaced, 0, 0)..(id, is_replaced, PENDING, 0)).next_back()
+        });
+        let from = newest.map(|entry| self[entry.3].ended_ms).fold(now_ms, u64::max);
+        (from..).find(|ms| !is_used(*ms)).expect("the letters are finite")
     }
 
     /// Returns the slot of the dead job with an id whose letter has this sequence.
