@@ -225,7 +225,7 @@ impl Queue {
         let key = segments[slot].key_of(sequence);
         if key != NO_KEY
             && let Some(next) =
-                group.keys.finish_claimed(key, sequence, segments)
+                group.keys.finish_claimed(key, sequence, self.options.priority, segments)
         {
             self.logs.of_mut(next.sequence).cursors.at_mut(index).give_back(next);
         }

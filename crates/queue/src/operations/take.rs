@@ -398,25 +398,27 @@ impl Queue {
     ) {
         if self.logs.is_single() || self.options.priority == PriorityOrder::Strict {
             for priority in self.logs.urgent_first() {
-                self.sift(group, priority, segments, limits, now, selection);
+                let log = GroupLog { group, priority };
+                self.sift(log, SIFTED_PER_TAKE_MAX, segments, limits, now, selection);
             }
             return;
         }
         self.collect_by_weight(group, segments, limits, now, selection);
     }
 
-    /// Adds messages of one priority, except those that have expired or whose keys are busy.
+    /// Adds messages of one priority, except those that have expired or whose keys are busy. Stops
+    /// examining messages when the selection has counted `sifted_max`.
     fn sift(
         &mut self,
-        group: usize,
-        priority: usize,
+        log @ GroupLog { group, priority }: GroupLog,
+        sifted_max: u32,
         segments: &mut Segments,
         limits: Budget,
         now: Now,
         selection: &mut Selection,
     ) {
         if self.has_tenants() {
-            return self.sift_in_turn(group, priority, segments, limits, now, selection);
+            return self.sift_in_turn(log, sifted_max, segments, limits, now, selection);
         }
         let (keyed, mortal) = (self.keys.is_some(), self.is_mortal());
         if !keyed && !mortal {
@@ -433,7 +435,6 @@ impl Queue {
                 }
             }
         }
-        let sifted_max = selection.turn_ends_at.unwrap_or(u32::MAX).min(SIFTED_PER_TAKE_MAX);
         while selection.wants_more(limits) && selection.sifted < sifted_max {
             if !keyed && let Some(piece) = self.next_expired(segments, group, priority, now) {
                 selection.sifted += EXPIRED_TOGETHER;
@@ -446,9 +447,8 @@ impl Queue {
             if keyed && !claimed {
                 // This limit does not apply to returned messages, since the messages that are set
                 // aside wait for them.
-                messages = messages.min(self.room_aside(group));
+                messages = messages.min(self.room_aside(group, priority));
                 if messages > 0
-                    && selection.turn_ends_at.is_none()
                     && let Some(passed) = self.pass_busy_run(segments, group, priority)
                 {
                     selection.sifted += passed.div_ceil(PASSED_TOGETHER);
@@ -488,14 +488,13 @@ impl Queue {
     /// Like [`Queue::sift`], while tenants take turns. These messages keep their keys busy already.
     fn sift_in_turn(
         &mut self,
-        group: usize,
-        priority: usize,
+        log: GroupLog,
+        sifted_max: u32,
         segments: &Segments,
         limits: Budget,
         now: Now,
         selection: &mut Selection,
     ) {
-        let log = GroupLog { group, priority };
         if !self.is_mortal() {
             let mut turns = self.turns(log);
             if segments.outlined == 0 {
@@ -504,7 +503,7 @@ impl Queue {
             while turns.serve_one(segments, limits, selection, Selection::add) {}
             return;
         }
-        while selection.sifted < SIFTED_PER_TAKE_MAX {
+        while selection.sifted < sifted_max {
             let mut next = None;
             self.turns(log).serve_one(segments, limits, selection, |_, one| next = Some(one));
             let Some(one) = next else { break };
@@ -745,7 +744,7 @@ fn pin(segments: &Segments, pieces: &[Piece], taken: &mut Taken) {
         let Piece { sequence: first_sequence, count, deliveries, .. } = *piece;
         Run { first_sequence, count, deliveries }
     };
-    if pieces.len() > 1 && segments.outlined == 0 {
+    if pieces.len() > 1 {
         // Scattered records are about to be copied.
         return taken.runs.extend(pieces.iter().map(|piece| {
             let slice = segments[piece.segment].pin_and_prefetch(piece.offset, piece.bytes);

@@ -7,8 +7,8 @@
 //!
 //! For each group, a slot is busy while a message of its key is leased, delayed, or returned and
 //! next to be delivered. Messages of a busy key that the group's cursor reaches are *set aside* in
-//! a list of the slot. When the key is free again, the first of them is delivered before new
-//! messages, and the slot stays busy for it.
+//! the slot's list for their priority. When the key is free again, the first message of one list is
+//! delivered before new messages, and the slot stays busy for it.
 //!
 //! A message without a key is ordered by its session in the same way, if it has one.
 //!
@@ -18,12 +18,13 @@
 mod aside;
 mod batches;
 pub(crate) mod followers;
+mod priorities;
 mod renumbering;
 
 use std::collections::{BTreeSet, VecDeque};
 
 use ringway_memory::prefetch;
-use ringway_protocol::Record;
+use ringway_protocol::{PriorityOrder, Record};
 
 use self::aside::{Aside, Split};
 use self::batches::Buffers;
@@ -40,14 +41,22 @@ use crate::log::segments::Segments;
 
 /// The states that one step frees.
 const FREED_STATES: usize = 4_096;
-/// A group that has set aside this many messages moves its cursor only to reach a free key.
+/// With this many messages of a priority set aside, its cursor moves only to reach a free key.
 const BLOCKED_MAX: u32 = 65_536;
 /// So many adjacent messages of a busy key are set aside together, without their records.
 const BUSY_RUN_MIN: u32 = 256;
 /// In a queue with key batches, the keys of so many batches let other keys go first.
 pub(crate) const RECENT_KEYS: usize = 16;
 
-const FREE_STATE: State = State { needed: 0, busy: false, walked: 0, first: NIL, last: NIL };
+const FREE_STATE: State = State {
+    needed: 0,
+    busy: false,
+    is_mixed: false,
+    priority: 0,
+    walked: 0,
+    first: NIL,
+    last: NIL,
+};
 
 /// The keys of one queue. A slot is in use while some group needs a message with its key.
 #[derive(Debug)]
@@ -103,7 +112,8 @@ impl Queue {
         if states.are_ignored || states.has_followers() || !states.passed.is_empty() {
             return pieces.iter().for_each(|it| self.release_keys(segments, group, it, true));
         }
-        let (next, mut priorities) = (states.finish_all(segments, pieces, sorts), 0_u8);
+        let next = states.finish_all(segments, pieces, self.options.priority, sorts);
+        let mut priorities = 0_u8;
         for alike in next.chunk_by(|a, b| priority_of(a.sequence) == priority_of(b.sequence)) {
             self.logs.of_mut(alike[0].sequence).cursors.at_mut(group).give_back_all(alike);
             priorities |= 1 << priority_of(alike[0].sequence);
@@ -120,11 +130,12 @@ impl Queue {
         if slots.is_empty() {
             return;
         }
+        let order = self.options.priority;
         for (sequence, slot) in (piece.sequence..).zip(slots).filter(|(_, it)| **it != NO_KEY) {
             let states = &mut *self.groups.at_mut(group).keys;
             if !claimed {
                 states.finish(*slot);
-            } else if let Some(next) = states.finish_claimed(*slot, sequence, segments) {
+            } else if let Some(next) = states.finish_claimed(*slot, sequence, order, segments) {
                 // The next message with this key may have another priority.
                 self.logs.of_mut(next.sequence).cursors.at_mut(group).give_back(next);
                 self.list_returns(segments, group, priority_of(next.sequence));
@@ -157,11 +168,11 @@ impl Queue {
         }
     }
 
-    /// Returns how many more messages a group may set aside.
+    /// Returns how many more messages of a priority a group may set aside.
     #[inline]
-    pub fn room_aside(&self, index: usize) -> u32 {
+    pub fn room_aside(&self, index: usize, priority: usize) -> u32 {
         let group = self.groups.at(index);
-        match BLOCKED_MAX.saturating_sub(group.keys.count) {
+        match BLOCKED_MAX.saturating_sub(group.keys.aside.counts[priority]) {
             0 if self.ready_for(index, group) > 0 => BLOCKED_MAX,
             room => room,
         }
@@ -203,9 +214,13 @@ struct State {
     /// Number of messages with this key that the group is not done with.
     needed: u32,
     busy: bool,
-    /// How many places of its list are not indexed.
+    /// Whether it has [lists](priorities) besides the open one.
+    is_mixed: bool,
+    /// The priority of the open list.
+    priority: u8,
+    /// How many places of that list are not indexed.
     walked: u8,
-    /// The first and the last place in the list of its messages that are set aside.
+    /// Its first and its last place.
     first: u32,
     last: u32,
 }
@@ -299,13 +314,14 @@ impl KeyStates {
         &mut self,
         slot: u32,
         sequence: u64,
+        order: PriorityOrder,
         segments: &Segments,
     ) -> Option<Piece> {
         if !self.passed.is_empty() && self.passed.remove(&sequence) {
             return None;
         }
         self.finish(slot);
-        self.release_one(slot, sequence, segments)
+        self.release_one(slot, sequence, order, segments)
     }
 
     /// Lets a key treat a message as done that stays until its letter has room. Returns the next
@@ -315,11 +331,12 @@ impl KeyStates {
         slot: u32,
         sequence: u64,
         claimed: bool,
+        order: PriorityOrder,
         segments: &Segments,
     ) -> Option<Piece> {
         (slot != NO_KEY).then(|| self.finish(slot))?;
         self.note_passed(slot, sequence);
-        claimed.then(|| self.release_one(slot, sequence, segments))?
+        claimed.then(|| self.release_one(slot, sequence, order, segments))?
     }
 
     /// Notes that the key of a message does not count it.
@@ -345,12 +362,24 @@ impl KeyStates {
     }
 
     /// Releases a key whose message in flight is settled. If messages of this key are set aside,
-    /// returns the first one, which must be delivered next. The key stays busy for it.
+    /// returns the one that must be delivered next. The key stays busy for it.
     #[inline(always)]
-    pub fn release(&mut self, slot: u32, records: &impl Split) -> Option<Piece> {
+    pub fn release(
+        &mut self,
+        slot: u32,
+        order: PriorityOrder,
+        records: &impl Split,
+    ) -> Option<Piece> {
         if self.are_ignored {
             return None;
         }
+        self.choose(slot, order);
+        self.release_to_open(slot, records)
+    }
+
+    /// Like [`KeyStates::release`], when the list with the next message is open.
+    #[inline(always)]
+    fn release_to_open(&mut self, slot: u32, records: &impl Split) -> Option<Piece> {
         let state = self.states.known(slot);
         debug_assert!(state.busy, "a message in flight keeps its key busy");
         let first = state.first;

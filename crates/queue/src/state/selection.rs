@@ -44,8 +44,6 @@ pub(crate) struct Selection {
     pub stretches: Vec<(Piece, bool)>,
     /// The number of examined messages.
     pub sifted: u32,
-    /// The number at which the turn of a weighted priority ends, if it has to.
-    pub turn_ends_at: Option<u32>,
     /// Whether the selection has ended before messages that have to be loaded.
     pub is_cold: bool,
     /// Whether a message did not fit the limit on bytes.

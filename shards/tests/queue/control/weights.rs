@@ -1,4 +1,4 @@
-//! Weighted priorities keep their shares when they compete for a key, a tenant's limit or bytes.
+//! Priorities keep their order or shares when they compete for a key, a tenant's limit or bytes.
 
 use ringway_protocol::request::Take;
 use ringway_protocol::{Attribute, GroupId, PriorityOrder, QueueOptions};
@@ -25,18 +25,77 @@ fn assert_shares(delivered: &str, [urgent, other]: [&str; 2], case: &str) {
     assert!(other > 9 && (6 * other..=10 * other).contains(&urgent), "{urgent}:{other}, {case}");
 }
 
+/// The attributes with which messages are examined at their put, at a take, or one by one.
+fn ways_of_examining() -> [Attribute<'static>; 3] {
+    [tenant("a"), Attribute::Header { name: "h", value: b"" }, Attribute::TimeToLiveMs(3_600_000)]
+}
+
+/// Puts so many messages of a priority, whose keys take turns.
+fn put_keyed(shop: &mut Shop, priority: u8, other: Attribute<'_>, keys: u8, count: usize) {
+    let names = Vec::from_iter(0..keys);
+    let of_key = |key| [Attribute::Key(key), Attribute::Priority(priority), other];
+    let (all, payload) = (Vec::from_iter(names.chunks(1).map(of_key)), priority.to_string());
+    let messages = Vec::from_iter(all.iter().cycle().take(count).map(|it| (&*payload, &it[..])));
+    messages.chunks(1_000).for_each(|batch| _ = shop.stage.put_with(shop.queue, batch));
+}
+
 #[test]
-fn priorities_share_busy_keys() {
-    for (keys, most) in [(1, 1), (1, 2), (1, 100), (5, 10), (20, 100), (20, 1_000)] {
-        let mut shop = weighted("");
-        for (payload, priority) in [("l", 0), ("H", 7)] {
-            for key in (0..keys).cycle().take(10_000) {
-                shop.put(payload, &[Attribute::Key(&[key]), Attribute::Priority(priority)], 1)
-                    .unwrap();
+fn priorities_share_busy_keys_whichever_came_first() {
+    let cases = [(1, 1), (1, 2), (1, 100), (5, 10), (20, 100), (20, 1_000)];
+    for ((keys, most), other) in
+        cases.into_iter().flat_map(|it| ways_of_examining().map(|way| (it, way)))
+    {
+        for priorities in [[0, 7], [7, 0]] {
+            let mut shop = weighted("");
+            for priority in priorities {
+                put_keyed(&mut shop, priority, other, keys, 10_000);
+                consume(&mut shop, most);
+            }
+            for restart in [None, Some(false), Some(true)] {
+                restart.into_iter().for_each(|from_checkpoint| shop.restart(from_checkpoint));
+                let delivered = String::from_iter((0..150).map(|_| consume(&mut shop, most)));
+                let case =
+                    format!("{keys} keys, takes of {most}, {other:?}, {priorities:?}, {restart:?}");
+                assert_shares(&delivered, ["7", "0"], &case);
             }
         }
-        let delivered = String::from_iter((0..300).map(|_| consume(&mut shop, most)));
-        assert_shares(&delivered, ["H", "l"], &format!("{keys} keys, takes of {most}"));
+    }
+}
+
+#[test]
+fn a_priority_that_has_set_aside_the_maximum_leaves_the_other_its_share() {
+    for [crowded, late] in [[0, 7], [7, 0]] {
+        let (mut shop, other) = (weighted(""), ways_of_examining()[1]);
+        put_keyed(&mut shop, crowded, other, 2, 100_000);
+        (0..50).for_each(|_| _ = consume(&mut shop, 10));
+        put_keyed(&mut shop, late, other, 2, 10_000);
+        let delivered = String::from_iter((0..200).map(|_| consume(&mut shop, 10)));
+        assert_shares(&delivered, ["7", "0"], &format!("{crowded} is crowded"));
+    }
+}
+
+#[test]
+fn a_trickle_of_urgent_messages_leaves_a_key_to_its_backlog_in_between() {
+    for other in ways_of_examining() {
+        let (mut shop, mut delivered) = (weighted(""), String::new());
+        put_keyed(&mut shop, 0, other, 1, 1_000);
+        for _ in 0..200 {
+            put_keyed(&mut shop, 7, other, 1, usize::from(!delivered.ends_with('0')));
+            delivered += &consume(&mut shop, 10);
+        }
+        assert!(!delivered.contains(&"7".repeat(9)), "{other:?}: {delivered}");
+    }
+}
+
+#[test]
+fn an_urgent_message_waits_only_for_the_next_message_of_its_key() {
+    for other in ways_of_examining() {
+        let mut shop = Shop::new("");
+        put_keyed(&mut shop, 0, other, 1, 1_000);
+        consume(&mut shop, 10);
+        [3, 7, 5].into_iter().for_each(|priority| put_keyed(&mut shop, priority, other, 1, 2));
+        let delivered = String::from_iter((0..9).map(|_| consume(&mut shop, 10)));
+        assert_eq!(delivered, "077553300", "{other:?}");
     }
 }
 

@@ -223,7 +223,7 @@ impl Queue {
             let key = segments[piece.segment].key_of(sequence);
             let keys = &mut self.groups.at_mut(group).keys;
             if let Some(next) =
-                keys.let_pass(key, sequence, claimed, segments)
+                keys.let_pass(key, sequence, claimed, self.options.priority, segments)
             {
                 self.logs.of_mut(next.sequence).cursors.at_mut(group).give_back(next);
             }

@@ -1,9 +1,11 @@
 //! Lets weighted priorities take turns. A take begins where the last one of its group has stopped.
 
+use super::SIFTED_PER_TAKE_MAX;
 use crate::clock::Now;
 use crate::log::logs::SCHEDULED;
 use crate::log::piece::Budget;
 use crate::log::segments::Segments;
+use crate::state::control::subqueues::GroupLog;
 use crate::state::queue::Queue;
 use crate::state::selection::Selection;
 
@@ -18,21 +20,24 @@ impl Queue {
         now: Now,
         selection: &mut Selection,
     ) {
-        let mut in_vain = 0;
+        // Each priority may examine so many, or the busy keys of one would hide the others.
+        let (mut unsifted, mut in_vain) = ([SIFTED_PER_TAKE_MAX; SCHEDULED], 0);
         while selection.wants_more(limits) && in_vain < SCHEDULED {
             let (priority, left) = self.groups.at(group).turn.current();
             let before = (selection.count, selection.sifted);
             // A tenant may have a claim for messages that have gone, which only a turn ends.
-            if let Some(ready) = self.logs.get(priority).map(|log| log.ready(group))
-                && (ready > 0 || self.has_tenants())
-            {
-                // Messages wait for a busy key in the order in which they were examined. So that
-                // order needs the same shares.
-                let competes = self.keys.is_some() && self.logs.ready(group) > ready;
-                selection.turn_ends_at = competes.then_some(selection.sifted + left);
+            if self.logs.get(priority).is_some_and(|it| it.ready(group) > 0 || self.has_tenants()) {
+                let sifted_max = selection.sifted + unsifted[priority];
                 let limits = limits.at_most(selection.count + left);
-                self.sift(group, priority, segments, limits, now, selection);
-                selection.turn_ends_at = None;
+                self.sift(
+                    GroupLog { group, priority },
+                    sifted_max,
+                    segments,
+                    limits,
+                    now,
+                    selection,
+                );
+                unsifted[priority] = sifted_max.saturating_sub(selection.sifted);
             }
             let turn = &mut self.groups.at_mut(group).turn;
             if selection.lacks_bytes || !selection.wants_more(limits) {

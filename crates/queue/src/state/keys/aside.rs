@@ -1,4 +1,4 @@
-//! Keeps the messages that are set aside: for each key a list in the order of delivery.
+//! Keeps the messages that are set aside: for each key and priority a list, oldest first.
 //!
 //! Most lists are short, and a message is found by walking its list. The rest of a long list is
 //! indexed by sequence, so that finding one message never visits all that wait.
@@ -7,7 +7,9 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::KeyStates;
+use super::priorities::Mixed;
+use super::{FREE_STATE, KeyStates, State};
+use crate::containers::pages::Table;
 use crate::containers::slab::{NIL, Slab};
 use crate::log::Log;
 use crate::log::logs::{SCHEDULED, priority_of};
@@ -27,11 +29,19 @@ pub(super) struct Aside {
     index: BTreeMap<u64, u32>,
     /// For each priority, a sequence before which no message is set aside.
     lowest: Vec<Cell<u64>>,
+    /// The number of messages of each priority.
+    pub counts: [u32; SCHEDULED],
+    pub mixed: BTreeMap<u32, Box<Mixed>>,
 }
 
 impl Aside {
-    pub const EMPTY: Self =
-        Self { places: Slab::new(), index: BTreeMap::new(), lowest: Vec::new() };
+    pub const EMPTY: Self = Self {
+        places: Slab::new(),
+        index: BTreeMap::new(),
+        lowest: Vec::new(),
+        counts: [0; SCHEDULED],
+        mixed: BTreeMap::new(),
+    };
 }
 
 /// Adjacent messages of a key that are set aside, or a free place, whose piece is empty.
@@ -68,7 +78,7 @@ impl KeyStates {
     /// Sets messages of one key aside. The key must be busy.
     #[inline(always)]
     pub fn set_aside(&mut self, key: u32, piece: Piece) {
-        let state = self.states.known(key);
+        let state = self.open(key, priority_of(piece.sequence));
         debug_assert!(state.busy);
         let (before, mut is_indexed) = (state.last, state.walked == WALKED_MAX);
         if before != NIL {
@@ -85,7 +95,8 @@ impl KeyStates {
         self.link(key, before, piece, is_indexed);
     }
 
-    /// Inserts messages after the place `before`, or first if that is `NIL`.
+    /// Inserts messages after the place `before`, or first if that is `NIL`. Their list must be
+    /// open.
     #[inline(always)]
     pub(super) fn link(&mut self, key: u32, before: u32, piece: Piece, is_indexed: bool) {
         let (state, places) = (self.states.known(key), &mut self.aside.places);
@@ -105,11 +116,18 @@ impl KeyStates {
     #[inline]
     fn count_aside(&mut self, piece: &Piece) {
         self.count += piece.count;
+        self.aside.counts[priority_of(piece.sequence)] += piece.count;
         if let Some(lowest) = self.aside.lowest.get(priority_of(piece.sequence)) {
             lowest.set(lowest.get().min(piece.sequence));
         } else {
             self.aside.lowest.resize(SCHEDULED, Cell::new(0));
         }
+    }
+
+    #[inline(always)]
+    fn count_gone(&mut self, sequence: u64, count: u32) {
+        self.count -= count;
+        self.aside.counts[priority_of(sequence)] -= count;
     }
 
     /// Takes all messages of a place out, and frees it.
@@ -127,11 +145,11 @@ impl KeyStates {
         } else {
             state.walked -= 1;
         }
-        self.count -= piece.count;
+        self.count_gone(piece.sequence, piece.count);
         piece
     }
 
-    /// Takes the messages in a range out of a place.
+    /// Takes the messages in a range out of a place, whose list must be open.
     #[inline(always)]
     pub(super) fn cut(&mut self, at: u32, range: Range<u64>, records: &impl Split) -> Piece {
         let Piece { sequence, count, .. } = self.aside.places[at].piece;
@@ -149,7 +167,7 @@ impl KeyStates {
             self.unlink(at);
         } else {
             self.aside.places[at].piece = rest;
-            self.count -= front.count + found.count;
+            self.count_gone(rest.sequence, front.count + found.count);
         }
         if front.count > 0 {
             self.link(key, previous, front, true);
@@ -163,8 +181,8 @@ impl KeyStates {
             let piece = &self.aside.places[*at].piece;
             (piece.sequence..piece.end()).contains(&sequence)
         };
-        let state = self.states.get(key);
-        let (mut at, mut left) = (state.first, state.walked);
+        let list = self.list(key, priority_of(sequence));
+        let (mut at, mut left) = (list.first, list.walked);
         let indexed = self.aside.index.range(sequence + 1..).next().map(|(_, at)| *at);
         indexed.filter(has_it).or_else(|| {
             while left > 0 && !has_it(&at) {
@@ -184,7 +202,9 @@ impl KeyStates {
     /// Takes a message out, if it is set aside.
     pub fn remove(&mut self, key: u32, sequence: u64, records: &impl Split) -> Option<Piece> {
         (self.count > 0 && key != NO_KEY).then_some(())?;
-        Some(self.cut(self.place_of(key, sequence)?, sequence..sequence + 1, records))
+        let at = self.place_of(key, sequence)?;
+        self.open(key, priority_of(sequence));
+        Some(self.cut(at, sequence..sequence + 1, records))
     }
 
     /// Returns the first sequence in a range of a log that is set aside, and its segment. Visits
@@ -212,17 +232,16 @@ impl KeyStates {
         found
     }
 
-    /// Returns the sequence of the first message that is set aside for a key. It is delivered next.
-    pub fn first_blocked(&self, slot: u32) -> Option<u64> {
-        self.aside.places.get(self.states.get(slot).first).map(|first| first.piece.sequence)
-    }
-
     /// Takes out all messages that are set aside, in no particular order.
     pub fn drain(&mut self, mut visit: impl FnMut(Piece)) {
         let aside = std::mem::take(&mut self.aside);
+        let mut clear = |key: u32| {
+            let state = self.states.known(key);
+            *state = State { needed: state.needed, busy: state.busy, ..FREE_STATE };
+        };
+        aside.mixed.keys().copied().for_each(&mut clear);
         for Blocked { piece, key, .. } in aside.places.iter().filter(|it| it.piece.count > 0) {
-            let state = self.states.get_mut(*key);
-            (state.first, state.last, state.walked) = (NIL, NIL, 0);
+            clear(*key);
             visit(*piece);
         }
         self.count = 0;
@@ -233,8 +252,8 @@ impl KeyStates {
         self.aside.places.iter().map(|blocked| &blocked.piece).filter(|piece| piece.count > 0)
     }
 
-    /// Frees a part of the index. Returns true if it is not empty yet.
+    /// Frees a part of the trees. Returns true if they are not empty yet.
     pub(super) fn free_some_aside(&mut self) -> bool {
-        crate::containers::pages::Table::free_some(&mut self.aside.index)
+        self.aside.index.free_some() || self.aside.mixed.free_some()
     }
 }

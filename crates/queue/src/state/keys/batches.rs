@@ -4,6 +4,7 @@
 //! over the messages has no such branch, and only lists those that need more work.
 
 use ringway_memory::prefetch_all;
+use ringway_protocol::PriorityOrder;
 
 use super::KeyStates;
 use crate::containers::slab::NIL;
@@ -89,6 +90,7 @@ impl KeyStates {
         &mut self,
         segments: &Segments,
         pieces: &[Piece],
+        order: PriorityOrder,
         sorts: bool,
     ) -> &[Piece] {
         let Buffers { mut slots, mut words, offsets, mut next } = std::mem::take(&mut self.buffers);
@@ -98,6 +100,9 @@ impl KeyStates {
             slots.extend_from_slice(segment.keys(segment.index(piece.sequence), piece.count));
         }
         slots.iter().for_each(|slot| self.states.prefetch(*slot));
+        if !self.aside.mixed.is_empty() {
+            slots.iter().filter(|slot| **slot != NO_KEY).for_each(|slot| self.choose(*slot, order));
+        }
         // The first place of each key replaces its slot.
         let mut unblocked = 0;
         for slot in &mut slots {

@@ -3,9 +3,11 @@
 //! The oldest of them keeps the key busy, as in any queue. The later ones are its *followers* while
 //! they are leased or delayed. A follower that returns is set aside again, so a message is never
 //! ready while an earlier one of its key is in flight. When the oldest message ends, the next one
-//! takes its place, whether it is a follower or set aside.
+//! takes its place, whether it is a follower or set aside. No other priority gets a key that has
+//! followers.
 
-use super::aside::Blocked;
+use ringway_protocol::PriorityOrder;
+
 use super::{KeyStates, RECENT_KEYS};
 use crate::containers::slab::NIL;
 use crate::log::logs::priority_of;
@@ -42,12 +44,11 @@ impl KeyStates {
         self.first_follower(key).unwrap_or(u64::MAX)
     }
 
-    /// Returns the next message for the batch of a key.
+    /// Returns the next message for the batch of a key, unless other priorities wait for the key.
     pub fn next_follower(&self, key: u32, until: u64, segments: &Segments) -> Option<Piece> {
-        let mut piece = self.aside.places.get(self.states.get(key).first)?.piece;
+        let mut piece = *self.first_blocked(key, 0).filter(|_| !self.has_urgent(key))?;
         let sequence = piece.sequence;
-        (sequence < until && priority_of(sequence) == 0)
-            .then(|| segments.split(&mut piece, sequence + 1))
+        (sequence < until).then(|| segments.split(&mut piece, sequence + 1))
     }
 
     /// Makes that message a follower.
@@ -66,24 +67,24 @@ impl KeyStates {
         self.remove(key, sequence, segments).inspect(|_| _ = self.followers.insert((key, sequence)))
     }
 
-    /// Returns the place of a key after which this message belongs, or `NIL` if it is the first.
+    /// Opens the list to which a message belongs. Returns the place before it, or `NIL`.
     fn seek(&mut self, key: u32, sequence: u64) -> u32 {
         self.hints.resize(HINTS, NIL);
-        let is_alike = |it: &Blocked| priority_of(it.piece.sequence) == priority_of(sequence);
+        let first = self.open(key, priority_of(sequence)).first;
         let hint = self.hints[key as usize % HINTS];
         let (mut before, mut at) = match self.aside.places.get(hint) {
             Some(it)
                 if it.key == key
                     && it.piece.count > 0
-                    && is_alike(it)
+                    && priority_of(it.piece.sequence) == priority_of(sequence)
                     && it.piece.end() <= sequence =>
             {
                 (hint, it.next)
             }
-            _ => (NIL, self.states.get(key).first),
+            _ => (NIL, first),
         };
         while let Some(it) = self.aside.places.get(at)
-            && (!is_alike(it) || it.piece.end() <= sequence)
+            && it.piece.end() <= sequence
         {
             (before, at) = (at, it.next);
         }
@@ -104,19 +105,39 @@ impl KeyStates {
 
     /// Like [`KeyStates::release`], for a message that may be a follower or have some.
     #[inline(always)]
-    pub fn release_one(&mut self, key: u32, sequence: u64, segments: &Segments) -> Option<Piece> {
-        if self.has_followers() && self.stays_in_flight(key, sequence) {
-            return None;
+    pub fn release_one(
+        &mut self,
+        key: u32,
+        sequence: u64,
+        order: PriorityOrder,
+        segments: &Segments,
+    ) -> Option<Piece> {
+        if self.has_followers()
+            && let Some(first) = self.first_follower(key)
+        {
+            return self.release_before(key, first, sequence, segments);
         }
-        self.release(key, segments)
+        self.release(key, order, segments)
     }
 
+    /// Ends a message of a key that has followers, of which `first` is the first one.
     #[cold]
-    fn stays_in_flight(&mut self, key: u32, ended: u64) -> bool {
-        let is_next = |first: &u64| self.first_blocked(key).is_none_or(|aside| *first < aside);
-        let next = self.first_follower(key).filter(is_next);
-        self.followers.remove(&(key, ended))
-            || next.is_some_and(|next| self.followers.remove(&(key, next)))
+    fn release_before(
+        &mut self,
+        key: u32,
+        first: u64,
+        ended: u64,
+        segments: &Segments,
+    ) -> Option<Piece> {
+        if self.followers.remove(&(key, ended)) {
+            return None;
+        }
+        if self.first_blocked(key, priority_of(first)).is_none_or(|aside| first < aside.sequence) {
+            self.followers.remove(&(key, first));
+            return None;
+        }
+        self.open(key, priority_of(first));
+        self.release_to_open(key, segments)
     }
 
     /// Sets the followers among returning messages aside, and passes the rest to `ready`.
@@ -138,11 +159,7 @@ impl KeyStates {
     }
 
     fn set_aside_in_order(&mut self, key: u32, piece: Piece) {
-        // A message of a batch was delivered, so it stays before those of higher priorities.
-        let is_first = self
-            .first_blocked(key)
-            .is_none_or(|first| priority_of(piece.sequence) == 0 && piece.sequence < first);
-        let before = if is_first { NIL } else { self.seek(key, piece.sequence) };
+        let before = self.seek(key, piece.sequence);
         self.link(key, before, piece, true);
     }
 

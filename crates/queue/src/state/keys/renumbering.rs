@@ -52,11 +52,13 @@ impl KeyStates {
             ..Self::default()
         };
         for (&old, &slot) in slots {
-            let State { needed, busy, first: mut at, .. } = self.states.get(old);
+            let State { needed, busy, .. } = self.states.get(old);
             *new.states.get_mut(slot) = State { needed, busy, ..FREE_STATE };
-            while let Some(place) = self.aside.places.get(at) {
-                new.set_aside(slot, place.piece);
-                at = place.next;
+            for mut at in self.lists(old).map(|list| list.first) {
+                while let Some(place) = self.aside.places.get(at) {
+                    new.set_aside(slot, place.piece);
+                    at = place.next;
+                }
             }
         }
         new

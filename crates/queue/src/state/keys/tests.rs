@@ -1,5 +1,7 @@
 //! Tests of the slots of keys, and of messages that are set aside.
 
+use ringway_protocol::PriorityOrder::Strict;
+
 use super::*;
 
 fn piece(sequence: u64) -> Piece {
@@ -23,13 +25,14 @@ fn a_key_is_in_flight_once_and_in_order() {
         states.set_aside(3, piece(sequence));
     }
     assert_eq!(states.count, 3);
-    assert_eq!(states.release(1, &Empty).map(|piece| piece.sequence), None);
-    assert_eq!(states.release(3, &Empty).map(|piece| piece.sequence), Some(5));
+    assert_eq!(states.release(1, Strict, &Empty).map(|piece| piece.sequence), None);
+    assert_eq!(states.release(3, Strict, &Empty).map(|piece| piece.sequence), Some(5));
     assert!(!states.claim(3), "it is busy for the one that comes next");
     states.set_aside(3, piece(8));
-    let next: Vec<_> = (0..3).map(|_| states.release(3, &Empty).unwrap().sequence).collect();
+    let next: Vec<_> =
+        (0..3).map(|_| states.release(3, Strict, &Empty).unwrap().sequence).collect();
     assert_eq!(next, [6, 7, 8]);
-    assert_eq!(states.release(3, &Empty).map(|piece| piece.sequence), None);
+    assert_eq!(states.release(3, Strict, &Empty).map(|piece| piece.sequence), None);
     assert!(states.claim(3));
     assert_eq!(states.count, 0);
 }
@@ -50,11 +53,18 @@ fn what_is_set_aside_can_be_dropped_from_the_middle() {
         assert!(states.drop_aside(slot, sequence, &Empty));
     }
     assert_eq!((states.blocked_messages, states.needed(3), states.needed(1)), (1, 2, 1));
-    assert_eq!((states.first_blocked(3), states.first_blocked(1)), (Some(7), None));
+    assert_eq!(
+        [3, 1].map(|key| states.first_blocked(key, 0).map(|it| it.sequence)),
+        [Some(7), None]
+    );
     states.set_aside(3, piece(10));
-    let next: Vec<_> = (0..2).map(|_| states.release(3, &Empty).unwrap().sequence).collect();
+    let next: Vec<_> =
+        (0..2).map(|_| states.release(3, Strict, &Empty).unwrap().sequence).collect();
     assert_eq!(next, [7, 10]);
-    assert_eq!((states.release(3, &Empty), states.release(1, &Empty)), (None, None));
+    assert_eq!(
+        (states.release(3, Strict, &Empty), states.release(1, Strict, &Empty)),
+        (None, None)
+    );
     assert!(states.claim(1) && states.claim(3) && states.count == 0);
 }
 
@@ -68,9 +78,10 @@ fn one_message_set_aside_leaves_wherever_it_is() {
         assert_eq!(states.remove(3, gone, &Empty).map(|piece| piece.sequence), Some(gone));
         assert!(states.remove(3, gone, &Empty).is_none());
         states.set_aside(3, piece(8));
-        let next: Vec<_> = (0..3).map(|_| states.release(3, &Empty).unwrap().sequence).collect();
+        let next: Vec<_> =
+            (0..3).map(|_| states.release(3, Strict, &Empty).unwrap().sequence).collect();
         assert_eq!(next, [rest[0], rest[1], 8]);
-        assert_eq!((states.release(3, &Empty), states.count), (None, 0));
+        assert_eq!((states.release(3, Strict, &Empty), states.count), (None, 0));
     }
 }
 
@@ -90,7 +101,7 @@ fn messages_of_long_and_short_lists_are_found_and_keep_their_order() {
             let at = if random.next() % 2 == 0 { 0 } else { random.next() as usize % list.len() };
             let gone = list.remove(at);
             let found = match at {
-                0 => states.release(key, &Empty),
+                0 => states.release(key, Strict, &Empty),
                 _ => states.remove(key, gone, &Empty),
             };
             assert_eq!(found.map(|it| (it.sequence, it.count)), Some((gone, 1)));
@@ -110,7 +121,7 @@ fn ignored_keys_are_never_busy() {
     assert_eq!((states.blocked_messages, states.is_busy(3)), (0, false));
     for _ in 0..3 {
         states.finish(3);
-        assert_eq!(states.release(3, &Empty), None);
+        assert_eq!(states.release(3, Strict, &Empty), None);
     }
     assert_eq!((states.blocked_messages, states.needed(3)), (0, 0));
 }

@@ -1,0 +1,131 @@
+//! Chooses the priority of a key's next message, by the same rule as a take.
+//!
+//! A key has a list of messages that are set aside for each priority. One list is *open*, and lies
+//! in the key's state. Only a key that has needed two lists at once has room for the others, and a
+//! turn of its own. It keeps both until no message waits for it.
+
+use ringway_protocol::PriorityOrder;
+
+use super::{KeyStates, State};
+use crate::containers::slab::NIL;
+use crate::log::logs::SCHEDULED;
+use crate::log::piece::Piece;
+use crate::state::weights::Rotation;
+
+/// The fields of a [`State`] that describe a list.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct List {
+    pub first: u32,
+    pub last: u32,
+    pub walked: u8,
+}
+
+impl Default for List {
+    fn default() -> Self {
+        Self { first: NIL, last: NIL, walked: 0 }
+    }
+}
+
+/// What a key needs whose messages wait in several priorities.
+#[derive(Default, Debug)]
+pub(super) struct Mixed {
+    /// The entry of the open list is out of date.
+    lists: [List; SCHEDULED],
+    turn: Rotation,
+}
+
+impl State {
+    fn list(&self) -> List {
+        List { first: self.first, last: self.last, walked: self.walked }
+    }
+}
+
+impl KeyStates {
+    /// Opens the list of a priority, and returns the state that has it.
+    #[inline(always)]
+    pub(super) fn open(&mut self, key: u32, priority: usize) -> &mut State {
+        if usize::from(self.states.known(key).priority) != priority {
+            self.switch(key, priority);
+        }
+        self.states.known(key)
+    }
+
+    #[inline(never)]
+    fn switch(&mut self, key: u32, priority: usize) {
+        let state = self.states.known(key);
+        state.is_mixed |= state.first != NIL;
+        if state.is_mixed {
+            let lists = &mut self.aside.mixed.entry(key).or_default().lists;
+            lists[usize::from(state.priority)] = state.list();
+            List { first: state.first, last: state.last, walked: state.walked } = lists[priority];
+        }
+        state.priority = priority as u8;
+    }
+
+    /// Returns the lists of a key by their priorities.
+    pub(super) fn lists(&self, key: u32) -> [List; SCHEDULED] {
+        let state = self.states.get(key);
+        let mut lists = match state.is_mixed {
+            true => self.aside.mixed[&key].lists,
+            false => Default::default(),
+        };
+        lists[usize::from(state.priority)] = state.list();
+        lists
+    }
+
+    /// Returns one list of a key.
+    #[inline]
+    pub(super) fn list(&self, key: u32, priority: usize) -> List {
+        match self.states.get(key) {
+            state if usize::from(state.priority) == priority => state.list(),
+            state if state.is_mixed => self.aside.mixed[&key].lists[priority],
+            _ => List::default(),
+        }
+    }
+
+    /// Returns the first messages of a priority that are set aside for a key.
+    pub(super) fn first_blocked(&self, key: u32, priority: usize) -> Option<&Piece> {
+        self.aside.places.get(self.list(key, priority).first).map(|first| &first.piece)
+    }
+
+    /// Returns true if messages above the lowest priority are set aside for a key.
+    pub(super) fn has_urgent(&self, key: u32) -> bool {
+        let state = self.states.get(key);
+        (state.is_mixed || state.priority > 0)
+            && self.lists(key)[1..].iter().any(|list| list.first != NIL)
+    }
+
+    /// Opens the list with the next message of a key that is being released, if any waits.
+    #[inline(always)]
+    pub(super) fn choose(&mut self, key: u32, order: PriorityOrder) {
+        if self.states.known(key).is_mixed {
+            self.choose_among(key, order);
+        }
+    }
+
+    #[inline(never)]
+    fn choose_among(&mut self, key: u32, order: PriorityOrder) {
+        let (mut waiting, mut returned) = (0_u8, 0_u8);
+        for (priority, list) in self.lists(key).iter().enumerate() {
+            if let Some(first) = self.aside.places.get(list.first) {
+                waiting |= 1 << priority;
+                returned |= u8::from(first.piece.deliveries > 0) << priority;
+            }
+        }
+        // The rest of a batch that has returned may be half done, so no new message passes it.
+        let candidates = if returned == 0 { waiting } else { returned };
+        let next = match order {
+            PriorityOrder::Strict => candidates.checked_ilog2().map(|it| it as usize),
+            PriorityOrder::Weighted => {
+                let turn = &mut self.aside.mixed.get_mut(&key).expect("the key is mixed").turn;
+                turn.first_of(candidates).inspect(|priority| turn.spend(*priority, 1))
+            }
+        };
+        if let Some(priority) = next {
+            self.open(key, priority);
+        } else {
+            self.aside.mixed.remove(&key);
+            self.states.known(key).is_mixed = false;
+        }
+    }
+}
