@@ -15,15 +15,17 @@ ROOT = Path(__file__).parents[3]
 PROGRAM = os.environ.get("RINGWAY", str(ROOT / "target" / "release" / "ringway"))
 
 
-def free_port() -> int:
-    """A port that no server has. The kernel gives none of these to others, so that a server can
-    start there again."""
+def free_port(following: int = 0) -> int:
+    """A port that no server has, like so many following ones. The kernel gives none of these to
+    others, so that a server can start there again."""
     ports = list(range(23_000, 24_000))
     begin = os.getpid() % len(ports)
     for port in ports[begin:] + ports[:begin]:
-        with socket.socket() as probe, suppress(OSError):
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            probe.bind(("127.0.0.1", port))
+        with suppress(OSError):
+            for each in range(port, port + following + 1):
+                with socket.socket() as probe:
+                    probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                    probe.bind(("127.0.0.1", each))
             return port
     raise AssertionError("loopback has free ports")
 
@@ -56,7 +58,7 @@ def serving(
     port_file = folder / "port"
     flags = flags or ("--shard-ports", "0")
     if "--listen" not in flags:
-        flags += "--listen", f"127.0.0.1:{port or free_port()}"
+        flags += "--listen", f"127.0.0.1:{port or free_port(shards)}"
     command = [PROGRAM, "serve", "--shards", str(shards), "--port-file", str(port_file), *flags]
     process = subprocess.Popen(command)
     started(process.pid)
