@@ -247,6 +247,29 @@ func TestTwelveShards(t *testing.T) {
 	})
 }
 
+func TestTakesStayWithThePartThatHasUrgentMessages(t *testing.T) {
+	ctx := begin(t)
+	q := declare(ctx, t, ringway.QueueSpread(2))
+	for _, priority := range []int{0, 0, 7} {
+		batch := make([]ringway.Message, 600-priority*50)
+		for i := range batch {
+			batch[i] = ringway.NewMessage(nil, ringway.Priority(priority))
+		}
+		must(q.PutBatch(ctx, batch))(t)
+	}
+	urgent, others := 0, 0
+	for urgent < 250 {
+		if takeAll(ctx, t, q, 1)[0].Sequence>>60 == 7 {
+			urgent++
+		} else if urgent > 0 {
+			others++
+		}
+	}
+	if others > 125 {
+		t.Fatalf("%d messages have passed the urgent ones", others)
+	}
+}
+
 func TestShardsThatAreOutOfReachAreServedByTheFirstConnection(t *testing.T) {
 	ctx := begin(t)
 	client := connect(t, shared.Address, ringway.WithDialer(

@@ -35,7 +35,8 @@ type Queue struct {
 	// turn chooses the part of a spread queue for the next put.
 	turn atomic.Uint64
 	// lastLease is that of the latest take, which names the part that has had messages.
-	lastLease atomic.Uint64
+	// lastPriority is that of its messages.
+	lastLease, lastPriority atomic.Uint64
 
 	mu     sync.Mutex
 	recipe recipe

@@ -75,7 +75,7 @@ func (q *Queue) Take(
 	if err != nil {
 		return nil, err
 	}
-	q.lastLease.Store(d.lease)
+	q.follow(d)
 	d.leavesLong = settings.leavesLong
 	if err := d.loadAll(ctx); err != nil {
 		d.abandon(ctx)
@@ -131,4 +131,20 @@ func (q *Queue) takeOnce(
 		return parseDelivery(q, found.id, body)
 	}
 	return inGroup(ctx, q, settings.group, take)
+}
+
+// follow lets the next take go to the part of a delivery, unless the last part had more urgent
+// messages. The server asks other parts now and then. If it does so twice, the last one is empty.
+func (q *Queue) follow(d *Delivery) {
+	var priority uint64
+	if len(d.Messages) > 0 {
+		priority = d.Messages[0].Sequence >> 60
+	}
+	isOther := wire.PartitionOf(d.lease) != wire.PartitionOf(q.lastLease.Load())
+	if isOther && priority < q.lastPriority.Load() {
+		q.lastPriority.Store(0)
+		return
+	}
+	q.lastLease.Store(d.lease)
+	q.lastPriority.Store(priority)
 }

@@ -57,6 +57,27 @@ def test_takes_follow_the_messages(twelve: str, name: str) -> None:
         assert max(asked) < sum(asked) / 4
 
 
+@pytest.mark.parametrize("when_full", ["reject", "drop-oldest"])
+def test_small_parts_fill_evenly(twelve: str, name: str, when_full: str) -> None:
+    with ringway.connect(twelve) as client:
+        queue = client.declare(name, spread=SHARDS, messages_max=10, when_full=when_full)
+        for _ in range(10 * SHARDS):
+            queue.put(b"job")
+        assert queue.stat()["ready"] == 10 * SHARDS
+
+
+def test_takes_stay_with_urgent_messages(twelve: str, name: str) -> None:
+    with ringway.connect(twelve) as client:
+        queue = client.declare(name, spread=4)
+        for _ in range(40):
+            queue.put_many([b"l"] * 100)
+        queue.put_many([ringway.NewMessage(b"U", priority=7)] * 300)
+        taken = b""
+        while taken.count(b"U") < 300:
+            taken += queue.take(1, acknowledged=True)[0].payload
+        assert taken.lstrip(b"l").count(b"l") <= 150
+
+
 def test_a_running_client_notices_that_its_queue_was_spread(twelve: str, name: str) -> None:
     with ringway.connect(twelve) as client, ringway.connect(twelve) as operator:
         queue = client.declare(name)

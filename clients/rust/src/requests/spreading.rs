@@ -1,8 +1,8 @@
 //! Chooses the shard for a request to a spread queue, so that all parts get work.
 //!
-//! Puts go to one part after the other. Takes go to the part that has delivered last, and
-//! subscriptions to the parts in turn. Any shard accepts these requests, so outdated knowledge only
-//! costs time.
+//! Puts go to one part after the other. Takes go to the part that has delivered last, unless
+//! the one before it has more urgent messages. Subscriptions go to the parts in turn. Any shard
+//! accepts these requests, so outdated knowledge only costs time.
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use ringway_protocol::limits::FRAME_BYTES_MAX;
 use ringway_protocol::name::part_of;
 use ringway_protocol::request::{PUT_PREFIX_BYTES, Producer};
-use ringway_protocol::{QueueId, Reply, Request, SpreadOrder};
+use ringway_protocol::{QueueId, QueueOptions, Reply, Request, SpreadOrder};
 
 use crate::batch::Batch;
 use crate::link::hub::{Hub, To};
@@ -22,6 +22,9 @@ use crate::link::{Deadline, Link};
 pub(super) const PRODUCER_PUT_BYTES: usize = PUT_PREFIX_BYTES + 16;
 /// A part gets so many messages before the next one, so that single puts can share their sends.
 const TURN_MESSAGES: u32 = 64;
+/// Each part has its own limits, so it gets only one of them for this many messages and bytes that
+/// it may hold.
+const ROOM_PER_MESSAGE: (u64, u64) = (64, 1 << 20);
 /// A client asks for the parts of a queue after its first few puts. Since a queue can be spread
 /// later, it asks again after many puts and some time.
 const FIRST_PUTS: u32 = 8;
@@ -48,7 +51,10 @@ struct Parts {
     /// The part for puts, the producer id that leads there, and how many more messages it gets.
     putting: Option<(usize, u64)>,
     left: u32,
+    turn_messages: u32,
+    /// The part for takes, and the priority that it has delivered last.
     taking: usize,
+    priority: u8,
     subscriptions: usize,
 }
 
@@ -83,10 +89,15 @@ impl Spreading {
 
     /// Notes that a take at one part has got the message with this sequence.
     pub(super) fn note_taken(&self, queue: QueueId, asked: usize, sequence: u64) {
-        let part = usize::from((sequence >> 52) as u8);
-        if part != asked {
-            self.change(queue, |parts| parts.taking = part);
+        let (part, priority) = (usize::from((sequence >> 52) as u8), (sequence >> 60) as u8);
+        if part == asked && priority == 0 {
+            return;
         }
+        self.change(queue, |parts| {
+            // The server asks other parts now and then. If it does so twice, this one is empty.
+            let stays = part != asked && priority < parts.priority;
+            (parts.taking, parts.priority) = if stays { (asked, 0) } else { (part, priority) };
+        });
     }
 }
 
@@ -108,7 +119,7 @@ impl<L: Link> Hub<L> {
                 let leads_there = |id: &u64| part_of(&id.to_le_bytes(), parts.count) == part;
                 let mut ids = (0..).map(|step| self.producer.wrapping_add(step));
                 (parts.putting, parts.left) =
-                    (ids.find(leads_there).map(|id| (part, id)), TURN_MESSAGES);
+                    (ids.find(leads_there).map(|id| (part, id)), parts.turn_messages);
             }
             parts.left = parts.left.saturating_sub(batch.count());
             let (part, id) = parts.putting.unwrap_or((0, self.producer));
@@ -134,13 +145,15 @@ impl<L: Link> Hub<L> {
     /// Asks for the parts of a queue. Without an answer, requests go where they went before.
     pub(super) async fn learn_parts(&self, queue: QueueId) {
         let read = |reply: Reply<'_>| match reply {
-            Reply::Described(it) => Some((it.parts, it.options.spread_order)),
+            Reply::Described(it) => Some((it.parts, it.options)),
             _ => None,
         };
         let (deadline, describe) = (Deadline::after(ANSWER_TIME), Request::Describe { queue });
-        if let Ok((count, order)) = Box::pin(self.call_within(deadline, &describe, read)).await {
+        if let Ok((count, options)) = Box::pin(self.call_within(deadline, &describe, read)).await {
             self.spreading.change(queue, |parts| {
-                (parts.count, parts.is_ordered) = (count.into(), order == SpreadOrder::PerKey);
+                parts.count = count.into();
+                parts.is_ordered = options.spread_order == SpreadOrder::PerKey;
+                parts.turn_messages = turn_messages(&options);
             });
         }
     }
@@ -149,6 +162,13 @@ impl<L: Link> Hub<L> {
     fn first_part(&self) -> usize {
         (self.producer >> 40) as usize
     }
+}
+
+/// Returns how many messages a part gets before the next one.
+fn turn_messages(options: &QueueOptions) -> u32 {
+    let fit =
+        (options.messages_max / ROOM_PER_MESSAGE.0).min(options.bytes_max / ROOM_PER_MESSAGE.1);
+    fit.clamp(1, TURN_MESSAGES.into()) as u32
 }
 
 impl Parts {

@@ -109,6 +109,31 @@ fn a_spread_queue_with_keys_takes_what_the_client_puts() {
 }
 
 #[test]
+fn small_parts_fill_evenly_and_takes_stay_with_urgent_messages() {
+    let plane = Plane::start(PlaneConfig { shards: 4, ..PlaneConfig::default() }).unwrap();
+    let client = crate::connect(&plane);
+    let options = QueueOptions { spread: 4, messages_max: 20, ..QueueOptions::default() };
+    let small = client.declare("small", Some(options)).unwrap();
+    (0..48).for_each(|_| _ = client.put(small, &["job"]).unwrap());
+
+    let options = QueueOptions { spread: 4, ..QueueOptions::default() };
+    let queue = client.declare("large", Some(options)).unwrap();
+    (0..40).for_each(|_| _ = client.put(queue, &["low"; 100]).unwrap());
+    let mut urgent = ringway_client::Batch::default();
+    (0..300)
+        .for_each(|_| urgent.push(&[ringway_client::Attribute::Priority(7)], b"urgent").unwrap());
+    client.put_batch(queue, &urgent).unwrap();
+    let (one, mut left, mut others) = (ringway_client::TakeOptions::default(), 300, 0);
+    while left > 0 {
+        match client.take(queue, &one).unwrap().message(0).unwrap().sequence >> 60 {
+            7 => left -= 1,
+            _ => others += u32::from(left < 300),
+        }
+    }
+    assert!(others <= 150, "{others}");
+}
+
+#[test]
 fn one_client_uses_all_parts_of_a_spread_queue() {
     let config = PlaneConfig { shards: 12, ..PlaneConfig::default() };
     let plane = Plane::start(config).expect("this host can");

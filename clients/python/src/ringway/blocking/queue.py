@@ -566,7 +566,9 @@ class Queue(Source, Scheduled):
         """Puts to the part whose turn it is. Only puts on one connection keep their order."""
         engine, (queue, description) = self._carrier.engine, place
         turns = engine.spreadings.setdefault(self.name, self._spreading)
-        part = (engine.first_part + turns.next_part(messages)) % description.parts
+        options = description.options
+        turn = turns.next_part(messages, options.messages_max, options.bytes_max)
+        part = (engine.first_part + turn) % description.parts
         engine.at_part(request, queue, part)
         if description.options.spread_order == "relaxed":
             return self._carrier.put(request, deadline)

@@ -23,7 +23,7 @@ from ringway.core.deadline import Timeout
 from ringway.core.lease import Lease, Way
 from ringway.core.replies import Browsed, Delivery, Page, Settled, State
 from ringway.core.requests import Request
-from ringway.core.routing import part_of_sequence
+from ringway.core.routing import part_to_take_from
 from ringway.errors import NoSuchLease, NoSuchQueue
 
 T = TypeVar("T")
@@ -38,7 +38,7 @@ class Source:
         self.name = name
         self._carrier = carrier
         self.number = 0
-        self._part = 0
+        self._part = 0, 0
         """The part of a spread queue that has delivered last. The next take goes there."""
         self._unclaimed: deque[Message] = deque()
 
@@ -101,7 +101,7 @@ class Source:
         # A single message is delivered whatever its size, so it needs no limit in bytes.
         bytes_max = 1 if count == 1 else 0
         request = requests.take(queue, count, wait, lease, self.number, bytes_max, acknowledged)
-        self._carrier.engine.at_part(request, queue, self._part)
+        self._carrier.engine.at_part(request, queue, self._part[0])
         unclaimed = self._unclaimed.extend if acknowledged else give_back
         return request.then(partial(self.messages, queue), unclaimed)
 
@@ -109,7 +109,7 @@ class Source:
         """The messages of a delivery."""
         lease = lease or Lease(queue, delivery)
         if delivery.messages:
-            self._part = part_of_sequence(delivery.messages[0].sequence)
+            self._part = part_to_take_from(self._part, delivery.messages[0].sequence)
         carrier, numbered = self._carrier.pinned(), enumerate(delivery.messages)
         return [Message(carrier, lease, at, delivered) for at, delivered in numbered]
 

@@ -8,6 +8,8 @@ from time import monotonic
 
 _TURN_MESSAGES = 64
 """A part gets so many messages before the next one, so that single puts can share their sends."""
+_ROOM_MESSAGES, _ROOM_BYTES = 64, 1 << 20
+"""Each part has its own limits, so it gets only one of them for so much room."""
 _PUTS_BETWEEN, _SECONDS_BETWEEN = 256, 2
 """A queue can be spread later, so a client asks again after many puts and some time."""
 
@@ -29,9 +31,13 @@ def partition_of_name(name: str, partitions: int) -> int:
     return (digest ^ digest >> 32) % partitions
 
 
-def part_of_sequence(sequence: int) -> int:
-    """The part of its queue that has a message."""
-    return sequence >> 52 & 0xFF
+def part_to_take_from(last: tuple[int, int], sequence: int) -> tuple[int, int]:
+    """The part for the next take after a message, and the priority that it has delivered last.
+
+    The server asks other parts now and then. If it does so twice, the last one is empty.
+    """
+    part, priority = sequence >> 52 & 0xFF, sequence >> 60
+    return (last[0], 0) if part != last[0] and priority < last[1] else (part, priority)
 
 
 def any_part() -> int:
@@ -50,10 +56,13 @@ class Spreading:
         self.in_flight: list[None] = []
         """An item for each put that later ones must not overtake."""
 
-    def next_part(self, messages: int) -> int:
-        """The number of the turn in which these messages are put."""
+    def next_part(self, messages: int, messages_max: int, bytes_max: int) -> int:
+        """The number of the turn in which these messages are put into parts with such limits."""
         if self._left <= 0 and not self.in_flight:
-            self._turn, self._left = self._turn + 1, _TURN_MESSAGES
+            self._turn += 1
+            self._left = min(
+                _TURN_MESSAGES, messages_max // _ROOM_MESSAGES, bytes_max // _ROOM_BYTES
+            )
         self._left -= messages
         return self._turn
 
