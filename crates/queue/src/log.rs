@@ -433,6 +433,13 @@ impl Log {
         }
     }
 
+    /// Like [`Log::earliest`], but passes the messages of the first segment that are erased.
+    pub fn earliest_of_use(&self, segments: &Segments) -> u64 {
+        let head = Some(self.order.first).filter(|head| *head != NIL).map(|head| &segments[head]);
+        let erased = head.map_or(0, |head| head.done.next_of_use(0, head.messages).0);
+        self.earliest(segments) + u64::from(erased)
+    }
+
     /// Returns the sequence of the first message held that was put at `at_ms` or later, or the next
     /// sequence if there is none. `at_ms` is in milliseconds of the monotonic clock. Visits
     /// segments.

@@ -294,7 +294,9 @@ impl Store {
         let (cursor, holder) =
             (queue.logs.at(priority_of(sequence)).cursors.at(group), queue.groups.at(group));
         let returned = cursor.returned_from(&self.segments, sequence).next().filter(has);
-        if let Some(piece) = returned.or(cursor.awaits(sequence).then_some(one)) {
+        let aside = holder.keys.aside_with(self.segments[one.segment].key_of(sequence), sequence);
+        if let Some(piece) = returned.or(aside.copied()).or(cursor.awaits(sequence).then_some(one))
+        {
             return standing(&piece, State::Waiting, None);
         }
         let delayed = holder.delayed.as_ref().and_then(|delayed| delayed.from(sequence).next());

@@ -101,6 +101,15 @@ impl Segments {
         0
     }
 
+    /// Begins to load a message that is needed soon, although no plan has had it.
+    #[inline]
+    pub(crate) fn foresee(&self, one: &Piece) {
+        if let Some(cache) = self.cache.as_deref().filter(|_| self.outlined > 0) {
+            let index = self[one.segment].index(one.sequence);
+            self.want(cache, one.segment, index..index + 1);
+        }
+    }
+
     /// Wants those of some messages of a segment that are in no window.
     fn want(&self, cache: &Cache, slot: u32, mut indices: Range<u32>) {
         let segment = &self[slot];

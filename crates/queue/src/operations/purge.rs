@@ -80,9 +80,7 @@ impl Store {
             Ok(false) => return self.purges.push_front(purge),
             outcome => outcome.map(|_| ()),
         };
-        for (_, _, pieces) in purge.going.seen {
-            self.discarded.add(Box::new(pieces));
-        }
+        purge.going.discard(&mut self.discarded);
         if purge.wait != NIL {
             self.waits[purge.wait].asks = Asks::Purge(purge.purged);
             self.waits.give_answer(purge.wait, outcome);

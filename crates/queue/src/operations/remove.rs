@@ -227,7 +227,7 @@ impl Queue {
             && let Some(next) =
                 group.keys.finish_claimed(key, sequence, self.options.priority, segments)
         {
-            self.logs.of_mut(next.sequence).cursors.at_mut(index).give_back(next);
+            self.let_follow(segments, index, next);
         }
         true
     }

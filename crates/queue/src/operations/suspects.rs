@@ -13,18 +13,24 @@
 //! that were acknowledged in a row, up to [`TOGETHER_MAX`]. After the next loss, suspects are
 //! delivered alone again.
 //!
+//! Higher strict priorities go before suspects. With weighted priorities or tenants, suspects and
+//! other messages get deliveries in turn, except at subscriptions, which would then stay busy.
+//!
 //! A pool runs each job in a process of its own, so it gets suspects like other messages.
 //!
 //! None of these methods does any work while the partition has no suspects.
 
-use ringway_protocol::Rejection;
+use std::cmp::Ordering;
+
 use ringway_protocol::request::Take;
+use ringway_protocol::{PriorityOrder, Rejection};
 
 use super::answers::{Answer, Asked};
 use super::take::{Taken, check};
 use super::turns::Turn;
 use crate::clock::{Now, deadline_ns};
 use crate::limits::SUSPECT_WAIT_MS;
+use crate::log::logs::priority_of;
 use crate::log::piece::{Budget, Piece};
 use crate::log::segments::Segments;
 use crate::log::timers::{Timer, arm_earlier};
@@ -33,7 +39,7 @@ use crate::state::groups::GroupSlot;
 use crate::state::leases::{Consumer, Meanwhile};
 use crate::state::queue::Queue;
 use crate::state::selection::limits;
-use crate::state::waits::{AskerName, Asks, Place, Wait};
+use crate::state::waits::{AskerName, Asks, BeforeSuspects, Place, Wait};
 use crate::store::Store;
 
 /// The number of suspects that must be acknowledged in a row for each suspect that a delivery may
@@ -67,6 +73,8 @@ impl Store {
         let queue = self.catalog.at_mut(slot);
         let (id, ready) = (queue.id, queue.logs.suspects(group));
         let turns = &mut queue.groups.at_mut(group).waits;
+        // The consumer that has lost them is free now, which it may not be for long.
+        turns.before_suspects = BeforeSuspects::Urgent;
         if ready == u64::from(count) {
             turns.suspects_since_ns = now.ns;
         }
@@ -173,6 +181,12 @@ impl Store {
             return None;
         };
         let Wait { asks, origin, wanted, .. } = self.waits[slot];
+        let takes_turns = matches!(asks, Asks::Take(_)) || self.is_pool(asks);
+        if self.catalog.at_mut(place.slot).lets_others_pass(turn.group, takes_turns) {
+            // The suspect follows if the others turn out to be held back.
+            self.offer(turn.id, turn.group);
+            return None;
+        }
         let turn = Turn { slot, share: wanted, ..turn };
         let (take, asked) = match asks {
             Asks::Take(take) => (take, Asked::Take(take)),
@@ -228,6 +242,12 @@ impl Store {
         let Some(meanwhile) = terms else { return Ok(false) };
         if single_active && !origin.is_some_and(|origin| self.claim(place, origin)) {
             return Ok(false);
+        }
+        if self.catalog.at_mut(place.slot).lets_others_pass(group, true) {
+            self.take_some(take, group, origin, now, taken)?;
+            if taken.count > 0 {
+                return Ok(true);
+            }
         }
         self.deliver_suspect(take, group, origin, meanwhile, now, taken)?;
         if let Some(asker) = asker {
@@ -313,6 +333,41 @@ impl Queue {
     #[inline]
     pub fn offers_suspects(&self, group: usize) -> bool {
         self.logs.suspects(group) > 0 && !self.pause.takes && !self.groups.at(group).paused
+    }
+
+    /// Returns true if other messages get one attempt before the next suspect. `takes_turns` is
+    /// false for a consumer to which only urgent ones may go first.
+    fn lets_others_pass(&mut self, group: usize, takes_turns: bool) -> bool {
+        let waits = &mut self.groups.at_mut(group).waits;
+        let allowed = std::mem::replace(&mut waits.before_suspects, BeforeSuspects::None);
+        let Some(own) = self.priority_of_suspects(group) else { return false };
+        let is_strict = self.options.priority == PriorityOrder::Strict;
+        let has_turn = takes_turns && allowed == BeforeSuspects::Any;
+        let goes_first = |priority: &usize| match priority.cmp(&own) {
+            Ordering::Greater if is_strict => allowed != BeforeSuspects::None,
+            Ordering::Less if is_strict => false,
+            Ordering::Equal => has_turn && self.has_tenants(),
+            _ => has_turn,
+        };
+        self.logs.urgent_first().filter(goes_first).any(|it| self.logs.at(it).ready(group) > 0)
+    }
+
+    /// Notes what may go before the next suspect after these messages were delivered.
+    #[cold]
+    pub(super) fn note_delivery_beside_suspects(&mut self, group: usize, pieces: &[Piece]) {
+        let Some((first, own)) = pieces.first().zip(self.priority_of_suspects(group)) else {
+            return;
+        };
+        let waits = &mut self.groups.at_mut(group).waits;
+        if first.is_suspect() {
+            waits.before_suspects = BeforeSuspects::Any;
+        } else if priority_of(first.sequence) > own {
+            waits.before_suspects = BeforeSuspects::Urgent;
+        }
+    }
+
+    fn priority_of_suspects(&self, group: usize) -> Option<usize> {
+        self.logs.urgent_first().find(|it| self.logs.at(*it).cursors.at(group).suspects() > 0)
     }
 
     /// Removes and returns a group's next suspect: the oldest one of the most urgent priority.

@@ -88,7 +88,7 @@ impl Store {
 
     /// Handles a take for which the fast path in [`Store::take_as`] is not sufficient.
     #[inline(never)]
-    fn take_some(
+    pub(super) fn take_some(
         &mut self,
         take: &Take,
         group: usize,
@@ -355,6 +355,9 @@ impl Queue {
     ) {
         let again = pieces.iter().map(|piece| piece.count * u32::from(piece.deliveries > 1));
         self.groups.at_mut(group).counters.redeliveries += u64::from(again.sum::<u32>());
+        if self.groups.at(group).waits.is_suspected {
+            self.note_delivery_beside_suspects(group, pieces);
+        }
         self.charge(segments, group, pieces, !take.acknowledged, now);
     }
 
@@ -396,10 +399,14 @@ impl Queue {
         now: Now,
         selection: &mut Selection,
     ) {
+        self.let_urgent_pass(segments, group, SIFTED_PER_TAKE_MAX);
         if self.logs.is_single() || self.options.priority == PriorityOrder::Strict {
             for priority in self.logs.urgent_first() {
                 let log = GroupLog { group, priority };
                 self.sift(log, SIFTED_PER_TAKE_MAX, segments, limits, now, selection);
+                if self.let_urgent_pass(segments, group, SIFTED_PER_TAKE_MAX) {
+                    self.sift(log, SIFTED_PER_TAKE_MAX, segments, limits, now, selection);
+                }
             }
             return;
         }

@@ -655,7 +655,7 @@ impl Queue {
             if is_in_flight {
                 holder.keys.claim_or_follow(segments, &piece);
             } else {
-                holder.keys.claim_all(segments, piece, |piece| cursor.give_back(piece));
+                holder.keys.claim_ready(segments, piece, |piece| cursor.give_back(piece));
             }
         }
         self.count_keys(segments, group);

@@ -38,7 +38,8 @@ use crate::state::groups::GroupSlot;
 
 /// Maximum number of messages that one take sorts into subqueues. A put sorts its own number more.
 const LISTED_PER_CALL_MAX: u32 = 16_384;
-/// After so many messages without a tenant, a queue looks whether it still has any with one.
+/// After so many messages without a tenant, a queue looks whether it still has any with one. A
+/// queue with key batches looks at once, because turns prevent them.
 const REVIEWED_AFTER: u32 = 1_024;
 
 /// The job control of one queue.
@@ -165,20 +166,28 @@ impl Queue {
     /// Counts the messages of a put, and ends the turns if no message with a tenant is left.
     #[inline]
     pub fn review_tenants(&mut self, segments: &Segments, count: u32, discarded: &mut Discarded) {
-        let Some(Control { tenants: Some(last), limits, .. }) = self.control.as_deref_mut() else {
-            return;
-        };
+        let wants_batches = self.features().is_some_and(|it| it.key_batches);
+        let reviewed_after = if wants_batches { 1 } else { REVIEWED_AFTER };
+        let Some(Control { tenants: Some(last), .. }) = self.control.as_deref_mut() else { return };
         // This put does not count yet, because it may have tenants.
-        if last.put < REVIEWED_AFTER || *limits != Limits::default() {
+        if last.put < reviewed_after {
             return last.put = last.put.saturating_add(count);
         }
-        let logs = &mut self.logs;
-        let ends =
-            *last.ends.get_or_insert_with(|| std::array::from_fn(|it| logs.next_sequence(it)));
         last.put = 0;
-        if logs.numbered_mut().all(|(number, log)| log.earliest(segments) >= ends[number]) {
+        last.ends.get_or_insert_with(|| std::array::from_fn(|it| self.logs.next_sequence(it)));
+        self.end_unused_turns(segments, discarded);
+    }
+
+    /// Ends the turns if the messages are gone that the queue had after its last one with a tenant.
+    pub fn end_unused_turns(&mut self, segments: &Segments, discarded: &mut Discarded) {
+        let Some(control) = self.control.as_deref_mut() else { return };
+        let (ends, logs) = (control.tenants.as_ref().and_then(|it| it.ends), &mut self.logs);
+        if let Some(ends) = ends.filter(|_| control.limits == Limits::default())
+            && logs
+                .numbered_mut()
+                .all(|(number, log)| log.earliest_of_use(segments) >= ends[number])
+        {
             logs.iter_mut().flat_map(|log| log.cursors.iter_mut()).for_each(Cursor::ignore_returns);
-            let control = self.control();
             control.tenants = None;
             discarded.add(Box::new(std::mem::take(&mut control.limiters)));
         }
@@ -257,6 +266,7 @@ impl Queue {
             subqueues.is_behind |= log.ready(group) > log.cursors.at(group).returned();
         }
         limiter.sweep();
+        self.let_urgent_pass(segments, group, most);
     }
 
     /// Moves a group's cursor over at most so many messages. They are then returned, or set aside
@@ -365,7 +375,7 @@ fn pass(
             visit(ready, segments, free);
         };
         match &mut keys {
-            Some(states) => states.claim_all(segments, piece, keep),
+            Some(states) => states.claim_ready(segments, piece, keep),
             None => keep(piece),
         }
     }

@@ -20,12 +20,14 @@ mod batches;
 pub(crate) mod followers;
 mod priorities;
 mod renumbering;
+mod urgent;
 
 use std::collections::{BTreeSet, VecDeque};
 
 use ringway_memory::prefetch;
 use ringway_protocol::{PriorityOrder, Record};
 
+pub(crate) use self::aside::Drained;
 use self::aside::{Aside, Split};
 use self::batches::Buffers;
 use super::groups::Group;
@@ -113,6 +115,9 @@ impl Queue {
             return pieces.iter().for_each(|it| self.release_keys(segments, group, it, true));
         }
         let next = states.finish_all(segments, pieces, self.options.priority, sorts);
+        if segments.outlined > 0 {
+            next.iter().for_each(|one| segments.foresee(one));
+        }
         let mut priorities = 0_u8;
         for alike in next.chunk_by(|a, b| priority_of(a.sequence) == priority_of(b.sequence)) {
             self.logs.of_mut(alike[0].sequence).cursors.at_mut(group).give_back_all(alike);
@@ -136,11 +141,16 @@ impl Queue {
             if !claimed {
                 states.finish(*slot);
             } else if let Some(next) = states.finish_claimed(*slot, sequence, order, segments) {
-                // The next message with this key may have another priority.
-                self.logs.of_mut(next.sequence).cursors.at_mut(group).give_back(next);
-                self.list_returns(segments, group, priority_of(next.sequence));
+                self.let_follow(segments, group, next);
             }
         }
+    }
+
+    /// Makes the message ready for which a key was released.
+    pub fn let_follow(&mut self, segments: &Segments, group: usize, next: Piece) {
+        self.logs.of_mut(next.sequence).cursors.at_mut(group).give_back(next);
+        self.list_returns(segments, group, priority_of(next.sequence));
+        segments.foresee(&next);
     }
 
     /// Stores the key slots of the newest messages of a priority, and notes that every group needs
@@ -281,6 +291,9 @@ pub(crate) struct KeyStates {
     hints: Vec<u32>,
     /// The sequences of messages with pending letters. Their keys do not count them.
     passed: BTreeSet<u64>,
+    /// By slot, the sequence of the [holder](urgent), and the slots that may need another one.
+    holders: Vec<u64>,
+    contested: Vec<u32>,
     buffers: Buffers,
 }
 
@@ -295,6 +308,8 @@ impl Nothing for KeyStates {
         recent: VecDeque::new(),
         hints: Vec::new(),
         passed: BTreeSet::new(),
+        holders: Vec::new(),
+        contested: Vec::new(),
         buffers: Buffers::EMPTY,
     };
 }
@@ -388,6 +403,7 @@ impl KeyStates {
             return None;
         }
         let sequence = self.aside.places[first].piece.sequence;
+        self.note_holder(slot, sequence);
         Some(self.cut(first, sequence..sequence + 1, records))
     }
 
@@ -401,7 +417,7 @@ impl Table for KeyStates {
     fn free_some(&mut self) -> bool {
         self.states.0.truncate(self.states.0.len().saturating_sub(FREED_STATES));
         self.states.0.shrink_to_fit();
-        self.free_some_aside() || !self.states.0.is_empty()
+        self.aside.free_some() || !self.states.0.is_empty()
     }
 }
 

@@ -3,7 +3,9 @@
 use ringway_protocol::QueueId;
 
 use super::ending::Ending;
+use super::keys::Drained;
 use super::queue::Queue;
+use crate::containers::pages::Discarded;
 use crate::log::logs::{SCHEDULED, priority_of};
 use crate::log::piece::Piece;
 use crate::log::ready::Ready;
@@ -12,12 +14,22 @@ use crate::log::segments::Segments;
 /// Messages that were taken out of the cursors of their groups, but are not marked as done yet.
 #[derive(Debug, Default)]
 pub(crate) struct Going {
-    /// Messages that the cursors had passed. Each entry has the group, whether the messages keep
-    /// their keys busy, and the messages.
-    pub seen: Vec<(usize, bool, Ready)>,
+    /// Messages that the cursors had passed, with their group. They keep their keys busy.
+    seen: Vec<(usize, Ready)>,
+    /// Messages that were set aside, with their group, and how many of these entries are used up.
+    aside: Vec<(usize, Drained)>,
+    aside_ended: usize,
     /// Messages that were new to their groups. Each entry has the group, and the sequence at which
     /// the log ended.
     unseen: Vec<(usize, u64)>,
+}
+
+impl Going {
+    /// Has the remaining tables freed over many calls.
+    pub fn discard(self, discarded: &mut Discarded) {
+        self.seen.into_iter().for_each(|(_, pieces)| discarded.add(Box::new(pieces)));
+        self.aside.into_iter().for_each(|(_, drained)| discarded.add(Box::new(drained)));
+    }
 }
 
 /// A purge in progress.
@@ -43,14 +55,12 @@ impl Queue {
         }
         self.rare().purging += messages;
         if self.groups.at(group).keys.count > 0 {
-            let mut aside = Ready::default();
-            self.groups.at_mut(group).keys.drain(|piece| aside.insert(piece));
-            going.seen.push((group, false, aside));
+            going.aside.push((group, self.groups.at_mut(group).keys.drain()));
         }
         for priority in self.logs.urgent_first() {
             let log = self.logs.at_mut(priority);
             let returned = log.cursors.at_mut(group).drain_returned();
-            going.seen.extend(returned.map(|pieces| (group, true, pieces)));
+            going.seen.extend(returned.map(|pieces| (group, pieces)));
             going.unseen.extend(log.take_unseen(segments, group).map(|end| (group, end)));
         }
     }
@@ -84,12 +94,18 @@ impl Queue {
         going: &mut Going,
         messages_max: u32,
     ) -> Option<(usize, bool, Piece)> {
-        while let Some((group, claimed, pieces)) = going.seen.last_mut() {
+        while let Some((group, pieces)) = going.seen.last_mut() {
             if let Some(first) = pieces.first() {
                 let piece = pieces.take_out(segments, first, messages_max)?;
-                return Some((*group, *claimed, piece));
+                return Some((*group, true, piece));
             }
             going.seen.pop();
+        }
+        while let Some((group, drained)) = going.aside.get_mut(going.aside_ended) {
+            if let Some(piece) = drained.next(&*segments, messages_max) {
+                return Some((*group, false, piece));
+            }
+            going.aside_ended += 1;
         }
         while let Some((group, end)) = going.unseen.last().copied() {
             let log = self.logs.at_mut(priority_of(end));

@@ -262,6 +262,17 @@ impl Waits {
 
 index_by_slot!(Waits, Wait);
 
+/// Which messages of a group may be delivered before its next suspect.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum BeforeSuspects {
+    /// The others have had their turn.
+    None,
+    /// Those of a higher strict priority.
+    Urgent,
+    /// Also those of other weighted priorities and tenants, because a suspect has had its turn.
+    Any,
+}
+
 /// The waiting requests of one group.
 ///
 /// Invariant: `count` and `wanted` are the totals of the requests in `turn`.
@@ -293,6 +304,8 @@ pub(crate) struct Turns {
     pub suspects_since_ns: u64,
     /// The number of suspects that were acknowledged since the last one was lost.
     pub suspects_passed: u32,
+    /// Whether the next delivery may have other messages instead of a suspect, and why.
+    pub before_suspects: BeforeSuspects,
     /// True if the group is registered as one with suspects.
     pub is_suspected: bool,
 }
@@ -324,6 +337,7 @@ impl Turns {
         offered: false,
         suspects_since_ns: 0,
         suspects_passed: 0,
+        before_suspects: BeforeSuspects::Urgent,
         is_suspected: false,
     };
 

@@ -3,6 +3,7 @@
 use allocation_counter::measure;
 use ringway_jobs::words::State;
 use ringway_protocol::{Attribute, QueueOptions};
+use ringway_shards::origin::Origin;
 
 use super::{Shop, id, tenant};
 
@@ -71,6 +72,33 @@ fn the_tables_of_a_burst_are_freed_and_the_remaining_messages_keep_their_rules()
         }
         assert_eq!((&*rest.replace('d', ""), rest.len()), ("bce", 4));
     }
+}
+
+#[test]
+fn key_batches_return_when_the_last_tenant_has_gone() {
+    for is_gone_first in [true, false] {
+        let mut shop = shop(r#""key_batches": true"#);
+        shop.put("t", &[tenant("a")], 1).unwrap();
+        let mut lease = Some(shop.take(1).0);
+        lease.take_if(|_| is_gone_first).into_iter().for_each(|lease| shop.ack(lease, 0));
+        shop.put("k", &[key("k")], 9).unwrap();
+        lease.into_iter().for_each(|lease| shop.ack(lease, 0));
+        assert_eq!(shop.take(5).1, "kkkkk");
+    }
+}
+
+#[test]
+fn a_purge_does_not_sort_the_messages_that_wait_for_their_keys_at_once() {
+    let mut shop = shop("");
+    let all = [[key("a"), tenant("t")], [key("b"), tenant("t")]];
+    let batch = Vec::from_iter(all.iter().cycle().take(1_000).map(|it| ("-", &it[..])));
+    (0..BURST / 1_000).for_each(|_| shop.stage.put_with(shop.queue, &batch));
+    let (queue, store) = (shop.queue, &mut shop.stage.store);
+    let counted = measure(|| assert_eq!(store.purge(queue, Origin::of_server(0, 0)), Ok(None)));
+    assert!(counted.bytes_total < 200_000, "{counted:?}");
+    wait(&mut shop);
+    shop.put("n", &[key("a")], 1).unwrap();
+    assert_eq!(shop.take(9).1, "n");
 }
 
 #[test]

@@ -88,15 +88,92 @@ fn a_trickle_of_urgent_messages_leaves_a_key_to_its_backlog_in_between() {
 }
 
 #[test]
-fn an_urgent_message_waits_only_for_the_next_message_of_its_key() {
+fn urgent_messages_pass_the_backlog_of_their_key() {
     for other in ways_of_examining() {
         let mut shop = Shop::new("");
         put_keyed(&mut shop, 0, other, 1, 1_000);
         consume(&mut shop, 10);
         [3, 7, 5].into_iter().for_each(|priority| put_keyed(&mut shop, priority, other, 1, 2));
         let delivered = String::from_iter((0..9).map(|_| consume(&mut shop, 10)));
-        assert_eq!(delivered, "077553300", "{other:?}");
+        assert_eq!(delivered, "775533000", "{other:?}");
     }
+}
+
+#[test]
+fn a_message_that_is_only_ready_keeps_no_urgent_one_from_its_key() {
+    let orders = [PriorityOrder::Strict, PriorityOrder::Weighted];
+    for (priority, other) in
+        orders.into_iter().flat_map(|it| ways_of_examining().map(|way| (it, way)))
+    {
+        for (has_returned, restarts) in [(false, false), (true, false), (false, true), (true, true)]
+        {
+            let mut shop = Shop::with("", QueueOptions { priority, ..Default::default() });
+            if has_returned {
+                put_keyed(&mut shop, 0, other, 1, 1);
+                let (lease, _) = shop.take(1);
+                shop.nack(lease, 0);
+            }
+            shop.put("-", &[other], 2_000).unwrap();
+            put_keyed(&mut shop, 0, other, 1, 2);
+            shop.put("-", &[other, Attribute::Priority(3)], 2_000).unwrap();
+            consume(&mut shop, 1);
+            if restarts {
+                shop.restart(true);
+            }
+            put_keyed(&mut shop, 7, other, 1, 20);
+            let case = format!("{priority:?}, {other:?}, {has_returned}, {restarts}");
+            let delivered = String::from_iter((0..150).map(|_| consume(&mut shop, 1)));
+            assert_eq!(delivered.matches('7').count(), 20, "{case}: {delivered}");
+            let rest = std::iter::repeat_with(|| consume(&mut shop, 100));
+            let all = delivered + &String::from_iter(rest.take_while(|it| !it.is_empty()));
+            assert_eq!(all.matches('0').count(), 2 + usize::from(has_returned), "{case}");
+        }
+    }
+}
+
+#[test]
+fn the_limit_of_one_tenant_keeps_no_urgent_message_of_another_from_their_key() {
+    let mut shop = Shop::new(r#""tenant_rate": "1/h""#);
+    shop.put("a", &[tenant("a")], 1).unwrap();
+    put_keyed(&mut shop, 0, tenant("a"), 1, 1);
+    assert_eq!(consume(&mut shop, 9), "a");
+    put_keyed(&mut shop, 7, tenant("b"), 1, 1);
+    assert_eq!(consume(&mut shop, 9), "7");
+}
+
+#[test]
+fn suspects_keep_back_neither_urgent_messages_nor_other_tenants() {
+    let (urgent, plain) = (Attribute::Priority(7), Attribute::Priority(0));
+    for (priority, old, new, expected) in [
+        (PriorityOrder::Strict, plain, urgent, "NNNsssss"),
+        (PriorityOrder::Strict, urgent, plain, "sssssNNN"),
+        (PriorityOrder::Strict, plain, plain, "sssssNNN"),
+        (PriorityOrder::Weighted, urgent, plain, "sNsNsNss"),
+        (PriorityOrder::Strict, tenant("a"), tenant("b"), "sNsNsNss"),
+    ] {
+        let mut shop = Shop::with("", QueueOptions { priority, ..Default::default() });
+        shop.put("s", &[old], 5).unwrap();
+        for _ in 0..2 {
+            assert_eq!(shop.take(5).1, "sssss");
+            shop.stage.advance(60_000);
+        }
+        shop.put("N", &[new], 3).unwrap();
+        assert_eq!(String::from_iter((0..8).map(|_| consume(&mut shop, 1))), expected, "{old:?}");
+    }
+}
+
+#[test]
+fn a_suspect_does_not_wait_for_urgent_messages_that_are_held_back() {
+    let mut shop = Shop::new("");
+    shop.put("s", &[tenant("a")], 1).unwrap();
+    shop.put("U", &[tenant("b"), Attribute::Priority(7)], 9).unwrap();
+    for _ in 0..2 {
+        let (lease, payloads) = shop.take(10);
+        shop.stage.nack_with(shop.queue, lease, &[(0, payloads.len() as u32 - 1)], 0);
+        shop.stage.advance(60_000);
+    }
+    shop.configure(r#""tenant_rate": "1/h""#);
+    assert_eq!(String::from_iter((0..3).map(|_| consume(&mut shop, 1))), "Us");
 }
 
 #[test]

@@ -225,7 +225,7 @@ impl Queue {
             if let Some(next) =
                 keys.let_pass(key, sequence, claimed, self.options.priority, segments)
             {
-                self.logs.of_mut(next.sequence).cursors.at_mut(group).give_back(next);
+                self.let_follow(segments, group, next);
             }
         }
     }

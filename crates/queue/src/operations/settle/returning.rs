@@ -148,7 +148,11 @@ impl Store {
             let keys = &mut queue.groups.at_mut(group).keys;
             match keys.has_followers() {
                 true => keys.return_followers(&store.segments, piece, |one| cursor.give_back(one)),
-                false => cursor.give_back(piece),
+                false if queue.keys.is_none() => cursor.give_back(piece),
+                false => {
+                    keys.note_holders(&store.segments, &piece);
+                    cursor.give_back(piece);
+                }
             }
             queue.list_returns(&store.segments, group, priority_of(piece.sequence));
             let (queue, of_group) = (slot, group as u16);

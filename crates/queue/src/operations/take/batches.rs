@@ -35,9 +35,10 @@ impl Store {
         now: Now,
         taken: &mut Taken,
     ) -> Result<(), Rejection> {
-        let Self { catalog, segments, selection, leases, .. } = self;
+        let Self { catalog, segments, selection, leases, discarded, .. } = self;
         let queue = catalog.get_mut(take.queue)?;
         if queue.has_key_batches() && !leases.is_full() {
+            queue.end_unused_turns(segments, discarded);
             selection.begin(now);
             queue.collect_batches(take, group, share, segments, now, selection);
             if selection.count > 0 {

@@ -183,6 +183,16 @@ impl Subqueues {
         }
     }
 
+    /// Returns true if the tenant of a listed message has earlier ones of its priority whose turn
+    /// has never come.
+    pub fn has_earlier(&mut self, segments: &Segments, one: &Piece) -> bool {
+        let slot = self.names.of(segments.traits_of(one).tenant()) as usize;
+        let order = self.priorities.get(priority_of(one.sequence));
+        order
+            .and_then(|it| it.subqueues.get(slot))
+            .is_some_and(|it| it.first.sequence < one.sequence)
+    }
+
     /// Adds entries for the messages that have returned to a cursor, and for at most `most` that it
     /// has passed for another reason. Returns true if all ready messages have one.
     #[inline]

@@ -110,6 +110,9 @@ impl KeyStates {
         } else {
             state.walked += 1;
         }
+        if before == NIL {
+            self.note_waiting(key, priority_of(piece.sequence));
+        }
         self.count_aside(&piece);
     }
 
@@ -232,28 +235,48 @@ impl KeyStates {
         found
     }
 
-    /// Takes out all messages that are set aside, in no particular order.
-    pub fn drain(&mut self, mut visit: impl FnMut(Piece)) {
-        let aside = std::mem::take(&mut self.aside);
-        let mut clear = |key: u32| {
-            let state = self.states.known(key);
+    /// Takes out all messages that are set aside, without visiting them.
+    pub fn drain(&mut self) -> Drained {
+        for state in &mut self.states.0 {
             *state = State { needed: state.needed, busy: state.busy, ..FREE_STATE };
-        };
-        aside.mixed.keys().copied().for_each(&mut clear);
-        for Blocked { piece, key, .. } in aside.places.iter().filter(|it| it.piece.count > 0) {
-            clear(*key);
-            visit(*piece);
         }
         self.count = 0;
+        Drained { aside: std::mem::take(&mut self.aside), at: 0 }
     }
 
     /// Returns the messages that are set aside, in no particular order.
     pub fn pieces(&self) -> impl Iterator<Item = &Piece> {
         self.aside.places.iter().map(|blocked| &blocked.piece).filter(|piece| piece.count > 0)
     }
+}
 
-    /// Frees a part of the trees. Returns true if they are not empty yet.
-    pub(super) fn free_some_aside(&mut self) -> bool {
-        self.aside.index.free_some() || self.aside.mixed.free_some()
+impl Table for Aside {
+    fn free_some(&mut self) -> bool {
+        self.index.free_some() || self.mixed.free_some()
+    }
+}
+
+/// Messages that were set aside, and belong to no key any more.
+#[derive(Debug)]
+pub(crate) struct Drained {
+    aside: Aside,
+    /// The first place that may still have some.
+    at: u32,
+}
+
+impl Drained {
+    /// Removes up to so many adjacent messages, in no particular order.
+    pub fn next(&mut self, records: &impl Split, messages_max: u32) -> Option<Piece> {
+        while self.aside.places.get(self.at)?.piece.count == 0 {
+            self.at += 1;
+        }
+        let rest = &mut self.aside.places[self.at].piece;
+        Some(records.split(rest, rest.sequence + u64::from(messages_max)))
+    }
+}
+
+impl Table for Drained {
+    fn free_some(&mut self) -> bool {
+        self.aside.free_some()
     }
 }

@@ -7,6 +7,7 @@ use ringway_memory::prefetch_all;
 use ringway_protocol::PriorityOrder;
 
 use super::KeyStates;
+use super::aside::Blocked;
 use crate::containers::slab::NIL;
 use crate::log::piece::Piece;
 use crate::log::segment::NO_KEY;
@@ -84,6 +85,18 @@ impl KeyStates {
         (self.buffers.words, self.buffers.offsets) = (blocked, offsets);
     }
 
+    /// Like [`KeyStates::claim_all`], for messages that only become ready.
+    pub fn claim_ready(&mut self, segments: &Segments, piece: Piece, mut keep: impl FnMut(Piece)) {
+        let mut free = std::mem::take(&mut self.buffers.next);
+        free.clear();
+        self.claim_all(segments, piece, |piece| free.push(piece));
+        for piece in &free {
+            self.note_holders(segments, piece);
+            keep(*piece);
+        }
+        self.buffers.next = free;
+    }
+
     /// Like [`KeyStates::finish_claimed`] for messages that keep their own keys busy. Returns the
     /// next messages of these keys: if `sorts`, usually the newest one first.
     pub(super) fn finish_all(
@@ -135,7 +148,9 @@ impl KeyStates {
         }
         next.clear();
         next.extend(words.iter().map(|word| {
-            let sequence = self.aside.places[*word as u32].piece.sequence;
+            let Blocked { piece: Piece { sequence, .. }, key, .. } =
+                self.aside.places[*word as u32];
+            self.note_holder(key, sequence);
             self.cut(*word as u32, sequence..sequence + 1, segments)
         }));
         self.buffers = Buffers { slots, words, offsets, next };

@@ -46,7 +46,7 @@ impl KeyStates {
 
     /// Returns the next message for the batch of a key, unless other priorities wait for the key.
     pub fn next_follower(&self, key: u32, until: u64, segments: &Segments) -> Option<Piece> {
-        let mut piece = *self.first_blocked(key, 0).filter(|_| !self.has_urgent(key))?;
+        let mut piece = *self.first_blocked(key, 0).filter(|_| self.most_urgent(key) == Some(0))?;
         let sequence = piece.sequence;
         (sequence < until).then(|| segments.split(&mut piece, sequence + 1))
     }
@@ -153,17 +153,20 @@ impl KeyStates {
             let key = segments[one.segment].key_of(sequence);
             match self.followers.remove(&(key, sequence)) {
                 true => self.set_aside_in_order(key, Piece { losses: 0, ..one }),
-                false => ready(one),
+                false => {
+                    self.note_holders(segments, &one);
+                    ready(one);
+                }
             }
         }
     }
 
-    fn set_aside_in_order(&mut self, key: u32, piece: Piece) {
+    pub(super) fn set_aside_in_order(&mut self, key: u32, piece: Piece) {
         let before = self.seek(key, piece.sequence);
         self.link(key, before, piece, true);
     }
 
-    fn first_follower(&self, key: u32) -> Option<u64> {
+    pub(super) fn first_follower(&self, key: u32) -> Option<u64> {
         self.followers.range((key, 0)..=(key, u64::MAX)).next().map(|(_, sequence)| *sequence)
     }
 }

@@ -88,11 +88,12 @@ impl KeyStates {
         self.aside.places.get(self.list(key, priority).first).map(|first| &first.piece)
     }
 
-    /// Returns true if messages above the lowest priority are set aside for a key.
-    pub(super) fn has_urgent(&self, key: u32) -> bool {
-        let state = self.states.get(key);
-        (state.is_mixed || state.priority > 0)
-            && self.lists(key)[1..].iter().any(|list| list.first != NIL)
+    /// Returns the highest priority of which messages are set aside for a key.
+    pub(super) fn most_urgent(&self, key: u32) -> Option<usize> {
+        match self.states.get(key) {
+            state if state.is_mixed => self.lists(key).iter().rposition(|it| it.first != NIL),
+            state => (state.first != NIL).then_some(state.priority.into()),
+        }
     }
 
     /// Opens the list with the next message of a key that is being released, if any waits.
@@ -105,20 +106,13 @@ impl KeyStates {
 
     #[inline(never)]
     fn choose_among(&mut self, key: u32, order: PriorityOrder) {
-        let (mut waiting, mut returned) = (0_u8, 0_u8);
-        for (priority, list) in self.lists(key).iter().enumerate() {
-            if let Some(first) = self.aside.places.get(list.first) {
-                waiting |= 1 << priority;
-                returned |= u8::from(first.piece.deliveries > 0) << priority;
-            }
-        }
-        // The rest of a batch that has returned may be half done, so no new message passes it.
-        let candidates = if returned == 0 { waiting } else { returned };
         let next = match order {
-            PriorityOrder::Strict => candidates.checked_ilog2().map(|it| it as usize),
+            PriorityOrder::Strict => self.most_urgent(key),
             PriorityOrder::Weighted => {
+                let lists = self.lists(key).into_iter().rev();
+                let waiting = lists.fold(0, |bits, list| bits << 1 | u8::from(list.first != NIL));
                 let turn = &mut self.aside.mixed.get_mut(&key).expect("the key is mixed").turn;
-                turn.first_of(candidates).inspect(|priority| turn.spend(*priority, 1))
+                turn.first_of(waiting).inspect(|priority| turn.spend(*priority, 1))
             }
         };
         if let Some(priority) = next {

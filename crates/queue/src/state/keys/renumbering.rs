@@ -60,6 +60,7 @@ impl KeyStates {
                     at = place.next;
                 }
             }
+            self.holder(old).into_iter().for_each(|holder| new.note_holder(slot, holder));
         }
         new
     }

@@ -152,7 +152,7 @@ impl Model {
         let mut selected = Vec::from_iter(self.queue(number).group(&group).pending.clone());
         selected.retain(|(sequence, it)| !it.keeps_place && self.passes(number, *sequence, words));
         selected.sort_by_key(|(sequence, _)| urgency(*sequence));
-        let (mut moved, mut refused) = (0, 0);
+        let (mut moved, mut refused, mut returned) = (0, 0, Vec::new());
         // No message passes a selected one of its key that is in flight, or that was refused.
         let (mut in_flight, mut refused_keys) = (BTreeSet::new(), BTreeSet::new());
         for (sequence, pending) in selected {
@@ -167,8 +167,10 @@ impl Model {
             } else {
                 refused += 1;
                 refused_keys.extend(key);
+                returned.push(sequence);
             }
         }
+        self.note_suspects(number, &group, &returned);
         // The store reports more messages if it has not examined all sequences.
         let says_more = real.is_some_and(|real| real.to_string().ends_with(", more"));
         let has_more = || !self.queue(number).group(&group).pending.is_empty();

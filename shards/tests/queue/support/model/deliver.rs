@@ -82,6 +82,7 @@ impl Model {
         let excluded = self.other_messages(client) == Some(OtherMessages::Withheld);
         if may
             && !excluded
+            && !self.has_passed_suspects(number, &group, real)
             && let Some(outcome) = self.take_suspect((number, &group), &kind, client)?
         {
             return Ok(outcome);
@@ -300,6 +301,8 @@ impl Queue {
         let (mut closed, mut skipped) = ([false; SCHEDULED], Vec::new());
         let mut taken = left.to_vec();
         while (picked.len() as u64) < messages_max {
+            // A message that takes its key from a less urgent one follows the rest of its priority.
+            skipped.retain(|it| follow.and_then(|follow| follow.get(picked.len())) != Some(it));
             let firsts =
                 (0..SCHEDULED).filter(|priority| !closed[*priority]).filter_map(|priority| {
                     let pending = group_state

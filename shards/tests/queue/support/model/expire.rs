@@ -162,7 +162,7 @@ impl Model {
             Event::DelayOver(number, group, sequence) => {
                 let group_state = self.queue_mut(number).group_mut(&group);
                 group_state.pending.get_mut(&sequence).expect("the message is pending").end_delay();
-                self.note_suspect(number, &group, sequence);
+                self.note_suspects(number, &group, &[sequence]);
             }
             Event::Letters(number, group) => self.send_letters(number, &group),
             Event::RetriesExpired(number, group, sequence) => {

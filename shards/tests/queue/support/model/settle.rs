@@ -221,7 +221,7 @@ impl Model {
         } else if expires_ns.is_some_and(|at| at <= clock.ns) {
             self.expire_message(number, group, sequence);
         } else if is_suspect {
-            self.note_suspect(number, group, sequence);
+            self.note_suspects(number, group, &[sequence]);
         }
     }
 

@@ -45,15 +45,36 @@ impl Model {
         suspects.min_by_key(|sequence| (SCHEDULED - priority_of(*sequence), *sequence))
     }
 
-    /// Starts the waiting time of the group's suspects if this message is the only one that is
+    /// Returns true if the store has delivered other messages before a suspect, and priorities
+    /// allow that.
+    pub(super) fn has_passed_suspects(
+        &self,
+        number: usize,
+        group: &str,
+        real: Option<&Outcome>,
+    ) -> bool {
+        let (Some(Outcome::Delivery(real)), Some(suspect)) =
+            (real, self.next_suspect(number, group))
+        else {
+            return false;
+        };
+        let queue = self.queue(number);
+        let goes_first = |other: &u64| match queue.options.weighted {
+            true => priority_of(*other) != priority_of(suspect),
+            false => priority_of(*other) > priority_of(suspect),
+        };
+        real.messages.first().is_some_and(|first| first.sequence != suspect)
+            && queue.group(group).pending.keys().any(goes_first)
+    }
+
+    /// Starts the waiting time of the group's suspects if these messages are the only ones that are
     /// ready.
-    pub(super) fn note_suspect(&mut self, number: usize, group: &str, sequence: u64) {
+    pub(super) fn note_suspects(&mut self, number: usize, group: &str, sequences: &[u64]) {
         let now_ns = self.clock.ns;
         let group_state = self.queue_mut(number).group_mut(group);
-        let waits = |pending: &Pending| pending.is_suspect() && pending.waits();
-        let others =
-            group_state.pending.iter().any(|(other, pending)| *other != sequence && waits(pending));
-        if waits(&group_state.pending[&sequence]) && !others {
+        let waits = |(_, it): &(&u64, &Pending)| it.is_suspect() && it.waits();
+        let ready = Vec::from_iter(group_state.pending.iter().filter(waits).map(|it| *it.0));
+        if !ready.is_empty() && ready.iter().all(|it| sequences.contains(it)) {
             group_state.suspects_since_ns = now_ns;
         }
     }

@@ -327,7 +327,13 @@ impl Model {
         places.sort();
         let full = self.leases_alive() >= self.limits.leases_max;
         let able = places.into_iter().filter_map(|(_, number, group)| {
-            if let Some(request) = self.next_for_suspect(number, &group).filter(|_| !full) {
+            let is_passed = real.is_some_and(|(_, request, outcome)| {
+                self.next_in_turn(number, &group) == Some(*request)
+                    && self.has_passed_suspects(number, &group, Some(outcome))
+            });
+            if let Some(request) =
+                self.next_for_suspect(number, &group).filter(|_| !full && !is_passed)
+            {
                 return Some((request, number, group, true));
             }
             Some((self.next_in_turn(number, &group)?, number, group, false))
