@@ -505,6 +505,12 @@ impl Cursor {
         self.suspects.first().is_some_and(is_first)
     }
 
+    /// Returns one returned message, which may be a suspect.
+    pub fn returned_one(&self, segments: &Segments, sequence: u64) -> Option<Piece> {
+        let find = |it: &Ready| it.first_within(segments, sequence..sequence + 1, 1);
+        find(&self.ready).or_else(|| find(&self.suspects))
+    }
+
     /// Removes and returns one returned message.
     pub fn remove_returned(&mut self, segments: &Segments, sequence: u64) -> Option<Piece> {
         self.take_returned(segments, sequence, 1)

@@ -2,8 +2,8 @@
 //! `leases::Consumers`).
 //!
 //! A suspect goes to a consumer that holds no other message, and that consumer gets no more
-//! messages until the suspect is settled or has returned. Consumers that hold messages get other
-//! ones meanwhile, so a suspect does not block the messages behind it. There may be no free
+//! messages of that queue until the suspect is settled or has returned. Consumers with messages
+//! get other ones meanwhile, so a suspect does not block those behind it. There may be no free
 //! consumer for [`SUSPECT_WAIT_MS`], for example if many threads share one connection. Then the
 //! suspect goes to a busy consumer, alone in its delivery. Such a consumer holds one suspect at a
 //! time, and continues to get other messages.
@@ -109,7 +109,7 @@ impl Store {
             if queue.groups.get(index).is_none() {
                 continue;
             }
-            if queue.logs.suspects(index) == 0 {
+            if queue.logs.suspects(index) == 0 && !queue.groups.at(index).keys.has_suspects() {
                 queue.groups.at_mut(index).waits.is_suspected = false;
                 continue;
             }
@@ -122,10 +122,10 @@ impl Store {
     /// if it cannot get a suspect now.
     fn terms(&self, origin: Origin, is_overdue: bool) -> Option<Meanwhile> {
         let consumers = &self.leases.consumers;
-        match consumers.meanwhile(origin.asker()) {
-            Some(_) => None,
-            None if consumers.is_free(origin) => Some(Meanwhile::Nothing),
-            None => is_overdue.then_some(Meanwhile::Others),
+        match consumers.is_free(origin) {
+            _ if consumers.holds_suspect(origin.asker()) => None,
+            true => Some(Meanwhile::Nothing),
+            false => is_overdue.then_some(Meanwhile::Others),
         }
     }
 
@@ -225,9 +225,7 @@ impl Store {
         let (offers, single_active) =
             (queue.offers_suspects(group), queue.groups.at(group).single_active);
         let asker = origin.map(|origin| origin.asker());
-        if asker.and_then(|asker| self.leases.consumers.meanwhile(asker))
-            == Some(Meanwhile::Nothing)
-        {
+        if asker.is_some_and(|asker| self.leases.consumers.is_withheld(asker, place.slot)) {
             self.take_nothing(take, group, origin)?;
             return Ok(true);
         }
@@ -298,7 +296,7 @@ impl Store {
         let consumer = origin.map_or(Consumer::NONE, Consumer::of);
         self.hand_out(take, group, None, consumer, now, taken)?;
         if let (Some(lease), Some(origin)) = (self.leases.slot(taken.lease), origin) {
-            self.leases.consumers.hold_suspect(lease, origin.asker(), meanwhile);
+            self.leases.consumers.hold_suspect(lease, origin.asker(), slot, meanwhile);
         }
         Ok(())
     }

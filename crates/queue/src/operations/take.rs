@@ -19,6 +19,7 @@ use crate::log::timers::Timer;
 use crate::origin::Origin;
 use crate::state::control::subqueues::GroupLog;
 use crate::state::groups::{Group, GroupSlot};
+use crate::state::keys::Busy;
 use crate::state::leases::{Consumer, Leases, Terms};
 use crate::state::queue::Queue;
 use crate::state::quota::Uses;
@@ -454,13 +455,20 @@ impl Queue {
             if keyed && !claimed {
                 // This limit does not apply to returned messages, since the messages that are set
                 // aside wait for them.
-                messages = messages.min(self.room_aside(group, priority));
-                if messages > 0
-                    && let Some(passed) = self.pass_busy_run(segments, group, priority)
+                let room = self.room_aside(group, priority).min(sifted_max - selection.sifted);
+                match (room > 0)
+                    .then(|| self.pass_busy_run(segments, group, priority, room))
+                    .flatten()
                 {
-                    selection.sifted += passed.div_ceil(PASSED_TOGETHER);
-                    continue;
+                    Some(Busy::Passed(count)) => {
+                        selection.sifted += count.div_ceil(PASSED_TOGETHER);
+                        continue;
+                    }
+                    // A small take would otherwise pass them one by one.
+                    Some(Busy::Ahead(count)) => messages += count,
+                    None => {}
                 }
+                messages = messages.min(room);
             }
             if messages == 0 {
                 break;

@@ -24,7 +24,6 @@ use crate::log::timers::Timer;
 use crate::origin::Origin;
 use crate::state::catalog::NO_SUCH_QUEUE;
 use crate::state::groups::GroupSlot;
-use crate::state::leases::Meanwhile;
 use crate::state::waits::{Asks, Place, Wait};
 use crate::store::Store;
 
@@ -69,7 +68,7 @@ impl Store {
         let (new_place, new_wanted) =
             if active != NIL && waits[active].origin.asker() != origin.asker() {
                 (Place::Standby, 0)
-            } else if leases.consumers.meanwhile(origin.asker()) == Some(Meanwhile::Nothing) {
+            } else if leases.consumers.is_withheld(origin.asker(), id.slot() as u32) {
                 (Place::Idle, 0)
             } else {
                 match asks {

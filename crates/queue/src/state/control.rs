@@ -291,6 +291,7 @@ impl Queue {
         limiter.begin(now.ns);
         if self.has_tenants() {
             self.list_group(segments, group, LISTED_PER_CALL_MAX);
+            self.pass_limited_holders(segments, group);
         }
         self.allowance(group, now)
     }

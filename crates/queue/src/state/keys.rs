@@ -33,7 +33,7 @@ use self::batches::Buffers;
 use super::groups::Group;
 use super::queue::Queue;
 use crate::containers::names::Names;
-use crate::containers::pages::{Discarded, Table};
+use crate::containers::pages::{Discarded, ENTRIES, Table};
 use crate::containers::rarely::Nothing;
 use crate::containers::slab::NIL;
 use crate::log::logs::{SCHEDULED, priority_of};
@@ -188,25 +188,33 @@ impl Queue {
         }
     }
 
-    /// Sets a group's next new messages aside if many of them have the same busy key. Returns their
-    /// number.
+    /// Looks whether a group's next new messages have busy keys, if many are set aside already.
+    /// Sets them aside if they are many of one key, and otherwise counts up to `most`.
     pub fn pass_busy_run(
         &mut self,
         segments: &mut Segments,
         group: usize,
         priority: usize,
-    ) -> Option<u32> {
+        most: u32,
+    ) -> Option<Busy> {
         let (log, states) = (self.logs.at_mut(priority), &mut self.groups.at_mut(group).keys);
         (states.count >= BUSY_RUN_MIN).then(|| log.step_over_holes(segments, group))??;
         let (slot, index, count) = log.ahead(segments, group, 0).next()?;
         let keys = segments[slot].keys(index, count);
         let key = *keys.first().filter(|key| states.is_busy(**key))?;
         let run = keys.iter().take_while(|other| **other == key).count() as u32;
-        let piece = (run >= BUSY_RUN_MIN).then(|| {
-            log.next_ahead(segments, group, Budget { messages_max: run, bytes_max: u32::MAX }, true)
-        })??;
+        if run < BUSY_RUN_MIN {
+            let busy = keys.iter().take(most as usize).take_while(|key| states.is_busy(**key));
+            return Some(Busy::Ahead(busy.count() as u32));
+        }
+        let piece = log.next_ahead(
+            segments,
+            group,
+            Budget { messages_max: run, bytes_max: u32::MAX },
+            true,
+        )?;
         states.set_aside(key, piece);
-        Some(piece.count)
+        Some(Busy::Passed(piece.count))
     }
 
     /// Discards the keys of the queue, and the key states of each group.
@@ -216,6 +224,14 @@ impl Queue {
             discarded.add(states);
         }
     }
+}
+
+/// A number of new messages whose keys are busy.
+pub(crate) enum Busy {
+    /// They were set aside.
+    Passed(u32),
+    /// They come next.
+    Ahead(u32),
 }
 
 /// The state of a key for one group.
@@ -294,6 +310,12 @@ pub(crate) struct KeyStates {
     /// By slot, the sequence of the [holder](urgent), and the slots that may need another one.
     holders: Vec<u64>,
     contested: Vec<u32>,
+    /// Whether any holder has had a priority above the lowest one.
+    has_urgent_holders: bool,
+    /// The slots whose holders may have to give way when their tenants reach a limit, and the next
+    /// one to look at.
+    disputed: BTreeSet<u32>,
+    next_disputed: u32,
     buffers: Buffers,
 }
 
@@ -310,6 +332,9 @@ impl Nothing for KeyStates {
         passed: BTreeSet::new(),
         holders: Vec::new(),
         contested: Vec::new(),
+        has_urgent_holders: false,
+        disputed: BTreeSet::new(),
+        next_disputed: 0,
         buffers: Buffers::EMPTY,
     };
 }
@@ -417,7 +442,8 @@ impl Table for KeyStates {
     fn free_some(&mut self) -> bool {
         self.states.0.truncate(self.states.0.len().saturating_sub(FREED_STATES));
         self.states.0.shrink_to_fit();
-        self.aside.free_some() || !self.states.0.is_empty()
+        (0..ENTRIES).for_each(|_| _ = self.disputed.pop_first());
+        self.aside.free_some() || !self.disputed.is_empty() || !self.states.0.is_empty()
     }
 }
 

@@ -132,13 +132,48 @@ fn a_message_that_is_only_ready_keeps_no_urgent_one_from_its_key() {
 }
 
 #[test]
-fn the_limit_of_one_tenant_keeps_no_urgent_message_of_another_from_their_key() {
-    let mut shop = Shop::new(r#""tenant_rate": "1/h""#);
-    shop.put("a", &[tenant("a")], 1).unwrap();
-    put_keyed(&mut shop, 0, tenant("a"), 1, 1);
-    assert_eq!(consume(&mut shop, 9), "a");
-    put_keyed(&mut shop, 7, tenant("b"), 1, 1);
-    assert_eq!(consume(&mut shop, 9), "7");
+fn the_limit_of_one_tenant_keeps_no_other_priority_from_its_key() {
+    let limits = [r#""tenant_rate": "1/h""#, r#""tenant_concurrency": 1"#];
+    for (limit, priority) in limits.into_iter().flat_map(|it| PriorityOrder::ALL.map(|by| (it, by)))
+    {
+        for (own, other, is_first) in [(0, 7, true), (0, 7, false), (7, 0, true), (7, 0, false)] {
+            let mut shop = Shop::with(limit, QueueOptions { priority, ..Default::default() });
+            shop.put("a", &[tenant("a"), Attribute::Priority(7)], 1).unwrap();
+            put_keyed(&mut shop, own, tenant("a"), 1, is_first.into());
+            put_keyed(&mut shop, other, ways_of_examining()[1], 1, 30);
+            put_keyed(&mut shop, own, tenant("a"), 1, (!is_first).into());
+            assert_eq!(shop.take(1).1, "a");
+            let case = format!("{limit}, {priority:?}, {own}, {is_first}");
+            let delivered = String::from_iter((0..31).map(|_| consume(&mut shop, 9)));
+            assert_eq!(delivered, other.to_string().repeat(30), "{case}");
+            shop.configure(r#""tenant_rate": "0", "tenant_concurrency": 0"#);
+            assert_eq!(consume(&mut shop, 9), own.to_string(), "{case}");
+        }
+    }
+}
+
+#[test]
+fn a_suspect_lets_urgent_messages_have_its_key_and_stays_a_suspect() {
+    for (other, restarts) in
+        ways_of_examining().into_iter().flat_map(|it| [(it, false), (it, true)])
+    {
+        let mut shop = Shop::new("");
+        put_keyed(&mut shop, 0, other, 1, 1);
+        for _ in 0..2 {
+            assert_eq!(shop.take(1).1, "0");
+            shop.stage.advance(60_000);
+        }
+        put_keyed(&mut shop, 7, other, 1, 2);
+        assert_eq!(consume(&mut shop, 9), "7");
+        let (lease, _) = shop.take(9);
+        if restarts {
+            shop.restart(true);
+        }
+        shop.stage.advance(1_000);
+        shop.put("-", &[other], 1).unwrap();
+        shop.ack(lease, 0);
+        assert_eq!([(); 2].map(|()| consume(&mut shop, 9)), ["0", "-"], "{other:?}, {restarts}");
+    }
 }
 
 #[test]

@@ -224,6 +224,11 @@ impl Limiter {
     /// Returns true if the tenant of a message may get it now.
     pub fn allows(&mut self, segments: &Segments, one: &Piece, now_ns: u64) -> bool {
         self.begin(now_ns);
+        self.allows_in_selection(segments, one)
+    }
+
+    /// Like [`Limiter::allows`], in a selection that has begun.
+    pub fn allows_in_selection(&mut self, segments: &Segments, one: &Piece) -> bool {
         let slot = self.subqueues.names.of(segments.traits_of(one).tenant());
         !self.tenants.is_limited(slot) || self.tenants.allowance(slot).0 > 0
     }

@@ -31,6 +31,8 @@ pub(super) struct Aside {
     lowest: Vec<Cell<u64>>,
     /// The number of messages of each priority.
     pub counts: [u32; SCHEDULED],
+    /// The number of suspects among them.
+    suspects: u32,
     pub mixed: BTreeMap<u32, Box<Mixed>>,
 }
 
@@ -40,6 +42,7 @@ impl Aside {
         index: BTreeMap::new(),
         lowest: Vec::new(),
         counts: [0; SCHEDULED],
+        suspects: 0,
         mixed: BTreeMap::new(),
     };
 }
@@ -120,6 +123,7 @@ impl KeyStates {
     fn count_aside(&mut self, piece: &Piece) {
         self.count += piece.count;
         self.aside.counts[priority_of(piece.sequence)] += piece.count;
+        self.aside.suspects += piece.count * u32::from(piece.is_suspect());
         if let Some(lowest) = self.aside.lowest.get(priority_of(piece.sequence)) {
             lowest.set(lowest.get().min(piece.sequence));
         } else {
@@ -128,9 +132,15 @@ impl KeyStates {
     }
 
     #[inline(always)]
-    fn count_gone(&mut self, sequence: u64, count: u32) {
+    fn count_gone(&mut self, piece: &Piece, count: u32) {
         self.count -= count;
-        self.aside.counts[priority_of(sequence)] -= count;
+        self.aside.counts[priority_of(piece.sequence)] -= count;
+        self.aside.suspects -= count * u32::from(piece.is_suspect());
+    }
+
+    /// Returns true if suspects are set aside, because they have let other priorities pass.
+    pub fn has_suspects(&self) -> bool {
+        self.aside.suspects > 0
     }
 
     /// Takes all messages of a place out, and frees it.
@@ -148,7 +158,7 @@ impl KeyStates {
         } else {
             state.walked -= 1;
         }
-        self.count_gone(piece.sequence, piece.count);
+        self.count_gone(&piece, piece.count);
         piece
     }
 
@@ -170,7 +180,7 @@ impl KeyStates {
             self.unlink(at);
         } else {
             self.aside.places[at].piece = rest;
-            self.count_gone(rest.sequence, front.count + found.count);
+            self.count_gone(&rest, front.count + found.count);
         }
         if front.count > 0 {
             self.link(key, previous, front, true);

@@ -88,6 +88,12 @@ impl KeyStates {
         self.aside.places.get(self.list(key, priority).first).map(|first| &first.piece)
     }
 
+    /// Returns the first messages of each list of a key, the most urgent ones first.
+    pub(super) fn firsts(&self, key: u32) -> impl Iterator<Item = &Piece> {
+        let lists = self.lists(key).into_iter().rev();
+        lists.filter_map(|list| self.aside.places.get(list.first)).map(|first| &first.piece)
+    }
+
     /// Returns the highest priority of which messages are set aside for a key.
     pub(super) fn most_urgent(&self, key: u32) -> Option<usize> {
         match self.states.get(key) {

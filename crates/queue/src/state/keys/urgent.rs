@@ -1,17 +1,23 @@
-//! Lets an urgent message take its key from a less urgent one that is only ready.
+//! Lets another priority take a key from a message that is only ready.
 //!
 //! A ready message keeps its key busy, however long it waits in its own priority. So each key has
-//! a note of the last message that became ready for it, its *holder*. If a higher priority waits
-//! for the key as well, the key is *contested*, and the next take looks at it.
+//! a note of the last message that became ready for it, its *holder*. If another priority waits
+//! for the key as well, the key is *contested*, and the next take lets a more urgent message pass.
+//! If tenants have limits, the key then stays *disputed*: takes look at such keys in turn, and let
+//! any priority pass a holder whose tenant is at its limit. No such tenant takes a key over.
 
 use ringway_protocol::PriorityOrder;
 
 use super::KeyStates;
+use crate::containers::slab::NIL;
 use crate::log::logs::priority_of;
 use crate::log::piece::Piece;
 use crate::log::segment::NO_KEY;
 use crate::log::segments::Segments;
 use crate::state::queue::Queue;
+
+/// Disputed keys that one take looks at.
+const DISPUTED_PER_TAKE: usize = 32;
 
 impl KeyStates {
     /// Notes that messages have become ready, and keep their keys busy.
@@ -31,7 +37,10 @@ impl KeyStates {
         }
         self.holders[key as usize] = sequence;
         let state = self.states.get(key);
-        if state.is_mixed || usize::from(state.priority) > priority_of(sequence) {
+        self.has_urgent_holders |= priority_of(sequence) > 0;
+        if state.is_mixed
+            || usize::from(state.priority) != priority_of(sequence) && state.first != NIL
+        {
             self.contested.push(key);
         }
     }
@@ -39,7 +48,8 @@ impl KeyStates {
     /// Notes that a key has got its first waiting message of a priority.
     #[inline]
     pub(super) fn note_waiting(&mut self, key: u32, priority: usize) {
-        if priority > 0 && self.holder(key).is_some_and(|it| priority_of(it) < priority) {
+        let may_differ = priority > 0 || self.has_urgent_holders;
+        if may_differ && self.holder(key).is_some_and(|it| priority_of(it) != priority) {
             self.contested.push(key);
         }
     }
@@ -59,35 +69,88 @@ impl Queue {
 
     #[inline(never)]
     fn end_contests(&mut self, segments: &Segments, group: usize, most: u32) -> bool {
+        // Without tenants, a holder is at the front of its priority, whose turn comes soon.
+        if self.options.priority == PriorityOrder::Weighted && !self.has_tenants() {
+            self.groups.at_mut(group).keys.contested.clear();
+        }
+        let has_limits = self.has_tenants() && self.control().limiter(group).tenants.have_limits();
         let mut has_changed = false;
         for _ in 0..most {
             let Some(key) = self.groups.at_mut(group).keys.contested.pop() else { break };
-            let Some((holder, urgent)) = self.outranked(segments, group, key) else { continue };
-            let ready = &mut self.logs.of_mut(holder).cursors.at_mut(group).ready;
-            let one = ready.take_out(segments, holder, 1).expect("it is ready");
-            let keys = &mut self.groups.at_mut(group).keys;
-            keys.set_aside_in_order(key, one);
-            keys.open(key, urgent);
-            let next = keys.release_to_open(key, segments).expect("it waits for the key");
-            self.let_follow(segments, group, next);
-            has_changed = true;
+            let Some(is_handed_over) = self.decide_holder(segments, group, key) else { continue };
+            has_changed |= is_handed_over;
+            self.groups.at_mut(group).keys.disputed.extend(has_limits.then_some(key));
         }
         has_changed
     }
 
-    /// Returns the holder of a key if it has to let another priority pass, and that priority.
-    fn outranked(&mut self, segments: &Segments, group: usize, key: u32) -> Option<(u64, usize)> {
-        // Without tenants, a holder is at the front of its priority, whose turn comes soon.
+    /// Looks at the next disputed keys of a group, at the beginning of a selection.
+    #[inline]
+    pub fn pass_limited_holders(&mut self, segments: &Segments, group: usize) {
+        for _ in 0..self.groups.at(group).keys.disputed.len().min(DISPUTED_PER_TAKE) {
+            let keys = &mut *self.groups.at_mut(group).keys;
+            let next = keys.disputed.range(keys.next_disputed..).chain(&keys.disputed).next();
+            let key = *next.expect("a round removes at most one");
+            keys.next_disputed = key + 1;
+            if self.decide_holder(segments, group, key).is_none() {
+                self.groups.at_mut(group).keys.disputed.remove(&key);
+            }
+        }
+    }
+
+    /// Hands a key over if its holder has to give way, and returns whether it did. Returns `None`
+    /// if the key has no ready holder, or no other priority waits for it.
+    #[inline(never)]
+    fn decide_holder(&mut self, segments: &Segments, group: usize, key: u32) -> Option<bool> {
+        let holder = self.ready_holder(segments, group, key)?;
+        let (own, has_tenants) = (priority_of(holder.sequence), self.has_tenants());
+        let (keys, control) = (&self.groups.at(group).keys, self.control.as_mut());
+        let mut limiter = control.filter(|_| has_tenants).map(|it| it.limiter(group));
+        let mut allows =
+            |one: &Piece| limiter.as_mut().is_none_or(|it| it.allows_in_selection(segments, one));
+        let mut firsts = keys.firsts(key).filter(|it| priority_of(it.sequence) != own).peekable();
+        firsts.peek()?;
+        let Some(next) = firsts.find(|it| allows(it)).map(|it| priority_of(it.sequence)) else {
+            return Some(false);
+        };
+        drop(firsts);
         let is_strict = self.options.priority == PriorityOrder::Strict;
-        let keys = Some(&self.groups.at(group).keys).filter(|_| is_strict || self.has_tenants())?;
+        let gives_way = !allows(&holder)
+            || next > own
+                && (is_strict
+                    || limiter.is_some_and(|it| it.subqueues.has_earlier(segments, &holder)));
+        if gives_way {
+            self.hand_key_over(segments, group, &holder, next);
+        }
+        Some(gives_way)
+    }
+
+    /// Returns the holder of a key if it is ready, and no batch depends on it.
+    fn ready_holder(&self, segments: &Segments, group: usize, key: u32) -> Option<Piece> {
+        let keys = &self.groups.at(group).keys;
         let holder = keys.holder(key).filter(|_| keys.first_follower(key).is_none())?;
-        let urgent = keys.most_urgent(key).filter(|it| *it > priority_of(holder))?;
-        let ready = &self.logs.get(priority_of(holder))?.cursors.at(group).ready;
-        let one = ready.first_within(segments, holder..holder + 1, 1)?;
+        let cursor = self.logs.get(priority_of(holder))?.cursors.at(group);
         // The slot may have got another key meanwhile.
-        (segments[one.segment].key_of(holder) == key).then_some(())?;
-        let gives_way =
-            is_strict || self.control().limiter(group).subqueues.has_earlier(segments, &one);
-        gives_way.then_some((holder, urgent))
+        cursor
+            .returned_one(segments, holder)
+            .filter(|it| segments[it.segment].key_of(holder) == key)
+    }
+
+    /// Sets a holder aside again, and makes the first message of another priority ready.
+    fn hand_key_over(
+        &mut self,
+        segments: &Segments,
+        group: usize,
+        holder: &Piece,
+        priority: usize,
+    ) {
+        let key = segments[holder.segment].key_of(holder.sequence);
+        let cursor = self.logs.of_mut(holder.sequence).cursors.at_mut(group);
+        let one = cursor.remove_returned(segments, holder.sequence).expect("it is ready");
+        let keys = &mut self.groups.at_mut(group).keys;
+        keys.set_aside_in_order(key, one);
+        keys.open(key, priority);
+        let next = keys.release_to_open(key, segments).expect("it waits for the key");
+        self.let_follow(segments, group, next);
     }
 }

@@ -43,7 +43,8 @@ impl Consumer {
     }
 }
 
-/// Which other messages a consumer may get while it holds a suspect.
+/// Which other messages of its queue a consumer may get while it holds a suspect. It gets those of
+/// other queues, because the job may wait for one, such as the answer to a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Meanwhile {
     /// No other messages. The consumer held none when it got the suspect.
@@ -81,8 +82,9 @@ pub(crate) struct Consumers {
     salt: u16,
     /// True if a consumer's last lease has ended since the waiting suspects were last offered.
     pub is_any_free: bool,
-    /// The consumers that hold a suspect, and the lease slots of those suspects.
-    holders: BTreeMap<AskerName, Meanwhile>,
+    /// The consumers that hold a suspect with the slots of their queues, and the lease slots of
+    /// those suspects.
+    holders: BTreeMap<AskerName, (u32, Meanwhile)>,
     suspects: BTreeMap<u32, AskerName>,
 }
 
@@ -122,15 +124,19 @@ impl Consumers {
         self.holders.is_empty()
     }
 
-    /// Returns which other messages a consumer may get, or `None` if it holds no suspect.
-    #[inline]
-    pub fn meanwhile(&self, asker: AskerName) -> Option<Meanwhile> {
-        if self.holders.is_empty() { None } else { self.holders.get(&asker).copied() }
+    pub fn holds_suspect(&self, asker: AskerName) -> bool {
+        self.holders.contains_key(&asker)
     }
 
-    /// Records that a consumer holds a suspect under this lease.
-    pub fn hold_suspect(&mut self, lease: u32, asker: AskerName, meanwhile: Meanwhile) {
-        self.holders.insert(asker, meanwhile);
+    /// Returns true if a consumer gets no messages of the queue in a slot, because of its suspect.
+    #[inline]
+    pub fn is_withheld(&self, asker: AskerName, queue: u32) -> bool {
+        !self.holders.is_empty() && self.holders.get(&asker) == Some(&(queue, Meanwhile::Nothing))
+    }
+
+    /// Records that a consumer holds a suspect of the queue in a slot under this lease.
+    pub fn hold_suspect(&mut self, lease: u32, asker: AskerName, queue: u32, meanwhile: Meanwhile) {
+        self.holders.insert(asker, (queue, meanwhile));
         self.suspects.insert(lease, asker);
     }
 

@@ -1,7 +1,6 @@
 //! Takes: which messages a group gets next.
 
 use super::queue::{Group, Queue, SCHEDULED, priority_of};
-use super::suspects::OtherMessages;
 use super::{Kind, Lease, Model, Result, WaitingRequest};
 use crate::support::clock::Clock;
 use crate::support::outcome::{Delivered, Delivery, Outcome};
@@ -79,7 +78,7 @@ impl Model {
         };
         let client = words.client();
         let may = self.may_take(number, &group, client);
-        let excluded = self.other_messages(client) == Some(OtherMessages::Withheld);
+        let excluded = self.is_withheld(client, number);
         if may
             && !excluded
             && !self.has_passed_suspects(number, &group, real)

@@ -134,7 +134,8 @@ impl Queue {
             Some(pending) if pending.delayed_until_ns.is_some() => "delayed",
             Some(_) if self.is_blocked(group_state, sequence, &[]) => "blocked",
             Some(pending)
-                if !pending.is_suspect() && self.is_less_urgent(group_state, sequence) =>
+                if !(pending.is_suspect() && self.options.weighted)
+                    && self.is_less_urgent(group_state, sequence) =>
             {
                 "blocked"
             }

@@ -315,7 +315,8 @@ impl Queue {
     }
 
     /// Returns true if another message of the same key blocks this one: it is leased, delayed, a
-    /// suspect or already picked, or has the same priority and an earlier sequence.
+    /// suspect that it does not outrank, or already picked, or has the same priority and an earlier
+    /// sequence.
     pub fn is_blocked(&self, group: &Group, sequence: u64, picked: &[u64]) -> bool {
         let key = &self.messages[&sequence].spec.key;
         key.is_some()
@@ -323,9 +324,11 @@ impl Queue {
                 let same = *other != sequence
                     && self.messages[other].spec.key == *key
                     && pending.letter.is_none();
+                let outranks =
+                    !self.options.weighted && priority_of(sequence) > priority_of(*other);
                 let away = pending.lease.is_some()
                     || pending.delayed_until_ns.is_some()
-                    || pending.is_suspect();
+                    || pending.is_suspect() && !outranks;
                 let in_flight = away || picked.contains(other);
                 let before = *other < sequence && priority_of(*other) == priority_of(sequence);
                 same && (in_flight || before)

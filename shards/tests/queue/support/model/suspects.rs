@@ -26,9 +26,15 @@ impl Pending {
 
 impl Model {
     /// Whether a client gets other messages besides its suspect. `None` if it has no suspect.
-    pub(super) fn other_messages(&self, client: char) -> Option<OtherMessages> {
+    fn other_messages(&self, client: char) -> Option<OtherMessages> {
         let mut held = self.leases.iter().filter(|lease| lease.alive && lease.client == client);
         held.find_map(|lease| lease.suspect)
+    }
+
+    /// Returns true if a client gets no messages of a queue, because it holds a suspect of it.
+    pub(super) fn is_withheld(&self, client: char, number: usize) -> bool {
+        let mut held = self.leases.iter().filter(|lease| lease.alive && lease.client == client);
+        held.any(|lease| lease.queue == number && lease.suspect == Some(OtherMessages::Withheld))
     }
 
     /// The next suspect of a group: the oldest of the highest priority.

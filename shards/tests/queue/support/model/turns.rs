@@ -2,7 +2,6 @@
 
 use super::deliver::{MESSAGES_MAX, Terms};
 use super::settle::ReturnReason;
-use super::suspects::OtherMessages;
 use super::{Kind, Model, Result, Subscription, WaitingRequest};
 use crate::support::outcome::Outcome;
 use crate::support::words::{Words, index_of};
@@ -176,7 +175,7 @@ impl Model {
     /// Like [`Self::update_turns`], for an earlier time.
     pub(super) fn update_turns_at(&mut self, at_ns: u64) {
         let excluded = |model: &Self, at: usize| {
-            model.other_messages(model.requests[at].client) == Some(OtherMessages::Withheld)
+            model.is_withheld(model.requests[at].client, model.requests[at].queue)
         };
         let excluded: Vec<bool> = (0..self.requests.len()).map(|at| excluded(self, at)).collect();
         let Self { queues, requests, .. } = self;
