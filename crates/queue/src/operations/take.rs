@@ -19,7 +19,6 @@ use crate::log::timers::Timer;
 use crate::origin::Origin;
 use crate::state::control::subqueues::GroupLog;
 use crate::state::groups::{Group, GroupSlot};
-use crate::state::keys::Busy;
 use crate::state::leases::{Consumer, Leases, Terms};
 use crate::state::queue::Queue;
 use crate::state::quota::Uses;
@@ -34,9 +33,6 @@ const SIFTED_PER_TAKE_MAX: u32 = 4_096;
 /// A run of expired messages without keys counts as this many examined messages, whatever its
 /// length.
 const EXPIRED_TOGETHER: u32 = 8;
-
-/// So many adjacent messages of a busy key count as one examined message.
-const PASSED_TOGETHER: u32 = 1_024;
 
 impl Store {
     /// Takes ready messages for a consumer, the oldest first. If there are none, `taken.count` is
@@ -456,17 +452,11 @@ impl Queue {
                 // This limit does not apply to returned messages, since the messages that are set
                 // aside wait for them.
                 let room = self.room_aside(group, priority).min(sifted_max - selection.sifted);
-                match (room > 0)
-                    .then(|| self.pass_busy_run(segments, group, priority, room))
-                    .flatten()
+                if room > 0
+                    && let Some(sifted) = self.pass_busy_run(segments, group, priority, room)
                 {
-                    Some(Busy::Passed(count)) => {
-                        selection.sifted += count.div_ceil(PASSED_TOGETHER);
-                        continue;
-                    }
-                    // A small take would otherwise pass them one by one.
-                    Some(Busy::Ahead(count)) => messages += count,
-                    None => {}
+                    selection.sifted += sifted;
+                    continue;
                 }
                 messages = messages.min(room);
             }

@@ -47,6 +47,8 @@ const FREED_STATES: usize = 4_096;
 const BLOCKED_MAX: u32 = 65_536;
 /// So many adjacent messages of a busy key are set aside together, without their records.
 const BUSY_RUN_MIN: u32 = 256;
+/// So many of them count as one examined message.
+const PASSED_TOGETHER: u32 = 1_024;
 /// In a queue with key batches, the keys of so many batches let other keys go first.
 pub(crate) const RECENT_KEYS: usize = 16;
 
@@ -188,33 +190,32 @@ impl Queue {
         }
     }
 
-    /// Looks whether a group's next new messages have busy keys, if many are set aside already.
-    /// Sets them aside if they are many of one key, and otherwise counts up to `most`.
+    /// Sets a group's next new messages aside as far as their keys are busy, if many wait already.
+    /// That needs no records, and the limits of a take do not apply. Returns how many count as
+    /// examined, which is at most `most` unless they all have one key.
     pub fn pass_busy_run(
         &mut self,
         segments: &mut Segments,
         group: usize,
         priority: usize,
         most: u32,
-    ) -> Option<Busy> {
+    ) -> Option<u32> {
         let (log, states) = (self.logs.at_mut(priority), &mut self.groups.at_mut(group).keys);
         (states.count >= BUSY_RUN_MIN).then(|| log.step_over_holes(segments, group))??;
         let (slot, index, count) = log.ahead(segments, group, 0).next()?;
         let keys = segments[slot].keys(index, count);
         let key = *keys.first().filter(|key| states.is_busy(**key))?;
         let run = keys.iter().take_while(|other| **other == key).count() as u32;
+        let busy = || keys.iter().take(most as usize).take_while(|it| states.is_busy(**it)).count();
+        let messages_max = if run < BUSY_RUN_MIN { busy() as u32 } else { run };
+        let piece =
+            log.next_ahead(segments, group, Budget { messages_max, bytes_max: u32::MAX }, true)?;
         if run < BUSY_RUN_MIN {
-            let busy = keys.iter().take(most as usize).take_while(|key| states.is_busy(**key));
-            return Some(Busy::Ahead(busy.count() as u32));
+            states.claim_all(segments, piece, |_| unreachable!("their keys are busy"));
+            return Some(piece.count);
         }
-        let piece = log.next_ahead(
-            segments,
-            group,
-            Budget { messages_max: run, bytes_max: u32::MAX },
-            true,
-        )?;
         states.set_aside(key, piece);
-        Some(Busy::Passed(piece.count))
+        Some(piece.count.div_ceil(PASSED_TOGETHER))
     }
 
     /// Discards the keys of the queue, and the key states of each group.
@@ -224,14 +225,6 @@ impl Queue {
             discarded.add(states);
         }
     }
-}
-
-/// A number of new messages whose keys are busy.
-pub(crate) enum Busy {
-    /// They were set aside.
-    Passed(u32),
-    /// They come next.
-    Ahead(u32),
 }
 
 /// The state of a key for one group.
