@@ -642,11 +642,12 @@ impl Queue {
                     .extend(cursor.take_returned(segments, first, u32::MAX).map(|it| (it, false)));
             }
         }
-        // A message that was delivered before keeps its key until it is settled. Of a batch, the
-        // oldest one does.
+        // A message in flight has its key. Of a batch, the oldest one does, even if it has
+        // returned. Other returned messages may have let another priority pass.
         passed.sort_by_key(|(piece, is_in_flight)| match priority_of(piece.sequence) {
             0 if has_batches => (1, piece.sequence),
-            _ if *is_in_flight || piece.deliveries > 0 => (0, 0),
+            _ if *is_in_flight => (0, 0),
+            _ if piece.deliveries > 0 => (1, u64::MAX),
             _ => (2, 0),
         });
         for (piece, is_in_flight) in passed {

@@ -153,6 +153,23 @@ fn the_limit_of_one_tenant_keeps_no_other_priority_from_its_key() {
 }
 
 #[test]
+fn a_returned_message_that_has_given_its_key_away_waits_for_it_after_a_restart() {
+    for (has_batches, from_checkpoint) in [(false, false), (true, false), (true, true)] {
+        let mut shop = Shop::new(&format!(r#""tenant_rate": "1/h", "key_batches": {has_batches}"#));
+        put_keyed(&mut shop, 7, tenant("a"), 1, 1);
+        put_keyed(&mut shop, 0, tenant("b"), 1, 1);
+        let (lease, _) = shop.take(1);
+        shop.nack(lease, 0);
+        let (lease, payloads) = shop.take(1);
+        shop.restart(from_checkpoint);
+        shop.configure(r#""tenant_rate": "0""#);
+        assert_eq!(payloads + &shop.take(9).1, "0");
+        shop.ack(lease, 0);
+        assert_eq!(shop.take(9).1, "7");
+    }
+}
+
+#[test]
 fn a_suspect_lets_urgent_messages_have_its_key_and_stays_a_suspect() {
     for (other, restarts) in
         ways_of_examining().into_iter().flat_map(|it| [(it, false), (it, true)])
