@@ -3,6 +3,9 @@
 use super::*;
 use crate::backlog::Account;
 
+/// After a read, the requests that have waited for it are served within this time.
+const SERVED_NS: u64 = 10_000_000;
+
 impl Scheduler {
     /// Ends all faults, and lets clients send no new requests.
     pub fn calm(&mut self) {
@@ -156,9 +159,19 @@ impl Scheduler {
             this.scripts.iter_mut().for_each(|script| script.step(outside));
         });
         let abandoned = self.network.borrow().any_abandoned();
-        if !abandoned && self.is_answered() {
+        if !abandoned && self.is_answered() && !self.awaits_reread() {
             self.with_outside(|outside, this| this.sweeper.step(outside));
         }
+    }
+
+    /// Returns true while the puts of a client that went can wait behind a failed read.
+    fn awaits_reread(&self) -> bool {
+        let network = self.network.borrow();
+        network
+            .disk
+            .reads
+            .failed_ns()
+            .is_some_and(|at| network.now_ns() < at + REREAD_NS + SERVED_NS)
     }
 
     fn is_answered(&self) -> bool {
