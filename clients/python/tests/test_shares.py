@@ -31,8 +31,10 @@ class Backlog:
                 batch = []
                 for key in range(KEYS):
                     payload = f"{key} {priority} {number}".ljust(size)
-                    names = {"key": str(key), "tenant": f"t{key % 3}"}
-                    batch.append(ringway.NewMessage(payload, priority=priority, **names))
+                    name, tenant = str(key), f"t{key % 3}"
+                    batch.append(
+                        ringway.NewMessage(payload, priority=priority, key=name, tenant=tenant)
+                    )
                 queue.put_many(batch)
 
     def take(self, queue: ringway.Queue) -> list[ringway.Message]:

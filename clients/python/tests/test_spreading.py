@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from typing import Literal
 
 import pytest
 from pools import PATIENCE
@@ -58,7 +59,9 @@ def test_takes_follow_the_messages(twelve: str, name: str) -> None:
 
 
 @pytest.mark.parametrize("when_full", ["reject", "drop-oldest"])
-def test_small_parts_fill_evenly(twelve: str, name: str, when_full: str) -> None:
+def test_small_parts_fill_evenly(
+    twelve: str, name: str, when_full: Literal["reject", "drop-oldest"]
+) -> None:
     with ringway.connect(twelve) as client:
         queue = client.declare(name, spread=SHARDS, messages_max=10, when_full=when_full)
         for _ in range(10 * SHARDS):

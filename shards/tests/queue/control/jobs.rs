@@ -68,7 +68,7 @@ fn letters_of_one_id_that_die_in_the_same_millisecond_stay_apart() {
         let (to, group) = (None, GroupId::DEFAULT);
         let all = Move { from, to, group, limit: 1_000, redrive: true, filter: None };
         let moved = move_within(store, &all, now).unwrap();
-        assert_eq!((moved.moved, moved.refused), (1, (deaths - 1).into()));
+        assert_eq!((moved.moved, moved.refused), (1, deaths - 1));
         assert_eq!(shop.take(9).1, deaths.to_string());
     }
 }

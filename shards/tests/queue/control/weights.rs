@@ -36,7 +36,7 @@ fn put_keyed(shop: &mut Shop, priority: u8, other: Attribute<'_>, keys: u8, coun
     let of_key = |key| [Attribute::Key(key), Attribute::Priority(priority), other];
     let (all, payload) = (Vec::from_iter(names.chunks(1).map(of_key)), priority.to_string());
     let messages = Vec::from_iter(all.iter().cycle().take(count).map(|it| (&*payload, &it[..])));
-    messages.chunks(1_000).for_each(|batch| _ = shop.stage.put_with(shop.queue, batch));
+    messages.chunks(1_000).for_each(|batch| shop.stage.put_with(shop.queue, batch));
 }
 
 #[test]
