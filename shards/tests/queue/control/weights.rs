@@ -1,5 +1,7 @@
 //! Priorities keep their order or shares when they compete for a key, a tenant's limit or bytes.
 
+use std::collections::VecDeque;
+
 use ringway_protocol::request::Take;
 use ringway_protocol::{Attribute, GroupId, PriorityOrder, QueueOptions};
 use ringway_shards::queue::Taken;
@@ -149,6 +151,26 @@ fn the_limit_of_one_tenant_keeps_no_other_priority_from_its_key() {
             shop.configure(r#""tenant_rate": "0", "tenant_concurrency": 0"#);
             assert_eq!(consume(&mut shop, 9), own.to_string(), "{case}");
         }
+    }
+}
+
+#[test]
+fn a_tenant_that_is_always_at_its_limit_gets_its_share_of_a_key() {
+    for (own, other) in [(0, 7), (7, 6)] {
+        let (mut shop, mut delivered) = (weighted(r#""tenant_concurrency": 1"#), String::new());
+        put_keyed(&mut shop, own, tenant("a"), 1, 1_000);
+        put_keyed(&mut shop, other, ways_of_examining()[1], 1, 1_000);
+        shop.put("a", &[tenant("a"), Attribute::Priority(7)], 1_000).unwrap();
+        // Leases overlap, so that the tenant has one whenever the key is released.
+        let mut leases = VecDeque::new();
+        for _ in 0..600 {
+            let takes = std::iter::repeat_with(|| shop.take(1));
+            leases.extend(takes.take_while(|it| !it.1.is_empty()));
+            let (lease, payload) = leases.pop_front().unwrap();
+            shop.ack(lease, 0);
+            delivered += &payload;
+        }
+        assert!(delivered.matches(&own.to_string()).count() >= 10, "{own}: {delivered}");
     }
 }
 

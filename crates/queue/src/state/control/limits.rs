@@ -95,6 +95,8 @@ struct Usage {
     leased: u32,
     /// The messages that the selection with this number has picked. It may not deliver them.
     picked: (u64, u32),
+    /// Counts the messages that selections have picked, and wraps.
+    served: u16,
     is_resting: bool,
 }
 
@@ -132,6 +134,13 @@ impl Tenants {
             usage.picked = (selection, 0);
         }
         (limit.allowance(usage.due_ns, usage.leased.into(), now_ns), &mut usage.picked.1)
+    }
+
+    /// Counts a message that the current selection has picked.
+    pub fn note_picked(&mut self, slot: u32) {
+        *self.allowance(slot).1 += 1;
+        let served = &mut self.of(slot).served;
+        *served = served.wrapping_add(1);
     }
 
     fn of(&mut self, slot: u32) -> &mut Usage {
@@ -231,6 +240,12 @@ impl Limiter {
     pub fn allows_in_selection(&mut self, segments: &Segments, one: &Piece) -> bool {
         let slot = self.subqueues.names.of(segments.traits_of(one).tenant());
         !self.tenants.is_limited(slot) || self.tenants.allowance(slot).0 > 0
+    }
+
+    /// Returns a number that changes when the tenant of a message gets one within its limits.
+    pub fn progress_of(&mut self, segments: &Segments, one: &Piece) -> u16 {
+        let slot = self.subqueues.names.of(segments.traits_of(one).tenant());
+        self.tenants.usage.get(slot as usize).map_or(0, |usage| usage.served)
     }
 
     /// Begins a selection.

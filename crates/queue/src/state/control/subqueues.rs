@@ -359,7 +359,7 @@ impl Turns<'_> {
             }
             self.order.pop(slot, sequence, VecDeque::push_back);
             if self.tenants.is_limited(slot) {
-                *self.tenants.allowance(slot).1 += 1;
+                self.tenants.note_picked(slot);
                 self.contests.note_served(slot, self.priority);
             }
             if self.ready.take_at(place, sequence).is_some() {

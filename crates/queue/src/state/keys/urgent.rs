@@ -5,6 +5,8 @@
 //! for the key as well, the key is *contested*, and the next take lets a more urgent message pass.
 //! If tenants have limits, the key then stays *disputed*: takes look at such keys in turn, and let
 //! any priority pass a holder whose tenant is at its limit. No such tenant takes a key over.
+//! Once its tenant has got another message meanwhile, a holder stays, since a busy tenant may be at
+//! its limit whenever the key is free.
 
 use ringway_protocol::PriorityOrder;
 
@@ -115,12 +117,21 @@ impl Queue {
         };
         drop(firsts);
         let is_strict = self.options.priority == PriorityOrder::Strict;
-        let gives_way = !allows(&holder)
-            || next > own
-                && (is_strict
-                    || limiter.is_some_and(|it| it.subqueues.has_earlier(segments, &holder)));
+        let is_limited = !allows(&holder);
+        let progress =
+            limiter.as_mut().filter(|_| is_limited).map(|it| it.progress_of(segments, &holder));
+        let mark = progress.map(|progress| (holder.sequence as u32, progress));
+        let before = keys.aside.mixed.get(&key).and_then(|it| it.gave_way[own]);
+        let is_stuck = mark.is_some_and(|now| before.is_none_or(|it| it.0 != now.0 || it == now));
+        let is_outranked = next > own
+            && (is_strict || limiter.is_some_and(|it| it.subqueues.has_earlier(segments, &holder)));
+        let gives_way = is_stuck || is_outranked;
         if gives_way {
             self.hand_key_over(segments, group, &holder, next);
+        }
+        if is_stuck {
+            let mixed = self.groups.at_mut(group).keys.aside.mixed.get_mut(&key);
+            mixed.expect("two priorities have waited at once").gave_way[own] = mark;
         }
         Some(gives_way)
     }
