@@ -88,6 +88,20 @@ fn key_batches_return_when_the_last_tenant_has_gone() {
 }
 
 #[test]
+fn a_key_that_has_had_a_batch_gets_another_one_among_messages_without_keys() {
+    let mut shop = shop(r#""key_batches": true"#);
+    shop.put("k", &[key("k")], 2).unwrap();
+    shop.put("-", &[], 100).unwrap();
+    let mut delivered = String::new();
+    for _ in 0..20 {
+        let (lease, payload) = shop.take(1);
+        shop.ack(lease, 0);
+        delivered += &payload;
+    }
+    assert_eq!(delivered.matches('k').count(), 2, "{delivered}");
+}
+
+#[test]
 fn a_purge_does_not_sort_the_messages_that_wait_for_their_keys_at_once() {
     let mut shop = shop("");
     let all = [[key("a"), tenant("t")], [key("b"), tenant("t")]];

@@ -83,10 +83,10 @@ impl Queue {
             let cursor = self.logs.first.cursors.at_mut(group);
             selection.add(cursor.remove_returned(segments, sequence).expect("it is ready"));
             let key = segments[segment].key_of(sequence);
+            let until = self.groups.at_mut(group).keys.begin_batch(key);
             if key == NO_KEY {
                 continue;
             }
-            let until = self.groups.at_mut(group).keys.begin_batch(key);
             while let Some(one) = self.groups.at(group).keys.next_follower(key, until, segments)
                 && fits(self, selection, &one)
             {

@@ -31,11 +31,12 @@ impl KeyStates {
 
     /// Returns a value that is higher the later a key was served.
     pub fn recency(&self, key: u32) -> Option<usize> {
-        self.recent.iter().rposition(|recent| *recent == key)
+        self.recent.iter().rposition(|recent| *recent == key).filter(|_| key != NO_KEY)
     }
 
     /// Notes that the oldest message of a key is delivered. Returns the sequence at which its batch
-    /// has to end, because that message is still in flight.
+    /// has to end, because that message is still in flight. A message without a key counts as a
+    /// batch too, or such messages would go before the last keys for ever.
     pub fn begin_batch(&mut self, key: u32) -> u64 {
         if self.recent.len() == RECENT_KEYS {
             self.recent.pop_front();
