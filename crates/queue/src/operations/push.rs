@@ -223,6 +223,9 @@ impl Store {
         let lease = self.leases.slot(taken.lease).expect("the lease was made a moment ago");
         let subscription = &mut self.subscriptions[index];
         let position = subscription.spend(taken.count, bytes);
+        if subscription.leases == NIL {
+            subscription.oldest_lease = lease;
+        }
         let (first, slots) = (&mut subscription.leases, &mut self.leases.slots);
         prepend(first, slots, lease, |lease| &mut lease.of_subscription);
         let pushed = &mut self.leases[lease];
@@ -323,6 +326,9 @@ impl Store {
             let neighbours = bypass(slots, lease, |lease| &mut lease.of_subscription);
             if neighbours.previous == NIL {
                 self.subscriptions[index].leases = neighbours.next;
+            }
+            if neighbours.next == NIL {
+                self.subscriptions[index].oldest_lease = neighbours.previous;
             }
         }
     }

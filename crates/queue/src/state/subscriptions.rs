@@ -41,8 +41,9 @@ pub(crate) struct Subscription {
     /// Whether the consumer is a pool, and the number of its workers once it has begun a job.
     pub is_pool: bool,
     pub workers: u32,
-    /// The first of the subscription's leases.
+    /// The newest and the oldest of the subscription's leases.
     pub leases: u32,
+    pub oldest_lease: u32,
     /// The number of messages pushed so far, which is the position of the next one.
     pushed: u64,
     pub progress: Progress,
@@ -159,6 +160,7 @@ impl Subscriptions {
             is_pool: false,
             workers: 0,
             leases: NIL,
+            oldest_lease: NIL,
             pushed: 0,
             progress: Progress::new(lease_ms, now_ns),
             share: None,

@@ -1,9 +1,11 @@
 //! A burst of keys, tenants or ids leaves neither memory nor work for a later take behind.
 
 use allocation_counter::measure;
+use ringway_jobs::moves::Portion;
 use ringway_jobs::words::State;
 use ringway_protocol::{Attribute, QueueOptions};
 use ringway_shards::origin::Origin;
+use ringway_shards::queue::Taken;
 
 use super::{Shop, id, tenant};
 
@@ -125,4 +127,21 @@ fn a_take_does_not_sort_all_messages_that_have_returned() {
     // Their entries are in a tree, whose nodes have to be allocated.
     let counted = measure(|| assert_eq!(shop.take(1).1, "-"));
     assert!(counted.count_total < 100, "{counted:?}");
+}
+
+#[test]
+fn a_move_skips_delayed_messages_and_keeps_the_order_of_their_keys() {
+    let mut shop = shop("");
+    fill(&mut shop, |_| 0);
+    for (lease, _) in Vec::from_iter((0..BURST / 1_000).map(|_| shop.take(1_000))) {
+        assert_eq!(shop.stage.nack_with(shop.queue, lease, &[(0, 1_000)], 60_000), 1_000);
+    }
+    shop.put("b", &[key("70000")], 1).unwrap();
+    shop.put("f", &[key("free")], 1).unwrap();
+    let (store, mut taken) = (&mut shop.stage.store, Taken::new());
+    let spans = store.spans(shop.queue).unwrap();
+    let mut portion = Portion { spans, limit: 9, ..Portion::default() };
+    store.lease_portion(shop.queue, &mut portion, shop.stage.now, &mut taken).unwrap();
+    assert_eq!((taken.count, portion.held_back, portion.spans.len()), (1, 1, 0));
+    assert_eq!(portion.leased[0].start, BURST as u64 + 1);
 }

@@ -167,6 +167,7 @@ impl Pair {
             let dead_letters = self.real.browse(&dead_letters).unwrap_or_default();
             let unsettled = lease.messages.iter().filter(|(_, settled)| !settled);
             let places = unsettled.filter_map(|(sequence, _)| {
+                let sequence = super::words::sequence_text(*sequence);
                 dead_letters.rfind(&format!(" of {}:{sequence} by {} ", queue.name, lease.group))
             });
             order.extend(places.min().map(|at| (index, at)));

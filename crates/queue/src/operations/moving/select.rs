@@ -21,6 +21,7 @@ use crate::log::piece::Piece;
 use crate::log::segment::NO_KEY;
 use crate::log::segments::Segments;
 use crate::operations::take::Taken;
+use crate::state::delayed::PENDING_NS;
 use crate::state::leases::Leases;
 use crate::state::queue::Queue;
 use crate::store::Store;
@@ -31,6 +32,8 @@ const MOVE_LEASE_MS: u32 = 60_000;
 const PORTION_BYTES: u64 = 256 << 10;
 /// It has at most so many runs, because the plan of a move names each of them.
 const PORTION_RUNS: usize = 64;
+/// So many delayed messages that a move skips count as one examined message.
+const SKIPPED_TOGETHER: u32 = 64;
 
 impl Store {
     /// Returns the sequences that a queue has now.
@@ -155,6 +158,12 @@ impl Walk<'_> {
             }
             let mut rest = segments.piece(slot, span.start, segment.done.alike(first, last, false));
             while rest.count > 0 && !self.is_full() {
+                if let skipped @ 1.. = self.irrelevant(queue, segments, &rest) {
+                    span.start += u64::from(skipped);
+                    segments.split(&mut rest, span.start);
+                    self.steps += skipped.div_ceil(SKIPPED_TOGETHER);
+                    continue;
+                }
                 let one = segments.split(&mut rest, span.start + 1);
                 if !self.examine(queue, segments, &one) {
                     return false;
@@ -163,6 +172,29 @@ impl Walk<'_> {
             }
         }
         true
+    }
+
+    /// Returns how many messages at the front of a piece are delayed, and hold back no other
+    /// message of their keys. The move needs neither them nor their records.
+    fn irrelevant(&self, queue: &Queue, segments: &Segments, piece: &Piece) -> u32 {
+        let group = queue.groups.get(self.group).filter(|_| self.portion.filter.job.is_none());
+        let Some((group, delayed)) = group.and_then(|it| Some((it, it.delayed.as_deref()?))) else {
+            return 0;
+        };
+        let (segment, mut end) = (&segments[piece.segment], piece.sequence);
+        let is_alone = |key: u32| key == NO_KEY || group.keys.needed(key) <= 1;
+        for (run, due_ns) in delayed.from(piece.sequence) {
+            if run.sequence > end || end == piece.end() {
+                break;
+            }
+            // The key of a pending letter is free.
+            let stays = |it: &u64| due_ns == PENDING_NS || is_alone(segment.key_of(*it));
+            end += (end..run.end().min(piece.end())).take_while(stays).count() as u64;
+            if end < run.end() {
+                break;
+            }
+        }
+        (end - piece.sequence) as u32
     }
 
     /// Takes a message if it passes the filter. Returns false if it has to be loaded.

@@ -130,13 +130,13 @@ impl Store {
         }
     }
 
-    /// Gives back the messages of a subscription that has ended, up to the limit of this turn.
-    /// Returns true if no messages are left.
+    /// Gives back the messages of a subscription that has ended, oldest first and up to the limit
+    /// of this turn. Returns true if no messages are left.
     fn give_pushed_back(&mut self, leaving: Leaving, now: Now) -> bool {
         let Leaving { queue, group, index, end } = leaving;
         let end = end(now);
         while self.endings_left > 0
-            && let lease = self.subscriptions[index].leases
+            && let lease = self.subscriptions[index].oldest_lease
             && lease != NIL
         {
             let cost = 1 + self.leases[lease].unsettled / MESSAGES_PER_ENDING;

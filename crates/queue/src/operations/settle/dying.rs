@@ -53,8 +53,11 @@ impl Store {
             return self.offer_steps(holder, piece, now);
         }
         while piece.count > 0 {
-            if self.must_be_pending(holder) {
-                return self.keep_all_pending(holder, piece, reason, claimed, now);
+            if let count @ 1.. = self.pending_at_once(holder, &piece) {
+                let end = piece.sequence + u64::from(count);
+                let front = self.segments.split(&mut piece, end);
+                self.keep_all_pending(holder, front, reason, claimed, now);
+                continue;
             }
             if self.dead_letters_left == 0
                 || self.segments.changes.lacks_room(slot)

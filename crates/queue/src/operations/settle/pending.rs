@@ -13,6 +13,7 @@ use crate::log::changes::job::PENDING;
 use crate::log::dead_letter::{LastError, Reason};
 use crate::log::notices::Condemned;
 use crate::log::piece::Piece;
+use crate::log::segment::NO_KEY;
 use crate::log::segments::Segments;
 use crate::state::control::tracking::Letter;
 use crate::state::delayed::PENDING_NS;
@@ -27,13 +28,20 @@ const LOADED_TOGETHER: usize = 256;
 const LOGGED_NS: u64 = 60_000_000_000;
 
 impl Store {
-    /// Returns true if new dead letters of a group become pending at once. In a queue with keys
-    /// they must not pass earlier ones.
-    pub(super) fn must_be_pending(&mut self, GroupSlot { slot, group }: GroupSlot) -> bool {
-        let queue = self.catalog.at(slot);
-        let delayed = queue.groups.at(group).delayed.as_deref().filter(|_| queue.keys.is_some());
-        (delayed.is_some_and(|it| it.has_pending()) || self.segments.changes.lacks_room(slot))
-            && self.segments.changes.allow_owners()
+    /// Returns for how many messages at the front of a piece the letters become pending at once.
+    /// Those with keys must not pass earlier ones.
+    pub(super) fn pending_at_once(&mut self, holder: GroupSlot, piece: &Piece) -> u32 {
+        let group = self.catalog.at(holder.slot).groups.at(holder.group);
+        let count = if self.segments.changes.lacks_room(holder.slot) {
+            piece.count
+        } else if group.delayed.as_deref().is_some_and(|it| it.has_pending()) {
+            let segment = &self.segments[piece.segment];
+            let keys = segment.keys(segment.index(piece.sequence), piece.count);
+            keys.iter().take_while(|key| **key != NO_KEY).count() as u32
+        } else {
+            0
+        };
+        if count > 0 && self.segments.changes.allow_owners() { count } else { 0 }
     }
 
     /// Returns true if expired jobs of a queue end in time although their letters have no room.

@@ -151,6 +151,8 @@ impl Model {
         }
         let mut selected = Vec::from_iter(self.queue(number).group(&group).pending.clone());
         selected.retain(|(sequence, it)| !it.keeps_place && self.passes(number, *sequence, words));
+        // The key of a pending letter is free.
+        selected.retain(|(_, it)| it.letter.is_none());
         selected.sort_by_key(|(sequence, _)| urgency(*sequence));
         let (mut moved, mut refused, mut returned) = (0, 0, Vec::new());
         // No message passes a selected one of its key that is in flight, or that was refused.

@@ -242,12 +242,12 @@ impl Model {
     }
 
     /// Makes a message that has failed for good a dead letter of a group. If that is refused, or
-    /// would pass a waiting letter in a queue with keys, it waits.
+    /// has a key and would pass a waiting letter, it waits.
     fn fail_for_good(&mut self, number: usize, group: &str, sequence: u64, reason: &'static str) {
         let queue = self.queue(number);
         let is_first = queue.group(group).letters().is_empty();
-        let has_keys = queue.messages.values().any(|message| message.spec.key.is_some());
-        if (is_first || !has_keys) && self.send_letter(number, group, sequence, reason).is_ok() {
+        let has_key = queue.messages[&sequence].spec.key.is_some();
+        if (is_first || !has_key) && self.send_letter(number, group, sequence, reason).is_ok() {
             return;
         }
         let retry_ns = self.clock.in_ms(FIRST_RETRY_MS);

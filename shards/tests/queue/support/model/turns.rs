@@ -116,8 +116,7 @@ impl Model {
         let held = |lease: &usize| {
             self.leases[*lease].alive && self.leases[*lease].subscription == Some(request)
         };
-        let mut leases: Vec<_> = (0..self.leases.len()).filter(held).collect();
-        leases.sort_by_key(|lease| self.lease_order.get(lease).copied().unwrap_or(usize::MAX));
+        let leases: Vec<_> = (0..self.leases.len()).filter(held).collect();
         leases.into_iter().map(|lease| self.end_lease(lease, reason)).sum()
     }
 
