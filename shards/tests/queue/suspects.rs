@@ -5,6 +5,7 @@
 use ringway_protocol::{LeaseId, QueueId, QueueOptions};
 
 use crate::leases::stage::Stage;
+use crate::support::pair::Pair;
 use crate::support::settle;
 
 const MESSAGES: usize = 10_000;
@@ -60,4 +61,18 @@ fn suspects_are_delivered_alone_again_after_a_lease_has_expired() {
     assert_eq!(stage.take(queue, 5).1.len(), 5, "no more than the take asks for");
     stage.advance(LONG_MS);
     assert_eq!(stage.take(queue, 256).1.len(), 1);
+}
+
+/// The model alone does not choose the turns, so this is no case.
+#[test]
+fn a_subscription_gets_suspects_and_other_priorities_in_turn() {
+    let mut pair = Pair::new(0);
+    let start = "declare q lease=100 priority=weighted; put q a b; take q 2; advance 110; take q 2; \
+                 advance 110; put q u v priority=7; subscribe q credit=9 batch=1 by=x";
+    start.split("; ").for_each(|command| pair.run(command));
+    for (lease, payload) in (3..).zip(["a#3", "u", "b#3", "v"]) {
+        pair.run("answers");
+        assert_eq!(pair.script.last(), Some(&format!("answers -> x/1: lease {lease}: {payload}")));
+        pair.run(&format!("ack q {lease} all"));
+    }
 }

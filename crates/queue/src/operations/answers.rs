@@ -112,7 +112,11 @@ impl Store {
             let Wait { asks, origin, .. } = self.waits[turn.slot];
             match asks {
                 Asks::Subscription(index) => {
-                    if self.push(turn, index, now, taken) {
+                    let is_pushed = match turn.suspects {
+                        false => self.push(turn, index, now, taken),
+                        true => self.push_beside_suspects(turn, index, now, taken),
+                    };
+                    if is_pushed {
                         let asked = Asked::Push(turn.id);
                         return Some(Answer { origin, asked, outcome: Ok(()) });
                     }

@@ -301,7 +301,7 @@ impl Store {
 
     pub(crate) fn close_lease(&mut self, slot: u32) {
         self.detach(slot);
-        if self.leases[slot].first.is_suspect() {
+        if !self.leases.consumers.hold_no_suspect() {
             self.end_suspect(slot);
         }
         let lease = &self.leases[slot];

@@ -14,7 +14,8 @@
 //! delivered alone again.
 //!
 //! Higher strict priorities go before suspects. With weighted priorities or tenants, suspects and
-//! other messages get deliveries in turn, except at subscriptions, which would then stay busy.
+//! other messages get deliveries in turn. A subscription then gets one delivery at a time, or it
+//! would never be free again.
 //!
 //! A pool runs each job in a process of its own, so it gets suspects like other messages.
 //!
@@ -181,8 +182,7 @@ impl Store {
             return None;
         };
         let Wait { asks, origin, wanted, .. } = self.waits[slot];
-        let takes_turns = matches!(asks, Asks::Take(_)) || self.is_pool(asks);
-        if self.catalog.at_mut(place.slot).lets_others_pass(turn.group, takes_turns) {
+        if self.catalog.at_mut(place.slot).lets_others_pass(turn.group) {
             // The suspect follows if the others turn out to be held back.
             self.offer(turn.id, turn.group);
             return None;
@@ -206,6 +206,29 @@ impl Store {
         }
         self.arrange_all(origin.asker());
         Some(Answer { origin, asked, outcome })
+    }
+
+    /// Like [`Store::push`] while suspects wait. If the delivery is a turn between two of them, its
+    /// consumer gets nothing else meanwhile.
+    #[cold]
+    pub(crate) fn push_beside_suspects(
+        &mut self,
+        turn: Turn,
+        index: u32,
+        now: Now,
+        taken: &mut Taken,
+    ) -> bool {
+        let (slot, Wait { asks, origin, .. }) = (turn.id.slot() as u32, self.waits[turn.slot]);
+        let queue = self.catalog.at(slot);
+        let is_turn = (queue.has_tenants() || queue.options.priority == PriorityOrder::Weighted)
+            && !self.is_pool(asks)
+            && self.terms(origin, false).is_some();
+        let is_pushed = self.push(turn, index, now, taken);
+        if let Some(lease) = self.leases.slot(taken.lease).filter(|_| is_pushed && is_turn) {
+            self.leases.consumers.hold_suspect(lease, origin.asker(), slot, Meanwhile::Nothing);
+            self.arrange_all(origin.asker());
+        }
+        is_pushed
     }
 
     /// Handles a take while there are suspects. Returns true if the take is completed: it got a
@@ -241,7 +264,7 @@ impl Store {
         if single_active && !origin.is_some_and(|origin| self.claim(place, origin)) {
             return Ok(false);
         }
-        if self.catalog.at_mut(place.slot).lets_others_pass(group, true) {
+        if self.catalog.at_mut(place.slot).lets_others_pass(group) {
             self.take_some(take, group, origin, now, taken)?;
             if taken.count > 0 {
                 return Ok(true);
@@ -333,14 +356,13 @@ impl Queue {
         self.logs.suspects(group) > 0 && !self.pause.takes && !self.groups.at(group).paused
     }
 
-    /// Returns true if other messages get one attempt before the next suspect. `takes_turns` is
-    /// false for a consumer to which only urgent ones may go first.
-    fn lets_others_pass(&mut self, group: usize, takes_turns: bool) -> bool {
+    /// Returns true if other messages get one attempt before the next suspect.
+    fn lets_others_pass(&mut self, group: usize) -> bool {
         let waits = &mut self.groups.at_mut(group).waits;
         let allowed = std::mem::replace(&mut waits.before_suspects, BeforeSuspects::None);
         let Some(own) = self.priority_of_suspects(group) else { return false };
         let is_strict = self.options.priority == PriorityOrder::Strict;
-        let has_turn = takes_turns && allowed == BeforeSuspects::Any;
+        let has_turn = allowed == BeforeSuspects::Any;
         let goes_first = |priority: &usize| match priority.cmp(&own) {
             Ordering::Greater if is_strict => allowed != BeforeSuspects::None,
             Ordering::Less if is_strict => false,

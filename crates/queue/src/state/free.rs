@@ -32,6 +32,10 @@ pub(crate) const FULL: Rejection = Rejection::new(
 /// Maximum number of leased messages and stretches that one put examines.
 const LOOKS_MAX: u32 = 65_536;
 
+/// So many adjacent messages that are gone count as one look. A leased message keeps its segment,
+/// in which all others may have been dropped.
+const GONE_PER_LOOK: u32 = 1_024;
+
 /// The number of bytes that a full queue tries to drop at once when it exceeds its limit on bytes.
 const DROPPED_BYTES: u64 = 64 << 10;
 
@@ -114,11 +118,17 @@ impl Queue {
             near = log.find_from(segments, Some(near), first)?;
             let segment = &segments[near];
             at = first.max(segment.first_sequence);
+            let (index, last) = (segment.index(at), segment.index(segment.end()));
+            if let gone @ 1.. = segment.done.alike(index, last, true) {
+                search.looks = search.looks.saturating_sub(gone.div_ceil(GONE_PER_LOOK));
+                at += u64::from(gone);
+                continue;
+            }
             let (waiting, until) = self.standing(segment, log, at);
             let end = until.min(segment.end());
             let needing = log.cursors.needing(at);
             let (passed, count) =
-                free_run(segment, segment.index(at), segment.index(end), waiting, needing, search);
+                free_run(segment, index, segment.index(end), waiting, needing, search);
             search.looks = search.looks.saturating_sub(1 + passed);
             if count > 0 {
                 let sequence = at + u64::from(passed);
@@ -212,9 +222,11 @@ impl Queue {
     }
 }
 
-/// Finds the first free messages of a stretch. Returns how many messages precede them, and their
-/// number. `waiting` is the number of groups in which the stretch is waiting. `needing` is the
-/// number of groups that need it, if the segment does not count them for each message.
+/// Finds the first free messages of a stretch that begins with one that is not gone. Returns how
+/// many messages precede them, and their number.
+///
+/// `waiting` is the number of groups in which the stretch is waiting. `needing` is the number of
+/// groups that need it, if the segment does not count them for each message.
 fn free_run(
     segment: &Segment,
     from: u32,
@@ -225,9 +237,7 @@ fn free_run(
 ) -> (u32, u32) {
     let done = &segment.done;
     if !done.is_shared() {
-        let gone = done.alike(from, end, true);
-        let free = waiting == needing;
-        return (gone, if free { done.alike(from + gone, end, false) } else { 0 });
+        return (0, if waiting == needing { done.alike(from, end, false) } else { 0 });
     }
     let is_free = |index: &u32| {
         done.left(*index) == waiting

@@ -3,7 +3,7 @@
 use allocation_counter::measure;
 use ringway_jobs::moves::Portion;
 use ringway_jobs::words::State;
-use ringway_protocol::{Attribute, QueueOptions};
+use ringway_protocol::{Attribute, FullPolicy, QueueOptions};
 use ringway_shards::origin::Origin;
 use ringway_shards::queue::Taken;
 
@@ -144,4 +144,14 @@ fn a_move_skips_delayed_messages_and_keeps_the_order_of_their_keys() {
     store.lease_portion(shop.queue, &mut portion, shop.stage.now, &mut taken).unwrap();
     assert_eq!((taken.count, portion.held_back, portion.spans.len()), (1, 1, 0));
     assert_eq!(portion.leased[0].start, BURST as u64 + 1);
+}
+
+#[test]
+fn one_leased_message_does_not_keep_a_full_queue_from_dropping_others() {
+    let (messages_max, full_policy) = (50_000, FullPolicy::DropOldest);
+    let options = QueueOptions { messages_max, full_policy, ..Default::default() };
+    let mut shop = Shop::with("", options);
+    shop.put("old", &[], 1).unwrap();
+    assert_eq!(shop.take(1).1, "old");
+    (0..400).for_each(|_| assert_eq!(shop.put("x", &[], 1_000), Ok(1_000)));
 }

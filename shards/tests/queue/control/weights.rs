@@ -175,6 +175,22 @@ fn a_tenant_that_is_always_at_its_limit_gets_its_share_of_a_key() {
 }
 
 #[test]
+fn a_holder_that_its_own_tenant_keeps_passing_over_gives_its_key_away() {
+    let mut shop = Shop::new(r#""tenant_concurrency": 1"#);
+    shop.put("x", &[tenant("x"), Attribute::Priority(5)], 100).unwrap();
+    put_keyed(&mut shop, 2, tenant("x"), 1, 1);
+    put_keyed(&mut shop, 0, tenant("y"), 1, 100);
+    let others = Vec::from_iter((0..60).map(|_| {
+        let (lease, busy) = shop.take(1);
+        assert_eq!(busy, "x");
+        let other = consume(&mut shop, 1);
+        shop.ack(lease, 0);
+        other
+    }));
+    assert!(others.windows(2).all(|pair| pair.concat().contains('0')), "{others:?}");
+}
+
+#[test]
 fn a_returned_message_that_has_given_its_key_away_waits_for_it_after_a_restart() {
     for (has_batches, from_checkpoint) in [(false, false), (true, false), (true, true)] {
         let mut shop = Shop::new(&format!(r#""tenant_rate": "1/h", "key_batches": {has_batches}"#));

@@ -6,6 +6,7 @@
 
 use ringway_protocol::PriorityOrder;
 
+use super::urgent::Patience;
 use super::{KeyStates, State};
 use crate::containers::slab::NIL;
 use crate::log::logs::SCHEDULED;
@@ -32,9 +33,8 @@ pub(super) struct Mixed {
     /// The entry of the open list is out of date.
     lists: [List; SCHEDULED],
     turn: Rotation,
-    /// For each priority, the last holder that has given way because of its tenant's limit: the low
-    /// bits of its sequence, and the progress of that tenant at the time.
-    pub gave_way: [Option<(u32, u16)>; SCHEDULED],
+    /// For each priority, the last holder that has given way because of its tenant's limit.
+    pub gave_way: [Option<Patience>; SCHEDULED],
 }
 
 impl State {

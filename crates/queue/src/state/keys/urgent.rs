@@ -5,8 +5,10 @@
 //! for the key as well, the key is *contested*, and the next take lets a more urgent message pass.
 //! If tenants have limits, the key then stays *disputed*: takes look at such keys in turn, and let
 //! any priority pass a holder whose tenant is at its limit. No such tenant takes a key over.
-//! Once its tenant has got another message meanwhile, a holder stays, since a busy tenant may be at
-//! its limit whenever the key is free.
+//!
+//! A busy tenant may be at its limit whenever the key is free. So after it has got several other
+//! messages, the holder stays for one turn of its priority. If even that passes it over, it gives
+//! way again.
 
 use ringway_protocol::PriorityOrder;
 
@@ -20,6 +22,34 @@ use crate::state::queue::Queue;
 
 /// Disputed keys that one take looks at.
 const DISPUTED_PER_TAKE: usize = 32;
+/// Other messages of its tenant after which a holder stays.
+const PASSED_OVER_MAX: u16 = 4;
+/// Messages of a tenant within which each weighted priority has a turn: the sum of the weights.
+const WEIGHTED_ROUND: u16 = 36;
+
+/// How long a holder has waited for the limit of its tenant.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Patience {
+    /// The low bits of its sequence.
+    holder: u32,
+    stays: bool,
+    /// The progress of the tenant when `stays` last changed.
+    since: u16,
+}
+
+impl Patience {
+    fn next(before: Option<Self>, holder: &Piece, progress: u16, is_strict: bool) -> Self {
+        let new = Self { holder: holder.sequence as u32, stays: false, since: progress };
+        let Some(before) = before.filter(|it| it.holder == new.holder) else { return new };
+        let most = match before.stays {
+            true if is_strict => 1,
+            true => WEIGHTED_ROUND,
+            false => PASSED_OVER_MAX,
+        };
+        let is_over = progress.wrapping_sub(before.since) >= most;
+        if is_over { Self { stays: !before.stays, ..new } } else { before }
+    }
+}
 
 impl KeyStates {
     /// Notes that messages have become ready, and keep their keys busy.
@@ -120,18 +150,18 @@ impl Queue {
         let is_limited = !allows(&holder);
         let progress =
             limiter.as_mut().filter(|_| is_limited).map(|it| it.progress_of(segments, &holder));
-        let mark = progress.map(|progress| (holder.sequence as u32, progress));
         let before = keys.aside.mixed.get(&key).and_then(|it| it.gave_way[own]);
-        let is_stuck = mark.is_some_and(|now| before.is_none_or(|it| it.0 != now.0 || it == now));
+        let patience = progress.map(|it| Patience::next(before, &holder, it, is_strict));
+        let is_stuck = patience.is_some_and(|it| !it.stays);
         let is_outranked = next > own
             && (is_strict || limiter.is_some_and(|it| it.subqueues.has_earlier(segments, &holder)));
         let gives_way = is_stuck || is_outranked;
         if gives_way {
             self.hand_key_over(segments, group, &holder, next);
         }
-        if is_stuck {
+        if patience.is_some() {
             let mixed = self.groups.at_mut(group).keys.aside.mixed.get_mut(&key);
-            mixed.expect("two priorities have waited at once").gave_way[own] = mark;
+            mixed.expect("two priorities have waited at once").gave_way[own] = patience;
         }
         Some(gives_way)
     }

@@ -103,6 +103,12 @@ impl Model {
         }
     }
 
+    /// Returns true if other messages that are pushed to a client take a turn between suspects.
+    pub(super) fn is_turn(&self, number: usize, group: &str, client: char) -> bool {
+        self.queue(number).options.weighted
+            && self.may_have_suspect(number, group, client) == Some(OtherMessages::Withheld)
+    }
+
     /// The waiting request that gets the next suspect of a group: the first whose client has no
     /// messages, or the first one at all if the suspect has waited for too long.
     pub(super) fn next_for_suspect(&self, number: usize, group: &str) -> Option<usize> {

@@ -351,10 +351,15 @@ impl Model {
         if is_take {
             self.remove_request(request);
         }
+        let is_turn = !is_take && !is_suspect && self.is_turn(number, &group, terms.client);
         let (delivery, sequences) = match is_suspect {
             true => self.deliver_suspect(number, &group, terms),
             false => self.deliver(number, &group, terms, real.map(|(_, _, outcome)| outcome)),
         };
+        if is_turn && delivery.lease.is_some() {
+            let lease = self.leases.last_mut().expect("it was just made");
+            lease.suspect = Some(super::suspects::OtherMessages::Withheld);
+        }
         let exhausted = self.queue(number).choose(&group, 1, u64::MAX, None).is_empty();
         let round = &mut self.queue_mut(number).group_mut(&group).round;
         *round = if exhausted { 0 } else { round.saturating_sub(1) };
