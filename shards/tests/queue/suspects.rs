@@ -63,16 +63,37 @@ fn suspects_are_delivered_alone_again_after_a_lease_has_expired() {
     assert_eq!(stage.take(queue, 256).1.len(), 1);
 }
 
-/// The model alone does not choose the turns, so this is no case.
+/// Returns a subscription with room for all messages, of which two are suspects. The model alone
+/// does not choose their turns, so these tests are no cases.
+fn subscribed() -> Pair {
+    let mut pair = Pair::new(0);
+    let start = "declare q lease=100 priority=weighted; put q a b; take q 2; advance 110; \
+                 take q 2; advance 110; put q u v priority=7; \
+                 subscribe q credit=9 batch=1 lease=60000 by=x";
+    start.split("; ").for_each(|command| pair.run(command));
+    pair
+}
+
+fn answers(pair: &mut Pair) -> String {
+    pair.run("answers");
+    pair.script.last().expect("it has run").replace("answers -> ", "")
+}
+
 #[test]
 fn a_subscription_gets_suspects_and_other_priorities_in_turn() {
-    let mut pair = Pair::new(0);
-    let start = "declare q lease=100 priority=weighted; put q a b; take q 2; advance 110; take q 2; \
-                 advance 110; put q u v priority=7; subscribe q credit=9 batch=1 by=x";
-    start.split("; ").for_each(|command| pair.run(command));
+    let mut pair = subscribed();
     for (lease, payload) in (3..).zip(["a#3", "u", "b#3", "v"]) {
-        pair.run("answers");
-        assert_eq!(pair.script.last(), Some(&format!("answers -> x/1: lease {lease}: {payload}")));
+        assert_eq!(answers(&mut pair), format!("x/1: lease {lease}: {payload}"));
         pair.run(&format!("ack q {lease} all"));
     }
+}
+
+#[test]
+fn a_long_job_between_suspects_withholds_nothing_when_they_are_overdue() {
+    let mut pair = subscribed();
+    answers(&mut pair);
+    pair.run("ack q 3 all");
+    assert_eq!(answers(&mut pair), "x/1: lease 4: u");
+    pair.run("advance 5100");
+    assert_eq!(answers(&mut pair), "x/1: lease 5: b#3; x/1: lease 6: v");
 }

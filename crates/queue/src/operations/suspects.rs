@@ -14,8 +14,8 @@
 //! delivered alone again.
 //!
 //! Higher strict priorities go before suspects. With weighted priorities or tenants, suspects and
-//! other messages get deliveries in turn. A subscription then gets one delivery at a time, or it
-//! would never be free again.
+//! other messages get deliveries in turn. Until the suspects are overdue, a subscription then gets
+//! one delivery at a time, or it would not be free again.
 //!
 //! A pool runs each job in a process of its own, so it gets suspects like other messages.
 //!
@@ -93,6 +93,9 @@ impl Store {
     /// Handles the timer for waiting suspects.
     pub(crate) fn look_at_suspects(&mut self, now: Now) {
         self.suspected.watch = None;
+        for (lease, until_ns) in self.leases.consumers.turns.clone() {
+            if until_ns <= now.ns { self.end_suspect(lease) } else { self.look_again(until_ns) }
+        }
         self.offer_suspects();
         if self.suspected.groups.len() > GROUPS_PER_LOOK_MAX {
             self.look_again(deadline_ns(now.ns, LOOK_AGAIN_MS));
@@ -219,13 +222,17 @@ impl Store {
         taken: &mut Taken,
     ) -> bool {
         let (slot, Wait { asks, origin, .. }) = (turn.id.slot() as u32, self.waits[turn.slot]);
-        let queue = self.catalog.at(slot);
+        let (queue, until_ns) =
+            (self.catalog.at(slot), self.overdue_ns(GroupSlot { slot, group: turn.group }));
         let is_turn = (queue.has_tenants() || queue.options.priority == PriorityOrder::Weighted)
+            && now.ns < until_ns
             && !self.is_pool(asks)
             && self.terms(origin, false).is_some();
         let is_pushed = self.push(turn, index, now, taken);
         if let Some(lease) = self.leases.slot(taken.lease).filter(|_| is_pushed && is_turn) {
             self.leases.consumers.hold_suspect(lease, origin.asker(), slot, Meanwhile::Nothing);
+            self.leases.consumers.turns.insert(lease, until_ns);
+            self.look_again(until_ns);
             self.arrange_all(origin.asker());
         }
         is_pushed

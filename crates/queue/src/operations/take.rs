@@ -396,6 +396,25 @@ impl Queue {
         now: Now,
         selection: &mut Selection,
     ) {
+        self.collect_once(group, segments, limits, now, selection);
+        // The take itself may have brought the tenants of some holders to their limits.
+        if selection.count > 0
+            && selection.wants_more(limits)
+            && self.has_tenants()
+            && self.pass_limited_holders(segments, group)
+        {
+            self.collect_once(group, segments, limits, now, selection);
+        }
+    }
+
+    fn collect_once(
+        &mut self,
+        group: usize,
+        segments: &mut Segments,
+        limits: Budget,
+        now: Now,
+        selection: &mut Selection,
+    ) {
         self.let_urgent_pass(segments, group, SIFTED_PER_TAKE_MAX);
         if self.logs.is_single() || self.options.priority == PriorityOrder::Strict {
             for priority in self.logs.urgent_first() {

@@ -29,6 +29,12 @@ pub(crate) const FULL: Rejection = Rejection::new(
         with --messages-max and --bytes-max",
 );
 
+const NONE_TO_DROP: Rejection = Rejection::new(
+    Code::QueueFull,
+    "the queue is full, and too few messages can be dropped, since leased and scheduled ones stay; \
+        `ringway queue alter` raises --messages-max and --bytes-max",
+);
+
 /// Maximum number of leased messages and stretches that one put examines.
 const LOOKS_MAX: u32 = 65_536;
 
@@ -300,7 +306,7 @@ pub(crate) fn find_room(
     }
     match (over, drops) {
         (Wanted { messages: 0, bytes: 0 }, _) => Ok(Vec::new()),
-        (_, true) => queue.oldest_to_drop(segments, over).ok_or(FULL),
+        (_, true) => queue.oldest_to_drop(segments, over).ok_or(NONE_TO_DROP),
         (_, false) => Err(queue.full()),
     }
 }

@@ -155,3 +155,15 @@ fn one_leased_message_does_not_keep_a_full_queue_from_dropping_others() {
     assert_eq!(shop.take(1).1, "old");
     (0..400).for_each(|_| assert_eq!(shop.put("x", &[], 1_000), Ok(1_000)));
 }
+
+#[test]
+fn a_move_keeps_the_order_of_a_session() {
+    let mut shop = shop("");
+    shop.put("s", &[Attribute::Header { name: "ringway-session", value: b"one" }], 3).unwrap();
+    assert_eq!(shop.take(9).1, "s");
+    let (store, mut taken) = (&mut shop.stage.store, Taken::new());
+    let spans = store.spans(shop.queue).unwrap();
+    let mut portion = Portion { spans, limit: 9, ..Portion::default() };
+    store.lease_portion(shop.queue, &mut portion, shop.stage.now, &mut taken).unwrap();
+    assert_eq!((taken.count, portion.held_back), (0, 2));
+}

@@ -191,6 +191,18 @@ fn a_holder_that_its_own_tenant_keeps_passing_over_gives_its_key_away() {
 }
 
 #[test]
+fn a_take_with_room_gets_a_key_from_a_tenant_that_it_has_brought_to_its_limit() {
+    for priority in PriorityOrder::ALL {
+        let options = QueueOptions { priority, ..Default::default() };
+        let mut shop = Shop::with(r#""tenant_concurrency": 1"#, options);
+        put_keyed(&mut shop, 7, tenant("a"), 6, 600);
+        put_keyed(&mut shop, 0, tenant("b"), 1, 1);
+        let delivered = String::from_iter((0..3).map(|_| consume(&mut shop, 10)));
+        assert!(delivered.contains('0'), "{priority:?}: {delivered}");
+    }
+}
+
+#[test]
 fn a_returned_message_that_has_given_its_key_away_waits_for_it_after_a_restart() {
     for (has_batches, from_checkpoint) in [(false, false), (true, false), (true, true)] {
         let mut shop = Shop::new(&format!(r#""tenant_rate": "1/h", "key_batches": {has_batches}"#));

@@ -295,9 +295,9 @@ impl Queue {
     }
 }
 
-/// Returns the hash by which a move remembers the key of a message.
+/// Returns the hash by which a move remembers the key or the session of a message.
 pub fn hash_of_key(record: &Record<'_>) -> Option<u32> {
-    record.traits().key.map(|key| xxhash_rust::xxh3::xxh3_64(key) as u32)
+    record.ordered_by().map(|key| xxhash_rust::xxh3::xxh3_64(key) as u32)
 }
 
 fn is_selected(filter: &Filter, sequence: u64, record: &Record<'_>) -> bool {

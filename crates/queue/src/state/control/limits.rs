@@ -239,7 +239,8 @@ impl Limiter {
     /// Like [`Limiter::allows`], in a selection that has begun.
     pub fn allows_in_selection(&mut self, segments: &Segments, one: &Piece) -> bool {
         let slot = self.subqueues.names.of(segments.traits_of(one).tenant());
-        !self.tenants.is_limited(slot) || self.tenants.allowance(slot).0 > 0
+        !self.tenants.is_limited(slot)
+            || matches!(self.tenants.allowance(slot), (allowed, picked) if allowed > *picked)
     }
 
     /// Returns a number that changes when the tenant of a message gets one within its limits.

@@ -116,18 +116,21 @@ impl Queue {
         has_changed
     }
 
-    /// Looks at the next disputed keys of a group, at the beginning of a selection.
+    /// Looks at the next disputed keys of a group. Returns true if a holder has changed.
     #[inline]
-    pub fn pass_limited_holders(&mut self, segments: &Segments, group: usize) {
+    pub fn pass_limited_holders(&mut self, segments: &Segments, group: usize) -> bool {
+        let mut has_changed = false;
         for _ in 0..self.groups.at(group).keys.disputed.len().min(DISPUTED_PER_TAKE) {
             let keys = &mut *self.groups.at_mut(group).keys;
             let next = keys.disputed.range(keys.next_disputed..).chain(&keys.disputed).next();
             let key = *next.expect("a round removes at most one");
             keys.next_disputed = key + 1;
-            if self.decide_holder(segments, group, key).is_none() {
-                self.groups.at_mut(group).keys.disputed.remove(&key);
+            match self.decide_holder(segments, group, key) {
+                Some(is_handed_over) => has_changed |= is_handed_over,
+                None => _ = self.groups.at_mut(group).keys.disputed.remove(&key),
             }
         }
+        has_changed
     }
 
     /// Hands a key over if its holder has to give way, and returns whether it did. Returns `None`

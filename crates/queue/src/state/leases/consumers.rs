@@ -86,14 +86,16 @@ pub(crate) struct Consumers {
     /// those suspects.
     holders: BTreeMap<AskerName, (u32, Meanwhile)>,
     suspects: BTreeMap<u32, AskerName>,
+    /// The leases among them that are only turns between suspects, and until when they count.
+    pub turns: BTreeMap<u32, u64>,
 }
 
 impl Consumers {
     pub fn new(partition: u8) -> Self {
-        let (leases, holders, suspects) = Default::default();
+        let (leases, holders, suspects, turns) = Default::default();
         // The factor is unrelated to that of a consumer's hash, so that the two do not cancel out.
         let salt = u16::from(partition).wrapping_mul(0x6a09);
-        Self { leases, salt, is_any_free: false, holders, suspects }
+        Self { leases, salt, is_any_free: false, holders, suspects, turns }
     }
 
     #[inline]
@@ -144,6 +146,7 @@ impl Consumers {
     pub fn end_suspect(&mut self, lease: u32) -> Option<AskerName> {
         let asker = self.suspects.remove(&lease)?;
         self.holders.remove(&asker);
+        self.turns.remove(&lease);
         Some(asker)
     }
 }

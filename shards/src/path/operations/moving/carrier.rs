@@ -236,8 +236,8 @@ impl<'a> Carrier<'a> {
                     record::write(&mut bytes, &attributes, first.record.payload);
                     self.put(&[Message { bytes: &bytes, ..first }], to, how).await
                 }
-                // Later messages may pass it, unless it has a key.
-                Some(_) => !first.record.attributes().any(|it| matches!(it, Attribute::Key(_))),
+                // Later messages may pass it, unless it has a key or a session.
+                Some(_) => first.record.ordered_by().is_none(),
             };
             if id != BlobId::NONE && self.stored.last() != Some(&first.place) {
                 self.operation.with(|runner| runner.give_up_blob(id));

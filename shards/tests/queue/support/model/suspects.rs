@@ -16,6 +16,8 @@ const WAIT_MS: u64 = 5_000;
 pub enum OtherMessages {
     Withheld,
     Allowed,
+    /// The lease is a turn between suspects, and withholds other messages until this time.
+    Turn(u64),
 }
 
 impl Pending {
@@ -28,13 +30,19 @@ impl Model {
     /// Whether a client gets other messages besides its suspect. `None` if it has no suspect.
     fn other_messages(&self, client: char) -> Option<OtherMessages> {
         let mut held = self.leases.iter().filter(|lease| lease.alive && lease.client == client);
-        held.find_map(|lease| lease.suspect)
+        held.find_map(|lease| self.terms_now(lease.suspect?))
+    }
+
+    fn terms_now(&self, terms: OtherMessages) -> Option<OtherMessages> {
+        let OtherMessages::Turn(until_ns) = terms else { return Some(terms) };
+        (self.clock.ns < until_ns).then_some(OtherMessages::Withheld)
     }
 
     /// Returns true if a client gets no messages of a queue, because it holds a suspect of it.
     pub(super) fn is_withheld(&self, client: char, number: usize) -> bool {
         let mut held = self.leases.iter().filter(|lease| lease.alive && lease.client == client);
-        held.any(|lease| lease.queue == number && lease.suspect == Some(OtherMessages::Withheld))
+        let withholds = |terms| self.terms_now(terms) == Some(OtherMessages::Withheld);
+        held.any(|lease| lease.queue == number && lease.suspect.is_some_and(withholds))
     }
 
     /// The next suspect of a group: the oldest of the highest priority.
@@ -103,10 +111,17 @@ impl Model {
         }
     }
 
-    /// Returns true if other messages that are pushed to a client take a turn between suspects.
-    pub(super) fn is_turn(&self, number: usize, group: &str, client: char) -> bool {
-        self.queue(number).options.weighted
-            && self.may_have_suspect(number, group, client) == Some(OtherMessages::Withheld)
+    /// The terms of other messages that are pushed to a client, if they take a turn between
+    /// suspects.
+    pub(super) fn turn_of(
+        &self,
+        number: usize,
+        group: &str,
+        client: char,
+    ) -> Option<OtherMessages> {
+        let is_free = self.may_have_suspect(number, group, client) == Some(OtherMessages::Withheld);
+        let until_ns = self.suspects_until_ns(number, group)?;
+        (is_free && self.queue(number).options.weighted).then_some(OtherMessages::Turn(until_ns))
     }
 
     /// The waiting request that gets the next suspect of a group: the first whose client has no

@@ -351,14 +351,13 @@ impl Model {
         if is_take {
             self.remove_request(request);
         }
-        let is_turn = !is_take && !is_suspect && self.is_turn(number, &group, terms.client);
+        let turn = self.turn_of(number, &group, terms.client).filter(|_| !is_take && !is_suspect);
         let (delivery, sequences) = match is_suspect {
             true => self.deliver_suspect(number, &group, terms),
             false => self.deliver(number, &group, terms, real.map(|(_, _, outcome)| outcome)),
         };
-        if is_turn && delivery.lease.is_some() {
-            let lease = self.leases.last_mut().expect("it was just made");
-            lease.suspect = Some(super::suspects::OtherMessages::Withheld);
+        if turn.is_some() && delivery.lease.is_some() {
+            self.leases.last_mut().expect("it was just made").suspect = turn;
         }
         let exhausted = self.queue(number).choose(&group, 1, u64::MAX, None).is_empty();
         let round = &mut self.queue_mut(number).group_mut(&group).round;
