@@ -2,14 +2,17 @@
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::thread;
+use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
+use ringway_cluster::backup::{self, check_groups, split_of};
 use ringway_cluster::checkpoint::roster_in;
 use ringway_shards::machine::probe;
 use ringway_shards::queue::Loss;
 use ringway_shards::storage::StorageError;
 use ringway_shards::storage::format::{ALL, FileKind};
+use ringway_shards::storage::groups::path_of;
 use ringway_shards::storage::inspect::{Damage, OpenFile, Report, Snapshot};
 use ringway_shards::storage::repair::{Repaired, repair};
 use ringway_shards::storage::repartition::repartition;
@@ -22,6 +25,10 @@ use crate::output::print_rows;
 use crate::output::{print, print_document};
 use crate::text::several;
 use crate::units::{Size, Span, count_within};
+
+/// The pause and the number of the looks whether a host of a split cluster has a cut: 30 s.
+const CUT_LOOK: Duration = Duration::from_millis(50);
+const CUT_LOOKS: u32 = 600;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -136,17 +143,21 @@ fn place(damage: &Damage) -> String {
 }
 
 fn list(directory: &Path, json: bool) -> Printed {
-    let snapshot = open(directory)?;
-    let (files, now_ms) = (snapshot.files(), Moment(SystemTime::now()).ms());
+    let groups = 1..=split_of(directory).map_or(0, |split| split.count());
+    let groups = groups.map(|group| path_of(directory, group)).filter(|path| path.exists());
+    let all = [open(directory)].into_iter().chain(groups.map(|path| open(&path)));
+    let all = all.collect::<Result<Vec<_>, _>>()?;
+    let files = Vec::from_iter(all.iter().flat_map(Snapshot::files));
+    let now_ms = Moment(SystemTime::now()).ms();
     let checkpoints = files.iter().filter(|file| file.stored.header.kind == FileKind::Checkpoint);
     let last_ms = checkpoints.map(|file| file.stored.header.created_ms).max();
     let oldest_ms = files.iter().map(|file| file.stored.header.created_ms).min();
-    let sum = |figure: fn(&OpenFile) -> u64| files.iter().map(figure).sum::<u64>();
+    let sum = |figure: fn(&OpenFile) -> u64| files.iter().copied().map(figure).sum::<u64>();
     let entries = sum(OpenFile::entries);
     let (used_bytes, bytes) = (sum(|file| file.end), sum(|file| file.stored.bytes));
     if json {
         print_document(&json!({
-            "files": files.iter().map(file_document).collect::<Vec<_>>(),
+            "files": files.iter().map(|file| file_document(directory, file)).collect::<Vec<_>>(),
             "entries": entries,
             "used_bytes": used_bytes,
             "bytes": bytes,
@@ -174,22 +185,22 @@ fn list(directory: &Path, json: bool) -> Printed {
                 format!("{kind} {}", header.owner)
             };
             let figures = [file.entries(), file.end, file.stored.bytes];
-            row(name(file), of, figures, Some(header.created_ms))
+            row(name(directory, file), of, figures, Some(header.created_ms))
         };
-        let mut rows: Vec<_> = files.iter().map(of_file).collect();
+        let mut rows: Vec<_> = files.iter().copied().map(of_file).collect();
         rows.push(row("total".into(), String::new(), [entries, used_bytes, bytes], oldest_ms));
         let last = last_ms.map_or("none".to_owned(), |ms| Moment::of_ms(ms).to_string());
         rows.push(vec!["last checkpoint".to_owned(), last]);
         print_rows(&["file", "of", "entries", "in use", "on disk", "age"], 2, rows.into_iter())?;
     }
-    let damaged = snapshot.unreadable().first().map(|damage| {
+    let damaged = all.iter().flat_map(Snapshot::unreadable).next().map(|damage| {
         Failure::failed(place(damage), "`ringway data check` says what can be recovered")
     });
     Ok(damaged.map_or(Ok(()), Err))
 }
 
-fn name(file: &OpenFile) -> String {
-    let name = file.stored.path.file_name().unwrap_or_default();
+fn name(directory: &Path, file: &OpenFile) -> String {
+    let name = file.stored.path.strip_prefix(directory).unwrap_or(&file.stored.path);
     name.to_string_lossy().into_owned()
 }
 
@@ -198,10 +209,10 @@ fn owner(file: &OpenFile) -> &'static str {
     if file.stored.header.kind == FileKind::Log { "shard" } else { "partition" }
 }
 
-fn file_document(file: &OpenFile) -> Value {
+fn file_document(directory: &Path, file: &OpenFile) -> Value {
     let header = file.stored.header;
     json!({
-        "file": name(file),
+        "file": name(directory, file),
         (owner(file)): (![CLUSTER, ALL].contains(&header.owner)).then_some(header.owner),
         "number": header.number,
         "entries": file.entries(),
@@ -212,7 +223,10 @@ fn file_document(file: &OpenFile) -> Value {
 }
 
 fn check(directory: &Path, json: bool) -> Printed {
-    let report = open(directory)?.check();
+    let mut report = open(directory)?.check();
+    if let Some(split) = split_of(directory) {
+        report = check_groups(directory, &split, report);
+    }
     if json {
         print_document(&report_document(&report))?;
     } else {
@@ -284,7 +298,13 @@ fn summary(whole: impl Iterator<Item = (u64, u64)>) -> String {
 }
 
 fn back_up(directory: &Path, target: &Path, json: bool) -> Printed {
-    let report = open(directory)?.copy_to(target).map_err(|error| {
+    let mut looks = 0..CUT_LOOKS;
+    let wait = || looks.next().map(|_| thread::sleep(CUT_LOOK)).is_some();
+    let copied = match split_of(directory) {
+        Some(split) => backup::back_up((directory, &split), target, wait),
+        None => open(directory)?.copy_to(target),
+    };
+    let report = copied.map_err(|error| {
         if is_of_kind(&error, ErrorKind::DirectoryNotEmpty) {
             return Failure::usage(error, "name an empty one, or one that does not exist");
         }
@@ -301,6 +321,11 @@ fn back_up(directory: &Path, target: &Path, json: bool) -> Printed {
 }
 
 fn recover(directory: &Path, target: &Path, json: bool) -> Printed {
+    if split_of(directory).is_some() {
+        let remedy = "if other hosts have the queues, join them with an empty directory; otherwise \
+            repair each subdirectory group-N, which gives a single server with its queues";
+        return Err(Failure::usage("this is a host of a split cluster", remedy));
+    }
     let roster = roster_in(directory).ok().flatten();
     let cluster = roster.map(|roster| (roster.partitions as usize, roster.seed));
     let Repaired { damages, losses, incomplete, is_of_cluster, queues, messages, .. } =

@@ -3727,6 +3727,16 @@ pub struct MoveLeaderRequest {
 /// Asks for distributed leaders.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BalanceClusterRequest {}
+/// How to split.
+#[derive(serde::Serialize, serde::Deserialize)]
+#[serde(default)]
+#[serde(deny_unknown_fields)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SplitClusterRequest {
+    /// The number of groups: 2 to 64, and no more than there are partitions.
+    #[prost(uint32, tag = "1")]
+    pub groups: u32,
+}
 /// Confirms a recovery.
 #[derive(serde::Serialize, serde::Deserialize)]
 #[serde(default)]
@@ -3763,6 +3773,9 @@ pub struct ClusterStatus {
     /// Whether the leader distributes the partitions over the members.
     #[prost(bool, tag = "7")]
     pub balanced: bool,
+    /// The number of Raft groups that have the partitions; 0 unless the cluster is split.
+    #[prost(uint32, tag = "8")]
+    pub groups: u32,
 }
 /// A host of a cluster.
 #[derive(serde::Serialize, serde::Deserialize)]
@@ -3784,7 +3797,7 @@ pub struct ClusterMember {
     /// Its address for clients.
     #[prost(string, tag = "5")]
     pub clients: ::prost::alloc::string::String,
-    /// The number of entries by which its log is behind.
+    /// The number of entries by which its logs are behind.
     #[prost(uint64, tag = "6")]
     pub lag: u64,
     /// "ok", "full", "stalled", or "damaged" if files of its data directory were deleted.
@@ -3799,6 +3812,9 @@ pub struct ClusterMember {
     /// The partitions that it leads.
     #[prost(uint32, repeated, tag = "10")]
     pub partitions: ::prost::alloc::vec::Vec<u32>,
+    /// The Raft groups that it leads, from 1.
+    #[prost(uint32, repeated, tag = "11")]
+    pub groups: ::prost::alloc::vec::Vec<u32>,
 }
 /// Generated client implementations.
 pub mod cluster_service_client {
@@ -4017,6 +4033,28 @@ pub mod cluster_service_client {
                 .insert(GrpcMethod::new("ringway.v1.ClusterService", "BalanceCluster"));
             self.inner.unary(req, path, codec).await
         }
+        /// Divides the partitions among several Raft groups. This cannot be undone.
+        pub async fn split_cluster(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SplitClusterRequest>,
+        ) -> std::result::Result<tonic::Response<super::ClusterStatus>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringway.v1.ClusterService/SplitCluster",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("ringway.v1.ClusterService", "SplitCluster"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Creates a new cluster from the data of the called host, after the majority is lost for good.
         pub async fn recover_cluster(
             &mut self,
@@ -4084,6 +4122,11 @@ pub mod cluster_service_server {
         async fn balance_cluster(
             &self,
             request: tonic::Request<super::BalanceClusterRequest>,
+        ) -> std::result::Result<tonic::Response<super::ClusterStatus>, tonic::Status>;
+        /// Divides the partitions among several Raft groups. This cannot be undone.
+        async fn split_cluster(
+            &self,
+            request: tonic::Request<super::SplitClusterRequest>,
         ) -> std::result::Result<tonic::Response<super::ClusterStatus>, tonic::Status>;
         /// Creates a new cluster from the data of the called host, after the majority is lost for good.
         async fn recover_cluster(
@@ -4426,6 +4469,51 @@ pub mod cluster_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = BalanceClusterSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/ringway.v1.ClusterService/SplitCluster" => {
+                    #[allow(non_camel_case_types)]
+                    struct SplitClusterSvc<T: ClusterService>(pub Arc<T>);
+                    impl<
+                        T: ClusterService,
+                    > tonic::server::UnaryService<super::SplitClusterRequest>
+                    for SplitClusterSvc<T> {
+                        type Response = super::ClusterStatus;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SplitClusterRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ClusterService>::split_cluster(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SplitClusterSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -100,12 +100,11 @@ impl Ends {
 /// Creates all rings for the shards of this host, which have these doorbells and users.
 pub(crate) fn connect(
     hosts: &Hosts,
-    partitions: usize,
+    partitions: Partitions,
     (doorbells, users): (&[Arc<Doorbell>], &Arc<Mutex<Registry>>),
 ) -> (Vec<Place<LinuxSocket>>, Vec<Remote>) {
     let counts: Vec<_> = hosts.addresses.iter().map(Vec::len).collect();
     let shards_of = |host| counts[..host].iter().sum()..counts[..=host].iter().sum();
-    let partitions = Partitions::across(partitions, &counts);
     let stats: Arc<[_]> = (0..partitions.shards()).map(|_| ShardStats::default()).collect();
     let (mut handoffs, mut remotes) = (Handoffs::connect(doorbells.len()), Vec::new());
     // Shards with lower numbers are added in front, so the last of them comes first.

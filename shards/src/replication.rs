@@ -2,6 +2,9 @@
 //!
 //! The shard proposes the changes of its turns over a ring, and learns up to which position a
 //! majority of the hosts has synced them. It knows nothing else about the cluster.
+//!
+//! In a split cluster it also has a ring to each Raft group that its host leads, and the changes of
+//! a turn go to several of them. A position is committed when all changes up to it are.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,6 +20,7 @@ use crate::machine::atomics::Ordering::{Acquire, Relaxed, Release, SeqCst};
 use crate::machine::atomics::{AtomicBool, AtomicU64, OnceLock, fence};
 use crate::machine::doorbell::Doorbell;
 use crate::queue::stores::Stores;
+use crate::storage::archive::Archive;
 use crate::storage::replicated::add_section;
 
 /// The changes of one or more whole turns of a shard.
@@ -47,19 +51,44 @@ struct Shared {
 /// The end of a shard.
 #[derive(Debug)]
 pub struct Proposer {
+    /// The first one leads to group 0.
+    routes: Vec<Route>,
+    /// The files of the other groups.
+    archives: Vec<(u8, Arc<Archive>)>,
+    /// The position of the last change that it has taken from the stores.
+    position: u64,
+    /// The bytes of the changes that are not committed.
+    waiting_bytes: usize,
+}
+
+/// The way to one Raft group.
+#[derive(Debug)]
+struct Route {
+    group: u8,
     ring: Producer<Proposal>,
     shared: Arc<Shared>,
-    cluster: Waker,
-    /// Changes that are not proposed yet, and the position of the last one.
+    /// Declared after the ring, so that the woken thread finds it abandoned.
+    cluster: WokenAtEnd,
+    /// Changes that are not proposed yet, and the position before them.
     gathered: Vec<u8>,
-    position: u64,
-    /// The proposals that are not committed, and the sum of their bytes.
+    gathered_after: Option<u64>,
+    /// The proposals that are not committed.
     in_flight: VecDeque<InFlight>,
-    in_flight_bytes: usize,
+}
+
+#[derive(Debug)]
+struct WokenAtEnd(Waker);
+
+impl Drop for WokenAtEnd {
+    fn drop(&mut self) {
+        self.0.wake_by_ref();
+    }
 }
 
 #[derive(Debug)]
 struct InFlight {
+    /// The position before its first change, and that of its last one.
+    after: u64,
     position: u64,
     bytes: usize,
     proposed_ns: u64,
@@ -76,77 +105,104 @@ pub struct Proposals {
 pub fn connect(cluster: Waker) -> (Proposer, Proposals) {
     let ((ring, from_shard), shared) = (RingBuffer::new(PROPOSAL_SLOTS), Arc::<Shared>::default());
     let proposals = Proposals { ring: from_shard, shared: shared.clone() };
-    let (gathered, position, in_flight, in_flight_bytes) = Default::default();
-    (Proposer { ring, shared, cluster, gathered, position, in_flight, in_flight_bytes }, proposals)
+    let (cluster, (gathered, gathered_after, in_flight)) =
+        (WokenAtEnd(cluster), Default::default());
+    let routes =
+        vec![Route { group: 0, ring, shared, cluster, gathered, gathered_after, in_flight }];
+    (Proposer { routes, archives: Vec::new(), position: 0, waiting_bytes: 0 }, proposals)
 }
 
 impl Proposer {
+    /// Lets the changes of a Raft group go where those of `other` would. `archive` has the files of
+    /// that group. If `other` has further groups, these are added too.
+    pub fn add_group(&mut self, group: u8, other: Self, archive: Arc<Archive>) {
+        let Self { mut routes, archives, .. } = other;
+        routes[0].group = group;
+        self.routes.append(&mut routes);
+        self.archives.extend(archives.into_iter().chain([(group, archive)]));
+    }
+
+    /// Returns the groups that were added, with their files.
+    pub fn archives(&self) -> &[(u8, Arc<Archive>)] {
+        &self.archives
+    }
+
     /// Lets the cluster wake the shard.
     pub(crate) fn wake_with(&self, doorbell: Arc<Doorbell>) {
-        self.shared.doorbell.get_or_init(|| doorbell);
-        self.shared.is_answering.store(true, Relaxed);
+        for Route { shared, .. } in &self.routes {
+            shared.doorbell.get_or_init(|| doorbell.clone());
+            shared.is_answering.store(true, Relaxed);
+        }
     }
 
     /// Tells the cluster that the shard has stopped, and has sent its last reply.
     pub(crate) fn note_last_reply(&self) {
-        self.shared.is_answering.store(false, Relaxed);
+        self.routes.iter().for_each(|route| route.shared.is_answering.store(false, Relaxed));
     }
 
     /// Tells the journal what the cluster has committed, and whether it has old readers. Calls
     /// `on_commit` with the time at which each of the committed proposals was made.
     pub fn note_committed(&mut self, stores: &Stores, mut on_commit: impl FnMut(u64)) {
-        // Pairs with the store in `Proposals::commit`.
-        let committed = self.shared.committed.load(Acquire);
-        while let Some(proposal) = self.in_flight.pop_front_if(|it| it.position <= committed) {
-            self.in_flight_bytes -= proposal.bytes;
-            on_commit(proposal.proposed_ns);
+        for Route { shared, in_flight, .. } in &mut self.routes {
+            // Pairs with the store in `Proposals::commit`.
+            let committed = shared.committed.load(Acquire);
+            while let Some(proposal) = in_flight.pop_front_if(|it| it.position <= committed) {
+                self.waiting_bytes -= proposal.bytes;
+                on_commit(proposal.proposed_ns);
+            }
         }
-        stores.journal().commit(committed);
-        stores.journal().set_format(self.shared.format.load(Relaxed) as u32);
+        stores.journal().commit(self.committed());
+        stores.journal().set_format(self.routes[0].shared.format.load(Relaxed) as u32);
+    }
+
+    /// Returns the position before the first change that some group has not committed.
+    fn committed(&self) -> u64 {
+        let open = |it: &Route| it.in_flight.front().map(|it| it.after).or(it.gathered_after);
+        self.routes.iter().filter_map(open).fold(self.position, u64::min)
     }
 
     /// Takes the changes that the stores of a shard have recorded, and proposes them. While earlier
     /// proposals are in flight, few changes wait for more.
     pub fn propose(&mut self, shard: usize, stores: &mut Stores, clock: impl FnOnce() -> u64) {
         if self.position != stores.journal().appended() {
-            self.position = stores.journal().appended();
-            let partitions = stores.partitions();
-            for (partition, store) in stores.active_partitions_mut() {
-                debug_assert_eq!(partitions.shard(partition), shard);
-                if store.has_changes() {
-                    let changes = |out: &mut Vec<u8>| _ = store.append_changes(out);
-                    add_section(&mut self.gathered, partition as u16, changes);
-                }
-            }
+            self.gather(shard, stores);
         }
-        let (position, bytes) = (self.position, self.gathered.len());
-        let proposed =
-            self.in_flight.back().map_or(stores.journal().committed(), |last| last.position);
-        let most =
-            if bytes < PROPOSAL_BYTES { SMALL_PROPOSALS_IN_FLIGHT_MAX } else { PROPOSAL_SLOTS };
-        if position > proposed && self.in_flight.len() < most {
-            let next = Vec::with_capacity(bytes.min(2 * PROPOSAL_BYTES));
-            let sections = std::mem::replace(&mut self.gathered, next).into();
-            self.in_flight.push_back(InFlight { position, bytes, proposed_ns: clock() });
-            let pushed = self.ring.push(Proposal { position, sections });
-            pushed.expect("the ring has a slot for each proposal in flight");
-            self.in_flight_bytes += bytes;
-            self.cluster.wake_by_ref();
+        let mut due = self.routes.iter_mut().filter(|route| route.is_due()).peekable();
+        if due.peek().is_some() {
+            let now_ns = clock();
+            due.for_each(|route| route.propose(self.position, now_ns));
         }
+    }
+
+    fn gather(&mut self, shard: usize, stores: &mut Stores) {
+        let after = std::mem::replace(&mut self.position, stores.journal().appended());
+        let partitions = stores.partitions();
+        for (partition, store) in stores.active_partitions_mut().filter(|it| it.1.has_changes()) {
+            debug_assert_eq!(partitions.shard(partition), shard);
+            let route = self.routes.iter_mut().find(|it| it.group == partitions.group(partition));
+            let route = route.expect("the host leads the groups of its partitions");
+            let before = route.gathered.len();
+            add_section(&mut route.gathered, partition as u16, |out| _ = store.append_changes(out));
+            route.gathered_after.get_or_insert(after);
+            self.waiting_bytes += route.gathered.len() - before;
+        }
+        // A position without a change waits only for the earlier ones.
+        stores.journal().commit(self.committed());
     }
 
     /// Returns true if there are new changes or commits, or if the shard is deposed.
     #[inline]
     pub fn has_work(&self, stores: &Stores) -> bool {
-        let journal = stores.journal();
-        journal.appended() != self.position
-            || journal.committed() != self.shared.committed.load(Relaxed)
-            || self.is_deposed()
+        let has_news = |Route { shared, in_flight, .. }: &Route| {
+            in_flight.front().is_some_and(|it| it.position <= shared.committed.load(Relaxed))
+                || shared.is_deposed.load(Relaxed)
+        };
+        stores.journal().appended() != self.position || self.routes.iter().any(has_news)
     }
 
     /// Returns true if all proposals are committed.
     pub fn is_quiet(&self) -> bool {
-        self.in_flight.is_empty()
+        self.routes.iter().all(|route| route.in_flight.is_empty())
     }
 
     /// Returns true if so much waits for a majority that no more puts should be accepted.
@@ -156,22 +212,40 @@ impl Proposer {
 
     /// Returns the bytes of the changes that are not committed.
     pub fn waiting_bytes(&self) -> usize {
-        self.gathered.len() + self.in_flight_bytes
+        self.waiting_bytes
     }
 
     /// Returns true if too many disks of the cluster are full.
     pub fn is_full(&self) -> bool {
-        self.shared.is_full.load(Relaxed)
+        self.routes.iter().any(|route| route.shared.is_full.load(Relaxed))
     }
 
     /// Returns true if another host is about to lead. Changes are committed for a moment longer.
     pub fn must_stop(&self) -> bool {
-        self.shared.must_stop.load(Relaxed)
+        self.routes.iter().any(|route| route.shared.must_stop.load(Relaxed))
     }
 
-    /// Returns true if nothing is committed any more.
+    /// Returns true if some changes are not committed any more.
     pub fn is_deposed(&self) -> bool {
-        self.shared.is_deposed.load(Relaxed)
+        self.routes.iter().any(|route| route.shared.is_deposed.load(Relaxed))
+    }
+}
+
+impl Route {
+    fn is_due(&self) -> bool {
+        let is_small = self.gathered.len() < PROPOSAL_BYTES;
+        let most = if is_small { SMALL_PROPOSALS_IN_FLIGHT_MAX } else { PROPOSAL_SLOTS };
+        self.gathered_after.is_some() && self.in_flight.len() < most
+    }
+
+    fn propose(&mut self, position: u64, proposed_ns: u64) {
+        let (after, bytes) = (self.gathered_after.take().expect("it is due"), self.gathered.len());
+        let next = Vec::with_capacity(bytes.min(2 * PROPOSAL_BYTES));
+        let sections = std::mem::replace(&mut self.gathered, next).into();
+        self.in_flight.push_back(InFlight { after, position, bytes, proposed_ns });
+        let pushed = self.ring.push(Proposal { position, sections });
+        pushed.expect("the ring has a slot for each proposal in flight");
+        self.cluster.0.wake_by_ref();
     }
 }
 

@@ -161,6 +161,19 @@ pub struct Shard<W: World> {
     work: usize,
 }
 
+impl ShardConfig {
+    fn of_stores(&self) -> StoreConfig {
+        StoreConfig {
+            partition: 0,
+            defaults: self.defaults,
+            queues_max: crate::limits::QUEUES_MAX,
+            leases_max: crate::limits::LEASES_MAX,
+            waits_max: crate::limits::WAITS_MAX,
+            seed: self.seed,
+        }
+    }
+}
+
 impl<W: World> Shard<W> {
     /// Creates a shard without connections or queues. `handoffs` are its ends of the rings between
     /// the shards.
@@ -170,15 +183,7 @@ impl<W: World> Shard<W> {
         handoffs: Handoffs<W::Socket>,
         stats: Arc<[ShardStats]>,
     ) -> Self {
-        let store_config = StoreConfig {
-            partition: 0,
-            defaults: config.defaults,
-            queues_max: crate::limits::QUEUES_MAX,
-            leases_max: crate::limits::LEASES_MAX,
-            waits_max: crate::limits::WAITS_MAX,
-            seed: config.seed,
-        };
-        let mut stores = Stores::new(config.partitions, config.shard, store_config);
+        let mut stores = Stores::new(config.partitions, config.shard, config.of_stores());
         stores.iter_mut().for_each(|store| store.set_message_bytes_max(config.message_bytes_max));
         config.quotas.iter().for_each(|quotas| stores.set_quotas(quotas));
         let executor = Executor::new();

@@ -101,7 +101,7 @@ impl Server {
 
     /// Asks for a change, and again if another host begins to lead meanwhile.
     pub fn change(&self, name: &str, request: &Value) -> Result<ClusterStatus, Failure> {
-        let is_for_any_host = matches!(name, "leave" | "lead" | "balance");
+        let is_for_any_host = matches!(name, "leave" | "lead" | "balance" | "split");
         let has_several = self.address.contains(',');
         if has_several && !is_for_any_host {
             return Err(Failure::usage("this command is for one host", "name it with --address"));

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use ringway_client::complete_address;
+use ringway_cluster::limits::GROUPS_MAX;
 use ringway_gateway::proto::{ClusterMember, ClusterStatus};
 use serde_json::json;
 
@@ -14,7 +15,7 @@ use crate::connect::{EVERYWHERE, ServerArguments};
 use crate::failure::{Failure, Outcome};
 use crate::output::{print_document, print_rows};
 use crate::patience::Patience;
-use crate::units::Size;
+use crate::units::{Size, count_within};
 use http::Server;
 
 /// The usual port of `--cluster-listen`.
@@ -85,6 +86,12 @@ enum Verb {
     },
     /// Let all members lead some of the partitions, until the next `lead`
     Balance,
+    /// Divide the partitions among several Raft groups. This cannot be undone
+    Split {
+        /// The number of groups, 2 to 64; 12 suits three, four or six hosts
+        #[arg(value_parser = count_within::<u16>(2..=GROUPS_MAX.into()))]
+        groups: u16,
+    },
     /// Let one member lead the log and all partitions
     Lead {
         /// The next leader
@@ -122,7 +129,7 @@ pub fn run(arguments: &ClusterArguments) -> Outcome {
     if arguments.json {
         print_document(&json!(status))?;
     } else if !status.members.is_empty() {
-        let heading = [
+        let mut heading = vec![
             "member",
             "role",
             "state",
@@ -133,7 +140,12 @@ pub fn run(arguments: &ClusterArguments) -> Outcome {
             "lag",
             "partitions",
         ];
-        print_rows(&heading, 6, status.members.iter().map(row))?;
+        let mut rows = Vec::from_iter(status.members.iter().map(row));
+        if status.groups > 0 {
+            heading.push("groups");
+            rows.iter_mut().zip(&status.members).for_each(|(row, it)| row.push(ranges(&it.groups)));
+        }
+        print_rows(&heading, 6, rows.into_iter())?;
     }
     match arguments.verb {
         Verb::Ls if !status.problem.is_empty() => {
@@ -151,7 +163,8 @@ fn carry_out(server: &Server, verb: &Verb) -> Result<ClusterStatus, Failure> {
         Verb::Init => wait(server, server.change("init", &json!({}))?, has_leader),
         Verb::Recover { accept_data_loss } => {
             let request = json!({ "accept_data_loss": accept_data_loss });
-            wait(server, server.change("recover", &request)?, has_leader)
+            let serves = |it: &ClusterStatus| has_leader(it) && (it.groups == 0 || are_led(it));
+            wait(server, server.change("recover", &request)?, serves)
         }
         Verb::Join { member } => join(server, member, ""),
         Verb::Replace { old, via } => join(server, via, old),
@@ -161,22 +174,39 @@ fn carry_out(server: &Server, verb: &Verb) -> Result<ClusterStatus, Failure> {
         }
         Verb::Lead { member } => {
             let status = server.change("lead", &json!({ "member": member }))?;
-            let is_other = |it: &ClusterMember| it.role != "leader" && !it.partitions.is_empty();
+            let is_other = |it: &ClusterMember| (it.role == "leader") == it.partitions.is_empty();
             wait(server, status, |status| {
                 status.leader.eq_ignore_ascii_case(member) && !status.members.iter().any(is_other)
             })
         }
         Verb::Balance => wait(server, server.change("balance", &json!({}))?, is_balanced),
+        Verb::Split { groups } => {
+            // A leader that is replaced before it has begun the split forgets the request.
+            let ask = || server.change("split", &json!({ "groups": groups }));
+            let (mut status, since) = (ask()?, Instant::now());
+            while status.groups == 0 && since.elapsed() < PATIENCE {
+                thread::sleep(LOOK);
+                status = ask()?;
+            }
+            wait(server, status, |status| status.groups > 0 && are_led(status))
+        }
     }
 }
 
-/// Returns true if each member that is well leads a partition, as far as there are enough.
+/// Returns true if each group of a split cluster has a leader that serves it.
+fn are_led(status: &ClusterStatus) -> bool {
+    let serving = status.members.iter().filter(|member| !member.partitions.is_empty());
+    serving.map(|member| member.groups.len()).sum::<usize>() == status.groups as usize
+}
+
+/// Returns true if each member that is well leads a partition or a group, if there are enough.
 fn is_balanced(status: &ClusterStatus) -> bool {
     let is_well = |it: &&ClusterMember| {
         matches!(&*it.role, "leader" | "follower") && it.reachable && it.disk == "ok"
     };
-    let shares: Vec<_> =
-        status.members.iter().filter(is_well).map(|it| it.partitions.len()).collect();
+    let share =
+        |it: &ClusterMember| if status.groups > 0 { it.groups.len() } else { it.partitions.len() };
+    let shares: Vec<_> = status.members.iter().filter(is_well).map(share).collect();
     status.balanced && (!shares.contains(&0) || shares.iter().max() == Some(&1))
 }
 

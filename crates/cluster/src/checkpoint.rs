@@ -55,6 +55,18 @@ impl Checkpoint {
         parts.map(|part| part.map(|(header, changes)| (header.partition, changes)))
     }
 
+    /// Creates the directory of each group of a split from this checkpoint of group 0. If that has
+    /// no queues any more, they are empty, and each group copies its queues from its leader.
+    pub(crate) fn found_groups(&self, archive: &Archive) -> Result<(), StorageError> {
+        let split = self.roster.split.as_ref().expect("the checkpoint has the split");
+        for group in (1..=split.count()).filter(|_| !split.is_done) {
+            let members = self.roster.of_group(group).expect("it is split").encode_to_vec();
+            let partitions = Vec::from_iter(split.partitions(group));
+            archive.found_group((group, split.index, &members), &self.state, &partitions)?;
+        }
+        archive.complete_groups(split.count())
+    }
+
     /// Returns the piece that another host has asked for, with about so many bytes.
     pub(crate) fn piece(&self, wanted: &Piece, bytes: usize) -> Result<Piece, StorageError> {
         let (index, term, offset) = (self.index, self.term, wanted.offset);
@@ -132,10 +144,12 @@ pub struct Plan {
 
 impl Plan {
     pub(crate) fn write(&self, archive: &Arc<Archive>) -> Result<Checkpoint, StorageError> {
+        self.roster.split.iter().for_each(|_| archive.folder().note_split());
         let owner = (CLUSTER, self.roster.partitions as usize);
         let mut writer = CheckpointWriter::create(archive, owner, (self.index, self.term))?;
         writer.add(MEMBERS, &self.roster.encode_to_vec())?;
         match (&self.before, &self.abstracts) {
+            _ if self.roster.has_no_queues() => {}
             (Some(before), Some(abstracts)) => {
                 let last = vec![self.index; owner.1];
                 writer.add_abstracts((&before.state, self.config()), abstracts, &last)?;

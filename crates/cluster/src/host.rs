@@ -2,9 +2,10 @@
 //!
 //! | thread | file | purpose |
 //! |---|---|---|
-//! | `cluster` | `drive`, `network` | runs the node, and its connections to other nodes |
+//! | `cluster` | `drive`, `network` | runs the node of group 0, and its connections |
+//! | `group-N` | `nodes` | does the same for another Raft group of a split cluster |
 //! | `log-sends-N` | `network` | write long messages to these connections |
-//! | `log-writes`, `log-files`, `checkpoints` | `drive` | do the node's jobs |
+//! | `log-writes`, `log-files`, `checkpoints` | `drive` | do the jobs of one node |
 //! | `planes` | `planes` | starts the shards, gives them entries, and replaces them |
 //! | `proxy`, `proxy-N` | `proxy` | pass clients on while this host does not lead |
 //! | `handoffs` | `handoffs` | connects the shards with those of other hosts |
@@ -17,6 +18,7 @@ mod drive;
 mod handoffs;
 mod handshake;
 mod network;
+mod nodes;
 mod planes;
 mod proxy;
 mod threads;
@@ -44,7 +46,7 @@ use ringway_shards::plane::data::{PARTITIONS, open_archive};
 use ringway_shards::plane::{Plane, PlaneConfig, Ports, StartError};
 use ringway_shards::storage::files::FileSizes;
 use ringway_shards::storage::folder::{Folder, random};
-use ringway_shards::storage::format::OWNERS_VERSION;
+use ringway_shards::storage::format::GROUPS_VERSION;
 use ringway_shards::users::User;
 use std::io;
 use std::net::SocketAddr;
@@ -135,12 +137,13 @@ impl Host {
         let advertised =
             plane.advertise.as_ref().or(own_name).map(|name| format!("{name}:{}", address.port()));
         let node = Node::open(NodeConfig {
+            group: 0,
             archive: archive.clone(),
             address: cluster_address.clone(),
             clients: advertised.unwrap_or_else(|| address.to_string()),
             hosts: config.hosts,
             shards: ports.advertised(&plane),
-            format: OWNERS_VERSION.into(),
+            format: GROUPS_VERSION.into(),
             piece_bytes: PIECE_BYTES,
             run: random()[0],
         })?;
@@ -163,7 +166,8 @@ impl Host {
         let of_leader = handle.clone().attach(plane.clone(), &config.gateway);
         let planes = Planes::new(of_leader, ports.duplicate()?, archive.clone(), accepting);
         let (handoffs, run_handoffs) = Handoffs::new(&config.credentials, &handle.events)?;
-        let orders = planes.start(handoffs.clone(), handle.events.clone())?;
+        let nodes = nodes::Nodes::default();
+        let (local, orders) = (nodes.add(0), planes.start(handoffs.clone(), nodes.clone())?);
         let of_stand_in = Handle { stands_in: true, ..handle.clone() };
         let stand_in = Plane::start(of_stand_in.attach(without_queues(&plane), &config.gateway))?;
         let tunnels = Proxy::start(
@@ -175,22 +179,15 @@ impl Host {
         )?;
         spawn("handoffs", run_handoffs)?;
         let workers = drive::start_workers(&archive, &handle.events)?;
-        let network = network::Network::new(config.credentials, handle.events.clone(), senders);
-        let monitor = config.gateway.monitor();
-        let driver = drive::Driver {
-            node,
-            inbox,
-            routes,
-            ailments,
-            surveys,
-            clusters,
-            monitor,
-            clients: handle.clients.clone(),
-            workers,
-            orders,
-            network,
-        };
-        let node = driver.start(listener, (tunnels.clone(), handoffs))?;
+        let (credentials, monitor) = (config.credentials, config.gateway.monitor());
+        let network =
+            network::Network::new(credentials.clone(), (0, handle.events.clone()), senders);
+        let (clients, others) =
+            (handle.clients.clone(), (tunnels.clone(), handoffs, nodes.clone()));
+        let front =
+            drive::Front { routes, ailments, surveys, clusters, monitor, clients, credentials };
+        let driver = drive::Driver { node, inbox, local, nodes, workers, orders, network };
+        let node = driver.start(front, (listener, others))?;
         Ok(Self { address, cluster_address, handle, planes, stand_in, tunnels, node })
     }
 

@@ -1,10 +1,11 @@
 //! Everything that changes the data directory. Other threads do it, so that a node answers
 //! heartbeats and hands over the lead even if its disk stalls.
 
+use crate::backup;
 use crate::checkpoint::{Checkpoint, Plan};
 use crate::limits::{TENDED_STEPS_MAX, TICK, WANTED_RUNS};
 use crate::roster::Roster;
-use crate::wire::{END, OUTLINED, PAYLOADS, Payloads, Piece};
+use crate::wire::{Cut, END, LayoutId, OUTLINED, PAYLOADS, Payloads, Piece};
 use bytes::Bytes;
 use prost::Message;
 use ringway_shards::queue::Payload;
@@ -46,12 +47,16 @@ pub enum Job {
     Sweep,
     /// Does a step of the background work of the directory.
     Upkeep,
+    /// Looks whether a backup asks for a cut, after giving one its answer.
+    Backup(Option<(u64, Cut)>),
     /// Deletes a file.
     Delete(PathBuf),
     /// Notes that the directory has lost writes.
     MarkOutdated,
     /// Writes a checkpoint.
     Checkpoint(Plan),
+    /// Creates the directories of the groups that this checkpoint names, unless they exist.
+    Found(Arc<Checkpoint>),
     /// Reads a piece of a checkpoint for a follower. Its payloads can be all over the disk.
     Read {
         /// The id of the follower.
@@ -94,6 +99,10 @@ pub enum Done {
     Prepared(Result<Prepared, StorageError>),
     /// A checkpoint is complete, or has failed.
     Checkpoint(Result<Box<Checkpoint>, StorageError>),
+    /// The token of the backup that is under way, or 0.
+    Backup(u64),
+    /// The groups have their directories, or one could not be created.
+    Founded(Result<(), StorageError>),
     /// The piece for the follower with this id was read, or could not be.
     Read(u64, Result<Piece, StorageError>),
     /// The damaged blocks at a place, or `None` if no payload is there.
@@ -109,6 +118,10 @@ pub enum Done {
     Applied(u64),
     /// The host has no means for the shards that this order asked for, beside those that lead.
     NotRestored(u64),
+    /// A layout has used up the standby, and with it this offer of the group, if any.
+    Taken(Option<LayoutId>),
+    /// The shards wait to begin this layout, and have this [summary](crate::summary).
+    Gathered(LayoutId, Bytes),
 }
 
 impl Job {
@@ -120,7 +133,7 @@ impl Job {
         match self {
             // A damaged block can share a page with the next write.
             Self::Write(_) | Self::Mend(..) => 0,
-            Self::Checkpoint(_) | Self::Read { .. } | Self::Receive(..) => 2,
+            Self::Checkpoint(_) | Self::Found(_) | Self::Read { .. } | Self::Receive(..) => 2,
             _ => 1,
         }
     }
@@ -186,12 +199,21 @@ impl Worker {
                 }
                 return Ok(None);
             }
+            Job::Backup(answer) => {
+                let path = self.archive.folder().path();
+                if let Some(Err(why)) = answer.map(|(token, cut)| backup::answer(path, token, &cut))
+                {
+                    log::warn!("a backup of {} gets no answer: {why}", path.display());
+                }
+                Done::Backup(backup::requested(path))
+            }
             Job::Delete(path) => return delete(&path).map(|()| None),
             Job::MarkOutdated => return self.archive.folder().create(OUTDATED, b"").map(|()| None),
             Job::Checkpoint(plan) => {
                 self.receiving = None;
                 Done::Checkpoint(self.archive.with_room(|| plan.write(&self.archive)).map(Box::new))
             }
+            Job::Found(checkpoint) => Done::Founded(checkpoint.found_groups(&self.archive)),
             Job::Read { to, checkpoint, wanted, bytes } => {
                 Done::Read(to, checkpoint.piece(&wanted, bytes))
             }
@@ -253,6 +275,7 @@ impl Worker {
                     parts.next().and_then(|(_, it)| Some((it, Roster::decode(&**it).ok()?)));
                 let (encoded, roster) =
                     first.ok_or_else(|| unfit("the leader's checkpoint has no members"))?;
+                roster.split.iter().for_each(|_| self.archive.folder().note_split());
                 let owner = (CLUSTER, roster.partitions as usize);
                 let mut writer =
                     CheckpointWriter::create(&self.archive, owner, (piece.index, piece.term))?;

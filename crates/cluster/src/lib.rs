@@ -1,9 +1,10 @@
-//! Replicates the queues of a plane to three or five hosts, with one Raft group.
+//! Replicates the queues of a plane to three or five hosts, with Raft.
 //!
 //! The shards that lead a partition carry out its requests and propose their changes. Replies leave
 //! when a majority has synced them. The other hosts apply the committed changes, so that each of
 //! them can take over at once. The leader of the log also leads all partitions, unless the cluster
-//! is balanced. The decisions 0015 and 0016 in `docs/decisions/` have the reasons.
+//! is balanced. A split cluster has further Raft groups, each with some of the partitions. The
+//! decisions 0015, 0016 and 0025 in `docs/decisions/` have the reasons.
 //!
 //! | part | purpose |
 //! |---|---|
@@ -11,13 +12,18 @@
 //! | [`mod@log`], [`checkpoint`] | what a node stores |
 //! | [`jobs`] | what a node has other threads write to the disk |
 //! | [`roster`], [`wire`] | the members, and what they send each other |
+//! | [`offers`], [`summary`] | how one plane begins from the groups of a split cluster |
+//! | [`backup`] | how the directories of these groups are copied together |
 //! | [`host`] | the threads and sockets around a node and its plane |
 
+pub mod backup;
 pub mod checkpoint;
 pub mod host;
 pub mod jobs;
 pub mod limits;
 pub mod log;
 pub mod node;
+pub mod offers;
 pub mod roster;
+pub mod summary;
 pub mod wire;

@@ -45,6 +45,10 @@ pub const NEEDED_AGAIN_TICKS: u64 = 6_000;
 
 /// Members of a cluster. The leader sends each change to all of them.
 pub const MEMBERS_MAX: usize = 9;
+/// Raft groups of a split cluster, beside group 0. Each has four threads on each host.
+pub const GROUPS_MAX: u8 = 64;
+/// Ticks for which a layout waits while groups move to other hosts, so that clients pause once.
+pub const MOVING_TICKS: u64 = 2 * ELECTION_TICKS;
 /// Hosts outside of its cluster that a node remembers: more than two full clusters.
 pub const CALLERS_MAX: usize = 64;
 /// Bytes of entries in one message to a follower, unless a single entry has more.

@@ -8,8 +8,7 @@ mod open;
 mod payload;
 
 pub use payload::Payload;
-pub(crate) use payload::damaged;
-use payload::read_entry;
+pub(crate) use payload::{damaged, read_entry};
 
 use crate::checkpoint::Checkpoint;
 use crate::limits::{CACHED_BYTES_MAX, CACHED_DIVISOR, PIECE_BYTES};
@@ -74,6 +73,13 @@ impl Log {
             Some((_, roster)) => Roster::decode(&**roster).expect("it was checked on arrival"),
             None => self.checkpoint.as_ref().map(|it| it.roster.clone()).unwrap_or_default(),
         }
+    }
+
+    /// Returns the number of the first file that a start needs after a checkpoint with the entries
+    /// up to an index. Files before the current checkpoint may be those of another log.
+    pub fn first_file_after(&self, index: u64) -> u64 {
+        let before = self.checkpoint.as_ref().map_or(0, |it| it.state.contents.logs_from);
+        self.files.first_needed(index).max(before)
     }
 
     /// Returns where the sections of an entry after the checkpoint are.

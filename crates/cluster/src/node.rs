@@ -1,4 +1,4 @@
-//! One host's part in a cluster: messages, ticks and results go in, and [`Output`] comes out.
+//! One host's part in one Raft group: messages, ticks and results go in, and [`Output`] comes out.
 //!
 //! | file | purpose |
 //! |---|---|
@@ -14,32 +14,46 @@
 //! | `checkpoints`, `transfer` | when checkpoints are written; how a follower gets the leader's |
 //! | `mending` | how a host replaces damaged payloads |
 //! | `requests`, `forwarding`, `status` | what operators ask for |
+//! | `splitting` | how group 0 gives its partitions to other groups |
+//! | `groups`, `steering` | what group 0 knows of the host's other nodes; how these follow it |
+//! | `placing`, `gathering` | how the leader lays out the groups; how a host begins such a layout |
+//! | `cuts` | how the groups find a common end for a backup |
 
 mod callers;
 mod checkpoints;
 mod consensus;
+mod cuts;
 mod forming;
 mod forwarding;
+mod gathering;
+mod groups;
 mod handover;
 mod layouts;
 mod leading;
 mod members;
 mod mending;
 mod peers;
+mod placing;
 mod requests;
 mod sharers;
+mod splitting;
 mod standby;
 mod status;
+mod steering;
 mod transfer;
 mod upgrades;
 
+pub use groups::GroupState;
 pub use status::Route;
+pub use steering::Steer;
 
 use crate::checkpoint::Checkpoint;
 use crate::jobs::{Done, Job, OUTDATED};
 use crate::log::{Log, Payload};
+use crate::offers::{Gathering, Offer};
 use crate::roster::Roster;
 use crate::wire::{Body, Envelope, Layout};
+use bytes::Bytes;
 use raft::{RawNode, StateRole};
 use ringway_gateway::resources::Resources;
 use ringway_protocol::Rejection;
@@ -56,6 +70,8 @@ use std::task::Waker;
 /// What a node is told once.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
+    /// The Raft group. Each host has a node of group 0, which opens the others.
+    pub group: u8,
     /// The data directory. Its id is that of the node.
     pub archive: Arc<Archive>,
     /// Where other hosts reach this one.
@@ -69,10 +85,23 @@ pub struct NodeConfig {
     pub shards: Vec<String>,
     /// Bytes of a checkpoint that are sent at once.
     pub piece_bytes: usize,
-    /// The version of the storage format that this program writes.
+    /// The newest version of the storage format that this program knows.
     pub format: u32,
     /// A random number, another one for each start.
     pub run: u64,
+}
+
+impl NodeConfig {
+    /// Opens the files of one of so many groups, and returns the configuration of its node.
+    ///
+    /// # Errors
+    /// See [`StorageError`].
+    pub fn of_group(&self, group: u8, groups: u8) -> Result<Self, StorageError> {
+        let archive = self.archive.open_group(group, groups)?;
+        // With one number, the same host would win the elections of all groups.
+        let run = xxhash_rust::xxh3::xxh3_64_with_seed(&[group], self.run);
+        Ok(Self { group, archive, run, hosts: Vec::new(), ..self.clone() })
+    }
 }
 
 /// What a node needs to have done.
@@ -87,22 +116,35 @@ pub struct Output {
     pub jobs: Vec<Job>,
     /// Work for the shards.
     pub orders: Vec<Order>,
+    /// From group 0, once: the nodes of so many further groups have to be opened.
+    pub opens: Option<u8>,
+    /// From group 0, for each of these nodes.
+    pub steer: Option<Box<Steer>>,
+    /// From one of them, for group 0. It must arrive after the shards have got the orders.
+    pub state: Option<Box<GroupState>>,
 }
 
 /// Work for the shards. The first two are answered by [`Done::Applied`] with their number.
 #[derive(Debug)]
 pub enum Order {
-    /// Replace the standby by new shards that have the state of this checkpoint.
+    /// Replace the standby by new shards that have the state of this checkpoint. That of a further
+    /// group only replaces its own partitions.
     Restore(u64, Arc<Checkpoint>),
     /// Let the standby apply the next entries.
     Apply(u64, Vec<Payload>),
     /// Let it serve clients as the host with this index. There is one proposer for each shard.
     Lead(Layout, usize, Vec<Proposer>),
-    /// End the shards that serve. They are deposed already.
+    /// From a further group: let the next layout begin with its partitions.
+    Offer(Offer),
+    /// Use up the standby for a layout of such offers. [`Done::Gathered`] is the answer.
+    Gather(Box<Gathering>),
+    /// Let it serve clients, with the summaries of all hosts of that layout.
+    Begin(Vec<Bytes>),
+    /// End the shards that serve. They are deposed already. A further group withdraws its offer.
     Depose,
 }
 
-/// One host's part in a cluster.
+/// One host's part in one Raft group.
 pub struct Node {
     config: NodeConfig,
     core: RawNode<Log>,
@@ -134,6 +176,10 @@ pub struct Node {
     known: leading::Known,
     leading: Option<leading::Leading>,
     layouts: layouts::Layouts,
+    groups: groups::Groups,
+    steering: steering::Steering,
+    /// The number of the last report.
+    reports: u64,
     handover: Option<handover::Handover>,
     /// When the process was told to end.
     stopped_at: Option<u64>,
@@ -155,6 +201,14 @@ impl Node {
         let folder = config.archive.folder().clone();
         let (log, id) = (Log::open(&config.archive)?, folder.id());
         let roster = log.roster_at(log.state.commit);
+        if roster.cluster != 0 && roster.group != u32::from(config.group) {
+            let why = format!("this is the directory of the Raft group {}", roster.group);
+            return Err(StorageError::at(folder.path())(std::io::Error::other(why)));
+        }
+        if let Some(split) = &roster.split {
+            folder.note_split();
+            config.archive.require_groups(split.count())?;
+        }
         let has_moved = roster.member(id).is_some() && !roster.at(&config.address).contains(&id);
         let is_outdated = folder.path().join(OUTDATED).exists();
         let excluded =
@@ -171,6 +225,9 @@ impl Node {
             known: leading::Known::default(),
             leading: None,
             layouts: layouts::Layouts::default(),
+            groups: groups::Groups::default(),
+            steering: steering::Steering::default(),
+            reports: 1,
             asked: config.run,
             config,
             roster,
@@ -198,7 +255,7 @@ impl Node {
 
     /// Handles a message of another host.
     pub fn receive(&mut self, envelope: Envelope) {
-        if !self.screen(&envelope) {
+        if envelope.group != u32::from(self.config.group) || !self.screen(&envelope) {
             return;
         }
         // An excluded host has to know the others, so that it can refuse a needless recovery.
@@ -209,7 +266,7 @@ impl Node {
         let Envelope { from, body: Some(body), .. } = envelope else { return };
         match body {
             Body::Raft(message) => self.step(from, message),
-            Body::Report(report) => self.peers.entry(from).or_default().report = report,
+            Body::Report(report) => self.receive_report(from, report),
             Body::Piece(piece) => self.receive_piece(from, piece),
             Body::Wanted(wanted) => self.send_wanted(from, wanted),
             Body::Join(join) => self.add_member(from, join),
@@ -224,6 +281,7 @@ impl Node {
             Body::Answer(answer) => self.receive_answer(answer),
             Body::Fetch(wanted) => self.output.jobs.push(Job::Lend(from, wanted)),
             Body::Fetched(payloads) => self.receive_payloads(payloads),
+            Body::Facts(facts) => self.receive_facts(from, facts),
         }
     }
 
@@ -237,6 +295,10 @@ impl Node {
                 self.report_now();
             }
             Done::Checkpoint(checkpoint) => self.adopt(checkpoint),
+            Done::Founded(outcome) => self.founded(outcome),
+            Done::Backup(token) => self.note_backup(token),
+            Done::Taken(offer) => self.note_taken(offer),
+            Done::Gathered(layout, summary) => self.gathered(layout, summary),
             Done::Read(to, piece) => self.piece_read(to, piece),
             Done::Examined(blocks) => self.examined(blocks),
             Done::Lent(to, payloads) => self.send(to, Body::Fetched(payloads)),
@@ -253,14 +315,18 @@ impl Node {
         self.core.mut_store().files.tick();
         self.standby.tick(self.now);
         self.tend_files();
+        self.follow_recovery();
         if self.takes_part() {
             self.check_layout();
+            self.follow_steer();
             self.change_members();
+            self.complete_split();
             self.raise_format();
             self.append_if_wanted();
             self.watch_disks();
             self.watch_layout();
             self.remind_leader();
+            self.repeat_facts();
             self.tick_core();
             self.report_to_peers();
             self.renew_connections();
@@ -276,20 +342,36 @@ impl Node {
         self.check_layout();
         self.propose();
         self.append_proposals();
+        self.tend_offer();
         self.hand_over();
+        self.watch_offers();
         self.end_layout_if_due();
+        self.split_if_wanted();
         self.run_core();
         self.answer_requests();
         self.run_core();
         self.check_layout();
         self.send_receipts(false);
         self.note_payloads(self.log().state.commit);
-        self.feed_standby(waker);
+        if self.is_split() {
+            self.tend_split();
+            self.place_groups();
+            self.gather(waker);
+            self.steer_groups();
+        } else {
+            self.feed_standby(waker);
+            self.tell_state();
+        }
         self.plan_checkpoint();
         let log = self.core.mut_store();
         let logs_from = log.checkpoint.as_ref().map_or(0, |it| it.state.contents.logs_from);
         log.files.advance(&log.state, (log.base(), logs_from), &mut self.output.jobs);
         std::mem::take(&mut self.output)
+    }
+
+    /// Returns what it was told at its start.
+    pub fn config(&self) -> &NodeConfig {
+        &self.config
     }
 
     /// Returns the term, and the id of the host that has this node's vote in it, or 0.
@@ -307,6 +389,11 @@ impl Node {
         self.core.raft.state == StateRole::Leader
     }
 
+    /// Returns true for group 0 of a cluster in which other groups have the partitions.
+    pub fn is_split(&self) -> bool {
+        self.config.group == 0 && self.roster.split.is_some()
+    }
+
     fn id(&self) -> u64 {
         self.core.raft.id
     }
@@ -316,14 +403,14 @@ impl Node {
     }
 
     fn takes_part(&self) -> bool {
-        self.excluded.is_none() && !self.checkpoints.is_founding
+        self.excluded.is_none() && !self.checkpoints.is_founding && self.is_in_cluster_of_host()
     }
 
     fn exclude(&mut self, why: Rejection) {
         if why == status::OUTDATED {
             self.output.jobs.push(Job::MarkOutdated);
         }
-        self.excluded = Some(why);
+        (self.excluded, self.steering.is_due) = (Some(why), true);
         self.step_down();
     }
 }

@@ -4,7 +4,7 @@
 //! at most one member, so a majority of the old voters and one of the new always overlap.
 
 use raft::eraftpb::{ConfChange, ConfChangeType, ConfState};
-use ringway_shards::storage::format::JOBS_VERSION;
+use ringway_shards::storage::format::{GROUPS_VERSION, JOBS_VERSION};
 
 /// A cluster. The default is that of a host which is no member.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -33,6 +33,41 @@ pub struct Roster {
     /// The version of the storage format that all members read; 0 before version 7. It only grows.
     #[prost(uint32, tag = 8)]
     pub format: u32,
+    /// The Raft group whose log has this roster.
+    #[prost(uint32, tag = 9)]
+    pub group: u32,
+    /// `None` while group 0 has all partitions.
+    #[prost(message, optional, tag = 10)]
+    pub split: Option<Split>,
+}
+
+/// How the partitions are divided among Raft groups. Group 0 keeps none.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Split {
+    /// The group of each partition, from 1.
+    #[prost(bytes = "vec", tag = 1)]
+    pub groups: Vec<u8>,
+    /// The entry of group 0 that has split the cluster. The logs of the groups continue after it.
+    #[prost(uint64, tag = 2)]
+    pub index: u64,
+    /// The members at that time, with which each group begins.
+    #[prost(message, repeated, tag = 3)]
+    pub founders: Vec<Member>,
+    /// Whether a majority has the files of all groups, so that group 0 can drop the queues.
+    #[prost(bool, tag = 4)]
+    pub is_done: bool,
+}
+
+impl Split {
+    /// Returns the number of groups.
+    pub fn count(&self) -> u8 {
+        self.groups.iter().copied().max().unwrap_or(0)
+    }
+
+    /// Returns the partitions of a group.
+    pub fn partitions(&self, group: u8) -> impl Iterator<Item = u16> {
+        (0..).zip(&self.groups).filter(move |(_, of)| **of == group).map(|(partition, _)| partition)
+    }
 }
 
 /// A host of a cluster.
@@ -80,6 +115,20 @@ impl Roster {
     /// Returns true if a member may be unable to read the changes of job control.
     pub fn has_old_readers(&self) -> bool {
         self.format < JOBS_VERSION.into()
+    }
+
+    /// Returns the first roster of a group, which is the same on all hosts whenever they make it.
+    pub(crate) fn of_group(&self, group: u8) -> Option<Self> {
+        let Split { groups, index, founders: members, .. } = self.split.clone()?;
+        let split = Some(Split { groups, index, ..Split::default() });
+        let Self { cluster, seed, partitions, created_ms, .. } = *self;
+        let whole = Self { cluster, seed, partitions, created_ms, ..Self::default() };
+        Some(Self { members, group: group.into(), split, format: GROUPS_VERSION.into(), ..whole })
+    }
+
+    /// Returns true if this log has no queues any more.
+    pub(crate) fn has_no_queues(&self) -> bool {
+        self.group == 0 && self.split.as_ref().is_some_and(|split| split.is_done)
     }
 
     /// Returns the roster without a member.

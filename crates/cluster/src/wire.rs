@@ -5,11 +5,13 @@
 //! crate, and its parser, which has a security advisory, never gets bytes from the network.
 
 mod encoding;
+mod groups;
 mod layout;
 mod payloads;
 
 pub(crate) use encoding::Encoder;
-pub use layout::{Layout, LayoutId, Leader, Receipt, Share};
+pub use groups::{Cut, End, Facts, GroupReport, Lag};
+pub use layout::{GroupLead, Layout, LayoutId, Leader, Receipt, Share};
 pub use payloads::Payloads;
 
 use crate::roster::Roster;
@@ -42,13 +44,16 @@ pub struct Envelope {
     /// How many it has now.
     #[prost(uint64, tag = 7)]
     pub writes: u64,
-    /// The version of the storage format that the sender writes; 0 before version 7.
+    /// The newest version of the storage format that the sender knows; 0 before version 7.
     #[prost(uint32, tag = 23)]
     pub format: u32,
+    /// The Raft group of both nodes.
+    #[prost(uint32, tag = 26)]
+    pub group: u32,
     /// The content.
     #[prost(
         oneof = "Body",
-        tags = "8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 24, 25"
+        tags = "8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 24, 25, 27"
     )]
     pub body: Option<Body>,
 }
@@ -107,6 +112,9 @@ pub enum Body {
     /// The answer.
     #[prost(message, tag = 25)]
     Fetched(Payloads),
+    /// Between the hosts of a layout with several groups, before it begins.
+    #[prost(message, tag = 27)]
+    Facts(Facts),
 }
 
 /// What a host tells those outside of its cluster. The envelope says whether it is a member.
@@ -180,6 +188,30 @@ pub struct Report {
     /// The drivers of its shards.
     #[prost(message, repeated, tag = 17)]
     pub drivers: Vec<DriverInUse>,
+    /// Counts the reports of its run from 1; 0 before format 10.
+    #[prost(uint64, tag = 19)]
+    pub number: u64,
+    /// Its nodes of the other Raft groups.
+    #[prost(message, repeated, tag = 20)]
+    pub groups: Vec<GroupReport>,
+    /// From the leader, while groups move: the id of the host that should lead each of them.
+    #[prost(fixed64, repeated, tag = 21)]
+    pub wishes: Vec<u64>,
+    /// How far the members are behind in the groups that it leads.
+    #[prost(message, repeated, tag = 22)]
+    pub lags: Vec<Lag>,
+    /// The sum of the last indices of its groups.
+    #[prost(uint64, tag = 23)]
+    pub group_entries: u64,
+    /// The token of a backup that waits for a cut, or 0.
+    #[prost(fixed64, tag = 24)]
+    pub backup: u64,
+    /// From the leader: the number of the pause in which groups append nothing, or 0.
+    #[prost(fixed64, tag = 25)]
+    pub pause: u64,
+    /// From the leader: the result of the last such pause.
+    #[prost(message, optional, tag = 26)]
+    pub cut: Option<Cut>,
 }
 
 /// The request of an operator.
@@ -194,6 +226,9 @@ pub struct Ask {
     /// The member that it concerns.
     #[prost(string, tag = 3)]
     pub member: String,
+    /// The groups of a split.
+    #[prost(uint32, tag = 4)]
+    pub groups: u32,
 }
 
 /// The answer to an [`Ask`].

@@ -4,7 +4,7 @@ use crate::queues::{Queues, Refused};
 use crate::resources::{DriverInUse, Resources};
 use ringway_proto::{
     ClusterStatus, JoinClusterRequest, LeaveClusterRequest, MoveLeaderRequest,
-    RecoverClusterRequest,
+    RecoverClusterRequest, SplitClusterRequest,
 };
 use ringway_protocol::Code;
 use ringway_shards::path::dispatch::Proxy;
@@ -53,6 +53,8 @@ pub enum Request {
     Lead(MoveLeaderRequest),
     /// Lets all members lead some of the partitions.
     Balance,
+    /// Divides the partitions among several Raft groups.
+    Split(SplitClusterRequest),
     /// Creates a cluster from the data of this host.
     Recover(RecoverClusterRequest),
 }
@@ -72,6 +74,7 @@ impl Request {
             Self::Leave(_) => Some("leave"),
             Self::Lead(_) => Some("lead"),
             Self::Balance => Some("balance"),
+            Self::Split(_) => Some("split"),
             Self::Recover(_) => Some("recover"),
         }
     }

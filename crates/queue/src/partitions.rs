@@ -14,12 +14,14 @@ use ringway_protocol::name::partition_of;
 pub struct Partitions {
     count: usize,
     shards: usize,
-    /// The placement of the partitions. It is set only if the shards are on several hosts.
+    /// The placement of the partitions. It is set only if the shards are on several hosts, or if
+    /// the cluster is split.
     table: Option<&'static Table>,
 }
 
-/// The shard of each partition, and the partition's index among the partitions of that shard.
-type Table = [(u8, u8); 256];
+/// The shard of each partition, the partition's index among the partitions of that shard, and its
+/// Raft group.
+type Table = [(u8, u8, u8); 256];
 
 impl Default for Partitions {
     fn default() -> Self {
@@ -45,14 +47,28 @@ impl Partitions {
             return all;
         }
         let (mut of_shard, mut of_host) = (vec![0; all.shards], vec![0; hosts.len()]);
-        let mut table = [(0, 0); 256];
+        let mut table = [(0, 0, 0); 256];
         for (partition, row) in table.iter_mut().enumerate().take(count) {
             let shard_at = |host| hosts[..host].iter().sum::<usize>() + partition % hosts[host];
             let load = |host: &usize| (of_shard[shard_at(*host)], of_host[*host]);
             let host = (0..hosts.len()).min_by_key(load).expect("there are shards");
-            *row = (shard_at(host) as u8, of_shard[shard_at(host)] as u8);
+            *row = (shard_at(host) as u8, of_shard[shard_at(host)] as u8, 0);
             of_shard[shard_at(host)] += 1;
             of_host[host] += 1;
+        }
+        Self { table: Some(kept(table)), ..all }
+    }
+
+    /// Like [`Partitions::across`] for a split cluster. `groups` has the Raft group of each
+    /// partition, from 1, and `host_of` returns the index of the host that leads a group.
+    pub fn split(groups: &[u8], hosts: &[usize], host_of: impl Fn(u8) -> usize) -> Self {
+        let all = Self::new(groups.len(), hosts.iter().sum());
+        let (mut of_shard, mut table) = (vec![0_usize; all.shards], [(0, 0, 0); 256]);
+        for (partition, (row, group)) in table.iter_mut().zip(groups).enumerate() {
+            let host = host_of(*group);
+            let shard = hosts[..host].iter().sum::<usize>() + partition % hosts[host];
+            *row = (shard as u8, of_shard[shard] as u8, *group);
+            of_shard[shard] += 1;
         }
         Self { table: Some(kept(table)), ..all }
     }
@@ -101,6 +117,24 @@ impl Partitions {
         }
     }
 
+    /// Returns the Raft group of a partition; 0 unless the cluster is split.
+    #[inline]
+    pub fn group(self, partition: usize) -> u8 {
+        self.table.map_or(0, |table| table[partition % table.len()].2)
+    }
+
+    /// Returns true if the changes of a shard go to several logs, which commit them in any order.
+    #[inline]
+    pub fn is_split(self) -> bool {
+        self.group(0) != 0
+    }
+
+    /// Returns true if the changes that one turn makes to these partitions are stored together or
+    /// not at all, and after their earlier changes.
+    pub fn share_log(self, one: usize, other: usize) -> bool {
+        (self.shard(one), self.group(one)) == (self.shard(other), self.group(other))
+    }
+
     /// Returns the shard that runs a queue.
     #[inline]
     pub fn shard_of(self, queue: QueueId) -> usize {
@@ -127,7 +161,7 @@ impl Partitions {
 }
 
 /// Interns a table for the life of the process, so that [`Partitions`] is cheap to copy. A new
-/// table is needed only for hosts with different numbers of shards.
+/// table is needed only for hosts with different numbers of shards, or with other groups.
 fn kept(table: Table) -> &'static Table {
     static TABLES: Mutex<Vec<&'static Table>> = Mutex::new(Vec::new());
     let mut tables = TABLES.lock().unwrap_or_else(PoisonError::into_inner);
@@ -148,7 +182,9 @@ mod tests {
         let alone = alone.map(|(count, shards)| Partitions::new(count, shards));
         let across = [(16, &[1, 2, 3][..]), (3, &[8, 8]), (256, &[128, 128]), (256, &[1, 1])];
         let across = across.map(|(count, hosts)| Partitions::across(count, hosts));
-        for partitions in alone.into_iter().chain(across) {
+        let split = [&[1, 2, 2, 3][..], &[1; 256]];
+        let split = split.map(|groups| Partitions::split(groups, &[3, 1], |it| (it / 3).into()));
+        for partitions in alone.into_iter().chain(across).chain(split) {
             let (count, shards) = (partitions.count(), partitions.shards());
             let mut seen = vec![0; count];
             for shard in 0..shards {

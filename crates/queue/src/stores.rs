@@ -122,6 +122,14 @@ impl Stores {
         }
     }
 
+    /// Replaces the store of a partition by an empty one. It must not have served requests.
+    pub fn renew(&mut self, partition: usize, config: StoreConfig) -> &mut Store {
+        let mut store = Store::new(StoreConfig { partition: partition as u8, ..config });
+        store.join(&self.shared);
+        *self.at(partition) = store;
+        self.at(partition)
+    }
+
     /// Returns which shard runs which partition.
     #[inline]
     pub fn partitions(&self) -> Partitions {

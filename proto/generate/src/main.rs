@@ -11,11 +11,12 @@ const FILES: [&str; 5] = [
 ];
 
 /// Messages that also exist as JSON. Requests must not have unknown fields.
-const REQUESTS: [&str; 5] = [
+const REQUESTS: [&str; 6] = [
     "QueueDefinition",
     "JoinClusterRequest",
     "LeaveClusterRequest",
     "MoveLeaderRequest",
+    "SplitClusterRequest",
     "RecoverClusterRequest",
 ];
 const RESPONSES: [&str; 2] = ["ClusterStatus", "ClusterMember"];

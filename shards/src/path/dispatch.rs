@@ -359,9 +359,9 @@ fn is_with_its_queue(kind: Kind) -> bool {
 
 /// Returns where a request about several queues must be served.
 ///
-/// A transfer is served by one shard if both queues are there. A change of bindings concerns every
-/// shard. The shard of the queue makes the change and tells the other shards, so these pass the
-/// request on to it. A move is always an operation.
+/// A transfer is served by one shard if both queues are in its log. A change of bindings concerns
+/// every shard. The shard of the queue makes the change and tells the other shards, so these pass
+/// the request on to it. A move is always an operation.
 #[cold]
 fn owners(
     kind: Kind,
@@ -386,7 +386,7 @@ fn owners(
     }
     let shard = partitions.shard_of(one);
     let is_of_one = match kind {
-        Kind::Transfer => shard == partitions.shard_of(other),
+        Kind::Transfer => partitions.share_log(one.partition(), other.partition()),
         Kind::Move => false,
         _ => shard == here,
     };

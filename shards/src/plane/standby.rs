@@ -12,10 +12,12 @@ use super::{Plane, PlaneConfig, Ports, StartError, Starting, first_id_number};
 use crate::machine::clock;
 use crate::machine::linux::LinuxSocket;
 use crate::queue::ids::NS_PER_NUMBER;
+use crate::queue::partitions::Partitions;
 use crate::remote::{self, Hosts, Place, Remote};
 use crate::replication::Proposer;
-use crate::shard::{Begin, Destination, Known};
+use crate::shard::{Begin, Destination, Known, Restored};
 use crate::storage::archive::Archive;
+use crate::storage::replicated::FORGET;
 
 /// Changes with their partitions.
 pub type Sections = Vec<(u16, Bytes)>;
@@ -68,12 +70,23 @@ impl Standby {
     pub fn apply(&self, sections: Sections) {
         let mut by_shard = vec![Vec::new(); self.feeds.len()];
         for section in sections {
-            by_shard[self.starting.plane.partitions.shard(section.0.into())].push(section);
+            by_shard[self.starting.plane.partitions.shard((section.0 & !FORGET).into())]
+                .push(section);
         }
         for (feed, sections) in self.feeds.iter().zip(by_shard).filter(|(_, it)| !it.is_empty()) {
             // A shard ends before its feed only by a panic, which ends the process.
             let _ = feed.send(sections);
         }
+    }
+
+    /// Lets the shards drop the queues of some partitions.
+    pub fn forget(&self, partitions: impl Iterator<Item = u16>) {
+        self.apply(partitions.map(|partition| (partition | FORGET, Bytes::new())).collect());
+    }
+
+    /// Returns the number of partitions.
+    pub fn partitions(&self) -> usize {
+        self.plane().partitions.count()
     }
 
     /// Returns the plane that the shards will be. They read its commands when they lead.
@@ -91,16 +104,37 @@ impl Standby {
         proposers: Vec<Proposer>,
         hosts: &Hosts,
     ) -> Result<(Plane, Vec<Remote>), StartError> {
+        let restored = self.finish()?;
+        let counts = Vec::from_iter(hosts.addresses.iter().map(Vec::len));
+        let partitions = Partitions::across(self.partitions(), &counts);
+        Ok(self.lead_as(restored, proposers, (hosts, partitions)))
+    }
+
+    /// Waits until the shards have applied all changes, and returns their summaries. They take no
+    /// further ones.
+    ///
+    /// # Errors
+    /// When a shard's thread was lost.
+    pub fn finish(&mut self) -> Result<Vec<Restored>, StartError> {
         self.feeds.clear();
-        let mut restored = self.starting.await_shards(None)?;
+        self.starting.await_shards(None)
+    }
+
+    /// Like [`Standby::lead`], after [`Standby::finish`]. The summaries must cover all partitions.
+    pub fn lead_as(
+        self,
+        mut restored: Vec<Restored>,
+        proposers: Vec<Proposer>,
+        (hosts, partitions): (&Hosts, Partitions),
+    ) -> (Plane, Vec<Remote>) {
         // The clock of this host may be behind that of the last leader.
         clock::continue_from(restored.iter().map(|restored| restored.time_ns).max().unwrap_or(0));
         let first_id_number = first_id_number().max(clock::monotonic_ns() / NS_PER_NUMBER);
         let (known, mut plane) = (Known::of_all(&mut restored), self.starting.plane);
         let (mut places, mut remotes) = (Vec::new().into_iter(), Vec::new());
-        if hosts.addresses.len() > 1 {
+        if hosts.addresses.len() > 1 || partitions.is_split() {
             let doorbells: Vec<_> = plane.shards.iter().map(|it| it.doorbell.clone()).collect();
-            let all = remote::connect(hosts, plane.partitions.count(), (&doorbells, &plane.users));
+            let all = remote::connect(hosts, partitions, (&doorbells, &plane.users));
             plane.stats = all.0[0].stats.clone();
             (places, remotes) = (all.0.into_iter(), all.1);
         }
@@ -111,6 +145,6 @@ impl Standby {
             // A shard that has ended meanwhile is reported when its thread is joined.
             let _ = begin.send((Begin { destination, known: known.clone() }, places.next()));
         }
-        Ok((plane, remotes))
+        (plane, remotes)
     }
 }

@@ -32,7 +32,11 @@ impl Host {
         let doorbell = |_| Arc::new(Doorbell::new().expect("an eventfd"));
         let doorbells: Vec<_> = (0..COUNTS[here]).map(doorbell).collect();
         let users = registry.table();
-        let (places, remotes) = connect(&hosts, 16, (&doorbells, &Arc::new(registry.into())));
+        let (places, remotes) = connect(
+            &hosts,
+            Partitions::across(16, &COUNTS),
+            (&doorbells, &Arc::new(registry.into())),
+        );
         Self { places, remotes, users }
     }
 

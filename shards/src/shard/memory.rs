@@ -41,6 +41,8 @@ impl<W: World> Shard<W> {
             stores.for_each(|store| store.set_short_of_memory(is_short));
             if is_short {
                 self.loader.iter().for_each(|loader| loader.archive().drop_abstracts());
+                let groups = self.proposer.iter().flat_map(|proposer| proposer.archives());
+                groups.for_each(|(_, archive)| archive.drop_abstracts());
                 self.world.keep_little_free();
                 self.forget_jobs_ns = 0;
             }

@@ -18,6 +18,7 @@ use crate::storage::archive::Archive;
 use crate::storage::loader::Loader;
 use crate::storage::log::Log;
 use crate::storage::recovery::{Progress, recover};
+use crate::storage::replicated::FORGET;
 use crate::world::{Purpose, World};
 
 const FULL: Rejection = Rejection::new(
@@ -142,7 +143,7 @@ impl<W: World> Shard<W> {
     }
 
     /// Applies the changes of a cluster's log, each with its partition, and keeps no payloads. The
-    /// queues were created at `created_ms`.
+    /// queues were created at `created_ms`. A partition with the flag [`FORGET`] loses its queues.
     pub fn follow(
         &mut self,
         sections: impl Iterator<Item = (u16, Bytes)>,
@@ -150,10 +151,21 @@ impl<W: World> Shard<W> {
     ) -> Restored {
         self.performer.stores.iter_mut().for_each(Store::keep_outlines);
         for (partition, changes) in sections {
+            if partition & FORGET != 0 {
+                self.forget_partition((partition & !FORGET).into());
+                continue;
+            }
             let applied = self.performer.stores.at(partition.into()).apply(&changes);
             applied.expect("the leader has made these changes to the same state");
         }
         self.restored(created_ms)
+    }
+
+    fn forget_partition(&mut self, partition: usize) {
+        let store = self.performer.stores.renew(partition, self.config.of_stores());
+        store.keep_outlines();
+        store.set_message_bytes_max(self.config.message_bytes_max);
+        self.config.quotas.iter().for_each(|quotas| store.set_quotas(quotas.clone()));
     }
 
     /// Summarizes the changes that this shard has applied, for the start of all shards.
@@ -215,6 +227,8 @@ impl<W: World> Shard<W> {
             }
         };
         let loader = self.loader.insert(Box::new(Loader::new(archive, &mut self.performer.stores)));
+        let partitions = self.performer.stores.partitions();
+        self.proposer.iter().for_each(|it| loader.add_groups(it.archives(), partitions));
         self.performer.cache = Some(loader.cache().clone());
         let (now, number) = (self.performer.now, self.config.first_id_number);
         self.performer.stores.iter_mut().for_each(|store| {

@@ -32,6 +32,7 @@ use super::files::{
 };
 use super::folder::{CHECKPOINT_COPY, Folder, RESERVE, file_name, sync_folder, unfinished};
 use super::format::{ALL, FileHeader, FileKind, PARTITIONS_MAX, StoredFile};
+use super::groups::Volume;
 use super::manifest::{MANIFEST, Manifest};
 use super::places::Places;
 use super::room::is_memory;
@@ -87,6 +88,7 @@ pub struct Archive {
     folder: Arc<Folder>,
     sizes: FileSizes,
     growth: Growth,
+    pub(super) volume: Volume,
     indices: Vec<Mutex<Index>>,
     current: Mutex<Arc<Checkpoint>>,
     checkpoint_bytes: AtomicU64,
@@ -95,8 +97,6 @@ pub struct Archive {
     manifest: Mutex<Manifest>,
     /// The number of the last file of records.
     records: AtomicU64,
-    /// The bytes that the directory may have if its file system is memory.
-    memory_bytes: AtomicU64,
     /// The memory of all abstracts, and its limit.
     abstract_bytes: AtomicUsize,
     abstract_bytes_max: AtomicUsize,
@@ -144,6 +144,14 @@ impl Archive {
     /// # Errors
     /// See [`StorageError`], as for all methods.
     pub fn open(folder: Arc<Folder>, sizes: FileSizes) -> Result<Arc<Self>, StorageError> {
+        Self::open_on(folder, sizes, Volume::default())
+    }
+
+    pub(super) fn open_on(
+        folder: Arc<Folder>,
+        sizes: FileSizes,
+        volume: Volume,
+    ) -> Result<Arc<Self>, StorageError> {
         let files: Vec<_> = folder.files()?.into_iter().map(|it| DataFile::new(it, None)).collect();
         let checkpoint = Arc::new(Checkpoint::open(&files)?);
         checkpoint.check_files(folder.partitions())?;
@@ -160,6 +168,8 @@ impl Archive {
         files.iter().for_each(|file| file.note_synced(manifest.synced(&file.stored.header)));
         // The last run may have ended before the name of the checkpoint was synced.
         sync_folder(folder.path())?;
+        let old = files.iter().filter(|file| !checkpoint.is_continued_by(&file.stored.header));
+        old.filter(|_| volume.group > 0).for_each(|file| file.count_links());
         let records = files.iter().map(|file| file.stored.header);
         let records = records.filter(|it| it.kind == FileKind::Records).map(|it| it.number).max();
         let all = files.into_iter().map(|file| (file.stored.header.name(), file)).collect();
@@ -167,13 +177,13 @@ impl Archive {
             folder,
             sizes,
             growth: Growth::default(),
+            volume,
             indices: (0..PARTITIONS_MAX).map(|_| Mutex::default()).collect(),
             checkpoint_bytes: checkpoint.bytes().into(),
             current: Mutex::new(checkpoint),
             files: Mutex::new(Files { all, ..Files::default() }),
             manifest: Mutex::new(manifest),
             records: AtomicU64::new(records.unwrap_or(0)),
-            memory_bytes: AtomicU64::new(u64::MAX),
             abstract_bytes: AtomicUsize::new(0),
             abstract_bytes_max: AtomicUsize::new(ABSTRACT_BYTES_MAX),
             skips_abstracts: AtomicBool::new(false),
@@ -202,7 +212,12 @@ impl Archive {
 
     /// Returns the sizes of its files, which are smaller than those given if room is short.
     pub fn sizes(&self) -> FileSizes {
-        self.room().fit(self.sizes)
+        self.own_room().fit(self.sizes)
+    }
+
+    /// Returns the sizes with which it was opened.
+    pub(super) fn given_sizes(&self) -> FileSizes {
+        self.sizes
     }
 
     /// Returns the current checkpoint.
@@ -511,12 +526,12 @@ impl Archive {
 
     /// Limits the bytes of the directory, as a smaller volume would.
     pub fn limit_bytes(&self, bytes: u64) {
-        self.memory_bytes.store(bytes, Relaxed);
+        self.volume.limit(bytes);
     }
 
     /// Returns the bytes of the files in use.
     pub fn bytes(&self) -> u64 {
-        lock(&self.files).all.values().map(|file| file.length()).sum()
+        lock(&self.files).all.values().map(|file| file.share()).sum()
     }
 
     /// Returns the bytes of the files that only have payloads or wait to be freed.
@@ -525,7 +540,7 @@ impl Archive {
         let files = lock(&self.files);
         let retained =
             files.all.values().filter(|it| !checkpoint.is_continued_by(&it.stored.header));
-        retained.map(|file| file.length()).sum::<u64>().saturating_sub(checkpoint.bytes())
+        retained.map(|file| file.share()).sum::<u64>().saturating_sub(checkpoint.bytes())
     }
 
     /// Creates a small log file, which [`Archive::tend`] lets grow. A busy log reuses an old one.

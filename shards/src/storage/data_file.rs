@@ -1,7 +1,7 @@
 //! A file of an open data directory: its descriptors, and how a log uses it.
 
 use std::fs::File;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -20,6 +20,8 @@ pub struct DataFile {
     pub stored: StoredFile,
     /// Its length now.
     length: AtomicU64,
+    /// The Raft groups that still have a hard link to it, as last counted.
+    links: AtomicU64,
     /// A backlog can have more files than a process may open, so only users keep it open.
     open: Mutex<Weak<File>>,
     direct: Mutex<Weak<File>>,
@@ -52,6 +54,7 @@ impl DataFile {
     pub fn new(stored: StoredFile, open: Option<&Arc<File>>) -> Arc<Self> {
         Arc::new(Self {
             length: stored.bytes.into(),
+            links: AtomicU64::new(1),
             stored,
             open: Mutex::new(open.map(Arc::downgrade).unwrap_or_default()),
             direct: Mutex::default(),
@@ -150,6 +153,24 @@ impl DataFile {
     pub fn length(&self) -> u64 {
         // Pairs with `set_length`: a log writes to new room only after its zeros.
         self.length.load(Acquire)
+    }
+
+    /// Returns the bytes of the file, or this directory's share if other groups have it too.
+    pub(super) fn share(&self) -> u64 {
+        self.length() / self.links.load(Relaxed)
+    }
+
+    /// Counts the hard links of a file that other groups may have too.
+    pub(super) fn count_links(&self) {
+        let links = self.stored.path.metadata().map_or(1, |it| it.nlink());
+        self.links.store(links.max(1), Relaxed);
+    }
+
+    /// Counts them again, unless the file is known to have no other.
+    pub(super) fn recount_links(&self) {
+        if self.links.load(Relaxed) > 1 {
+            self.count_links();
+        }
     }
 
     pub(super) fn set_length(&self, bytes: u64) {

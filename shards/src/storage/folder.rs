@@ -3,7 +3,8 @@
 
 use super::StorageError;
 use super::format::{
-    ALL, BadHeader, FILE_HEADER_BYTES, FileHeader, FileKind, OWNERS_VERSION, VERSION,
+    ALL, BadHeader, FILE_HEADER_BYTES, FileHeader, FileKind, GROUPS_VERSION, OWNERS_VERSION,
+    VERSION,
 };
 use super::manifest::{MANIFEST, Manifest, missing_file};
 use super::private;
@@ -13,6 +14,7 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -40,6 +42,7 @@ pub struct Folder {
     settings: FileHeader,
     /// The open settings file, which holds the lock.
     lock: File,
+    is_split: AtomicBool,
 }
 
 impl Folder {
@@ -122,7 +125,7 @@ impl Folder {
                 || is_unfinished(name)
         };
         private::restrict_all(path, names(path)?.into_iter().filter(is_ours));
-        Ok(Self { path: path.to_owned(), settings, lock })
+        Ok(Self { path: path.to_owned(), settings, lock, is_split: false.into() })
     }
 
     /// Like [`Folder::open_existing`]. If the settings are damaged or missing, uses their copy in
@@ -136,7 +139,10 @@ impl Folder {
             (opened, _) => return Ok((opened?, None)),
         };
         let lock = File::open(path).map_err(StorageError::at(path))?;
-        Ok((Self { path: path.to_owned(), settings: copy, lock }, Some(damage)))
+        Ok((
+            Self { path: path.to_owned(), settings: copy, lock, is_split: false.into() },
+            Some(damage),
+        ))
     }
 
     /// Reads the settings of a data directory, which another server may use.
@@ -202,10 +208,16 @@ impl Folder {
         self.settings.folder
     }
 
+    /// Lets all further files have the format of a split cluster, which earlier versions refuse.
+    pub fn note_split(&self) {
+        self.is_split.store(true, Relaxed);
+    }
+
     /// Returns the header of a file that is created now.
     pub fn header(&self, kind: FileKind, owner: u16, number: u64) -> FileHeader {
         let version = match kind {
             FileKind::Settings => VERSION,
+            _ if self.is_split.load(Relaxed) => GROUPS_VERSION,
             FileKind::Log | FileKind::Records | FileKind::Checkpoint => OWNERS_VERSION,
         };
         let created_ms = clock::wall_ns() / 1_000_000;

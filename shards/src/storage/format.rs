@@ -44,9 +44,11 @@ pub const SERIES_VERSION: u16 = 6;
 pub const JOBS_VERSION: u16 = crate::queue::journal::JOBS_FORMAT;
 /// The first version whose extents have blocks.
 pub const BLOCKS_VERSION: u16 = 8;
-/// The newest version, with the attempts of pools, the labels of outcomes, and owners. All files
-/// but the settings are written in it.
+/// The first version with the attempts of pools, the labels of outcomes, and owners. All files but
+/// the settings are written in it, unless a cluster is split.
 pub const OWNERS_VERSION: u16 = crate::queue::journal::OWNERS_FORMAT;
+/// The newest version, that of the files of a [split cluster](super::groups).
+pub const GROUPS_VERSION: u16 = 10;
 /// Maximum number of partitions.
 pub const PARTITIONS_MAX: usize = 256;
 /// The owner of a single host's checkpoint, and of files of records.
@@ -154,7 +156,7 @@ impl FileHeader {
         let short = "a header has all of its fields";
         let mut reader = Reader::new(&covered[8..]);
         let version = reader.u16().expect(short);
-        if version > OWNERS_VERSION {
+        if version > GROUPS_VERSION {
             return Err(BadHeader::Newer(version));
         }
         let kind =

@@ -13,9 +13,11 @@
 //! entries that are not newer than the newest one of the round before. Each entry that the kept
 //! entries rely on is older still, and was written before the last round began.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::fs::File;
+use std::fs::{File, hard_link};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -317,6 +319,19 @@ impl Snapshot {
     /// # Errors
     /// See [`StorageError`]. The original or the copy may be damaged.
     pub fn copy_to(&self, target: &Path) -> Result<Report, StorageError> {
+        self.copy_beside(target, &mut BTreeMap::new())
+    }
+
+    /// Like [`Snapshot::copy_to`] for one of several directories that share files. `copies` has
+    /// those that are copied already by their inodes, and they become hard links.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn copy_beside(
+        &self,
+        target: &Path,
+        copies: &mut BTreeMap<u64, PathBuf>,
+    ) -> Result<Report, StorageError> {
         // The bytes after the valid entries of the log files are not copied, so check them here.
         let mut original = Report { damages: self.unreadable.clone(), ..Report::default() };
         self.check_ends(&mut original);
@@ -332,7 +347,12 @@ impl Snapshot {
         create_empty(target)?;
         for file in self.files.iter().filter(is_needed) {
             let copy = target.join(file.stored.path.file_name().unwrap_or_default());
-            file.copy_to(&copy).map_err(StorageError::at(&copy))?;
+            let inode = file.file.metadata().ok().filter(|_| !file.is_read).map(|it| it.ino());
+            // The file system of a backup may have no hard links.
+            if inode.and_then(|it| copies.get(&it)).is_none_or(|it| hard_link(it, &copy).is_err()) {
+                file.copy_to(&copy).map_err(StorageError::at(&copy))?;
+                copies.extend(inode.map(|inode| (inode, copy)));
+            }
         }
         let copied = self.files.iter().filter(is_needed);
         let named = copied.filter(|file| file.is_read || file.is(FileKind::Checkpoint));
@@ -417,7 +437,10 @@ impl Snapshot {
 }
 
 /// Creates the directory for a copy, unless there is an empty one.
-pub(super) fn create_empty(target: &Path) -> Result<(), StorageError> {
+///
+/// # Errors
+/// See [`StorageError`].
+pub fn create_empty(target: &Path) -> Result<(), StorageError> {
     if target.exists() {
         if names(target)?.iter().all(|name| name == "lost+found") {
             return Ok(());

@@ -15,6 +15,7 @@ use self::supplies::Supplies;
 use super::archive::Archive;
 use crate::limits::{LARGE_LOADS_MAX, LOADS_MAX, READS_PER_LOAD_MAX};
 use crate::queue::cache::{Cache, Want};
+use crate::queue::partitions::Partitions;
 use crate::queue::stores::Stores;
 use crate::world::{Disk, Now};
 
@@ -38,6 +39,8 @@ pub struct Loaded {
 #[derive(Debug)]
 pub struct Loader {
     archive: Arc<Archive>,
+    /// In a split cluster, the archive of each partition's Raft group.
+    of_partitions: Vec<Arc<Archive>>,
     cache: Rc<Cache>,
     /// By their numbers, which decide the slots of their reads.
     loads: Vec<Option<Box<Loading>>>,
@@ -61,6 +64,7 @@ impl Loader {
         Self {
             supplies: Supplies::new(&archive),
             archive,
+            of_partitions: Vec::new(),
             cache,
             loads: (0..LOADS_MAX).map(|_| None).collect(),
             free: (0..LOADS_MAX).rev().collect(),
@@ -70,7 +74,15 @@ impl Loader {
         }
     }
 
-    /// Returns the archive that knows where the payloads are.
+    /// Lets the payloads of these Raft groups be read from their own archives.
+    pub fn add_groups(&mut self, groups: &[(u8, Arc<Archive>)], partitions: Partitions) {
+        let of = |partition| groups.iter().find(|it| it.0 == partitions.group(partition));
+        let all = (0..partitions.count()).filter(|_| !groups.is_empty());
+        let all = all.map(|partition| of(partition).map_or(&self.archive, |it| &it.1).clone());
+        self.of_partitions = all.collect();
+    }
+
+    /// Returns the archive of the data directory.
     pub fn archive(&self) -> &Archive {
         &self.archive
     }
@@ -107,10 +119,9 @@ impl Loader {
     /// must not be written before.
     #[inline]
     pub fn pass_pins(&self) {
-        self.cache
-            .take_pins()
-            .into_iter()
-            .for_each(|(blob, is_pinned)| self.archive.pin(blob, is_pinned));
+        for (blob, is_pinned) in self.cache.take_pins() {
+            self.of_partitions.get(blob.partition()).unwrap_or(&self.archive).pin(blob, is_pinned);
+        }
     }
 
     /// Evicts the memory of some candidates, as far as the cache is over its limit.
@@ -139,7 +150,9 @@ impl Loader {
                 let number = self.ready.trailing_zeros() as usize;
                 self.ready &= self.ready - 1;
                 let loading = self.loads[number].as_mut().expect("a ready load exists");
-                let outcome = loading.go_on(&self.archive, disk, &mut self.supplies);
+                let archive = self.of_partitions.get(loading.want.partition());
+                let outcome =
+                    loading.go_on(archive.unwrap_or(&self.archive), disk, &mut self.supplies);
                 if let Some(loaded) = outcome.and_then(|it| self.end(number, it, stores, now)) {
                     return Some(loaded);
                 }

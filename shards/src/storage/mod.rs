@@ -21,6 +21,7 @@ pub mod extent;
 pub mod files;
 pub mod folder;
 pub mod format;
+pub mod groups;
 pub mod inspect;
 pub mod loader;
 pub mod log;

@@ -19,7 +19,7 @@ pub fn options() -> OpenOptions {
 /// of the settings, whose server could not read it otherwise.
 ///
 /// A file with another name belongs to a copy of the directory, so an empty one replaces it.
-pub(super) fn open_data(path: &Path) -> io::Result<File> {
+pub fn open_data(path: &Path) -> io::Result<File> {
     if is_linked(path) {
         std::fs::remove_file(path)?;
     }

@@ -10,8 +10,8 @@ use std::time::Duration;
 use super::archive::{Archive, Presence};
 use super::blocks::read_directly;
 use crate::limits::{
-    CHECKPOINT_RATE_BYTES, IDLE_CHECKPOINT_MS, LOG_BYTES_PER_CHECKPOINT_BYTE,
-    QUIET_CHECKPOINT_BYTES, UNPAID_RATE_BYTES, VERIFIED_PER_STEP_BYTES,
+    CHECKPOINT_RATE_BYTES, IDLE_CHECKPOINT_MS, LOG_BYTES_PER_CHECKPOINT_BYTE, UNPAID_RATE_BYTES,
+    VERIFIED_PER_STEP_BYTES,
 };
 use crate::queue::cache::Key;
 
@@ -125,7 +125,7 @@ impl Archive {
     pub fn logs_bytes_max(&self) -> u64 {
         let checkpoint = Some(self.checkpoint()).filter(|it| it.is_outlined());
         let own = checkpoint.map_or(0, |checkpoint| checkpoint.bytes());
-        let for_own = (LOG_BYTES_PER_CHECKPOINT_BYTE * own).min(self.room().bytes / 4);
+        let for_own = (LOG_BYTES_PER_CHECKPOINT_BYTE * own).min(self.own_room().bytes / 4);
         self.sizes().checkpoint_bytes.max(for_own)
     }
 
@@ -147,7 +147,7 @@ impl Archive {
             let least = if self.is_full() { 0 } else { 2 * self.sizes().log_bytes };
             let closed = log_bytes + self.retained_bytes() + checkpoint.bytes();
             let quiet = self.quiet_bytes() + if self.is_quiet() { closed } else { 0 };
-            closed >= least || quiet >= QUIET_CHECKPOINT_BYTES
+            closed >= least || quiet >= self.volume.quiet_checkpoint_bytes()
         };
         // The estimate of the gain can be too low, so a checkpoint is due in the end anyway.
         let paid = self.gain_bytes().saturating_add(since_ms * UNPAID_RATE_BYTES / 1_000);

@@ -22,7 +22,7 @@ use super::format::{
 };
 use super::places::{self, Places};
 use super::private;
-use crate::limits::{LARGE_CHECKPOINT_BYTES, QUIET_CHECKPOINT_BYTES, SYNC_STEP_BYTES};
+use crate::limits::{LARGE_CHECKPOINT_BYTES, SYNC_STEP_BYTES};
 use crate::queue::cache::{Key, StoredRun};
 use crate::queue::{Payload, Payloads, Store, StoreConfig};
 
@@ -336,16 +336,18 @@ impl CheckpointWriter {
             sparse_bytes += if live == 0 { usage.claimed } else { 0 };
         }
         for (file, live) in files.values() {
-            let used = Some(file.usage().claimed).filter(|it| *it > 0).unwrap_or(file.length());
+            file.recount_links();
+            let used = Some(file.usage().claimed).filter(|it| *it > 0).unwrap_or(file.share());
             sparse_bytes += if 100 * live < SPARSE_PERCENT * used { used - live } else { 0 };
         }
         self.archive.note_sparse(sparse_bytes);
         files.retain(|_, (file, _)| is_settled(&file.stored.header));
-        let size = |file: &DataFile| file.length().max(log_bytes / SMALL_FILE_DIVISOR);
+        let size = |file: &DataFile| file.share().max(log_bytes / SMALL_FILE_DIVISOR);
         let live: u64 = files.values().map(|(_, live)| live).sum();
         let mut wasted: u64 =
             files.values().map(|(file, live)| size(file).saturating_sub(*live)).sum();
-        let slack = if self.archive.is_quiet() { QUIET_CHECKPOINT_BYTES } else { u64::MAX };
+        let quiet_bytes = self.archive.volume.quiet_checkpoint_bytes();
+        let slack = if self.archive.is_quiet() { quiet_bytes } else { u64::MAX };
         let (allowed, percent) = if self.archive.is_full() {
             (0, SPARSE_PERCENT_IF_FULL)
         } else {

@@ -15,13 +15,25 @@ pub mod queue {
     pub use ringway_shards::queue::{Late, journal};
 
     pub mod stores {
-        use ringway_shards::queue::Store;
         use ringway_shards::queue::journal::Journal;
         use ringway_shards::queue::partitions::Partitions;
 
-        /// A journal without queues.
+        /// A journal, and a partition that always has a change.
         #[derive(Default)]
-        pub struct Stores(Journal);
+        pub struct Stores(Journal, Store);
+
+        #[derive(Default)]
+        pub struct Store;
+
+        impl Store {
+            pub fn has_changes(&self) -> bool {
+                true
+            }
+
+            pub fn append_changes(&mut self, _: &mut Vec<u8>) -> usize {
+                0
+            }
+        }
 
         impl Stores {
             pub fn journal(&self) -> &Journal {
@@ -32,8 +44,8 @@ pub mod queue {
                 Partitions::new(1, 1)
             }
 
-            pub fn active_partitions_mut(&mut self) -> [(usize, &mut Store); 0] {
-                []
+            pub fn active_partitions_mut(&mut self) -> impl Iterator<Item = (usize, &mut Store)> {
+                std::iter::once((0, &mut self.1))
             }
         }
     }

@@ -124,6 +124,9 @@ struct Settings {
     /// Let all hosts of the cluster lead partitions before each fault
     #[arg(long)]
     balanced: bool,
+    /// Split the cluster into so many Raft groups, under load and after an upgrade
+    #[arg(long, requires = "hosts")]
+    groups: Option<u8>,
     /// The program that serves [default: `ringway` beside this one]
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,

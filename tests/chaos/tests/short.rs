@@ -79,3 +79,9 @@ fn a_cluster_keeps_the_contract_while_hosts_fail() {
 fn a_cluster_keeps_the_contract_while_hosts_fail_that_all_lead() {
     check_cluster(&["--balanced"]);
 }
+
+#[ignore = "needs ip and network namespaces"]
+#[test]
+fn a_split_cluster_keeps_the_contract_while_hosts_fail() {
+    check_cluster(&["--groups=6", "--balanced"]);
+}

@@ -18,7 +18,7 @@ impl Cluster {
     }
 
     /// Returns the partitions that a host leads, as the host `asked` sees it.
-    fn partitions(&self, host: usize, asked: usize) -> Vec<usize> {
+    pub(super) fn partitions(&self, host: usize, asked: usize) -> Vec<usize> {
         let status = self.ask(asked, "ls --json").stdout;
         let status: Value = serde_json::from_str(&status).expect("a document");
         let mut members = status["members"].as_array().into_iter().flatten();
@@ -29,7 +29,7 @@ impl Cluster {
     }
 
     /// Returns names that begin with `prefix`, of queues that a host leads.
-    fn names(&self, host: usize, prefix: &str) -> impl Iterator<Item = String> + use<> {
+    pub(super) fn names(&self, host: usize, prefix: &str) -> impl Iterator<Item = String> + use<> {
         let (partitions, prefix) = (self.partitions(host, host), prefix.to_owned());
         assert!(!partitions.is_empty(), "host {host} leads nothing");
         let count = self.client_of(host).welcome().expect("it greets").partitions.len();
@@ -84,7 +84,11 @@ fn partitions_are_distributed_and_gathered_again() {
 
 #[test]
 fn puts_are_stored_once_while_each_host_is_killed_stopped_or_ended() {
-    Cluster::balanced(3, &[]).under_load(|cluster, more| {
+    lose_each_host(Cluster::balanced(3, &[]));
+}
+
+pub(super) fn lose_each_host(mut cluster: Cluster) {
+    cluster.under_load(|cluster, more| {
         for (host, signal) in [0, 1, 2].into_iter().flat_map(|it| [(it, "KILL"), (it, "TERM")]) {
             cluster.server(host).signal(signal);
             let (status, said) = cluster.servers[host].take().expect("it runs").ended();
@@ -123,7 +127,11 @@ fn five_hosts_continue_without_two() {
 
 #[test]
 fn hosts_join_and_leave_under_load() {
-    Cluster::balanced(3, &[]).under_load(|cluster, more| {
+    change_members(Cluster::balanced(3, &[]));
+}
+
+pub(super) fn change_members(mut cluster: Cluster) {
+    cluster.under_load(|cluster, more| {
         cluster.start(3);
         cluster.ask(3, &format!("replace {} --via {}", cluster.ip(0), cluster.ip(1))).well();
         cluster.start(4);
@@ -138,7 +146,10 @@ fn hosts_join_and_leave_under_load() {
 
 #[test]
 fn the_checker_finds_all_promises_kept_across_hosts() {
-    let cluster = Cluster::balanced(3, &[]);
+    check_promises(&Cluster::balanced(3, &[]));
+}
+
+pub(super) fn check_promises(cluster: &Cluster) {
     let address = format!("{}:7311", cluster.ip(1));
     let size = ["--messages", "4000", "--duration", "20s", "--connections", "12", "--seed", "1"];
     let report = run(&[&["load", "--check", "--json", "--address", &address][..], &size].concat());
@@ -148,7 +159,10 @@ fn the_checker_finds_all_promises_kept_across_hosts() {
 
 #[test]
 fn requests_about_several_queues_work_across_hosts_and_failovers() {
-    let mut cluster = Cluster::balanced(3, &[]);
+    use_several_queues(Cluster::balanced(3, &[]));
+}
+
+pub(super) fn use_several_queues(mut cluster: Cluster) {
     let [near, one, other] = [0, 1, 2].map(|host| cluster.name(host, "jobs"));
     let queue = |cluster: &Cluster, words: &str| {
         cluster.server(0).queue(&words.split(' ').collect::<Vec<_>>()).well()

@@ -6,6 +6,7 @@ mod backlog;
 mod balanced;
 mod failover;
 mod forming;
+mod groups;
 mod members;
 mod partitions;
 mod security;
@@ -112,7 +113,7 @@ impl Cluster {
         self.servers[host].as_ref().expect("it runs")
     }
 
-    fn ask(&self, host: usize, words: &str) -> Finished {
+    pub fn ask(&self, host: usize, words: &str) -> Finished {
         ask(&self.ip(host), words)
     }
 

@@ -17,8 +17,8 @@ use ringway_protocol::request::{Range, Take};
 use ringway_protocol::{GroupId, Reply, Request};
 use ringway_shards::storage::folder::{Folder, files};
 use ringway_shards::storage::format::{
-    BLOCKS_VERSION, CLUSTER_VERSION, JOBS_VERSION, OUTLINED_VERSION, OWNERS_VERSION,
-    SERIES_VERSION, VERSION,
+    BLOCKS_VERSION, CLUSTER_VERSION, GROUPS_VERSION, JOBS_VERSION, OUTLINED_VERSION,
+    OWNERS_VERSION, SERIES_VERSION, VERSION,
 };
 
 use super::{Data, batch_of, drain, wait_for_message, write_checkpoints};
@@ -41,7 +41,13 @@ fn copy(from: &Path, to: &Path) {
         if path.extension().is_some_and(|extension| extension == "new") {
             continue;
         }
-        fs::copy(&path, to.join(path.file_name().expect("a file"))).expect("there is room");
+        let target = to.join(path.file_name().expect("a file"));
+        if path.is_dir() {
+            fs::create_dir(&target).expect("there is room");
+            copy(&path, &target);
+        } else {
+            fs::copy(&path, target).expect("there is room");
+        }
     }
 }
 
@@ -307,6 +313,40 @@ fn the_directory_of_a_cluster_is_opened() {
     ask(&server.address, "recover --accept-data-loss").well();
     check(&server.client());
     check_workflows(&server.client());
+}
+
+#[test]
+fn the_directory_of_a_split_cluster_is_opened() {
+    let data = Data::new();
+    copy(&sample(GROUPS_VERSION), data.path());
+    let server = data.serve(&["--shards", "2", "--cluster-listen", "127.0.0.1:0"]);
+    ask(&server.address, "recover --accept-data-loss").well();
+    [check, check_workflows, check_control].iter().for_each(|check| check(&server.client()));
+}
+
+/// Returns a split cluster with the queues of a single host's sample.
+fn split_sample() -> Cluster {
+    let mut cluster = Cluster::new(&[]);
+    fs::create_dir(cluster.data(0)).expect("the test's own folder");
+    copy(&sample(OWNERS_VERSION), cluster.data(0).as_ref());
+    cluster.grow_to(3);
+    cluster.ask(0, "split 3").well();
+    cluster
+}
+
+#[test]
+fn everything_continues_in_a_split_cluster() {
+    let mut cluster = split_sample();
+    cluster.kill(0);
+    let checks = [check, check_workflows, check_control, check_life_cycle];
+    checks.iter().for_each(|check| check(&cluster.client()));
+}
+
+#[test]
+#[ignore = "writes the directory of a new version, which must never change"]
+fn the_sample_of_a_split_cluster_is_written() {
+    let (cluster, sample) = (split_sample(), sample(GROUPS_VERSION).display().to_string());
+    crate::command::run(&["data", "backup", &cluster.data(0), &sample]).well();
 }
 
 #[test]

@@ -38,6 +38,8 @@ pub enum Standing {
 pub struct Layout {
     /// The cluster's seed for hashes.
     pub seed: u64,
+    /// The Raft group of each partition, if the cluster is split.
+    pub groups: Vec<u8>,
     /// One for each shard.
     pub leads: Vec<Lead>,
 }

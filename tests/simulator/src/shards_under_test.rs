@@ -144,6 +144,9 @@ impl ShardsUnderTest {
     fn start(&mut self) {
         let layout = self.cluster().map(|cluster| cluster.next_layout());
         let count = self.partitions.shards();
+        if let Some(layout) = layout.as_ref().filter(|layout| !layout.groups.is_empty()) {
+            self.partitions = Partitions::split(&layout.groups, &[count], |_| 0);
+        }
         let stats: Arc<[ShardStats]> = (0..count).map(|_| ShardStats::default()).collect();
         let budget = Arc::new(Budget::new(MEMORY_BYTES));
         for (number, handoffs) in Handoffs::connect(count).into_iter().enumerate() {

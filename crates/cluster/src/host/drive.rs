@@ -1,10 +1,12 @@
-//! The thread of the node, and those that do its jobs.
+//! The thread of a node, and those that do its jobs.
 
+use super::handshake::Credentials;
 use super::network::{Network, Others};
+use super::nodes::Nodes;
 use super::{runtime, spawn, without_blocking};
 use crate::jobs::{Done, Job, Worker};
 use crate::limits::TICK;
-use crate::node::{Node, Order, Output, Route};
+use crate::node::{GroupState, Node, Order, Output, Route, Steer};
 use crate::wire::{Envelope, LayoutId};
 use ringway_gateway::cluster::{Answer, Request, Survey};
 use ringway_gateway::resources::Monitor;
@@ -19,49 +21,63 @@ use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
 use std::task::{Context, Poll};
 use std::thread::JoinHandle;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::time::{Interval, MissedTickBehavior};
 
 /// What other threads and tasks tell the node.
 #[derive(Debug)]
 pub enum Event {
-    Received(Envelope),
+    Received(Box<Envelope>),
     /// The connection to an address has failed, for a reason.
     Unreachable(String, String),
     /// The shards of this layout have lost their connection to those of the host with this id.
     Lost(LayoutId, u64),
     Done(Done),
     Ask(Request, Sender<Answer>),
+    /// From a further group for group 0, and the reverse.
+    Group(Box<GroupState>),
+    Steer(Box<Steer>),
+    /// Another host has connected to this further group.
+    Accepted(std::net::TcpStream, OwnedSemaphorePermit),
     Stop,
 }
 
 /// A node with its inputs and outputs.
 pub struct Driver {
     pub node: Node,
+    /// What other hosts and the workers send, and what the other nodes and the shards do.
     pub inbox: mpsc::Receiver<Event>,
+    pub local: mpsc::UnboundedReceiver<Event>,
+    pub nodes: Nodes,
+    pub workers: Vec<Sender<Job>>,
+    pub orders: Sender<(u8, Order)>,
+    pub network: Network,
+}
+
+/// What the node of group 0 tells the rest of its host.
+pub struct Front {
     pub routes: watch::Sender<Route>,
     pub ailments: watch::Sender<Option<Rejection>>,
     pub surveys: watch::Sender<Arc<Survey>>,
     pub monitor: Monitor,
     pub clients: super::proxy::Clients,
     pub clusters: watch::Sender<ClusterId>,
-    pub workers: Vec<Sender<Job>>,
-    pub orders: Sender<Order>,
-    pub network: Network,
+    pub credentials: Credentials,
 }
 
 impl Driver {
-    /// Starts the thread, which ends when the node has stopped.
-    pub fn start(mut self, listener: Listener, others: Others) -> io::Result<JoinHandle<()>> {
+    /// Starts the thread of group 0, which ends when the node has stopped.
+    pub fn start(
+        mut self,
+        mut front: Front,
+        (listener, others): (Listener, Others),
+    ) -> io::Result<JoinHandle<()>> {
         let runtime = runtime()?;
         spawn("cluster", move || {
             let outcome = runtime.block_on(async {
                 self.network.accept(without_blocking(&listener)?, others);
-                let mut ticks = tokio::time::interval(TICK);
-                // A process that was stopped must hear of the leader before it asks for votes.
-                ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-                poll_fn(|context| self.turn(context, &mut ticks)).await;
-                io::Result::Ok(())
+                let mut ticks = ticks();
+                poll_fn(|context| self.turn(context, &mut ticks, &mut front)).await
             });
             // The lookup of a name must not delay the end.
             runtime.shutdown_background();
@@ -69,42 +85,100 @@ impl Driver {
         })
     }
 
-    fn turn(&mut self, context: &mut Context<'_>, ticks: &mut Interval) -> Poll<()> {
-        let node = &mut self.node;
+    /// Runs the node of a further group. Others may need its vote until the process ends.
+    pub fn run_group(mut self) -> io::Result<()> {
+        runtime()?.block_on(async {
+            let mut ticks = ticks();
+            poll_fn(|context| {
+                while ticks.poll_tick(context).is_ready() {
+                    self.node.tick();
+                }
+                self.take_events(context);
+                let output = self.node.advance(context.waker());
+                self.pass_on(output);
+                Poll::Pending
+            })
+            .await
+        })
+    }
+
+    fn turn(
+        &mut self,
+        context: &mut Context<'_>,
+        ticks: &mut Interval,
+        front: &mut Front,
+    ) -> Poll<io::Result<()>> {
         while ticks.poll_tick(context).is_ready() {
-            node.tick();
-            node.fallen_silent().for_each(|host| self.clients.end_tunnels_of(host));
-            self.surveys.send_replace(Arc::new(node.survey(self.monitor.read())));
+            self.node.tick();
+            self.node.fallen_silent().for_each(|host| front.clients.end_tunnels_of(host));
+            front.surveys.send_replace(Arc::new(self.node.survey(front.monitor.read())));
         }
-        // Tokio ends this loop after 128 events.
-        while let Poll::Ready(Some(event)) = self.inbox.poll_recv(context) {
-            match event {
-                Event::Received(envelope) => node.receive(envelope),
-                Event::Unreachable(address, why) => node.unreachable(&address, &why),
-                Event::Lost(layout, id) => node.lost(layout, id),
-                Event::Done(done) => node.done(done),
-                Event::Ask(request, reply) => node.ask(request, reply),
-                Event::Stop => node.stop(),
-            }
-        }
+        self.take_events(context);
         // A client that connects after the answer to `init` or `recover` must not be refused.
-        self.publish_route();
-        let Output { envelopes, renewals, jobs, orders } = self.node.advance(context.waker());
+        front.publish_route(&mut self.node);
+        let output = self.node.advance(context.waker());
         // Shards name the cluster as soon as they lead.
-        if *self.clusters.borrow() != self.node.cluster() {
-            self.clusters.send_replace(self.node.cluster());
+        if *front.clusters.borrow() != self.node.cluster() {
+            front.clusters.send_replace(self.node.cluster());
         }
+        if let Some(count) = output.opens {
+            self.nodes.open(count, (self.node.config(), &front.credentials), &self.orders)?;
+        }
+        self.pass_on(output);
+        front.publish_route(&mut self.node);
+        if self.node.has_stopped() { Poll::Ready(Ok(())) } else { Poll::Pending }
+    }
+
+    fn take_events(&mut self, context: &mut Context<'_>) {
+        // Tokio ends these loops after 128 events.
+        while let Poll::Ready(Some(event)) = self.local.poll_recv(context) {
+            self.handle(event);
+        }
+        while let Poll::Ready(Some(event)) = self.inbox.poll_recv(context) {
+            self.handle(event);
+        }
+    }
+
+    fn handle(&mut self, event: Event) {
+        let node = &mut self.node;
+        match event {
+            Event::Received(envelope) => node.receive(*envelope),
+            Event::Unreachable(address, why) => node.unreachable(&address, &why),
+            Event::Lost(layout, id) => node.lost(layout, id),
+            Event::Done(done) => node.done(done),
+            Event::Ask(request, reply) => node.ask(request, reply),
+            Event::Group(state) => node.note_group(*state),
+            Event::Steer(steer) => node.steer(*steer),
+            Event::Accepted(socket, handshake) => self.network.take_on(socket, handshake),
+            Event::Stop => node.stop(),
+        }
+    }
+
+    fn pass_on(&mut self, Output { envelopes, renewals, jobs, orders, steer, state, .. }: Output) {
         renewals.iter().for_each(|address| self.network.renew(address));
         // These threads end only with the process.
         jobs.into_iter().for_each(|job| _ = self.workers[job.worker()].send(job));
-        orders.into_iter().for_each(|order| _ = self.orders.send(order));
+        let group = self.node.config().group;
+        orders.into_iter().for_each(|order| _ = self.orders.send((group, order)));
+        state.into_iter().for_each(|state| self.nodes.tell(0, Event::Group(state)));
+        if let Some(steer) = steer {
+            let groups = self.nodes.groups().into_iter();
+            groups.for_each(|group| self.nodes.tell(group, Event::Steer(steer.clone())));
+        }
         self.network.send(envelopes);
-        self.publish_route();
-        if self.node.has_stopped() { Poll::Ready(()) } else { Poll::Pending }
     }
+}
 
-    fn publish_route(&mut self) {
-        let (node, route) = (&self.node, self.node.route());
+fn ticks() -> Interval {
+    let mut ticks = tokio::time::interval(TICK);
+    // A process that was stopped must hear of the leader before it asks for votes.
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    ticks
+}
+
+impl Front {
+    fn publish_route(&mut self, node: &mut Node) {
+        let route = node.route();
         let ailment = node.ailment().filter(|_| matches!(route, Route::Leader(_)));
         if *self.ailments.borrow() != ailment {
             self.ailments.send_replace(ailment);
@@ -120,7 +194,7 @@ impl Driver {
                 Route::Refuse(_) if node.is_forming() => {}
                 Route::Refuse(why) => log::error!("{}", why.sentence),
             }
-            self.surveys.send_replace(Arc::new(self.node.survey(self.monitor.read())));
+            self.surveys.send_replace(Arc::new(node.survey(self.monitor.read())));
             self.routes.send_replace(route);
         }
     }

@@ -31,6 +31,8 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 const MAGIC: [u8; 5] = *b"RWCL\x01";
+/// Marks the purpose of a connection between nodes of a further group.
+const GROUP_FLAG: u8 = 1 << 7;
 /// Silence after which the kernel probes the other host.
 const KEEPALIVE: Duration = Duration::from_secs(15);
 
@@ -43,12 +45,23 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 /// What a connection carries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Purpose {
-    /// Messages from one node to another.
-    Node = 0,
+    /// Messages from one node of this Raft group to another.
+    Node(u8),
     /// The bytes of a client.
-    Tunnel = 1,
+    Tunnel,
     /// What the shards of one host have for those of another.
-    Handoffs = 2,
+    Handoffs,
+}
+
+impl Purpose {
+    fn encode(self) -> u8 {
+        match self {
+            Self::Node(0) => 0,
+            Self::Tunnel => 1,
+            Self::Handoffs => 2,
+            Self::Node(group) => GROUP_FLAG | group,
+        }
+    }
 }
 
 /// How the hosts of a cluster recognize each other.
@@ -134,7 +147,7 @@ impl Credentials {
     /// Exchanges the first bytes. Returns the purpose that the other side names.
     pub(super) async fn greet(&self, socket: &mut TcpStream, own: Purpose) -> io::Result<Purpose> {
         let has_tls = u8::from(self.certificates.is_some());
-        socket.write_all(&[&MAGIC[..], &[own as u8, has_tls]].concat()).await?;
+        socket.write_all(&[&MAGIC[..], &[own.encode(), has_tls]].concat()).await?;
         let mut greeting = [0; 7];
         in_time(socket.read_exact(&mut greeting)).await?;
         match greeting {
@@ -144,9 +157,10 @@ impl Credentials {
             [.., tls] if tls != has_tls => {
                 Err(Error::other("only one of the hosts uses TLS: give all or none --cert"))
             }
-            [.., 0, _] => Ok(Purpose::Node),
+            [.., 0, _] => Ok(Purpose::Node(0)),
             [.., 1, _] => Ok(Purpose::Tunnel),
             [.., 2, _] => Ok(Purpose::Handoffs),
+            [.., group, _] if group > GROUP_FLAG => Ok(Purpose::Node(group - GROUP_FLAG)),
             _ => Err(Error::other("the purpose of the connection is unknown")),
         }
     }

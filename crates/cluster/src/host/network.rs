@@ -7,6 +7,7 @@
 use super::drive::Event;
 use super::handoffs::Handoffs;
 use super::handshake::{Credentials, Purpose, Stream};
+use super::nodes::Nodes;
 use super::proxy::Tunnels;
 use super::threads::Threads;
 use crate::limits::{
@@ -25,7 +26,7 @@ use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 /// What serves the connections that are not for the node.
-pub type Others = (Tunnels, Handoffs);
+pub type Others = (Tunnels, Handoffs, Nodes);
 
 /// The bytes of an envelope.
 type Pieces = Vec<Bytes>;
@@ -43,16 +44,28 @@ pub struct Network {
 
 #[derive(Clone)]
 struct Shared {
+    group: u8,
     credentials: Credentials,
     events: mpsc::Sender<Event>,
     senders: Arc<Threads>,
 }
 
 impl Network {
-    /// Long writes get up to so many threads.
-    pub fn new(credentials: Credentials, events: mpsc::Sender<Event>, senders: usize) -> Self {
+    /// Serves the node of a group, which gets `events`. Long writes get up to so many threads.
+    pub fn new(
+        credentials: Credentials,
+        (group, events): (u8, mpsc::Sender<Event>),
+        senders: usize,
+    ) -> Self {
         let senders = Arc::new(Threads::new("log-sends", None, senders));
-        Self { shared: Shared { credentials, events, senders }, queues: BTreeMap::new() }
+        Self { shared: Shared { group, credentials, events, senders }, queues: BTreeMap::new() }
+    }
+
+    /// Receives on a connection that group 0 has accepted for this node.
+    pub fn take_on(&self, socket: std::net::TcpStream, handshake: OwnedSemaphorePermit) {
+        let shared = self.shared.clone();
+        // The sender reports a connection that ends.
+        tokio::spawn(async move { shared.receive(TcpStream::from_std(socket)?, handshake).await });
     }
 
     /// Accepts connections of other hosts from now on.
@@ -108,16 +121,22 @@ impl Shared {
         self,
         mut socket: TcpStream,
         handshake: OwnedSemaphorePermit,
-        (tunnels, handoffs): Others,
+        (tunnels, handoffs, nodes): Others,
     ) -> io::Result<()> {
-        match self.credentials.greet(&mut socket, Purpose::Node).await? {
-            Purpose::Tunnel => return socket.into_std().map(|it| tunnels.serve(it, handshake)),
-            Purpose::Handoffs => return socket.into_std().map(|it| handoffs.serve(it, handshake)),
-            Purpose::Node => {}
+        match self.credentials.greet(&mut socket, Purpose::Node(0)).await? {
+            Purpose::Tunnel => socket.into_std().map(|it| tunnels.serve(it, handshake)),
+            Purpose::Handoffs => socket.into_std().map(|it| handoffs.serve(it, handshake)),
+            Purpose::Node(0) => self.receive(socket, handshake).await,
+            Purpose::Node(group) => {
+                socket.into_std().map(|it| nodes.tell(group, Event::Accepted(it, handshake)))
+            }
         }
+    }
+
+    async fn receive(self, socket: TcpStream, handshake: OwnedSemaphorePermit) -> io::Result<()> {
         let mut stream = BufReader::new(self.credentials.accept(socket).await?);
         drop(handshake);
-        while self.events.send(Event::Received(read(&mut stream).await?)).await.is_ok() {}
+        while self.events.send(Event::Received(read(&mut stream).await?.into())).await.is_ok() {}
         Ok(())
     }
 
@@ -135,13 +154,13 @@ impl Shared {
             let used = async {
                 let found = found?;
                 let warning = found.first().and_then(|it| loopback_warning(&address, it.ip()));
-                if warning != warned {
+                if warning != warned && self.group == 0 {
                     warning.iter().for_each(|warning| log::warn!("{warning}"));
                     warned = warning;
                 }
                 let stream = self
                     .credentials
-                    .connect_to_any(&found, Purpose::Node, Some(UNCONFIRMED))
+                    .connect_to_any(&found, Purpose::Node(self.group), Some(UNCONFIRMED))
                     .await?;
                 is_doubted.store(false, Relaxed);
                 write_all((stream, &self.senders), first, (&mut queued, &is_doubted)).await
@@ -153,7 +172,8 @@ impl Shared {
                 }
                 Err(error) => error.to_string(),
             };
-            if why != reported {
+            // Each group would say the same.
+            if why != reported && self.group == 0 {
                 log::warn!("no connection to {address}: {why}");
                 reported.clone_from(&why);
             }

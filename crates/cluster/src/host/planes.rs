@@ -1,21 +1,25 @@
 //! Carries out the node's orders for the shards.
 
-use super::drive::Event;
 use super::handoffs::{Bell, Handoffs};
+use super::nodes::Nodes;
 use super::proxy::Accepting;
 use super::spawn;
 use crate::checkpoint::Checkpoint;
 use crate::jobs::Done;
 use crate::node::Order;
+use crate::offers::{Gathering, Offers};
+use crate::roster::Roster;
+use crate::summary;
 use crate::wire::Layout;
 use ringway_protocol::{Level, Rejection};
 use ringway_shards::plane::{Plane, PlaneConfig, Ports, Standby, StartError};
 use ringway_shards::remote::Hosts;
 use ringway_shards::replication::Proposer;
+use ringway_shards::shard::Restored;
 use ringway_shards::storage::archive::Archive;
 use ringway_shards::users::User;
 use std::io;
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -35,6 +39,17 @@ struct Current {
     leading: Option<Plane>,
 }
 
+/// The shards that do not lead yet.
+#[derive(Default)]
+struct Next {
+    standby: Option<Standby>,
+    offers: Offers,
+    /// Those that wait for the summaries of the other hosts.
+    gathered: Option<(Standby, Box<Gathering>)>,
+}
+
+const FOLLOWS: &str = "the shards were restored, and do not lead";
+
 impl Planes {
     pub fn new(
         mut config: PlaneConfig,
@@ -50,10 +65,14 @@ impl Planes {
     pub fn start(
         self: &Arc<Self>,
         handoffs: Handoffs,
-        events: mpsc::Sender<Event>,
-    ) -> io::Result<Sender<Order>> {
+        nodes: Nodes,
+    ) -> io::Result<Sender<(u8, Order)>> {
         let ((to, orders), planes) = (channel(), self.clone());
-        spawn("planes", move || planes.run(&orders, &handoffs, &events)).map(|_| to)
+        let run = move || {
+            let mut next = Next::default();
+            orders.iter().try_for_each(|order| planes.obey(order, &mut next, (&handoffs, &nodes)))
+        };
+        spawn("planes", run).map(|_| to)
     }
 
     pub fn replace_users(&self, users: &[User]) -> Result<(), Rejection> {
@@ -68,46 +87,61 @@ impl Planes {
         self.current().leading.as_ref().is_none_or(|plane| plane.answers(time))
     }
 
-    fn run(
+    fn obey(
         &self,
-        orders: &Receiver<Order>,
-        handoffs: &Handoffs,
-        events: &mpsc::Sender<Event>,
+        (group, order): (u8, Order),
+        Next { standby, offers, gathered }: &mut Next,
+        (handoffs, nodes): (&Handoffs, &Nodes),
     ) -> Result<(), StartError> {
-        let (mut standby, follows) = (None, "the shards were restored, and do not lead");
-        for order in orders {
-            let done = match order {
-                Order::Restore(number, checkpoint) => {
-                    // The old shards free their memory first.
-                    drop(standby.take());
-                    standby = self.restore_if_possible(&checkpoint)?;
-                    if standby.is_some() {
-                        Done::Applied(number)
-                    } else {
-                        Done::NotRestored(number)
-                    }
-                }
-                Order::Apply(number, entries) => {
+        match order {
+            Order::Restore(number, checkpoint) => {
+                let done = match self.restore_if_possible(&checkpoint, standby)? {
+                    true => Done::Applied(number),
+                    false => Done::NotRestored(number),
+                };
+                standby.iter().for_each(|_| offers.note_restored(group));
+                nodes.answer(group, done);
+            }
+            Order::Apply(number, entries) => {
+                if group == 0 || offers.is_restored(group) {
                     let mut sections = Vec::new();
                     for entry in entries {
                         sections.append(&mut entry.sections()?);
                     }
-                    standby.as_ref().expect(follows).apply(sections);
-                    Done::Applied(number)
+                    standby.as_ref().expect(FOLLOWS).apply(sections);
                 }
-                Order::Lead(layout, here, proposers) => {
-                    let standby = standby.take().expect(follows);
-                    self.lead((standby, proposers), (&layout, here), handoffs)?;
-                    continue;
-                }
-                Order::Depose => {
-                    handoffs.close();
-                    self.depose()?;
-                    continue;
-                }
-            };
-            // The node may have stopped.
-            let _ = events.blocking_send(Event::Done(done));
+                nodes.answer(group, Done::Applied(number));
+            }
+            Order::Lead(layout, here, proposers) => {
+                let mut standby = standby.take().expect(FOLLOWS);
+                let restored = standby.finish()?;
+                self.lead((standby, restored, proposers), (&layout, here), handoffs)?;
+            }
+            Order::Offer(offer) => offers.add(group, offer),
+            Order::Gather(mut gathering) => {
+                let Some(taken) = offers.take(&mut gathering) else { return Ok(()) };
+                let shards = standby.take().map(Ok);
+                let mut shards = shards.unwrap_or_else(|| self.start_standby(&gathering.roster))?;
+                taken.into_iter().for_each(|(group, done)| nodes.answer(group, done));
+                shards.forget(gathering.foreign_partitions());
+                let summary = summary::encode(shards.finish()?);
+                nodes.answer(0, Done::Gathered(gathering.layout.id(), summary));
+                *gathered = Some((shards, gathering));
+            }
+            Order::Begin(summaries) => {
+                let (standby, gathering) = gathered.take().expect("the node has its summary");
+                let restored = summaries.iter().map(|summary| summary::decode(summary));
+                let restored = restored.collect::<Result<_, _>>().map_err(io::Error::other)?;
+                let Gathering { layout, here, proposers, .. } = *gathering;
+                self.lead((standby, restored, proposers), (&layout, here), handoffs)?;
+            }
+            Order::Depose if group > 0 => offers.withdraw(group),
+            Order::Depose => {
+                handoffs.close();
+                *gathered = None;
+                self.depose()?;
+                offers.note_deposed();
+            }
         }
         Ok(())
     }
@@ -125,19 +159,32 @@ impl Planes {
     }
 
     /// If a second set of shards ended the process, a balanced cluster would lose all its hosts.
-    fn restore_if_possible(&self, checkpoint: &Checkpoint) -> Result<Option<Standby>, StartError> {
-        let leads = self.current().leading.is_some();
-        match self.restore(checkpoint) {
-            Err(error) if leads => {
-                log::error!("no standby can run beside the shards that lead: {error}");
-                Ok(None)
-            }
-            outcome => outcome.map(Some),
+    fn restore_if_possible(
+        &self,
+        checkpoint: &Checkpoint,
+        standby: &mut Option<Standby>,
+    ) -> Result<bool, StartError> {
+        let roster = &checkpoint.roster;
+        // The old shards free their memory first.
+        standby.take_if(|_| roster.group == 0);
+        let shards = match standby {
+            Some(shards) => shards,
+            None => match self.start_standby(roster) {
+                Err(error) if self.current().leading.is_some() => {
+                    log::error!("no standby can run beside the shards that lead: {error}");
+                    return Ok(false);
+                }
+                started => standby.insert(started?),
+            },
+        };
+        roster.split.iter().for_each(|split| shards.forget(split.partitions(roster.group as u8)));
+        for section in checkpoint.sections() {
+            shards.apply(vec![section?]);
         }
+        Ok(true)
     }
 
-    fn restore(&self, checkpoint: &Checkpoint) -> Result<Standby, StartError> {
-        let roster = &checkpoint.roster;
+    fn start_standby(&self, roster: &Roster) -> Result<Standby, StartError> {
         let (partitions, seed) = (Some(roster.partitions as usize), roster.seed);
         let config = self.current().config.clone();
         if let Some(wanted) = config.partitions.filter(|wanted| Some(*wanted) != partitions) {
@@ -148,20 +195,12 @@ impl Planes {
             );
         }
         let config = PlaneConfig { partitions, seed, ..config };
-        let standby = Standby::start(
-            &config,
-            self.ports.duplicate()?,
-            (self.archive.clone(), roster.created_ms),
-        )?;
-        for section in checkpoint.sections() {
-            standby.apply(vec![section?]);
-        }
-        Ok(standby)
+        Standby::start(&config, self.ports.duplicate()?, (self.archive.clone(), roster.created_ms))
     }
 
     fn lead(
         &self,
-        (standby, proposers): (Standby, Vec<Proposer>),
+        (standby, restored, proposers): (Standby, Vec<Restored>, Vec<Proposer>),
         (layout, here): (&Layout, usize),
         handoffs: &Handoffs,
     ) -> Result<(), StartError> {
@@ -174,7 +213,9 @@ impl Planes {
         let bells: Vec<Arc<Bell>> = layout.hosts.iter().map(|_| Arc::default()).collect();
         let addresses = layout.hosts.iter().map(|host| host.shards.clone()).collect();
         let wakers = bells.iter().map(|bell| bell.clone().into()).collect();
-        let (plane, remotes) = standby.lead(proposers, &Hosts { addresses, here, wakers })?;
+        let partitions = layout.partitions(standby.partitions());
+        let hosts = Hosts { addresses, here, wakers };
+        let (plane, remotes) = standby.lead_as(restored, proposers, (&hosts, partitions));
         current.leading = Some(plane);
         handoffs.open((layout, here), remotes, &bells);
         Ok(())

@@ -18,7 +18,7 @@ pub struct Checkpoints {
     /// Whether that job is the first checkpoint of a new cluster.
     pub is_founding: bool,
     /// The tick before which no checkpoint is planned, after a failure.
-    due: u64,
+    pub due: u64,
     /// When the last one was complete, and when it was last checked whether one would free files.
     written_at: u64,
     checked_at: u64,
@@ -37,7 +37,7 @@ impl Node {
         let Checkpoints { busy_since: None, due, checked_at, .. } = self.checkpoints else {
             return;
         };
-        if due > self.now || checked_at == self.now {
+        if due > self.now || checked_at == self.now || self.awaits_groups() {
             return;
         }
         self.checkpoints.checked_at = self.now;
@@ -56,7 +56,7 @@ impl Node {
         let unneeded = self.unneeded().min(self.copied_by_absent(is_idle));
         let index = if self.is_disk_full() || is_overdue {
             self.core.raft.raft_log.applied
-        } else if unneeded >= newest {
+        } else if unneeded >= newest && !self.steering.steer.keeps_logs {
             unneeded
         } else {
             return;
@@ -106,6 +106,7 @@ impl Node {
     pub(super) fn tend_files(&mut self) {
         if self.now.is_multiple_of((STEP.as_millis() / TICK.as_millis()) as u64) {
             self.output.jobs.push(Job::Upkeep);
+            self.output.jobs.extend(self.is_split().then_some(Job::Backup(None)));
         }
         let has_copies = self.roster.voters().any(|voter| voter.id != self.id());
         self.config.archive.set_has_copies(has_copies);
@@ -113,6 +114,11 @@ impl Node {
 
     /// Begins a new cluster with all queues of this host, which is one of the voters.
     pub(super) fn found_cluster(&mut self, voters: Vec<Member>) {
+        let cluster = xxh3_64_with_seed(&self.now.to_le_bytes(), self.config.run).max(1);
+        self.found_cluster_as(cluster, voters);
+    }
+
+    pub(super) fn found_cluster_as(&mut self, cluster: u64, voters: Vec<Member>) {
         // The new cluster also keeps the entries that are not known to be committed.
         self.note_payloads(self.log().last());
         let (folder, log) = (self.config.archive.folder(), self.log());
@@ -122,22 +128,28 @@ impl Node {
             created_ms: folder.created_ms(),
             ..Roster::default()
         };
+        let before = log.checkpoint.as_ref().map_or(of_folder, |before| before.roster.clone());
         let roster = Roster {
-            cluster: xxh3_64_with_seed(&self.now.to_le_bytes(), self.config.run).max(1),
+            cluster,
             members: voters,
             removed: Vec::new(),
             is_balanced: false,
-            format: self.config.format,
-            ..log.checkpoint.as_ref().map_or(of_folder, |before| before.roster.clone())
+            format: self.usual_format().max(before.format),
+            ..before
         };
         self.begin_checkpoint((log.last() + 1, log.state.term as u32 + 1), roster, false);
         self.checkpoints.is_founding = true;
     }
 
-    fn begin_checkpoint(&mut self, (index, term): (u64, u32), roster: Roster, is_idle: bool) {
+    pub(super) fn begin_checkpoint(
+        &mut self,
+        (index, term): (u64, u32),
+        roster: Roster,
+        is_idle: bool,
+    ) {
         let log = self.log();
         let entries = (log.base() + 1..=index.min(log.last())).map(|it| log.payload(it)).collect();
-        let (before, logs_from) = (log.checkpoint.clone(), log.files.first_needed(index));
+        let (before, logs_from) = (log.checkpoint.clone(), log.first_file_after(index));
         self.config.archive.freeze();
         let abstracts =
             before.as_ref().and_then(|it| self.config.archive.abstracts_after(&it.state));

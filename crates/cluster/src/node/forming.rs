@@ -132,7 +132,7 @@ impl Node {
         let differing = those(&|_, it| it.hosts != own.hosts);
         let copies = those(&|id, _| all.iter().filter(|other| other.1 == id).count() > 1);
         let with_queues = those(&|_, it| it.has_own_queues);
-        let older = those(&|_, it| it.format < own.format);
+        let older = those(&|_, it| it.format < self.usual_format());
         let founder = with_queues.first().unwrap_or(&self.config.hosts[0]);
         let founds = founder.eq_ignore_ascii_case(&self.config.address);
         if !differing.is_empty() {

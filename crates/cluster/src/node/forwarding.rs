@@ -4,7 +4,7 @@
 use super::Node;
 use crate::wire::{self, Ask, Body};
 use ringway_gateway::cluster::{Answer, Request};
-use ringway_proto::{LeaveClusterRequest, MoveLeaderRequest};
+use ringway_proto::{LeaveClusterRequest, MoveLeaderRequest, SplitClusterRequest};
 use ringway_protocol::Code;
 use std::sync::mpsc::Sender;
 
@@ -22,21 +22,24 @@ impl Node {
     pub(super) fn forward(&mut self, request: &Request) -> Option<u64> {
         let leader = self.leader().filter(|id| *id != self.id() && self.leading.is_some())?;
         let member = match request {
-            Request::Status | Request::Balance => String::new(),
+            Request::Status | Request::Balance | Request::Split(_) => String::new(),
             Request::Leave(LeaveClusterRequest { member })
             | Request::Lead(MoveLeaderRequest { member }) => member.clone(),
             Request::Init | Request::Join(_) | Request::Recover(_) => return None,
         };
         self.asked = self.asked.wrapping_add(1);
         let change = request.change().unwrap_or_default().to_owned();
-        self.send(leader, Body::Ask(Ask { number: self.asked, change, member }));
+        let groups = if let Request::Split(split) = request { split.groups } else { 0 };
+        self.send(leader, Body::Ask(Ask { number: self.asked, change, member, groups }));
         Some(self.asked)
     }
 
-    pub(super) fn receive_request(&mut self, from: u64, Ask { number, change, member }: Ask) {
+    pub(super) fn receive_request(&mut self, from: u64, ask: Ask) {
+        let Ask { number, change, member, groups } = ask;
         let request = match &*change {
             "" => Request::Status,
             "balance" => Request::Balance,
+            "split" => Request::Split(SplitClusterRequest { groups }),
             "leave" => Request::Leave(LeaveClusterRequest { member }),
             "lead" => Request::Lead(MoveLeaderRequest { member }),
             _ => return,
@@ -62,7 +65,8 @@ impl Node {
         let Some(place) = self.requests.iter().position(|it| it.forwarded == Some(number)) else {
             return;
         };
-        let code = if code == Code::Draining as u32 { Code::Draining } else { Code::Conflict };
+        let known = [Code::Draining, Code::InvalidOption].into_iter().find(|it| *it as u32 == code);
+        let code = known.unwrap_or(Code::Conflict);
         let asker = self.requests.remove(place).asker;
         self.answer(asker, status.ok_or((code, sentence)));
     }

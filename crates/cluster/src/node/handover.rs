@@ -29,6 +29,7 @@ impl Node {
             Some(Handover { to, is_asked, .. }) => to.is_some() || !is_asked,
             None => self.is_leader() || self.leading.is_some(),
         };
+        let is_needed = is_needed || self.groups.states.values().any(|group| !group.has_stopped);
         self.stopped_at.is_some_and(|at| !is_needed || self.now - at > 2 * REPEAT_TICKS)
     }
 
@@ -104,7 +105,7 @@ impl Node {
         self.handover = Some(Handover { to, at, is_asked: true });
     }
 
-    fn has_good_disk(&self, id: u64) -> bool {
+    pub(super) fn has_good_disk(&self, id: u64) -> bool {
         let report = self.report_of(id);
         !report.is_full && !report.is_stalled
     }

@@ -5,6 +5,7 @@
 //! `ringway cluster balance`, the leader is the only host of its layouts.
 
 use super::Node;
+use super::cuts::Cuts;
 use super::sharers::Sharer;
 use super::standby::State;
 use crate::limits::{LAST_REPLY_TICKS, LAYOUT_TICKS, PARTING_TICKS, RETURN_TICKS};
@@ -24,7 +25,14 @@ pub struct Layouts {
     /// The tick at which the shards stop.
     ends_at: Option<u64>,
     /// Since when the next layout waits for a member.
-    waits_since: Option<u64>,
+    pub waits_since: Option<u64>,
+    /// While Raft groups move: the id of the host that should lead each of them.
+    pub wishes: Vec<u64>,
+    /// Whether an operator has asked to spread them evenly.
+    pub evens_out: bool,
+    /// Since when one of them has had no leader.
+    pub leaderless_since: Option<u64>,
+    pub cuts: Cuts,
 }
 
 impl Layouts {
@@ -46,16 +54,21 @@ impl Node {
         if self.now < since + PARTING_TICKS && hosts.len() < self.choose(|_| true).len() {
             return;
         }
-        self.layouts.count += 1;
-        (self.layouts.began_at, self.layouts.waits_since) = (self.now, None);
-        self.layouts.sharers = hosts.iter().map(|host| Sharer::new(host.id)).collect();
         if hosts.len() > 1 {
             // They need the commit index now, not with the next heartbeat.
             self.core.ping();
             self.run_core();
         }
+        self.begin_layout(Layout { index, hosts, ..Layout::default() });
+    }
+
+    /// Gives a layout its id, and announces it.
+    pub(super) fn begin_layout(&mut self, layout: Layout) {
+        self.layouts.count += 1;
+        (self.layouts.began_at, self.layouts.waits_since) = (self.now, None);
+        self.layouts.sharers = layout.hosts.iter().map(|host| Sharer::new(host.id)).collect();
         let (term, number) = (self.core.raft.term, self.layouts.count);
-        self.known.layout = Some(Layout { term, number, index, hosts, ..Layout::default() });
+        self.known.layout = Some(Layout { term, number, ..layout });
         self.announce();
     }
 
@@ -65,7 +78,7 @@ impl Node {
             return;
         }
         for voter in self.roster.voters().filter(|_| self.roster.is_balanced) {
-            if !self.is_reachable(voter.id) {
+            if !self.is_reachable(voter.id) || self.is_split() && !self.has_good_disk(voter.id) {
                 self.layouts.returns_at.insert(voter.id, self.now + RETURN_TICKS);
             }
         }
@@ -73,7 +86,7 @@ impl Node {
         let hosts = self.known.layout.iter().flat_map(|layout| &layout.hosts[1..]);
         let failed: Vec<_> = hosts.filter_map(|it| Some((it.id, self.fault_of(it)?))).collect();
         failed.into_iter().for_each(|(id, why)| self.lose(id, why));
-        if self.could_be_better() {
+        if self.roster.split.is_none() && self.could_be_better() {
             // The answer to the request that has caused this can leave first.
             self.end_layout(self.now + PARTING_TICKS);
         }
@@ -133,7 +146,9 @@ impl Node {
         if is_silent || !self.is_reachable(host.id) || self.run_of(host.id) != host.run {
             return Some("it does not answer");
         }
-        (!self.may_lead(host.id)).then_some("it leaves, or its disk is full or stalled")
+        // The groups of a split cluster leave such a host by themselves, if another one is better.
+        let is_unfit = !self.may_lead(host.id) && !self.is_split();
+        is_unfit.then_some("it leaves, or its disk is full or stalled")
     }
 
     fn could_be_better(&self) -> bool {
@@ -150,9 +165,16 @@ impl Node {
 
     /// Returns this host, and the members that can lead beside it and have a property.
     fn choose(&self, fits: impl Fn(u64) -> bool) -> Vec<Leader> {
+        self.hosts_together(|id, report| {
+            let is_fit = self.roster.is_balanced && report.is_ready && self.may_lead(id);
+            is_fit && fits(id) && !self.layouts.returns_at.contains_key(&id)
+        })
+    }
+
+    /// Returns this host, and the members that have a property and can form a plane with it.
+    pub(super) fn hosts_together(&self, fits: impl Fn(u64, &Report) -> bool) -> Vec<Leader> {
         let mut chosen = vec![(self.id(), self.report_of(self.id()))];
-        let others = self.roster.voters().map(|voter| voter.id).filter(|id| *id != self.id());
-        for id in others.filter(|_| self.roster.is_balanced) {
+        for id in self.roster.members.iter().map(|it| it.id).filter(|id| *id != self.id()) {
             let report = self.report_of(id);
             let gets_on = |(other, its): &(u64, Report)| {
                 let is_alike = (&its.version, its.handoffs) == (&report.version, report.handoffs);
@@ -161,9 +183,7 @@ impl Node {
             let shards = chosen.iter().map(|(_, it)| it).chain([&report]).map(|it| it.shards.len());
             let has_room = shards.sum::<usize>() <= SHARDS_MAX
                 && chosen.len() < self.roster.partitions as usize;
-            let is_fit = report.is_ready && self.may_lead(id) && fits(id);
-            let has_failed = self.layouts.returns_at.contains_key(&id);
-            if is_fit && !has_failed && has_room && chosen.iter().all(gets_on) {
+            if fits(id, &report) && has_room && chosen.iter().all(gets_on) {
                 chosen.push((id, report));
             }
         }

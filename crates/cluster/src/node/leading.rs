@@ -4,11 +4,13 @@
 //! host numbers its proposals, and repeats those that the leader does not confirm. When the layout
 //! is over, the shards are deposed, whatever became of their last proposals.
 
+use super::gathering::Summaries;
 use super::standby::State;
 use super::{Node, Order};
 use crate::limits::{ANSWER_TICKS, LAYOUT_TICKS, PROPOSALS_IN_FLIGHT_MAX};
+use crate::offers::Offer;
 use crate::wire::{Body, Layout, LayoutId, Receipt, Share};
-use ringway_shards::replication::{self, Proposal, Proposals};
+use ringway_shards::replication::{self, Proposal, Proposals, Proposer};
 use std::collections::VecDeque;
 use std::task::Waker;
 
@@ -19,7 +21,7 @@ pub struct Known {
     pub layout: Option<Layout>,
     newest: LayoutId,
     /// The last one in which this host has led. It must not begin twice.
-    begun: LayoutId,
+    pub begun: LayoutId,
     /// When the leader last sent one, or when the term began.
     heard_at: u64,
 }
@@ -35,6 +37,14 @@ pub struct Leading {
     confirmed_at: u64,
     /// The host with which the layout cannot continue, or 0.
     lost: u64,
+    /// In a further group: whether a layout of group 0 has used the offer, and the index of the
+    /// entry that was appended after that.
+    pub is_used: bool,
+    pub confirming: Option<u64>,
+    /// The number of the pause in which it appends no proposals, or 0.
+    pub pause: u64,
+    /// In group 0 of a split cluster.
+    pub summaries: Summaries,
 }
 
 impl Node {
@@ -107,14 +117,32 @@ impl Node {
     /// Returns true if the leader may soon ask this host to lead partitions.
     pub(super) fn expects_layout(&self) -> bool {
         let is_early = self.now - self.known.heard_at <= LAYOUT_TICKS;
-        self.roster.is_balanced && self.known.layout.is_none() && is_early
+        (self.roster.is_balanced || self.is_split()) && self.known.layout.is_none() && is_early
     }
 
     /// Lets the standby lead, if the layout asks for that and it has the entries up to its start.
     /// Later ones have no changes, since the leader appends none before all hosts have begun.
     pub(super) fn begin_to_lead(&mut self, index: u64, waker: &Waker) {
-        let layout = self.known.layout.as_ref().filter(|it| it.index <= index && !it.is_ending);
-        let Some((layout, place)) = layout.cloned().zip(self.place()) else { return };
+        let fits = |it: &&Layout| it.index <= index && it.leads.is_empty();
+        let Some(layout) = self.known.layout.as_ref().filter(fits).cloned() else { return };
+        let Some((place, proposers)) = self.connect_shards(&layout, waker) else { return };
+        self.output.orders.push(if self.config.group == 0 {
+            self.standby.state = State::Missing;
+            Order::Lead(layout, place, proposers)
+        } else {
+            Order::Offer(Offer { id: layout.id(), proposers, archive: self.config.archive.clone() })
+        });
+        self.report_now();
+    }
+
+    /// Begins the known layout, if this host has a place in it. Returns that place, and a proposer
+    /// for each shard.
+    pub(super) fn connect_shards(
+        &mut self,
+        layout: &Layout,
+        waker: &Waker,
+    ) -> Option<(usize, Vec<Proposer>)> {
+        let place = self.place().filter(|_| !layout.is_ending)?;
         if layout.hosts.len() > 1 {
             let partitions = layout.partitions_of(self.id(), self.roster.partitions);
             log::warn!("this host leads the partitions {partitions:?}");
@@ -122,13 +150,20 @@ impl Node {
         let connect = |_| replication::connect(waker.clone());
         let (proposers, shards): (_, Vec<_>) = self.config.shards.iter().map(connect).unzip();
         shards.iter().for_each(|shard| shard.set_format(self.roster.format));
-        let receipt = Receipt { term: layout.term, number: layout.number, ..Receipt::default() };
-        let (sent, confirmed_at) = (VecDeque::new(), self.now);
-        self.leading = Some(Leading { shards, sent, receipt, confirmed_at, lost: 0 });
-        (self.known.begun, self.standby.state) = (layout.id(), State::Missing);
-        self.output.orders.push(Order::Lead(layout, place, proposers));
+        self.leading = Some(Leading {
+            shards,
+            sent: VecDeque::new(),
+            receipt: Receipt { term: layout.term, number: layout.number, ..Receipt::default() },
+            confirmed_at: self.now,
+            lost: 0,
+            is_used: false,
+            confirming: None,
+            pause: 0,
+            summaries: Summaries::default(),
+        });
+        self.known.begun = layout.id();
         self.share(0, None);
-        self.report_now();
+        Some((place, proposers))
     }
 
     /// Passes the proposals of the shards on to the leader.

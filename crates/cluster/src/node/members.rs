@@ -70,7 +70,11 @@ impl Node {
         if !self.may_change_roster() {
             return;
         }
-        let is_ready = |it: &Member| !it.is_voter && !it.is_leaving && self.has_caught_up(it.id);
+        // In a split cluster, group 0 takes each step last.
+        let is_ready = |it: &Member| {
+            let votes = |group: &Roster| group.voters().any(|voter| voter.id == it.id);
+            !it.is_voter && !it.is_leaving && self.has_caught_up(it.id) && self.all_groups(votes)
+        };
         if let Some(place) = self.roster.members.iter().position(is_ready) {
             let mut roster = self.roster.clone();
             roster.members[place].is_voter = true;
@@ -85,7 +89,9 @@ impl Node {
             let rest = self.roster.clone().without(id);
             if id == self.id() {
                 self.successor().into_iter().for_each(|to| self.move_lead(to));
-            } else if rest.has_majority(|id| self.is_reachable(id) && self.copied_by(id) >= noted) {
+            } else if rest.has_majority(|id| self.is_reachable(id) && self.copied_by(id) >= noted)
+                && self.all_groups(|group| group.member(id).is_none())
+            {
                 return self.propose_roster(&rest);
             }
         }

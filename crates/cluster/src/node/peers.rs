@@ -59,6 +59,9 @@ impl Node {
             self.send_to(address.clone(), from, Body::Outdated(run));
             return false;
         }
+        if peer.run != run {
+            (peer.report.number, peer.report.groups) = (0, Vec::new());
+        }
         (peer.run, peer.heard_at, peer.is_connected) = (run, self.now, true);
         peer.writes = peer.writes.max(envelope.writes);
         if envelope.writes > envelope.writes_at_start {
@@ -66,6 +69,14 @@ impl Node {
         }
         peer.address.clone_from(address);
         true
+    }
+
+    /// Keeps a report, unless a later one has overtaken it.
+    pub(super) fn receive_report(&mut self, from: u64, report: Report) {
+        let known = &mut self.peers.entry(from).or_default().report;
+        if report.number >= known.number {
+            *known = report;
+        }
     }
 
     /// Returns the addresses of the hosts whose tunnels end, because they have just fallen silent.
@@ -129,14 +140,22 @@ impl Node {
         if id != self.id() {
             return self.peers.get(&id).map(|peer| peer.report.clone()).unwrap_or_default();
         }
-        let log = self.log();
+        let groups = || self.groups.states.values();
         Report {
             last_term: self.core.raft.raft_log.last_term(),
             last_index: self.core.raft.raft_log.last_index(),
             is_full: self.lacks_room(),
-            lacks_files: self.config.archive.lacks_files(),
-            is_stalled: log.files.is_stalled(),
-            disk_bytes: self.config.archive.bytes(),
+            lacks_files: self.lacks_files(),
+            is_stalled: self.is_stalled(),
+            disk_bytes: groups().fold(self.config.archive.bytes(), |sum, it| sum + it.disk_bytes),
+            number: self.reports,
+            groups: groups().map(|state| state.report).collect(),
+            wishes: self.layouts.wishes.clone(),
+            lags: groups().flat_map(|state| &state.lags).copied().collect(),
+            group_entries: groups().map(|state| state.last_index).sum(),
+            backup: self.groups.backup.waiting(),
+            pause: self.layouts.cuts.pause,
+            cut: self.layouts.cuts.last.clone(),
             clients: self.config.clients.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             shards: self.config.shards.clone(),
@@ -144,7 +163,8 @@ impl Node {
             resources: Some(self.resources),
             drivers: DriverInUse::here(),
             wants_entry: self.wants_entry() || self.awaits_first_write(),
-            is_ready: self.standby.is_ready() && self.stopped_at.is_none(),
+            is_ready: (self.standby.is_ready() || self.are_groups_ready())
+                && self.stopped_at.is_none(),
             hears: self
                 .roster
                 .members
@@ -178,6 +198,7 @@ impl Node {
     }
 
     pub(super) fn report_now(&mut self) {
+        (self.reports, self.steering.is_due) = (self.reports + 1, true);
         if self.takes_part() {
             self.send_to_members(&Body::Report(self.report_of(self.id())));
         }
@@ -204,6 +225,7 @@ impl Node {
             writes_at_start: self.writes_at_start,
             writes: self.log().files.writes,
             format: self.config.format,
+            group: self.config.group.into(),
             body: Some(body),
         };
         self.output.envelopes.push((address, envelope));

@@ -26,7 +26,7 @@ pub struct Pending {
 /// Whether a request has taken effect.
 type Progress = Result<bool, Refusal>;
 
-fn conflict(sentence: impl Into<String>) -> Refusal {
+pub(super) fn conflict(sentence: impl Into<String>) -> Refusal {
     (Code::Conflict, sentence.into())
 }
 
@@ -112,13 +112,17 @@ impl Node {
             },
             Request::Init => self.init(tried_at),
             Request::Join(join) => self.join(join, tried_at),
-            Request::Leave(_) | Request::Lead(_) | Request::Balance if !self.is_leader() => {
+            Request::Leave(_) | Request::Lead(_) | Request::Balance | Request::Split(_)
+                if !self.is_leader() =>
+            {
                 Err((Code::Draining, self.refusal().sentence.to_owned()))
             }
             Request::Leave(leave) => self.leave(&leave.member, tried_at),
             Request::Lead(lead) => self.lead(&lead.member),
+            Request::Split(split) => self.split(split.groups).map(|()| true),
             Request::Balance => {
                 self.layouts.returns_at.clear();
+                self.layouts.evens_out = true;
                 Ok(self.note_balance(true))
             }
         }
@@ -157,7 +161,11 @@ impl Node {
         if self.roster.has_majority(counts) || self.leader().is_some_and(|id| id != self.id()) {
             return Err(conflict("the cluster has a majority, so it needs no recovery"));
         }
-        let end = |id| (self.report_of(id).last_term, self.report_of(id).last_index);
+        self.check_groups()?;
+        let end = |id| {
+            let report = self.report_of(id);
+            (report.group_entries, report.last_term, report.last_index)
+        };
         let left = self.roster.members.iter().filter(|member| self.is_reachable(member.id));
         if let Some(best) =
             left.max_by_key(|it| end(it.id)).filter(|it| end(it.id) > end(self.id()))

@@ -53,7 +53,8 @@ impl Node {
     /// Appends waiting proposals to the log. The hosts take turns.
     pub(super) fn append_proposals(&mut self) {
         let (first, term) = (self.core.raft.raft_log.last_index() + 1, self.core.raft.term);
-        let (mut room, mut has_more) = (self.log().files.room(), self.have_all_begun());
+        let pauses = self.leading.as_ref().is_some_and(|leading| leading.pause != 0);
+        let (mut room, mut has_more) = (self.log().files.room(), self.have_all_begun() && !pauses);
         let mut entries = Vec::new();
         while room > 0 && std::mem::take(&mut has_more) {
             for sharer in &mut self.layouts.sharers {

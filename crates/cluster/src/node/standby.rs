@@ -3,7 +3,8 @@
 //! They become the shards that lead when a layout begins. These change their queues before the
 //! change is committed, so they cannot go back. Each layout therefore uses up a standby, and the
 //! next one begins with the checkpoint. In a balanced cluster that happens at once, so that the
-//! host is ready when another one fails.
+//! host is ready when another one fails. So it does in a split one, whose groups
+//! [share](crate::offers) the standby.
 
 use super::{Node, Order};
 use crate::limits::{CHECKPOINTS_PER_RESTORE, PIECE_BYTES, RETURN_TICKS};
@@ -76,10 +77,11 @@ impl Node {
             (self.standby.applied < self.standby.ordered, self.leading.is_some());
         let was_ready = self.standby.is_ready();
         match self.standby.state {
-            _ if is_busy || self.stopped_at.is_some() => {}
+            _ if is_busy || self.stopped_at.is_some() || self.is_offering() => {}
             State::Following { index, due, is_ready } => self.follow((index, due, is_ready), waker),
-            State::Missing if self.roster.is_balanced => self.restore(),
-            _ if leads => {}
+            State::Missing if self.roster.is_balanced || self.config.group > 0 => self.restore(),
+            // The shards of the host may lead other groups.
+            _ if leads || self.config.group > 0 && !self.is_leader() => {}
             _ => self.restore(),
         }
         if self.standby.is_ready() != was_ready && self.roster.is_balanced {

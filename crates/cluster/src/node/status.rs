@@ -20,6 +20,10 @@ const NO_MAJORITY: Rejection = unavailable(
     "this host reaches no majority of its cluster: `ringway cluster ls` shows the missing hosts, \
      and its log why; if they are lost, see `ringway cluster recover`",
 );
+const NO_GROUP_LEADER: Rejection = unavailable(
+    "some partitions have no leader, because their Raft group has no majority: see `ringway \
+     cluster ls`",
+);
 pub const OTHER_SECRET: Rejection = unavailable(crate::wire::OTHER_SECRET);
 const LACKS_FILES: Rejection = unavailable(
     "files of this host's data directory were deleted: start it with an empty one, and let it join",
@@ -28,7 +32,7 @@ pub const REMOVED: Rejection =
     unavailable("this host has left its cluster: it needs an empty data directory to join again");
 pub const OUTDATED: Rejection = unavailable(
     "the data directory of this host has lost changes that it had confirmed: start the host with \
-     an empty one, and run `ringway cluster join`",
+     an empty one, and run `ringway cluster join`; `recover` restores a lost cluster from it",
 );
 pub const MOVED: Rejection = unavailable(
     "the data directory belongs to a member with another --cluster-listen: use its address, or \
@@ -100,6 +104,7 @@ impl Node {
         let may_wait = self.roster.cluster != 0 && self.now - self.led_at < MAJORITY_TICKS;
         match self.leader().and_then(|leader| self.address_of(leader)) {
             _ if self.excluded.is_some() => Route::Refuse(self.refusal()),
+            Some(_) if self.lacks_group_leader() => Route::Refuse(NO_GROUP_LEADER),
             // Clients of other hosts wait there for the next leader.
             Some(_) if self.is_leader() && self.is_handing_over() => Route::Wait,
             Some(_) if self.is_leader() || self.place().is_some() => Route::Here,
@@ -112,14 +117,23 @@ impl Node {
 
     /// Returns true if the disk has no room for the log, or for a copy of the queues.
     pub(super) fn lacks_room(&self) -> bool {
-        self.is_disk_full() || self.lacks_room_for_transfer()
+        self.is_disk_full()
+            || self.lacks_room_for_transfer()
+            || self.groups.states.values().any(|group| group.is_full)
+    }
+
+    pub(super) fn is_stalled(&self) -> bool {
+        self.log().files.is_stalled() || self.groups.states.values().any(|group| group.is_stalled)
+    }
+
+    pub(super) fn lacks_files(&self) -> bool {
+        self.config.archive.lacks_files() || self.groups.states.values().any(|it| it.lacks_files)
     }
 
     /// Returns why a follower is not ready, although it passes its clients on to the leader.
     pub fn ailment(&self) -> Option<Rejection> {
-        let cannot_write =
-            (self.lacks_room() || self.log().files.is_stalled()).then_some(CANNOT_WRITE);
-        let lacks_files = self.config.archive.lacks_files().then_some(LACKS_FILES);
+        let cannot_write = (self.lacks_room() || self.is_stalled()).then_some(CANNOT_WRITE);
+        let lacks_files = self.lacks_files().then_some(LACKS_FILES);
         lacks_files.or(cannot_write).or(self.is_far_behind().then_some(BEHIND))
     }
 
@@ -131,6 +145,7 @@ impl Node {
         ClusterStatus {
             host: self.config.address.clone(),
             problem: match leader {
+                Some(_) if self.lacks_group_leader() => NO_GROUP_LEADER.sentence.to_owned(),
                 Some(_) => String::new(),
                 None if self.is_forming() && self.excluded.is_none() => self.forming_problem(),
                 None => self.refusal().sentence.to_owned(),
@@ -144,6 +159,7 @@ impl Node {
             leader: leader.cloned().unwrap_or_default(),
             members: members.map(|member| self.status_of(member)).collect(),
             balanced: self.roster.is_balanced,
+            groups: self.group_count().into(),
         }
     }
 
@@ -169,16 +185,24 @@ impl Node {
         }
     }
 
+    /// Returns the entries of this log that a member lacks.
+    pub(super) fn lag_of(&self, id: u64) -> u64 {
+        let last = |id| self.report_of(id).last_index;
+        if self.is_leader() {
+            // A new leader knows a host that is down only from its last report.
+            let copied = Some(self.copied_by(id)).filter(|copied| *copied > 0);
+            self.core.raft.raft_log.committed.saturating_sub(copied.unwrap_or_else(|| last(id)))
+        } else {
+            self.roster.members.iter().map(|other| last(other.id)).max().unwrap_or(0) - last(id)
+        }
+    }
+
     fn status_of(&self, member: &Member) -> ClusterMember {
         let report = self.report_of(member.id);
-        let lag = if self.is_leader() {
-            // A new leader knows a host that is down only from its last report.
-            let copied = Some(self.copied_by(member.id)).filter(|copied| *copied > 0);
-            self.core.raft.raft_log.committed.saturating_sub(copied.unwrap_or(report.last_index))
-        } else {
-            let ends = self.roster.members.iter().map(|other| self.report_of(other.id).last_index);
-            ends.max().unwrap_or(0) - report.last_index
-        };
+        let others =
+            self.roster.members.iter().filter(|it| self.is_split() && self.is_reachable(it.id));
+        let lags = others.flat_map(|it| self.report_of(it.id).lags).filter(|it| it.id == member.id);
+        let lag = lags.fold(self.lag_of(member.id), |sum, lag| sum + lag.entries);
         let role = match member {
             Member { is_leaving: true, .. } => "leaving",
             Member { is_voter: false, .. } => "joining",
@@ -194,7 +218,9 @@ impl Node {
         };
         let layout = self.known.layout.as_ref().filter(|_| self.have_all_begun());
         let partitions = layout.map(|it| it.partitions_of(member.id, self.roster.partitions));
+        let leads = (1..).zip(layout.iter().flat_map(|layout| &layout.leads));
         ClusterMember {
+            groups: leads.filter(|(_, lead)| lead.host == member.id).map(|it| it.0).collect(),
             partitions: partitions.unwrap_or_default(),
             address: member.address.clone(),
             id: format!("{:016x}", member.id),

@@ -144,7 +144,7 @@ impl Node {
         }
         self.transfers.receiving = Some(Receiving { offset: piece.next, ..first });
         self.checkpoints.busy_since = Some(self.now);
-        let logs_from = self.log().files.first_needed(u64::MAX);
+        let logs_from = self.log().first_file_after(u64::MAX);
         self.output.jobs.push(Job::Receive(piece, logs_from));
     }
 

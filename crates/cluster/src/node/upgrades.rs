@@ -7,11 +7,17 @@
 use super::Node;
 use crate::limits::SILENT_TICKS;
 use crate::roster::Roster;
+use ringway_shards::storage::format::OWNERS_VERSION;
 
 impl Node {
+    /// Returns the newest format of this program that a cluster gets without being split.
+    pub(super) fn usual_format(&self) -> u32 {
+        self.config.format.min(OWNERS_VERSION.into())
+    }
+
     /// Raises the format of the cluster to that of its leader, if all members have it.
     pub(super) fn raise_format(&mut self) {
-        let format = self.config.format;
+        let format = self.usual_format();
         if self.roster.format >= format || !self.may_change_roster() {
             return;
         }
@@ -28,7 +34,7 @@ impl Node {
 
     /// Returns true if this host needs an entry to write before it counts as upgraded.
     pub(super) fn awaits_first_write(&self) -> bool {
-        self.roster.format < self.config.format && self.stored_format_of(self.id()) == 0
+        self.roster.format < self.usual_format() && self.stored_format_of(self.id()) == 0
     }
 
     /// Returns the format that a member is known to have written, or 0.

@@ -27,6 +27,26 @@ pub struct Layout {
     /// Whether they have to refuse puts, because too many disks are full.
     #[prost(bool, tag = 6)]
     pub is_full: bool,
+    /// In a split cluster, the Raft group of each partition.
+    #[prost(bytes = "vec", tag = 7)]
+    pub groups: Vec<u8>,
+    /// The offer with which each group begins, from group 1 on.
+    #[prost(message, repeated, tag = 8)]
+    pub leads: Vec<GroupLead>,
+}
+
+/// The host that leads a Raft group in a [`Layout`].
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct GroupLead {
+    /// The id of the host.
+    #[prost(fixed64, tag = 1)]
+    pub host: u64,
+    /// The term of the group.
+    #[prost(uint64, tag = 2)]
+    pub term: u64,
+    /// The number of the offer.
+    #[prost(uint64, tag = 3)]
+    pub offer: u64,
 }
 
 /// A host of a [`Layout`].
@@ -94,7 +114,20 @@ impl Layout {
 
     /// Returns which shard runs which of `count` partitions.
     pub fn partitions(&self, count: usize) -> Partitions {
-        Partitions::across(count, &self.hosts.iter().map(|it| it.shards.len()).collect::<Vec<_>>())
+        let shards = Vec::from_iter(self.hosts.iter().map(|it| it.shards.len()));
+        if self.leads.is_empty() {
+            return Partitions::across(count, &shards);
+        }
+        Partitions::split(&self.groups, &shards, |group| {
+            let lead = &self.leads[usize::from(group - 1)];
+            self.hosts.iter().position(|it| it.id == lead.host).expect("each leader is a host")
+        })
+    }
+
+    /// Returns the Raft groups that the host with this index leads, with their offers.
+    pub fn groups_of(&self, host: usize) -> impl Iterator<Item = (u8, LayoutId)> {
+        let own = (1..).zip(&self.leads).filter(move |(_, it)| it.host == self.hosts[host].id);
+        own.map(|(group, lead)| (group, (lead.term, lead.offer)))
     }
 
     /// Returns the number of the first shard of the host with this index.

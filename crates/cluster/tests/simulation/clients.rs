@@ -122,15 +122,16 @@ impl Clients {
     }
 
     /// A new leader must have what earlier ones have confirmed.
-    pub fn check_kept(&self, layout: LayoutId, messages: &BTreeSet<u64>) {
-        for (message, _) in self.stored.iter().filter(|(_, stored)| **stored < layout) {
+    pub fn check_kept(&self, (partition, layout): (usize, LayoutId), messages: &BTreeSet<u64>) {
+        let own = self.stored.iter().filter(|(it, _)| **it as usize % PARTITIONS == partition);
+        for (message, _) in own.filter(|(_, stored)| **stored < layout) {
             assert!(messages.contains(message) || self.done.contains(message), "{message} is lost");
         }
     }
 
     /// Returns the number of messages.
     pub fn check_all_delivered(&self) -> u64 {
-        self.check_kept((u64::MAX, 0), &BTreeSet::new());
+        (0..PARTITIONS).for_each(|it| self.check_kept((it, (u64::MAX, 0)), &BTreeSet::new()));
         self.stored.len() as u64
     }
 

@@ -1,13 +1,14 @@
 //! Real shards on the simulated hosts, with the clients and the checker of `ringway-simulator`.
 //!
 //! In a layout with several hosts, the shards belong to these hosts in turn. So their changes reach
-//! the log in any order, and a failure can take those of one shard and leave those of another.
+//! the log in any order, and a failure can take those of one shard and leave those of another. In a
+//! split cluster each shard has partitions of all Raft groups, so that holds within a shard too.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use ringway_cluster::jobs::Done;
 use ringway_cluster::node::Order;
 use ringway_cluster::wire::LayoutId;
 use ringway_gateway::cluster::Request;
@@ -35,6 +36,8 @@ pub struct Standby {
     archive: Arc<Archive>,
     seed: u64,
     sections: Sections,
+    /// Those of a standby that is about to lead several Raft groups.
+    gathered: Sections,
     leading: Option<Leading>,
     hosts: Vec<(String, u64)>,
 }
@@ -43,13 +46,15 @@ struct Leading {
     layout: LayoutId,
     /// The shards of this host with their numbers, until they begin.
     leads: Vec<(usize, Lead)>,
+    groups: Vec<u8>,
     /// The proposers that no shard gets. They tell what the node asks of the shards.
     spare: Vec<Proposer>,
 }
 
 impl Standby {
     pub fn new(archive: Arc<Archive>) -> Self {
-        Self { archive, seed: 0, sections: Vec::new(), leading: None, hosts: Vec::new() }
+        let (seed, sections, gathered, leading, hosts) = Default::default();
+        Self { archive, seed, sections, gathered, leading, hosts }
     }
 
     /// Returns the number of proposers that a host needs for a plane with so many shards.
@@ -67,35 +72,46 @@ impl Standby {
 }
 
 impl Shards for Standby {
-    fn obey(&mut self, order: Order, shared: &mut Shared) -> Option<Done> {
+    fn obey(&mut self, order: Order, (group, _): (u8, &Arc<Archive>), shared: &mut Shared) -> bool {
         match order {
-            Order::Restore(number, checkpoint) => {
+            Order::Restore(_, checkpoint) => {
+                let split = checkpoint.roster.split.as_ref();
                 self.seed = checkpoint.roster.seed;
-                self.sections = checkpoint.sections().map(|it| it.expect("it is intact")).collect();
-                return Some(Done::Applied(number));
+                self.sections
+                    .retain(|it| split.is_some_and(|s| s.groups[usize::from(it.0)] != group));
+                self.sections.extend(checkpoint.sections().map(|it| it.expect("it is intact")));
             }
-            Order::Apply(number, entries) => {
+            Order::Apply(_, entries) => {
                 let sections = entries.iter().flat_map(|it| it.sections().expect("it is intact"));
                 self.sections.extend(sections);
-                return Some(Done::Applied(number));
             }
             Order::Lead(layout, here, mut spare) => {
                 shared.note_lead(&layout, here);
-                let (sections, shards) = (std::mem::take(&mut self.sections), spare.len() - 1);
+                let (is_split, shards) = (!layout.groups.is_empty(), spare.len() - 1);
+                let mut sections =
+                    std::mem::take(if is_split { &mut self.gathered } else { &mut self.sections });
+                let led = layout.partitions_of(layout.hosts[here].id, shared.partitions() as u32);
+                sections.retain(|it| !is_split || led.contains(&it.0.into()));
                 let lead = |shard| {
                     let (proposer, archive) = (spare.remove(0), self.archive.clone());
                     (shard, Lead { sections: sections.clone(), proposer, archive })
                 };
-                let leads = (here..shards).step_by(layout.hosts.len()).map(lead).collect();
-                self.leading = Some(Leading { layout: layout.id(), leads, spare });
+                let is_own = |shard: &usize| is_split || shard % layout.hosts.len() == here;
+                let (leads, groups) =
+                    ((0..shards).filter(is_own).map(lead).collect(), layout.groups.clone());
+                self.leading = Some(Leading { layout: layout.id(), leads, groups, spare });
                 self.hosts = layout.hosts.iter().map(|it| (it.address.clone(), it.id)).collect();
             }
-            Order::Depose => {
+            _ => {
                 self.leading = None;
                 self.archive.unpin_all();
             }
         }
-        None
+        true
+    }
+
+    fn gather(&mut self) {
+        self.gathered = std::mem::take(&mut self.sections);
     }
 
     fn served_layout(&self) -> Option<LayoutId> {
@@ -124,13 +140,21 @@ struct Hosts {
 }
 
 impl Hosts {
-    fn new(seed: u64, partitions: Partitions, counts: Rc<RefCell<Counts>>) -> Self {
+    fn new(
+        (seed, splits): (u64, bool),
+        partitions: Partitions,
+        counts: Rc<RefCell<Counts>>,
+    ) -> Self {
         let mut world = World::without_cluster(seed, None);
         world.shared.real_shards = Some(partitions);
         let (mut world, balances) = (world.found(), seed.is_multiple_of(2));
         if balances {
             world.until("the cluster is whole", World::is_whole);
             world.ask_any(Request::Balance);
+        }
+        if splits {
+            world.until("the cluster is whole", World::is_whole);
+            world.shared.groups = Some(partitions.count().min(2 + seed as usize % 4) as u8);
         }
         Self { world, layout: (0, 0), serving: Vec::new(), balances, is_calm: false, counts }
     }
@@ -193,16 +217,26 @@ impl Cluster for Hosts {
             self.world.step();
         }
         (self.layout, self.serving) = (self.world.shared.layout(), self.world.serving());
-        let (mut seed, mut leads) = (0, Vec::new());
+        let (mut seed, mut groups, mut leads) = (0, Vec::new(), BTreeMap::<_, Lead>::new());
         for host in &self.serving {
             let standby = self.world.hosts[*host].standby().expect("it serves");
-            leads.append(&mut standby.leading.as_mut().expect("it serves").leads);
-            seed = standby.seed;
+            let leading = standby.leading.as_mut().expect("it serves");
+            for (shard, mut lead) in leading.leads.drain(..) {
+                let Some(whole) = leads.get_mut(&shard) else {
+                    leads.insert(shard, lead);
+                    continue;
+                };
+                whole.sections.append(&mut lead.sections);
+                whole.proposer.add_group(0, lead.proposer, lead.archive);
+            }
+            (seed, groups) = (standby.seed.max(seed), leading.groups.clone());
         }
-        let is_shared = self.serving.len() > 1;
-        self.world.shared.count(if is_shared { "planes of several hosts" } else { "other planes" });
-        leads.sort_by_key(|(shard, _)| *shard);
-        Layout { seed, leads: leads.into_iter().map(|(_, lead)| lead).collect() }
+        self.world.shared.count(match self.serving.len() {
+            _ if !groups.is_empty() => "planes of several groups",
+            1 => "other planes",
+            _ => "planes of several hosts",
+        });
+        Layout { seed, groups, leads: leads.into_values().collect() }
     }
 
     fn calm(&mut self) {
@@ -217,10 +251,11 @@ impl Drop for Hosts {
 }
 
 /// Runs a seed. The tally of the report includes what has happened to the hosts.
-fn run(seed: u64, canary: Option<Canary>) -> Result<Report, Failure> {
+fn run(seed: u64, splits: bool, canary: Option<Canary>) -> Result<Report, Failure> {
     let (options, counts) =
         (Options { canary, workflows: true, ..Options::default() }, Rc::default());
-    let hosts = |partitions| Box::new(Hosts::new(seed, partitions, Rc::clone(&counts))) as _;
+    let hosts =
+        |partitions| Box::new(Hosts::new((seed, splits), partitions, Rc::clone(&counts))) as _;
     let mut report = run_on(seed, options, hosts)
         .map_err(|failure| Failure { replay: format!("SEED={seed}"), ..failure })?;
     report.tally.append(&mut counts.take());
@@ -229,19 +264,25 @@ fn run(seed: u64, canary: Option<Canary>) -> Result<Report, Failure> {
 
 #[test]
 fn real_shards_keep_their_promises_through_failovers() {
+    check_seeds(false, &["planes of several hosts", "other planes", "pieces"]);
+}
+
+#[test]
+fn real_shards_keep_their_promises_in_a_split_cluster() {
+    check_seeds(true, &["planes of several groups", "pieces of groups"]);
+}
+
+fn check_seeds(splits: bool, expected: &[&str]) {
     let (seeds, mut happened) = (crate::seeds(SEEDS), Counts::new());
     for seed in seeds.clone() {
-        let report = run(seed, None).unwrap_or_else(|failure| panic!("{failure}"));
+        let report = run(seed, splits, None).unwrap_or_else(|failure| panic!("{failure}"));
         for (what, count) in report.tally {
             *happened.entry(what).or_default() += count;
         }
     }
     println!("seeds {seeds:?}: {happened:#?}");
-    for what in [
-        "planes of several hosts",
-        "other planes",
+    for what in expected.iter().chain(&[
         "checkpoints",
-        "pieces",
         "whole reads",
         "transfers",
         "transfers of the relay without a reply",
@@ -249,19 +290,19 @@ fn real_shards_keep_their_promises_through_failovers() {
         "messages of further parts",
         "workflows done",
         "jobs done",
-    ] {
+    ]) {
         assert!(seeds.end - seeds.start < SEEDS || happened.contains_key(what), "no {what}");
     }
 }
 
 #[test]
 fn a_seed_repeats_its_plane() {
-    assert_eq!(run(2, None), run(2, None));
+    assert_eq!(run(2, false, None), run(2, false, None));
 }
 
 #[test]
 fn a_transfer_that_acknowledges_before_its_put_is_committed_is_found() {
-    let failures = (1..=60).filter_map(|seed| run(seed, Some(Canary::TransferEarly)).err());
+    let failures = (1..=60).filter_map(|seed| run(seed, false, Some(Canary::TransferEarly)).err());
     let mut sentences = failures.flat_map(|failure| failure.sentences);
     assert!(sentences.any(|sentence| sentence.contains("a transfer has lost its message")));
 }

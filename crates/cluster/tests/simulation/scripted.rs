@@ -137,6 +137,7 @@ fn a_checkpoint_ends_later_entries_of_an_earlier_leader() {
     let mut worker = Worker::new(archive.clone());
     let (address, clients) = Default::default();
     let config = NodeConfig {
+        group: 0,
         archive: archive.clone(),
         address,
         clients,

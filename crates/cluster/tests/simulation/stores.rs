@@ -1,15 +1,15 @@
 //! The queues of a simulated host, without the rest of its shards. As in a real shard, replies wait
 //! for the journal. Each host has its own clock, and an old leader can serve beside a new one.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
-use ringway_cluster::jobs::Done;
 use ringway_cluster::node::Order;
 use ringway_cluster::wire::{Layout, LayoutId};
 use ringway_protocol::request::{Browse, MessageState};
 use ringway_protocol::{GroupId, Level, QueueOptions};
+use ringway_shards::plane::Sections;
 use ringway_shards::queue::ids::NS_PER_NUMBER;
 use ringway_shards::queue::partitions::Partitions;
 use ringway_shards::queue::stores::Stores;
@@ -36,13 +36,17 @@ type Message = (u64, u64, u8, u32);
 pub struct Queues {
     archive: Arc<Archive>,
     partitions: Partitions,
-    /// The standby, and the last entry that it has applied.
     stores: Vec<Stores>,
-    index: u64,
+    /// The standby that is about to lead several Raft groups.
+    gathered: Vec<Stores>,
+    /// For each group, the last entry that the standby has applied, and its partitions.
+    groups: BTreeMap<u8, (u64, Vec<usize>)>,
     /// What the clock of this host adds to the time of the run.
     ahead_ms: u64,
     leading: Vec<Leading>,
     layout: LayoutId,
+    /// What orders the leaders of each partition.
+    terms: [LayoutId; PARTITIONS],
     /// The addresses and ids of the hosts of that layout.
     hosts: Vec<(String, u64)>,
 }
@@ -60,8 +64,19 @@ struct Leading {
 impl Queues {
     pub fn new(archive: Arc<Archive>, shards: usize, skew_ms: u64) -> Self {
         let (partitions, ahead_ms) = (Partitions::new(PARTITIONS, shards), START_MS + skew_ms);
-        let (stores, index, leading, layout, hosts) = Default::default();
-        Self { archive, partitions, stores, index, ahead_ms, leading, layout, hosts }
+        let (stores, gathered, groups, leading, layout, terms, hosts) = Default::default();
+        Self {
+            archive,
+            partitions,
+            stores,
+            gathered,
+            groups,
+            ahead_ms,
+            leading,
+            layout,
+            terms,
+            hosts,
+        }
     }
 }
 
@@ -79,32 +94,46 @@ impl Shards for Queues {
         empty.map(|it| it.stores.partitions().of_shard(it.number).count()).sum()
     }
 
-    fn obey(&mut self, order: Order, shared: &mut Shared) -> Option<Done> {
+    fn obey(&mut self, order: Order, from: (u8, &Arc<Archive>), shared: &mut Shared) -> bool {
+        let group = from.0;
         match order {
-            Order::Restore(number, _) if !self.leading.is_empty() && shared.chance.once_in(30) => {
-                self.stores.clear();
-                return Some(Done::NotRestored(number));
-            }
-            Order::Restore(number, checkpoint) => {
-                let new = |shard| new_stores(self.partitions, shard, checkpoint.roster.seed);
-                self.stores = (0..self.partitions.shards()).map(new).collect();
-                self.all().for_each(Store::keep_outlines);
-                let now = self.now(shared);
-                self.all().for_each(|store| store.begin_ids_at(now.ns / NS_PER_NUMBER, now));
-                let sections = checkpoint.sections().map(|it| it.expect("it is intact"));
-                self.apply(checkpoint.index, sections.collect(), shared);
-                return Some(Done::Applied(number));
-            }
-            Order::Apply(number, entries) => {
-                for entry in entries {
-                    self.apply(self.index + 1, entry.sections().expect("it is intact"), shared);
+            Order::Restore(_, checkpoint) => {
+                if group == 0 {
+                    self.stores.clear();
                 }
-                return Some(Done::Applied(number));
+                if self.stores.is_empty() && !self.leading.is_empty() && shared.chance.once_in(30) {
+                    return false;
+                }
+                let (now, roster) = (self.now(shared), &checkpoint.roster);
+                let is_own =
+                    |it: &usize| roster.split.as_ref().is_none_or(|s| s.groups[*it] == group);
+                let partitions = Vec::from_iter((0..PARTITIONS).filter(is_own));
+                self.start_standby(roster.seed);
+                for partition in partitions.iter().copied() {
+                    let stores = &mut self.stores[self.partitions.shard(partition)];
+                    let store = stores.renew(partition, config(roster.seed));
+                    store.keep_outlines();
+                    store.begin_ids_at(now.ns / NS_PER_NUMBER, now);
+                }
+                self.groups.insert(group, (checkpoint.index, partitions));
+                let sections = checkpoint.sections().map(|it| it.expect("it is intact"));
+                self.apply(from, sections.collect(), shared);
+            }
+            Order::Apply(_, entries) => {
+                for entry in entries {
+                    self.groups.get_mut(&group).expect("it is restored").0 += 1;
+                    self.apply(from, entry.sections().expect("it is intact"), shared);
+                }
             }
             Order::Lead(layout, here, proposers) => self.lead((&layout, here), proposers, shared),
-            Order::Depose => self.leading.clear(),
+            _ => self.leading.clear(),
         }
-        None
+        true
+    }
+
+    fn gather(&mut self) {
+        self.start_standby(0);
+        self.gathered = std::mem::take(&mut self.stores);
     }
 
     fn serve(&mut self, shared: &mut Shared) {
@@ -126,8 +155,8 @@ impl Shards for Queues {
             let has_requests = !proposer.must_stop() && !shared.is_idle;
             for partition in stores.partitions().of_shard(*shard).filter(|_| has_requests) {
                 let Shared { clients, chance, .. } = shared;
-                match clients.request((partition, stores.at(partition)), (self.layout, now), chance)
-                {
+                let moment = (self.terms[partition], now);
+                match clients.request((partition, stores.at(partition)), moment, chance) {
                     Some(reply @ Reply::Delivered(_)) if delivers_at_once => clients.receive(reply),
                     reply => replies.extend(reply.map(|it| (stores.journal().appended(), it))),
                 }
@@ -151,18 +180,36 @@ impl Queues {
         shared: &mut Shared,
     ) {
         assert!(self.leading.is_empty(), "the last shards were not deposed");
-        if let Some(state) = self.state() {
-            shared.clients.check_kept(layout.id(), &state.iter().map(|it| it.0).collect());
+        let (partitions, archives) =
+            (layout.partitions(PARTITIONS), proposers[0].archives().to_vec());
+        let is_split = partitions.is_split();
+        let mut before =
+            std::mem::take(if is_split { &mut self.gathered } else { &mut self.stores });
+        for partition in 0..PARTITIONS {
+            let group = partitions.group(partition);
+            let offer = layout.groups_of(here).find(|it| it.0 == group).map(|it| it.1);
+            let archive =
+                archives.iter().find(|it| it.0 == group).map_or(&self.archive, |it| &it.1);
+            // The offers of a group follow all layouts of group 0.
+            self.terms[partition] = offer.map_or(layout.id(), |it| (it.0 + (1 << 32), it.1));
+            let store = before[self.partitions.shard(partition)].at(partition);
+            if (offer.is_some() || !is_split)
+                && let Some(state) = messages_of(store, partition, archive)
+            {
+                let kept = state.iter().map(|it| it.0).collect();
+                shared.clients.check_kept((partition, self.terms[partition]), &kept);
+            }
         }
         shared.note_lead(layout, here);
-        let last_ms = self.all().map(|store| store.time_ns() / 1_000_000).max();
+        let last_ms = before.iter().flat_map(Stores::iter).map(|it| it.time_ns() / 1_000_000).max();
         self.ahead_ms += (last_ms.unwrap_or(0) + 1).saturating_sub(self.now(shared).ms());
         let now = self.now(shared);
-        for (index, (before, proposer)) in self.stores.drain(..).zip(proposers).enumerate() {
+        for (index, (before, proposer)) in before.into_iter().zip(proposers).enumerate() {
             let number = layout.first_shard(here) + index;
-            let mut stores = new_stores(layout.partitions(PARTITIONS), number, 0);
+            let mut stores = new_stores(partitions, number, 0);
             stores.adopt(number, (before, index));
-            let loader = Loader::new(self.archive.clone(), &mut stores);
+            let mut loader = Loader::new(self.archive.clone(), &mut stores);
+            loader.add_groups(&archives, partitions);
             loader.cache().set_bytes_max(shared.chance.pick(&[0, u64::MAX]));
             for store in stores.iter_mut() {
                 store.tell_time(now);
@@ -177,43 +224,35 @@ impl Queues {
         self.hosts = layout.hosts.iter().map(|host| (host.address.clone(), host.id)).collect();
     }
 
-    fn apply(&mut self, index: u64, sections: Vec<(u16, bytes::Bytes)>, shared: &mut Shared) {
+    fn start_standby(&mut self, seed: u64) {
+        if self.stores.is_empty() {
+            let new = |shard| new_stores(self.partitions, shard, seed);
+            self.stores = (0..self.partitions.shards()).map(new).collect();
+        }
+    }
+
+    fn apply(&mut self, from: (u8, &Arc<Archive>), sections: Sections, shared: &mut Shared) {
+        let (group, (index, partitions)) = (from.0, self.groups[&from.0].clone());
         for (partition, changes) in sections {
+            assert!(partitions.contains(&partition.into()), "{partition} is not in group {group}");
             self.store(partition.into()).apply(&changes).expect("the changes fit");
         }
-        self.index = index;
         shared.applied = shared.applied.max(index);
-        let state = index.is_multiple_of(COMPARED_EVERY).then(|| self.state());
+        let of = |partition| messages_of(self.store(partition), partition, from.1);
+        let all = partitions.into_iter().map(of);
+        let state = index.is_multiple_of(COMPARED_EVERY).then(|| all.collect::<Option<Vec<_>>>());
         let Some(state) = state.flatten() else { return };
         shared.count("compared states");
         let mut hasher = DefaultHasher::new();
         state.hash(&mut hasher);
-        let first = *shared.states.entry(index).or_insert(hasher.finish());
+        let first = *shared.states.entry((group, index)).or_insert(hasher.finish());
         // With this bug, the verdict should be the loss that follows.
         let is_expected = shared.bug == Some(Bug::ConfirmedBeforeSync);
         assert!(first == hasher.finish() || is_expected, "hosts differ after entry {index}");
     }
 
-    /// Returns the messages of the standby, as the files of this host have them. Returns `None` if
-    /// the standby is ahead of the disk, or behind the checkpoint.
-    fn state(&mut self) -> Option<Vec<Message>> {
-        let (archive, mut all) = (self.archive.clone(), Vec::new());
-        for partition in 0..PARTITIONS {
-            let store = self.store(partition);
-            if !store.queue_ids().is_empty() {
-                all.extend(messages_after(&filled_state(store, partition, &archive)?, partition));
-            }
-        }
-        all.sort_unstable();
-        Some(all)
-    }
-
     fn store(&mut self, partition: usize) -> &mut Store {
         self.stores[self.partitions.shard(partition)].at(partition)
-    }
-
-    fn all(&mut self) -> impl Iterator<Item = &mut Store> {
-        self.stores.iter_mut().flat_map(Stores::iter_mut)
     }
 
     fn now(&self, shared: &Shared) -> Now {
@@ -222,9 +261,15 @@ impl Queues {
     }
 }
 
-fn messages_after(changes: &[u8], partition: usize) -> Vec<Message> {
+/// Returns the messages of a store of the standby, as the files of its host have them. Returns
+/// `None` if the standby is ahead of the disk, or behind the checkpoint.
+fn messages_of(store: &mut Store, partition: usize, archive: &Archive) -> Option<Vec<Message>> {
+    if store.queue_ids().is_empty() {
+        return Some(Vec::new());
+    }
+    let changes = filled_state(store, partition, archive)?;
     let mut store = Store::new(StoreConfig { partition: partition as u8, ..config(0) });
-    store.apply(changes).expect("the changes fit");
+    store.apply(&changes).expect("the changes fit");
     let (queue, mut all) = (store.open(QUEUE).expect("it is the only queue"), Vec::new());
     for state in [MessageState::Ready, MessageState::Leased, MessageState::Delayed] {
         let (group, limit) = (GroupId::DEFAULT, 1_024);
@@ -234,7 +279,8 @@ fn messages_after(changes: &[u8], partition: usize) -> Vec<Message> {
         });
         assert_eq!(next, Ok(0), "the queues are short");
     }
-    all
+    all.sort_unstable();
+    Some(all)
 }
 
 fn new_stores(partitions: Partitions, shard: usize, seed: u64) -> Stores {

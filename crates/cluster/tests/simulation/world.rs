@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
 use ringway_checker::chance::{Chance, Rate};
-use ringway_cluster::wire::{Body, Envelope, Layout, LayoutId};
+use ringway_cluster::wire::{Body, Cut, Envelope, Layout, LayoutId};
 use ringway_gateway::cluster::Request;
 use ringway_proto::JoinClusterRequest;
 use ringway_shards::queue::partitions::Partitions;
@@ -39,10 +39,16 @@ pub struct Shared {
     pub clients: Clients,
     /// The last entry that a host has applied.
     pub applied: u64,
-    /// The hash of the queues after some entries.
-    pub states: BTreeMap<u64, u64>,
+    /// The hash of the queues of a Raft group after some entries.
+    pub states: BTreeMap<(u8, u64), u64>,
+    /// The groups into which an operator tries to split the cluster.
+    pub groups: Option<u8>,
     /// The id of the leader of each term.
     pub leaders: BTreeMap<u64, u64>,
+    pub group_leaders: BTreeMap<u8, BTreeMap<u64, u64>>,
+    /// The offers of groups with which shards have begun.
+    pub offers: BTreeSet<(u8, LayoutId)>,
+    pub last_cut: Option<Cut>,
     /// The partitions that have got a leader in each layout.
     pub led: BTreeSet<(LayoutId, u32)>,
     /// The values of `has_old_readers` that the turns of shards have seen.
@@ -67,6 +73,10 @@ impl Shared {
         for partition in layout.partitions_of(layout.hosts[here].id, self.partitions() as u32) {
             let is_first = self.led.insert((layout.id(), partition));
             assert!(is_first, "partition {partition} has two leaders in {layout:?}");
+        }
+        for offer in layout.groups_of(here) {
+            assert!(self.offers.insert(offer), "{offer:?} is used twice");
+            self.count("offers that were used");
         }
         self.count(if here == 0 { "layouts" } else { "followers that led partitions" });
     }
@@ -120,6 +130,10 @@ impl World {
             clients,
             applied,
             states,
+            groups: None,
+            group_leaders: BTreeMap::new(),
+            offers: BTreeSet::new(),
+            last_cut: None,
             leaders,
             led,
             old_readers,
@@ -143,10 +157,23 @@ impl World {
 
     /// Panics if a rule is broken.
     pub fn run(seed: u64, bug: Option<Bug>) -> Counts {
-        let mut world = Self::new(seed, bug);
+        Self::new(seed, bug).suffer(seed, None)
+    }
+
+    /// Like [`World::run`]. An operator tries to split the cluster from one of the first faults on.
+    pub fn run_split(seed: u64) -> Counts {
+        Self::new(seed, None).suffer(seed, Some(2 + (seed / 2 % 2) as u8))
+    }
+
+    fn suffer(self, seed: u64, groups: Option<u8>) -> Counts {
+        let mut world = self;
         // Half of the runs are balanced most of the time.
         let balances = seed.is_multiple_of(2);
-        for _ in 0..FAULTS {
+        for fault in 0..FAULTS {
+            if groups.is_some() && u64::from(fault) == seed % 5 {
+                world.make_whole();
+                world.shared.groups = groups;
+            }
             if balances {
                 world.ask_any(Request::Balance);
             }
@@ -246,6 +273,9 @@ impl World {
             Some(Body::Share(share)) if share.before == 0 && share.sections.is_some() => {
                 self.first_proposals.insert(from, ((share.term, share.number), envelope.clone()));
             }
+            Some(Body::Report(report)) if report.cut.is_some() => {
+                self.shared.last_cut.clone_from(&report.cut);
+            }
             Some(Body::Layout(layout)) => {
                 let old = self.first_proposals.extract_if(to..=to, |_, it| it.0 < layout.id());
                 old.for_each(|(_, (_, late))| self.hosts[from].receive(late));
@@ -272,6 +302,7 @@ impl World {
     fn operate(&mut self) {
         let [one, other] = [0; 2].map(|_| self.shared.chance.below(self.hosts.len()));
         let (member, host) = (self.hosts[other].address.clone(), &mut self.hosts[one]);
+        self.shared.groups.map(|groups| host.split(groups));
         let problem = host.status().map(|status| status.problem).unwrap_or_default();
         if problem.contains("no member of a cluster yet") {
             host.ask(Request::Join(JoinClusterRequest { member, replaces: String::new() }));

@@ -21,6 +21,7 @@ pub async fn serve(
         "LeaveCluster" => Request::Leave(messages.only().await?),
         "MoveLeader" => Request::Lead(messages.only().await?),
         "BalanceCluster" => messages.only().await.map(|()| Request::Balance)?,
+        "SplitCluster" => Request::Split(messages.only().await?),
         "RecoverCluster" => Request::Recover(messages.only().await?),
         _ => return Err(unknown()),
     };

@@ -11,7 +11,9 @@ use serde::de::DeserializeOwned;
 /// Returns the name of the change that a path stands for.
 pub fn change(path: &str) -> Option<&'static str> {
     let name = path.strip_prefix("/v1/cluster/")?;
-    ["init", "join", "leave", "lead", "balance", "recover"].into_iter().find(|known| *known == name)
+    ["init", "join", "leave", "lead", "balance", "split", "recover"]
+        .into_iter()
+        .find(|known| *known == name)
 }
 
 /// Makes the change with this name, if there is one, and returns the status.
@@ -26,6 +28,7 @@ pub async fn respond(
         Some("leave") => Request::Leave(read(body)?),
         Some("lead") => Request::Lead(read(body)?),
         Some("balance") => Request::Balance,
+        Some("split") => Request::Split(read(body)?),
         Some("recover") => Request::Recover(read(body)?),
         _ => Request::Status,
     };

@@ -174,6 +174,9 @@ pub struct Operations {
     pub(crate) home: Vec<u8>,
     /// Replies of this shard to its own operations, as entries of a batch.
     replies: Vec<u8>,
+    /// In a split cluster, such batches wait for a position like those of other shards. The queue
+    /// that has replied may be in another log than the one that the operation changes next.
+    held_replies: VecDeque<(u64, Vec<u8>)>,
     /// The ids of the operations that run subscriptions to spread queues.
     subscriptions: BTreeMap<SubscriptionId, u64>,
     /// Connections that no longer have to wait for an operation, each with the operation's id.
@@ -208,6 +211,7 @@ impl Operations {
         !self.home.is_empty()
             || !self.let_go.is_empty()
             || self.committing.front().is_some_and(|(position, _)| *position <= committed)
+            || self.held_replies.front().is_some_and(|(position, _)| *position <= committed)
     }
 
     /// Returns true if another publish may store its records in this turn.

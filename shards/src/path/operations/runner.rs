@@ -168,6 +168,13 @@ impl<'a> Runner<'a> {
     pub fn go_on(&mut self) -> usize {
         let committed = self.performer.stores.journal().committed();
         let mut count = 0;
+        while let Some((_, batch)) =
+            self.operations.held_replies.pop_front_if(|(position, _)| *position <= committed)
+        {
+            count += 1;
+            self.pass_replies(&batch);
+            self.read_replies();
+        }
         while let Some((_, peer)) =
             self.operations.committing.pop_front_if(|(position, _)| *position <= committed)
         {
@@ -235,15 +242,23 @@ impl<'a> Runner<'a> {
     /// Passes the replies of this shard to its operations, until they cause no further ones.
     fn read_replies(&mut self) {
         while !self.operations.replies.is_empty() {
-            let mut batch = std::mem::take(&mut self.operations.reading);
-            std::mem::swap(&mut batch, &mut self.operations.replies);
-            let mut rest = &batch[..];
-            while let Some((entry, after)) = first_entry(rest) {
-                self.pass_reply(self.here(), &entry);
-                rest = after;
+            let Operations { replies, held_replies, reading, .. } = self.operations;
+            let stores = &self.performer.stores;
+            if stores.partitions().is_split() {
+                let batch = std::mem::take(replies);
+                return held_replies.push_back((stores.journal().appended(), batch));
             }
+            let mut batch = std::mem::replace(replies, std::mem::take(reading));
+            self.pass_replies(&batch);
             batch.clear();
             self.operations.reading = batch;
+        }
+    }
+
+    fn pass_replies(&mut self, mut batch: &[u8]) {
+        while let Some((entry, rest)) = first_entry(batch) {
+            self.pass_reply(self.here(), &entry);
+            batch = rest;
         }
     }
 

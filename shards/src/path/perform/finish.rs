@@ -1,9 +1,8 @@
 //! Ends the delivery of a job with its outcome.
 //!
 //! The result or the last error is stored first, in the queue that the message names, and only then
-//! does the message leave its lease. If this shard has both queues, the two changes are stored
-//! together or not at all. Otherwise an operation waits until the other shard has committed the
-//! first one.
+//! does the message leave its lease. If one log of this shard has both queues, the two changes are
+//! stored together or not at all. Otherwise an operation waits until the first one is committed.
 
 use ringway_protocol::bytes::{Reader, text};
 use ringway_protocol::reply::{self, Settlement};
@@ -63,12 +62,12 @@ impl Ending {
 }
 
 impl Performer {
-    /// Returns true if a finish concerns the queue of a caller on another shard.
+    /// Returns true if a finish concerns the queue of a caller in another log.
     pub fn finishes_elsewhere(&self, finish: &Finish<'_>) -> bool {
         let finish = self.of_part(finish);
         let caller = self.stores.get(finish.queue).caller(&finish);
         finish.outcome != Outcome::NotBegun
-            && caller.is_some_and(|caller| self.shard_named(caller.queue) != self.shard)
+            && caller.is_some_and(|caller| !self.shares_log(finish.queue, caller.queue))
     }
 
     /// Carries out a finish that concerns only this shard.
@@ -210,6 +209,12 @@ impl Performer {
         partitions.shard(partitions.named(name))
     }
 
+    /// Returns true if the queue with this name is in the same log as a queue of this shard.
+    pub(super) fn shares_log(&self, own: QueueId, name: &str) -> bool {
+        let partitions = self.stores.partitions();
+        partitions.share_log(own.partition(), partitions.named(name))
+    }
+
     /// Tells callers and workflows what has become of their messages. Returns the number of
     /// these.
     pub fn send_notices(&mut self) -> usize {
@@ -225,10 +230,17 @@ impl Performer {
         count
     }
 
-    /// Puts a posting into its queue, or leaves that to an operation if another shard has the
+    /// Puts a posting into its queue, or leaves that to an operation if another log has the
     /// queue.
     pub(super) fn send(&mut self, posting: Posting, sender: Sender) {
-        if self.shard_named(&posting.queue) != self.shard {
+        let is_here = match sender.queue() {
+            Some(own) => self.shares_log(own, &posting.queue),
+            None => {
+                self.shard_named(&posting.queue) == self.shard
+                    && !self.stores.partitions().is_split()
+            }
+        };
+        if !is_here {
             return self.forwards.push(Forward::Post(posting, sender));
         }
         let stored = self.post_here(&posting, sender.post());
@@ -350,6 +362,15 @@ pub enum Forward {
 }
 
 impl Sender {
+    /// Returns the queue whose changes depend on the posting, if there is one.
+    fn queue(&self) -> Option<QueueId> {
+        match self {
+            Self::Workflow(queue, _) | Self::Lane(Ending { queue, .. }) => Some(*queue),
+            Self::DeadLetter(message) | Self::Replayed(message) => Some(message.0),
+            Self::Ended | Self::Pool => None,
+        }
+    }
+
     /// Returns the kind of this sender's posting.
     pub fn post(&self) -> Post {
         match self {

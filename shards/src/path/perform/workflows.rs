@@ -188,9 +188,9 @@ impl Performer {
     }
 
     /// Asks a queue about the messages of a workflow, or leaves that to an operation if another
-    /// shard has the queue.
+    /// log has the queue.
     fn inquire(&mut self, flow: QueueId, inquiry: Inquiry) {
-        if self.shard_named(&inquiry.queue) != self.shard {
+        if !self.shares_log(flow, &inquiry.queue) {
             return self.forwards.push(Forward::Inquire(flow, inquiry));
         }
         let mut body = Vec::new();

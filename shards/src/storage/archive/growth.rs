@@ -307,7 +307,7 @@ impl Archive {
 
     /// Returns the room that a log should have after its entries.
     fn ahead_bytes(&self, log: &LogRoom, busy: usize) -> u64 {
-        let most = self.room().ahead_bytes_max(busy).min(2 * self.sizes().log_bytes);
+        let most = self.own_room().ahead_bytes_max(busy).min(2 * self.sizes().log_bytes);
         (AHEAD_PER_LOAD * log.load_bytes()).min(most).max(LOG_START_BYTES / 2)
     }
 
@@ -365,7 +365,8 @@ impl Archive {
             let is_wasteful = (is_quiet || is_full) && current.usage().ended_bytes > claimed / 2;
             kept += if current.is_retired() { 0 } else { *claimed };
             quiet += if is_quiet { *claimed } else { 0 };
-            if *claimed > LOG_START_BYTES && (is_wasteful || kept > self.room().current_bytes_max())
+            if *claimed > LOG_START_BYTES
+                && (is_wasteful || kept > self.own_room().current_bytes_max())
             {
                 current.retire();
                 next.iter().for_each(|_| self.wake(*owner));
@@ -447,11 +448,21 @@ impl Archive {
         *lock(&self.growth.room)
     }
 
+    /// Returns this directory's share of that room, if several Raft groups have it together.
+    pub(in crate::storage) fn own_room(&self) -> Room {
+        let (Room { bytes, free_bytes }, groups) = (self.room(), u64::from(self.volume.groups));
+        Room { bytes: bytes / groups, free_bytes: free_bytes / groups }
+    }
+
     pub(super) fn measure(&self) -> Room {
         let spare: u64 = lock(&self.files).spare.iter().map(|(_, bytes)| bytes).sum();
         let copy = bytes_reserved_in(&self.folder.path().join(CHECKPOINT_COPY));
         let used = self.bytes() + spare + copy + self.reserved_bytes() + self.log_reserve_bytes();
-        let room = Room::of_folder(self.folder.path(), used, self.memory_bytes.load(Relaxed));
+        let room = Room::of_folder(
+            self.folder.path(),
+            self.volume.note_used(used),
+            self.volume.bytes_max(),
+        );
         *lock(&self.growth.room) = room;
         room
     }
@@ -504,8 +515,10 @@ impl Archive {
         if is_full {
             self.set_may_free(true);
         }
-        let (path, memory) = (self.folder.path().display(), self.memory_bytes.load(Relaxed));
+        let (path, memory) = (self.folder.path().display(), self.volume.bytes_max());
         match failure {
+            // Group 0 reports the room of the volume.
+            None if self.volume.group > 0 => {}
             _ if !is_full => log::warn!("the data directory has room again: puts are accepted"),
             Some(why) => log::error!("puts are refused, because {why}"),
             None if room.bytes >= memory => log::error!(

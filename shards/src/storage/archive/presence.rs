@@ -45,6 +45,7 @@ impl Presence {
         drop(files);
         self.last = next.get(LOOKED_FOR_MAX - 1).map(|file| file.stored.header.name());
         for file in next.iter().filter(|it| !checkpoint.is_continued_by(&it.stored.header)) {
+            file.recount_links();
             let is_known = || lock(&archive.files).all.contains_key(&file.stored.header.name());
             if is_missing(&file.stored.path) && is_known() {
                 archive.report(&deleted(&file.stored.path));

@@ -32,7 +32,8 @@ impl Servers {
     pub fn start(settings: &Settings, launch: Launch, data: &Path) -> Result<Self, String> {
         let (shards, token) = (settings.shards, launch.token.clone());
         if settings.hosts > 1 {
-            let hosts = Hosts::create(launch, settings.hosts.into(), shards.into(), DISK_MIB)?;
+            let mut hosts = Hosts::create(launch, settings.hosts.into(), shards.into(), DISK_MIB)?;
+            settings.groups.map_or(Ok(()), |groups| hosts.split(groups))?;
             return Ok(Self::Cluster { hosts, token });
         }
         let ground = Ground::new(Recipe { launch, shards, data: data.to_owned() }, true)?;

@@ -102,6 +102,11 @@ impl Hosts {
         serde_json::from_str(&finish(&mut command)?).map_err(|error| error.to_string())
     }
 
+    pub fn split(&mut self, groups: u8) -> Result<(), String> {
+        let leader = self.whole()?;
+        self.ask(leader, &format!("split {groups}")).map(drop)
+    }
+
     /// Returns the bytes that the network has brought to each host.
     pub fn received_bytes(&self) -> Result<Vec<u64>, String> {
         let table = std::fs::read_to_string("/proc/net/dev").unwrap_or_default();

@@ -108,6 +108,10 @@ impl Run<'_> {
         if number == 1 && self.settings.upgrade_from.is_some() {
             self.upgrade(&members)?;
         }
+        if let Some(groups) = self.settings.groups.filter(|_| number == 1) {
+            member::await_work(&members)?;
+            self.hosts.split(groups)?;
+        }
         let reliefs = self.cause_faults(&members, until)?;
         let (mut noted, mut violations) = member::dismiss_all(members);
         let direct = direct();

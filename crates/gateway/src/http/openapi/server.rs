@@ -52,6 +52,9 @@ pub fn cluster_endpoints() -> Vec<Endpoint> {
             .body(json(member())),
         endpoint("balanceCluster", "POST /v1/cluster/balance")
             .summary("Let all members lead some of the partitions"),
+        endpoint("splitCluster", "POST /v1/cluster/split")
+            .summary("Divide the partitions among several Raft groups")
+            .body(json(closed().property("groups", unsigned()))),
         endpoint("recoverCluster", "POST /v1/cluster/recover")
             .summary("Create a new cluster from the data of this host")
             .body(json(closed().property("accept_data_loss", boolean()))),
@@ -78,6 +81,7 @@ pub fn components(components: ComponentsBuilder) -> ComponentsBuilder {
         .property("disk_bytes", unsigned())
         .property("version", text())
         .property("partitions", array(unsigned()))
+        .property("groups", array(unsigned()))
         .mirrors::<ClusterMember>();
     let cluster = object()
         .property("host", text())
@@ -87,6 +91,7 @@ pub fn components(components: ComponentsBuilder) -> ComponentsBuilder {
         .property("leader", text())
         .property("members", array(member))
         .property("balanced", boolean())
+        .property("groups", unsigned())
         .mirrors::<ClusterStatus>();
     components
         .schema("Problem", problem)

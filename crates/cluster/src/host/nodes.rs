@@ -1,0 +1,72 @@
+//! The nodes of a host, by their Raft groups. Each has a thread and connections of its own.
+
+use super::drive::{Driver, Event, start_workers};
+use super::handshake::Credentials;
+use super::network::Network;
+use super::spawn;
+use crate::jobs::Done;
+use crate::limits::QUEUED_ENVELOPES_MAX;
+use crate::node::{Node, NodeConfig, Order};
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::io;
+use std::sync::mpsc::Sender;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::mpsc;
+
+/// Lets the threads of a host reach its nodes, without waiting for them.
+#[derive(Clone, Debug, Default)]
+pub struct Nodes(Arc<Mutex<BTreeMap<u8, mpsc::UnboundedSender<Event>>>>);
+
+impl Nodes {
+    /// Returns where the node of a group gets its events from now on.
+    pub fn add(&self, group: u8) -> mpsc::UnboundedReceiver<Event> {
+        let (to, events) = mpsc::unbounded_channel();
+        self.all().insert(group, to);
+        events
+    }
+
+    /// Passes an event on, unless the node has stopped or is not open yet.
+    pub fn tell(&self, group: u8, event: Event) {
+        if let Some(node) = self.all().get(&group) {
+            let _ = node.send(event);
+        }
+    }
+
+    /// Passes the result of an order on.
+    pub fn answer(&self, group: u8, done: Done) {
+        self.tell(group, Event::Done(done));
+    }
+
+    /// Returns the further groups that are open.
+    pub fn groups(&self) -> Vec<u8> {
+        self.all().keys().copied().filter(|group| *group > 0).collect()
+    }
+
+    /// Starts the threads of so many further groups. Each reads its own log.
+    pub fn open(
+        &self,
+        count: u8,
+        (of_host, credentials): (&NodeConfig, &Credentials),
+        orders: &Sender<(u8, Order)>,
+    ) -> io::Result<()> {
+        (1..=count).try_for_each(|group| {
+            let (local, nodes, orders) = (self.add(group), self.clone(), orders.clone());
+            let (of_host, credentials) = (of_host.clone(), credentials.clone());
+            let run = move || -> Result<(), Box<dyn Error>> {
+                let config = of_host.of_group(group, count)?;
+                let (events, inbox) = mpsc::channel(QUEUED_ENVELOPES_MAX);
+                let workers = start_workers(&config.archive, &events)?;
+                let (node, network) =
+                    (Node::open(config)?, Network::new(credentials, (group, events), 0));
+                let driver = Driver { node, inbox, local, nodes, workers, orders, network };
+                Ok(driver.run_group()?)
+            };
+            spawn(&format!("group-{group}"), run).map(drop)
+        })
+    }
+
+    fn all(&self) -> MutexGuard<'_, BTreeMap<u8, mpsc::UnboundedSender<Event>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

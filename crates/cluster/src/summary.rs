@@ -1,0 +1,61 @@
+//! What a host of a split cluster tells the others of its queues before their layout begins.
+//!
+//! Each shard needs the bindings and the spread queues of all partitions. A host cannot take those
+//! of other hosts' groups from its own standby, which may be behind.
+
+use bytes::Bytes;
+use prost::{DecodeError, Message};
+use ringway_protocol::{GroupId, QueueId};
+use ringway_shards::queue::GroupsOfPart;
+use ringway_shards::shard::{Known, Restored};
+
+/// The [`Restored`] of all shards of a host.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Summary {
+    #[prost(uint64, tag = 1)]
+    time_ns: u64,
+    #[prost(bytes = "vec", repeated, tag = 2)]
+    changes: Vec<Vec<u8>>,
+    #[prost(message, repeated, tag = 3)]
+    parts: Vec<Part>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct Part {
+    #[prost(fixed64, tag = 1)]
+    queue: u64,
+    #[prost(uint32, tag = 2)]
+    last_incarnation: u32,
+    #[prost(uint32, repeated, tag = 3)]
+    groups: Vec<u32>,
+    #[prost(string, repeated, tag = 4)]
+    names: Vec<String>,
+}
+
+/// Returns the encoded summary of some shards.
+pub fn encode(shards: Vec<Restored>) -> Bytes {
+    let mut all = Summary::default();
+    for Restored { known, time_ns, .. } in shards {
+        all.time_ns = all.time_ns.max(time_ns);
+        all.changes.extend(known.changes);
+        all.parts.extend(known.parts.into_iter().map(|(queue, part)| {
+            let (groups, names) = part.groups.into_iter().map(|it| (it.0.0, it.1.into())).unzip();
+            Part { queue: queue.0, last_incarnation: part.last_incarnation.into(), groups, names }
+        }));
+    }
+    all.encode_to_vec().into()
+}
+
+/// Reads the summary of a host.
+///
+/// # Errors
+/// If it is none.
+pub fn decode(bytes: &[u8]) -> Result<Restored, DecodeError> {
+    let Summary { time_ns, changes, parts } = Summary::decode(bytes)?;
+    let parts = parts.into_iter().map(|Part { queue, last_incarnation, groups, names }| {
+        let groups = groups.into_iter().map(GroupId).zip(names.into_iter().map(Into::into));
+        let last_incarnation = last_incarnation as u16;
+        (QueueId(queue), GroupsOfPart { groups: groups.collect(), last_incarnation })
+    });
+    Ok(Restored { known: Known { changes, parts: parts.collect() }, time_ns, last: Vec::new() })
+}

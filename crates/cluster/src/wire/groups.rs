@@ -1,0 +1,88 @@
+//! What the hosts of a split cluster tell each other about their Raft groups.
+
+use bytes::Bytes;
+
+/// The state of a host's node in one Raft group.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct GroupReport {
+    /// The group.
+    #[prost(uint32, tag = 1)]
+    pub group: u32,
+    /// Its term.
+    #[prost(uint64, tag = 2)]
+    pub term: u64,
+    /// The id of its leader, or 0.
+    #[prost(fixed64, tag = 3)]
+    pub leader: u64,
+    /// The number of the node's [offer](crate::offers) until that ends, or 0.
+    #[prost(uint64, tag = 4)]
+    pub offer: u64,
+    /// Whether a layout has used the offer.
+    #[prost(bool, tag = 5)]
+    pub is_used: bool,
+    /// Whether a majority has followed the node since then.
+    #[prost(bool, tag = 6)]
+    pub is_confirmed: bool,
+    /// Whether the host has the files of the group.
+    #[prost(bool, tag = 7)]
+    pub has_files: bool,
+    /// Whether the node votes, and could begin to lead.
+    #[prost(bool, tag = 8)]
+    pub is_ready: bool,
+    /// The number of the pause in which the offer has all its entries committed, or 0.
+    #[prost(fixed64, tag = 9)]
+    pub pause: u64,
+    /// The index of the last of them.
+    #[prost(uint64, tag = 10)]
+    pub end: u64,
+}
+
+/// What the shards of all hosts need to know of the queues that one host is about to lead.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Facts {
+    /// The term of the layout.
+    #[prost(uint64, tag = 1)]
+    pub term: u64,
+    /// Its number.
+    #[prost(uint64, tag = 2)]
+    pub number: u64,
+    /// An encoded [`Summary`](crate::summary::Summary).
+    #[prost(bytes = "bytes", tag = 3)]
+    pub summary: Bytes,
+    /// Whether the sender lacks that of the recipient.
+    #[prost(bool, tag = 4)]
+    pub is_asking: bool,
+}
+
+/// How far a member is behind in one group.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct Lag {
+    /// The id of the member.
+    #[prost(fixed64, tag = 1)]
+    pub id: u64,
+    /// The committed entries that it lacks.
+    #[prost(uint64, tag = 2)]
+    pub entries: u64,
+}
+
+/// A state of all groups that their shards could have left in a crash.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Cut {
+    /// The backups that had asked before.
+    #[prost(fixed64, repeated, tag = 1)]
+    pub tokens: Vec<u64>,
+    /// The last entry of each group, from group 1 on.
+    #[prost(message, repeated, tag = 2)]
+    pub ends: Vec<End>,
+}
+
+/// A committed entry.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct End {
+    /// Its index.
+    #[prost(uint64, tag = 1)]
+    pub index: u64,
+    /// Its term.
+    #[prost(uint32, tag = 2)]
+    pub term: u32,
+}

@@ -1,0 +1,284 @@
+//! The process of a simulated host: its nodes, their workers, and the thread that obeys their
+//! orders. Each of them continues at its own pace.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io::ErrorKind;
+use std::os::unix::fs::FileExt;
+use std::task::Waker;
+
+use ringway_cluster::jobs::{Done, Job, Worker, Write};
+use ringway_cluster::node::{GroupState, Node, NodeConfig, Order, Steer};
+use ringway_cluster::offers::{Gathering, Offers};
+use ringway_cluster::wire::Envelope;
+use ringway_shards::storage::StorageError;
+use ringway_shards::storage::replicated::{DISCARD, VOTE};
+
+use crate::host::{SIZES, Shards};
+use crate::world::{Bug, Shared};
+
+/// A disk writes so many bytes completely or not at all.
+const SECTOR_BYTES: usize = 64;
+
+/// The last vote that each node has granted.
+type Granted = BTreeMap<u8, (u64, u64)>;
+
+pub struct Process {
+    /// By group.
+    replicas: Vec<Replica>,
+    orders: VecDeque<(u8, Order)>,
+    offers: Offers,
+    gathered: Option<Box<Gathering>>,
+    pub inbox: Vec<Envelope>,
+    pub shards: Box<dyn Shards>,
+    pub is_stopping: bool,
+}
+
+/// A node with its workers.
+struct Replica {
+    node: Node,
+    worker: Worker,
+    jobs: [VecDeque<Job>; Job::WORKERS],
+    /// What the other threads of the host have told it.
+    told: VecDeque<Told>,
+    /// How long a tick takes by the clock of this host, and when the next one is.
+    tick_ms: u64,
+    ticks_at_ms: u64,
+    last_written: u64,
+    /// The last write, if a planted bug has not synced it.
+    unsynced: Option<Write>,
+}
+
+enum Told {
+    Done(Done),
+    State(Box<GroupState>),
+    Steer(Box<Steer>),
+}
+
+impl Process {
+    pub fn new(
+        config: NodeConfig,
+        shards: Box<dyn Shards>,
+        granted: &Granted,
+        shared: &mut Shared,
+    ) -> Self {
+        let replicas = vec![Replica::open(config, granted, shared)];
+        let (orders, offers, gathered, inbox, is_stopping) = Default::default();
+        Self { replicas, orders, offers, gathered, inbox, shards, is_stopping }
+    }
+
+    /// Returns the node of group 0.
+    pub fn node(&self) -> &Node {
+        &self.replicas[0].node
+    }
+
+    pub fn node_mut(&mut self) -> &mut Node {
+        &mut self.replicas[0].node
+    }
+
+    pub fn nodes(&self) -> impl Iterator<Item = &Node> {
+        self.replicas.iter().map(|replica| &replica.node)
+    }
+
+    pub fn refused_by(&mut self, address: &str) {
+        self.replicas.iter_mut().for_each(|it| it.node.unreachable(address, "refused"));
+    }
+
+    /// Lets each thread continue, or not. Returns the messages for other hosts.
+    pub fn turn(
+        &mut self,
+        (is_stalled, is_full): (bool, bool),
+        granted: &Granted,
+        shared: &mut Shared,
+    ) -> Vec<(String, Envelope)> {
+        self.shards.serve(shared);
+        for _ in 0..self.replicas.len() {
+            if let Some(order) = self.orders.pop_front_if(|_| shared.chance.once_in(2)) {
+                self.obey(order, shared);
+            }
+        }
+        let mut envelopes = Vec::new();
+        for group in 0..self.replicas.len() {
+            let is_late = self.replicas.len() > 1 && shared.chance.once_in(3);
+            let replica = &mut self.replicas[group];
+            for told in std::iter::from_fn(|| replica.told.pop_front_if(|_| !is_late)) {
+                match told {
+                    Told::Done(done) => replica.node.done(done),
+                    Told::State(state) => replica.node.note_group(*state),
+                    Told::Steer(steer) => replica.node.steer(*steer),
+                }
+            }
+            if !is_stalled {
+                replica.use_disk(is_full, shared);
+            }
+            let arrived = self.inbox.extract_if(.., |it| it.group as usize == group);
+            arrived.for_each(|envelope| replica.node.receive(envelope));
+            if shared.now_ms >= replica.ticks_at_ms {
+                replica.ticks_at_ms = shared.now_ms + replica.tick_ms;
+                replica.node.tick();
+            }
+            let output = replica.node.advance(Waker::noop());
+            output.jobs.into_iter().for_each(|job| replica.jobs[job.worker()].push_back(job));
+            self.orders.extend(output.orders.into_iter().map(|order| (group as u8, order)));
+            self.replicas[0].told.extend(output.state.map(Told::State));
+            let count = output.opens.unwrap_or(0);
+            for new in 1..=count {
+                let config = self.node().config().of_group(new, count).expect("it is intact");
+                self.replicas.push(Replica::open(config, granted, shared));
+            }
+            for other in &mut self.replicas[1..] {
+                other.told.extend(output.steer.clone().map(Told::Steer));
+            }
+            envelopes.extend(output.envelopes);
+        }
+        self.inbox.clear();
+        envelopes
+    }
+
+    fn obey(&mut self, (group, order): (u8, Order), shared: &mut Shared) {
+        let archive = self.replicas[usize::from(group)].node.config().archive.clone();
+        let mut pass_on = |order| self.shards.obey(order, (group, &archive), shared);
+        let done = match order {
+            Order::Restore(number, _) => match pass_on(order) {
+                true => {
+                    self.offers.note_restored(group);
+                    Done::Applied(number)
+                }
+                false => Done::NotRestored(number),
+            },
+            Order::Apply(number, _) => {
+                (group == 0 || self.offers.is_restored(group)).then(|| pass_on(order));
+                Done::Applied(number)
+            }
+            Order::Offer(offer) => return self.offers.add(group, offer),
+            Order::Gather(mut gathering) => {
+                let Some(taken) = self.offers.take(&mut gathering) else {
+                    return shared.count("offers that ended before their layout");
+                };
+                for (group, done) in taken {
+                    if let Some(replica) = self.replicas.get_mut(usize::from(group)) {
+                        replica.told.push_back(Told::Done(done));
+                    }
+                }
+                self.shards.gather();
+                Done::Gathered(self.gathered.insert(gathering).layout.id(), Default::default())
+            }
+            Order::Begin(summaries) => {
+                let gathered = self.gathered.take().expect("the node has its summary");
+                let Gathering { layout, here, proposers, .. } = *gathered;
+                assert_eq!(summaries.len(), layout.hosts.len());
+                pass_on(Order::Lead(layout, here, proposers));
+                return;
+            }
+            Order::Depose if group > 0 => return self.offers.withdraw(group),
+            Order::Depose | Order::Lead(..) => {
+                self.gathered = None;
+                pass_on(order);
+                return self.offers.note_deposed();
+            }
+        };
+        self.replicas[usize::from(group)].told.push_back(Told::Done(done));
+    }
+
+    /// Cuts the power. Any sectors of a write under way may have reached the disk, and other jobs
+    /// may be done without the node knowing it. Returns false if a planted bug has lost a write.
+    pub fn crash(self, shared: &mut Shared) -> bool {
+        let mut is_intact = true;
+        for Replica { jobs, mut worker, unsynced, .. } in self.replicas {
+            if let Some(write) = unsynced {
+                write.file.file.write_all_at(&[0; 8], write.at).expect("it is writable");
+                is_intact = false;
+                continue;
+            }
+            for job in jobs.into_iter().filter_map(|mut jobs| jobs.pop_front()) {
+                if shared.chance.once_in(2) {
+                    worker.run(job).expect("the disk works");
+                } else if let Job::Write(write) = job {
+                    shared.count("torn writes");
+                    let mut bytes = Vec::new();
+                    write.encode(&mut bytes);
+                    let sectors =
+                        (write.at..).step_by(SECTOR_BYTES).zip(bytes.chunks(SECTOR_BYTES));
+                    for (at, sector) in sectors.filter(|_| shared.chance.once_in(2)) {
+                        write.file.file.write_all_at(sector, at).expect("it is writable");
+                    }
+                }
+            }
+        }
+        is_intact
+    }
+}
+
+impl Replica {
+    fn open(config: NodeConfig, granted: &Granted, shared: &mut Shared) -> Self {
+        let (archive, chance) = (config.archive.clone(), &mut shared.chance);
+        // Checkpoints are made from abstracts, from the log files, or from both in turn.
+        archive.limit_abstracts(chance.pick(&[usize::MAX, 0, SIZES.log_bytes as usize]));
+        let granted = granted.get(&config.group).copied().unwrap_or_default();
+        let node = Node::open(config).expect("what was stored is intact");
+        let remembers = node.vote().0 > granted.0 || node.vote() == granted;
+        assert!(remembers, "{} has forgotten its vote", node.config().address);
+        Self {
+            node,
+            worker: Worker::new(archive),
+            jobs: Default::default(),
+            told: VecDeque::new(),
+            tick_ms: chance.between(75, 120),
+            ticks_at_ms: 0,
+            last_written: 0,
+            unsynced: None,
+        }
+    }
+
+    fn use_disk(&mut self, is_full: bool, shared: &mut Shared) {
+        for (worker, slowness) in [2, 3, 10].into_iter().enumerate() {
+            let job = self.jobs[worker].pop_front_if(|_| shared.chance.once_in(slowness));
+            let Some(mut job) = job else { continue };
+            let full =
+                || StorageError::Io { path: "".into(), source: ErrorKind::StorageFull.into() };
+            let done = match &mut job {
+                Job::Prepare { .. } if is_full => Some(Done::Prepared(Err(full()))),
+                Job::Found(_) if is_full => Some(Done::Founded(Err(full()))),
+                Job::Checkpoint(_) | Job::Receive(..) if is_full => {
+                    Some(Done::Checkpoint(Err(full())))
+                }
+                other => {
+                    self.observe(other, shared);
+                    self.worker.run(job).expect("the disk works")
+                }
+            };
+            let has_failed = matches!(done, Some(Done::Checkpoint(Err(_)) | Done::Founded(Err(_))));
+            assert!(is_full || !has_failed, "{done:?}");
+            done.into_iter().for_each(|done| self.node.done(done));
+        }
+    }
+
+    /// Counts what happens, and plants bugs.
+    fn observe(&mut self, job: &mut Job, shared: &mut Shared) {
+        let write = match job {
+            Job::Checkpoint(_) => return shared.count("checkpoints"),
+            Job::Found(_) => return shared.count("foundings of groups"),
+            Job::Receive(..) if self.node.config().group > 0 => {
+                return shared.count("pieces of groups");
+            }
+            Job::Receive(..) => return shared.count("pieces"),
+            Job::Write(write) => write,
+            _ => return,
+        };
+        for (header, content) in &mut write.entries {
+            match header.partition {
+                VOTE if shared.bug == Some(Bug::VoteForgotten) => {
+                    *content = [&[0; 8], &content[8..]].concat().into();
+                }
+                VOTE => {}
+                DISCARD => shared.count("discarded entries"),
+                _ if std::mem::replace(&mut self.last_written, header.index) >= header.index => {
+                    shared.count("replaced entries");
+                }
+                _ => {}
+            }
+        }
+        if shared.bug == Some(Bug::ConfirmedBeforeSync) {
+            self.unsynced = Some(Write { file: write.file.clone(), at: write.at, entries: vec![] });
+        }
+    }
+}
