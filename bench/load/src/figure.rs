@@ -47,6 +47,8 @@ pub enum Figure {
     WrittenPerByte,
     /// The most disk space for each byte of payload.
     SpacePerByte,
+    /// The share of the busiest host in the bytes that hosts send to each other.
+    SentShare,
     /// Disk space, bytes.
     DiskBytes,
 }
@@ -79,7 +81,7 @@ impl Figure {
             Self::BytesBeyondPayload | Self::BytesPerConnection | Self::BytesPerQueue => {
                 format!("{} B", digits(value))
             }
-            Self::Ratio | Self::WrittenPerByte | Self::SpacePerByte => {
+            Self::Ratio | Self::WrittenPerByte | Self::SpacePerByte | Self::SentShare => {
                 format!("{} x", digits(value))
             }
             Self::CpuPercent => format!("{} %", digits(value)),

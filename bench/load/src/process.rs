@@ -1,6 +1,7 @@
 //! The CPU time, memory and descriptors of a process, as the kernel counts them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
@@ -24,18 +25,38 @@ pub fn cpu_ns(process: u32) -> io::Result<u64> {
     Ok(sum)
 }
 
+/// What a thread has done so far.
+#[derive(Clone, Debug, Default)]
+pub struct Thread {
+    /// The first 15 bytes of its name.
+    pub name: String,
+    /// Its CPU time.
+    pub cpu_ns: u64,
+    /// Bytes that it has passed to `write` and its relatives, for files or sockets.
+    pub output_bytes: u64,
+}
+
+/// Returns the running threads of `process`, by their directories in `/proc`.
+pub fn threads(process: u32) -> io::Result<BTreeMap<PathBuf, Thread>> {
+    let describe = |path: PathBuf| {
+        // A thread may have ended since it was listed.
+        let read = |name| fs::read_to_string(path.join(name)).unwrap_or_default();
+        let counts = read("io");
+        let output = counts.lines().find_map(|line| line.strip_prefix("wchar:"));
+        let thread = Thread {
+            name: read("comm").trim_end().to_owned(),
+            cpu_ns: first_number(&read("schedstat")).unwrap_or(0),
+            output_bytes: first_number(output.unwrap_or_default()).unwrap_or(0),
+        };
+        (path, thread)
+    };
+    fs::read_dir(format!("/proc/{process}/task"))?.map(|it| Ok(describe(it?.path()))).collect()
+}
+
 /// Returns the CPU time of the running threads of `process` whose names begin with `prefix`.
 pub fn threads_cpu_ns(process: u32, prefix: &str) -> io::Result<u64> {
-    let mut sum = 0;
-    for thread in fs::read_dir(format!("/proc/{process}/task"))? {
-        // A thread may have ended since it was listed.
-        let thread = thread?.path();
-        let read = |name| fs::read_to_string(thread.join(name)).unwrap_or_default();
-        if read("comm").starts_with(prefix) {
-            sum += first_number(&read("schedstat")).unwrap_or(0);
-        }
-    }
-    Ok(sum)
+    let named = threads(process)?.into_values().filter(|it| it.name.starts_with(prefix));
+    Ok(named.map(|thread| thread.cpu_ns).sum())
 }
 
 /// Returns the CPU time of the children for which `process` has waited: `cutime` and `cstime`.

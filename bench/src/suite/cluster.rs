@@ -12,7 +12,7 @@ use ringway_measure::floors::latency::Recorder;
 use ringway_measure::runner::bare::{EpollEcho, of_latency};
 use ringway_measure::runner::figure::{Failure, Figure, Figures};
 use ringway_measure::runner::load_run::LoadRun;
-use ringway_measure::runner::process::threads_cpu_ns;
+use ringway_measure::runner::process::{Thread, cpu_percent, threads, threads_cpu_ns};
 use ringway_measure::runner::server::{Folder, Server};
 use ringway_measure::runner::subject::{Bench, Subject};
 use serde_json::Value;
@@ -26,6 +26,8 @@ use super::server::{
 const HOSTS: usize = 3;
 /// Leaders that are killed.
 const KILLS: u32 = 9;
+/// The names of the threads that write to other hosts begin so.
+const SENDERS: [&str; 4] = ["cluster", "group", "log-sends", "handoffs"];
 
 /// The running hosts. The first one leads at first, and listens on 127.0.0.1.
 pub(super) struct Cluster<'a> {
@@ -59,6 +61,17 @@ impl<'a> Cluster<'a> {
             cluster.ask(host, if host == 0 { &["init"] } else { &join })?;
         }
         cluster.servers.iter().try_for_each(|server| wait_for_log_files(bench, server))?;
+        Ok(cluster)
+    }
+
+    /// Starts a cluster with so many Raft groups.
+    fn with_groups(bench: &'a Bench, groups: u8) -> Result<Self, Failure> {
+        let cluster = Self::start(bench)?;
+        if groups > 1 {
+            cluster.ask(0, &["split", &groups.to_string()])?;
+            cluster.ask(0, &["balance"])?;
+            cluster.servers.iter().try_for_each(|server| wait_for_log_files(bench, server))?;
+        }
         Ok(cluster)
     }
 
@@ -112,27 +125,70 @@ pub(super) fn node<const SHARDS: usize, const WITH_SENDERS: bool>(
     Ok(figures.with(Figure::Ratio, Some((after.0 - before.0) / (after.1 - before.1))))
 }
 
+/// Puts into 48 queues on 12 connections, each with `PIPELINE` batches of `BATCH` in flight. The
+/// ratio is the CPU time of the busiest other thread against that of the shards of all hosts.
+pub(super) fn groups<const GROUPS: u8, const BATCH: u32, const PIPELINE: u32>(
+    bench: &Bench,
+) -> Result<Figures, Failure> {
+    let load_flags = &["--queues", "48", "--shard-aware"];
+    let run = LoadRun { wait: "block", load_flags, connections: 12, ..BATCHES };
+    let run =
+        if bench.is_quick { run } else { LoadRun { batch: BATCH, pipeline: PIPELINE, ..run } };
+    let cluster = Cluster::with_groups(bench, GROUPS)?;
+    fill_log_files(bench, &cluster.servers, run)?;
+    let look = || cluster.servers.iter().map(|it| threads(it.id())).collect::<Result<Vec<_>, _>>();
+    let (before, figures, after) = (look()?, drive(bench, &cluster.servers, run)?, look()?);
+    let (mut shards_ns, mut busiest_ns, mut sent) = (0, 0, [0; HOSTS]);
+    for (host, threads) in after.into_iter().enumerate() {
+        for (path, Thread { name, cpu_ns, output_bytes }) in threads {
+            let before = before[host].get(&path).cloned().unwrap_or_default();
+            let used_ns = cpu_ns.saturating_sub(before.cpu_ns);
+            if name.starts_with("shard") {
+                shards_ns += used_ns;
+            } else {
+                busiest_ns = busiest_ns.max(used_ns);
+            }
+            if SENDERS.iter().any(|prefix| name.starts_with(prefix)) {
+                sent[host] += output_bytes.saturating_sub(before.output_bytes);
+            }
+        }
+    }
+    let share = sent.iter().max().map(|most| *most as f64 / sent.iter().sum::<u64>() as f64);
+    let figures = figures.with(Figure::Ratio, Some(busiest_ns as f64 / shards_ns as f64));
+    Ok(figures.with(Figure::SentShare, share.filter(|it| it.is_finite())))
+}
+
+/// The CPU time of one host without clients.
+pub(super) fn idle<const GROUPS: u8>(bench: &Bench) -> Result<Figures, Failure> {
+    let cluster = Cluster::with_groups(bench, GROUPS)?;
+    let percent = cpu_percent(cluster.servers[0].id(), 2 * bench.duration)?;
+    Ok(Figures::default().with(Figure::CpuPercent, Some(percent)))
+}
+
 /// One put at a time.
 pub(super) fn round_trip(bench: &Bench) -> Result<Figures, Failure> {
     drive(bench, &Cluster::start(bench)?.servers, LoadRun { wait: "block", ..LoadRun::ROUND_TRIP })
 }
 
 /// The time from `kill -9` of the leader until a client with the usual options has the next
-/// acknowledgement.
-pub(super) fn failover(bench: &Bench) -> Result<Figures, Failure> {
-    let (mut cluster, mut times) = (Cluster::start(bench)?, Recorder::default());
+/// acknowledgement. A split cluster gets a put for each of many queues, since some groups go on.
+pub(super) fn failover<const GROUPS: u8>(bench: &Bench) -> Result<Figures, Failure> {
+    let (mut cluster, mut times) = (Cluster::with_groups(bench, GROUPS)?, Recorder::default());
     let addresses: Vec<_> = cluster.servers.iter().map(|it| it.address().to_owned()).collect();
     let client = Client::connect(&addresses.join(","), &Options::default()).map_err(failed)?;
     let options = QueueOptions { dedup_ms: 60_000, ..QueueOptions::default() };
-    let (queue, mut leader) = (client.declare("jobs", Some(options)).map_err(failed)?, 0);
+    let declare = |number| client.declare(&format!("jobs{number}"), Some(options)).map_err(failed);
+    let queues = (0..2 * GROUPS - 1).map(declare).collect::<Result<Vec<_>, _>>()?;
+    let put = |text| queues.iter().try_for_each(|it| client.put(*it, &[text]).map(drop));
+    let mut leader = 0;
     for _ in 0..if bench.is_quick { 1 } else { KILLS } {
-        client.put(queue, &["before"]).map_err(failed)?;
+        put("before").map_err(failed)?;
         let began = Instant::now();
         drop(cluster.servers.remove(leader));
-        client.put(queue, &["after"]).map_err(failed)?;
+        put("after").map_err(failed)?;
         times.record(began.elapsed());
         cluster.servers.insert(leader, cluster.serve(leader, &addresses[leader])?);
-        leader = cluster.ask(leader, &["ls"])?;
+        leader = cluster.ask(leader, &[if GROUPS > 1 { "balance" } else { "ls" }])?;
     }
     Ok(of_latency(times.latency()))
 }

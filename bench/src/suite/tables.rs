@@ -51,7 +51,7 @@ pub const TABLES: &[&Table] = &[
 ];
 
 /// Tables that are not on the page.
-pub const FURTHER: [&Table; 3] = [&super::jobs::JOBS, &ENCRYPTION, &NODE];
+pub const FURTHER: [&Table; 4] = [&super::jobs::JOBS, &ENCRYPTION, &NODE, &GROUPS];
 
 /// The tables whose first rows the README shows, with their labels there.
 pub const HEADLINES: [(&Table, &str); 7] = [
@@ -468,7 +468,7 @@ const CLUSTER: Table = Table {
             .against("a sync and an echo, median"),
         Row::ours(
             "from `kill -9` of the leader to the next reply, median of 9",
-            &Run(cluster::failover),
+            &Run(cluster::failover::<1>),
         )
         .showing(P50Ns)
         .once(),
@@ -488,6 +488,31 @@ const NODE: Table = Table {
         Row::ours("1 shard", &Run(cluster::node::<1, false>)),
         Row::ours("2 shards", &Run(cluster::node::<2, false>)),
         Row::ours("2 shards, with the threads for sending", &Run(cluster::node::<2, true>)),
+    ],
+};
+
+/// What a split gains and costs.
+const GROUPS: Table = Table {
+    name: "groups",
+    head: "three hosts",
+    columns: &[
+        (ServerCpuNsPerMessage, "CPU time of all hosts"),
+        (Figure::Ratio, "busiest thread against all shards"),
+        (Figure::SentShare, "bytes of the busiest host"),
+    ],
+    rows: &[
+        Row::reference("8 batches of 256, one group", &Run(cluster::groups::<1, 256, 8>)),
+        Row::ours("8 batches of 256, 12 groups", &Run(cluster::groups::<12, 256, 8>))
+            .against("8 batches of 256, one group"),
+        Row::reference("16 batches of 1,024, one group", &Run(cluster::groups::<1, 1_024, 16>)),
+        Row::ours("16 batches of 1,024, 12 groups", &Run(cluster::groups::<12, 1_024, 16>))
+            .against("16 batches of 1,024, one group"),
+        Row::ours("an idle host, 12 groups", &Run(cluster::idle::<12>))
+            .showing(Figure::CpuPercent)
+            .once(),
+        Row::ours("from `kill -9` to the next reply, 12 groups", &Run(cluster::failover::<12>))
+            .showing(P50Ns)
+            .once(),
     ],
 };
 
