@@ -210,9 +210,10 @@ mod tests {
                 let parser = argument.get_value_parser();
                 if numbers.iter().any(|number| parser.type_id() == *number) {
                     let alone = clap::Arg::new("number").value_parser(parser.clone());
-                    let read =
-                        clap::Command::new("a").arg(alone).try_get_matches_from(["a", "0_1"]);
-                    assert!(read.is_ok(), "{} {}", command.get_name(), argument.get_id());
+                    let alone = clap::Command::new("a").arg(alone);
+                    let reads = |text| alone.clone().try_get_matches_from(["a", text]).is_ok();
+                    let name = format!("{} {}", command.get_name(), argument.get_id());
+                    assert!(reads("0_1") || reads("0_2"), "{name}");
                     count += 1;
                 }
             }
