@@ -6,6 +6,15 @@ use ringway_proto::{LeaveClusterRequest, MoveLeaderRequest};
 
 use crate::world::World;
 
+/// Failures of a host that pass by themselves.
+pub const PASSING: [fn(&mut World, usize); 5] = [
+    |world, host| world.hosts[host].crash(0, &mut world.shared),
+    |world, host| world.hosts[host].stop(),
+    |world, host| world.hosts[host].paused_until_ms = world.shared.now_ms + 3_000,
+    |world, host| world.hosts[host].stalled_until_ms = world.shared.now_ms + 4_000,
+    |world, host| world.hosts[host].full_until_ms = world.shared.now_ms + 6_000,
+];
+
 impl World {
     /// Only a fault that `may_wait` until the cluster is whole can lose a disk.
     pub fn cause_fault(&mut self, may_wait: bool) {
