@@ -184,7 +184,8 @@ impl<L: Link> Endpoint<L> {
         }
         let now = Instant::now();
         let link = self.link(Some(until.min(now + SHARD_CONNECT_TIMEOUT))).await.ok();
-        if link.is_none() && until >= now + SHARD_CONNECT_TIMEOUT {
+        // A caller with little time never sees the end of its own attempt.
+        if link.is_none() && (until >= now + SHARD_CONNECT_TIMEOUT || self.inner().failures > 0) {
             self.inner().unreachable_until = Some(now + UNREACHABLE);
         }
         link

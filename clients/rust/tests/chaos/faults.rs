@@ -309,6 +309,12 @@ fn a_shard_that_cannot_be_reached_is_served_over_the_common_address() {
     }
     assert_eq!(proxy.accepted(), 1, "one shard is elsewhere");
     assert!(began.elapsed() < Duration::from_secs(3), "after {:?}", began.elapsed());
+
+    let hasty = Options { reply_timeout: Duration::from_millis(300), ..options() };
+    let client = Client::connect(&plane.address().to_string(), &hasty).unwrap();
+    until("a client with less time than an attempt gives the shard up too", || {
+        (0..8).all(|number| client.open(&format!("queue-{number}")).is_ok())
+    });
 }
 
 /// A connection ended while it was unused, as after a restart of the server. The next request uses
