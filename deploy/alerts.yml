@@ -229,6 +229,12 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The cluster of {{ $labels.instance }} has no leader, and serves nothing: see `ringway cluster ls`"
+      - alert: RingwayGroupAbsent
+        expr: ringway_absent_groups > 0 unless on (job, instance) ringway:repeats
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Some queues of {{ $labels.instance }} have lost their majority: see `ringway cluster ls`"
       - alert: RingwayHostNotServing
         expr: >
           ringway_cluster_serving{cluster_id=""} == 0

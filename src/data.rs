@@ -6,7 +6,7 @@ use std::thread;
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
-use ringway_cluster::backup::{self, check_groups, split_of};
+use ringway_cluster::backup::{self, check_groups, groups_in, split_of};
 use ringway_cluster::checkpoint::roster_in;
 use ringway_shards::machine::probe;
 use ringway_shards::queue::Loss;
@@ -26,9 +26,11 @@ use crate::output::{print, print_document};
 use crate::text::several;
 use crate::units::{Size, Span, count_within};
 
-/// The pause and the number of the looks whether a host of a split cluster has a cut: 30 s.
+/// The pause and the number of the looks whether a host of a split cluster has a cut: a minute.
 const CUT_LOOK: Duration = Duration::from_millis(50);
-const CUT_LOOKS: u32 = 600;
+const CUT_LOOKS: u32 = 1_200;
+const WAITS_FOR_CUT: &str = "waiting up to a minute until all Raft groups are served, and until \
+    the hosts with other groups have begun their backups";
 
 const EXAMPLES: &str = "\
 Examples:
@@ -73,6 +75,15 @@ enum Verb {
         /// Where the copy goes: an empty directory, or one that does not exist
         target: PathBuf,
     },
+    /// Add the Raft groups of other hosts to a directory, for `ringway cluster recover`
+    Merge {
+        /// The directory of a stopped host of a split cluster, or its backup
+        #[arg(value_name = "DIR")]
+        directory: PathBuf,
+        /// The same of other hosts; they are not changed
+        #[arg(value_name = "OTHER", required = true)]
+        others: Vec<PathBuf>,
+    },
     /// Write all that is intact to a new directory, and list what is lost
     Repair {
         /// The damaged directory of a stopped server; it is not changed
@@ -102,6 +113,7 @@ pub fn run(arguments: &DataArguments) -> Outcome {
         Verb::Ls { directory } => list(directory, json),
         Verb::Check { directory } => check(directory, json),
         Verb::Backup { directory, target } => back_up(directory, target, json),
+        Verb::Merge { directory, others } => merge(directory, others, json),
         Verb::Repair { directory, to } => recover(directory, to, json),
         Verb::Repartition { directory, partitions } => convert(directory, *partitions, json),
     };
@@ -230,7 +242,7 @@ fn check(directory: &Path, json: bool) -> Printed {
     if json {
         print_document(&report_document(&report))?;
     } else {
-        print(report_text(&report).as_bytes())?;
+        print((report_text(&report) + &share_text(directory)).as_bytes())?;
     }
     let count = report.damages.len() as u64;
     Ok(if count == 0 {
@@ -299,7 +311,12 @@ fn summary(whole: impl Iterator<Item = (u64, u64)>) -> String {
 
 fn back_up(directory: &Path, target: &Path, json: bool) -> Printed {
     let mut looks = 0..CUT_LOOKS;
-    let wait = || looks.next().map(|_| thread::sleep(CUT_LOOK)).is_some();
+    let wait = || {
+        if looks.start == CUT_LOOKS / 12 {
+            ringway_command::remark!("{WAITS_FOR_CUT}");
+        }
+        looks.next().map(|_| thread::sleep(CUT_LOOK)).is_some()
+    };
     let copied = match split_of(directory) {
         Some(split) => backup::back_up((directory, &split), target, wait),
         None => open(directory)?.copy_to(target),
@@ -313,11 +330,40 @@ fn back_up(directory: &Path, target: &Path, json: bool) -> Printed {
     if json {
         print_document(&report_document(&report))?;
     } else {
-        print(format!("copied to {}: {}", target.display(), report_text(&report)).as_bytes())?;
+        let text = report_text(&report) + &share_text(target);
+        print(format!("copied to {}: {text}", target.display()).as_bytes())?;
     }
     let places = several(report.damages.len() as u64, "damaged place");
     let remedy = "the original has the same damage; the copy has all other messages";
     Ok(report.damages.first().map_or(Ok(()), |_| Err(Failure::failed(places, remedy))))
+}
+
+/// Returns a line if a directory has only some of the Raft groups of its cluster.
+fn share_text(directory: &Path) -> String {
+    let share = split_of(directory).map(|split| (groups_in(directory, &split), split.count()));
+    share.filter(|(groups, all)| groups.len() < usize::from(*all)).map_or(
+        String::new(),
+        |(groups, all)| {
+            format!("it has the Raft groups {groups:?} of {all}, and other hosts have the rest\n")
+        },
+    )
+}
+
+fn merge(directory: &Path, others: &[PathBuf], json: bool) -> Printed {
+    let lost = backup::merge(directory, others).map_err(|error| match error {
+        StorageError::InUse(_) => Failure::failed(error, "stop the server first"),
+        _ => failure(error, "the command has lost nothing, and can be repeated"),
+    })?;
+    if json {
+        print_document(&json!({ "missing_groups": lost }))?;
+    } else if lost.is_empty() {
+        let next = "start a host with it, and run `ringway cluster recover`";
+        print(format!("{} has all Raft groups: {next}\n", directory.display()).as_bytes())?;
+    }
+    let why = format!("the Raft groups {lost:?} are still missing");
+    Ok(lost
+        .first()
+        .map_or(Ok(()), |_| Err(Failure::failed(why, "add the directory of another host"))))
 }
 
 fn recover(directory: &Path, target: &Path, json: bool) -> Printed {

@@ -95,6 +95,10 @@ pub struct Flags {
     #[arg(long, value_name = "HOST,HOST", env = "RINGWAY_CLUSTER_HOSTS")]
     cluster_hosts: Option<String>,
 
+    /// The zone or rack of this host; a split cluster stores each Raft group in different zones
+    #[arg(long, value_name = "NAME", env = "RINGWAY_CLUSTER_ZONE")]
+    cluster_zone: Option<String>,
+
     /// File with the secret by which the hosts of a cluster recognize each other
     #[arg(long, value_name = "FILE", env = "RINGWAY_CLUSTER_SECRET_FILE")]
     #[serde(skip)]

@@ -116,6 +116,7 @@ pub fn run(arguments: FlowArguments) -> Outcome {
         Verb::Ls { workflow: Some(workflow), stuck } => instances(session, &[workflow], *stuck),
         Verb::Ls { workflow: None, stuck: true } => {
             let all = workflows(session)?;
+            session.warn_if_incomplete();
             instances(session, &all.iter().collect::<Vec<_>>(), true)
         }
         Verb::Ls { workflow: None, stuck: false } => list(session),
@@ -192,6 +193,9 @@ fn find(session: &Session, wanted: &Instance) -> Result<(Workflow, WorkflowState
         let names: Vec<&str> = found.iter().map(|(_, state)| state.workflow.as_str()).collect();
         let sentence = format!("{} have an instance {}", names.join(" and "), wanted.id);
         return Err(Failure::usage(sentence, "name one with --workflow"));
+    }
+    if found.is_empty() && wanted.workflow.is_none() {
+        session.check_complete()?;
     }
     found.pop().ok_or_else(|| {
         let sentence = format!("no workflow has an instance {}", wanted.id);
@@ -292,6 +296,7 @@ fn instances(session: &Session, names: &[&String], stuck: bool) -> Outcome {
 
 fn list(session: &Session) -> Outcome {
     let mut found = Vec::new();
+    session.warn_if_incomplete();
     for name in workflows(session)? {
         let wanted = WorkflowList { limit: 1, stuck: true, ..WorkflowList::default() };
         let page = session.client.workflow(&name).instances(&wanted).map_err(no_workflow(&name))?;

@@ -160,7 +160,7 @@ fn set(session: &mut Session, arguments: &SetArguments) -> Result<Schedule, Fail
 fn list(session: &mut Session, name: Option<&str>, target: &Target) -> Outcome {
     let found = match target.open(session)? {
         Some(queue) => session.client.schedules(queue),
-        None => session.client.all_schedules(name),
+        None => session.client.all_schedules(name).inspect(|_| session.warn_if_incomplete()),
     };
     let mut found = found.map_err(failure)?;
     found.retain(|schedule| name.is_none_or(|name| name == schedule.rule.name));
@@ -221,6 +221,7 @@ impl Named {
         match &session.client.all_schedules(Some(name)).map_err(failure)?[..] {
             [only] => session.open(&only.queue),
             [] => {
+                session.check_complete()?;
                 let sentence = format!("no schedule is called {name}");
                 Err(Failure::failed(sentence, "see `ringway schedule ls`").named("NoSuchSchedule"))
             }

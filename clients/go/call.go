@@ -45,8 +45,7 @@ func (q *Queue) CallWithProgress(
 	if err != nil {
 		return nil, err
 	}
-	replies := &q.client.replies
-	c, err := replies.begin(ctx, q.client, progress != nil)
+	c, err := beginCall(ctx, q.client, progress != nil)
 	if refusedWith(err, ErrForbidden) {
 		err = about(err, "a call needs the permissions to take from and to administer "+
 			"ringway-replies, where its result arrives")
@@ -57,7 +56,7 @@ func (q *Queue) CallWithProgress(
 	job := &callJob{queue: q, found: found, call: c}
 	defer func() {
 		if ctx.Err() == nil || isClosed(c.done) || !job.withdraw(ctx.Err()) {
-			replies.end(c)
+			c.end()
 		}
 	}()
 	if err := job.put(ctx, payload, options); err != nil {
@@ -86,6 +85,7 @@ func (q *Queue) CallWithProgress(
 
 // call waits for its answer. Its result belongs to the receiver until done is closed.
 type call struct {
+	replies              *replyQueue
 	replyTo, correlation string
 	progress             chan []byte
 	done                 chan struct{}
@@ -95,7 +95,8 @@ type call struct {
 	restarted chan struct{}
 }
 
-// replyQueue gets the answers to all calls of a client, from the first call on.
+// replyQueue gets the answers to all calls of a client, from the first call on. If its Raft group
+// loses its majority, later calls get another one.
 type replyQueue struct {
 	// queue is nil until it has been declared.
 	queue atomic.Pointer[Queue]
@@ -115,9 +116,18 @@ type replyState struct {
 	err   error
 }
 
-// begin registers a call, and waits until the queue for its answer exists.
-func (r *replyQueue) begin(ctx context.Context, client *Client, hasProgress bool) (*call, error) {
+// replyQueue returns the queue for the answers to new calls.
+func (c *Client) replyQueue() *replyQueue {
+	if c.replies.Load() == nil {
+		c.replies.CompareAndSwap(nil, &replyQueue{})
+	}
+	return c.replies.Load()
+}
+
+// beginCall registers a call, and waits until the queue for its answer exists.
+func beginCall(ctx context.Context, client *Client, hasProgress bool) (*call, error) {
 	for retry := client.newRetry(); ; {
+		r := client.replyQueue()
 		r.mu.Lock()
 		if r.state == nil {
 			r.name, r.calls = "ringway-replies/go-"+randomName(), map[string]*call{}
@@ -153,7 +163,7 @@ func (r *replyQueue) add(hasProgress bool) *call {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.count++
-	c := &call{replyTo: r.name, correlation: strconv.FormatUint(r.count, 36)}
+	c := &call{replies: r, replyTo: r.name, correlation: strconv.FormatUint(r.count, 36)}
 	c.done, c.restarted = make(chan struct{}), make(chan struct{}, 1)
 	if hasProgress {
 		c.progress = make(chan []byte, progressPending)
@@ -162,10 +172,10 @@ func (r *replyQueue) add(hasProgress bool) *call {
 	return c
 }
 
-func (r *replyQueue) end(c *call) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	delete(r.calls, c.correlation)
+func (c *call) end() {
+	c.replies.mu.Lock()
+	defer c.replies.mu.Unlock()
+	delete(c.replies.calls, c.correlation)
 }
 
 func (r *replyQueue) noteRestart() {
@@ -182,7 +192,7 @@ func (r *replyQueue) run(client *Client) {
 	name, state := r.name, r.state
 	r.mu.Unlock()
 	in := answers{replies: r}
-	for ctx := client.ctx; ctx.Err() == nil; {
+	for ctx := context.WithValue(client.ctx, hasChoice{}, true); ctx.Err() == nil; {
 		var q *Queue
 		q, state.err = client.Declare(ctx, name, QueueIdle(replyQueueIdle), QueueDeliveriesMax(0))
 		if state.err == nil {
@@ -192,6 +202,10 @@ func (r *replyQueue) run(client *Client) {
 		if ctx.Err() != nil {
 			return
 		}
+		isAbsent := refusedWith(state.err, ErrDraining)
+		if isAbsent {
+			client.replies.CompareAndSwap(r, &replyQueue{})
+		}
 		close(state.ready)
 		if state.err == nil {
 			err := in.receive(ctx, state.feed)
@@ -199,7 +213,7 @@ func (r *replyQueue) run(client *Client) {
 			state.feed.close()
 		} else {
 			r.mu.Lock()
-			givesUp := len(r.calls) == 0 && !isTransient(state.err)
+			givesUp := len(r.calls) == 0 && (isAbsent || !isTransient(state.err))
 			if givesUp {
 				r.state = nil // the next call begins anew
 			}

@@ -103,7 +103,7 @@ func (j *callJob) withdraw(cause error) bool {
 		level = slog.LevelDebug // the job also expires by itself
 	}
 	c.cleanUp(func() {
-		defer c.replies.end(j.call)
+		defer j.call.end()
 		err := j.remove(c.ctx)
 		if err != nil && !refusedWith(err, ErrNoSuchJob, ErrNoSuchInstance, ErrNoSuchQueue) {
 			c.config.logger.Log(c.ctx, level, "ringway: the job of an abandoned call may still run",

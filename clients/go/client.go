@@ -16,7 +16,7 @@ type Client struct {
 	cancel     context.CancelFunc
 	goroutines sync.WaitGroup
 	closeOnce  sync.Once
-	replies    replyQueue
+	replies    atomic.Pointer[replyQueue]
 	// view is nil while the client is not connected. It changes only under mu.
 	view atomic.Pointer[view]
 	// checkConnection wakes [Client.stayConnected].

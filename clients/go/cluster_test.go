@@ -2,6 +2,8 @@ package ringway_test
 
 import (
 	"context"
+	"encoding/json"
+	"fmt"
 	"slices"
 	"strings"
 	"syscall"
@@ -10,6 +12,7 @@ import (
 
 	"ringway"
 	"ringway/internal/servertest"
+	"ringway/internal/wire"
 )
 
 func startCluster(t *testing.T, size int) []*servertest.Server {
@@ -96,4 +99,53 @@ func TestHostsOfDifferentClustersAreRefused(t *testing.T) {
 		err := refusalOf(ctx, member.Address+","+single.Address)
 		return err != nil && strings.Contains(err.Error(), "different clusters")
 	})
+}
+
+func TestCallsContinueWhenTheGroupOfTheirReplyQueueIsLost(t *testing.T) {
+	ctx := begin(t)
+	hosts := startCluster(t, 5)
+	address := leaderOf(ctx, t, hosts).Address
+	words := strings.Fields("cluster split 4 --replicas 3 --json --address " + address)
+	var status struct {
+		Members []struct {
+			Clients string
+			Groups  []uint64 `json:"stored_groups"`
+		}
+	}
+	check(t, json.Unmarshal(must(servertest.Command("", words...).Output())(t), &status))
+	hostsOf := func(name string) (addresses []string) {
+		for _, member := range status.Members {
+			if slices.Contains(member.Groups, 1+wire.HashOf(name)*109%256/64) { // planning::divide
+				addresses = append(addresses, member.Clients)
+			}
+		}
+		return addresses
+	}
+	client := connect(t, address)
+	until(ctx, t, "the client knows all hosts", func() bool { return len(client.Hosts()) == 5 })
+	replyQueueFor := func(name string) string {
+		jobs := must(client.Declare(ctx, name, ringway.QueueDedup(time.Hour)))(t)
+		work(ctx, t, jobs, 1, func(_ context.Context, job *ringway.Job) error {
+			job.SetResult([]byte(job.Header("ringway-reply-to")))
+			return nil
+		})
+		return string(must(jobs.Call(ctx, nil))(t))
+	}
+	first := replyQueueFor("first")
+	lost := hostsOf(first)[:2]
+	for _, host := range hosts {
+		if slices.Contains(lost, host.Address) {
+			host.Signal(syscall.SIGKILL)
+		}
+	}
+	until(ctx, t, "the group is absent", func() bool {
+		list := servertest.Command("", "cluster", "ls", "--address", hostsOf(first)[2])
+		said, _ := list.CombinedOutput()
+		return strings.Contains(string(said), "has no majority without")
+	})
+	name := "jobs"
+	for number := 0; slices.Contains(hostsOf(name), lost[0]); number++ {
+		name = fmt.Sprint("jobs", number)
+	}
+	equal(t, replyQueueFor(name) != first, true)
 }

@@ -39,7 +39,7 @@ type feedSettings struct {
 // openFeed makes one attempt to subscribe.
 func (q *Queue) openFeed(ctx context.Context, s feedSettings) (*feed, error) {
 	return inGroup(ctx, q, s.group, func(found *foundQueue, group uint32) (*feed, error) {
-		if q != q.client.replies.queue.Load() {
+		if q != q.client.replyQueue().queue.Load() {
 			if err := q.client.awaitGrace(ctx); err != nil {
 				return nil, err
 			}

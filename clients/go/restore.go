@@ -47,7 +47,7 @@ func (q *Queue) reopen(ctx context.Context, gone *foundQueue, needed bool) (uint
 	if lost {
 		q.client.noteRestart()
 		// The server would drop the result of a call that is put before its reply queue is back.
-		if replies := q.client.replies.queue.Load(); replies != nil && replies != q {
+		if replies := q.client.replyQueue().queue.Load(); replies != nil && replies != q {
 			if err := replies.revive(ctx); err != nil && ctx.Err() != nil {
 				return 0, err
 			}

@@ -26,7 +26,7 @@ func (c *Client) do(ctx context.Context, r *request) ([]byte, error) {
 		if lost := asLost(err); lost != nil && lost.sent && r.once {
 			return nil, outcomeUnknown(lost.cause)
 		}
-		if !isTransient(err) {
+		if !isTransient(err) || asLost(err) == nil && ctx.Value(hasChoice{}) != nil {
 			return body, err
 		}
 		if err := retry.pause(ctx, err); err != nil {
@@ -34,6 +34,9 @@ func (c *Client) do(ctx context.Context, r *request) ([]byte, error) {
 		}
 	}
 }
+
+// hasChoice is the key of a context whose requests do not wait for a queue that is not served.
+type hasChoice struct{}
 
 // doAll is like do for several requests of one partition that may be repeated. It sends them in
 // their order on one connection, without waiting for replies in between.

@@ -3736,6 +3736,13 @@ pub struct SplitClusterRequest {
     /// The number of groups: 2 to 64, and no more than there are partitions.
     #[prost(uint32, tag = "1")]
     pub groups: u32,
+    /// The number of hosts that store each group: 3 or 5. With 0 it stays, or else is 5 if the cluster
+    /// has so many hosts, and 3 otherwise.
+    #[prost(uint32, tag = "2")]
+    pub replicas: u32,
+    /// The rate at which a host copies the backlog of a group: 1 MiB or more. With 0 it stays.
+    #[prost(uint64, tag = "3")]
+    pub move_bytes_per_second: u64,
 }
 /// Confirms a recovery.
 #[derive(serde::Serialize, serde::Deserialize)]
@@ -3746,6 +3753,9 @@ pub struct RecoverClusterRequest {
     /// Must be true: changes that only the lost hosts had are gone.
     #[prost(bool, tag = "1")]
     pub accept_data_loss: bool,
+    /// Whether Raft groups of which no replica is left begin again without queues.
+    #[prost(bool, tag = "2")]
+    pub without_lost_groups: bool,
 }
 /// A cluster as one host sees it.
 #[derive(serde::Serialize, serde::Deserialize)]
@@ -3776,6 +3786,57 @@ pub struct ClusterStatus {
     /// The number of Raft groups that have the partitions; 0 unless the cluster is split.
     #[prost(uint32, tag = "8")]
     pub groups: u32,
+    /// The number of hosts that should store each group; 0 for all.
+    #[prost(uint32, tag = "9")]
+    pub replicas: u32,
+    /// The rate at which a host copies the backlog of a group.
+    #[prost(uint64, tag = "10")]
+    pub move_bytes_per_second: u64,
+    /// The moves of groups that are under way or planned.
+    #[prost(message, repeated, tag = "11")]
+    pub moves: ::prost::alloc::vec::Vec<GroupMove>,
+    /// The groups whose queues are not served, while the others are.
+    #[prost(message, repeated, tag = "12")]
+    pub absent_groups: ::prost::alloc::vec::Vec<AbsentGroup>,
+}
+/// A Raft group gets a host, loses one, or both.
+#[derive(serde::Serialize, serde::Deserialize)]
+#[serde(default)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GroupMove {
+    /// The group, from 1.
+    #[prost(uint32, tag = "1")]
+    pub group: u32,
+    /// The address of the host that it loses; empty for none.
+    #[prost(string, tag = "2")]
+    pub from: ::prost::alloc::string::String,
+    /// The address of the host that it gets; empty for none.
+    #[prost(string, tag = "3")]
+    pub to: ::prost::alloc::string::String,
+    /// "waiting", "copying" or "leaving".
+    #[prost(string, tag = "4")]
+    pub state: ::prost::alloc::string::String,
+    /// Why it cannot continue; empty if it can.
+    #[prost(string, tag = "5")]
+    pub obstacle: ::prost::alloc::string::String,
+    /// The bytes that the new host has got.
+    #[prost(uint64, tag = "6")]
+    pub copied_bytes: u64,
+    /// About how many it needs.
+    #[prost(uint64, tag = "7")]
+    pub bytes: u64,
+}
+/// A Raft group that is not served.
+#[derive(serde::Serialize, serde::Deserialize)]
+#[serde(default)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AbsentGroup {
+    /// The group, from 1.
+    #[prost(uint32, tag = "1")]
+    pub group: u32,
+    /// A sentence that names its missing hosts.
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
 }
 /// A host of a cluster.
 #[derive(serde::Serialize, serde::Deserialize)]
@@ -3815,6 +3876,12 @@ pub struct ClusterMember {
     /// The Raft groups that it leads, from 1.
     #[prost(uint32, repeated, tag = "11")]
     pub groups: ::prost::alloc::vec::Vec<u32>,
+    /// The Raft groups that it stores.
+    #[prost(uint32, repeated, tag = "12")]
+    pub stored_groups: ::prost::alloc::vec::Vec<u32>,
+    /// Its --cluster-zone.
+    #[prost(string, tag = "13")]
+    pub zone: ::prost::alloc::string::String,
 }
 /// Generated client implementations.
 pub mod cluster_service_client {
@@ -4033,7 +4100,8 @@ pub mod cluster_service_client {
                 .insert(GrpcMethod::new("ringway.v1.ClusterService", "BalanceCluster"));
             self.inner.unary(req, path, codec).await
         }
-        /// Divides the partitions among several Raft groups. This cannot be undone.
+        /// Divides the partitions among several Raft groups. This cannot be undone. Later calls with the
+        /// same number of groups change the other settings.
         pub async fn split_cluster(
             &mut self,
             request: impl tonic::IntoRequest<super::SplitClusterRequest>,
@@ -4056,6 +4124,7 @@ pub mod cluster_service_client {
             self.inner.unary(req, path, codec).await
         }
         /// Creates a new cluster from the data of the called host, after the majority is lost for good.
+        /// If only some Raft groups have lost theirs, these continue with their newest replicas.
         pub async fn recover_cluster(
             &mut self,
             request: impl tonic::IntoRequest<super::RecoverClusterRequest>,
@@ -4123,12 +4192,14 @@ pub mod cluster_service_server {
             &self,
             request: tonic::Request<super::BalanceClusterRequest>,
         ) -> std::result::Result<tonic::Response<super::ClusterStatus>, tonic::Status>;
-        /// Divides the partitions among several Raft groups. This cannot be undone.
+        /// Divides the partitions among several Raft groups. This cannot be undone. Later calls with the
+        /// same number of groups change the other settings.
         async fn split_cluster(
             &self,
             request: tonic::Request<super::SplitClusterRequest>,
         ) -> std::result::Result<tonic::Response<super::ClusterStatus>, tonic::Status>;
         /// Creates a new cluster from the data of the called host, after the majority is lost for good.
+        /// If only some Raft groups have lost theirs, these continue with their newest replicas.
         async fn recover_cluster(
             &self,
             request: tonic::Request<super::RecoverClusterRequest>,

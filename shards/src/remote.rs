@@ -43,6 +43,10 @@ pub const VERSION: u32 = 7;
 /// Bytes of a header.
 pub const HEADER_BYTES: usize = 8;
 
+/// Reports after which an unchanged usage is sent again. The other host may have new quotas, and a
+/// broken connection only shows when it is used.
+const REPORTS_PER_REPEAT: u64 = 10;
+
 const REQUESTS: u8 = 1;
 const REPLIES: u8 = 2;
 const SIGNAL: u8 = 3;
@@ -145,8 +149,11 @@ pub struct Outlet {
     /// Takes the buffers of sent batches to the inlet, so that they circulate.
     used: Producer<Vec<u8>>,
     /// The state that was last sent to the other host: the figures of each local shard, their
-    /// renames, and the users.
+    /// renames, the usage of quotas, and the users.
     figures: Vec<Vec<u64>>,
+    usage: Vec<u8>,
+    /// Counts the reports.
+    reports: u64,
     renames: u64,
     users: Option<Arc<Table>>,
 }
@@ -158,11 +165,11 @@ impl Outlet {
         used: Producer<Vec<u8>>,
     ) -> Self {
         let figures = vec![vec![0; ends.stats[0].all().count()]; ends.local.len()];
-        Self { ends, rings, used, figures, renames: 0, users: None }
+        Self { ends, rings, used, figures, usage: Vec::new(), reports: 0, renames: 0, users: None }
     }
 
-    /// Replaces `out` by the next messages, if there are any. With `reports`, there are always
-    /// messages with the figures of the shards and their usage of quotas.
+    /// Replaces `out` by the next messages, if there are any. With `reports`, these include the
+    /// changes of the figures of the shards, and of their usage of quotas.
     pub fn take(&mut self, out: &mut Vec<u8>, reports: bool) {
         out.clear();
         while out.len() < HANDOFF_BATCH_BYTES && self.take_round(out) {}
@@ -175,7 +182,12 @@ impl Outlet {
         let renames = stats.iter().map(|stats| stats.renames.get()).sum();
         if std::mem::replace(&mut self.renames, renames) != renames || reports {
             self.write_figures(&mut first);
-            self.write_usage(&mut first, &users);
+            let mut usage = Vec::new();
+            self.write_usage(&mut usage, &users);
+            if usage != self.usage || self.reports.is_multiple_of(REPORTS_PER_REPEAT) {
+                first.extend_from_slice(&usage);
+            }
+            (self.usage, self.reports) = (usage, self.reports + 1);
         }
         self.users = Some(users);
         out.splice(..0, first);
@@ -198,6 +210,7 @@ impl Outlet {
 
     fn write_figures(&mut self, out: &mut Vec<u8>) {
         for (shard, known) in self.ends.local.clone().zip(&mut self.figures) {
+            let start = out.len();
             write(out, FIGURES, (shard, 0), |out| {
                 for ((index, figure), known) in
                     (0u16..).zip(self.ends.stats[shard].all()).zip(known)
@@ -208,6 +221,9 @@ impl Outlet {
                     }
                 }
             });
+            if out.len() == start + HEADER_BYTES {
+                out.truncate(start);
+            }
         }
     }
 

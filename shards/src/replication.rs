@@ -167,7 +167,16 @@ impl Proposer {
         if self.position != stores.journal().appended() {
             self.gather(shard, stores);
         }
-        let mut due = self.routes.iter_mut().filter(|route| route.is_due()).peekable();
+        // Replies wait for all groups anyway. With a limit for each, each write would be short.
+        let in_flight = self.routes.iter().map(|route| route.in_flight.len()).sum::<usize>();
+        let bytes_min = if in_flight < SMALL_PROPOSALS_IN_FLIGHT_MAX { 0 } else { PROPOSAL_BYTES };
+        // A busy group must not keep the changes of another one waiting.
+        let oldest = Some(self.committed());
+        let is_due = |route: &&mut Route| {
+            let holds_replies = route.gathered_after == oldest;
+            route.is_due(if holds_replies { 0 } else { bytes_min })
+        };
+        let mut due = self.routes.iter_mut().filter(is_due).peekable();
         if due.peek().is_some() {
             let now_ns = clock();
             due.for_each(|route| route.propose(self.position, now_ns));
@@ -179,8 +188,13 @@ impl Proposer {
         let partitions = stores.partitions();
         for (partition, store) in stores.active_partitions_mut().filter(|it| it.1.has_changes()) {
             debug_assert_eq!(partitions.shard(partition), shard);
-            let route = self.routes.iter_mut().find(|it| it.group == partitions.group(partition));
-            let route = route.expect("the host leads the groups of its partitions");
+            let group = partitions.group(partition);
+            let Some(route) = self.routes.iter_mut().find(|route| route.group == group) else {
+                // The store of an absent group has no queues, so it only notes times and numbers.
+                assert!(partitions.absence(partition).is_some() && store.queue_ids().is_empty());
+                _ = store.append_changes(&mut Vec::new());
+                continue;
+            };
             let before = route.gathered.len();
             add_section(&mut route.gathered, partition as u16, |out| _ = store.append_changes(out));
             route.gathered_after.get_or_insert(after);
@@ -232,10 +246,9 @@ impl Proposer {
 }
 
 impl Route {
-    fn is_due(&self) -> bool {
-        let is_small = self.gathered.len() < PROPOSAL_BYTES;
-        let most = if is_small { SMALL_PROPOSALS_IN_FLIGHT_MAX } else { PROPOSAL_SLOTS };
-        self.gathered_after.is_some() && self.in_flight.len() < most
+    fn is_due(&self, bytes_min: usize) -> bool {
+        let has_slot = self.in_flight.len() < PROPOSAL_SLOTS;
+        self.gathered_after.is_some() && self.gathered.len() >= bytes_min && has_slot
     }
 
     fn propose(&mut self, position: u64, proposed_ns: u64) {

@@ -1,6 +1,7 @@
 //! `ringway cluster`: creates a cluster, shows its members and changes them.
 
 mod http;
+mod tables;
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -8,15 +9,17 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use ringway_client::complete_address;
 use ringway_cluster::limits::GROUPS_MAX;
-use ringway_gateway::proto::{ClusterMember, ClusterStatus};
+use ringway_gateway::proto::{ClusterMember, ClusterStatus, GroupMove};
 use serde_json::json;
 
 use crate::connect::{EVERYWHERE, ServerArguments};
 use crate::failure::{Failure, Outcome};
-use crate::output::{print_document, print_rows};
+use crate::output::print_document;
 use crate::patience::Patience;
+use crate::terminal::line as plain_text;
 use crate::units::{Size, count_within};
 use http::Server;
+use tables::{print_members, print_moves, progress};
 
 /// The usual port of `--cluster-listen`.
 const PORT: u16 = 7310;
@@ -86,11 +89,18 @@ enum Verb {
     },
     /// Let all members lead some of the partitions, until the next `lead`
     Balance,
-    /// Divide the partitions among several Raft groups. This cannot be undone
+    /// Divide the partitions among several Raft groups. This cannot be undone, but repeating it
+    /// changes its options
     Split {
         /// The number of groups, 2 to 64; 12 suits three, four or six hosts
         #[arg(value_parser = count_within::<u16>(2..=GROUPS_MAX.into()))]
         groups: u16,
+        /// The hosts that store each group; 5 at first if the cluster has so many, and else 3
+        #[arg(long, value_name = "N", value_parser = ["3", "5"])]
+        replicas: Option<String>,
+        /// The bytes that a host copies in a second when it gets a group; 50MiB at first
+        #[arg(long, value_name = "SIZE")]
+        move_rate: Option<Size>,
     },
     /// Let one member lead the log and all partitions
     Lead {
@@ -98,11 +108,16 @@ enum Verb {
         #[arg(value_parser = member_address)]
         member: String,
     },
-    /// Create a new cluster from the data of this host, after the majority is lost for good
+    /// Continue after a majority is lost for good: with the data of this host, or with what is left
+    /// of some Raft groups
     Recover {
         /// Confirm that changes are lost which only the other hosts have
         #[arg(long)]
         accept_data_loss: bool,
+        /// Give up the queues of the Raft groups that no host has any more, and spread queues with
+        /// a part there
+        #[arg(long)]
+        without_lost_groups: bool,
     },
 }
 
@@ -129,27 +144,22 @@ pub fn run(arguments: &ClusterArguments) -> Outcome {
     if arguments.json {
         print_document(&json!(status))?;
     } else if !status.members.is_empty() {
-        let mut heading = vec![
-            "member",
-            "role",
-            "state",
-            "clients",
-            "version",
-            "disk",
-            "stored",
-            "lag",
-            "partitions",
-        ];
-        let mut rows = Vec::from_iter(status.members.iter().map(row));
-        if status.groups > 0 {
-            heading.push("groups");
-            rows.iter_mut().zip(&status.members).for_each(|(row, it)| row.push(ranges(&it.groups)));
+        print_members(&status)?;
+        print_moves(&status.moves)?;
+        let (hosts, replicas) = (status.members.len(), status.replicas as usize);
+        if hosts < replicas {
+            ringway_command::remark!("groups have {hosts} of {replicas} copies until hosts join");
         }
-        print_rows(&heading, 6, rows.into_iter())?;
     }
-    match arguments.verb {
-        Verb::Ls if !status.problem.is_empty() => {
+    let absences = Vec::from_iter(status.absent_groups.iter().map(|it| plain_text(&it.reason)));
+    match (&arguments.verb, absences.split_last()) {
+        (Verb::Ls, _) if !status.problem.is_empty() => {
             Err(Failure::failed(status.problem, http::MANUAL))
+        }
+        (Verb::Ls, Some((last, others))) => {
+            let cause = |reason: &str| reason.split(": see").next().unwrap_or_default().to_owned();
+            others.iter().for_each(|reason| ringway_command::remark!("{}", cause(reason)));
+            Err(Failure::failed(cause(last), "start these hosts, or see `ringway cluster recover`"))
         }
         _ => Ok(()),
     }
@@ -161,8 +171,12 @@ fn carry_out(server: &Server, verb: &Verb) -> Result<ClusterStatus, Failure> {
     match verb {
         Verb::Ls => server.status(),
         Verb::Init => wait(server, server.change("init", &json!({}))?, has_leader),
-        Verb::Recover { accept_data_loss } => {
-            let request = json!({ "accept_data_loss": accept_data_loss });
+        Verb::Recover { accept_data_loss, without_lost_groups } => {
+            let mut request = json!({ "accept_data_loss": accept_data_loss });
+            // Earlier versions refuse fields that they do not know.
+            if *without_lost_groups {
+                request["without_lost_groups"] = json!(true);
+            }
             let serves = |it: &ClusterStatus| has_leader(it) && (it.groups == 0 || are_led(it));
             wait(server, server.change("recover", &request)?, serves)
         }
@@ -174,21 +188,38 @@ fn carry_out(server: &Server, verb: &Verb) -> Result<ClusterStatus, Failure> {
         }
         Verb::Lead { member } => {
             let status = server.change("lead", &json!({ "member": member }))?;
-            let is_other = |it: &ClusterMember| (it.role == "leader") == it.partitions.is_empty();
             wait(server, status, |status| {
-                status.leader.eq_ignore_ascii_case(member) && !status.members.iter().any(is_other)
+                let is_other = |it: &ClusterMember| match it.role == "leader" {
+                    true => it.groups != it.stored_groups && status.replicas > 0,
+                    false => !it.partitions.is_empty() && status.replicas == 0,
+                };
+                let serves = status.members.iter().any(|member| !member.partitions.is_empty());
+                status.leader.eq_ignore_ascii_case(member)
+                    && serves
+                    && !status.members.iter().any(is_other)
             })
         }
         Verb::Balance => wait(server, server.change("balance", &json!({}))?, is_balanced),
-        Verb::Split { groups } => {
+        Verb::Split { groups, replicas, move_rate } => {
+            let mut request = json!({ "groups": groups });
+            if let Some(replicas) = replicas {
+                request["replicas"] = json!(replicas.parse::<u8>().expect("it was checked"));
+            }
+            if let Some(Size(bytes)) = move_rate {
+                request["move_bytes_per_second"] = json!(bytes.max(&1));
+            }
             // A leader that is replaced before it has begun the split forgets the request.
-            let ask = || server.change("split", &json!({ "groups": groups }));
+            let ask = || server.change("split", &request);
             let (mut status, since) = (ask()?, Instant::now());
             while status.groups == 0 && since.elapsed() < PATIENCE {
                 thread::sleep(LOOK);
                 status = ask()?;
             }
-            wait(server, status, |status| status.groups > 0 && are_led(status))
+            wait(server, status, |status| {
+                status.groups > 0
+                    && are_led(status)
+                    && (replicas.is_none() || status.moves.is_empty())
+            })
         }
     }
 }
@@ -215,7 +246,8 @@ fn join(server: &Server, member: &str, old: &str) -> Result<ClusterStatus, Failu
     let host = status.host.clone();
     wait(server, status, |status| {
         let is_replaced = old.eq_ignore_ascii_case(&host) || roles(status, old).is_empty();
-        is_replaced && matches!(roles(status, &host)[..], ["follower" | "leader"])
+        let has_share = status.moves.iter().all(|it| it.to != host && it.state != "leaving");
+        is_replaced && has_share && matches!(roles(status, &host)[..], ["follower" | "leader"])
     })
 }
 
@@ -240,37 +272,33 @@ fn wait(
         {
             ringway_command::remark!(
                 "{} is catching up; that continues if you press Ctrl-C",
-                crate::terminal::line(&member.address)
+                plain_text(&member.address)
+            );
+            since = Instant::now();
+        }
+        let advances = |it: &GroupMove| it.state != "waiting" && it.obstacle.is_empty();
+        if status.moves.iter().any(advances) && since.elapsed() > NOTE {
+            ringway_command::remark!(
+                "{}; that continues if you press Ctrl-C",
+                progress(&status.moves)
             );
             since = Instant::now();
         }
         if since.elapsed() > PATIENCE {
-            let remedy = "`ringway cluster ls` shows which host is missing or behind";
-            return Err(Failure::failed("the change has begun, but is not complete", remedy));
+            let (remedy, why) = (
+                "`ringway cluster ls` shows which host is missing or behind",
+                "the change has begun, but is not complete",
+            );
+            let obstacle = status.moves.iter().find(|it| !it.obstacle.is_empty());
+            let cause =
+                obstacle.map_or(String::new(), |it| format!(": {}", plain_text(&it.obstacle)));
+            return Err(Failure::failed(format!("{why}{cause}"), remedy));
         }
         thread::sleep(LOOK);
         // A connection ends when another host begins to lead.
         status = server.status().unwrap_or(status);
     }
     Ok(status)
-}
-
-fn row(member: &ClusterMember) -> Vec<String> {
-    let ClusterMember { address, role, clients, version, disk, .. } = member.clone();
-    let state = if member.reachable { "up" } else { "down" }.to_owned();
-    let stored = Size(member.disk_bytes.next_multiple_of(1 << 20)).to_string();
-    let (lag, partitions) = (member.lag.to_string(), ranges(&member.partitions));
-    vec![address, role, state, clients, version, disk, stored, lag, partitions]
-}
-
-/// Writes ascending numbers like `0-2,7`, and none as `-`.
-fn ranges(numbers: &[u32]) -> String {
-    let text = |run: &[u32]| match run {
-        [first, .., last] => format!("{first}-{last}"),
-        _ => run[0].to_string(),
-    };
-    let runs: Vec<_> = numbers.chunk_by(|one, next| one + 1 == *next).map(text).collect();
-    if runs.is_empty() { "-".to_owned() } else { runs.join(",") }
 }
 
 #[cfg(test)]

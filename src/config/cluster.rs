@@ -1,7 +1,7 @@
 //! The settings of a cluster's host.
 
 use ringway_cluster::host::{Credentials, HostConfig};
-use ringway_cluster::limits::{MEMBERS_MAX, SECRET_BYTES_MIN};
+use ringway_cluster::limits::{MEMBERS_MAX, SECRET_BYTES_MIN, ZONE_BYTES_MAX};
 use ringway_gateway::Gateway;
 use ringway_shards::plane::PlaneConfig;
 use ringway_shards::storage::files::FileSizes;
@@ -65,7 +65,19 @@ pub fn check(
     }
     let credentials = Credentials::new(secret.as_bytes(), plane.certificates.clone());
     let hosts = hosts(&settings.cluster_hosts, &format!("{name}:{}", listen.port()))?;
-    Ok(Some(HostConfig { listen, name, hosts, credentials, sizes: FileSizes::default(), gateway }))
+    let (zone, sizes) = (zone(&settings.cluster_zone)?, FileSizes::default());
+    Ok(Some(HostConfig { listen, name, hosts, zone, credentials, sizes, gateway }))
+}
+
+/// Reads the name of a zone, whose case does not count.
+fn zone(name: &str) -> Result<String, Failure> {
+    let (name, is_plain) =
+        (name.trim(), |it: char| it.is_ascii_alphanumeric() || "._-/".contains(it));
+    if name.len() > ZONE_BYTES_MAX || !name.chars().all(is_plain) {
+        let remedy = format!("use up to {ZONE_BYTES_MAX} letters, digits, '.', '_', '-' or '/'");
+        return Err(Failure::usage("cluster_zone: this is no name of a zone", remedy));
+    }
+    Ok(name.to_ascii_lowercase())
 }
 
 /// Reads the list of hosts, whose order and case do not count. Their names need not resolve yet.

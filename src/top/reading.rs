@@ -34,6 +34,8 @@ pub struct Reading {
     pub stuck: Vec<WorkflowState>,
     /// Queues that there are.
     pub listed: usize,
+    /// Why further queues are not listed.
+    absence: Option<String>,
 }
 
 /// Figures by their names.
@@ -79,11 +81,15 @@ impl Reading {
         let figures: Vec<_> = stream::iter(figures).buffer_unordered(AT_ONCE).try_collect().await?;
         let queues = figures.into_iter().flatten().collect();
         let pools = latest(client).await.unwrap_or_default();
-        Ok(Self { at: Instant::now(), shards, queues, pools, stuck, listed: count })
+        let absence = client.absence().await?;
+        Ok(Self { at: Instant::now(), shards, queues, pools, stuck, listed: count, absence })
     }
 
     /// Returns what is wrong with the whole server, if anything is.
     pub fn warning(&self, before: Option<&Reading>) -> Option<String> {
+        if let Some(why) = &self.absence {
+            return Some(format!("Some queues are not shown: {}.", crate::terminal::line(why)));
+        }
         if self.shards.iter().any(|shard| shard.get("disk_full") > 0) {
             return Some("The disk is full: puts are refused.".to_owned());
         }
@@ -114,7 +120,8 @@ impl Reading {
             let mut object: Map<_, _> =
                 figures.0.iter().map(|(name, value)| ((*name).to_owned(), json!(value))).collect();
             for name in RATES {
-                let grown = before.map_or(0, |before| figures.get(name) - before.get(name));
+                let grown =
+                    before.map_or(0, |before| figures.get(name).saturating_sub(before.get(name)));
                 let rate = (grown as f64 / seconds * 10.0).round() / 10.0;
                 object.insert(format!("{name}_per_second"), json!(rate));
             }

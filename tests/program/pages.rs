@@ -83,8 +83,11 @@ fn the_commands_about_security_work_as_printed() {
 #[test]
 fn the_commands_about_clusters_work_as_printed() {
     // Other addresses of loopback, so that a server of the user is not in the way.
-    let commands = script(include_str!("../../docs/cluster.md")).replace("127.0.0.", "127.73.0.");
-    let printed = run_commands(&format!("{commands}wait\n"), "127.73.0.1");
+    let page = include_str!("../../docs/cluster.md").replace("127.0.0.", "127.73.0.");
+    let (three, six) = page.split_once("### From three hosts to six").expect("it has both");
+    let [printed, grown] =
+        [three, six].map(|part| run_commands(&format!("{}wait\n", script(part)), "127.73.0.1"));
+    assert!(grown.lines().rev().take(6).all(|line| !line.contains("\t-\t")), "{grown}");
     assert!(printed.contains("127.73.0.1:7310\tfollower\tdown"), "{printed}");
     assert!(printed.ends_with("jobs\t300\t0\n"), "{printed}");
 }

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use ringway_client::{Client, Options, QueueOptions};
 use ringway_measure::floors::ClientWait::Blocking;
@@ -26,6 +26,8 @@ use super::server::{
 const HOSTS: usize = 3;
 /// Leaders that are killed.
 const KILLS: u32 = 9;
+/// Longer than a quiet host waits before it frees files.
+const SETTLING: Duration = Duration::from_secs(30);
 /// The names of the threads that write to other hosts begin so.
 const SENDERS: [&str; 4] = ["cluster", "group", "log-sends", "handoffs"];
 
@@ -50,18 +52,21 @@ impl<'a> Cluster<'a> {
     fn with_shards(bench: &'a Bench, shards: usize) -> Result<Self, Failure> {
         let (servers, hosts, ports) = Default::default();
         let mut cluster = Self { bench, shards, servers, hosts, ports };
-        for host in 0..HOSTS {
-            let ports = [Port::reserve()?, Port::reserve()?];
-            let [for_hosts, for_clients] =
-                ports.each_ref().map(|port| format!("127.0.0.{}:{}", host + 1, port.number));
-            cluster.ports.extend(ports);
-            cluster.hosts.push((Folder::on_disk(bench)?, for_hosts));
-            cluster.servers.push(cluster.serve(host, &for_clients)?);
-            let join = ["join", &cluster.hosts[0].1];
-            cluster.ask(host, if host == 0 { &["init"] } else { &join })?;
-        }
+        (0..HOSTS).try_for_each(|_| cluster.add_host())?;
         cluster.servers.iter().try_for_each(|server| wait_for_log_files(bench, server))?;
         Ok(cluster)
+    }
+
+    fn add_host(&mut self) -> Result<(), Failure> {
+        let host = self.hosts.len();
+        let ports = [Port::reserve()?, Port::reserve()?];
+        let [for_hosts, for_clients] =
+            ports.each_ref().map(|port| format!("127.0.0.{}:{}", host + 1, port.number));
+        self.ports.extend(ports);
+        self.hosts.push((Folder::on_disk(self.bench)?, for_hosts));
+        self.servers.push(self.serve(host, &for_clients)?);
+        let join = ["join", &self.hosts[0].1];
+        self.ask(host, if host == 0 { &["init"] } else { &join }).map(drop)
     }
 
     /// Starts a cluster with so many Raft groups.
@@ -158,11 +163,42 @@ pub(super) fn groups<const GROUPS: u8, const BATCH: u32, const PIPELINE: u32>(
     Ok(figures.with(Figure::SentShare, share.filter(|it| it.is_finite())))
 }
 
-/// The CPU time of one host without clients.
+/// The CPU time of one host that has had no clients for a minute.
 pub(super) fn idle<const GROUPS: u8>(bench: &Bench) -> Result<Figures, Failure> {
     let cluster = Cluster::with_groups(bench, GROUPS)?;
-    let percent = cpu_percent(cluster.servers[0].id(), 2 * bench.duration)?;
+    thread::sleep(if bench.is_quick { Duration::ZERO } else { 2 * SETTLING });
+    let percent = cpu_percent(cluster.servers[0].id(), 10 * bench.duration)?;
     Ok(Figures::default().with(Figure::CpuPercent, Some(percent)))
+}
+
+/// Three hosts get a backlog in many queues, are split, and grow to six. The ratio is that of the
+/// largest directory to the bytes of the backlog, when no more files are freed.
+pub(super) fn share_of_six(bench: &Bench) -> Result<Figures, Failure> {
+    let (mut cluster, batch) = (Cluster::start(bench)?, [[0_u8; 1_000]; 500]);
+    let (queues, pause) = if bench.is_quick { (2, Duration::ZERO) } else { (2_000, SETTLING) };
+    let client = Client::new(cluster.servers[0].address(), &Options::default());
+    for name in (0..queues).map(|number| format!("backlog{number}")) {
+        client.declare(&name, None).and_then(|queue| client.put(queue, &batch)).map_err(failed)?;
+    }
+    let groups = if bench.is_quick { "2" } else { "12" };
+    cluster.ask(0, &["split", groups, "--replicas=3", "--move-rate=1GiB"])?;
+    (0..HOSTS).try_for_each(|_| cluster.add_host())?;
+    let bytes_of = |(folder, _): &(Folder, String)| {
+        // It counts a file with several links once.
+        let printed = Command::new("du").arg("-sB1").arg(folder.data()).output()?.stdout;
+        let bytes = String::from_utf8_lossy(&printed).split('\t').next().map(str::parse::<f64>);
+        bytes.and_then(Result::ok).ok_or_else(|| Failure::Failed("du prints no number".into()))
+    };
+    let mut largest = f64::MAX;
+    loop {
+        let now =
+            cluster.hosts.iter().try_fold(0.0, |most, it| bytes_of(it).map(|it| it.max(most)))?;
+        if now > 0.99 * std::mem::replace(&mut largest, now) {
+            let share = now / (queues * batch.as_flattened().len()) as f64;
+            return Ok(Figures::default().with(Figure::Ratio, Some(share)));
+        }
+        thread::sleep(pause);
+    }
 }
 
 /// One put at a time.

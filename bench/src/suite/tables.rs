@@ -43,6 +43,9 @@ pub const TABLES: &[&Table] = &[
     &GROWING,
     &BACKLOG,
     &CLUSTER,
+    &NODE,
+    &GROUPS,
+    &SPLIT,
     &LATENCY,
     &NEIGHBOURS,
     &super::pairs::DRIVERS,
@@ -51,7 +54,7 @@ pub const TABLES: &[&Table] = &[
 ];
 
 /// Tables that are not on the page.
-pub const FURTHER: [&Table; 4] = [&super::jobs::JOBS, &ENCRYPTION, &NODE, &GROUPS];
+pub const FURTHER: [&Table; 2] = [&super::jobs::JOBS, &ENCRYPTION];
 
 /// The tables whose first rows the README shows, with their labels there.
 pub const HEADLINES: [(&Table, &str); 7] = [
@@ -507,10 +510,23 @@ const GROUPS: Table = Table {
         Row::reference("16 batches of 1,024, one group", &Run(cluster::groups::<1, 1_024, 16>)),
         Row::ours("16 batches of 1,024, 12 groups", &Run(cluster::groups::<12, 1_024, 16>))
             .against("16 batches of 1,024, one group"),
-        Row::ours("an idle host, 12 groups", &Run(cluster::idle::<12>))
+    ],
+};
+
+const SPLIT: Table = Table {
+    name: "split",
+    head: "12 groups",
+    columns: &[(Figure::Ratio, "result")],
+    rows: &[
+        Row::ours(
+            "largest directory of six hosts, against 1 GB of backlog",
+            &Run(cluster::share_of_six),
+        )
+        .once(),
+        Row::ours("share of a core of the leader, after an idle minute", &Run(cluster::idle::<12>))
             .showing(Figure::CpuPercent)
             .once(),
-        Row::ours("from `kill -9` to the next reply, 12 groups", &Run(cluster::failover::<12>))
+        Row::ours("from `kill -9` to the next reply, median of 9", &Run(cluster::failover::<12>))
             .showing(P50Ns)
             .once(),
     ],

@@ -1,12 +1,14 @@
 """A cluster of three processes, with Python's gRPC client and with this one."""
 
+import json
 import os
 import signal
-from contextlib import ExitStack
+import subprocess
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
-from server import serving, until
+from server import PROGRAM, serving, until
 from test_grpc_page import run_with_services
 
 import ringway
@@ -152,3 +154,41 @@ def test_one_address_is_enough_to_leave_a_frozen_host(
         os.kill(ids[frozen], signal.SIGSTOP)
         jobs.put("after")
         assert [message.payload for message in jobs.take(10)] == [b"before", b"after"]
+
+
+def test_calls_continue_when_the_group_of_their_reply_queue_is_lost(tmp_path: Path) -> None:
+    with ExitStack() as stack:
+        hosts, ids = start_hosts(stack, tmp_path, "abcde")
+        run_with_services(CONNECT + FORM, tmp_path, *hosts)
+        split = [PROGRAM, "cluster", "split", "4", "--replicas=3", "--json", "--address", hosts[0]]
+        members = json.loads(subprocess.check_output(split))["members"]
+        client = stack.enter_context(ringway.connect(",".join(hosts)))
+        queues = [client.declare(f"jobs{number}") for number in range(20)]
+
+        def call(queue: ringway.Queue) -> None:
+            answer = queue.call("job", timeout=30)
+            [job] = queue.take(wait=30)
+            job.reply("result")
+            assert answer.result() == b"result"
+
+        def hosts_with(name: str) -> set[int]:
+            # As `planning::divide` of the cluster chooses it.
+            group = 1 + (client.carrier.engine.partition_of(name) or 0) * 109 % 256 // 64
+            return {hosts.index(it["clients"]) for it in members if group in it["stored_groups"]}
+
+        call(client.declare("first"))
+        mailbox = client.carrier.engine.mailbox.name
+        lost = set(sorted(hosts_with(mailbox))[:2])
+        for host in lost:
+            os.kill(ids[host], signal.SIGKILL)
+
+        def is_absent() -> bool:
+            with suppress(ringway.ConnectFailed, ringway.ConnectionLost, ringway.DeadlineExceeded):
+                try:
+                    client.open(mailbox)
+                except ringway.Draining:
+                    return True
+            return False
+
+        until(is_absent)
+        call(next(queue for queue in queues if not lost <= hosts_with(queue.name)))

@@ -6,8 +6,11 @@
 //! ```text
 //!  | token u64 | checksum u32 | length u32 | the cut |        the host adds all after the token
 //! ```
+//!
+//! The copy is marked as outdated, and that mark names the cut. So the copies of hosts
+//! with different groups can be merged if they belong together.
 
-use crate::checkpoint::roster_in;
+use crate::checkpoint::{roster_in, start_of};
 use crate::jobs::OUTDATED;
 use crate::log::{damaged, read_entry};
 use crate::roster::Split;
@@ -16,11 +19,11 @@ use bytes::Buf;
 use prost::Message;
 use ringway_shards::storage::StorageError;
 use ringway_shards::storage::checksum::crc32c_append;
-use ringway_shards::storage::folder::{SETTINGS, random, sync_folder, unfinished};
+use ringway_shards::storage::folder::{Folder, SETTINGS, create, random, sync_folder, unfinished};
 use ringway_shards::storage::format::{
     EntryHeader, FileKind, begin_entry, end_entry, seal_entries,
 };
-use ringway_shards::storage::groups::{GROUPS, path_of};
+use ringway_shards::storage::groups::{self, Replicas, path_of, replica_in};
 use ringway_shards::storage::inspect::{Found, Report, Snapshot, create_empty};
 use ringway_shards::storage::private;
 use ringway_shards::storage::replicated::{DISCARD, VOTE};
@@ -28,7 +31,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Error};
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The file in which a backup asks.
 const REQUEST: &str = "backup-request";
@@ -38,16 +41,24 @@ const REQUEST_BYTES: usize = 4 << 10;
 const NOT_RUNNING: &str = "a split cluster is backed up from a running host, because only its \
     leader can find a common end of all Raft groups";
 const NO_CUT: &str = "the cluster has found no common end of its Raft groups that this host has: \
-    `ringway cluster ls` shows whether it serves, and whether this host is behind";
+    `ringway cluster ls` shows whether it serves, and whether this host is behind; if its hosts \
+    store different groups, all of them have to begin their backups within a minute";
 
 /// Returns how the partitions of a host's directory are split, if they are.
 pub fn split_of(directory: &Path) -> Option<Split> {
     roster_in(directory).ok()?.filter(|roster| roster.group == 0)?.split
 }
 
-/// Checks the directories of all groups. `whole` is the report of the host's own directory.
+/// Returns the groups that a host's directory has, or should have.
+pub fn groups_in(directory: &Path, split: &Split) -> Vec<u8> {
+    let listed = groups::listed(directory, split.count()).unwrap_or_default();
+    let has = |group: &u8| listed.contains_key(group) || path_of(directory, *group).exists();
+    (1..=split.count()).filter(has).collect()
+}
+
+/// Checks the directories of these groups. `whole` is the report of the host's own directory.
 pub fn check_groups(directory: &Path, split: &Split, mut whole: Report) -> Report {
-    for group in 1..=split.count() {
+    for group in groups_in(directory, split) {
         let of_group = Snapshot::open(&path_of(directory, group)).map(|files| files.check());
         add_report(&mut whole, (split, group), of_group);
     }
@@ -79,20 +90,21 @@ pub fn back_up(
     wait: impl FnMut() -> bool,
 ) -> Result<Report, StorageError> {
     create_empty(target)?;
-    let groups = open_at_cut(directory, wait)?;
+    let (cut, opened) = open_at_cut(directory, wait)?;
     // The settings come last, so that no server uses an unfinished copy.
     let (own, mut copies) = (target.join(unfinished("host")), BTreeMap::new());
     let mut whole = Snapshot::open(directory)?.copy_to(&own)?;
-    for (group, (files, end)) in (1..).zip(groups) {
-        let copy = path_of(target, group);
+    let mut replicas = Replicas::new();
+    for (group, files) in opened {
+        let (copy, end) = (path_of(target, group), cut.ends[usize::from(group - 1)]);
         files.copy_beside(&copy, &mut copies)?;
         end_log(&copy, end)?;
+        replicas.extend(replica_in(target, group).map(|id| (group, id)));
         add_report(&mut whole, (split, group), Snapshot::open(&copy).map(|it| it.check()));
     }
+    groups::list(&own, &replicas)?;
+    create(&own, OUTDATED, &Cut { ends: Vec::new(), ..cut }.encode_to_vec())?;
     let complete = || {
-        for mark in [OUTDATED, GROUPS] {
-            private::open_data(&own.join(mark))?.sync_all()?;
-        }
         let names = fs::read_dir(&own)?.map(|entry| Ok(entry?.file_name()));
         let mut names = names.collect::<io::Result<Vec<_>>>()?;
         names.sort_by_key(|name| name == SETTINGS);
@@ -105,11 +117,68 @@ pub fn back_up(
     complete().map_err(StorageError::at(target)).map(|()| whole)
 }
 
-/// Opens the files of each group while they have the end of a new cut.
+/// Gives the directory of a stopped host the newest copy of each group that it or the `others`
+/// have. Afterwards it can only be recovered. Returns the groups that none of them has.
+///
+/// # Errors
+/// If the directories do not belong together, or see [`Snapshot::copy_to`].
+pub fn merge(directory: &Path, others: &[PathBuf]) -> Result<Vec<u8>, StorageError> {
+    let _locked = Folder::open_existing(directory)?;
+    let origin = |path: &Path| {
+        let roster = roster_in(path)?.filter(|it| it.group == 0 && it.split.is_some());
+        let failed = || StorageError::at(path)(Error::other("this is no host of a split cluster"));
+        Ok::<_, StorageError>((
+            roster.ok_or_else(failed)?,
+            fs::read(path.join(OUTDATED)).unwrap_or_default(),
+        ))
+    };
+    let (roster, mark) = origin(directory)?;
+    for other in others {
+        let (its_roster, its_mark) = origin(other)?;
+        if (its_roster.cluster, &its_mark) != (roster.cluster, &mark) {
+            let why = "this is from another cluster or another backup than the first directory";
+            return Err(StorageError::at(other)(Error::other(why)));
+        }
+    }
+    create(directory, OUTDATED, &mark)?;
+    // Otherwise a start would miss the replicas that are replaced, if this command is interrupted.
+    groups::list(directory, &Replicas::new())?;
+    let (mut copies, mut replicas, mut lost) = (BTreeMap::new(), Replicas::new(), Vec::new());
+    for group in 1..=roster.split.map_or(0, |split| split.count()) {
+        let hosts = others.iter().map(PathBuf::as_path).chain([directory]);
+        let found = hosts.filter_map(|host| Some((end_of(&path_of(host, group))?, host)));
+        match found.max_by_key(|(end, _)| *end) {
+            None => lost.push(group),
+            Some((_, host)) if host == directory => {}
+            Some((_, host)) => groups::replace((directory, group), |new| {
+                Snapshot::open(&path_of(host, group))?.copy_beside(new, &mut copies).map(drop)
+            })?,
+        }
+        copies.values_mut().for_each(|copy| rename_copy(copy, &path_of(directory, group)));
+        replicas.extend(replica_in(directory, group).map(|id| (group, id)));
+    }
+    groups::list(directory, &replicas).map(|()| lost)
+}
+
+/// Notes that the directory of a new copy has got its final name.
+fn rename_copy(copy: &mut PathBuf, directory: &Path) {
+    if !copy.exists() {
+        *copy = directory.join(copy.file_name().unwrap_or_default());
+    }
+}
+
+/// Returns the term and the index of the last entry of a group, if its log can be read.
+fn end_of(directory: &Path) -> Option<(u32, u64)> {
+    let (files, first) = (Snapshot::open(directory).ok()?, start_of(directory).ok()??);
+    let last = files.replica().ok()?.entries.last().map(|it| (it.header.term, it.header.index));
+    Some(last.unwrap_or(first.0))
+}
+
+/// Opens the files of each group of the host while they have the end of a new cut.
 fn open_at_cut(
     directory: &Path,
     mut wait: impl FnMut() -> bool,
-) -> Result<Vec<(Snapshot, End)>, StorageError> {
+) -> Result<(Cut, Vec<(u8, Snapshot)>), StorageError> {
     let failed = |why: &str| StorageError::at(directory)(Error::other(why));
     if File::open(directory.join(SETTINGS)).is_ok_and(|it| it.try_lock_shared().is_ok()) {
         return Err(failed(NOT_RUNNING));
@@ -128,9 +197,10 @@ fn open_at_cut(
                 break cut;
             }
         };
+        let own = Vec::from_iter((1..).zip(cut.ends.clone()).filter(|(_, end)| end.index > 0));
         let mut groups = Vec::new();
-        while let Some(end) = cut.ends.get(groups.len()).copied() {
-            let files = Snapshot::open(&path_of(directory, groups.len() as u8 + 1))?;
+        while let Some((group, end)) = own.get(groups.len()).copied() {
+            let files = Snapshot::open(&path_of(directory, group))?;
             let headers = files.files().iter().map(|file| file.stored.header);
             let base = headers.filter(|it| it.kind == FileKind::Checkpoint).map(|it| it.number);
             let is_end =
@@ -138,10 +208,10 @@ fn open_at_cut(
             match base.max().unwrap_or(0) {
                 base if base > end.index => continue 'again,
                 base if base < end.index && !files.replica()?.entries.iter().any(is_end) => wait()?,
-                _ => groups.push((files, end)),
+                _ => groups.push((group, files)),
             }
         }
-        return Ok(groups);
+        return Ok((cut, groups));
     }
 }
 

@@ -16,6 +16,7 @@ use ringway_shards::storage::checkpoint;
 use ringway_shards::storage::entries::Entries;
 use ringway_shards::storage::folder::{Folder, StoredFile, files};
 use ringway_shards::storage::format::{FILE_HEADER_BYTES, FileKind};
+use ringway_shards::storage::groups::{self, Replicas};
 use ringway_shards::storage::recovery::{Progress, recover};
 use ringway_shards::storage::replicated::{CLUSTER, MEMBERS};
 use ringway_shards::storage::writer::{CheckpointWriter, Scratch};
@@ -55,16 +56,45 @@ impl Checkpoint {
         parts.map(|part| part.map(|(header, changes)| (header.partition, changes)))
     }
 
-    /// Creates the directory of each group of a split from this checkpoint of group 0. If that has
-    /// no queues any more, they are empty, and each group copies its queues from its leader.
-    pub(crate) fn found_groups(&self, archive: &Archive) -> Result<(), StorageError> {
-        let split = self.roster.split.as_ref().expect("the checkpoint has the split");
-        for group in (1..=split.count()).filter(|_| !split.is_done) {
+    /// Creates and deletes directories, until the host of this checkpoint of group 0 has the wanted
+    /// replicas. Adds those to `present` that may be opened, also if it fails.
+    ///
+    /// The first replicas of a split get their queues from this checkpoint, if it still has them.
+    pub(crate) fn arrange(
+        &self,
+        archive: &Archive,
+        wanted: &Replicas,
+        present: &mut Replicas,
+    ) -> Result<(), StorageError> {
+        let (split, host) = (self.roster.split.as_ref().expect("it is split"), archive.folder());
+        let listed = groups::listed(host.path(), split.count())?;
+        let (kept, old): (Replicas, Replicas) =
+            listed.iter().partition(|(group, id)| wanted.get(group) == Some(id));
+        *present = kept;
+        for (group, id) in old {
+            log::warn!("the Raft group {group} has moved or was recovered, so its copy is deleted");
+            archive.drop_group(group, id)?;
+        }
+        for (&group, &id) in wanted {
+            if groups::replica_in(host.path(), group) == Some(id) {
+                continue;
+            }
+            if present.contains_key(&group) {
+                return archive.require_groups(wanted, split.count());
+            }
+            if split.is_done || id != host.id() {
+                archive.add_group(group, id)?;
+                continue;
+            }
             let members = self.roster.of_group(group).expect("it is split").encode_to_vec();
             let partitions = Vec::from_iter(split.partitions(group));
             archive.found_group((group, split.index, &members), &self.state, &partitions)?;
         }
-        archive.complete_groups(split.count())
+        if listed != *wanted {
+            groups::list(host.path(), wanted)?;
+        }
+        present.clone_from(wanted);
+        Ok(())
     }
 
     /// Returns the piece that another host has asked for, with about so many bytes.
@@ -115,14 +145,24 @@ fn file_of(state: &checkpoint::Checkpoint) -> &StoredFile {
 /// # Errors
 /// See [`StorageError`].
 pub fn roster_in(directory: &Path) -> Result<Option<Roster>, StorageError> {
+    Ok(start_of(directory)?.map(|(_, roster)| roster))
+}
+
+/// The term and the index of a checkpoint, and its roster.
+type Start = ((u32, u64), Roster);
+
+/// Like [`roster_in`], with the last entry of that checkpoint.
+pub(crate) fn start_of(directory: &Path) -> Result<Option<Start>, StorageError> {
     let files = files(directory, Folder::read_settings(directory)?.folder)?;
     let is_ours =
         |it: &&StoredFile| (it.header.kind, it.header.owner) == (FileKind::Checkpoint, CLUSTER);
     let Some(last) = files.iter().rfind(is_ours) else { return Ok(None) };
     let file = File::open(&last.path).map_err(StorageError::at(&last.path))?;
     let mut entries = Entries::new(&file, last.header.seed(), START);
-    let roster = entries.next_entry().and_then(|(_, _, bytes)| Roster::decode(bytes).ok());
-    roster.map(Some).ok_or_else(|| damaged(last, START, "the members are missing"))
+    let start = entries.next_entry().and_then(|(_, header, bytes)| {
+        Some(((header.term, last.header.number), Roster::decode(bytes).ok()?))
+    });
+    start.map(Some).ok_or_else(|| damaged(last, START, "the members are missing"))
 }
 
 /// What the next checkpoint is made of.

@@ -46,7 +46,7 @@ use ringway_shards::plane::data::{PARTITIONS, open_archive};
 use ringway_shards::plane::{Plane, PlaneConfig, Ports, StartError};
 use ringway_shards::storage::files::FileSizes;
 use ringway_shards::storage::folder::{Folder, random};
-use ringway_shards::storage::format::GROUPS_VERSION;
+use ringway_shards::storage::format::PLACED_VERSION;
 use ringway_shards::users::User;
 use std::io;
 use std::net::SocketAddr;
@@ -70,6 +70,8 @@ pub struct HostConfig {
     pub name: String,
     /// See [`NodeConfig::hosts`].
     pub hosts: Vec<String>,
+    /// See [`NodeConfig::zone`].
+    pub zone: String,
     /// How hosts recognize each other.
     pub credentials: Credentials,
     /// The sizes of its files.
@@ -142,8 +144,9 @@ impl Host {
             address: cluster_address.clone(),
             clients: advertised.unwrap_or_else(|| address.to_string()),
             hosts: config.hosts,
+            zone: config.zone,
             shards: ports.advertised(&plane),
-            format: GROUPS_VERSION.into(),
+            format: PLACED_VERSION.into(),
             piece_bytes: PIECE_BYTES,
             run: random()[0],
         })?;
@@ -178,7 +181,7 @@ impl Host {
             waiting.end(),
         )?;
         spawn("handoffs", run_handoffs)?;
-        let workers = drive::start_workers(&archive, &handle.events)?;
+        let (workers, _) = drive::start_workers(&archive, &handle.events)?;
         let (credentials, monitor) = (config.credentials, config.gateway.monitor());
         let network =
             network::Network::new(credentials.clone(), (0, handle.events.clone()), senders);

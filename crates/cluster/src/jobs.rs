@@ -16,6 +16,7 @@ use ringway_shards::storage::files::{Fill, Need, Prepared};
 use ringway_shards::storage::format::{
     EntryHeader, FileKind, begin_entry, end_entry, seal_entries,
 };
+use ringway_shards::storage::groups::Replicas;
 use ringway_shards::storage::receiving::Receiver;
 use ringway_shards::storage::replicated::{CLUSTER, MEMBERS};
 use ringway_shards::storage::upkeep::Upkeep;
@@ -45,8 +46,8 @@ pub enum Job {
     },
     /// Frees files that are not needed any more.
     Sweep,
-    /// Does a step of the background work of the directory.
-    Upkeep,
+    /// Does a step of the background work of the directory, in place of so many.
+    Upkeep(u64),
     /// Looks whether a backup asks for a cut, after giving one its answer.
     Backup(Option<(u64, Cut)>),
     /// Deletes a file.
@@ -55,8 +56,8 @@ pub enum Job {
     MarkOutdated,
     /// Writes a checkpoint.
     Checkpoint(Plan),
-    /// Creates the directories of the groups that this checkpoint names, unless they exist.
-    Found(Arc<Checkpoint>),
+    /// Gives the host the directories of these replicas, and deletes those of its earlier ones.
+    Arrange(Arc<Checkpoint>, Replicas),
     /// Reads a piece of a checkpoint for a follower. Its payloads can be all over the disk.
     Read {
         /// The id of the follower.
@@ -101,8 +102,10 @@ pub enum Done {
     Checkpoint(Result<Box<Checkpoint>, StorageError>),
     /// The token of the backup that is under way, or 0.
     Backup(u64),
-    /// The groups have their directories, or one could not be created.
-    Founded(Result<(), StorageError>),
+    /// These of the replicas have their directories. The error says why others do not.
+    Arranged(Replicas, Option<StorageError>),
+    /// The node of this further group has ended, and with it all work on its files.
+    Closed(u8),
     /// The piece for the follower with this id was read, or could not be.
     Read(u64, Result<Piece, StorageError>),
     /// The damaged blocks at a place, or `None` if no payload is there.
@@ -133,7 +136,7 @@ impl Job {
         match self {
             // A damaged block can share a page with the next write.
             Self::Write(_) | Self::Mend(..) => 0,
-            Self::Checkpoint(_) | Self::Found(_) | Self::Read { .. } | Self::Receive(..) => 2,
+            Self::Checkpoint(_) | Self::Arrange(..) | Self::Read { .. } | Self::Receive(..) => 2,
             _ => 1,
         }
     }
@@ -191,7 +194,8 @@ impl Worker {
                 self.upkeep.sweep();
                 return Ok(None);
             }
-            Job::Upkeep => {
+            Job::Upkeep(steps) => {
+                self.upkeep.skip(steps - 1);
                 self.upkeep.step();
                 let mut left = TENDED_STEPS_MAX;
                 while left > 0 && self.archive.tend() {
@@ -213,7 +217,11 @@ impl Worker {
                 self.receiving = None;
                 Done::Checkpoint(self.archive.with_room(|| plan.write(&self.archive)).map(Box::new))
             }
-            Job::Found(checkpoint) => Done::Founded(checkpoint.found_groups(&self.archive)),
+            Job::Arrange(checkpoint, wanted) => {
+                let mut present = Replicas::new();
+                let failure = checkpoint.arrange(&self.archive, &wanted, &mut present).err();
+                Done::Arranged(present, failure)
+            }
             Job::Read { to, checkpoint, wanted, bytes } => {
                 Done::Read(to, checkpoint.piece(&wanted, bytes))
             }

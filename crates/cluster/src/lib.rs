@@ -12,6 +12,7 @@
 //! | [`mod@log`], [`checkpoint`] | what a node stores |
 //! | [`jobs`] | what a node has other threads write to the disk |
 //! | [`roster`], [`wire`] | the members, and what they send each other |
+//! | [`placement`], [`planning`] | which hosts store each group of a split cluster, and why |
 //! | [`offers`], [`summary`] | how one plane begins from the groups of a split cluster |
 //! | [`backup`] | how the directories of these groups are copied together |
 //! | [`host`] | the threads and sockets around a node and its plane |
@@ -24,6 +25,8 @@ pub mod limits;
 pub mod log;
 pub mod node;
 pub mod offers;
+pub mod placement;
+pub mod planning;
 pub mod roster;
 pub mod summary;
 pub mod wire;

@@ -1,5 +1,6 @@
 //! The times and sizes of a cluster, each with its reason.
 
+use ringway_shards::storage::upkeep::STEP;
 use std::time::Duration;
 
 /// The unit of time of a node, and the pause between two heartbeats of the leader.
@@ -45,10 +46,29 @@ pub const NEEDED_AGAIN_TICKS: u64 = 6_000;
 
 /// Members of a cluster. The leader sends each change to all of them.
 pub const MEMBERS_MAX: usize = 9;
+/// Bytes of the name of a zone, as of a label in Kubernetes.
+pub const ZONE_BYTES_MAX: usize = 63;
 /// Raft groups of a split cluster, beside group 0. Each has four threads on each host.
 pub const GROUPS_MAX: u8 = 64;
 /// Ticks for which a layout waits while groups move to other hosts, so that clients pause once.
 pub const MOVING_TICKS: u64 = 2 * ELECTION_TICKS;
+/// Bytes of its backlog that a group sends to a new replica in a second, unless operators choose
+/// another rate: less than half of a gigabit link.
+pub const MOVE_BYTES_PER_SECOND: u64 = 50 << 20;
+/// The lowest such rate: a piece in the time after which it would be repeated.
+pub const MOVE_BYTES_PER_SECOND_MIN: u64 = PIECE_BYTES as u64;
+/// Ticks between two steps of the background work of a directory.
+pub const UPKEEP_TICKS: u64 = (STEP.as_millis() / TICK.as_millis()) as u64;
+/// Ticks without work after which a further group dozes: its last reports have arrived by then.
+pub const TICKS_BEFORE_DOZING: u64 = 2 * REPEAT_TICKS;
+/// Ticks between its heartbeats then. Its clock runs slower by this factor.
+pub const DOZING_TICKS: u64 = 30;
+/// Ticks after which its background work does so too. A quiet directory frees files after 20 s.
+pub const SETTLING_TICKS: u64 = 10 * DOZING_TICKS;
+/// Ticks of silence of a host after which such groups wake up, so that they can elect in time.
+pub const DOUBT_TICKS: u64 = 3;
+/// Ticks between two looks at the placement of all groups while none moves, and at the figures.
+pub const SURVEY_TICKS: u64 = 5;
 /// Hosts outside of its cluster that a node remembers: more than two full clusters.
 pub const CALLERS_MAX: usize = 64;
 /// Bytes of entries in one message to a follower, unless a single entry has more.

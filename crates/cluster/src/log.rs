@@ -25,6 +25,9 @@ use ringway_shards::storage::replicated::{CHANGES, DISCARD, MEMBERS, sections};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+/// Entries from which the bytes of all are estimated.
+const SAMPLED_ENTRIES: usize = 1_000;
+
 /// What the log knows of each entry.
 #[derive(Clone, Copy, Debug)]
 struct Slot {
@@ -90,6 +93,12 @@ impl Log {
             None if length == 0 => Payload::Memory(Bytes::new()),
             None => Payload::File { file: self.files.numbered(file), offset, length },
         }
+    }
+
+    /// Returns about how many bytes the entries after the checkpoint have.
+    pub fn bytes(&self) -> u64 {
+        let step = self.slots.len().div_ceil(SAMPLED_ENTRIES).max(1);
+        self.slots.iter().step_by(step).map(|slot| u64::from(slot.length) * step as u64).sum()
     }
 
     /// Returns true if the entries in memory are enough for one order to the shards.

@@ -16,24 +16,32 @@
 //! | `requests`, `forwarding`, `status` | what operators ask for |
 //! | `splitting` | how group 0 gives its partitions to other groups |
 //! | `groups`, `steering` | what group 0 knows of the host's other nodes; how these follow it |
+//! | `moves`, `hosting` | how the leader moves replicas; how a host creates and deletes its own |
+//! | `pacing`, `dozing` | how fast a new replica gets the backlog; how an idle group saves work |
 //! | `placing`, `gathering` | how the leader lays out the groups; how a host begins such a layout |
+//! | `recovering` | how a cluster or a group continues whose majority is lost |
 //! | `cuts` | how the groups find a common end for a backup |
 
 mod callers;
 mod checkpoints;
 mod consensus;
 mod cuts;
+mod dozing;
 mod forming;
 mod forwarding;
 mod gathering;
 mod groups;
 mod handover;
+mod hosting;
 mod layouts;
 mod leading;
 mod members;
 mod mending;
+mod moves;
+mod pacing;
 mod peers;
 mod placing;
+mod recovering;
 mod requests;
 mod sharers;
 mod splitting;
@@ -81,7 +89,9 @@ pub struct NodeConfig {
     /// The addresses of the hosts that form a cluster by themselves, including this one, in lower
     /// case and sorted. Empty if operators create the cluster.
     pub hosts: Vec<String>,
-    /// Where they reach each shard of this host.
+    /// The `--cluster-zone` of the host.
+    pub zone: String,
+    /// Where clients reach each shard of this host.
     pub shards: Vec<String>,
     /// Bytes of a checkpoint that are sent at once.
     pub piece_bytes: usize,
@@ -116,8 +126,10 @@ pub struct Output {
     pub jobs: Vec<Job>,
     /// Work for the shards.
     pub orders: Vec<Order>,
-    /// From group 0, once: the nodes of so many further groups have to be opened.
-    pub opens: Option<u8>,
+    /// From group 0: further groups whose nodes have to end. [`Done::Closed`] is the answer.
+    pub closes: Vec<u8>,
+    /// From group 0: further groups whose nodes have to be opened, each with the number of all.
+    pub opens: Vec<(u8, u8)>,
     /// From group 0, for each of these nodes.
     pub steer: Option<Box<Steer>>,
     /// From one of them, for group 0. It must arrive after the shards have got the orders.
@@ -142,6 +154,8 @@ pub enum Order {
     Begin(Vec<Bytes>),
     /// End the shards that serve. They are deposed already. A further group withdraws its offer.
     Depose,
+    /// After the end of a further group's node: drop its partitions from the standby.
+    Close(Vec<u16>),
 }
 
 /// One host's part in one Raft group.
@@ -177,7 +191,10 @@ pub struct Node {
     leading: Option<leading::Leading>,
     layouts: layouts::Layouts,
     groups: groups::Groups,
+    hosting: hosting::Hosting,
     steering: steering::Steering,
+    pace: pacing::Pace,
+    doze: dozing::Doze,
     /// The number of the last report.
     reports: u64,
     handover: Option<handover::Handover>,
@@ -207,7 +224,9 @@ impl Node {
         }
         if let Some(split) = &roster.split {
             folder.note_split();
-            config.archive.require_groups(split.count())?;
+            if config.group == 0 {
+                config.archive.require_groups(&roster.replicas_on(id), split.count())?;
+            }
         }
         let has_moved = roster.member(id).is_some() && !roster.at(&config.address).contains(&id);
         let is_outdated = folder.path().join(OUTDATED).exists();
@@ -226,7 +245,10 @@ impl Node {
             leading: None,
             layouts: layouts::Layouts::default(),
             groups: groups::Groups::default(),
+            hosting: hosting::Hosting::default(),
             steering: steering::Steering::default(),
+            pace: pacing::Pace::default(),
+            doze: dozing::Doze::default(),
             reports: 1,
             asked: config.run,
             config,
@@ -295,7 +317,8 @@ impl Node {
                 self.report_now();
             }
             Done::Checkpoint(checkpoint) => self.adopt(checkpoint),
-            Done::Founded(outcome) => self.founded(outcome),
+            Done::Arranged(present, failure) => self.arranged(present, failure),
+            Done::Closed(group) => self.closed(group),
             Done::Backup(token) => self.note_backup(token),
             Done::Taken(offer) => self.note_taken(offer),
             Done::Gathered(layout, summary) => self.gathered(layout, summary),
@@ -311,6 +334,9 @@ impl Node {
 
     /// Lets a [tick](crate::limits::TICK) pass.
     pub fn tick(&mut self) {
+        if self.skips_tick() {
+            return;
+        }
         self.now += 1;
         self.core.mut_store().files.tick();
         self.standby.tick(self.now);
@@ -322,6 +348,7 @@ impl Node {
             self.change_members();
             self.complete_split();
             self.raise_format();
+            self.move_replicas();
             self.append_if_wanted();
             self.watch_disks();
             self.watch_layout();
@@ -330,6 +357,7 @@ impl Node {
             self.tick_core();
             self.report_to_peers();
             self.renew_connections();
+            self.refill_pace();
             self.repeat_pieces();
             self.mend();
             self.form();
@@ -350,11 +378,13 @@ impl Node {
         self.run_core();
         self.answer_requests();
         self.run_core();
+        self.release_paced();
         self.check_layout();
         self.send_receipts(false);
         self.note_payloads(self.log().state.commit);
         if self.is_split() {
             self.tend_split();
+            self.tend_replicas();
             self.place_groups();
             self.gather(waker);
             self.steer_groups();
@@ -363,6 +393,7 @@ impl Node {
             self.tell_state();
         }
         self.plan_checkpoint();
+        self.wake_if_busy();
         let log = self.core.mut_store();
         let logs_from = log.checkpoint.as_ref().map_or(0, |it| it.state.contents.logs_from);
         log.files.advance(&log.state, (log.base(), logs_from), &mut self.output.jobs);
@@ -392,6 +423,11 @@ impl Node {
     /// Returns true for group 0 of a cluster in which other groups have the partitions.
     pub fn is_split(&self) -> bool {
         self.config.group == 0 && self.roster.split.is_some()
+    }
+
+    /// Returns the partitions of a further group, as far as its node knows them.
+    pub fn partitions(&self) -> Vec<u16> {
+        self.roster.split.iter().flat_map(|split| split.partitions(self.config.group)).collect()
     }
 
     fn id(&self) -> u64 {

@@ -83,6 +83,12 @@ impl Offers {
         self.open.remove(&group);
     }
 
+    /// Notes that the host does not store a group any more. Returns true if the standby has it.
+    pub fn close(&mut self, group: u8) -> bool {
+        self.withdraw(group);
+        self.restored.remove(&group)
+    }
+
     /// Gives the proposers of a layout the offers that it names for this host, and uses up the
     /// standby. Returns what the node of each group has to know, or `None` if an offer has ended.
     pub fn take(&mut self, gathering: &mut Gathering) -> Option<Vec<(u8, Done)>> {

@@ -3,6 +3,7 @@
 //! Each change is an entry of the Raft log with the whole new roster. It adds, promotes or removes
 //! at most one member, so a majority of the old voters and one of the new always overlap.
 
+use crate::placement::Placement;
 use raft::eraftpb::{ConfChange, ConfChangeType, ConfState};
 use ringway_shards::storage::format::{GROUPS_VERSION, JOBS_VERSION};
 
@@ -50,12 +51,21 @@ pub struct Split {
     /// The entry of group 0 that has split the cluster. The logs of the groups continue after it.
     #[prost(uint64, tag = 2)]
     pub index: u64,
-    /// The members at that time, with which each group begins.
+    /// In format 10, the members at that time, with which each group begins.
     #[prost(message, repeated, tag = 3)]
     pub founders: Vec<Member>,
-    /// Whether a majority has the files of all groups, so that group 0 can drop the queues.
+    /// Whether a majority of each group has its files, so that group 0 can drop the queues.
     #[prost(bool, tag = 4)]
     pub is_done: bool,
+    /// The number of hosts that store each group; 0 for all.
+    #[prost(uint32, tag = 5)]
+    pub replicas: u32,
+    /// From group 1 on. Empty in format 10, and in the rosters of the groups themselves.
+    #[prost(message, repeated, tag = 6)]
+    pub placements: Vec<Placement>,
+    /// The rate at which a new replica gets the backlog; 0 for the usual one.
+    #[prost(uint64, tag = 7)]
+    pub move_bytes_per_second: u64,
 }
 
 impl Split {
@@ -88,6 +98,16 @@ pub struct Member {
     /// The members that leave when this one becomes a voter.
     #[prost(fixed64, repeated, tag = 5)]
     pub replaces: Vec<u64>,
+    /// In a further group, the id of its host if that is another one; otherwise 0.
+    #[prost(fixed64, tag = 6)]
+    pub host: u64,
+}
+
+impl Member {
+    /// Returns its id in group 0.
+    pub fn host(&self) -> u64 {
+        if self.host == 0 { self.id } else { self.host }
+    }
 }
 
 impl Roster {
@@ -119,9 +139,15 @@ impl Roster {
 
     /// Returns the first roster of a group, which is the same on all hosts whenever they make it.
     pub(crate) fn of_group(&self, group: u8) -> Option<Self> {
-        let Split { groups, index, founders: members, .. } = self.split.clone()?;
+        let Split { groups, index, founders, placements, .. } = self.split.clone()?;
+        let placement = placements.get(usize::from(group - 1));
+        let members = placement.map_or(founders, |placement| {
+            let members = placement.replicas.iter().filter_map(|it| self.member_for(it));
+            members.map(|member| Member { is_voter: true, ..member }).collect()
+        });
         let split = Some(Split { groups, index, ..Split::default() });
-        let Self { cluster, seed, partitions, created_ms, .. } = *self;
+        let (cluster, Self { seed, partitions, created_ms, .. }) = (self.cluster_of(group), self);
+        let (seed, partitions, created_ms) = (*seed, *partitions, *created_ms);
         let whole = Self { cluster, seed, partitions, created_ms, ..Self::default() };
         Some(Self { members, group: group.into(), split, format: GROUPS_VERSION.into(), ..whole })
     }

@@ -10,15 +10,15 @@ mod layout;
 mod payloads;
 
 pub(crate) use encoding::Encoder;
-pub use groups::{Cut, End, Facts, GroupReport, Lag};
-pub use layout::{GroupLead, Layout, LayoutId, Leader, Receipt, Share};
+pub use groups::{Cut, End, Facts, GroupReport, Holding, Lag};
+pub use layout::{Absence, GroupLead, Layout, LayoutId, Leader, Receipt, Share};
 pub use payloads::Payloads;
 
 use crate::roster::Roster;
 use bytes::Bytes;
 use raft::eraftpb::{self, EntryType, MessageType};
 use ringway_gateway::resources::{DriverInUse, Resources};
-use ringway_proto::ClusterStatus;
+use ringway_proto::{ClusterStatus, RecoverClusterRequest};
 
 /// A message between two nodes. It may be lost.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -212,6 +212,12 @@ pub struct Report {
     /// From the leader: the result of the last such pause.
     #[prost(message, optional, tag = 26)]
     pub cut: Option<Cut>,
+    /// Its `--cluster-zone`.
+    #[prost(string, tag = 27)]
+    pub zone: String,
+    /// What its replicas have.
+    #[prost(message, repeated, tag = 28)]
+    pub holdings: Vec<Holding>,
 }
 
 /// The request of an operator.
@@ -229,6 +235,15 @@ pub struct Ask {
     /// The groups of a split.
     #[prost(uint32, tag = 4)]
     pub groups: u32,
+    /// The hosts of each of them.
+    #[prost(uint32, tag = 5)]
+    pub replicas: u32,
+    /// The rate of their moves.
+    #[prost(uint64, tag = 6)]
+    pub move_bytes_per_second: u64,
+    /// The confirmations of a recovery.
+    #[prost(message, optional, tag = 7)]
+    pub recover: Option<RecoverClusterRequest>,
 }
 
 /// The answer to an [`Ask`].
@@ -341,6 +356,9 @@ pub struct Raft {
     /// They follow the entry with `index`.
     #[prost(message, repeated, tag = 10)]
     entries: Vec<Entry>,
+    /// In a heartbeat or its answer: whether the next may take [long](crate::limits::DOZING_TICKS).
+    #[prost(bool, tag = 11)]
+    pub dozes: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -387,6 +405,7 @@ impl Raft {
             reject_hint,
             context,
             entries,
+            dozes: false,
         })
     }
 

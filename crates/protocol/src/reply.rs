@@ -297,9 +297,10 @@ fn flag(number: u64) -> Result<bool, Rejection> {
 /// Appends a refusal: the code in the header, the sentence as the body.
 #[cold]
 pub fn refused(out: &mut Vec<u8>, kind: Kind, (stream, request): (u32, u32), why: Rejection) {
-    // Every kind that needs a permission can be refused for want of it.
+    // Every kind that needs a permission can be refused for want of it, and any request for a
+    // Raft group that is absent.
     debug_assert!(
-        matches!((kind, why.code), (Kind::Goodbye, _) | (_, Code::Forbidden))
+        matches!((kind, why.code), (Kind::Goodbye, _) | (_, Code::Forbidden | Code::Draining))
             || kind.refusals().contains(&why.code),
         "{kind:?} is refused with {why:?}, which kind.rs and the protocol's pages do not list"
     );

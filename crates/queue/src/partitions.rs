@@ -4,10 +4,11 @@
 //! blobs contain the number of the partition. The number of partitions does not change with the
 //! number of shards. A plane without a data directory has one partition for each shard.
 
+use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-use ringway_protocol::QueueId;
 use ringway_protocol::name::partition_of;
+use ringway_protocol::{Code, QueueId, Rejection};
 
 /// How many partitions a plane has, and which shard runs which of them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -19,9 +20,16 @@ pub struct Partitions {
     table: Option<&'static Table>,
 }
 
-/// The shard of each partition, the partition's index among the partitions of that shard, and its
-/// Raft group.
-type Table = [(u8, u8, u8); 256];
+#[derive(PartialEq, Eq, Debug)]
+struct Table {
+    /// The shard of each partition, the partition's index among the partitions of that shard, and
+    /// its Raft group.
+    rows: [(u8, u8, u8); 256],
+    absences: Absences,
+}
+
+/// The Raft groups that a plane does not serve, each with the reason.
+pub type Absences = BTreeMap<u8, String>;
 
 impl Default for Partitions {
     fn default() -> Self {
@@ -56,12 +64,16 @@ impl Partitions {
             of_shard[shard_at(host)] += 1;
             of_host[host] += 1;
         }
-        Self { table: Some(kept(table)), ..all }
+        Self { table: Some(kept(Table { rows: table, absences: Absences::new() })), ..all }
     }
 
     /// Like [`Partitions::across`] for a split cluster. `groups` has the Raft group of each
     /// partition, from 1, and `host_of` returns the index of the host that leads a group.
-    pub fn split(groups: &[u8], hosts: &[usize], host_of: impl Fn(u8) -> usize) -> Self {
+    pub fn split(
+        (groups, absences): (&[u8], Absences),
+        hosts: &[usize],
+        host_of: impl Fn(u8) -> usize,
+    ) -> Self {
         let all = Self::new(groups.len(), hosts.iter().sum());
         let (mut of_shard, mut table) = (vec![0_usize; all.shards], [(0, 0, 0); 256]);
         for (partition, (row, group)) in table.iter_mut().zip(groups).enumerate() {
@@ -70,7 +82,7 @@ impl Partitions {
             *row = (shard as u8, of_shard[shard] as u8, *group);
             of_shard[shard] += 1;
         }
-        Self { table: Some(kept(table)), ..all }
+        Self { table: Some(kept(Table { rows: table, absences })), ..all }
     }
 
     /// Creates one partition for each shard.
@@ -100,7 +112,7 @@ impl Partitions {
     #[inline]
     pub fn shard(self, partition: usize) -> usize {
         match self.table {
-            Some(table) => table[partition % table.len()].0.into(),
+            Some(table) => table.rows[partition % table.rows.len()].0.into(),
             // Usually avoids the division, which costs as much as the rest of a lookup.
             None if partition < self.shards => partition,
             None => partition % self.shards,
@@ -111,7 +123,7 @@ impl Partitions {
     #[inline]
     pub fn place(self, partition: usize) -> usize {
         match self.table {
-            Some(table) => table[partition % table.len()].1.into(),
+            Some(table) => table.rows[partition % table.rows.len()].1.into(),
             None if partition < self.shards => 0,
             None => partition / self.shards,
         }
@@ -120,7 +132,27 @@ impl Partitions {
     /// Returns the Raft group of a partition; 0 unless the cluster is split.
     #[inline]
     pub fn group(self, partition: usize) -> u8 {
-        self.table.map_or(0, |table| table[partition % table.len()].2)
+        self.table.map_or(0, |table| table.rows[partition % table.rows.len()].2)
+    }
+
+    /// Returns the refusal for the queues of a partition whose Raft group is absent. Its shard has
+    /// an empty store in its place.
+    pub fn absence(self, partition: usize) -> Option<Rejection> {
+        let why = self.table?.absences.get(&self.group(partition))?;
+        Some(Rejection::new(Code::Draining, why))
+    }
+
+    /// Fails if one of these queues is in an absent group.
+    pub fn check_served(self, queues: &[QueueId]) -> Result<(), Rejection> {
+        let queues = queues.iter().take_while(|_| self.check_whole().is_err());
+        queues.filter_map(|queue| self.absence(queue.partition())).next().map_or(Ok(()), Err)
+    }
+
+    /// Fails if any group is absent.
+    #[inline]
+    pub fn check_whole(self) -> Result<(), Rejection> {
+        let why = self.table.and_then(|table| table.absences.values().next());
+        why.map_or(Ok(()), |why| Err(Rejection::new(Code::Draining, why)))
     }
 
     /// Returns true if the changes of a shard go to several logs, which commit them in any order.
@@ -183,7 +215,9 @@ mod tests {
         let across = [(16, &[1, 2, 3][..]), (3, &[8, 8]), (256, &[128, 128]), (256, &[1, 1])];
         let across = across.map(|(count, hosts)| Partitions::across(count, hosts));
         let split = [&[1, 2, 2, 3][..], &[1; 256]];
-        let split = split.map(|groups| Partitions::split(groups, &[3, 1], |it| (it / 3).into()));
+        let split = split.map(|groups| {
+            Partitions::split((groups, Absences::new()), &[3, 1], |it| (it / 3).into())
+        });
         for partitions in alone.into_iter().chain(across).chain(split) {
             let (count, shards) = (partitions.count(), partitions.shards());
             let mut seen = vec![0; count];

@@ -85,6 +85,8 @@ impl Stores {
         let make = |partition: usize| {
             let mut store = Store::new(StoreConfig { partition: partition as u8, ..config });
             store.join(&shared);
+            let absence = partitions.absence(partition);
+            store.catalog.unknown = absence.unwrap_or(store.catalog.unknown);
             store
         };
         let mut stores: Vec<_> = numbers.iter().copied().map(make).collect();
@@ -115,7 +117,8 @@ impl Stores {
     /// all of these partitions until now.
     pub fn adopt(&mut self, shard: usize, (before, owner): (Self, usize)) {
         for (partition, mut store) in before.partitions.of_shard(owner).zip(before.stores) {
-            if self.partitions.shard(partition) == shard {
+            let is_served = self.partitions.absence(partition).is_none();
+            if is_served && self.partitions.shard(partition) == shard {
                 store.join(&self.shared);
                 *self.at(partition) = store;
             }

@@ -109,4 +109,23 @@ impl Session {
         self.documented.set(true);
         print_document(document)
     }
+
+    /// Fails if a split cluster does not serve some queues, so that a search could miss them.
+    ///
+    /// # Errors
+    /// With the reason.
+    pub fn check_complete(&self) -> Outcome {
+        let absence = self.client.absence().map_err(failure)?;
+        absence.map_or(Ok(()), |why| Err(Failure::failed(why, "try again later").named("Draining")))
+    }
+
+    /// Says so beside a list.
+    pub fn warn_if_incomplete(&self) {
+        if let Ok(Some(why)) = self.client.absence() {
+            ringway_command::remark!(
+                "this list is incomplete: {}",
+                ringway_command::terminal::line(&why)
+            );
+        }
+    }
 }

@@ -41,6 +41,7 @@ pub struct ListArguments {
 pub fn list(session: &mut Session, arguments: &ListArguments) -> Outcome {
     let mut listed = session.client.list(&arguments.pattern).map_err(failure)?;
     listed.sort_by(|a, b| a.name.cmp(&b.name));
+    session.warn_if_incomplete();
     if session.json {
         let entry = |listed: &Listed| {
             let Listed { name, queue, ready, leased } = listed;

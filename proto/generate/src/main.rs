@@ -19,7 +19,7 @@ const REQUESTS: [&str; 6] = [
     "SplitClusterRequest",
     "RecoverClusterRequest",
 ];
-const RESPONSES: [&str; 2] = ["ClusterStatus", "ClusterMember"];
+const RESPONSES: [&str; 4] = ["ClusterStatus", "ClusterMember", "GroupMove", "AbsentGroup"];
 const JSON: &str = "#[derive(serde::Serialize, serde::Deserialize)] #[serde(default)]";
 
 fn main() -> Result<(), Box<dyn Error>> {

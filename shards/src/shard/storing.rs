@@ -2,6 +2,7 @@
 //! on are safe.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -10,6 +11,7 @@ use ringway_protocol::{Code, QueueId, Rejection};
 use super::{Life, Shard, ShardConfig, read_clocks};
 use crate::path::dispatch::Reception;
 use crate::path::operations::among::Change;
+use crate::path::operations::spread::Spread;
 use crate::queue::{GroupsOfPart, Store};
 use crate::remote::Place;
 use crate::replication::Proposer;
@@ -24,6 +26,11 @@ use crate::world::{Purpose, World};
 const FULL: Rejection = Rejection::new(
     Code::ResourceExhausted,
     "the disk of the server is full: takes and acknowledgements are served, puts when it has room",
+);
+const MEMBER_FULL: Rejection = Rejection::new(
+    Code::ResourceExhausted,
+    "a disk of the cluster is full: takes and acknowledgements are served, puts when it has room; \
+     `ringway cluster ls` names its host",
 );
 const LOST: Rejection = Rejection::new(
     Code::ResourceExhausted,
@@ -76,8 +83,11 @@ impl<W: World> Shard<W> {
             proposer.propose(self.config.shard, &mut self.performer.stores, || self.world.now_ns());
             let archive = self.loader.as_ref().map(|loader| loader.archive());
             let lacks_files = archive.is_some_and(|it| it.lacks_files());
-            self.performer.not_stored =
-                refusal(proposer.is_full(), lacks_files, proposer.is_behind());
+            self.performer.not_stored = refusal(
+                proposer.is_full().then_some(MEMBER_FULL),
+                lacks_files,
+                proposer.is_behind(),
+            );
             if let Some(archive) = archive {
                 // If only other hosts are full, their room is not known.
                 let is_known = archive.is_full() || !proposer.is_full();
@@ -98,7 +108,8 @@ impl<W: World> Shard<W> {
             log.hurry();
         }
         log.advance(world, performer.now.ns);
-        performer.not_stored = refusal(log.is_full(), log.archive().lacks_files(), log.is_behind());
+        performer.not_stored =
+            refusal(log.is_full().then_some(FULL), log.archive().lacks_files(), log.is_behind());
         let room = log.archive().moved_bytes_max().map(|it| it.saturating_sub(log.waiting_bytes()));
         performer.stores.journal().set_room(room);
     }
@@ -122,8 +133,8 @@ impl<W: World> Shard<W> {
 }
 
 /// Returns why no further messages can be stored.
-fn refusal(is_full: bool, lacks_files: bool, is_behind: bool) -> Option<Rejection> {
-    is_full.then_some(if lacks_files { LOST } else { FULL }).or(is_behind.then_some(BEHIND))
+fn refusal(full: Option<Rejection>, lacks_files: bool, is_behind: bool) -> Option<Rejection> {
+    full.map(|full| if lacks_files { LOST } else { full }).or(is_behind.then_some(BEHIND))
 }
 
 /// Restores the queues of a shard from the data directory, or from the leader of a cluster.
@@ -256,11 +267,12 @@ impl<W: World> Shard<W> {
     /// request.
     fn align_parts(&mut self, known: &Known) {
         let (performer, here) = (&mut self.performer, self.config.shard);
-        for spread in performer.spreads.all() {
+        let partitions = performer.stores.partitions();
+        let is_served = |spread: &Rc<Spread>| partitions.check_served(&spread.parts).is_ok();
+        for spread in performer.spreads.all().into_iter().filter(is_served) {
             let groups = spread.parts.iter().map(|part| known.parts.get(part));
             let groups = groups.collect::<Option<Vec<_>>>();
             let groups = groups.map(|groups| GroupsOfPart::in_common(&groups));
-            let partitions = performer.stores.partitions();
             for part in spread.parts.iter().filter(|part| partitions.shard_of(**part) == here) {
                 let (store, now) = (performer.stores.of(*part), performer.now);
                 // This fails for the part that is missing.
@@ -281,7 +293,10 @@ impl<W: World> Shard<W> {
     fn end_lost_parts(&mut self) {
         let performer = &mut self.performer;
         let parts: Vec<QueueId> = performer.stores.iter().flat_map(Store::further_parts).collect();
-        let is_lost = |part: &QueueId| performer.spreads.whole(*part).is_none();
+        let is_lost = |part: &QueueId| {
+            let name = performer.stores.get(*part).name(*part).unwrap_or_default();
+            performer.spreads.whole(*part).is_none() && performer.check_named(name).is_ok()
+        };
         for part in parts.into_iter().filter(is_lost).collect::<Vec<_>>() {
             let store = performer.stores.of(part);
             let base = store.queue_of_dead_letters(part);

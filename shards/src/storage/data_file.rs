@@ -160,6 +160,11 @@ impl DataFile {
         self.length() / self.links.load(Relaxed)
     }
 
+    /// Returns true if other groups have the file too.
+    pub(super) fn is_shared(&self) -> bool {
+        self.links.load(Relaxed) > 1
+    }
+
     /// Counts the hard links of a file that other groups may have too.
     pub(super) fn count_links(&self) {
         let links = self.stored.path.metadata().map_or(1, |it| it.nlink());
@@ -168,7 +173,7 @@ impl DataFile {
 
     /// Counts them again, unless the file is known to have no other.
     pub(super) fn recount_links(&self) {
-        if self.links.load(Relaxed) > 1 {
+        if self.is_shared() {
             self.count_links();
         }
     }

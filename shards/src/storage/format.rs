@@ -47,8 +47,10 @@ pub const BLOCKS_VERSION: u16 = 8;
 /// The first version with the attempts of pools, the labels of outcomes, and owners. All files but
 /// the settings are written in it, unless a cluster is split.
 pub const OWNERS_VERSION: u16 = crate::queue::journal::OWNERS_FORMAT;
-/// The newest version, that of the files of a [split cluster](super::groups).
+/// The first version with the files of a [split cluster](super::groups).
 pub const GROUPS_VERSION: u16 = 10;
+/// The newest version, in which a host of a split cluster has only some of the groups.
+pub const PLACED_VERSION: u16 = 11;
 /// Maximum number of partitions.
 pub const PARTITIONS_MAX: usize = 256;
 /// The owner of a single host's checkpoint, and of files of records.
@@ -156,7 +158,7 @@ impl FileHeader {
         let short = "a header has all of its fields";
         let mut reader = Reader::new(&covered[8..]);
         let version = reader.u16().expect(short);
-        if version > GROUPS_VERSION {
+        if version > PLACED_VERSION {
             return Err(BadHeader::Newer(version));
         }
         let kind =

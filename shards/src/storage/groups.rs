@@ -1,22 +1,25 @@
 //! The files of the Raft groups of a split cluster.
 //!
-//! Group 0 has the data directory of the host. Each other group has a subdirectory, which is a
-//! whole data directory with the same id. It begins with hard links to the files that have the
-//! payloads of its partitions, so a split copies no backlog. Such a file counts for each group
-//! with its share, and a group copies its payloads forward when it has much less than that.
+//! Group 0 has the data directory of the host. Each replica of another group has a subdirectory,
+//! which is a whole data directory with the id of that replica.
+//!
+//! The first replicas have the id of their host. They begin with hard links to the files that have
+//! the payloads of their partitions, so a split copies no backlog. Such a file counts for each
+//! group with its share, and a group copies its payloads forward when it has much less than that,
+//! or when the file also has the payloads of groups that the host does not store.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{Error, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::StorageError;
 use super::archive::Archive;
 use super::checkpoint::Checkpoint;
 use super::files::FileSizes;
-use super::folder::{Folder, SETTINGS, publish, sync_folder, unfinished};
+use super::folder::{Folder, SETTINGS, create, sync_folder, unfinished};
 use super::replicated::{CLUSTER, MEMBERS};
 use super::room::Room;
 use super::writer::CheckpointWriter;
@@ -25,8 +28,13 @@ use crate::limits::QUIET_CHECKPOINT_BYTES;
 /// The term of the first checkpoint of a group.
 pub const FIRST_TERM: u32 = 1;
 
-/// An empty file of the host, which says that all groups have got their directories.
-pub const GROUPS: &str = "groups";
+/// The file that lists the replicas which a host has created: after a heading, a line with the
+/// group and the hexadecimal id of each. In format 10 it is empty, and stands for all groups.
+const GROUPS: &str = "groups";
+const HEADING: &str = "group replica";
+
+/// The id of a host's replica of each group.
+pub type Replicas = BTreeMap<u8, u64>;
 
 /// The files of a group are smaller by this factor, since a start reads the logs of all groups. But
 /// they stay as large as this.
@@ -46,11 +54,14 @@ pub(super) struct Volume {
     bytes_max: Arc<AtomicU64>,
     /// The bytes that each has.
     used: Arc<Mutex<BTreeMap<u8, u64>>>,
+    /// Whether the host stores only some of the groups.
+    lacks_groups: AtomicBool,
 }
 
 impl Default for Volume {
     fn default() -> Self {
-        Self { group: 0, groups: 1, bytes_max: Arc::new(u64::MAX.into()), used: Arc::default() }
+        let (bytes_max, (used, lacks_groups)) = (Arc::new(u64::MAX.into()), Default::default());
+        Self { group: 0, groups: 1, bytes_max, used, lacks_groups }
     }
 }
 
@@ -66,6 +77,10 @@ impl Volume {
     /// Returns the bytes that a quiet directory frees. The groups leave no more than one would.
     pub fn quiet_checkpoint_bytes(&self) -> u64 {
         QUIET_CHECKPOINT_BYTES / u64::from(self.groups)
+    }
+
+    pub fn lacks_groups(&self) -> bool {
+        self.lacks_groups.load(Relaxed)
     }
 
     /// Notes the bytes of this directory, and returns those of all.
@@ -85,6 +100,72 @@ pub fn path_of(host: &Path, group: u8) -> PathBuf {
     host.join(name_of(group))
 }
 
+/// Returns the replicas that a host has created, of a cluster with so many groups.
+///
+/// # Errors
+/// See [`StorageError`], as for all functions here.
+pub fn listed(host: &Path, groups: u8) -> Result<Replicas, StorageError> {
+    let path = host.join(GROUPS);
+    let text = match fs::read_to_string(&path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Replicas::new()),
+        text => text.map_err(StorageError::at(&path))?,
+    };
+    if text.is_empty() {
+        let id = Folder::read_settings(host)?.folder;
+        return Ok((1..=groups).map(|group| (group, id)).collect());
+    }
+    let read = |line: &str| {
+        let (group, id) = line.split_once(' ')?;
+        Some((group.parse().ok()?, u64::from_str_radix(id, 16).ok()?))
+    };
+    let replicas = text.strip_prefix(HEADING).and_then(|it| it.trim().lines().map(read).collect());
+    replicas.ok_or_else(|| StorageError::at(&path)(Error::other("this is no list of groups")))
+}
+
+/// Replaces that list.
+pub fn list(host: &Path, replicas: &Replicas) -> Result<(), StorageError> {
+    let lines = replicas.iter().map(|(group, id)| format!("{group} {id:016x}\n"));
+    create(host, GROUPS, format!("{HEADING}\n{}", String::from_iter(lines)).as_bytes())
+}
+
+/// Returns the id of the replica whose directory a host has for a group.
+pub fn replica_in(host: &Path, group: u8) -> Option<u64> {
+    Folder::read_settings(&path_of(host, group)).ok().map(|settings| settings.folder)
+}
+
+/// Deletes the directory of a group, if it exists. A crash leaves all of it or nothing in use.
+pub fn delete(host: &Path, group: u8) -> Result<(), StorageError> {
+    let (path, old) = (path_of(host, group), host.join(unfinished(&name_of(group))));
+    remove(&old)?;
+    if path.exists() {
+        fs::rename(&path, &old).map_err(StorageError::at(&path))?;
+        sync_folder(host)?;
+    }
+    remove(&old)
+}
+
+/// Lets `fill` create the directory of a group under another name, and then replaces the old one.
+pub fn replace(
+    (host, group): (&Path, u8),
+    fill: impl FnOnce(&Path) -> Result<(), StorageError>,
+) -> Result<(), StorageError> {
+    let (name, next) = (name_of(group), host.join(unfinished("next-group")));
+    remove(&next)?;
+    fill(&next)?;
+    delete(host, group)?;
+    fs::rename(&next, host.join(name)).map_err(StorageError::at(&next))?;
+    sync_folder(host)
+}
+
+fn remove(directory: &Path) -> Result<(), StorageError> {
+    match fs::remove_dir_all(directory) {
+        Err(error) if error.kind() != ErrorKind::NotFound => {
+            Err(StorageError::at(directory)(error))
+        }
+        _ => Ok(()),
+    }
+}
+
 impl Archive {
     /// Returns the free bytes with which a volume of this size still accepts puts after a split.
     pub fn bytes_to_split(&self, groups: u32, volume_bytes: u64) -> u64 {
@@ -94,91 +175,92 @@ impl Archive {
     }
 
     /// Opens the directory of one of so many groups. They share the volume and the memory budget.
-    ///
-    /// # Errors
-    /// See [`StorageError`], as for all methods.
     pub fn open_group(&self, group: u8, groups: u8) -> Result<Arc<Self>, StorageError> {
-        let Volume { bytes_max, used, .. } = &self.volume;
-        let volume = Volume { group, groups, bytes_max: bytes_max.clone(), used: used.clone() };
-        let archive = self.open_within(&path_of(self.folder().path(), group), volume)?;
+        let (bytes_max, used) = (self.volume.bytes_max.clone(), self.volume.used.clone());
+        let volume = Volume { group, groups, bytes_max, used, ..Volume::default() };
+        let path = path_of(self.folder().path(), group);
+        let archive = self.open_within(&path, Folder::read_settings(&path)?.folder, volume)?;
         archive.set_budget(self.budget() / u64::from(groups), self.shards());
         Ok(archive)
     }
 
-    /// Creates the directory of a group, completely or not at all, unless it exists. Its checkpoint
-    /// has this index and these encoded members, and these partitions of the checkpoint `from`.
+    /// Lets a group give up the files that it shares, if its host does not store all groups.
+    pub fn set_lacks_groups(&self, lacks_groups: bool) {
+        if !self.volume.lacks_groups.swap(lacks_groups, Relaxed) && lacks_groups {
+            self.set_may_free(true);
+        }
+    }
+
+    /// Creates the first replica of a group. Its checkpoint has this index and these encoded
+    /// members, and these partitions of the checkpoint `from`.
     pub fn found_group(
         &self,
         (group, index, members): (u8, u64, &[u8]),
         from: &Checkpoint,
         partitions: &[u16],
     ) -> Result<(), StorageError> {
-        let (host, name) = (self.folder().path(), name_of(group));
-        if host.join(&name).exists() {
-            return Ok(());
-        }
-        let new = host.join(unfinished(&name));
-        match fs::remove_dir_all(&new) {
-            Err(error) if error.kind() != ErrorKind::NotFound => {
-                return Err(StorageError::at(&new)(error));
+        replace((self.folder().path(), group), |new| {
+            let archive = self.open_within(new, self.folder().id(), Volume::default())?;
+            let owner = (CLUSTER, from.places.len());
+            let mut writer = CheckpointWriter::create(&archive, owner, (index, FIRST_TERM))?;
+            writer.add(MEMBERS, members)?;
+            for (place, kind) in from.kinds().enumerate().filter(|it| partitions.contains(&it.1)) {
+                writer.add_filled(kind, &from.part(place)?.1)?;
             }
-            _ => {}
-        }
-        let (archive, owner) =
-            (self.open_within(&new, Volume::default())?, (CLUSTER, from.places.len()));
-        let mut writer = CheckpointWriter::create(&archive, owner, (index, FIRST_TERM))?;
-        writer.add(MEMBERS, members)?;
-        for (place, kind) in from.kinds().enumerate().filter(|it| partitions.contains(&it.1)) {
-            writer.add_filled(kind, &from.part(place)?.1)?;
-        }
-        let mut files = BTreeMap::new();
-        for partition in partitions {
-            let places = &from.places[usize::from(*partition)];
-            files.extend(places.after(None).map(|(_, it)| (&it.file.stored.path, &it.file)));
-            writer.add_places(*partition, (**places).clone());
-        }
-        for (path, file) in files {
-            let link = new.join(path.file_name().unwrap_or_default());
-            fs::hard_link(path, &link).map_err(StorageError::at(&link))?;
-            file.count_links();
-        }
-        // The linked files have entries of group 0, so the log of the group begins after them.
-        writer.finish(|_| index, (self.next_log_number(), Vec::new()))?;
-        publish(host, &name)
+            let mut files = BTreeMap::new();
+            for partition in partitions {
+                let places = &from.places[usize::from(*partition)];
+                files.extend(places.after(None).map(|(_, it)| (&it.file.stored.path, &it.file)));
+                writer.add_places(*partition, (**places).clone());
+            }
+            for (path, file) in files {
+                let link = new.join(path.file_name().unwrap_or_default());
+                fs::hard_link(path, &link).map_err(StorageError::at(&link))?;
+                file.count_links();
+            }
+            // The linked files have entries of group 0, so the log of the group begins after them.
+            writer.finish(|_| index, (self.next_log_number(), Vec::new())).map(drop)
+        })
     }
 
-    /// Gives each group without a directory an empty one, and notes that none may be missing now.
-    pub fn complete_groups(&self, groups: u8) -> Result<(), StorageError> {
-        let host = self.folder();
-        if host.path().join(GROUPS).exists() {
-            return Ok(());
-        }
-        (1..=groups).try_for_each(|it| self.folder_within(&path_of(host.path(), it)).map(drop))?;
-        sync_folder(host.path())?;
-        host.create(GROUPS, b"")
+    /// Creates a replica without queues, which gets them from the leader of its group.
+    pub fn add_group(&self, group: u8, replica: u64) -> Result<(), StorageError> {
+        replace((self.folder().path(), group), |new| self.folder_within(new, replica).map(drop))
     }
 
-    /// Fails if a group has lost its directory. With a new one, it would forget its votes and what
-    /// it has confirmed, and could help to elect a leader that lacks both.
-    pub fn require_groups(&self, groups: u8) -> Result<(), StorageError> {
+    /// Deletes the directory of a replica that is closed, unless another one has taken its place.
+    pub fn drop_group(&self, group: u8, replica: u64) -> Result<(), StorageError> {
+        self.volume.used.lock().unwrap_or_else(PoisonError::into_inner).remove(&group);
         let host = self.folder().path();
-        let lost = (1..=groups).map(|it| path_of(host, it)).find(|it| !it.join(SETTINGS).exists());
+        replica_in(host, group)
+            .filter(|id| *id != replica)
+            .map_or_else(|| delete(host, group), |_| Ok(()))
+    }
+
+    /// Fails if one of these replicas has lost its directory. With a new one, it would forget its
+    /// votes and what it has confirmed, and could help to elect a leader that lacks both.
+    pub fn require_groups(&self, wanted: &Replicas, groups: u8) -> Result<(), StorageError> {
+        let host = self.folder().path();
+        let is_lost = |(group, id): &(u8, u64)| {
+            let is_other = replica_in(host, *group).is_some_and(|found| found != *id);
+            wanted.get(group) == Some(id)
+                && (is_other || !path_of(host, *group).join(SETTINGS).exists())
+        };
         let why = "the files of this Raft group are missing: put them back, or start the host with \
                    an empty data directory, and let it join";
-        match lost.filter(|_| host.join(GROUPS).exists()) {
-            Some(path) => Err(StorageError::at(&path)(Error::new(ErrorKind::NotFound, why))),
-            None => Ok(()),
-        }
+        listed(host, groups)?.into_iter().find(is_lost).map_or(Ok(()), |(group, _)| {
+            Err(StorageError::at(&path_of(host, group))(Error::new(ErrorKind::NotFound, why)))
+        })
     }
 
-    fn folder_within(&self, path: &Path) -> Result<Folder, StorageError> {
+    fn folder_within(&self, path: &Path, id: u64) -> Result<Folder, StorageError> {
         let host = self.folder();
-        Folder::open(path, host.partitions(), (host.created_ms(), [host.id(), host.seed()]))
+        Folder::open(path, host.partitions(), (host.created_ms(), [id, host.seed()]))
     }
 
-    fn open_within(&self, path: &Path, volume: Volume) -> Result<Arc<Self>, StorageError> {
+    fn open_within(&self, path: &Path, id: u64, volume: Volume) -> Result<Arc<Self>, StorageError> {
         let FileSizes { log_bytes, checkpoint_bytes } = self.given_sizes();
-        let folder = self.folder_within(path)?;
+        let folder = self.folder_within(path, id)?;
         folder.note_split();
         let divisor = (log_bytes / LOG_BYTES_MIN).clamp(1, SIZE_DIVISOR);
         let (log_bytes, checkpoint_bytes) = (log_bytes / divisor, checkpoint_bytes / divisor);

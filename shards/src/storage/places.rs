@@ -142,7 +142,11 @@ fn front(run: StoredRun, bytes: &[u8]) -> (u32, usize) {
         Key::Blob(_) => (bytes_max as u32, bytes_max),
         Key::Part(..) => (run.count, bytes.len()),
         Key::Log(..) => {
-            let (mut count, mut length) = (1, record_bytes(bytes));
+            // Records of one length are found without waiting for each length to be read.
+            let first = record_bytes(bytes);
+            let starts = (1..bytes_max / first).map(|number| number * first);
+            let equal = starts.take_while(|start| record_bytes(&bytes[*start..]) == first).count();
+            let (mut count, mut length) = (1 + equal as u32, (1 + equal) * first);
             while length < bytes.len() && length + record_bytes(&bytes[length..]) <= bytes_max {
                 (count, length) = (count + 1, length + record_bytes(&bytes[length..]));
             }

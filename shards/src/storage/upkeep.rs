@@ -62,6 +62,11 @@ impl Upkeep {
         }
     }
 
+    /// Lets the time of so many steps pass without their work.
+    pub fn skip(&mut self, steps: u64) {
+        self.steps += steps;
+    }
+
     /// Frees some files. Returns true if there were any.
     pub fn sweep(&mut self) -> bool {
         let has_freed = self.archive.sweep().unwrap_or_else(|error| {

@@ -335,14 +335,16 @@ impl CheckpointWriter {
             usage.ended_bytes = usage.claimed.saturating_sub(live);
             sparse_bytes += if live == 0 { usage.claimed } else { 0 };
         }
+        let is_given_up = |file: &DataFile| self.archive.volume.lacks_groups() && file.is_shared();
+        let share = |file: &DataFile| if is_given_up(file) { file.length() } else { file.share() };
         for (file, live) in files.values() {
             file.recount_links();
-            let used = Some(file.usage().claimed).filter(|it| *it > 0).unwrap_or(file.share());
+            let used = Some(file.usage().claimed).filter(|it| *it > 0).unwrap_or(share(file));
             sparse_bytes += if 100 * live < SPARSE_PERCENT * used { used - live } else { 0 };
         }
         self.archive.note_sparse(sparse_bytes);
         files.retain(|_, (file, _)| is_settled(&file.stored.header));
-        let size = |file: &DataFile| file.share().max(log_bytes / SMALL_FILE_DIVISOR);
+        let size = |file: &DataFile| share(file).max(log_bytes / SMALL_FILE_DIVISOR);
         let live: u64 = files.values().map(|(_, live)| live).sum();
         let mut wasted: u64 =
             files.values().map(|(file, live)| size(file).saturating_sub(*live)).sum();
@@ -355,7 +357,8 @@ impl CheckpointWriter {
         };
         let mut sparse: Vec<_> = files.into_values().collect();
         sparse.retain(|(file, live)| 100 * live < percent * size(file));
-        sparse.sort_by_key(|(file, live)| 1_000 * live / size(file));
+        // A shared file frees its room with its last group, so all groups keep one order for those.
+        sparse.sort_by_key(|(file, live)| (!is_given_up(file)).then(|| 1_000 * live / size(file)));
         let (mut chosen, mut bytes, mut has_more) = (Vec::new(), 0, false);
         for (file, live) in sparse {
             if wasted <= allowed {

@@ -30,6 +30,10 @@ pub mod queue {
                 true
             }
 
+            pub fn queue_ids(&self) -> Vec<u64> {
+                Vec::new()
+            }
+
             pub fn append_changes(&mut self, _: &mut Vec<u8>) -> usize {
                 0
             }

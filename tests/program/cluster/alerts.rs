@@ -73,6 +73,7 @@ fn a_restart_raises_nothing_but_lost_hosts_do() {
     Recording::of(&one_down).fires(&["RingwayDown", "RingwayMemberFailed"]);
     let behind = back.with(["ringway_member_lag", &format!("{}:7310", cluster.ip(2))], 50_000.0);
     Recording::of(&behind).fires(&["RingwayMemberBehind"]);
+    Recording::of(&back.with(["ringway_absent_groups", ""], 1.0)).fires(&["RingwayGroupAbsent"]);
 
     cluster.erase(2);
     cluster.start(2);

@@ -44,7 +44,7 @@ impl Cluster {
     }
 
     /// Returns a client that only talks to one host.
-    fn client_of(&self, host: usize) -> Client {
+    pub(super) fn client_of(&self, host: usize) -> Client {
         self.server(host).client_with(&Options { shard_aware: false, ..Options::default() })
     }
 }
@@ -136,7 +136,7 @@ pub(super) fn change_members(mut cluster: Cluster) {
         cluster.ask(3, &format!("replace {} --via {}", cluster.ip(0), cluster.ip(1))).well();
         cluster.start(4);
         cluster.ask(4, &format!("join {}", cluster.ip(2))).well();
-        assert!(!cluster.ask(4, "balance").well().contains("\t-\n"), "all of them lead");
+        assert!(!cluster.ask(4, "balance").well().contains("\t-"), "all of them lead");
         more();
         cluster.ask(2, &format!("leave {}", cluster.ip(2))).well();
         more();

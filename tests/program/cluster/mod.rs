@@ -9,6 +9,7 @@ mod forming;
 mod groups;
 mod members;
 mod partitions;
+mod placement;
 mod security;
 mod splits;
 mod traces;
@@ -28,7 +29,7 @@ use crate::waiting::until;
 /// Longer than anything here takes on a slow and busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Hosts that a test can have.
-const HOSTS: usize = 5;
+const HOSTS: usize = 6;
 
 pub struct Cluster {
     servers: [Option<Server>; HOSTS],

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use ringway_shards::plane::Sections;
+use ringway_shards::queue::partitions::Absences;
 use ringway_shards::replication::Proposer;
 use ringway_shards::storage::archive::Archive;
 
@@ -40,6 +41,8 @@ pub struct Layout {
     pub seed: u64,
     /// The Raft group of each partition, if the cluster is split.
     pub groups: Vec<u8>,
+    /// The groups that are not served.
+    pub absences: Absences,
     /// One for each shard.
     pub leads: Vec<Lead>,
 }

@@ -145,7 +145,8 @@ impl ShardsUnderTest {
         let layout = self.cluster().map(|cluster| cluster.next_layout());
         let count = self.partitions.shards();
         if let Some(layout) = layout.as_ref().filter(|layout| !layout.groups.is_empty()) {
-            self.partitions = Partitions::split(&layout.groups, &[count], |_| 0);
+            self.partitions =
+                Partitions::split((&layout.groups, layout.absences.clone()), &[count], |_| 0);
         }
         let stats: Arc<[ShardStats]> = (0..count).map(|_| ShardStats::default()).collect();
         let budget = Arc::new(Budget::new(MEMORY_BYTES));

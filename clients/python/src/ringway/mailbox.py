@@ -2,6 +2,9 @@
 
 It belongs to the loop of the connections. Calls outlive connections and servers: while one waits,
 its put is repeated, and the reply queue is declared again under its name.
+
+In a split cluster, that name can belong to a Raft group without a majority. Later calls then get a
+new mailbox, and the old one waits for the answers of its own calls.
 """
 
 from __future__ import annotations
@@ -10,6 +13,7 @@ import secrets
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING
+from weakref import WeakSet
 
 from ringway.core import requests
 from ringway.core.answers import CORRELATION, Answers, Order
@@ -57,6 +61,7 @@ class Mailbox:
         self._is_declaring = False
         self._is_looking = False
         self._is_closed = False
+        self._earlier: WeakSet[Mailbox] = WeakSet()
 
     @property
     def is_open(self) -> bool:
@@ -65,7 +70,7 @@ class Mailbox:
         return answers is not None and answers.id != 0
 
     def open(self, deadline: Deadline, waiter: Waiter) -> None:
-        """Answers ``waiter`` when the reply queue exists and has its subscription."""
+        """Answers ``waiter`` when the reply queue has its subscription, or has been replaced."""
         if self.is_open:
             waiter.set_result(None)
             return
@@ -93,8 +98,9 @@ class Mailbox:
 
     def close(self) -> None:
         """Ends all calls, because the client is being closed. Their jobs are still put."""
-        self._is_closed = True
-        self._fail_all(ClientClosed("the client was closed"))
+        for mailbox in [self, *self._earlier]:
+            mailbox._is_closed = True
+            mailbox._fail_all(ClientClosed("the client was closed"))
 
     def _put(self, question: Question) -> None:
         def is_obsolete() -> bool:
@@ -177,10 +183,19 @@ class Mailbox:
         self._answers, self._is_declaring = None, False
         if isinstance(error, NoSuchQueue):
             self._declare()
+        elif isinstance(error, Draining):
+            self._loop.call_later(RETRY_SECONDS, self._give_way)
         elif is_outage(error):
             self._loop.call_later(RETRY_SECONDS, self._declare)
         else:
             self._fail_all(error)
+
+    def _give_way(self) -> None:
+        if self._engine.mailbox is self and not (self._is_closed or self.is_open):
+            self._engine.mailbox = Mailbox(self._engine, self._loop)
+            self._engine.mailbox._earlier = WeakSet([self, *self._earlier])
+        self._began(None)
+        self._declare()
 
     def _fail_all(self, error: Exception) -> None:
         openers, self._openers = self._openers, []

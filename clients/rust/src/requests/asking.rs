@@ -20,7 +20,7 @@ use super::{TakeOptions, Transferred, check_name};
 use crate::Client;
 use crate::batch::Batch;
 use crate::error::{Error, invalid};
-use crate::link::hub::Hub;
+use crate::link::hub::{Hub, To};
 use crate::link::{Deadline, Link};
 use crate::new_message::{IntoBytes, NewMessage};
 use crate::placed::Placed;
@@ -37,6 +37,11 @@ const ON_ITS_WAY: Duration = Duration::from_millis(100);
 const REMEMBERED_MAX: usize = 1024;
 /// Names that are tried for a reply queue on the nearest shard: enough for 256 shards.
 const NAMES_TRIED: u32 = 4096;
+
+/// Further names that are tried while they belong to Raft groups without a majority.
+const OTHER_NAMES_MAX: u32 = 32;
+/// The pause between two takes from a reply queue in such a group.
+const ABSENT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Unused reply queues that are kept for later requests.
 const SPARE_MAX: usize = 64;
@@ -221,15 +226,20 @@ impl<L: Link> Hub<L> {
 
     /// A reply queue that no other request uses.
     async fn reply_queue(&self, deadline: Deadline) -> Result<ReplyQueue, Error> {
+        let connected = self.link(To::Any, deadline.at).await?.0.shared().since;
         let spare = self.reply_queues().spare.pop();
-        let (name, asked, next) = match spare {
-            Some(spare) if spare.used.elapsed() < IDLE / 2 => return Ok(spare),
+        let (mut name, asked, mut next) = match spare {
+            Some(it) if it.used.elapsed() < IDLE / 2 && it.used >= connected => return Ok(it),
             // The server may have deleted it. Declaring it again finds or creates it.
             Some(spare) => (spare.name, spare.asked, spare.next),
             None => (self.reply_queue_name(), 0, 0),
         };
-        let queue = self.declare_replies(&name, deadline).await?;
-        Ok(ReplyQueue { name, queue, used: Instant::now(), asked, next })
+        let (mut queue, mut names) = (self.declare_replies(&name, deadline).await, 0);
+        while queue.as_ref().is_err_and(is_absent) && names < OTHER_NAMES_MAX {
+            (name, next, names) = (any_name(), 0, names + 1);
+            queue = self.declare_replies(&name, deadline).await;
+        }
+        Ok(ReplyQueue { name, queue: queue?, used: Instant::now(), asked, next })
     }
 
     async fn declare_replies(&self, name: &str, deadline: Deadline) -> Result<QueueId, Error> {
@@ -245,7 +255,7 @@ impl<L: Link> Hub<L> {
 
     /// A unique name that belongs to the shard of the bootstrap connection, if possible.
     fn reply_queue_name(&self) -> String {
-        let base = format!("{REPLIES_PREFIX}{:016x}{:016x}", random::number(), random::number());
+        let base = any_name();
         // One name in as many as there are shards belongs to that shard.
         let mut names = (0..NAMES_TRIED).map(|number| format!("{base}-{number}"));
         names.find(|name| self.is_near(name) != Some(false)).unwrap_or(base)
@@ -297,6 +307,12 @@ impl<L: Link> Hub<L> {
                     lost_connection = Some(error);
                     continue;
                 }
+                // The request is stored, so its caller must not take this for a refusal.
+                Err(error) if is_absent(&error) && left.is_zero() => return Ok(None),
+                Err(error) if is_absent(&error) => {
+                    L::sleep(left.min(ABSENT_PAUSE)).await;
+                    continue;
+                }
                 count => count?,
             };
             if let Some(message) = taken.message(0) {
@@ -326,6 +342,16 @@ impl<L: Link> Hub<L> {
             }
         }
     }
+}
+
+/// A unique name for a reply queue.
+fn any_name() -> String {
+    format!("{REPLIES_PREFIX}{:016x}{:016x}", random::number(), random::number())
+}
+
+/// Whether a queue is not served at the moment, although its server is connected.
+fn is_absent(error: &Error) -> bool {
+    matches!(error, Error::Refused { code: Code::Draining, .. })
 }
 
 /// The reply queue that a request names.

@@ -69,6 +69,21 @@ client_methods! {
         Ok(bound)
     }
 
+    /// Returns why a split cluster does not serve some queues, which [`Client::list`] then lacks.
+    /// `None` if it serves all, or if the user lacks the permission `operate`.
+    ///
+    /// [`Client::list`]: crate::Client::list
+    fn absence(&self) -> Result<Option<String>, Error> {
+        if self.bootstrap(Some(self.deadline().at)).await?.shared().hosts.is_empty() {
+            return Ok(None);
+        }
+        match self.call(&Request::Bindings { cursor: 0, limit: 1 }, |_| Some(())).await {
+            Err(Error::Refused { code: Code::Draining, sentence }) => Ok(Some(sentence)),
+            Err(Error::Refused { .. }) => Ok(None),
+            answer => answer.map(|()| None),
+        }
+    }
+
     /// Puts a batch into every queue with a binding that matches `name`. If a queue refuses it, the
     /// other queues still get it; the reply counts both.
     fn publish(&self, name: &str, batch: &Batch) -> Result<Published, Error> {

@@ -17,12 +17,13 @@ use ringway_shards::storage::StorageError;
 use ringway_shards::storage::archive::Archive;
 use std::future::poll_fn;
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
 use std::task::{Context, Poll};
 use std::thread::JoinHandle;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
-use tokio::time::{Interval, MissedTickBehavior};
+use tokio::time::{Instant, Interval, MissedTickBehavior, sleep_until};
 
 /// What other threads and tasks tell the node.
 #[derive(Debug)]
@@ -85,21 +86,35 @@ impl Driver {
         })
     }
 
-    /// Runs the node of a further group. Others may need its vote until the process ends.
-    pub fn run_group(mut self) -> io::Result<()> {
-        runtime()?.block_on(async {
-            let mut ticks = ticks();
+    /// Runs the node of a further group until it is closed, and returns its partitions. When the
+    /// process stops, others may need its vote up to the end.
+    pub fn run_group(mut self) -> io::Result<Vec<u16>> {
+        let runtime = runtime()?;
+        runtime.block_on(async {
+            let (mut ticked_at, mut due) = (Instant::now(), 1);
+            let mut timer = pin!(sleep_until(ticked_at + TICK));
             poll_fn(|context| {
-                while ticks.poll_tick(context).is_ready() {
-                    self.node.tick();
-                }
+                let (now, elapsed) = (Instant::now(), ticked_at.elapsed());
+                let ticks = (elapsed.as_nanos() / TICK.as_nanos()) as u32;
+                (0..ticks.min(due)).for_each(|_| self.node.tick());
+                // A process that was stopped must hear of the leader before it asks for votes.
+                ticked_at = if ticks > due { now } else { ticked_at + TICK * ticks };
                 self.take_events(context);
                 let output = self.node.advance(context.waker());
                 self.pass_on(output);
-                Poll::Pending
+                due = self.node.ticks_to_sleep() as u32;
+                if timer.deadline() != ticked_at + TICK * due {
+                    timer.as_mut().reset(ticked_at + TICK * due);
+                }
+                if timer.as_mut().poll(context).is_ready() {
+                    context.waker().wake_by_ref();
+                }
+                if self.local.is_closed() { Poll::Ready(()) } else { Poll::Pending }
             })
-            .await
-        })
+            .await;
+        });
+        runtime.shutdown_background();
+        Ok(self.node.partitions())
     }
 
     fn turn(
@@ -111,7 +126,9 @@ impl Driver {
         while ticks.poll_tick(context).is_ready() {
             self.node.tick();
             self.node.fallen_silent().for_each(|host| front.clients.end_tunnels_of(host));
-            front.surveys.send_replace(Arc::new(self.node.survey(front.monitor.read())));
+            if self.node.is_survey_due() {
+                front.surveys.send_replace(Arc::new(self.node.survey(front.monitor.read())));
+            }
         }
         self.take_events(context);
         // A client that connects after the answer to `init` or `recover` must not be refused.
@@ -121,8 +138,9 @@ impl Driver {
         if *front.clusters.borrow() != self.node.cluster() {
             front.clusters.send_replace(self.node.cluster());
         }
-        if let Some(count) = output.opens {
-            self.nodes.open(count, (self.node.config(), &front.credentials), &self.orders)?;
+        output.closes.iter().for_each(|group| self.nodes.close(*group));
+        for group in &output.opens {
+            self.nodes.open(*group, (self.node.config(), &front.credentials), &self.orders)?;
         }
         self.pass_on(output);
         front.publish_route(&mut self.node);
@@ -156,8 +174,18 @@ impl Driver {
 
     fn pass_on(&mut self, Output { envelopes, renewals, jobs, orders, steer, state, .. }: Output) {
         renewals.iter().for_each(|address| self.network.renew(address));
-        // These threads end only with the process.
-        jobs.into_iter().for_each(|job| _ = self.workers[job.worker()].send(job));
+        let sends_entries = self.node.is_leader() && !envelopes.is_empty();
+        self.network.send(envelopes);
+        // These threads end only after this one.
+        for job in jobs {
+            if sends_entries && matches!(job, Job::Write(_)) {
+                // The way through a follower is longer, so the tasks that send run first.
+                let worker = self.workers[job.worker()].clone();
+                tokio::spawn(async move { _ = worker.send(job) });
+            } else {
+                _ = self.workers[job.worker()].send(job);
+            }
+        }
         let group = self.node.config().group;
         orders.into_iter().for_each(|order| _ = self.orders.send((group, order)));
         state.into_iter().for_each(|state| self.nodes.tell(0, Event::Group(state)));
@@ -165,7 +193,6 @@ impl Driver {
             let groups = self.nodes.groups().into_iter();
             groups.for_each(|group| self.nodes.tell(group, Event::Steer(steer.clone())));
         }
-        self.network.send(envelopes);
     }
 }
 
@@ -200,15 +227,15 @@ impl Front {
     }
 }
 
-/// Starts the threads for jobs.
-pub fn start_workers(
-    archive: &Arc<Archive>,
-    events: &mpsc::Sender<Event>,
-) -> io::Result<Vec<Sender<Job>>> {
+/// Where the threads for jobs take them, and these threads.
+type Workers = (Vec<Sender<Job>>, Vec<JoinHandle<()>>);
+
+/// Starts the threads for jobs. They end after the last job.
+pub fn start_workers(archive: &Arc<Archive>, events: &mpsc::Sender<Event>) -> io::Result<Workers> {
     let names: [_; Job::WORKERS] = ["log-writes", "log-files", "checkpoints"];
     let start = |name| {
         let ((to, jobs), archive, events) = (channel(), archive.clone(), events.clone());
-        spawn(name, move || -> Result<(), StorageError> {
+        let thread = spawn(name, move || -> Result<(), StorageError> {
             let mut worker = Worker::new(archive);
             for job in jobs {
                 // The node may have stopped.
@@ -219,7 +246,7 @@ pub fn start_workers(
             }
             Ok(())
         })?;
-        Ok(to)
+        Ok((to, thread))
     };
     names.into_iter().map(start).collect()
 }

@@ -43,27 +43,34 @@ impl Nodes {
         self.all().keys().copied().filter(|group| *group > 0).collect()
     }
 
-    /// Starts the threads of so many further groups. Each reads its own log.
+    /// Starts the threads of one of so many further groups. They read its log.
     pub fn open(
         &self,
-        count: u8,
+        (group, count): (u8, u8),
         (of_host, credentials): (&NodeConfig, &Credentials),
         orders: &Sender<(u8, Order)>,
     ) -> io::Result<()> {
-        (1..=count).try_for_each(|group| {
-            let (local, nodes, orders) = (self.add(group), self.clone(), orders.clone());
-            let (of_host, credentials) = (of_host.clone(), credentials.clone());
-            let run = move || -> Result<(), Box<dyn Error>> {
-                let config = of_host.of_group(group, count)?;
-                let (events, inbox) = mpsc::channel(QUEUED_ENVELOPES_MAX);
-                let workers = start_workers(&config.archive, &events)?;
-                let (node, network) =
-                    (Node::open(config)?, Network::new(credentials, (group, events), 0));
-                let driver = Driver { node, inbox, local, nodes, workers, orders, network };
-                Ok(driver.run_group()?)
-            };
-            spawn(&format!("group-{group}"), run).map(drop)
-        })
+        let (local, nodes, to_planes) = (self.add(group), self.clone(), orders.clone());
+        let (of_host, credentials) = (of_host.clone(), credentials.clone());
+        let run = move || -> Result<(), Box<dyn Error>> {
+            let (config, orders) = (of_host.of_group(group, count)?, to_planes.clone());
+            let (events, inbox) = mpsc::channel(QUEUED_ENVELOPES_MAX);
+            let (workers, threads) = start_workers(&config.archive, &events)?;
+            let (node, network) =
+                (Node::open(config)?, Network::new(credentials, (group, events), 0));
+            let partitions =
+                Driver { node, inbox, local, nodes, workers, orders, network }.run_group()?;
+            // A worker that fails ends the process, and the other thread ends only with it.
+            threads.into_iter().for_each(|thread| _ = thread.join());
+            let _ = to_planes.send((group, Order::Close(partitions)));
+            Ok(())
+        };
+        spawn(&format!("group-{group}"), run).map(drop)
+    }
+
+    /// Lets the threads of a further group end.
+    pub fn close(&self, group: u8) {
+        self.all().remove(&group);
     }
 
     fn all(&self) -> MutexGuard<'_, BTreeMap<u8, mpsc::UnboundedSender<Event>>> {

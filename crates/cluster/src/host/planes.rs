@@ -135,6 +135,12 @@ impl Planes {
                 let Gathering { layout, here, proposers, .. } = *gathering;
                 self.lead((standby, restored, proposers), (&layout, here), handoffs)?;
             }
+            Order::Close(partitions) => {
+                if let Some(standby) = standby.as_ref().filter(|_| offers.close(group)) {
+                    standby.forget(partitions.into_iter());
+                }
+                nodes.answer(0, Done::Closed(group));
+            }
             Order::Depose if group > 0 => offers.withdraw(group),
             Order::Depose => {
                 handoffs.close();

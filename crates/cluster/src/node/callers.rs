@@ -58,7 +58,10 @@ impl Node {
                 false
             }
             Some(body) if is_foreign => {
-                self.meet_other_cluster(envelope, body);
+                // The old replicas of a recovered group are deleted when their hosts return.
+                if self.config.group == 0 {
+                    self.meet_other_cluster(envelope, body);
+                }
                 false
             }
             Some(Body::Standing(_)) => false,

@@ -3,12 +3,11 @@
 use super::{Node, status};
 use crate::checkpoint::{Checkpoint, Plan};
 use crate::jobs::{Job, OUTDATED};
-use crate::limits::{CHECKPOINT_ENTRIES, REPEAT_TICKS, TICK};
+use crate::limits::{CHECKPOINT_ENTRIES, REPEAT_TICKS, TICK, UPKEEP_TICKS};
 use crate::roster::{Member, Roster};
 use raft::Storage;
 use raft::eraftpb::Entry;
 use ringway_shards::storage::StorageError;
-use ringway_shards::storage::upkeep::STEP;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 #[derive(Debug, Default)]
@@ -22,6 +21,8 @@ pub struct Checkpoints {
     /// When the last one was complete, and when it was last checked whether one would free files.
     written_at: u64,
     checked_at: u64,
+    /// The ticks since the last one in which the node has [dozed](super::dozing).
+    pub skipped_ticks: u64,
 }
 
 impl Checkpoints {
@@ -74,8 +75,9 @@ impl Node {
         self.log().files.has_failed || self.config.archive.is_full()
     }
 
-    fn may_free_files(&self) -> bool {
-        let since_ms = (self.now - self.checkpoints.written_at) * TICK.as_millis() as u64;
+    pub(super) fn may_free_files(&self) -> bool {
+        let Checkpoints { written_at, skipped_ticks, .. } = self.checkpoints;
+        let since_ms = (self.now + skipped_ticks - written_at) * TICK.as_millis() as u64;
         self.config.archive.is_idle_checkpoint_due(since_ms, self.log().files.full(0).1)
     }
 
@@ -104,8 +106,8 @@ impl Node {
 
     /// Has the background work of the directory done.
     pub(super) fn tend_files(&mut self) {
-        if self.now.is_multiple_of((STEP.as_millis() / TICK.as_millis()) as u64) {
-            self.output.jobs.push(Job::Upkeep);
+        if self.now.is_multiple_of(UPKEEP_TICKS) && !self.is_dozing() {
+            self.output.jobs.push(Job::Upkeep(1));
             self.output.jobs.extend(self.is_split().then_some(Job::Backup(None)));
         }
         let has_copies = self.roster.voters().any(|voter| voter.id != self.id());
@@ -114,13 +116,17 @@ impl Node {
 
     /// Begins a new cluster with all queues of this host, which is one of the voters.
     pub(super) fn found_cluster(&mut self, voters: Vec<Member>) {
-        let cluster = xxh3_64_with_seed(&self.now.to_le_bytes(), self.config.run).max(1);
-        self.found_cluster_as(cluster, voters);
+        self.found_with(self.next_roster(self.new_id(0), voters));
     }
 
-    pub(super) fn found_cluster_as(&mut self, cluster: u64, voters: Vec<Member>) {
-        // The new cluster also keeps the entries that are not known to be committed.
-        self.note_payloads(self.log().last());
+    /// Returns an id that no other host, tick or number gives.
+    pub(super) fn new_id(&self, number: usize) -> u64 {
+        let bytes = [self.now, number as u64].map(u64::to_le_bytes);
+        xxh3_64_with_seed(bytes.as_flattened(), self.config.run).max(1)
+    }
+
+    /// Returns the roster of a new cluster with the queues of this node.
+    pub(super) fn next_roster(&self, cluster: u64, voters: Vec<Member>) -> Roster {
         let (folder, log) = (self.config.archive.folder(), self.log());
         let of_folder = Roster {
             seed: folder.seed(),
@@ -129,14 +135,21 @@ impl Node {
             ..Roster::default()
         };
         let before = log.checkpoint.as_ref().map_or(of_folder, |before| before.roster.clone());
-        let roster = Roster {
+        Roster {
             cluster,
             members: voters,
             removed: Vec::new(),
             is_balanced: false,
             format: self.usual_format().max(before.format),
             ..before
-        };
+        }
+    }
+
+    /// Begins the first checkpoint of a new cluster.
+    pub(super) fn found_with(&mut self, roster: Roster) {
+        // It also keeps the entries that are not known to be committed.
+        self.note_payloads(self.log().last());
+        let log = self.log();
         self.begin_checkpoint((log.last() + 1, log.state.term as u32 + 1), roster, false);
         self.checkpoints.is_founding = true;
     }

@@ -40,12 +40,15 @@ pub fn start(id: u64, log: Log) -> RawNode<Log> {
 impl Node {
     /// Gives the core a message of another host.
     pub(super) fn step(&mut self, from: u64, message: Raft) {
+        let dozes = message.dozes;
         let Some(message) = message.into_message(from, self.id()) else { return };
+        self.hear_of_doze(&message, dozes);
         let raft = &self.core.raft;
         let leads = matches!(message.msg_type, MessageType::MsgHeartbeat | MessageType::MsgAppend);
         if leads && message.term >= raft.term {
             self.followed_at = self.now;
         }
+
         match message.msg_type {
             // A heartbeat only commits entries that this host has confirmed.
             MessageType::MsgHeartbeat
@@ -54,6 +57,9 @@ impl Node {
                 self.exclude(status::OUTDATED);
             }
             MessageType::MsgAppend if self.log().files.room() == 0 => {}
+            // Each would let the core add another append.
+            MessageType::MsgHeartbeatResponse
+                if self.pace.waiting.front().is_some_and(|it| it.to == from) => {}
             // The core refuses answers of hosts that are no members any more.
             _ => _ = self.core.step(message),
         }
@@ -89,6 +95,7 @@ impl Node {
 
     /// Appends entries to the log of the leader.
     pub(super) fn append(&mut self, entries: Vec<Entry>) {
+        self.pace.earn(entries.iter().map(|entry| entry.data.len()).sum());
         let (msg_type, from, entries) = (MessageType::MsgPropose, self.id(), entries.into());
         let appended = self.core.step(Message { msg_type, from, entries, ..Message::default() });
         appended.expect("this node leads, and is not handing over");
@@ -171,10 +178,13 @@ impl Node {
         // The order of the core's hash maps would keep a simulation from being repeated.
         messages.sort_by_key(|message| message.to);
         for message in messages {
-            let to = message.to;
+            let (to, dozes) = (message.to, self.tell_of_doze(message.msg_type));
             if message.msg_type == MessageType::MsgSnapshot {
                 self.begin_transfer(to);
-            } else if let Some(message) = Raft::of(message) {
+            } else if message.msg_type == MessageType::MsgAppend && self.is_paced(to) {
+                self.pace.waiting.push_back(message);
+            } else if let Some(mut message) = Raft::of(message) {
+                message.dozes = dozes;
                 self.send(to, Body::Raft(message));
             }
         }

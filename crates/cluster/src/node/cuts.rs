@@ -4,10 +4,13 @@
 //! committed. So the leader of group 0 lets all groups pause, until each has told its last index.
 //! No entry before these ends can depend on one after them. Changes wait meanwhile as for a slow
 //! disk, and no connection ends.
+//!
+//! If the hosts store different groups, their backups need the same cut. It waits for all of them.
 
 use super::Node;
 use crate::jobs::Job;
 use crate::limits::{ELECTION_TICKS, REPEAT_TICKS};
+use crate::roster::Member;
 use crate::wire::{Cut, End, GroupReport};
 
 /// What the leader knows of cuts.
@@ -45,10 +48,13 @@ impl Node {
         let (pause, since) = (*pause, self.now - paused_at);
         if pause == 0 {
             let reachable = self.roster.members.iter().filter(|it| self.is_reachable(it.id));
-            let tokens = reachable.map(|it| self.report_of(it.id).backup).filter(|it| *it != 0);
-            let tokens = Vec::from_iter(tokens);
+            let of = |it: &Member| (self.report_of(it.id).backup, self.stored_groups(it.id).len());
+            let hosts = Vec::from_iter(reachable.map(of));
+            let tokens = Vec::from_iter(hosts.iter().map(|it| it.0).filter(|token| *token != 0));
+            let are_ready = hosts.iter().all(|(token, groups)| *token != 0 || *groups == 0)
+                || hosts.iter().all(|(_, groups)| [0, leaders.len()].contains(groups));
             let is_new = |token| last.as_ref().is_none_or(|cut| !cut.tokens.contains(token));
-            if serves && since >= REPEAT_TICKS && tokens.iter().any(is_new) {
+            if serves && are_ready && since >= REPEAT_TICKS && tokens.iter().any(is_new) {
                 let pause = self.config.run.wrapping_add(self.now).max(1);
                 self.layouts.cuts = Cuts { pause, tokens, paused_at: self.now, last: None };
                 self.report_now();
@@ -79,7 +85,10 @@ impl Node {
     /// Gives the backup of this host its cut, if the leader has one for it.
     pub(super) fn answer_backup(&mut self, cut: Option<Cut>) {
         let token = self.groups.backup.waiting();
-        if let Some(cut) = cut.filter(|cut| cut.tokens.contains(&token)) {
+        if let Some(mut cut) = cut.filter(|cut| cut.tokens.contains(&token)) {
+            let stored = self.stored_groups(self.id());
+            let others = (1..).zip(&mut cut.ends).filter(|(group, _)| !stored.contains(group));
+            others.for_each(|(_, end)| *end = End::default());
             self.groups.backup.is_answered = true;
             self.output.jobs.push(Job::Backup(Some((token, cut))));
         }

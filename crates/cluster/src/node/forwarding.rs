@@ -25,21 +25,32 @@ impl Node {
             Request::Status | Request::Balance | Request::Split(_) => String::new(),
             Request::Leave(LeaveClusterRequest { member })
             | Request::Lead(MoveLeaderRequest { member }) => member.clone(),
+            Request::Recover(_) if self.is_split() => String::new(),
             Request::Init | Request::Join(_) | Request::Recover(_) => return None,
         };
         self.asked = self.asked.wrapping_add(1);
         let change = request.change().unwrap_or_default().to_owned();
-        let groups = if let Request::Split(split) = request { split.groups } else { 0 };
-        self.send(leader, Body::Ask(Ask { number: self.asked, change, member, groups }));
+        let mut ask = Ask { number: self.asked, change, member, ..Ask::default() };
+        match *request {
+            Request::Split(SplitClusterRequest { groups, replicas, move_bytes_per_second }) => {
+                ask = Ask { groups, replicas, move_bytes_per_second, ..ask };
+            }
+            Request::Recover(recover) => ask.recover = Some(recover),
+            _ => {}
+        }
+        self.send(leader, Body::Ask(ask));
         Some(self.asked)
     }
 
     pub(super) fn receive_request(&mut self, from: u64, ask: Ask) {
-        let Ask { number, change, member, groups } = ask;
+        let Ask { number, change, member, groups, replicas, move_bytes_per_second, recover } = ask;
         let request = match &*change {
             "" => Request::Status,
             "balance" => Request::Balance,
-            "split" => Request::Split(SplitClusterRequest { groups }),
+            "split" => {
+                Request::Split(SplitClusterRequest { groups, replicas, move_bytes_per_second })
+            }
+            "recover" if self.is_leader() => Request::Recover(recover.unwrap_or_default()),
             "leave" => Request::Leave(LeaveClusterRequest { member }),
             "lead" => Request::Lead(MoveLeaderRequest { member }),
             _ => return,

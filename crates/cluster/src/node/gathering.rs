@@ -29,6 +29,9 @@ impl Node {
     pub(super) fn gather(&mut self, waker: &Waker) {
         let layout = self.known.layout.as_ref().filter(|it| !it.leads.is_empty());
         let Some((layout, here)) = layout.zip(self.place()) else { return };
+        if self.leading.as_ref().is_some_and(|leading| leading.summaries.has_begun) {
+            return;
+        }
         let is_confirmed = |(group, offer): (u8, LayoutId)| {
             let report = self.groups.states.get(&group).map(|state| state.report);
             report.is_some_and(|it| (it.term, it.offer) == offer && it.is_confirmed)

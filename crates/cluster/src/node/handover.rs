@@ -73,7 +73,8 @@ impl Node {
             log::warn!("the disk is full, stalled or damaged, so another host will lead");
             self.move_lead(to);
         }
-        let is_full = |id| self.report_of(id).is_full;
+        let is_own_full = self.lacks_room();
+        let is_full = |id| if id == self.id() { is_own_full } else { self.report_of(id).is_full };
         let has_room = self.roster.has_majority(|id| self.is_reachable(id) && !is_full(id));
         let is_any_full = self.roster.voters().any(|voter| is_full(voter.id));
         let refuses = is_full(self.id()) || (is_any_full && !has_room);
@@ -106,6 +107,9 @@ impl Node {
     }
 
     pub(super) fn has_good_disk(&self, id: u64) -> bool {
+        if id == self.id() {
+            return !self.lacks_room() && !self.is_stalled();
+        }
         let report = self.report_of(id);
         !report.is_full && !report.is_stalled
     }

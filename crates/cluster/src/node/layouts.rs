@@ -8,9 +8,10 @@ use super::Node;
 use super::cuts::Cuts;
 use super::sharers::Sharer;
 use super::standby::State;
-use crate::limits::{LAST_REPLY_TICKS, LAYOUT_TICKS, PARTING_TICKS, RETURN_TICKS};
+use crate::limits::{DOUBT_TICKS, LAST_REPLY_TICKS, LAYOUT_TICKS, PARTING_TICKS, RETURN_TICKS};
 use crate::wire::{Body, Layout, Leader, Report};
 use ringway_protocol::limits::SHARDS_MAX;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// What only the leader knows about layouts.
@@ -28,10 +29,12 @@ pub struct Layouts {
     pub waits_since: Option<u64>,
     /// While Raft groups move: the id of the host that should lead each of them.
     pub wishes: Vec<u64>,
-    /// Whether an operator has asked to spread them evenly.
+    /// Whether they have to be spread evenly, on request or after replicas have moved.
     pub evens_out: bool,
-    /// Since when one of them has had no leader.
-    pub leaderless_since: Option<u64>,
+    /// Since when each of those that have no leader that could serve has had none.
+    pub leaderless: BTreeMap<u8, u64>,
+    /// Whether their states may have changed since the leader last looked.
+    pub has_news: bool,
     pub cuts: Cuts,
 }
 
@@ -83,6 +86,12 @@ impl Node {
             }
         }
         self.layouts.returns_at.retain(|_, at| *at > self.now);
+        // Reports are news too, so a layout that is calm needs few further looks.
+        let is_calm = self.layouts.leaderless.is_empty() && self.layouts.cuts.pause == 0;
+        self.layouts.has_news |= !is_calm || self.is_survey_due();
+        let is_silent = |it: &Sharer| it.heard_at.is_none_or(|at| self.now >= at + DOUBT_TICKS);
+        let is_doubted = self.layouts.sharers.iter().any(is_silent);
+        self.known.layout.iter_mut().for_each(|layout| layout.is_doubted = is_doubted);
         let hosts = self.known.layout.iter().flat_map(|layout| &layout.hosts[1..]);
         let failed: Vec<_> = hosts.filter_map(|it| Some((it.id, self.fault_of(it)?))).collect();
         failed.into_iter().for_each(|(id, why)| self.lose(id, why));
@@ -90,7 +99,7 @@ impl Node {
             // The answer to the request that has caused this can leave first.
             self.end_layout(self.now + PARTING_TICKS);
         }
-        if self.roster.is_balanced || self.layouts.sharers.len() > 1 {
+        if self.roster.is_balanced || self.is_split() || self.layouts.sharers.len() > 1 {
             self.announce();
             self.send_receipts(true);
         }
@@ -165,31 +174,34 @@ impl Node {
 
     /// Returns this host, and the members that can lead beside it and have a property.
     fn choose(&self, fits: impl Fn(u64) -> bool) -> Vec<Leader> {
-        self.hosts_together(|id, report| {
-            let is_fit = self.roster.is_balanced && report.is_ready && self.may_lead(id);
+        self.hosts_together(self.roster.members.iter().map(|it| it.id).filter(|&id| {
+            let is_fit =
+                self.roster.is_balanced && self.report_of(id).is_ready && self.may_lead(id);
             is_fit && fits(id) && !self.layouts.returns_at.contains_key(&id)
-        })
+        }))
     }
 
-    /// Returns this host, and the members that have a property and can form a plane with it.
-    pub(super) fn hosts_together(&self, fits: impl Fn(u64, &Report) -> bool) -> Vec<Leader> {
+    /// Returns this host, and those of some members that can form a plane with all earlier ones.
+    pub(super) fn hosts_together(&self, members: impl Iterator<Item = u64>) -> Vec<Leader> {
         let mut chosen = vec![(self.id(), self.report_of(self.id()))];
-        for id in self.roster.members.iter().map(|it| it.id).filter(|id| *id != self.id()) {
+        for id in members.filter(|id| *id != self.id()) {
             let report = self.report_of(id);
-            let gets_on = |(other, its): &(u64, Report)| {
-                let is_alike = (&its.version, its.handoffs) == (&report.version, report.handoffs);
+            let gets_on = |(other, its): &(u64, Cow<'_, Report>)| {
+                // During an upgrade, a group may be stored only by hosts of the other version.
+                let is_alike = its.handoffs == report.handoffs
+                    && (its.version == report.version || !self.roster.placements().is_empty());
                 is_alike && its.hears.contains(&id) && report.hears.contains(other)
             };
             let shards = chosen.iter().map(|(_, it)| it).chain([&report]).map(|it| it.shards.len());
             let has_room = shards.sum::<usize>() <= SHARDS_MAX
                 && chosen.len() < self.roster.partitions as usize;
-            if fits(id, &report) && has_room && chosen.iter().all(gets_on) {
+            if has_room && chosen.iter().all(gets_on) {
                 chosen.push((id, report));
             }
         }
-        let leader = |(id, Report { shards, .. })| {
+        let leader = |(id, report): (u64, Cow<'_, Report>)| {
             let address = self.address_of(id).cloned().unwrap_or_default();
-            Leader { id, run: self.run_of(id), address, shards }
+            Leader { id, run: self.run_of(id), address, shards: report.shards.clone() }
         };
         chosen.into_iter().map(leader).collect()
     }

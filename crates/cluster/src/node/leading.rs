@@ -143,7 +143,10 @@ impl Node {
         waker: &Waker,
     ) -> Option<(usize, Vec<Proposer>)> {
         let place = self.place().filter(|_| !layout.is_ending)?;
-        if layout.hosts.len() > 1 {
+        if !layout.leads.is_empty() {
+            let groups = Vec::from_iter(layout.groups_of(place).map(|(group, _)| group));
+            log::warn!("this host leads the Raft groups {groups:?}");
+        } else if layout.hosts.len() > 1 {
             let partitions = layout.partitions_of(self.id(), self.roster.partitions);
             log::warn!("this host leads the partitions {partitions:?}");
         }

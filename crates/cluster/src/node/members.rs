@@ -67,14 +67,11 @@ impl Node {
     /// Takes the next step: lets a member vote that has caught up, or removes one that has to
     /// leave.
     pub(super) fn change_members(&mut self) {
-        if !self.may_change_roster() {
+        // A split cluster of format 10 does not note which groups a member has.
+        if !self.may_change_roster() || self.is_split() && self.roster.placements().is_empty() {
             return;
         }
-        // In a split cluster, group 0 takes each step last.
-        let is_ready = |it: &Member| {
-            let votes = |group: &Roster| group.voters().any(|voter| voter.id == it.id);
-            !it.is_voter && !it.is_leaving && self.has_caught_up(it.id) && self.all_groups(votes)
-        };
+        let is_ready = |it: &Member| !it.is_voter && !it.is_leaving && self.has_caught_up(it.id);
         if let Some(place) = self.roster.members.iter().position(is_ready) {
             let mut roster = self.roster.clone();
             roster.members[place].is_voter = true;
@@ -90,7 +87,7 @@ impl Node {
             if id == self.id() {
                 self.successor().into_iter().for_each(|to| self.move_lead(to));
             } else if rest.has_majority(|id| self.is_reachable(id) && self.copied_by(id) >= noted)
-                && self.all_groups(|group| group.member(id).is_none())
+                && self.roster.placements().iter().all(|group| group.on(id).is_none())
             {
                 return self.propose_roster(&rest);
             }

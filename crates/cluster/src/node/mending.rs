@@ -28,6 +28,12 @@ pub struct Mending {
     failed: BTreeMap<(PathBuf, u64), u64>,
 }
 
+impl Mending {
+    pub fn is_under_way(&self) -> bool {
+        self.place.is_some()
+    }
+}
+
 impl Node {
     /// Begins with the next damaged place, or asks for its next block.
     pub(super) fn mend(&mut self) {

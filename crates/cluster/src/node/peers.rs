@@ -9,6 +9,7 @@ use crate::limits::{AWAY_TICKS, REPEAT_TICKS, SILENT_TICKS, TUNNEL_TICKS};
 use crate::wire::{Body, Envelope, OTHER_SECRET, Report};
 use ringway_gateway::resources::DriverInUse;
 use ringway_shards::remote;
+use std::borrow::Cow;
 
 /// Another host.
 #[derive(Debug, Default)]
@@ -19,7 +20,8 @@ pub struct Peer {
     is_connected: bool,
     run: u64,
     writes: u64,
-    /// The newest format in which it has written to its log.
+    /// The newest format that it knows, and the newest in which it has written to its log.
+    format: u32,
     pub stored_format: u32,
     pub report: Report,
 }
@@ -32,6 +34,7 @@ impl Node {
             peer.is_connected = false;
             self.core.report_unreachable(*id);
         }
+        self.layouts.has_news = true;
         self.strangers.retain(|other| other != address);
         self.strangers.extend(why.contains(OTHER_SECRET).then(|| address.to_owned()));
         self.fail_join(Some(address), &format!("cannot reach {address}: {why}"));
@@ -63,7 +66,7 @@ impl Node {
             (peer.report.number, peer.report.groups) = (0, Vec::new());
         }
         (peer.run, peer.heard_at, peer.is_connected) = (run, self.now, true);
-        peer.writes = peer.writes.max(envelope.writes);
+        (peer.writes, peer.format) = (peer.writes.max(envelope.writes), envelope.format);
         if envelope.writes > envelope.writes_at_start {
             peer.stored_format = peer.stored_format.max(envelope.format);
         }
@@ -75,7 +78,7 @@ impl Node {
     pub(super) fn receive_report(&mut self, from: u64, report: Report) {
         let known = &mut self.peers.entry(from).or_default().report;
         if report.number >= known.number {
-            *known = report;
+            (*known, self.layouts.has_news) = (report, true);
         }
     }
 
@@ -88,6 +91,11 @@ impl Node {
     pub(super) fn is_reachable(&self, id: u64) -> bool {
         let is_heard = |peer: &Peer| peer.is_connected && self.now - peer.heard_at < SILENT_TICKS;
         id == self.id() || self.peers.get(&id).is_some_and(is_heard)
+    }
+
+    /// Returns for how many ticks another host has been silent.
+    pub(super) fn silence_of(&self, id: u64) -> u64 {
+        self.now - self.peers.get(&id).map_or(0, |peer| peer.heard_at)
     }
 
     /// Returns the index up to which no absent member will need entries when it returns. Followers
@@ -110,6 +118,11 @@ impl Node {
         let members = self.roster.members.iter().map(|member| member.id);
         let absent = members.filter(|id| *id != self.id() && (can_wait || !self.is_reachable(*id)));
         absent.filter_map(copied_by).min().unwrap_or(u64::MAX)
+    }
+
+    pub(super) fn format_of(&self, id: u64) -> u32 {
+        let peer = self.peers.get(&id);
+        if id == self.id() { self.config.format } else { peer.map_or(0, |peer| peer.format) }
     }
 
     pub(super) fn run_of(&self, id: u64) -> u64 {
@@ -136,10 +149,14 @@ impl Node {
     }
 
     /// Returns the last known state of a host.
-    pub(super) fn report_of(&self, id: u64) -> Report {
-        if id != self.id() {
-            return self.peers.get(&id).map(|peer| peer.report.clone()).unwrap_or_default();
+    pub(super) fn report_of(&self, id: u64) -> Cow<'_, Report> {
+        if id == self.id() {
+            return Cow::Owned(self.report());
         }
+        self.peers.get(&id).map(|peer| Cow::Borrowed(&peer.report)).unwrap_or_default()
+    }
+
+    pub(super) fn report(&self) -> Report {
         let groups = || self.groups.states.values();
         Report {
             last_term: self.core.raft.raft_log.last_term(),
@@ -152,7 +169,9 @@ impl Node {
             groups: groups().map(|state| state.report).collect(),
             wishes: self.layouts.wishes.clone(),
             lags: groups().flat_map(|state| &state.lags).copied().collect(),
-            group_entries: groups().map(|state| state.last_index).sum(),
+            group_entries: groups().map(|state| state.holding.last_index).sum(),
+            holdings: groups().map(|state| state.holding).collect(),
+            zone: self.config.zone.clone(),
             backup: self.groups.backup.waiting(),
             pause: self.layouts.cuts.pause,
             cut: self.layouts.cuts.last.clone(),
@@ -198,9 +217,10 @@ impl Node {
     }
 
     pub(super) fn report_now(&mut self) {
-        (self.reports, self.steering.is_due) = (self.reports + 1, true);
+        (self.reports, self.steering.is_due, self.layouts.has_news) =
+            (self.reports + 1, true, true);
         if self.takes_part() {
-            self.send_to_members(&Body::Report(self.report_of(self.id())));
+            self.send_to_members(&Body::Report(self.report()));
         }
     }
 

@@ -24,7 +24,7 @@ pub struct Pending {
 }
 
 /// Whether a request has taken effect.
-type Progress = Result<bool, Refusal>;
+pub type Progress = Result<bool, Refusal>;
 
 pub(super) fn conflict(sentence: impl Into<String>) -> Refusal {
     (Code::Conflict, sentence.into())
@@ -92,13 +92,11 @@ impl Node {
         match request {
             Request::Status => Ok(true),
             _ if self.checkpoints.is_founding => Ok(false),
-            Request::Init | Request::Recover(_) if tried_at.is_some() => Ok(true),
+            Request::Recover(_) if tried_at.is_some() => Ok(!self.core.raft.has_pending_conf()),
+            Request::Init if tried_at.is_some() => Ok(true),
             // The others have to report first.
             Request::Recover(_) if is_member && self.now < SILENT_TICKS => Ok(false),
-            Request::Recover(recover) => {
-                self.check_recovery(recover.accept_data_loss)?;
-                self.found(tried_at)
-            }
+            Request::Recover(recover) => self.recover(recover, tried_at),
             _ if self.excluded.is_some() => Err(conflict(self.refusal().sentence)),
             Request::Join(join) if is_member && tried_at.is_none() && !join.replaces.is_empty() => {
                 Err(conflict(format!(
@@ -119,7 +117,7 @@ impl Node {
             }
             Request::Leave(leave) => self.leave(&leave.member, tried_at),
             Request::Lead(lead) => self.lead(&lead.member),
-            Request::Split(split) => self.split(split.groups).map(|()| true),
+            Request::Split(split) => self.split(split),
             Request::Balance => {
                 self.layouts.returns_at.clear();
                 self.layouts.evens_out = true;
@@ -139,43 +137,23 @@ impl Node {
                  second one: run `ringway cluster join {member}`, or stop the hosts of that cluster"
             )));
         }
-        if self.now < LISTENING_TICKS { Ok(false) } else { self.found(tried_at) }
+        let roster = self.next_roster(self.new_id(0), vec![self.as_voter()]);
+        if self.now < LISTENING_TICKS { Ok(false) } else { self.found(roster, tried_at) }
     }
 
-    fn found(&mut self, tried_at: &mut Option<u64>) -> Progress {
+    pub(super) fn as_voter(&self) -> Member {
+        let (id, address) = (self.id(), self.config.address.clone());
+        Member { id, address, is_voter: true, ..Member::default() }
+    }
+
+    pub(super) fn found(&mut self, roster: Roster, tried_at: &mut Option<u64>) -> Progress {
         // A leader without a majority steps down within a second.
         let is_idle = self.checkpoints.busy_since.is_none() && self.log().files.is_synced();
         if is_idle && !self.is_leader() {
-            let (id, address) = (self.id(), self.config.address.clone());
-            self.found_cluster(vec![Member { id, address, is_voter: true, ..Member::default() }]);
+            self.found_with(roster);
             *tried_at = Some(self.now);
         }
         Ok(false)
-    }
-
-    fn check_recovery(&self, accepts_loss: bool) -> Result<(), Refusal> {
-        if self.roster.cluster == 0 {
-            return Err(conflict("this host has no data of a cluster: use `ringway cluster init`"));
-        }
-        let counts = |id| self.is_reachable(id) && (id != self.id() || self.excluded.is_none());
-        if self.roster.has_majority(counts) || self.leader().is_some_and(|id| id != self.id()) {
-            return Err(conflict("the cluster has a majority, so it needs no recovery"));
-        }
-        self.check_groups()?;
-        let end = |id| {
-            let report = self.report_of(id);
-            (report.group_entries, report.last_term, report.last_index)
-        };
-        let left = self.roster.members.iter().filter(|member| self.is_reachable(member.id));
-        if let Some(best) =
-            left.max_by_key(|it| end(it.id)).filter(|it| end(it.id) > end(self.id()))
-        {
-            return Err(conflict(format!("{} has newer data: recover there", best.address)));
-        }
-        let warning = "changes that only the lost hosts have will be gone, even if they were \
-            acknowledged, and these hosts must never start with their data again: confirm that \
-            with --accept-data-loss";
-        if accepts_loss { Ok(()) } else { Err(conflict(warning)) }
     }
 
     fn join(&mut self, request: &JoinClusterRequest, tried_at: &mut Option<u64>) -> Progress {

@@ -1,11 +1,11 @@
 //! What a node says about its cluster: to operators, and to the clients that connect to its host.
 
 use super::Node;
-use crate::limits::MAJORITY_TICKS;
+use crate::limits::{MAJORITY_TICKS, SURVEY_TICKS};
 use crate::roster::Member;
 use ringway_gateway::cluster::Survey;
 use ringway_gateway::resources::Resources;
-use ringway_proto::{ClusterMember, ClusterStatus};
+use ringway_proto::{AbsentGroup, ClusterMember, ClusterStatus};
 use ringway_protocol::{Code, Rejection};
 
 /// Released clients know this code, and try again or elsewhere.
@@ -160,7 +160,24 @@ impl Node {
             members: members.map(|member| self.status_of(member)).collect(),
             balanced: self.roster.is_balanced,
             groups: self.group_count().into(),
+            replicas: self.roster.split.as_ref().map_or(0, |split| split.replicas),
+            move_bytes_per_second: self.roster.split.as_ref().map_or(0, |split| split.move_rate()),
+            moves: if self.roster.placements().is_empty() { Vec::new() } else { self.moves() },
+            absent_groups: self.absent_groups(),
         }
+    }
+
+    fn absent_groups(&self) -> Vec<AbsentGroup> {
+        let absences = self.known.layout.iter().flat_map(|layout| &layout.absences);
+        // Other hosts may be missing by now than when the layout began.
+        let absent =
+            |group: u8| AbsentGroup { group: group.into(), reason: self.why_absent(group) };
+        absences.map(|absence| absent(absence.group as u8)).collect()
+    }
+
+    /// Returns true if this tick needs a [survey](Node::survey), which costs more after a split.
+    pub fn is_survey_due(&self) -> bool {
+        !self.is_split() || self.now % SURVEY_TICKS == 1
     }
 
     /// Notes the resources of this host for its next reports. Returns the status with those of all
@@ -169,7 +186,7 @@ impl Node {
         self.resources = own;
         let reports = self.roster.members.iter().map(|member| self.report_of(member.id));
         let (resources, drivers) =
-            reports.map(|it| (it.resources.unwrap_or_default(), it.drivers)).unzip();
+            reports.map(|it| (it.resources.unwrap_or_default(), it.drivers.clone())).unzip();
         Survey { status: self.status(), resources, drivers }
     }
 
@@ -199,9 +216,10 @@ impl Node {
 
     fn status_of(&self, member: &Member) -> ClusterMember {
         let report = self.report_of(member.id);
-        let others =
-            self.roster.members.iter().filter(|it| self.is_split() && self.is_reachable(it.id));
-        let lags = others.flat_map(|it| self.report_of(it.id).lags).filter(|it| it.id == member.id);
+        let others = self.peers.iter().filter(|(id, _)| self.is_reachable(**id));
+        let own = self.groups.states.values().flat_map(|state| &state.lags);
+        let lags =
+            own.chain(others.flat_map(|it| &it.1.report.lags)).filter(|it| it.id == member.id);
         let lag = lags.fold(self.lag_of(member.id), |sum, lag| sum + lag.entries);
         let role = match member {
             Member { is_leaving: true, .. } => "leaving",
@@ -226,11 +244,13 @@ impl Node {
             id: format!("{:016x}", member.id),
             role: role.to_owned(),
             reachable: self.is_reachable(member.id),
-            clients: report.clients,
+            clients: report.clients.clone(),
             lag,
             disk: disk.to_owned(),
             disk_bytes: report.disk_bytes,
-            version: report.version,
+            version: report.version.clone(),
+            zone: report.zone.clone(),
+            stored_groups: self.stored_groups(member.id).into_iter().map(u32::from).collect(),
         }
     }
 }

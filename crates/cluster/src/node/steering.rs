@@ -5,16 +5,22 @@
 
 use super::standby::State;
 use super::{GroupState, Node, status};
+use crate::placement::Replica;
 use crate::roster::{Member, Roster};
-use crate::wire::{GroupReport, Lag, LayoutId};
+use crate::wire::{GroupReport, Holding, Lag, LayoutId};
 use raft::eraftpb::Entry;
 use ringway_protocol::Rejection;
 use ringway_shards::storage::groups::FIRST_TERM;
+use std::sync::Arc;
 
 /// What group 0 tells the other nodes of its host.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Steer {
-    pub(super) roster: Roster,
+    /// The id of the host.
+    pub(super) host: u64,
+    pub(super) roster: Arc<Roster>,
+    /// The term in which each group may [doze](super::dozing), or 0.
+    pub(super) watched: Vec<u64>,
     /// The id of the host that should lead each group, or nothing.
     pub(super) wishes: Vec<u64>,
     /// The number of the current [pause](super::cuts), or 0; `None` without a leader.
@@ -47,26 +53,20 @@ impl Node {
         if let Some((leading, pause)) = self.leading.as_mut().zip(steer.pause) {
             leading.pause = pause;
         }
+        if !Arc::ptr_eq(&self.steering.steer.roster, &steer.roster) {
+            let mut placements = steer.roster.placements().iter();
+            let host = steer.host;
+            self.config.archive.set_lacks_groups(placements.any(|it| it.on(host).is_none()));
+        }
         self.steering.steer = steer;
         self.follow_wish();
     }
 
     /// Returns false until a further group knows that its host is still in the same cluster.
     pub(super) fn is_in_cluster_of_host(&self) -> bool {
-        let of_host = self.steering.steer.roster.cluster;
-        self.config.group == 0 || of_host != 0 && [0, of_host].contains(&self.roster.cluster)
-    }
-
-    /// Begins a new group with the queues of this one, after group 0 was recovered on this host.
-    pub(super) fn follow_recovery(&mut self) {
-        let Roster { cluster, members, .. } = &self.steering.steer.roster;
-        let own = members.iter().find(|member| member.id == self.id());
-        let is_idle = self.checkpoints.is_idle(self.now) && self.log().files.is_synced();
-        if let Some(own) = own.filter(|_| is_idle && !self.is_in_cluster_of_host()) {
-            let (cluster, own) = (*cluster, own.clone());
-            self.step_down();
-            self.found_cluster_as(cluster, vec![own]);
-        }
+        let (whole, group) = (&self.steering.steer.roster, self.config.group);
+        group == 0
+            || whole.cluster != 0 && [0, whole.cluster_of(group)].contains(&self.roster.cluster)
     }
 
     /// Takes the next step towards the members and the leader that group 0 wants.
@@ -75,23 +75,37 @@ impl Node {
             return;
         }
         self.follow_wish();
-        // The roster of group 0 on this host may be older than the one that another leader has
-        // followed. So it only adds new members, and only removes those that it knows to leave.
+        if !self.may_change_roster() {
+            return;
+        }
+        // The placement on this host may be older than the one that another leader has followed.
+        // So it only adds new members, and only removes those that it knows to leave.
         let whole = &self.steering.steer.roster;
-        let leaving = whole.members.iter().filter(|it| it.is_leaving).map(|it| it.id);
-        let leaving = Vec::from_iter(leaving.chain(whole.removed.iter().copied()));
+        let placement = whole.placement(self.config.group);
+        let (leaving, staying): (Vec<_>, Vec<_>) =
+            placement.replicas.iter().partition(|it| it.is_leaving);
+        let leaving = Vec::from_iter(leaving.into_iter().map(|replica: &Replica| replica.id));
+        let is_new =
+            |id: u64| self.roster.member(id).is_none() && !self.roster.removed.contains(&id);
         let mut roster = self.roster.clone().with_leaving(&leaving);
-        let is_known = |id| roster.member(id).is_some() || roster.removed.contains(&id);
-        let new = whole.members.iter().find(|it| !it.is_leaving && !is_known(it.id));
-        roster.members.extend(new.map(|member| Member { is_voter: false, ..member.clone() }));
-        if roster != self.roster && self.may_change_roster() {
+        roster.removed.extend(leaving.into_iter().filter(|id| is_new(*id)));
+        roster.members.extend(
+            staying.into_iter().find(|it| is_new(it.id)).and_then(|it| whole.member_for(it)),
+        );
+        if roster != self.roster {
             self.propose_roster(&roster);
         }
     }
 
+    /// Returns the id of the host of a member.
+    fn host_of(&self, id: u64) -> u64 {
+        self.roster.member(id).map_or(0, Member::host)
+    }
+
     fn follow_wish(&mut self) {
         let Steer { wishes, is_cut_off, .. } = &self.steering.steer;
-        let wish = wishes.get(usize::from(self.config.group - 1)).copied();
+        let wish = wishes.get(usize::from(self.config.group - 1));
+        let wish = self.roster.voters().find(|it| Some(&it.host()) == wish).map(|it| it.id);
         if self.is_leader() {
             let to = if *is_cut_off { self.successor() } else { wish };
             let to = to.filter(|to| *to != self.id() && self.can_lead(*to));
@@ -143,17 +157,41 @@ impl Node {
             let members = self.roster.members.iter().filter(|_| self.is_leader());
             self.output.state = Some(Box::new(GroupState {
                 report,
-                roster: self.roster.clone(),
+                holding: self.holding_here(),
+                cluster: self.roster.cluster,
                 is_outdated: self.excluded == Some(status::OUTDATED),
                 is_full: self.lacks_room(),
                 is_stalled: self.is_stalled(),
                 lacks_files: self.lacks_files(),
                 disk_bytes: self.config.archive.bytes(),
-                last_index: self.log().last(),
-                lags: members.map(|it| Lag { id: it.id, entries: self.lag_of(it.id) }).collect(),
+                lags: members
+                    .map(|it| Lag { id: it.host(), entries: self.lag_of(it.id) })
+                    .collect(),
                 has_stopped,
             }));
         }
+    }
+
+    fn holding_here(&self) -> Holding {
+        let (archive, (to, sent_bytes)) = (&self.config.archive, self.pace.sent);
+        Holding {
+            group: self.config.group.into(),
+            bytes: archive.retained_bytes() + archive.checkpoint().bytes() + self.log().bytes(),
+            sent_bytes: if self.is_leader() && self.is_paced(to) { sent_bytes } else { 0 },
+            last_term: self.core.raft.raft_log.last_term(),
+            last_index: self.log().last(),
+        }
+    }
+
+    /// Returns the version of the placement if the stored members are those that it asks for.
+    fn followed_version(&self) -> u64 {
+        let placements = self.steering.steer.roster.placements();
+        let is_stored =
+            self.log().files.writes >= self.roster_write && self.is_in_cluster_of_host();
+        let placement = placements.get(usize::from(self.config.group - 1));
+        placement
+            .filter(|it| is_stored && it.is_followed_by(&self.roster))
+            .map_or(0, |it| it.version)
     }
 
     fn group_report(&self) -> GroupReport {
@@ -169,7 +207,10 @@ impl Node {
             end: if pause == 0 { 0 } else { log.committed },
             group: self.config.group.into(),
             term: self.core.raft.term,
-            leader: self.leader().unwrap_or(0),
+            leader: self.leader().map_or(0, |leader| self.host_of(leader)),
+            replica: self.id(),
+            followed: self.followed_version(),
+            is_unproven: self.is_leader() && !self.core.raft.commit_to_current_term(),
             offer: leading.map_or(0, |_| self.known.begun.1),
             is_used: leading.is_some_and(|leading| leading.is_used),
             is_confirmed,

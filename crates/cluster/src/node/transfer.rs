@@ -11,6 +11,7 @@ use crate::checkpoint::Checkpoint;
 use crate::jobs::Job;
 use crate::limits::{REPEAT_TICKS, TRANSFER_DOUBLINGS};
 use crate::wire::{Body, END, OUTLINED, Payloads, Piece};
+use prost::Message;
 use raft::SnapshotStatus;
 use ringway_shards::storage::StorageError;
 use std::collections::BTreeMap;
@@ -40,6 +41,8 @@ struct Sending {
     /// What was last asked for, and the tick at which it was sent; `None` while it is read.
     wanted: Piece,
     sent_at: Option<u64>,
+    /// Whether the piece waits for [credit](super::pacing) before it is read.
+    is_paused: bool,
 }
 
 /// The piece that a follower needs next.
@@ -82,7 +85,9 @@ impl Node {
                 sending.wanted.offset == 0 && sending.checkpoint.index < self.log().base();
             if !self.is_leader() || !self.is_reachable(to) || is_stale {
                 self.core.report_snapshot(to, SnapshotStatus::Failure);
-            } else if sending.sent_at.is_some_and(|at| self.now - at >= REPEAT_TICKS) {
+            } else if sending.is_paused
+                || sending.sent_at.is_some_and(|at| self.now - at >= REPEAT_TICKS)
+            {
                 self.send_piece(to, sending.checkpoint, sending.wanted);
             } else {
                 self.transfers.sending.insert(to, sending);
@@ -93,8 +98,9 @@ impl Node {
     fn send_piece(&mut self, to: u64, checkpoint: Arc<Checkpoint>, wanted: Piece) {
         let bytes = self.config.piece_bytes;
         let job = Job::Read { to, checkpoint: checkpoint.clone(), wanted: wanted.clone(), bytes };
-        self.output.jobs.push(job);
-        self.transfers.sending.insert(to, Sending { checkpoint, wanted, sent_at: None });
+        let is_paused = self.is_paced(to) && !self.pace.has_credit();
+        self.output.jobs.extend((!is_paused).then_some(job));
+        self.transfers.sending.insert(to, Sending { checkpoint, wanted, sent_at: None, is_paused });
     }
 
     /// Sends a piece that was read, unless the transfer has ended or needs another one by now.
@@ -107,6 +113,9 @@ impl Node {
                     != (sending.checkpoint.index, sending.wanted.offset) => {}
             Ok(piece) if is_leader => {
                 sending.sent_at = Some(self.now);
+                if self.is_paced(to) {
+                    self.pace.spend(to, piece.encoded_len());
+                }
                 self.send(to, Body::Piece(Piece { leader_term: self.core.raft.term, ..piece }));
             }
             other => {
@@ -163,7 +172,7 @@ impl Node {
         self.transfers.failure =
             Some(Failure { last_index, repeats, due, is_full: error.is_full() });
         // A host that is joining knows no members to report to.
-        self.send(receiving.leader, Body::Report(self.report_of(self.id())));
+        self.send(receiving.leader, Body::Report(self.report()));
         self.end_transfer(receiving);
     }
 

@@ -6,7 +6,7 @@
 
 use super::Node;
 use crate::limits::SILENT_TICKS;
-use crate::roster::Roster;
+use crate::roster::{Member, Roster};
 use ringway_shards::storage::format::OWNERS_VERSION;
 
 impl Node {
@@ -21,20 +21,28 @@ impl Node {
         if self.roster.format >= format || !self.may_change_roster() {
             return;
         }
-        let older = self.roster.members.iter().filter(|it| self.stored_format_of(it.id) < format);
-        let older: Vec<_> = older.map(|member| &*member.address).collect();
+        if self.are_all_upgraded(format, |_| true) {
+            self.propose_roster(&Roster { format, ..self.roster.clone() });
+        }
+    }
+
+    /// Returns true if all members that count have a format, and logs the outcome.
+    pub(super) fn are_all_upgraded(&mut self, format: u32, counts: fn(&Member) -> bool) -> bool {
+        let members = self.roster.members.iter().filter(|member| counts(member));
+        let older = members.filter(|member| self.stored_format_of(member.id) < format);
+        let older = Vec::from_iter(older.map(|member| &*member.address)).join(", ");
         if older.is_empty() {
             log::warn!("all members are upgraded, so the cluster uses format {format} from now on");
-            self.propose_roster(&Roster { format, ..self.roster.clone() });
         } else if self.now.is_multiple_of(SILENT_TICKS) {
-            let older = older.join(", ");
             self.warn_once(format!("format {format} waits for the upgrade of {older}"));
         }
+        older.is_empty()
     }
 
     /// Returns true if this host needs an entry to write before it counts as upgraded.
     pub(super) fn awaits_first_write(&self) -> bool {
-        self.roster.format < self.usual_format() && self.stored_format_of(self.id()) == 0
+        let format = if self.is_split() { self.config.format } else { self.usual_format() };
+        self.roster.format < format && self.stored_format_of(self.id()) == 0
     }
 
     /// Returns the format that a member is known to have written, or 0.

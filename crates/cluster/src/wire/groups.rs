@@ -11,7 +11,7 @@ pub struct GroupReport {
     /// Its term.
     #[prost(uint64, tag = 2)]
     pub term: u64,
-    /// The id of its leader, or 0.
+    /// The id of the host that leads it, or 0.
     #[prost(fixed64, tag = 3)]
     pub leader: u64,
     /// The number of the node's [offer](crate::offers) until that ends, or 0.
@@ -35,6 +35,35 @@ pub struct GroupReport {
     /// The index of the last of them.
     #[prost(uint64, tag = 10)]
     pub end: u64,
+    /// The id of the node; 0 in format 10, where it is that of the host.
+    #[prost(fixed64, tag = 11)]
+    pub replica: u64,
+    /// The version of the placement that the node's stored roster has followed, or 0.
+    #[prost(uint64, tag = 12)]
+    pub followed: u64,
+    /// Whether it leads, but has not committed an entry of its term yet.
+    #[prost(bool, tag = 13)]
+    pub is_unproven: bool,
+}
+
+/// What a host's replica of a group has. Changes of these figures cause no report.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct Holding {
+    /// The group.
+    #[prost(uint32, tag = 1)]
+    pub group: u32,
+    /// About how many bytes a new replica needs.
+    #[prost(uint64, tag = 2)]
+    pub bytes: u64,
+    /// From the leader: how many of them it has sent to one.
+    #[prost(uint64, tag = 3)]
+    pub sent_bytes: u64,
+    /// The term of its last entry.
+    #[prost(uint64, tag = 4)]
+    pub last_term: u64,
+    /// The index of its last entry.
+    #[prost(uint64, tag = 5)]
+    pub last_index: u64,
 }
 
 /// What the shards of all hosts need to know of the queues that one host is about to lead.
@@ -57,7 +86,7 @@ pub struct Facts {
 /// How far a member is behind in one group.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct Lag {
-    /// The id of the member.
+    /// The id of its host.
     #[prost(fixed64, tag = 1)]
     pub id: u64,
     /// The committed entries that it lacks.
@@ -71,7 +100,8 @@ pub struct Cut {
     /// The backups that had asked before.
     #[prost(fixed64, repeated, tag = 1)]
     pub tokens: Vec<u64>,
-    /// The last entry of each group, from group 1 on.
+    /// The last entry of each group, from group 1 on. A backup gets the index 0 for the groups that
+    /// its host does not store.
     #[prost(message, repeated, tag = 2)]
     pub ends: Vec<End>,
 }

@@ -33,12 +33,29 @@ pub struct Layout {
     /// The offer with which each group begins, from group 1 on.
     #[prost(message, repeated, tag = 8)]
     pub leads: Vec<GroupLead>,
+    /// The groups without an offer. The first host refuses all requests about their queues.
+    #[prost(message, repeated, tag = 9)]
+    pub absences: Vec<Absence>,
+    /// Whether one of the hosts has been silent for a moment.
+    #[prost(bool, tag = 10)]
+    pub is_doubted: bool,
+}
+
+/// A Raft group without which a [`Layout`] has begun.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Absence {
+    /// The group.
+    #[prost(uint32, tag = 1)]
+    pub group: u32,
+    /// The sentence that clients get.
+    #[prost(string, tag = 2)]
+    pub why: String,
 }
 
 /// The host that leads a Raft group in a [`Layout`].
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct GroupLead {
-    /// The id of the host.
+    /// The id of the host; 0 if the group is absent.
     #[prost(fixed64, tag = 1)]
     pub host: u64,
     /// The term of the group.
@@ -118,9 +135,10 @@ impl Layout {
         if self.leads.is_empty() {
             return Partitions::across(count, &shards);
         }
-        Partitions::split(&self.groups, &shards, |group| {
+        let absences = self.absences.iter().map(|it| (it.group as u8, it.why.clone())).collect();
+        Partitions::split((&self.groups, absences), &shards, |group| {
             let lead = &self.leads[usize::from(group - 1)];
-            self.hosts.iter().position(|it| it.id == lead.host).expect("each leader is a host")
+            self.hosts.iter().position(|it| it.id == lead.host).unwrap_or(0)
         })
     }
 
@@ -140,6 +158,8 @@ impl Layout {
         let Some(host) = self.hosts.iter().position(|it| it.id == id) else { return Vec::new() };
         let shards = self.first_shard(host)..self.first_shard(host + 1);
         let partitions = self.partitions(count as usize);
-        (0..count).filter(|it| shards.contains(&partitions.shard(*it as usize))).collect()
+        let is_led =
+            |it| shards.contains(&partitions.shard(it)) && partitions.absence(it).is_none();
+        (0..count).filter(|it| is_led(*it as usize)).collect()
     }
 }

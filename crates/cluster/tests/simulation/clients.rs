@@ -129,6 +129,15 @@ impl Clients {
         }
     }
 
+    /// Forgets the messages of a partition that was given up.
+    pub fn forget(&mut self, partition: usize) {
+        let is_kept = |number: &u64| *number as usize % PARTITIONS != partition;
+        self.stored.retain(|message, _| is_kept(message));
+        self.sequences.retain(|message, _| is_kept(message));
+        self.deliveries.retain(|key, _| is_kept(key));
+        self.working[partition].clear();
+    }
+
     /// Returns the number of messages.
     pub fn check_all_delivered(&self) -> u64 {
         (0..PARTITIONS).for_each(|it| self.check_kept((it, (u64::MAX, 0)), &BTreeSet::new()));

@@ -14,13 +14,13 @@ use ringway_proto::{ClusterStatus, SplitClusterRequest};
 use ringway_shards::storage::archive::Archive;
 use ringway_shards::storage::files::FileSizes;
 use ringway_shards::storage::folder::Folder;
-use ringway_shards::storage::format::GROUPS_VERSION;
+use ringway_shards::storage::format::PLACED_VERSION;
 use ringway_shards::storage::groups::path_of;
 use ringway_shards::storage::inspect::Snapshot;
 use tempfile::TempDir;
 
 use crate::planes::Standby;
-use crate::process::Process;
+use crate::process::{Granted, Process};
 use crate::stores::{PARTITIONS, Queues};
 use crate::world::Shared;
 
@@ -38,13 +38,12 @@ pub struct Host {
     pub is_old: bool,
     /// Its `--cluster-hosts`.
     pub list: Vec<String>,
+    pub zone: &'static str,
     number: usize,
     folder: TempDir,
     process: Option<Process>,
     starts_at_ms: u64,
-    /// For each Raft group, the last term in which another host was told that it has the vote, and
-    /// its id.
-    granted: BTreeMap<u8, (u64, u64)>,
+    granted: Granted,
 }
 
 /// What carries out the orders of a host's node.
@@ -91,6 +90,7 @@ impl Host {
             is_outdated: false,
             is_old: false,
             list: Vec::new(),
+            zone: "",
             number,
             folder: new_folder(),
             process: None,
@@ -134,7 +134,9 @@ impl Host {
     }
 
     pub fn split(&mut self, groups: u8) -> Receiver<Answer> {
-        self.answer_to(Request::Split(SplitClusterRequest { groups: groups.into() }))
+        let request =
+            SplitClusterRequest { groups: groups.into(), replicas: 3, ..Default::default() };
+        self.answer_to(Request::Split(request))
     }
 
     pub fn directory(&self) -> PathBuf {
@@ -144,6 +146,11 @@ impl Host {
     /// Returns the number of groups beside group 0 whose nodes run.
     pub fn groups(&self) -> usize {
         self.process.as_ref().map_or(0, |process| process.nodes().count() - 1)
+    }
+
+    /// Returns the number of those whose directories exist.
+    pub fn stored_groups(&self) -> usize {
+        directories(self.folder.path()).count() - 1
     }
 
     /// Returns the number of messages that the files of group 0 have.
@@ -190,7 +197,7 @@ impl Host {
     }
 
     pub fn erase(&mut self, shared: &mut Shared) {
-        *self = Self { list: self.list.clone(), ..Self::new(self.number, shared) };
+        *self = Self { list: self.list.clone(), zone: self.zone, ..Self::new(self.number, shared) };
     }
 
     pub fn back_up(&self) -> TempDir {
@@ -221,7 +228,7 @@ impl Host {
             assert!(!self.is_outdated || shared.groups.is_some(), "an outdated host leads");
             let leaders = match group {
                 0 => &mut shared.leaders,
-                _ => shared.group_leaders.entry(group).or_default(),
+                _ => shared.group_leaders.entry((group, node.cluster().id)).or_default(),
             };
             assert_eq!(*leaders.entry(term).or_insert(self.id), self.id, "{term} has two leaders");
         }
@@ -237,7 +244,7 @@ impl Host {
             && let Some(message) = raft.into_message(envelope.from, envelope.to)
             && (message.msg_type, message.reject) == (MessageType::MsgRequestVoteResponse, false)
         {
-            self.granted.insert(envelope.group as u8, (message.term, message.to));
+            self.granted.insert((envelope.group as u8, envelope.from), (message.term, message.to));
         }
     }
 
@@ -253,9 +260,10 @@ impl Host {
             address: self.address.clone(),
             clients: String::new(),
             hosts: self.list.clone(),
+            zone: self.zone.to_owned(),
             shards: vec![String::new(); shards],
             piece_bytes: chance.pick(&[1 << 10, 1 << 20]),
-            format: if self.is_old { 0 } else { GROUPS_VERSION.into() },
+            format: if self.is_old { 0 } else { PLACED_VERSION.into() },
             run: chance.between(1, u64::MAX),
         };
         let shards: Box<dyn Shards> = match real {

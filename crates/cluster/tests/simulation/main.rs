@@ -9,6 +9,7 @@ mod faults;
 mod forming;
 mod host;
 mod payloads;
+mod placements;
 mod planes;
 mod process;
 mod scripted;

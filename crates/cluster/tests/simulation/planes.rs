@@ -14,7 +14,7 @@ use ringway_cluster::wire::LayoutId;
 use ringway_gateway::cluster::Request;
 use ringway_proto::MoveLeaderRequest;
 use ringway_shards::plane::Sections;
-use ringway_shards::queue::partitions::Partitions;
+use ringway_shards::queue::partitions::{Absences, Partitions};
 use ringway_shards::replication::Proposer;
 use ringway_shards::storage::archive::Archive;
 use ringway_simulator::canary::Canary;
@@ -46,7 +46,7 @@ struct Leading {
     layout: LayoutId,
     /// The shards of this host with their numbers, until they begin.
     leads: Vec<(usize, Lead)>,
-    groups: Vec<u8>,
+    groups: (Vec<u8>, Absences),
     /// The proposers that no shard gets. They tell what the node asks of the shards.
     spare: Vec<Proposer>,
 }
@@ -97,8 +97,9 @@ impl Shards for Standby {
                     (shard, Lead { sections: sections.clone(), proposer, archive })
                 };
                 let is_own = |shard: &usize| is_split || shard % layout.hosts.len() == here;
-                let (leads, groups) =
-                    ((0..shards).filter(is_own).map(lead).collect(), layout.groups.clone());
+                let leads = (0..shards).filter(is_own).map(lead).collect();
+                let absences = layout.absences.iter().map(|it| (it.group as u8, it.why.clone()));
+                let groups = (layout.groups.clone(), absences.collect());
                 self.leading = Some(Leading { layout: layout.id(), leads, groups, spare });
                 self.hosts = layout.hosts.iter().map(|it| (it.address.clone(), it.id)).collect();
             }
@@ -145,7 +146,8 @@ impl Hosts {
         partitions: Partitions,
         counts: Rc<RefCell<Counts>>,
     ) -> Self {
-        let mut world = World::without_cluster(seed, None);
+        let mut world =
+            World::with_hosts(seed, None, if splits { &[3, 4, 5, 6] } else { &[3, 3, 5] });
         world.shared.real_shards = Some(partitions);
         let (mut world, balances) = (world.found(), seed.is_multiple_of(2));
         if balances {
@@ -217,7 +219,7 @@ impl Cluster for Hosts {
             self.world.step();
         }
         (self.layout, self.serving) = (self.world.shared.layout(), self.world.serving());
-        let (mut seed, mut groups, mut leads) = (0, Vec::new(), BTreeMap::<_, Lead>::new());
+        let (mut seed, mut groups, mut leads) = (0, Default::default(), BTreeMap::<_, Lead>::new());
         for host in &self.serving {
             let standby = self.world.hosts[*host].standby().expect("it serves");
             let leading = standby.leading.as_mut().expect("it serves");
@@ -231,12 +233,14 @@ impl Cluster for Hosts {
             }
             (seed, groups) = (standby.seed.max(seed), leading.groups.clone());
         }
+        let (groups, absences): (Vec<_>, Absences) = groups;
         self.world.shared.count(match self.serving.len() {
+            _ if !absences.is_empty() => "planes without some groups",
             _ if !groups.is_empty() => "planes of several groups",
             1 => "other planes",
             _ => "planes of several hosts",
         });
-        Layout { seed, groups, leads: leads.into_values().collect() }
+        Layout { seed, groups, absences, leads: leads.into_values().collect() }
     }
 
     fn calm(&mut self) {

@@ -19,12 +19,12 @@ use crate::world::{Bug, Shared};
 /// A disk writes so many bytes completely or not at all.
 const SECTOR_BYTES: usize = 64;
 
-/// The last vote that each node has granted.
-type Granted = BTreeMap<u8, (u64, u64)>;
+/// By the group and the id of a node, the last term in which it has granted its vote, and to whom.
+pub type Granted = BTreeMap<(u8, u64), (u64, u64)>;
 
 pub struct Process {
     /// By group.
-    replicas: Vec<Replica>,
+    replicas: BTreeMap<u8, Replica>,
     orders: VecDeque<(u8, Order)>,
     offers: Offers,
     gathered: Option<Box<Gathering>>,
@@ -61,26 +61,26 @@ impl Process {
         granted: &Granted,
         shared: &mut Shared,
     ) -> Self {
-        let replicas = vec![Replica::open(config, granted, shared)];
+        let replicas = BTreeMap::from([(0, Replica::open(config, granted, shared))]);
         let (orders, offers, gathered, inbox, is_stopping) = Default::default();
         Self { replicas, orders, offers, gathered, inbox, shards, is_stopping }
     }
 
     /// Returns the node of group 0.
     pub fn node(&self) -> &Node {
-        &self.replicas[0].node
+        &self.replicas[&0].node
     }
 
     pub fn node_mut(&mut self) -> &mut Node {
-        &mut self.replicas[0].node
+        &mut self.replicas.get_mut(&0).expect("it stays").node
     }
 
     pub fn nodes(&self) -> impl Iterator<Item = &Node> {
-        self.replicas.iter().map(|replica| &replica.node)
+        self.replicas.values().map(|replica| &replica.node)
     }
 
     pub fn refused_by(&mut self, address: &str) {
-        self.replicas.iter_mut().for_each(|it| it.node.unreachable(address, "refused"));
+        self.replicas.values_mut().for_each(|it| it.node.unreachable(address, "refused"));
     }
 
     /// Lets each thread continue, or not. Returns the messages for other hosts.
@@ -97,9 +97,9 @@ impl Process {
             }
         }
         let mut envelopes = Vec::new();
-        for group in 0..self.replicas.len() {
+        for group in Vec::from_iter(self.replicas.keys().copied()) {
             let is_late = self.replicas.len() > 1 && shared.chance.once_in(3);
-            let replica = &mut self.replicas[group];
+            let Some(replica) = self.replicas.get_mut(&group) else { continue };
             for told in std::iter::from_fn(|| replica.told.pop_front_if(|_| !is_late)) {
                 match told {
                     Told::Done(done) => replica.node.done(done),
@@ -110,7 +110,7 @@ impl Process {
             if !is_stalled {
                 replica.use_disk(is_full, shared);
             }
-            let arrived = self.inbox.extract_if(.., |it| it.group as usize == group);
+            let arrived = self.inbox.extract_if(.., |it| it.group == u32::from(group));
             arrived.for_each(|envelope| replica.node.receive(envelope));
             if shared.now_ms >= replica.ticks_at_ms {
                 replica.ticks_at_ms = shared.now_ms + replica.tick_ms;
@@ -118,14 +118,15 @@ impl Process {
             }
             let output = replica.node.advance(Waker::noop());
             output.jobs.into_iter().for_each(|job| replica.jobs[job.worker()].push_back(job));
-            self.orders.extend(output.orders.into_iter().map(|order| (group as u8, order)));
-            self.replicas[0].told.extend(output.state.map(Told::State));
-            let count = output.opens.unwrap_or(0);
-            for new in 1..=count {
+            self.orders.extend(output.orders.into_iter().map(|order| (group, order)));
+            output.state.into_iter().for_each(|state| self.tell(0, Told::State(state)));
+            output.closes.into_iter().for_each(|old| self.close(old, shared));
+            for (new, count) in output.opens {
                 let config = self.node().config().of_group(new, count).expect("it is intact");
-                self.replicas.push(Replica::open(config, granted, shared));
+                let before = self.replicas.insert(new, Replica::open(config, granted, shared));
+                assert!(before.is_none(), "group {new} is opened twice");
             }
-            for other in &mut self.replicas[1..] {
+            for other in self.replicas.values_mut().skip(1) {
                 other.told.extend(output.steer.clone().map(Told::Steer));
             }
             envelopes.extend(output.envelopes);
@@ -134,8 +135,25 @@ impl Process {
         envelopes
     }
 
+    fn tell(&mut self, group: u8, told: Told) {
+        if let Some(replica) = self.replicas.get_mut(&group) {
+            replica.told.push_back(told);
+        }
+    }
+
+    /// Ends a node. Its workers complete their jobs.
+    fn close(&mut self, group: u8, shared: &mut Shared) {
+        let Replica { node, jobs, mut worker, .. } =
+            self.replicas.remove(&group).expect("it is open");
+        jobs.into_iter().flatten().for_each(|job| _ = worker.run(job).expect("the disk works"));
+        self.orders.retain(|order| order.0 != group);
+        self.orders.push_back((group, Order::Close(node.partitions())));
+        shared.count("replicas that were dropped");
+    }
+
     fn obey(&mut self, (group, order): (u8, Order), shared: &mut Shared) {
-        let archive = self.replicas[usize::from(group)].node.config().archive.clone();
+        let node = self.replicas.get(&group).map_or(self.node(), |replica| &replica.node);
+        let archive = node.config().archive.clone();
         let mut pass_on = |order| self.shards.obey(order, (group, &archive), shared);
         let done = match order {
             Order::Restore(number, _) => match pass_on(order) {
@@ -154,11 +172,7 @@ impl Process {
                 let Some(taken) = self.offers.take(&mut gathering) else {
                     return shared.count("offers that ended before their layout");
                 };
-                for (group, done) in taken {
-                    if let Some(replica) = self.replicas.get_mut(usize::from(group)) {
-                        replica.told.push_back(Told::Done(done));
-                    }
-                }
+                taken.into_iter().for_each(|(group, done)| self.tell(group, Told::Done(done)));
                 self.shards.gather();
                 Done::Gathered(self.gathered.insert(gathering).layout.id(), Default::default())
             }
@@ -169,6 +183,10 @@ impl Process {
                 pass_on(Order::Lead(layout, here, proposers));
                 return;
             }
+            Order::Close(_) => {
+                self.offers.close(group);
+                return self.tell(0, Told::Done(Done::Closed(group)));
+            }
             Order::Depose if group > 0 => return self.offers.withdraw(group),
             Order::Depose | Order::Lead(..) => {
                 self.gathered = None;
@@ -176,14 +194,14 @@ impl Process {
                 return self.offers.note_deposed();
             }
         };
-        self.replicas[usize::from(group)].told.push_back(Told::Done(done));
+        self.tell(group, Told::Done(done));
     }
 
     /// Cuts the power. Any sectors of a write under way may have reached the disk, and other jobs
     /// may be done without the node knowing it. Returns false if a planted bug has lost a write.
     pub fn crash(self, shared: &mut Shared) -> bool {
         let mut is_intact = true;
-        for Replica { jobs, mut worker, unsynced, .. } in self.replicas {
+        for Replica { jobs, mut worker, unsynced, .. } in self.replicas.into_values() {
             if let Some(write) = unsynced {
                 write.file.file.write_all_at(&[0; 8], write.at).expect("it is writable");
                 is_intact = false;
@@ -213,7 +231,8 @@ impl Replica {
         let (archive, chance) = (config.archive.clone(), &mut shared.chance);
         // Checkpoints are made from abstracts, from the log files, or from both in turn.
         archive.limit_abstracts(chance.pick(&[usize::MAX, 0, SIZES.log_bytes as usize]));
-        let granted = granted.get(&config.group).copied().unwrap_or_default();
+        let granted =
+            granted.get(&(config.group, archive.folder().id())).copied().unwrap_or_default();
         let node = Node::open(config).expect("what was stored is intact");
         let remembers = node.vote().0 > granted.0 || node.vote() == granted;
         assert!(remembers, "{} has forgotten its vote", node.config().address);
@@ -237,7 +256,9 @@ impl Replica {
                 || StorageError::Io { path: "".into(), source: ErrorKind::StorageFull.into() };
             let done = match &mut job {
                 Job::Prepare { .. } if is_full => Some(Done::Prepared(Err(full()))),
-                Job::Found(_) if is_full => Some(Done::Founded(Err(full()))),
+                Job::Arrange(..) if is_full => {
+                    Some(Done::Arranged(Default::default(), Some(full())))
+                }
                 Job::Checkpoint(_) | Job::Receive(..) if is_full => {
                     Some(Done::Checkpoint(Err(full())))
                 }
@@ -246,7 +267,8 @@ impl Replica {
                     self.worker.run(job).expect("the disk works")
                 }
             };
-            let has_failed = matches!(done, Some(Done::Checkpoint(Err(_)) | Done::Founded(Err(_))));
+            let has_failed =
+                matches!(done, Some(Done::Checkpoint(Err(_)) | Done::Arranged(_, Some(_))));
             assert!(is_full || !has_failed, "{done:?}");
             done.into_iter().for_each(|done| self.node.done(done));
         }
@@ -256,7 +278,7 @@ impl Replica {
     fn observe(&mut self, job: &mut Job, shared: &mut Shared) {
         let write = match job {
             Job::Checkpoint(_) => return shared.count("checkpoints"),
-            Job::Found(_) => return shared.count("foundings of groups"),
+            Job::Arrange(..) => return shared.count("foundings of groups"),
             Job::Receive(..) if self.node.config().group > 0 => {
                 return shared.count("pieces of groups");
             }

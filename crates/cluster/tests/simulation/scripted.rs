@@ -11,7 +11,7 @@ use ringway_cluster::node::{Node, NodeConfig};
 use ringway_cluster::roster::Roster;
 use ringway_cluster::wire::{Body, END, Envelope, Piece, Raft};
 use ringway_gateway::cluster::Request;
-use ringway_proto::{LeaveClusterRequest, MoveLeaderRequest, RecoverClusterRequest};
+use ringway_proto::{LeaveClusterRequest, MoveLeaderRequest};
 use ringway_shards::storage::archive::Archive;
 use ringway_shards::storage::folder::Folder;
 use ringway_shards::storage::inspect::Snapshot;
@@ -117,7 +117,7 @@ fn a_recovery_keeps_entries_that_were_not_committed() {
         }
         world.pass(5_000);
         assert_eq!(world.leader(), None);
-        world.hosts[last].ask(Request::Recover(RecoverClusterRequest { accept_data_loss: true }));
+        world.hosts[last].ask(Request::Recover(crate::splits::RECOVER));
         world.until("the last host leads", |world| world.leader() == Some(last));
         world.consume_all();
     }
@@ -136,6 +136,7 @@ fn a_checkpoint_ends_later_entries_of_an_earlier_leader() {
         address,
         clients,
         hosts: Vec::new(),
+        zone: String::new(),
         shards: vec![String::new()],
         piece_bytes: 1,
         format: 0,

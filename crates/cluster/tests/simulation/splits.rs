@@ -15,6 +15,9 @@ use crate::world::{Counts, World};
 /// Seeds in which each kind of event happens. `make night` tries more.
 const SEEDS: u64 = 12;
 
+pub const RECOVER: RecoverClusterRequest =
+    RecoverClusterRequest { accept_data_loss: true, without_lost_groups: false };
+
 #[test]
 fn split_clusters_keep_what_they_have_acknowledged() {
     let (seeds, mut happened) = (crate::seeds(SEEDS), Counts::new());
@@ -28,6 +31,8 @@ fn split_clusters_keep_what_they_have_acknowledged() {
         "foundings of groups",
         "offers that were used",
         "pieces of groups",
+        "replicas that were dropped",
+        "layouts without some groups",
         "erased disks",
         "outdated disks",
         "hosts that left",
@@ -44,7 +49,7 @@ fn a_seed_repeats_its_split() {
 
 /// Returns a whole cluster with messages, and its leader.
 fn whole(seed: u64) -> (World, usize) {
-    let mut world = World::new(seed, None);
+    let mut world = World::with_hosts(seed, None, &[3]).found();
     world.until("the cluster is whole", World::is_whole);
     world.pass(2_000);
     let leader = world.leader().expect("it is whole");
@@ -52,7 +57,7 @@ fn whole(seed: u64) -> (World, usize) {
 }
 
 /// Returns the number of partitions that each host leads, without those that lead none.
-fn shares(world: &World) -> Vec<usize> {
+pub fn shares(world: &World) -> Vec<usize> {
     let status = world.leader().and_then(|leader| world.hosts[leader].status());
     let members = status.into_iter().flat_map(|status| status.members);
     members.map(|member| member.partitions.len()).filter(|count| *count > 0).collect()
@@ -108,12 +113,12 @@ fn the_last_host_recovers_all_groups() {
         world.pass(1_000);
         (1..world.hosts.len()).for_each(|it| world.hosts[it].crash(u64::MAX, &mut world.shared));
         world.pass(5_000);
-        world.hosts[0].ask(Request::Recover(RecoverClusterRequest { accept_data_loss: true }));
+        world.hosts[0].ask(Request::Recover(RECOVER));
         // The groups may have followed group 0 or not.
         world.pass(100 * seed);
         world.hosts[0].crash(0, &mut world.shared);
         world.pass(5_000);
-        world.hosts[0].ask(Request::Recover(RecoverClusterRequest { accept_data_loss: true }));
+        world.hosts[0].ask(Request::Recover(RECOVER));
         world.shared.is_idle = false;
         world.until("the last host leads", |world| shares(world) == [3]);
         world.consume_all();

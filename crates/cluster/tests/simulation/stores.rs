@@ -91,7 +91,8 @@ impl Shards for Queues {
 
     fn empty_partitions(&self) -> usize {
         let empty = self.leading.iter().filter(|it| it.stores.messages() == 0);
-        empty.map(|it| it.stores.partitions().of_shard(it.number).count()).sum()
+        let whole = empty.filter(|it| it.stores.partitions().check_whole().is_ok());
+        whole.map(|it| it.stores.partitions().of_shard(it.number).count()).sum()
     }
 
     fn obey(&mut self, order: Order, from: (u8, &Arc<Archive>), shared: &mut Shared) -> bool {
@@ -153,7 +154,10 @@ impl Shards for Queues {
                 assert!(loaded.is_read, "{:?} cannot be read", loaded.want);
             }
             let has_requests = !proposer.must_stop() && !shared.is_idle;
-            for partition in stores.partitions().of_shard(*shard).filter(|_| has_requests) {
+            let all = stores.partitions();
+            for partition in
+                all.of_shard(*shard).filter(|it| has_requests && all.absence(*it).is_none())
+            {
                 let Shared { clients, chance, .. } = shared;
                 let moment = (self.terms[partition], now);
                 match clients.request((partition, stores.at(partition)), moment, chance) {

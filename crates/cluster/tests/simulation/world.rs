@@ -45,7 +45,7 @@ pub struct Shared {
     pub groups: Option<u8>,
     /// The id of the leader of each term.
     pub leaders: BTreeMap<u64, u64>,
-    pub group_leaders: BTreeMap<u8, BTreeMap<u64, u64>>,
+    pub group_leaders: BTreeMap<(u8, u64), BTreeMap<u64, u64>>,
     /// The offers of groups with which shards have begun.
     pub offers: BTreeSet<(u8, LayoutId)>,
     pub last_cut: Option<Cut>,
@@ -78,7 +78,17 @@ impl Shared {
             assert!(self.offers.insert(offer), "{offer:?} is used twice");
             self.count("offers that were used");
         }
+        if !layout.absences.is_empty() {
+            self.count("layouts without some groups");
+        }
         self.count(if here == 0 { "layouts" } else { "followers that led partitions" });
+    }
+
+    /// Lets the checks accept that a group of one partition begins again without queues.
+    pub fn forget_group(&mut self, group: u8) {
+        self.states.retain(|(of, _), _| *of != group);
+        self.offers.retain(|(of, _)| *of != group);
+        self.clients.forget(usize::from(group - 1));
     }
 
     pub fn count(&mut self, what: &'static str) {
@@ -119,6 +129,11 @@ impl World {
 
     /// Creates three or five hosts that have not started yet.
     pub fn without_cluster(seed: u64, bug: Option<Bug>) -> Self {
+        Self::with_hosts(seed, bug, &[3, 3, 5])
+    }
+
+    /// The same with one of these numbers of hosts.
+    pub fn with_hosts(seed: u64, bug: Option<Bug>, counts_of_hosts: &[usize]) -> Self {
         let (clients, applied, states, leaders, led, old_readers, is_idle, counts) =
             Default::default();
         let chance = Chance::new(seed);
@@ -140,7 +155,7 @@ impl World {
             is_idle,
             counts,
         };
-        let count = shared.chance.pick(&[3, 3, 5]);
+        let count = shared.chance.pick(counts_of_hosts);
         let hosts = (0..count).map(|number| Host::new(number, &mut shared)).collect();
         let (cut, loss, left_ms, in_flight, first_proposals) = Default::default();
         Self {
@@ -162,7 +177,9 @@ impl World {
 
     /// Like [`World::run`]. An operator tries to split the cluster from one of the first faults on.
     pub fn run_split(seed: u64) -> Counts {
-        Self::new(seed, None).suffer(seed, Some(2 + (seed / 2 % 2) as u8))
+        Self::with_hosts(seed, None, &[3, 4, 5, 6])
+            .found()
+            .suffer(seed, Some(2 + (seed / 2 % 2) as u8))
     }
 
     fn suffer(self, seed: u64, groups: Option<u8>) -> Counts {
@@ -235,9 +252,10 @@ impl World {
         self.hosts[self.shared.chance.pick(&serving)].ask(request);
     }
 
-    /// Returns true if exactly the current hosts vote.
+    /// Returns true if exactly the current hosts vote, and all groups are where they stay.
     pub fn is_whole(&self) -> bool {
         let status = self.leader().and_then(|leader| self.hosts[leader].status());
+        let status = status.filter(|it| it.moves.is_empty() && it.absent_groups.is_empty());
         let members = status.map(|status| status.members).unwrap_or_default();
         let votes = |host: &Host| {
             let member = members.iter().find(|it| it.id == format!("{:016x}", host.id));
@@ -275,6 +293,9 @@ impl World {
             }
             Some(Body::Report(report)) if report.cut.is_some() => {
                 self.shared.last_cut.clone_from(&report.cut);
+            }
+            Some(Body::Raft(raft)) if envelope.group > 0 && raft.is_of_leader() => {
+                self.shared.count("heartbeats of groups");
             }
             Some(Body::Layout(layout)) => {
                 let old = self.first_proposals.extract_if(to..=to, |_, it| it.0 < layout.id());

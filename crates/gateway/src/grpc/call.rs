@@ -22,6 +22,8 @@ use tonic::Status;
 const KEPT_MS: u64 = 300_000;
 /// Milliseconds that a take waits at a time.
 const WAIT_MS: u32 = 10_000;
+/// Names that are tried for a reply queue while they belong to Raft groups without a majority.
+const NAMES_MAX: u32 = 32;
 /// Most parts of an answer that are taken at once.
 const PARTS_MAX: u32 = 64;
 /// Bytes that a take asks for: so few that all calls of a connection may wait at the same time.
@@ -36,7 +38,7 @@ pub async fn call(
     deadline: Option<Duration>,
 ) -> Result<Response<Body>, Status> {
     let CallRequest { queue, message, session } = messages.only().await?;
-    let name = format!("{REPLIES_PREFIX}{}", random_id());
+    let (answer, name) = Answer::expect_anywhere(queues).await?;
     let mut message = message.unwrap_or_default();
     let own = [(REPLY_TO, &*name), (CORRELATION, "1"), (PARTS, "1"), (SESSION, &*session)];
     // They replace those of a job that a worker passes on with all its headers.
@@ -48,7 +50,6 @@ pub async fn call(
     if let Some(deadline) = deadline.filter(|_| !has_ttl) {
         job.attributes.push(Attribute::TimeToLiveMs(deadline.as_millis() as u64 + 1));
     }
-    let answer = Answer::expect(queues, &name).await?;
     let job = [job];
     queues.on(&queue, async |queue| queues.put(queue, &job).await).await?;
     Ok(Body::of(answer, None).into_grpc())
@@ -65,6 +66,18 @@ struct Answer {
 }
 
 impl Answer {
+    /// Also returns the name of the reply queue.
+    async fn expect_anywhere(queues: &Queues) -> Result<(Self, String), Refused> {
+        let mut names = 1;
+        loop {
+            let name = format!("{REPLIES_PREFIX}{}", random_id());
+            match Self::expect(queues, &name).await {
+                Err(why) if why.code == Code::Draining && names < NAMES_MAX => names += 1,
+                answer => return Ok((answer?, name)),
+            }
+        }
+    }
+
     async fn expect(queues: &Queues, name: &str) -> Result<Self, Refused> {
         let options = QueueOptions {
             idle_ms: KEPT_MS,

@@ -66,13 +66,27 @@ pub(crate) struct Catalog {
     names: BTreeMap<QueueName, u32>,
     /// Deleted queues by slot, as long as leases, requests or segments refer to them.
     deleted: BTreeMap<u32, Box<Queue>>,
+    /// The refusal for a queue that it does not have. It is another one if the partition is absent.
+    pub unknown: Rejection,
 }
 
 impl Catalog {
     pub fn new(shard: u8, defaults: QueueOptions, queues_max: usize, seed: u64) -> Self {
         let (count, slots, free, names, deleted) = Default::default();
-        let first = (FIRST_NUMBER, 0);
-        Self { shard, defaults, count, queues_max, seed, first, slots, free, names, deleted }
+        let (first, unknown) = ((FIRST_NUMBER, 0), NO_SUCH_QUEUE);
+        Self {
+            shard,
+            defaults,
+            count,
+            queues_max,
+            seed,
+            first,
+            slots,
+            free,
+            names,
+            deleted,
+            unknown,
+        }
     }
 
     /// Sets the number of the first queue and the current time. No queue may exist yet.
@@ -194,6 +208,9 @@ impl Catalog {
         now_ns: u64,
     ) -> Result<(QueueId, bool), Rejection> {
         let name = QueueName::new(name)?;
+        if self.unknown.code != Code::NoSuchQueue {
+            return Err(self.unknown);
+        }
         let known = self.names.get(&name).map(|slot| self.at(*slot));
         let level = known.map_or(self.defaults.level, |queue| queue.options.level);
         let options = options.map(|options| self.with_level(fit(&name, options)?, level));
@@ -299,7 +316,7 @@ impl Catalog {
 
     pub fn open(&self, name: &str) -> Result<QueueId, Rejection> {
         let name = QueueName::new(name)?;
-        self.names.get(&name).map(|slot| self.at(*slot).id).ok_or(NO_SUCH_QUEUE)
+        self.names.get(&name).map(|slot| self.at(*slot).id).ok_or(self.unknown)
     }
 
     /// Visits up to `limit` queues whose names start with `prefix`, from position `from` on.
@@ -355,14 +372,14 @@ impl Catalog {
     #[inline]
     pub fn get(&self, id: QueueId) -> Result<&Queue, Rejection> {
         let queue = self.find(id.slot() as u32);
-        queue.filter(|queue| queue.id == id).ok_or(NO_SUCH_QUEUE)
+        queue.filter(|queue| queue.id == id).ok_or(self.unknown)
     }
 
     #[inline]
     pub fn get_mut(&mut self, id: QueueId) -> Result<&mut Queue, Rejection> {
         let place = self.place(id.slot() as u32);
         let queue = self.slots.get_mut(place).and_then(|slot| slot.queue.as_deref_mut());
-        queue.filter(|queue| queue.id == id).ok_or(NO_SUCH_QUEUE)
+        queue.filter(|queue| queue.id == id).ok_or(self.unknown)
     }
 
     /// Returns the queue in a slot, unless it is deleted.

@@ -175,6 +175,7 @@ impl<S> Dispatcher<'_, S> {
         if !partitions.has(queue.partition()) {
             return Err(Halt::Refused(NO_SUCH_SHARD));
         }
+        partitions.check_served(&[queue]).map_err(Halt::Refused)?;
         if partitions.shard_of(queue) == self.performer.shard {
             let name = self.performer.stores.get(queue).name(queue);
             return name.map(QueueName::Here).map_err(Halt::Refused);

@@ -13,7 +13,7 @@ use ringway_protocol::request::Move;
 use ringway_protocol::{Code, Kind, Rejection, reply};
 
 use self::carrier::name_of;
-use self::rounds::{note_plan, run, survey};
+use self::rounds::{is_served, note_plan, run, survey};
 use super::holds::Held;
 use super::runner::{Begun, Runner};
 use crate::origin::Origin;
@@ -29,11 +29,12 @@ impl Runner<'_> {
             return self.end_round(round);
         }
         self.spawn((self.no_origin(), Kind::Move), None, |operation| async move {
-            if !round.plan.is_surveyed {
+            round.is_put_off = !is_served(&operation, &round).await;
+            if !round.is_put_off && !round.plan.is_surveyed {
                 survey(&operation, &mut round).await;
                 note_plan(&operation, round.owner, &round.order.id, &round.plan);
             }
-            if !round.plan.is_complete() {
+            if !round.is_put_off && !round.plan.is_complete() {
                 run(&operation, &mut round).await;
             }
             operation.with(|runner| runner.end_round(round));
@@ -48,6 +49,9 @@ impl Runner<'_> {
     ) -> Result<Begun, Rejection> {
         self.performer.may_put()?;
         let Move { from, to, .. } = *wanted;
+        for queue in [from].into_iter().chain(to) {
+            self.partitions().check_served(&self.performer.spreads.parts(queue))?;
+        }
         let mut round = self.performer.stores.get(from).begin_move_step(wanted)?;
         round.plan.user = self.performer.gate.name_of(origin.identity.user);
         let parts = self.performer.spreads.parts(from).len();

@@ -21,6 +21,8 @@ impl Runner<'_> {
         publish: &request::Publish<'_>,
     ) -> Result<Begun, Rejection> {
         self.performer.may_put()?;
+        // The bindings of an absent Raft group are not known, so its queues could miss messages.
+        self.partitions().check_whole()?;
         let (queues, records) =
             (self.performer.bindings.reached(publish.name, self.partitions())?, publish.records);
         let bytes = records.as_bytes().len();

@@ -522,6 +522,7 @@ impl Runner<'_> {
 
     /// Returns the parts of a spread queue.
     pub(super) fn spread(&self, queue: QueueId) -> Result<Rc<Spread>, Rejection> {
+        self.performer.spreads.check_served(queue)?;
         self.performer.spreads.get(queue).cloned().ok_or(NO_SUCH_QUEUE)
     }
 }

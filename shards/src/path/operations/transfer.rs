@@ -46,6 +46,8 @@ impl Runner<'_> {
     ) -> Result<Begun, Rejection> {
         self.performer.may_put()?;
         let from = self.performer.spreads.leased(settle.queue, settle.lease);
+        // Otherwise the results would be stored, although the acknowledgement cannot follow.
+        self.partitions().check_served(&[from])?;
         let to = self.target(put)?;
         let (full, held) = match &to {
             Target::Whole(to) => {

@@ -49,6 +49,7 @@ impl Performer {
                     // creates it with its own options. Monitors look for it all the time, which
                     // does not count as a refused request.
                     Err(why) if name == REPORTS => {
+                        let why = Rejection { code: Code::NoSuchQueue, ..why };
                         reply::refused(out, kind, ids, why);
                         return Ok(Performed::Answered);
                     }
@@ -83,7 +84,10 @@ impl Performer {
                 out.extend_from_slice(&header.encode());
                 copy::append(out, body);
             }
-            Request::Bindings { cursor, limit } => self.list_bindings(ids, cursor, limit, out),
+            Request::Bindings { cursor, limit } => {
+                self.stores.partitions().check_whole()?;
+                self.list_bindings(ids, cursor, limit, out);
+            }
             Request::Greet(_) => return Err(SECOND_GREETING),
             Request::Put(_)
             | Request::Take(_)
@@ -307,8 +311,8 @@ impl Performer {
         reply::bindings(out, ids, next, entries);
     }
 
-    /// Writes a page of the queues of this shard that the user may see. Internal queues need a
-    /// prefix that asks for them.
+    /// Writes a page of the queues of this shard that the user may see, and that are served.
+    /// Internal queues need a prefix that asks for them.
     fn list(&mut self, asker: Asker, (cursor, limit): (u64, u32), prefix: &str, out: &mut Vec<u8>) {
         let Origin { identity, stream, request, .. } = asker.origin;
         let header = Header::reply(Kind::List, Code::Ok, stream, request);
@@ -323,6 +327,10 @@ impl Performer {
             let mut visit = |entry: ListEntry<'_>| {
                 let is_wanted = !is_internal(entry.name) || prefix.starts_with("ringway-");
                 if !is_wanted || !gate.shows(identity.user, entry.name) {
+                    return;
+                }
+                let whole = spreads.whole(entry.queue).unwrap_or(entry.queue);
+                if self.check_named(entry.name).and(spreads.check_served(whole)).is_err() {
                     return;
                 }
                 // Clients see the id of the whole queue, not those of its parts.

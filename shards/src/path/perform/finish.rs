@@ -209,6 +209,12 @@ impl Performer {
         partitions.shard(partitions.named(name))
     }
 
+    /// Fails if the queue with this name is in a Raft group that is absent.
+    pub fn check_named(&self, name: &str) -> Result<(), Rejection> {
+        let partitions = self.stores.partitions();
+        partitions.check_whole().or_else(|_| partitions.check_served(&[partitions.id_named(name)]))
+    }
+
     /// Returns true if the queue with this name is in the same log as a queue of this shard.
     pub(super) fn shares_log(&self, own: QueueId, name: &str) -> bool {
         let partitions = self.stores.partitions();

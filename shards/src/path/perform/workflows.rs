@@ -204,6 +204,10 @@ impl Performer {
         let (mut reader, mut questions) = (Reader::new(body), Vec::new());
         let length = reader.u8()?;
         let name = text(reader.bytes(length.into())?)?;
+        if self.check_named(name).is_err() {
+            // The next inspection asks again.
+            return Ok(Vec::new());
+        }
         let (partition, now) = (self.stores.partitions().named(name), self.now);
         let store = self.stores.at(partition);
         while !reader.is_empty() {

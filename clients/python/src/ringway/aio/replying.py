@@ -18,7 +18,7 @@ from ringway.core.parts import PARTS, Parts
 from ringway.core.question import Question
 from ringway.core.records import Blob, NewMessage
 from ringway.errors import ClientClosed, Draining
-from ringway.mailbox import RETRY_SECONDS
+from ringway.mailbox import RETRY_SECONDS, Mailbox
 
 if TYPE_CHECKING:
     from ringway.aio.queue import Queue
@@ -35,8 +35,7 @@ class Requester:
 
     async def request(self, queue: Queue, payload: Text, timeout: Timeout) -> bytes:
         """Puts a request and returns its answer."""
-        question = await self._prepare(queue, (payload, None), {}, Parts(False), timeout)
-        mailbox = self._carrier.engine.mailbox
+        mailbox, question = await self._prepare(queue, (payload, None), {}, Parts(False), timeout)
         self._carrier.tell(mailbox.ask, question)
         try:
             return await Call(self._carrier, question.parts).result()
@@ -49,8 +48,8 @@ class Requester:
         self, queue: Queue, body: tuple[Text, Blob | None], headers: Headers, timeout: Timeout
     ) -> Call:
         """Puts a request whose progress is wanted too."""
-        question = await self._prepare(queue, body, headers, Parts(True), timeout)
-        self._carrier.tell(self._carrier.engine.mailbox.ask, question)
+        mailbox, question = await self._prepare(queue, body, headers, Parts(True), timeout)
+        self._carrier.tell(mailbox.ask, question)
         return Call(self._carrier.pinned(), question.parts)
 
     async def _prepare(
@@ -60,12 +59,11 @@ class Requester:
         headers: Headers,
         parts: Parts,
         timeout: Timeout,
-    ) -> Question:
+    ) -> tuple[Mailbox, Question]:
         """Makes a job that expires when the caller's deadline has passed."""
         deadline = self._carrier.engine.deadline(timeout)
-        mailbox = self._carrier.engine.mailbox
         place, options = await self._find(queue, deadline)
-        if not mailbox.is_open:
+        while not (mailbox := self._carrier.engine.mailbox).is_open:
             await self._carrier.wait(partial(mailbox.open, deadline), lambda _: None)
         key = str(next(self._asked))
         job = NewMessage(
@@ -75,7 +73,7 @@ class Requester:
             blob=body[1],
         )
         may_be_held = options.when_full == "hold"
-        return Question(key.encode(), place, job, deadline, parts, may_be_held=may_be_held)
+        return mailbox, Question(key.encode(), place, job, deadline, parts, may_be_held=may_be_held)
 
     async def _find(self, queue: Queue, deadline: Deadline) -> tuple[int, Options]:
         """The current id of the queue, and its options."""

@@ -8,10 +8,13 @@ use ringway_proto::{ClusterMember, ClusterStatus};
 
 type Row = (&'static str, &'static str, fn(&ClusterMember) -> u64);
 
-const ROWS: [Row; 6] = [
+const ROWS: [Row; 7] = [
     ("ringway_member_leads", "1 for the leader.", |it| (it.role == "leader").into()),
     ("ringway_member_partitions", "Partitions that the member leads.", |it| {
         it.partitions.len() as u64
+    }),
+    ("ringway_member_groups", "Raft groups that the member stores.", |it| {
+        it.stored_groups.len() as u64
     }),
     ("ringway_member_reachable", "1 if the answering host hears the member.", |it| {
         it.reachable.into()
@@ -34,10 +37,17 @@ pub fn write_serving(text: &mut String, survey: Option<&Survey>, serves: bool) {
     }
 }
 
-/// Appends the term and the state of each member.
+/// Appends the term, the state of the groups, and that of each member.
 pub fn write_members(text: &mut String, status: &ClusterStatus) {
     describe(text, "ringway_elections_total", "counter", "The term of the leader.");
     add(text, format_args!("ringway_elections_total {}\n", status.term));
+    for (name, help, count) in [
+        ("ringway_absent_groups", "Raft groups that are not served.", status.absent_groups.len()),
+        ("ringway_group_moves", "Moves of Raft groups that are left.", status.moves.len()),
+    ] {
+        describe(text, name, "gauge", help);
+        add(text, format_args!("{name} {count}\n"));
+    }
     for (name, help, value) in ROWS {
         describe(text, name, "gauge", help);
         for member in &status.members {

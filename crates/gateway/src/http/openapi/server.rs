@@ -3,7 +3,7 @@
 use super::endpoint::*;
 use super::schema::*;
 use crate::http::metrics::{QUEUES_DEFAULT, QUEUES_MAX};
-use ringway_proto::{ClusterMember, ClusterStatus};
+use ringway_proto::{AbsentGroup, ClusterMember, ClusterStatus, GroupMove};
 use utoipa::openapi::{ComponentsBuilder, Ref};
 
 pub fn endpoints() -> Vec<Endpoint> {
@@ -54,10 +54,19 @@ pub fn cluster_endpoints() -> Vec<Endpoint> {
             .summary("Let all members lead some of the partitions"),
         endpoint("splitCluster", "POST /v1/cluster/split")
             .summary("Divide the partitions among several Raft groups")
-            .body(json(closed().property("groups", unsigned()))),
+            .body(json(
+                closed()
+                    .property("groups", unsigned())
+                    .property("replicas", unsigned())
+                    .property("move_bytes_per_second", unsigned()),
+            )),
         endpoint("recoverCluster", "POST /v1/cluster/recover")
             .summary("Create a new cluster from the data of this host")
-            .body(json(closed().property("accept_data_loss", boolean()))),
+            .body(json(
+                closed()
+                    .property("accept_data_loss", boolean())
+                    .property("without_lost_groups", boolean()),
+            )),
     ];
     endpoints.map(|it| it.status(200, Ref::from_response_name("Cluster"))).into()
 }
@@ -82,7 +91,20 @@ pub fn components(components: ComponentsBuilder) -> ComponentsBuilder {
         .property("version", text())
         .property("partitions", array(unsigned()))
         .property("groups", array(unsigned()))
+        .property("stored_groups", array(unsigned()))
+        .property("zone", text())
         .mirrors::<ClusterMember>();
+    let group_move = object()
+        .property("group", unsigned())
+        .property("from", text())
+        .property("to", text())
+        .property("state", text())
+        .property("obstacle", text())
+        .property("copied_bytes", unsigned())
+        .property("bytes", unsigned())
+        .mirrors::<GroupMove>();
+    let absent_group =
+        object().property("group", unsigned()).property("reason", text()).mirrors::<AbsentGroup>();
     let cluster = object()
         .property("host", text())
         .property("problem", text())
@@ -92,6 +114,10 @@ pub fn components(components: ComponentsBuilder) -> ComponentsBuilder {
         .property("members", array(member))
         .property("balanced", boolean())
         .property("groups", unsigned())
+        .property("replicas", unsigned())
+        .property("move_bytes_per_second", unsigned())
+        .property("moves", array(group_move))
+        .property("absent_groups", array(absent_group))
         .mirrors::<ClusterStatus>();
     components
         .schema("Problem", problem)

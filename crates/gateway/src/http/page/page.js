@@ -117,6 +117,9 @@ function troubleOf(samples) {
   const has = (name, value) => samples.find((it) => it.name === name && it.value === value);
   if (has("disk_full", 1)) return "The disk is full: puts are refused.";
   if (has("scrape_complete", 0)) return "The queues do not answer: check the disk.";
+  if (samples.some((it) => it.name === "absent_groups" && it.value > 0)) {
+    return "Some queues are not served, and not shown: see `ringway cluster ls`.";
+  }
   const failed = has("member_reachable", 0) ?? has("member_disk_ok", 0);
   return failed ? `${failed.labels.member} is down, or its disk is full or stalled.` : "";
 }

@@ -170,6 +170,10 @@ impl<'a> Carrier<'a> {
                 if name.is_empty() || !may || !is_listed {
                     return true;
                 }
+                if self.operation.with(|it| it.performer.check_named(name)).is_err() {
+                    self.is_put_off = true;
+                    return false;
+                }
                 let Some(to) = open(self.operation, name).await.or(leased.base) else {
                     return true;
                 };

@@ -12,6 +12,22 @@ use crate::path::operations::Operation;
 use crate::path::operations::among::{HOLDERS, PORTION};
 use crate::queue::Round;
 
+/// Returns false if a source or the target is in a Raft group that is absent. It would seem empty
+/// or deleted.
+pub(super) async fn is_served(operation: &Operation, round: &Round) -> bool {
+    let partitions = operation.with(|runner| runner.partitions());
+    let names = round.plan.sources.iter().map(|it| it.name.as_deref());
+    let names = names.chain(round.order.to.as_deref().map(Some));
+    for name in names.filter(|_| partitions.check_whole().is_err()) {
+        let mut all = parts(operation, round.owner, name).await;
+        all.extend(name.map(|name| partitions.id_named(name)));
+        if partitions.check_served(&all).is_err() {
+            return false;
+        }
+    }
+    true
+}
+
 /// Notes which sequences all sources have now. Later messages do not move.
 pub(super) async fn survey(operation: &Operation, round: &mut Round) {
     let Round { owner, order, plan, .. } = round;

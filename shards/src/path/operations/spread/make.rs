@@ -128,6 +128,7 @@ impl Runner<'_> {
         let (store, options) = (self.performer.stores.get(queue), new.options);
         let name = QueueName::new(store.name(queue)?)?;
         store.check_options(queue, &options)?;
+        self.performer.spreads.check_served(queue)?;
         let make = Make {
             alters: Some(new.features.clone()),
             ..Make::new(self, (name, options), (queue, false))

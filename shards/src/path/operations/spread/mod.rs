@@ -122,6 +122,12 @@ impl Spreads {
         self.queues.get(&queue)
     }
 
+    /// Fails if a queue is spread, and one of its parts is in a Raft group that is absent.
+    pub fn check_served(&self, queue: QueueId) -> Result<(), Rejection> {
+        let parts = |_| self.partitions.check_served(self.get(queue).map_or(&[], |it| &it.parts));
+        self.partitions.check_whole().or_else(parts)
+    }
+
     /// Returns all spread queues.
     pub fn all(&self) -> Vec<Rc<Spread>> {
         self.queues.values().cloned().collect()
@@ -181,7 +187,7 @@ impl Spreads {
     pub fn place(&mut self, put: &Put<'_>, here: usize) -> Option<Result<Placing, Rejection>> {
         let spread = self.queues.get(&put.queue)?.clone();
         let default = self.on(&spread, here).unwrap_or_else(|| self.turn() % spread.parts.len());
-        Some(spread.place(put, default))
+        Some(self.check_served(put.queue).and_then(|()| spread.place(put, default)))
     }
 
     /// Counts a take on the shard of the part with the index `own`, of so many parts. Returns true

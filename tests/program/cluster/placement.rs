@@ -1,0 +1,198 @@
+//! Split clusters whose hosts store different Raft groups.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
+use std::{fs, thread};
+
+use ringway_client::{Batch, Code, QueueOptions, TakeOptions};
+use ringway_cluster::planning::divide;
+use ringway_gateway::proto::ClusterStatus;
+use ringway_protocol::name::partition_of;
+use ringway_shards::plane::data::PARTITIONS;
+
+use super::{Cluster, until};
+use crate::command::run;
+
+const GROUPS: u32 = 4;
+const MESSAGES: usize = 300;
+
+/// Returns the name of a queue in a group.
+fn name_in(group: u32, prefix: &str) -> String {
+    let groups = divide(PARTITIONS, GROUPS as usize);
+    let mut names = (0..).map(|number| format!("{prefix}{number}"));
+    names
+        .find(|name| groups[partition_of(name, PARTITIONS)] == group as u8)
+        .expect("there is no end")
+}
+
+fn backlog_of(group: u32) -> Vec<Vec<u8>> {
+    (0..MESSAGES).map(|number| format!("{group}{number:01000}").into()).collect()
+}
+
+impl Cluster {
+    /// Returns so many hosts with a backlog in each group.
+    fn placed(hosts: usize) -> Self {
+        let cluster = Self::of(hosts, &[]);
+        cluster.fill_and_split();
+        cluster
+    }
+
+    fn fill_and_split(&self) {
+        let client = self.client();
+        for group in 1..=GROUPS {
+            let queue = client.declare(&name_in(group, "backlog"), None).expect("declared");
+            client.put(queue, &backlog_of(group)).expect("put");
+        }
+        self.ask(1, &format!("split {GROUPS} --replicas 3")).well();
+    }
+
+    fn status(&self, asked: usize) -> ClusterStatus {
+        serde_json::from_str(&self.ask(asked, "ls --json").stdout).unwrap_or_default()
+    }
+
+    /// Returns the hosts that have the directory of a group.
+    fn hosts_of(&self, group: u32) -> Vec<usize> {
+        let has =
+            |it: &usize| Path::new(&self.data(*it)).join(format!("group-{group:02}")).exists();
+        (0..self.servers.len()).filter(has).collect()
+    }
+
+    /// Takes the backlog of a group through one host.
+    fn check_backlog(&self, group: u32, host: usize) {
+        let (client, mut found) = (self.client_of(host), BTreeSet::new());
+        let all = TakeOptions { messages_max: MESSAGES as u32, ..TakeOptions::default() };
+        until("the backlog is delivered", || {
+            let taken =
+                client.open(&name_in(group, "backlog")).and_then(|it| client.take(it, &all));
+            found.extend(
+                taken.iter().flat_map(|it| it.messages()).map(|it| it.record.payload.into()),
+            );
+            found.len() >= MESSAGES
+        });
+        assert!(found == BTreeSet::from_iter(backlog_of(group)), "group {group}");
+    }
+
+    /// Kills two hosts of group 1. Returns them, and its third host.
+    fn lose_first_group(&mut self) -> ([usize; 2], usize) {
+        until("each host has its groups", || (1..=GROUPS).all(|it| self.hosts_of(it).len() == 3));
+        let [one, other, last] = self.hosts_of(1)[..] else { panic!("it has three hosts") };
+        until("the last one has all entries", || {
+            self.status(last).members.iter().all(|member| member.lag == 0)
+        });
+        [one, other].into_iter().for_each(|host| self.kill(host));
+        until("the group is absent", || {
+            self.status(last).absent_groups.iter().any(|it| it.group == 1)
+        });
+        ([one, other], last)
+    }
+}
+
+#[test]
+fn three_hosts_grow_to_six_under_load_and_each_group_stays_in_all_zones() {
+    let add = |cluster: &mut Cluster, host: usize| {
+        cluster.flags = vec![format!("--cluster-zone={}", ["a", "b", "c", "A", "b ", "c"][host])];
+        cluster.start(host);
+        let join = format!("join {}", cluster.ip(0));
+        cluster.ask(host, if host == 0 { "init" } else { &join }).well();
+    };
+    let mut cluster = Cluster::new(&[]);
+    (0..3).for_each(|host| add(&mut cluster, host));
+    cluster.fill_and_split();
+    cluster.under_load(|cluster, _| (3..6).for_each(|host| add(cluster, host)));
+    until("the old hosts have deleted half of their groups", || {
+        let all = Vec::from_iter((1..=GROUPS).flat_map(|group| cluster.hosts_of(group)));
+        (0..6).all(|host| all.iter().filter(|it| **it == host).count() == 2)
+    });
+    for group in 1..=GROUPS {
+        assert_eq!(BTreeSet::from_iter(cluster.hosts_of(group).iter().map(|it| it % 3)).len(), 3);
+    }
+    [0, 3].into_iter().for_each(|host| cluster.kill(host));
+    (1..=GROUPS).zip([1, 2, 4, 5]).for_each(|(group, host)| cluster.check_backlog(group, host));
+}
+
+#[test]
+fn a_group_without_a_majority_names_its_hosts_and_loses_nothing_while_the_others_are_served() {
+    let mut cluster = Cluster::placed(5);
+    let (client, bound) = (cluster.client(), name_in(1, "bound"));
+    client.bind(client.declare(&bound, None).expect("declared"), "orders").expect("bound");
+    let options = QueueOptions { spread: 16, ..QueueOptions::default() };
+    let spread = client.declare(&name_in(1, "spread"), Some(options)).expect("declared");
+    (0..5).for_each(|host| _ = cluster.client_of(host).put(spread, &["part"]).expect("put"));
+    drop(client);
+
+    let (lost, last) = cluster.lose_first_group();
+    let (client, batch) = (cluster.client_of(last), Batch::of(&["order"]).expect("it is short"));
+    let names_hosts = |text: &str| lost.iter().all(|host| text.contains(&cluster.ip(*host)));
+    let refusals = [
+        client.open(&bound).err(),
+        client.declare(&name_in(1, "new"), None).err(),
+        client.publish("orders", &batch).err(),
+    ];
+    for error in refusals.map(|error| error.expect("it is refused")) {
+        assert!(error.code() == Some(Code::Draining) && names_hosts(&error.to_string()), "{error}");
+    }
+    assert!(names_hosts(&cluster.ask(last, "ls").stderr));
+    for words in ["queue ls", "schedule ls", "schedule rm nightly", "flow ls", "flow show 7"] {
+        let words = format!("{words} --address {}", cluster.ip(last));
+        assert!(names_hosts(&run(&Vec::from_iter(words.split(' '))).stderr), "{words}");
+    }
+    assert!(names_hosts(&run(&["top", "--once", "--address", &cluster.ip(last)]).well()));
+    let (absent, served): (Vec<_>, Vec<_>) =
+        (1..=GROUPS).partition(|it| lost.iter().all(|host| cluster.hosts_of(*it).contains(host)));
+    let jobs = client.declare(&name_in(served[0], "jobs"), None).expect("declared");
+    for _ in 0..20 {
+        // Each client draws the name of its reply queue.
+        let answer = cluster.client().request(jobs, "job", Duration::from_millis(200));
+        assert_ne!(answer.expect_err("there is no worker").code(), Some(Code::Draining));
+    }
+    served.into_iter().for_each(|group| cluster.check_backlog(group, last));
+
+    cluster.start(lost[0]);
+    absent.into_iter().for_each(|group| cluster.check_backlog(group, last));
+    until("the binding is back", || {
+        client.publish("orders", &batch).is_ok_and(|it| it.stored == 1)
+    });
+    assert_eq!(client.stat_queue(spread).expect("it exists").get(0, "ready"), 5);
+}
+
+#[test]
+fn a_group_is_recovered_from_its_last_host_and_gets_new_ones() {
+    let mut cluster = Cluster::placed(5);
+    let (lost, last) = cluster.lose_first_group();
+    assert!(cluster.ask(last, "recover").one_line(1).contains("--accept-data-loss"));
+    cluster.ask(last, "recover --accept-data-loss").well();
+    for host in lost {
+        cluster.ask(last, &format!("leave {}", cluster.ip(host))).well();
+    }
+    until("the other hosts have all groups", || {
+        let members = cluster.status(last).members;
+        members.iter().map(|member| member.stored_groups.len()).eq([GROUPS as usize; 3])
+    });
+    (1..=GROUPS).for_each(|group| cluster.check_backlog(group, last));
+}
+
+#[test]
+fn the_backups_of_hosts_with_different_groups_are_merged_and_restored() {
+    let mut cluster = Cluster::placed(4);
+    let copies = [0, 1, 2, 3].map(|host| format!("{}-copy", cluster.data(host)));
+    thread::scope(|scope| {
+        for (data, copy) in (0..).map(|host| cluster.data(host)).zip(&copies) {
+            scope.spawn(move || run(&["data", "backup", &data, copy]).well());
+        }
+    });
+    (0..4).for_each(|host| cluster.kill(host));
+    cluster.erase(0);
+    fs::rename(&copies[0], cluster.data(0)).expect("the test's own folder");
+    cluster.start(0);
+    assert!(cluster.ask(0, "recover --accept-data-loss").one_line(1).contains("data merge"));
+    let data = cluster.data(0);
+    let merge = |other: &str| run(&["data", "merge", &data, other]);
+    assert!(merge(&copies[1]).one_line(1).contains("stop the server"));
+    cluster.kill(0);
+    assert!(merge(&cluster.data(1)).one_line(1).contains("another backup"));
+    assert!(merge(&copies[1]).well().contains("has all Raft groups"));
+    cluster.start(0);
+    cluster.ask(0, "recover --accept-data-loss").well();
+    (1..=GROUPS).for_each(|group| cluster.check_backlog(group, 0));
+}
