@@ -44,6 +44,8 @@ pub enum Fault {
     EraseDisk,
     /// A host leaves, and joins again with an empty disk.
     Leave,
+    /// Two of the three hosts of a Raft group are killed.
+    LoseGroup,
     /// `cluster lead` lets the next host lead.
     MoveLeader,
     /// A pool is killed, and another one comes.
@@ -137,6 +139,7 @@ impl Fault {
             Fault::FullDisk => "disks filled",
             Fault::EraseDisk => "disks erased",
             Fault::Leave => "hosts that left and joined",
+            Fault::LoseGroup => "majorities of groups killed",
             Fault::KillPool => "pools killed",
             Fault::StopPool => "pools stopped for a while",
             Fault::DrainPool => "pools drained",

@@ -118,13 +118,13 @@ struct Settings {
     /// Shards of the server; where it stores its queues, each start has so many at most
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u16).range(1..=64))]
     shards: u16,
-    /// Use a cluster of 3 or 5 hosts, each in a network namespace
+    /// Use a cluster of 3 to 7 hosts, each in a network namespace
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=7))]
     hosts: u16,
     /// Let all hosts of the cluster lead partitions before each fault
     #[arg(long)]
     balanced: bool,
-    /// Split the cluster into so many Raft groups, under load and after an upgrade
+    /// Split the cluster into so many Raft groups and move these, during the faults
     #[arg(long, requires = "hosts")]
     groups: Option<u8>,
     /// The program that serves [default: `ringway` beside this one]
@@ -168,6 +168,13 @@ struct Settings {
     /// Harm a message at the end of each round, which must be found
     #[arg(long, hide = true)]
     plant: Option<Plant>,
+}
+
+impl Settings {
+    /// Returns the fault that only a cluster has whose groups can lose their majority alone.
+    fn fault_of_groups(&self) -> Option<Fault> {
+        self.groups.filter(|_| self.hosts >= 5).map(|_| Fault::LoseGroup)
+    }
 }
 
 fn main() -> ExitCode {

@@ -86,8 +86,11 @@ impl Drop for Disk {
     }
 }
 
+/// Opens the files of a directory, and those of its Raft groups.
 fn files(data: &Path) -> impl Iterator<Item = File> {
-    fs::read_dir(data).into_iter().flatten().flatten().flat_map(|file| File::open(file.path()))
+    let within = |path: &Path| fs::read_dir(path).into_iter().flatten().flatten();
+    let all = within(data).flat_map(move |entry| within(&entry.path()).chain([entry]));
+    all.flat_map(|file| File::open(file.path()))
 }
 
 /// Drops the files of a directory from the page cache, so that reading them is counted.

@@ -49,7 +49,7 @@ pub fn run(
     let token = programs.create_user("operator", "--put * --take * --administer * --operate")?;
     let mut more = vec![format!("--users={}", programs.users().display())];
     more.extend_from_slice(&settings.serve);
-    let mut servers = Servers::start(settings, Launch { program, more, token }, data)?;
+    let mut servers = Servers::start(settings, Launch { program, more, token }, data, seed)?;
     let (mut chance, mut deck) = (Chance::new(seed), Deck::new(possible_faults(settings)));
     let (began, mut left) = (Instant::now(), *settings.duration);
     for number in 1.. {
@@ -76,7 +76,7 @@ pub fn run(
             break;
         }
     }
-    drop(servers);
+    report.violations.extend(servers.end().err());
     if report.violations.is_empty() {
         let removed = fs::remove_dir_all(&programs.folder);
         removed.map_err(|error| format!("{}: {error}", programs.folder.display()))?;
@@ -93,10 +93,12 @@ fn possible_faults(settings: &Settings) -> Vec<Fault> {
     if !settings.only.is_empty() {
         return settings.only.clone();
     }
-    let more: &[Fault] = if settings.hosts > 1 {
+    let more: &[Fault] = if settings.groups.is_some() {
+        &Fault::OF_CLUSTER
+    } else if settings.hosts > 1 {
         &[Fault::KillAll, Fault::Isolate, Fault::MoveLeader]
     } else {
         &[Fault::Cut]
     };
-    [&Fault::OF_APPLICATION, more].concat()
+    [&Fault::OF_APPLICATION, more, settings.fault_of_groups().as_slice()].concat()
 }

@@ -130,8 +130,8 @@ impl<'r> Round<'r> {
             }
         }
         let since_us = std::mem::replace(&mut self.looked_us, now_us());
-        if self.servers.look()? {
-            self.note(Blow { fault: Fault::Election, since_us, victim: None })?;
+        if let Some(fault) = self.servers.look()? {
+            self.note(Blow { fault, since_us, victim: None })?;
         }
         Ok(())
     }

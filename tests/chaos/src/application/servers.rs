@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use ringway_chaos::proxy::End;
 use ringway_checker::chance::Chance;
-use ringway_client::{Client, Options};
+use ringway_client::Client;
 use rustix::process::Signal;
 
 use crate::Settings;
 use crate::cluster::faults::cause;
+use crate::cluster::groups::list;
 use crate::cluster::hosts::Hosts;
+use crate::cluster::relay::Relay;
 use crate::fault::Fault;
 use crate::ground::{Ground, Recipe};
 use crate::server::{Launch, Log};
@@ -24,20 +26,34 @@ const DISK_MIB: u64 = 256;
 
 pub enum Servers {
     One { ground: Box<Ground>, shards: u16 },
-    Cluster { hosts: Hosts, token: String },
+    Cluster { hosts: Hosts, relay: Option<Relay> },
 }
 
 impl Servers {
     /// Starts a server that stores its queues in `data`, or a cluster.
-    pub fn start(settings: &Settings, launch: Launch, data: &Path) -> Result<Self, String> {
-        let (shards, token) = (settings.shards, launch.token.clone());
+    pub fn start(
+        settings: &Settings,
+        launch: Launch,
+        data: &Path,
+        seed: u64,
+    ) -> Result<Self, String> {
+        let shards = settings.shards;
         if settings.hosts > 1 {
             let mut hosts = Hosts::create(launch, settings.hosts.into(), shards.into(), DISK_MIB)?;
-            settings.groups.map_or(Ok(()), |groups| hosts.split(groups))?;
-            return Ok(Self::Cluster { hosts, token });
+            hosts.groups = settings.groups;
+            let relay = settings.groups.map(|_| Relay::start(&hosts, seed)).transpose()?;
+            return Ok(Self::Cluster { hosts, relay });
         }
         let ground = Ground::new(Recipe { launch, shards, data: data.to_owned() }, true)?;
         Ok(Self::One { ground: Box::new(ground), shards })
+    }
+
+    /// Ends all servers. Before that, moves have to be complete, and the relay empty.
+    pub fn end(self) -> Result<(), String> {
+        match self {
+            Self::Cluster { mut hosts, relay: Some(relay) } => hosts.settle().and(relay.end()),
+            _ => Ok(()),
+        }
     }
 
     /// The address for callers and pools.
@@ -52,10 +68,7 @@ impl Servers {
     pub fn operator(&self) -> Result<Client, String> {
         match self {
             Self::One { ground, .. } => ground.direct(),
-            Self::Cluster { hosts, token } => {
-                let options = Options { token: token.clone(), ..Options::default() };
-                Ok(Client::new(&hosts.address(), &options))
-            }
+            Self::Cluster { hosts, .. } => Ok(hosts.client()),
         }
     }
 
@@ -67,16 +80,19 @@ impl Servers {
         }
     }
 
-    /// Waits until all servers work. Returns true if there was an election since the last call.
-    pub fn look(&mut self) -> Result<bool, String> {
+    /// Waits until all servers work. Returns the change of leaders since the last call, if any.
+    pub fn look(&mut self) -> Result<Option<Fault>, String> {
         match self {
             Self::One { ground, .. } => match ground.server.has_ended() {
                 true => Err(format!("the server ended by itself: {}", ground.server.said())),
-                false => Ok(false),
+                false => Ok(None),
             },
             Self::Cluster { hosts, .. } => {
-                let term = hosts.term.clone();
-                hosts.whole().map(|_| hosts.term != term)
+                let (before, _) = (hosts.status.clone(), hosts.whole()?);
+                let [old, new] = [&before, &hosts.status]
+                    .map(|status| list(&status["members"]).iter().map(|it| &it["groups"]));
+                let election = (hosts.status["term"] != before["term"]).then_some(Fault::Election);
+                Ok(election.or(old.ne(new).then_some(Fault::MoveLeader)))
             }
         }
     }
@@ -94,9 +110,10 @@ impl Servers {
             Self::Cluster { hosts, .. } => {
                 let (leader, any) = (hosts.whole()?, chance.below(hosts.servers.len()));
                 let host = if chance.once_in(2) { leader } else { any };
+                let under_way = hosts.reshape(chance)?;
                 cause((fault, host), hosts, chance, meanwhile)?;
                 hosts.whole()?;
-                Ok(format!("host {host}, while host {leader} led"))
+                Ok(format!("host {host}, while host {leader} led{under_way}"))
             }
         }
     }

@@ -54,6 +54,7 @@ pub fn cause(
             let next = (hosts.whole()? + 1) % count;
             hosts.ask(host, &format!("lead {}", ip(next))).and_then(|_| last())
         }
+        Fault::LoseGroup => hosts.lose_group(chance, time),
         Fault::KillAll => {
             hosts.servers.iter().for_each(|server| server.signal(Signal::KILL));
             hosts.servers.clear();

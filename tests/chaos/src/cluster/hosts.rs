@@ -7,8 +7,10 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use ringway_client::{Client, Options};
 use serde_json::Value;
 
+use super::groups::list;
 use crate::server::{Launch, Server};
 
 /// Small files, so that each minute has checkpoints.
@@ -19,8 +21,10 @@ const PATIENCE: Duration = Duration::from_secs(90);
 pub struct Hosts {
     pub launch: Launch,
     pub servers: Vec<Server>,
-    /// The term of the leader when the cluster was last seen whole.
-    pub term: Value,
+    /// The cluster when it was last seen whole.
+    pub status: Value,
+    /// The Raft groups into which it has to be split.
+    pub groups: Option<u8>,
 }
 
 /// Runs a line of the shell, and returns what it prints.
@@ -58,7 +62,7 @@ impl Hosts {
             ip link set lo up; ip link add switch up type bridge
             ip address add 192.0.2.1/24 dev switch",
         )?;
-        let mut hosts = Self { launch, servers: Vec::new(), term: Value::Null };
+        let mut hosts = Self { launch, servers: Vec::new(), status: Value::Null, groups: None };
         for host in 0..count {
             let (ip, disk, inside) = (ip(host), disk(host), format!("ip -n host{host}"));
             shell(&format!(
@@ -82,6 +86,12 @@ impl Hosts {
         (0..self.servers.len()).map(ip).collect::<Vec<_>>().join(",")
     }
 
+    /// A client with all permissions.
+    pub fn client(&self) -> Client {
+        let options = Options { token: self.launch.token.clone(), ..Options::default() };
+        Client::new(&self.address(), &options)
+    }
+
     pub fn serve(&self, host: usize, shards: u64) -> Result<Server, String> {
         let mut command = Command::new("nsenter");
         command.arg(format!("--net=/run/netns/host{host}")).arg(&self.launch.program);
@@ -95,16 +105,21 @@ impl Hosts {
 
     /// Runs `ringway cluster` on a host, and returns the status.
     pub fn ask(&self, host: usize, words: &str) -> Result<Value, String> {
+        let printed = finish(&mut self.command(host, words))?;
+        serde_json::from_str(&printed).map_err(|error| error.to_string())
+    }
+
+    pub fn command(&self, host: usize, words: &str) -> Command {
         let mut command = Command::new(&self.launch.program);
         command
             .envs((!self.launch.token.is_empty()).then_some(("RINGWAY_TOKEN", &self.launch.token)));
         command.args(["cluster", "--json", "--address", &ip(host)]).args(words.split(' '));
-        serde_json::from_str(&finish(&mut command)?).map_err(|error| error.to_string())
+        command
     }
 
-    pub fn split(&mut self, groups: u8) -> Result<(), String> {
-        let leader = self.whole()?;
-        self.ask(leader, &format!("split {groups}")).map(drop)
+    /// Returns the host that has this address in a status.
+    pub fn host_at(&self, address: &Value) -> Option<usize> {
+        (0..self.servers.len()).find(|host| *address == format!("{}:7310", ip(*host)))
     }
 
     /// Returns the bytes that the network has brought to each host.
@@ -128,7 +143,7 @@ impl Hosts {
             let status = self.ask(0, "ls");
             match status.as_ref().ok().and_then(|status| self.leader_of_all(status)) {
                 Some(leader) => {
-                    self.term = status?["term"].take();
+                    self.status = status?;
                     return Ok(leader);
                 }
                 None if began.elapsed() < PATIENCE => thread::sleep(Duration::from_millis(100)),
@@ -143,7 +158,9 @@ impl Hosts {
             votes && it["reachable"] == true && it["disk"] == "ok" && it["lag"].as_u64() < Some(50)
         };
         let (members, count) = (status["members"].as_array()?, self.servers.len());
-        let leader = (0..count).find(|host| status["leader"] == format!("{}:7310", ip(*host)));
+        let led = members.iter().map(|member| list(&member["groups"]).len() as u64).sum::<u64>();
+        let are_led = led == status["groups"].as_u64().unwrap_or(0);
+        let leader = self.host_at(&status["leader"]).filter(|_| are_led);
         leader.filter(|_| members.len() == count && members.iter().all(is_well))
     }
 }

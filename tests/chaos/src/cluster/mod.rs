@@ -1,7 +1,9 @@
 //! `--hosts`: the same clients and the same checker, with a cluster in place of the server.
 
 pub mod faults;
+pub mod groups;
 pub mod hosts;
+pub mod relay;
 
 use std::os::unix::process::CommandExt;
 use std::process::Command;
@@ -26,6 +28,7 @@ use crate::storage::{SLACK_BYTES, Storage, await_room};
 use crate::tally::Tally;
 use crate::{PLACES, SLACK, Settings, pause};
 use hosts::Hosts;
+use relay::Relay;
 
 /// Says that this process has namespaces of its own.
 const INSIDE: &str = "CHAOS_HAS_NAMESPACES";
@@ -66,10 +69,11 @@ pub fn run(
     let first =
         Launch { program: settings.upgrade_from.clone().unwrap_or(launch.program), ..launch };
     let mut hosts = Hosts::create(first, settings.hosts.into(), 1, storage.disk_mib)?;
-    hosts.launch.program = program;
-    let client = Client::new(&hosts.address(), &Options::default());
-    let backlog = Backlog::start(client, seed, storage)?;
-    let faults = if settings.only.is_empty() { &Fault::OF_CLUSTER[..] } else { &settings.only };
+    (hosts.launch.program, hosts.groups) = (program, settings.groups);
+    let backlog = Backlog::start(hosts.client(), seed, storage)?;
+    let relay = settings.groups.map(|_| Relay::start(&hosts, seed)).transpose()?;
+    let all = Vec::from_iter(Fault::OF_CLUSTER.into_iter().chain(settings.fault_of_groups()));
+    let faults = if settings.only.is_empty() { &all } else { &settings.only };
     let (chance, deck, began) = (Chance::new(seed), Deck::new(faults.to_vec()), Instant::now());
     let mut run = Run { settings, seed, hosts, chance, deck, interrupted, report, began };
     let end = began + *settings.duration;
@@ -79,6 +83,8 @@ pub fn run(
         let outcome = outcome.inspect_err(|_| run.print_logs())?;
         println!("{:8.1} s  {}", began.elapsed().as_secs_f64(), run.report.add(number, outcome));
     }
+    run.hosts.settle().inspect_err(|_| run.print_logs())?;
+    relay.map_or(Ok(()), Relay::end)?;
     let Some(backlog) = backlog else { return Ok(()) };
     backlog.end()?;
     (0..settings.hosts.into()).try_for_each(|host| await_room(hosts::data(host).as_ref()))
@@ -108,11 +114,11 @@ impl Run<'_> {
         if number == 1 && self.settings.upgrade_from.is_some() {
             self.upgrade(&members)?;
         }
-        if let Some(groups) = self.settings.groups.filter(|_| number == 1) {
-            member::await_work(&members)?;
-            self.hosts.split(groups)?;
-        }
         let reliefs = self.cause_faults(&members, until)?;
+        if self.hosts.groups.is_some() {
+            // The sweep expects that no connection ends.
+            self.hosts.settle().and_then(|()| self.hosts.ask(0, "balance"))?;
+        }
         let (mut noted, mut violations) = member::dismiss_all(members);
         let direct = direct();
         if let Some(plant) = self.settings.plant {
@@ -159,7 +165,8 @@ impl Run<'_> {
             let any = self.chance.below(self.hosts.servers.len());
             let host = if self.chance.once_in(2) { leader } else { any };
             let (seconds, name) = (self.began.elapsed().as_secs_f64(), fault.name());
-            println!("{seconds:8.1} s  {name}: host {host}, while host {leader} leads");
+            let under_way = self.hosts.reshape(&mut self.chance)?;
+            println!("{seconds:8.1} s  {name}: host {host}, while host {leader} leads{under_way}");
             *self.report.faults.entry(fault).or_default() += 1;
             let before = self.hosts.received_bytes()?;
             faults::cause((fault, host), &mut self.hosts, &mut self.chance, || {
@@ -167,7 +174,7 @@ impl Run<'_> {
             })?;
             reliefs.push(Relief::now(fault, members.iter().map(|member| member.number)));
             self.hosts.whole()?;
-            if !matches!(fault, Fault::EraseDisk | Fault::Leave) {
+            if under_way.is_empty() && !matches!(fault, Fault::EraseDisk | Fault::Leave) {
                 self.judge_catching_up(host, &before)?;
             }
         }

@@ -138,5 +138,6 @@ impl<'l> Causes<'l> {
 
 fn ends_connections(fault: Fault) -> bool {
     matches!(fault, Fault::Cut | Fault::Election | Fault::StopHost | Fault::MoveLeader)
+        || fault == Fault::LoseGroup
         || fault != Fault::StopServer && Fault::OF_CLUSTER.contains(&fault)
 }
