@@ -184,8 +184,9 @@ pub(super) fn share_of_six(bench: &Bench) -> Result<Figures, Failure> {
     cluster.ask(0, &["split", groups, "--replicas=3", "--move-rate=1GiB"])?;
     (0..HOSTS).try_for_each(|_| cluster.add_host())?;
     let bytes_of = |(folder, _): &(Folder, String)| {
-        // It counts a file with several links once.
-        let printed = Command::new("du").arg("-sB1").arg(folder.data()).output()?.stdout;
+        // It counts a file with several links once. The reserves do not grow with the backlog.
+        let flags = ["-sB1", "--exclude=reserve*"];
+        let printed = Command::new("du").args(flags).arg(folder.data()).output()?.stdout;
         let bytes = String::from_utf8_lossy(&printed).split('\t').next().map(str::parse::<f64>);
         bytes.and_then(Result::ok).ok_or_else(|| Failure::Failed("du prints no number".into()))
     };

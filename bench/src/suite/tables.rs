@@ -518,11 +518,8 @@ const SPLIT: Table = Table {
     head: "12 groups",
     columns: &[(Figure::Ratio, "result")],
     rows: &[
-        Row::ours(
-            "largest directory of six hosts, against 1 GB of backlog",
-            &Run(cluster::share_of_six),
-        )
-        .once(),
+        Row::ours("largest share of a backlog of 1 GB on six hosts", &Run(cluster::share_of_six))
+            .once(),
         Row::ours("share of a core of the leader, after an idle minute", &Run(cluster::idle::<12>))
             .showing(Figure::CpuPercent)
             .once(),

@@ -79,10 +79,13 @@ impl Handoffs {
         }
         self.current.send_replace(Some((id, inlets.into())));
         let start = [id.0, id.1, layout.hosts[here].id].map(u64::to_le_bytes).concat();
+        // All reports are due together, so the thread wakes once for them.
+        let reports_at = Instant::now();
         for (to, outlet, bell) in outlets {
             let (this, start) = (self.clone(), start.clone());
             self.runtime.spawn(async move {
-                this.during((id, to.id), this.send_all((&to, start), outlet, &bell)).await;
+                let sending = this.send_all((&to, start), outlet, &bell, reports_at);
+                this.during((id, to.id), sending).await;
             });
         }
     }
@@ -136,9 +139,10 @@ impl Handoffs {
         (to, mut bytes): (&Leader, Vec<u8>),
         mut outlet: Outlet,
         bell: &Bell,
+        mut reports_at: Instant,
     ) -> io::Result<Infallible> {
         let connected = self.credentials.connect(&to.address, Purpose::Handoffs, Some(UNCONFIRMED));
-        let (mut stream, mut reports_at) = (connected.await?, Instant::now());
+        let mut stream = connected.await?;
         loop {
             if bytes.is_empty() {
                 tokio::select! {
@@ -151,9 +155,10 @@ impl Handoffs {
             } else {
                 send(&mut stream, &bytes).await?;
             }
-            let reports = Instant::now() >= reports_at;
-            if reports {
-                reports_at = Instant::now() + TICK;
+            let now = Instant::now();
+            let reports = now >= reports_at;
+            while reports_at <= now {
+                reports_at += TICK;
             }
             outlet.take(&mut bytes, reports);
         }

@@ -101,7 +101,7 @@ impl Node {
         }
         if self.roster.is_balanced || self.is_split() || self.layouts.sharers.len() > 1 {
             self.announce();
-            self.send_receipts(true);
+            self.send_receipts(!self.is_split());
         }
     }
 

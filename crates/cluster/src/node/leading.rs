@@ -71,6 +71,8 @@ impl Node {
             (self.known.newest, self.known.heard_at) = (layout.id(), self.now);
             self.known.layout = Some(layout);
             self.check_layout();
+            // This goes with the answer to the heartbeat, so the leader wakes once for both.
+            self.is_split().then(|| self.share(0, None));
         }
     }
 
@@ -204,6 +206,9 @@ impl Node {
 
     /// Tells the leader that this host still leads, and repeats proposals that seem to be lost.
     pub(super) fn remind_leader(&mut self) {
+        if self.is_split() && !self.is_leader() {
+            return;
+        }
         let Some(Leading { sent, receipt, confirmed_at, .. }) = &mut self.leading else { return };
         let confirmed = (receipt.received - receipt.committed) as usize;
         if confirmed == sent.len() || self.now - *confirmed_at >= ANSWER_TICKS {
