@@ -11,6 +11,7 @@ mod growth;
 mod handoffs;
 mod loading;
 mod memory;
+mod parts;
 mod sessions;
 mod storing;
 mod transport;

@@ -114,8 +114,7 @@ enum Verb {
         /// Confirm that changes are lost which only the other hosts have
         #[arg(long)]
         accept_data_loss: bool,
-        /// Give up the queues of the Raft groups that no host has any more, and spread queues with
-        /// a part there
+        /// Give up the queues of the Raft groups that no host has any more
         #[arg(long)]
         without_lost_groups: bool,
     },

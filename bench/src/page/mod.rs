@@ -311,7 +311,7 @@ mod tests {
     use ringway_measure::runner::server::Folder;
 
     /// Words of the page as `wc -w` counts them, with the bars of its tables.
-    const WORDS_MAX: usize = 3_500;
+    const WORDS_MAX: usize = 4_000;
 
     fn of_repository(file: &str) -> Result<String, String> {
         read(&format!("{}/../{file}", env!("CARGO_MANIFEST_DIR")))

@@ -468,7 +468,7 @@ const CLUSTER: Table = Table {
             .against("a sync and an echo, median"),
         Row::ours("one put, median", &Run(cluster::round_trip))
             .showing(P50Ns)
-            .against("a sync and an echo, median"),
+            .against("a replicated echo, median"),
         Row::ours(
             "from `kill -9` of the leader to the next reply, median of 9",
             &Run(cluster::failover::<1>),

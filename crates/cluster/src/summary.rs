@@ -18,6 +18,10 @@ pub struct Summary {
     changes: Vec<Vec<u8>>,
     #[prost(message, repeated, tag = 3)]
     parts: Vec<Part>,
+    #[prost(bytes = "vec", tag = 4)]
+    used: Vec<u8>,
+    #[prost(uint64, tag = 5)]
+    id_number: u64,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -30,6 +34,8 @@ struct Part {
     groups: Vec<u32>,
     #[prost(string, repeated, tag = 4)]
     names: Vec<String>,
+    #[prost(bytes = "vec", tag = 5)]
+    request: Vec<u8>,
 }
 
 /// Returns the encoded summary of some shards.
@@ -38,9 +44,12 @@ pub fn encode(shards: Vec<Restored>) -> Bytes {
     for Restored { known, time_ns, .. } in shards {
         all.time_ns = all.time_ns.max(time_ns);
         all.changes.extend(known.changes);
-        all.parts.extend(known.parts.into_iter().map(|(queue, part)| {
+        all.used.extend(known.used);
+        all.id_number = known.id_number;
+        all.parts.extend(known.parts.into_iter().map(|(queue, (part, request))| {
             let (groups, names) = part.groups.into_iter().map(|it| (it.0.0, it.1.into())).unzip();
-            Part { queue: queue.0, last_incarnation: part.last_incarnation.into(), groups, names }
+            let last_incarnation = part.last_incarnation.into();
+            Part { queue: queue.0, last_incarnation, groups, names, request }
         }));
     }
     all.encode_to_vec().into()
@@ -51,11 +60,14 @@ pub fn encode(shards: Vec<Restored>) -> Bytes {
 /// # Errors
 /// If it is none.
 pub fn decode(bytes: &[u8]) -> Result<Restored, DecodeError> {
-    let Summary { time_ns, changes, parts } = Summary::decode(bytes)?;
-    let parts = parts.into_iter().map(|Part { queue, last_incarnation, groups, names }| {
-        let groups = groups.into_iter().map(GroupId).zip(names.into_iter().map(Into::into));
-        let last_incarnation = last_incarnation as u16;
-        (QueueId(queue), GroupsOfPart { groups: groups.collect(), last_incarnation })
-    });
-    Ok(Restored { known: Known { changes, parts: parts.collect() }, time_ns, last: Vec::new() })
+    let Summary { time_ns, changes, parts, used, id_number } = Summary::decode(bytes)?;
+    let parts =
+        parts.into_iter().map(|Part { queue, last_incarnation, groups, names, request }| {
+            let groups = groups.into_iter().map(GroupId).zip(names.into_iter().map(Into::into));
+            let last_incarnation = last_incarnation as u16;
+            (QueueId(queue), (GroupsOfPart { groups: groups.collect(), last_incarnation }, request))
+        });
+    let known =
+        Known { changes, parts: parts.collect(), used: used.into_iter().collect(), id_number };
+    Ok(Restored { known, time_ns, last: Vec::new() })
 }

@@ -1,8 +1,7 @@
 //! Stores the changes of a shard's queues, and lets replies leave when the changes that they depend
 //! on are safe.
 
-use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -10,8 +9,7 @@ use ringway_protocol::{Code, QueueId, Rejection};
 
 use super::{Life, Shard, ShardConfig, read_clocks};
 use crate::path::dispatch::Reception;
-use crate::path::operations::among::Change;
-use crate::path::operations::spread::Spread;
+use crate::path::operations::among::{Change, Part};
 use crate::queue::{GroupsOfPart, Store};
 use crate::remote::Place;
 use crate::replication::Proposer;
@@ -183,8 +181,9 @@ impl<W: World> Shard<W> {
     fn restored(&mut self, created_ms: u64) -> Restored {
         let stores = &self.performer.stores;
         let time_ns = stores.iter().map(Store::time_ns).max().unwrap_or(0);
-        let mut known = Known::default();
+        let mut known = Known { id_number: self.config.first_id_number, ..Known::default() };
         for store in stores.iter() {
+            known.used.extend(store.used_partition());
             let mut parts = store.further_parts();
             for (queue, all) in store.all_known_to_plane() {
                 for (pattern, number) in &all.patterns {
@@ -198,8 +197,9 @@ impl<W: World> Shard<W> {
                     parts.push(queue);
                 }
             }
-            let groups = |part| Some((part, store.groups_of_part(part).ok()?));
-            known.parts.extend(parts.into_iter().filter_map(groups));
+            let facts =
+                |it| Some((it, (store.groups_of_part(it).ok()?, Part::describe(store, it).ok()?)));
+            known.parts.extend(parts.into_iter().filter_map(facts));
         }
         self.performer.data_created_ms = Some(created_ms);
         Restored { last: Vec::new(), known, time_ns }
@@ -253,59 +253,9 @@ impl<W: World> Shard<W> {
             change.apply(&mut self.performer);
         }
         self.performer.stores.iter_mut().for_each(Store::record_changes);
-        self.align_parts(&begin.known);
-        self.end_lost_parts();
+        self.mend_spread_queues(&begin.known);
         self.performer.resume_workflows();
         self.performer.update_queue_count();
-    }
-
-    /// Gives all parts of a spread queue the same groups. If a part is missing, the queue was being
-    /// deleted, so its other parts are deleted too.
-    ///
-    /// Other requests that a crash has interrupted may have changed only some parts. In that case,
-    /// the options, pauses and flags of groups differ between the parts until the next such
-    /// request.
-    fn align_parts(&mut self, known: &Known) {
-        let (performer, here) = (&mut self.performer, self.config.shard);
-        let partitions = performer.stores.partitions();
-        let is_served = |spread: &Rc<Spread>| partitions.check_served(&spread.parts).is_ok();
-        for spread in performer.spreads.all().into_iter().filter(is_served) {
-            let groups = spread.parts.iter().map(|part| known.parts.get(part));
-            let groups = groups.collect::<Option<Vec<_>>>();
-            let groups = groups.map(|groups| GroupsOfPart::in_common(&groups));
-            for part in spread.parts.iter().filter(|part| partitions.shard_of(**part) == here) {
-                let (store, now) = (performer.stores.of(*part), performer.now);
-                // This fails for the part that is missing.
-                let _ = match &groups {
-                    Some(groups) => store.restore_groups(*part, groups, now),
-                    None => store.delete(*part).map(drop),
-                };
-            }
-            if groups.is_none() {
-                Change::Forget { queue: spread.parts[0] }.apply(performer);
-            }
-        }
-    }
-
-    /// Deletes parts of spread queues that no shard knows, because the server ended while the queue
-    /// was being spread or deleted. A dead-letter queue that a part has created for itself is
-    /// spread like its queue instead.
-    fn end_lost_parts(&mut self) {
-        let performer = &mut self.performer;
-        let parts: Vec<QueueId> = performer.stores.iter().flat_map(Store::further_parts).collect();
-        let is_lost = |part: &QueueId| {
-            let name = performer.stores.get(*part).name(*part).unwrap_or_default();
-            performer.spreads.whole(*part).is_none() && performer.check_named(name).is_ok()
-        };
-        for part in parts.into_iter().filter(is_lost).collect::<Vec<_>>() {
-            let store = performer.stores.of(part);
-            let base = store.queue_of_dead_letters(part);
-            match base.filter(|base| performer.spreads.whole(*base).is_some()) {
-                Some(base) => performer.stores.of(base).spread_dead_letters(base),
-                // The part was listed a moment ago, so its deletion cannot fail.
-                None => drop(performer.stores.of(part).delete(part)),
-            }
-        }
     }
 }
 
@@ -325,19 +275,30 @@ pub struct Restored {
 pub struct Known {
     /// The bindings and spread queues, as encoded changes.
     pub changes: Vec<Vec<u8>>,
-    /// The groups of each part of a spread queue.
-    pub parts: BTreeMap<QueueId, GroupsOfPart>,
+    /// The groups of each part of a spread queue, and the request that would declare it.
+    pub parts: BTreeMap<QueueId, (GroupsOfPart, Vec<u8>)>,
+    /// The partitions that have ever had a queue.
+    pub used: BTreeSet<u8>,
+    /// The first number in the ids of parts that replace lost ones; 0 if `used` is incomplete.
+    pub id_number: u64,
 }
 
 impl Known {
     /// Merges the facts of all shards.
     pub fn of_all(restored: &mut [Restored]) -> Arc<Self> {
-        let mut all = Self::default();
+        let id_number = restored.iter().map(|it| it.known.id_number).min().unwrap_or(0);
+        let mut all = Self { id_number, ..Self::default() };
         for known in restored.iter_mut().map(|restored| &mut restored.known) {
             all.changes.append(&mut known.changes);
             all.parts.append(&mut known.parts);
+            all.used.append(&mut known.used);
         }
         Arc::new(all)
+    }
+
+    /// Returns true if a partition has never had a queue, so none was deleted there.
+    pub(super) fn was_never_used(&self, partition: usize) -> bool {
+        self.id_number > 0 && !self.used.contains(&(partition as u8))
     }
 }
 

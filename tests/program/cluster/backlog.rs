@@ -214,6 +214,25 @@ fn a_disk_that_fills_up_shows_over_https_too() {
     check_full_follower(true);
 }
 
+#[ignore = "needs namespaces"]
+#[test]
+fn a_disk_that_fills_up_by_a_split_is_named_before_it_begins() {
+    let mut cluster = Cluster::of(2, &[]);
+    start_on_small_disk(&mut cluster, 2);
+    cluster.ask(2, &format!("join {}", cluster.ip(0))).well();
+    let refused = cluster.ask(0, "split 64");
+    let why = refused.one_line(1);
+    assert!(why.contains(&cluster.ip(2)) && why.contains("MiB free, and needs"), "{why}");
+}
+
+fn start_on_small_disk(cluster: &mut Cluster, host: usize) {
+    let line = r#"mkdir "$0" && mount -t tmpfs -o size=24m tmpfs "$0" && exec "$@""#;
+    let mut small = without_settings(Command::new("unshare"));
+    small.args(["--map-root-user", "--mount", "sh", "-c", line, &cluster.data(host)]);
+    small.arg(env!("CARGO_BIN_EXE_ringway"));
+    cluster.start_with(host, |flags| Server::start_as(small, flags));
+}
+
 fn check_full_follower(has_tls: bool) {
     let mut cluster = Cluster::new(&[]);
     cluster.log_bytes = LOG_BYTES;
@@ -242,11 +261,7 @@ fn check_full_follower(has_tls: bool) {
         let later = snapshot.files().iter().filter(|file| file.is_read);
         later.map(|file| file.end).sum::<u64>() < 5 * LOG_BYTES + (64 << 10)
     });
-    let line = r#"mkdir "$0" && mount -t tmpfs -o size=24m tmpfs "$0" && exec "$@""#;
-    let mut small = without_settings(Command::new("unshare"));
-    small.args(["--map-root-user", "--mount", "sh", "-c", line, &cluster.data(2)]);
-    small.arg(env!("CARGO_BIN_EXE_ringway"));
-    cluster.start_with(2, |flags| Server::start_as(small, flags));
+    start_on_small_disk(&mut cluster, 2);
     let member = || {
         let status: Value =
             serde_json::from_str(&cluster.ask(0, &format!("ls --json{secure}")).stdout).ok()?;

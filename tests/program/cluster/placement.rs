@@ -5,10 +5,11 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fs, thread};
 
-use ringway_client::{Batch, Code, QueueOptions, TakeOptions};
+use ringway_client::{Batch, Code, NewMessage, QueueOptions, TakeOptions};
 use ringway_cluster::planning::divide;
 use ringway_gateway::proto::ClusterStatus;
-use ringway_protocol::name::partition_of;
+use ringway_protocol::SpreadOrder;
+use ringway_protocol::name::{part_of, partition_of};
 use ringway_shards::plane::data::PARTITIONS;
 
 use super::{Cluster, until};
@@ -195,4 +196,46 @@ fn the_backups_of_hosts_with_different_groups_are_merged_and_restored() {
     cluster.start(0);
     cluster.ask(0, "recover --accept-data-loss").well();
     (1..=GROUPS).for_each(|group| cluster.check_backlog(group, 0));
+}
+
+#[test]
+fn spread_queues_keep_their_other_parts_when_a_group_is_given_up() {
+    let mut cluster = Cluster::placed(4);
+    let options =
+        QueueOptions { spread: 4, spread_order: SpreadOrder::PerKey, ..QueueOptions::default() };
+    let (client, names) = (cluster.client(), Vec::from_iter((0..24).map(|it| format!("wide{it}"))));
+    let keys = Vec::from_iter((0..40).map(|key| key.to_string()));
+    let mut batch = Batch::default();
+    for key in &keys {
+        batch.add(&NewMessage::new("job").key(key.as_str())).expect("it is short");
+    }
+    for name in &names {
+        client
+            .put_batch(client.declare(name, Some(options)).expect("declared"), &batch)
+            .expect("put");
+    }
+    until("each host has its groups", || (1..=GROUPS).all(|it| cluster.hosts_of(it).len() == 3));
+    let copy = format!("{}-copy", cluster.data(0));
+    run(&["data", "backup", &cluster.data(0), &copy]).well();
+    let lost = (1..=GROUPS).find(|it| !cluster.hosts_of(*it).contains(&0)).expect("it has three");
+    (0..4).for_each(|host| cluster.kill(host));
+    cluster.erase(0);
+    fs::rename(&copy, cluster.data(0)).expect("the test's own folder");
+    cluster.start(0);
+    cluster.ask(0, "recover --accept-data-loss --without-lost-groups").well();
+
+    let groups = divide(PARTITIONS, GROUPS as usize);
+    for round in 0..2 {
+        let client = cluster.client_of(0);
+        for name in &names {
+            let place = |key: &String| partition_of(name, PARTITIONS) + part_of(key.as_bytes(), 4);
+            let left = keys.iter().filter(|key| groups[place(key) % PARTITIONS] != lost as u8);
+            let queue = client.open(name).expect("it exists");
+            let ready = client.stat_queue(queue).expect("it exists").get(0, "ready") as usize;
+            assert_eq!(ready, left.count() + round * keys.len(), "{name}");
+            client.put_batch(queue, &batch).expect("put");
+        }
+        cluster.kill(0);
+        cluster.start(0);
+    }
 }

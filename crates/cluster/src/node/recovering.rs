@@ -14,8 +14,8 @@ use ringway_proto::RecoverClusterRequest;
 use ringway_shards::storage::format::PLACED_VERSION;
 use ringway_shards::storage::groups::{path_of, replica_in};
 
-const GIVING_UP: &str = "--without-lost-groups gives up their queues, and deletes all parts of \
-    each spread queue that has a part there";
+const GIVING_UP: &str =
+    "--without-lost-groups gives up their queues and their parts of spread ones";
 
 impl Node {
     /// Carries out the request of an operator.

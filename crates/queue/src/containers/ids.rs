@@ -36,7 +36,7 @@ pub(crate) fn number(id: u64) -> u64 {
 }
 
 /// Returns the id with this number.
-pub(crate) fn id_of(shard: u8, number: u64) -> u64 {
+pub fn id_of(shard: u8, number: u64) -> u64 {
     (number >> LOWER_BITS) << 32 | u64::from(shard) << LOWER_BITS | number & LOWER
 }
 

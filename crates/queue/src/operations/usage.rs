@@ -95,6 +95,16 @@ impl Store {
         parts.map(|queue| queue.id).collect()
     }
 
+    /// Returns the number of a part of a spread queue.
+    pub fn part_number(&self, part: QueueId) -> Result<u8, Rejection> {
+        Ok(self.catalog.get(part)?.logs.part_number())
+    }
+
+    /// Returns the partition of this store, if it has ever had a queue.
+    pub fn used_partition(&self) -> Option<u8> {
+        self.catalog.slots_from(0).next().map(|_| self.catalog.shard())
+    }
+
     /// Applies the quotas of a plane to all queues, existing and new, in place of earlier ones.
     pub fn set_quotas(&mut self, quotas: Quotas) {
         let is_same = match &self.uses.ledger {

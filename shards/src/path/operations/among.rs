@@ -43,7 +43,7 @@
 
 use super::spread::spread_of;
 use crate::path::perform::{Asker, Performed, Performer};
-use crate::queue::{Allowance, Demand, Return};
+use crate::queue::{Allowance, Demand, Return, Store};
 use crate::world::Outgoing;
 use ringway_jobs::moves::{Arrival, Spans};
 use ringway_jobs::words::{from_json, to_json};
@@ -222,48 +222,66 @@ pub fn scatter(out: &mut Vec<u8>, queues: &[QueueId], records: Records<'_>) {
     out.extend_from_slice(records.as_bytes());
 }
 
-/// Appends the body of a [`PART`] request: the number of the part, its partition, and the options
-/// and traits of another part.
-pub fn part(
-    out: &mut Vec<u8>,
-    (number, partition): (u8, u8),
-    (options, traits): (&QueueOptions, &[u8]),
-    name: &str,
-) {
-    out.extend_from_slice(&[number, partition, 0, 0]);
-    out.extend_from_slice(&(traits.len() as u32).to_le_bytes());
-    options.encode(out);
-    out.extend_from_slice(traits);
-    out.extend_from_slice(name.as_bytes());
+/// The body of a [`PART`] request: a part of a spread queue, with the options and traits of another.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Part<'a> {
+    pub number: u8,
+    pub partition: usize,
+    pub options: QueueOptions,
+    pub traits: &'a [u8],
+    pub name: &'a str,
 }
 
-/// Declares a part of a spread queue on this shard, with the options and traits of the first part.
+impl<'a> Part<'a> {
+    /// Returns the request that would declare an existing part.
+    pub fn describe(store: &Store, id: QueueId) -> Result<Vec<u8>, Rejection> {
+        let (mut traits, mut out) = (Vec::new(), Vec::new());
+        store.write_traits(id, &mut traits)?;
+        let (number, options, name) =
+            (store.part_number(id)?, *store.options(id)?, store.name(id)?);
+        Part { number, partition: id.partition(), options, traits: &traits, name }.encode(&mut out);
+        Ok(out)
+    }
+
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&[self.number, self.partition as u8, 0, 0]);
+        out.extend_from_slice(&(self.traits.len() as u32).to_le_bytes());
+        self.options.encode(out);
+        out.extend_from_slice(self.traits);
+        out.extend_from_slice(self.name.as_bytes());
+    }
+
+    pub fn decode(body: &'a [u8]) -> Result<Self, Rejection> {
+        let mut reader = Reader::new(body);
+        let (number, partition) = (reader.u8()?, usize::from(reader.u8()?));
+        reader.reserved(2)?;
+        let traits_bytes = reader.u32()? as usize;
+        let options = QueueOptions::decode(&mut reader.part(OPTIONS_BYTES)?)?;
+        let traits = reader.bytes(traits_bytes)?;
+        Ok(Self { number, partition, options, traits, name: text(reader.rest())? })
+    }
+
+    /// Declares it on this shard. Returns its id, and true if it was created.
+    pub fn declare(&self, performer: &mut Performer) -> Result<(QueueId, bool), Rejection> {
+        let (queue, made) = performer.declare_part(self.partition, self.name, None, self.number)?;
+        // A part can exist although no shard has it in its tables: for example, a dead-letter queue
+        // that a part has created for itself. It still needs the options and traits. A part in the
+        // tables does not: it gets every change directly, and may be newer than this request.
+        if made || performer.spreads.whole(queue).is_none() {
+            performer.stores.of(queue).alter(queue, self.options, performer.now)?;
+            performer.stores.of(queue).take_on_traits(queue, self.traits, performer.now)?;
+        }
+        Ok((queue, made))
+    }
+}
+
 fn declare_part(
     performer: &mut Performer,
     asker: Asker,
     frame: Frame<'_>,
     out: &mut Outgoing,
 ) -> Result<Performed, Rejection> {
-    let mut reader = Reader::new(frame.body);
-    let (number, partition) = (reader.u8()?, usize::from(reader.u8()?));
-    reader.reserved(2)?;
-    let traits_bytes = reader.u32()? as usize;
-    let options = QueueOptions::decode(&mut reader.part(OPTIONS_BYTES)?)?;
-    let traits = reader.bytes(traits_bytes)?;
-    let name = text(reader.rest())?;
-    let declared =
-        performer.declare_part(partition, name, None, number).and_then(|(queue, made)| {
-            // A part can exist although no shard has it in its tables: for example, a dead-letter
-            // queue that a part has created for itself. It still needs the options and traits. A
-            // part in the tables does not: it gets every change directly, and may be newer than
-            // this request.
-            if made || performer.spreads.whole(queue).is_none() {
-                performer.stores.of(queue).alter(queue, options, performer.now)?;
-                performer.stores.of(queue).take_on_traits(queue, traits, performer.now)?;
-            }
-            Ok((queue, made))
-        });
-    match declared {
+    match Part::decode(frame.body)?.declare(performer) {
         Ok((queue, made)) => {
             answer(out, frame.header, |out| {
                 let words = [queue.0, u64::from(made)];

@@ -17,7 +17,7 @@ use ringway_protocol::{
 
 use super::Spread;
 use crate::origin::Origin;
-use crate::path::operations::among::{Change, KEYED, PART, part};
+use crate::path::operations::among::{Change, KEYED, PART, Part};
 use crate::path::operations::holds::Held;
 use crate::path::operations::runner::{Begun, NO_SUCH_QUEUE, Runner};
 use crate::path::operations::{Operation, Refusal};
@@ -357,8 +357,8 @@ impl Make {
             // Neighbouring partitions are usually on different shards.
             let partition = (self.home.0.partition() + number) % partitions.count();
             runner.ask((partitions.shard(partition), number as u32), PART, |out| {
-                let place = (number as u8, partition as u8);
-                part(out, place, (&self.options, traits), self.name.as_str());
+                let (options, name) = (self.options, self.name.as_str());
+                Part { number: number as u8, partition, options, traits, name }.encode(out);
             });
         }
         Ok(())
