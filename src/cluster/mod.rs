@@ -3,6 +3,7 @@
 mod http;
 mod tables;
 
+use std::collections::BTreeSet;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -177,7 +178,14 @@ fn carry_out(server: &Server, verb: &Verb) -> Result<ClusterStatus, Failure> {
                 request["without_lost_groups"] = json!(true);
             }
             let serves = |it: &ClusterStatus| has_leader(it) && (it.groups == 0 || are_led(it));
-            wait(server, server.change("recover", &request)?, serves)
+            let status = wait(server, server.change("recover", &request)?, serves)?;
+            if *without_lost_groups {
+                ringway_command::remark!(
+                    "spread queues may have lost their bindings: check `ringway queue bindings`; \
+                     the logs of the hosts name the queues that have lost a part"
+                );
+            }
+            Ok(status)
         }
         Verb::Join { member } => join(server, member, ""),
         Verb::Replace { old, via } => join(server, via, old),
@@ -261,8 +269,12 @@ fn wait(
     mut status: ClusterStatus,
     is_complete: impl Fn(&ClusterStatus) -> bool,
 ) -> Result<ClusterStatus, Failure> {
-    let mut since = Instant::now();
+    let (mut since, began, mut told) = (Instant::now(), Instant::now(), BTreeSet::new());
     while !is_complete(&status) {
+        let obstacle = status.moves.iter().find(|it| !it.obstacle.is_empty());
+        if let Some(it) = obstacle.filter(|it| began.elapsed() > NOTE && told.insert(it.group)) {
+            ringway_command::remark!("a move waits: {}", plain_text(&it.obstacle));
+        }
         // A host reports its disk only after it has the checkpoint.
         let copies = |it: &&ClusterMember| {
             it.role == "joining" && it.reachable && matches!(&*it.disk, "ok" | "")
@@ -288,7 +300,6 @@ fn wait(
                 "`ringway cluster ls` shows which host is missing or behind",
                 "the change has begun, but is not complete",
             );
-            let obstacle = status.moves.iter().find(|it| !it.obstacle.is_empty());
             let cause =
                 obstacle.map_or(String::new(), |it| format!(": {}", plain_text(&it.obstacle)));
             return Err(Failure::failed(format!("{why}{cause}"), remedy));

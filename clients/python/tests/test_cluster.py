@@ -4,6 +4,7 @@ import json
 import os
 import signal
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
@@ -156,7 +157,7 @@ def test_one_address_is_enough_to_leave_a_frozen_host(
         assert [message.payload for message in jobs.take(10)] == [b"before", b"after"]
 
 
-def test_calls_continue_when_the_group_of_their_reply_queue_is_lost(tmp_path: Path) -> None:
+def test_calls_and_consumers_outlast_a_group_without_a_majority(tmp_path: Path) -> None:
     with ExitStack() as stack:
         hosts, ids = start_hosts(stack, tmp_path, "abcde")
         run_with_services(CONNECT + FORM, tmp_path, *hosts)
@@ -179,6 +180,12 @@ def test_calls_continue_when_the_group_of_their_reply_queue_is_lost(tmp_path: Pa
         call(client.declare("first"))
         mailbox = client.carrier.engine.mailbox.name
         lost = set(sorted(hosts_with(mailbox))[:2])
+        names = (f"waiting{number}" for number in range(999))
+        names = (name for name in names if hosts_with(name) == hosts_with(mailbox))
+        taken, pushed = client.declare(next(names)), client.declare(next(names))
+        threads = ThreadPoolExecutor()
+        stack.callback(threads.shutdown, wait=False)
+        loops = [threads.submit(next, it) for it in (taken.consume(), pushed.subscribe())]
         for host in lost:
             os.kill(ids[host], signal.SIGKILL)
 
@@ -192,3 +199,12 @@ def test_calls_continue_when_the_group_of_their_reply_queue_is_lost(tmp_path: Pa
 
         until(is_absent)
         call(next(queue for queue in queues if not lost <= hosts_with(queue.name)))
+        with pytest.raises(ringway.Draining, match="no majority"):
+            list(taken.consume(idle=1))
+        left = next(it for host, it in enumerate(hosts) if host not in lost)
+        recover = [PROGRAM, "cluster", "recover", "--accept-data-loss", "--address", left]
+        subprocess.run(recover, check=True, capture_output=True)
+        with ringway.connect(left) as other:
+            for queue in (taken, pushed):
+                other.open(queue.name).put("later")
+        assert [loop.result(60).payload for loop in loops] == [b"later"] * 2

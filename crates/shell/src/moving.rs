@@ -151,6 +151,11 @@ pub fn redrive(session: &mut Session, arguments: &RedriveArguments) -> Outcome {
     };
     let controls = queue.map(|queue| super::options::controls(session, queue)).transpose()?;
     let target = controls.and_then(|it| it.dead_letters).filter(|target| *target != name);
+    // The move would wait for a Raft group without a majority.
+    let refusal = target.as_ref().and_then(|it| session.client.open(it).err());
+    if let Some(why) = refusal.filter(|why| why.code() == Some(Code::Draining)) {
+        return Err(failure(why));
+    }
     let summary = queue.filter(|_| filter.is_none()).and_then(|it| session.client.summary(it).ok());
     let pending = summary.map_or(0, |it| it.pending_letters);
     let moved = match (queue, &target) {

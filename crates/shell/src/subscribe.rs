@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use ringway_client::{Client, Error, Range, SubscribeOptions, Subscription, Taken};
+use ringway_client::{Client, Code, Error, Range, SubscribeOptions, Subscription, Taken};
 use ringway_command::failure::{Failure, Outcome};
 use ringway_command::output::print;
 use ringway_command::signals;
@@ -119,6 +119,9 @@ pub fn run(session: &mut Session, arguments: &SubscribeArguments) -> Outcome {
 
 /// Ends a subscription. Messages that are on their way go back as not begun; returns how many.
 fn end(mut subscription: Subscription) -> Result<u64, Error> {
+    if subscription.id().is_none() {
+        return Ok(0);
+    }
     subscription.credit(0, 0)?;
     let mut back = 0;
     while let Some(taken) = subscription.next(Duration::ZERO)? {
@@ -136,18 +139,28 @@ fn print_all(
     documented: &Cell<bool>,
     back: &mut u64,
 ) -> Result<u64, Failure> {
-    let (mut printed, mut last) = (0, Instant::now());
+    let (mut printed, mut last, mut is_absent) = (0, Instant::now(), false);
     let most = arguments.count.unwrap_or(u64::MAX);
     while printed < most && !stop.load(Ordering::Relaxed) {
         let wait = arguments.wait.map(|wait| wait.0.saturating_sub(last.elapsed()));
         if wait.is_some_and(|wait| wait.is_zero()) {
             break;
         }
-        let Some(taken) =
-            subscription.next(wait.map_or(LOOK, |wait| wait.min(LOOK))).map_err(failure)?
-        else {
-            continue;
+        let taken = match subscription.next(wait.map_or(LOOK, |wait| wait.min(LOOK))) {
+            Ok(Some(taken)) => taken,
+            Ok(None) => continue,
+            Err(Error::Refused { code: Code::Draining, sentence }) => {
+                if !std::mem::replace(&mut is_absent, true) {
+                    ringway_command::remark!(
+                        "waiting: {}",
+                        ringway_command::terminal::line(&sentence)
+                    );
+                }
+                continue;
+            }
+            Err(error) => return Err(failure(error)),
         };
+        is_absent = false;
         let count = u64::from(taken.count()).min(most - printed) as u32;
         documented.set(true);
         let written = print_some(subscription.client(), &taken, count, (arguments, json));

@@ -120,6 +120,14 @@ fn a_group_without_a_majority_names_its_hosts_and_loses_nothing_while_the_others
     let options = QueueOptions { spread: 16, ..QueueOptions::default() };
     let spread = client.declare(&name_in(1, "spread"), Some(options)).expect("declared");
     (0..5).for_each(|host| _ = cluster.client_of(host).put(spread, &["part"]).expect("put"));
+    let (name, hosts) = (bound.clone(), Vec::from_iter((0..5).map(|it| cluster.ip(it))).join(","));
+    let subscriber = thread::spawn(move || {
+        run(&["queue", "subscribe", &name, "--count=1", "--address", &hosts]).well()
+    });
+    let queue = client.open(&bound).expect("it exists");
+    until("it has subscribed", || {
+        client.stat_queue(queue).is_ok_and(|it| it.get(0, "subscriptions") > 0)
+    });
     drop(client);
 
     let (lost, last) = cluster.lose_first_group();
@@ -154,6 +162,7 @@ fn a_group_without_a_majority_names_its_hosts_and_loses_nothing_while_the_others
     until("the binding is back", || {
         client.publish("orders", &batch).is_ok_and(|it| it.stored == 1)
     });
+    assert!(subscriber.join().expect("it has waited").contains("order"));
     assert_eq!(client.stat_queue(spread).expect("it exists").get(0, "ready"), 5);
 }
 

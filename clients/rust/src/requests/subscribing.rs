@@ -22,6 +22,8 @@ use crate::wire::outbox::Outbox;
 /// The least time for restoring a queue after a restart. A program may poll with a wait of zero,
 /// and would otherwise never get messages again.
 const RESTORE_MIN: Duration = Duration::from_secs(1);
+/// The time between two attempts while the Raft group of the queue has no majority.
+const ABSENT_PAUSE: Duration = Duration::from_millis(500);
 
 /// Options of a subscription. By default the number of unsettled messages follows the speed of the
 /// consumer, and leases last as long as the queue's lease time.
@@ -195,8 +197,13 @@ impl<L: Link> Subscribed<L> {
         let mut looked = false;
         loop {
             let Attachment::Active(ActiveSubscription { link, ticket, .. }) = &self.home else {
-                if !self.attach(until).await? {
-                    return Ok(None);
+                match self.attach(until).await {
+                    Ok(true) => {}
+                    Err(Error::Refused { code: Code::Draining, .. }) if Instant::now() < until => {
+                        L::sleep(ABSENT_PAUSE.min(Deadline::at(until).left())).await;
+                        continue;
+                    }
+                    other => return other.map(|_| None),
                 }
                 self.restored += 1;
                 self.pace.iter_mut().for_each(Pace::begin_anew);

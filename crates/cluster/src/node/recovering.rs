@@ -14,8 +14,8 @@ use ringway_proto::RecoverClusterRequest;
 use ringway_shards::storage::format::PLACED_VERSION;
 use ringway_shards::storage::groups::{path_of, replica_in};
 
-const GIVING_UP: &str =
-    "--without-lost-groups gives up their queues and their parts of spread ones";
+const GIVING_UP: &str = "--without-lost-groups gives up their queues, with the parts and \
+    bindings that spread queues have there";
 
 impl Node {
     /// Carries out the request of an operator.

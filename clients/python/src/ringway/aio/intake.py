@@ -10,6 +10,7 @@ from math import inf
 from time import monotonic
 from typing import TYPE_CHECKING
 
+from ringway.aio.absence import Absence
 from ringway.aio.carrier import Carrier
 from ringway.aio.message import How, Message, not_begun, settle
 from ringway.core import requests, settling
@@ -20,7 +21,7 @@ from ringway.core.replies import Settled
 from ringway.core.requests import Request
 from ringway.core.ticket import Callback
 from ringway.engine import LIMITS_SECONDS, Engine
-from ringway.errors import DeadlineExceeded, NoSuchLease, RingwayError, Unreachable
+from ringway.errors import DeadlineExceeded, Draining, NoSuchLease, RingwayError, Unreachable
 
 if TYPE_CHECKING:
     from ringway.aio.source import Source
@@ -106,7 +107,14 @@ class Intake:
 
     async def _fetch(self) -> bool:
         """Waits for messages, and returns whether some arrived. Raises if there is no server."""
-        end = monotonic() + self._idle
+        end, absence = monotonic() + self._idle, Absence(self._carrier)
+        while True:
+            try:
+                return await self._fetch_until(end)
+            except Draining as error:
+                await absence.pause(error, end)
+
+    async def _fetch_until(self, end: float) -> bool:
         wait_max = await self._wait_max(end)
         asked: list[Request[list[Message]]] = []
         self._asked[id(asked)] = asked

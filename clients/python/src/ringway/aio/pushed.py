@@ -9,6 +9,7 @@ from math import inf
 from time import monotonic
 from typing import TYPE_CHECKING
 
+from ringway.aio.absence import Absence
 from ringway.aio.carrier import Carrier
 from ringway.aio.message import Message
 from ringway.core import arguments, requests
@@ -19,7 +20,7 @@ from ringway.core.lease import Lease
 from ringway.core.routing import any_part
 from ringway.core.subscription import Subscription
 from ringway.core.ticket import Waiter
-from ringway.errors import ClientClosed, NoSuchLease, NoSuchQueue, RingwayError
+from ringway.errors import ClientClosed, Draining, NoSuchLease, NoSuchQueue, RingwayError
 
 if TYPE_CHECKING:
     from ringway.aio.source import Source
@@ -85,6 +86,15 @@ class Pushed:
                 self._subscription, self._losses = before, losses_before
             raise
 
+    async def _begin_again(self, before: Subscription, end: float) -> None:
+        absence = Absence(self._carrier)
+        while self._subscription:
+            left = None if end == inf else end - monotonic() + ANSWER_SECONDS
+            try:
+                return await self._begin(before, left)
+            except Draining as error:
+                await absence.pause(error, end)
+
     def __aiter__(self) -> Pushed:
         return self
 
@@ -147,11 +157,11 @@ class Pushed:
 
         try:
             pushed = await self._carrier.wait(begin, subscription.put_back)
-        except NoSuchQueue:
-            if subscription is self._subscription and self._losses == self._carrier.engine.losses:
+        except (NoSuchQueue, Draining) as error:
+            is_same = subscription is self._subscription and self._losses == engine.losses
+            if is_same and isinstance(error, NoSuchQueue):
                 raise
-            left = None if wait == inf else end - monotonic() + ANSWER_SECONDS
-            await self._begin(subscription, left)
+            await self._begin_again(subscription, end)
             return await self._next(max(end - monotonic(), 0))
         if pushed is None:
             return []

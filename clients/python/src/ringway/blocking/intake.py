@@ -11,6 +11,7 @@ from math import inf
 from time import monotonic
 from typing import TYPE_CHECKING
 
+from ringway.blocking.absence import Absence
 from ringway.blocking.carrier import Carrier
 from ringway.blocking.message import How, Message, not_begun, settle
 from ringway.core import requests, settling
@@ -21,7 +22,7 @@ from ringway.core.replies import Settled
 from ringway.core.requests import Request
 from ringway.core.ticket import Callback
 from ringway.engine import LIMITS_SECONDS, Engine
-from ringway.errors import DeadlineExceeded, NoSuchLease, RingwayError, Unreachable
+from ringway.errors import DeadlineExceeded, Draining, NoSuchLease, RingwayError, Unreachable
 
 if TYPE_CHECKING:
     from ringway.blocking.source import Source
@@ -107,7 +108,14 @@ class Intake:
 
     def _fetch(self) -> bool:
         """Waits for messages, and returns whether some arrived. Raises if there is no server."""
-        end = monotonic() + self._idle
+        end, absence = monotonic() + self._idle, Absence(self._carrier)
+        while True:
+            try:
+                return self._fetch_until(end)
+            except Draining as error:
+                absence.pause(error, end)
+
+    def _fetch_until(self, end: float) -> bool:
         wait_max = self._wait_max(end)
         asked: list[Request[list[Message]]] = []
         self._asked[id(asked)] = asked

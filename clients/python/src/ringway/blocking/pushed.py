@@ -10,6 +10,7 @@ from math import inf
 from time import monotonic
 from typing import TYPE_CHECKING
 
+from ringway.blocking.absence import Absence
 from ringway.blocking.carrier import Carrier
 from ringway.blocking.message import Message
 from ringway.core import arguments, requests
@@ -20,7 +21,7 @@ from ringway.core.lease import Lease
 from ringway.core.routing import any_part
 from ringway.core.subscription import Subscription
 from ringway.core.ticket import Waiter
-from ringway.errors import ClientClosed, NoSuchLease, NoSuchQueue, RingwayError
+from ringway.errors import ClientClosed, Draining, NoSuchLease, NoSuchQueue, RingwayError
 
 if TYPE_CHECKING:
     from ringway.blocking.source import Source
@@ -86,6 +87,15 @@ class Pushed:
                 self._subscription, self._losses = before, losses_before
             raise
 
+    def _begin_again(self, before: Subscription, end: float) -> None:
+        absence = Absence(self._carrier)
+        while self._subscription:
+            left = None if end == inf else end - monotonic() + ANSWER_SECONDS
+            try:
+                return self._begin(before, left)
+            except Draining as error:
+                absence.pause(error, end)
+
     def __iter__(self) -> Pushed:
         return self
 
@@ -148,11 +158,11 @@ class Pushed:
 
         try:
             pushed = self._carrier.wait(begin, subscription.put_back)
-        except NoSuchQueue:
-            if subscription is self._subscription and self._losses == self._carrier.engine.losses:
+        except (NoSuchQueue, Draining) as error:
+            is_same = subscription is self._subscription and self._losses == engine.losses
+            if is_same and isinstance(error, NoSuchQueue):
                 raise
-            left = None if wait == inf else end - monotonic() + ANSWER_SECONDS
-            self._begin(subscription, left)
+            self._begin_again(subscription, end)
             return self._next(max(end - monotonic(), 0))
         if pushed is None:
             return []
