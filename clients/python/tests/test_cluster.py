@@ -6,6 +6,7 @@ import signal
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
+from itertools import islice
 from pathlib import Path
 
 import pytest
@@ -182,7 +183,7 @@ def test_calls_and_consumers_outlast_a_group_without_a_majority(tmp_path: Path) 
         lost = set(sorted(hosts_with(mailbox))[:2])
         names = (f"waiting{number}" for number in range(999))
         names = (name for name in names if hosts_with(name) == hosts_with(mailbox))
-        taken, pushed = client.declare(next(names)), client.declare(next(names))
+        taken, pushed, results = map(client.declare, islice(names, 3))
         threads = ThreadPoolExecutor()
         stack.callback(threads.shutdown, wait=False)
         loops = [threads.submit(next, it) for it in (taken.consume(), pushed.subscribe())]
@@ -198,7 +199,16 @@ def test_calls_and_consumers_outlast_a_group_without_a_majority(tmp_path: Path) 
             return False
 
         until(is_absent)
-        call(next(queue for queue in queues if not lost <= hosts_with(queue.name)))
+        served = next(queue for queue in queues if not lost <= hosts_with(queue.name))
+        call(served)
+        served.put("job", headers={"ringway-reply-to": results.name})
+        with ringway.connect(",".join(hosts), timeout=2) as hasty:
+            for job in islice(hasty.open(served.name).consume(), 2):
+                assert job.deliveries == 1
+                with pytest.raises(ringway.Draining):
+                    job.reply("result")
+        [job] = served.take(wait=30)
+        transfer = threads.submit(job.transfer, results, "result")
         with pytest.raises(ringway.Draining, match="no majority"):
             list(taken.consume(idle=1))
         left = next(it for host, it in enumerate(hosts) if host not in lost)
@@ -208,3 +218,5 @@ def test_calls_and_consumers_outlast_a_group_without_a_majority(tmp_path: Path) 
             for queue in (taken, pushed):
                 other.open(queue.name).put("later")
         assert [loop.result(60).payload for loop in loops] == [b"later"] * 2
+        with suppress(ringway.ConnectionLost):  # the recovery may end an attempt
+            transfer.result(60)

@@ -102,6 +102,11 @@ class Engine:
         self.fetched: weakref.WeakSet[Lease] = weakref.WeakSet()
         """The leases of loops, which may have messages that the program has not received."""
 
+    @property
+    def is_of_cluster(self) -> bool:
+        """Whether the server has named the hosts of a cluster."""
+        return bool(self._abilities.hosts)
+
     def deadline(self, timeout: Timeout) -> Deadline:
         """The deadline of a new call. A call in progress keeps its own."""
         if isinstance(timeout, Deadline):

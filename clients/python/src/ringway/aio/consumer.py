@@ -73,4 +73,4 @@ class Consumer:
             self._intake.settle(current, "ack", requests.ack)
         else:
             log.warning("%s is not acknowledged: the program has failed to settle it", current)
-            self._intake.settle(current, "nack", requests.nack)
+            self._intake.nack(current)

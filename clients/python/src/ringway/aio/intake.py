@@ -95,7 +95,11 @@ class Intake:
         begun = [message for message in messages if self.hand_over(message)]
         for message in sorted(begun, key=lambda message: message.sequence, reverse=True):
             if not message.settled:
-                self.settle(message, "nack", requests.nack)
+                self.nack(message)
+
+    def nack(self, message: Message) -> None:
+        """Returns a message. An outage of the queue for its result costs it no delivery."""
+        self.settle(message, "nack", not_begun if message.is_blocked else requests.nack)
 
     def settle(self, message: Message, way: Way, how: How) -> None:
         """Settles without waiting, and logs a failure."""

@@ -26,6 +26,6 @@ class Absence:
         if left <= 0:
             raise error
         if not self._is_logged:
-            log.warning("a consumer waits for its queue: %s", error)
+            log.warning("waiting for a queue: %s", error)
             self._is_logged = True
         self._carrier.sleep(min(left, PAUSE_SECONDS))

@@ -10,6 +10,7 @@ from time import monotonic
 from traceback import format_exception, format_exception_only
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from ringway.blocking.absence import Absence
 from ringway.blocking.carrier import Carrier
 from ringway.core import arguments, requests, settling
 from ringway.core.answers import CORRELATION, REPLY_TO
@@ -20,6 +21,7 @@ from ringway.core.records import PAYLOAD_BYTES_MAX, NewMessage
 from ringway.core.replies import Delivered, Delivery, Settled, Transferred
 from ringway.core.requests import Request
 from ringway.errors import (
+    Draining,
     Fate,
     InvalidArgument,
     LeaseGone,
@@ -62,7 +64,15 @@ _SETTLED: dict[Way, str] = {
 class Message:
     """A leased message. Settle it before the lease ends, or it is delivered again."""
 
-    __slots__ = ("_carrier", "_position", "_record", "deliveries", "lease", "sequence")
+    __slots__ = (
+        "_carrier",
+        "_position",
+        "_record",
+        "deliveries",
+        "is_blocked",
+        "lease",
+        "sequence",
+    )
 
     def __init__(self, carrier: Carrier, lease: Lease, position: int, delivered: Delivered) -> None:
         self._carrier = carrier
@@ -73,6 +83,8 @@ class Message:
         """The number of the message in its queue."""
         self.deliveries = delivered.deliveries
         """How often it was delivered, this time included."""
+        self.is_blocked = False
+        """Whether a Raft group without a majority has refused its result."""
 
     def __repr__(self) -> str:
         return f"<Message {self.sequence}, delivery {self.deliveries}, {self.size} bytes>"
@@ -265,7 +277,9 @@ class Message:
             restarts.append(timeout)
 
         try:
-            done = to.ask(partial(self._transfer, records), None, found_again)
+            done = self._store(
+                partial(to.ask, partial(self._transfer, records), None, found_again)
+            )
         except Stale as error:
             self.lease.miss({self._position})
             raise self._late(ResultLate) from error
@@ -293,8 +307,8 @@ class Message:
             raise self._late(ResultLate)
         request = requests.done(self.lease.queue, self.lease.id, self._position, result)
         try:
-            settled = self._ask(
-                settling.noted(self.lease, {self._position}, "result", request)
+            settled = self._store(
+                lambda: self._ask(settling.noted(self.lease, {self._position}, "result", request))
             )
         except Unsupported:
             if REPLY_TO not in self.headers:
@@ -359,6 +373,19 @@ class Message:
             self.renew_lease()
         elif self.lease.ways.get(self._position) not in _FULFILLED[way]:
             raise self._late(LeaseLost)
+
+    def _store(self, send: Callable[[], T]) -> T:
+        """Sends a result. It waits for an absent Raft group as long as for a server."""
+        engine, absence = self._carrier.engine, Absence(self._carrier)
+        end = monotonic() + engine.deadline(None).left()
+        while True:
+            try:
+                return send()
+            except Draining as error:
+                if not engine.is_of_cluster:
+                    raise
+                self.is_blocked = True
+                absence.pause(error, end)
 
     def _ask(self, request: Request[T]) -> T:
         """Sends a request about the lease."""
