@@ -74,6 +74,21 @@ impl Cluster {
         assert!(found == BTreeSet::from_iter(backlog_of(group)), "group {group}");
     }
 
+    /// Backs up all hosts, and leaves only the first one, with its backup. Returns their paths.
+    fn restore_first_of_four(&mut self) -> [String; 4] {
+        let copies = [0, 1, 2, 3].map(|host| format!("{}-copy", self.data(host)));
+        thread::scope(|scope| {
+            for (data, copy) in (0..).map(|host| self.data(host)).zip(&copies) {
+                scope.spawn(move || run(&["data", "backup", &data, copy]).well());
+            }
+        });
+        (0..4).for_each(|host| self.kill(host));
+        self.erase(0);
+        fs::rename(&copies[0], self.data(0)).expect("the test's own folder");
+        self.start(0);
+        copies
+    }
+
     /// Kills two hosts of group 1. Returns them, and its third host.
     fn lose_first_group(&mut self) -> ([usize; 2], usize) {
         until("each host has its groups", || (1..=GROUPS).all(|it| self.hosts_of(it).len() == 3));
@@ -185,16 +200,7 @@ fn a_group_is_recovered_from_its_last_host_and_gets_new_ones() {
 #[test]
 fn the_backups_of_hosts_with_different_groups_are_merged_and_restored() {
     let mut cluster = Cluster::placed(4);
-    let copies = [0, 1, 2, 3].map(|host| format!("{}-copy", cluster.data(host)));
-    thread::scope(|scope| {
-        for (data, copy) in (0..).map(|host| cluster.data(host)).zip(&copies) {
-            scope.spawn(move || run(&["data", "backup", &data, copy]).well());
-        }
-    });
-    (0..4).for_each(|host| cluster.kill(host));
-    cluster.erase(0);
-    fs::rename(&copies[0], cluster.data(0)).expect("the test's own folder");
-    cluster.start(0);
+    let copies = cluster.restore_first_of_four();
     assert!(cluster.ask(0, "recover --accept-data-loss").one_line(1).contains("data merge"));
     let data = cluster.data(0);
     let merge = |other: &str| run(&["data", "merge", &data, other]);
@@ -224,13 +230,8 @@ fn spread_queues_keep_their_other_parts_when_a_group_is_given_up() {
             .expect("put");
     }
     until("each host has its groups", || (1..=GROUPS).all(|it| cluster.hosts_of(it).len() == 3));
-    let copy = format!("{}-copy", cluster.data(0));
-    run(&["data", "backup", &cluster.data(0), &copy]).well();
     let lost = (1..=GROUPS).find(|it| !cluster.hosts_of(*it).contains(&0)).expect("it has three");
-    (0..4).for_each(|host| cluster.kill(host));
-    cluster.erase(0);
-    fs::rename(&copy, cluster.data(0)).expect("the test's own folder");
-    cluster.start(0);
+    cluster.restore_first_of_four();
     cluster.ask(0, "recover --accept-data-loss --without-lost-groups").well();
 
     let groups = divide(PARTITIONS, GROUPS as usize);

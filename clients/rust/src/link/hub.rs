@@ -277,6 +277,9 @@ impl<L: Link> Hub<L> {
                 Err(error) => return Err(error.after(before)),
             };
             let error = match exchange(&link, call, deadline).await {
+                Ok(reply) if before.as_ref().is_some_and(Error::fate_unknown) => {
+                    return check_repeat(call.kind, &reply).map(|()| (link, reply));
+                }
                 Ok(reply) => return Ok((link, reply)),
                 Err(error) => error,
             };
@@ -359,6 +362,19 @@ impl<L: Link> Shards<L> {
             To::Any => return None,
         };
         self.endpoints.get(number).filter(|_| usize::from(welcome.shard) != number)
+    }
+}
+
+/// Fails with an unknown fate if a repeated change has not reached its queue, for example in a Raft
+/// group without a majority. The attempt whose connection has ended may have been carried out.
+fn check_repeat(kind: Kind, reply: &[u8]) -> Result<(), Error> {
+    use Kind::{Ack, Alter, Bind, Control, Finish, Nack, Pause, Remove, Unbind, Workflow};
+    let changes = [Ack, Alter, Bind, Control, Finish, Nack, Pause, Remove, Unbind, Workflow];
+    match understand(reply, |_| Some(())) {
+        Err(Error::Refused { code: Code::Draining, sentence }) if changes.contains(&kind) => {
+            Err(Error::Goodbye { code: Code::Draining, sentence })
+        }
+        _ => Ok(()),
     }
 }
 

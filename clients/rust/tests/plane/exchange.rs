@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use ringway_client::{
-    Client, Code, Error, FullPolicy, Options, Pipeline, QueueId, QueueOptions, Reply, Request,
-    TakeOptions,
+    Client, Code, Error, FullPolicy, LeaseId, Options, Pipeline, QueueId, QueueOptions, Range,
+    Reply, Request, TakeOptions,
 };
 use ringway_protocol::Rejection;
 use ringway_protocol::frame::{self, HEADER_BYTES, Header, Kind};
@@ -118,17 +118,22 @@ fn peer(script: impl FnOnce(&mut TcpStream, Header) + Send + 'static) -> String 
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     std::thread::spawn(move || {
-        let (mut stream, _) = listener.accept().unwrap();
-        stream.set_nodelay(true).unwrap();
-        let header = next_request(&mut stream);
-        let mut out = Vec::new();
-        let reply = Header::reply(Kind::Greet, Code::Ok, 0, header.request);
-        frame::write(&mut out, reply, |out| welcome(0, &[String::new()]).encode(out));
-        stream.write_all(&out).unwrap();
-        let header = next_request(&mut stream);
+        let (mut stream, header) = first_request(&listener);
         script(&mut stream, header);
     });
     address
+}
+
+fn first_request(listener: &TcpListener) -> (TcpStream, Header) {
+    let (mut stream, _) = listener.accept().unwrap();
+    stream.set_nodelay(true).unwrap();
+    let header = next_request(&mut stream);
+    let mut out = Vec::new();
+    let reply = Header::reply(Kind::Greet, Code::Ok, 0, header.request);
+    frame::write(&mut out, reply, |out| welcome(0, &[String::new()]).encode(out));
+    stream.write_all(&out).unwrap();
+    let header = next_request(&mut stream);
+    (stream, header)
 }
 
 fn next_request(stream: &mut TcpStream) -> Header {
@@ -210,6 +215,30 @@ fn each_end_of_a_connection_has_its_own_error() {
     assert!(matches!(error, Error::Protocol(_)), "another request's reply: {error}");
     let error = purge_at(|stream, _| stream.write_all(&[0xff; 64]).unwrap());
     assert!(matches!(error, Error::Protocol(_)), "no frame at all: {error}");
+}
+
+#[test]
+fn a_refused_repeat_leaves_the_result_of_an_acknowledgement_unknown() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let client = Client::new(&listener.local_addr().unwrap().to_string(), &Options::default());
+    std::thread::spawn(move || {
+        drop(first_request(&listener));
+        let (mut stream, mut header) = first_request(&listener);
+        for is_last in [false, true] {
+            let (mut out, why) = (Vec::new(), Rejection::new(Code::Draining, "no majority"));
+            reply::refused(&mut out, Kind::Ack, (0, header.request), why);
+            stream.write_all(&out).unwrap();
+            if !is_last {
+                header = next_request(&mut stream);
+            }
+        }
+        let _ = stream.read(&mut [0]);
+    });
+    for is_repeated in [true, false] {
+        let all = [Range { first: 0, count: 1 }];
+        let error = client.ack_lease(QueueId::new(1, 0, 0), LeaseId(1), &all).unwrap_err();
+        assert_eq!((error.code(), error.fate_unknown()), (Some(Code::Draining), is_repeated));
+    }
 }
 
 fn purge_reply(header: Header) -> Vec<u8> {

@@ -174,7 +174,9 @@ impl Run<'_> {
             })?;
             reliefs.push(Relief::now(fault, members.iter().map(|member| member.number)));
             self.hosts.whole()?;
-            if under_way.is_empty() && !matches!(fault, Fault::EraseDisk | Fault::Leave) {
+            // Before a group is lost, all groups move to three hosts.
+            let copies = matches!(fault, Fault::EraseDisk | Fault::Leave | Fault::LoseGroup);
+            if under_way.is_empty() && !copies {
                 self.judge_catching_up(host, &before)?;
             }
         }
