@@ -37,12 +37,18 @@ fn a_cluster_is_split_under_load_and_keeps_its_backlog_in_the_same_files() {
     }
     cluster.under_load(|cluster, _| {
         assert!(cluster.ask(2, "split 65").stderr.contains("2 to 64"));
-        cluster.ask(2, "split 6").well();
+        thread::scope(|scope| {
+            // Soon afterwards, each group copies its payloads out of the shared files.
+            let (group, host) = (format!("{}/group-01", cluster.data(0)), cluster.ip(2));
+            scope.spawn(move || super::ask(&host, "split 6").well());
+            until("a group has links to the old files", || {
+                let files = fs::read_dir(&group).into_iter().flatten();
+                files.flat_map(|it| it?.metadata()).any(|file| file.nlink() > 1)
+            });
+        });
         cluster.until_spread();
         assert!(cluster.ask(1, "split 4").one_line(1).contains("has 6 groups"));
     });
-    let files = fs::read_dir(format!("{}/group-01", cluster.data(0))).expect("it exists");
-    assert!(files.flat_map(|it| it?.metadata()).any(|file| file.nlink() > 1));
     assert!(run(&["data", "check", &cluster.data(0)]).well().contains("no damage in 256 part"));
     assert!(run(&["data", "ls", &cluster.data(0)]).well().contains("group-06/checkpoint"));
 

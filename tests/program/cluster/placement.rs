@@ -241,8 +241,8 @@ fn spread_queues_keep_their_other_parts_when_a_group_is_given_up() {
             let place = |key: &String| partition_of(name, PARTITIONS) + part_of(key.as_bytes(), 4);
             let left = keys.iter().filter(|key| groups[place(key) % PARTITIONS] != lost as u8);
             let queue = client.open(name).expect("it exists");
-            let ready = client.stat_queue(queue).expect("it exists").get(0, "ready") as usize;
-            assert_eq!(ready, left.count() + round * keys.len(), "{name}");
+            let held = client.stat_queue(queue).expect("it exists").get(0, "messages") as usize;
+            assert_eq!(held, left.count() + round * keys.len(), "{name}");
             client.put_batch(queue, &batch).expect("put");
         }
         cluster.kill(0);

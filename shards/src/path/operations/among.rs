@@ -222,7 +222,7 @@ pub fn scatter(out: &mut Vec<u8>, queues: &[QueueId], records: Records<'_>) {
     out.extend_from_slice(records.as_bytes());
 }
 
-/// The body of a [`PART`] request: a part of a spread queue, with the options and traits of another.
+/// The body of a [`PART`] request: a part, with the options and traits of another one.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Part<'a> {
     pub number: u8,
