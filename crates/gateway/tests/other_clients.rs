@@ -12,7 +12,7 @@ fn plane() -> Plane {
         token: Vec::new(),
         message_bytes_max: 4 << 20,
         request_ms: 300_000,
-        heartbeat_ms: 15_000,
+        heartbeat_ms: 300_000,
         ..GatewayConfig::default()
     };
     let gateway = Some(Arc::new(Gateway::new(config)) as Arc<_>);
