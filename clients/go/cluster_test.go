@@ -105,6 +105,10 @@ func TestCallsContinueWhenTheGroupOfTheirReplyQueueIsLost(t *testing.T) {
 	ctx := begin(t)
 	hosts := startCluster(t, 5)
 	address := leaderOf(ctx, t, hosts).Address
+	until(ctx, t, "all hosts have joined", func() bool {
+		said, _ := servertest.Command("", "cluster", "ls", "--address", address).Output()
+		return strings.Count(string(said), "follower\tup") == len(hosts)-1
+	})
 	words := strings.Fields("cluster split 4 --replicas 3 --json --address " + address)
 	var status struct {
 		Members []struct {
@@ -121,8 +125,11 @@ func TestCallsContinueWhenTheGroupOfTheirReplyQueueIsLost(t *testing.T) {
 		}
 		return addresses
 	}
-	client := connect(t, address)
-	until(ctx, t, "the client knows all hosts", func() bool { return len(client.Hosts()) == 5 })
+	var all []string
+	for _, host := range hosts {
+		all = append(all, host.Address)
+	}
+	client := connect(t, strings.Join(all, ","))
 	replyQueueFor := func(name string) string {
 		jobs := must(client.Declare(ctx, name, ringway.QueueDedup(time.Hour)))(t)
 		work(ctx, t, jobs, 1, func(_ context.Context, job *ringway.Job) error {
