@@ -105,10 +105,6 @@ func TestCallsContinueWhenTheGroupOfTheirReplyQueueIsLost(t *testing.T) {
 	ctx := begin(t)
 	hosts := startCluster(t, 5)
 	address := leaderOf(ctx, t, hosts).Address
-	until(ctx, t, "all hosts have joined", func() bool {
-		said, _ := servertest.Command("", "cluster", "ls", "--address", address).Output()
-		return strings.Count(string(said), "follower\tup") == len(hosts)-1
-	})
 	words := strings.Fields("cluster split 4 --replicas 3 --json --address " + address)
 	var status struct {
 		Members []struct {
@@ -117,9 +113,10 @@ func TestCallsContinueWhenTheGroupOfTheirReplyQueueIsLost(t *testing.T) {
 		}
 	}
 	check(t, json.Unmarshal(must(servertest.Command("", words...).Output())(t), &status))
+	groups := [4]uint64{1, 3, 4, 2} // of the four partitions, by planning::divide
 	hostsOf := func(name string) (addresses []string) {
 		for _, member := range status.Members {
-			if slices.Contains(member.Groups, 1+wire.HashOf(name)*109%256/64) { // planning::divide
+			if slices.Contains(member.Groups, groups[wire.HashOf(name)%4]) {
 				addresses = append(addresses, member.Clients)
 			}
 		}
