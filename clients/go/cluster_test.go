@@ -129,10 +129,11 @@ func TestCallsContinueWhenTheGroupOfTheirReplyQueueIsLost(t *testing.T) {
 	client := connect(t, strings.Join(all, ","))
 	replyQueueFor := func(name string) string {
 		jobs := must(client.Declare(ctx, name, ringway.QueueDedup(time.Hour)))(t)
-		work(ctx, t, jobs, 1, func(_ context.Context, job *ringway.Job) error {
+		stop := work(ctx, t, jobs, 1, func(_ context.Context, job *ringway.Job) error {
 			job.SetResult([]byte(job.Header("ringway-reply-to")))
 			return nil
 		})
+		defer stop() // otherwise the pool may wait for the lost group to confirm its result
 		return string(must(jobs.Call(ctx, nil))(t))
 	}
 	first := replyQueueFor("first")
