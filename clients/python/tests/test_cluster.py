@@ -199,6 +199,7 @@ def test_calls_and_consumers_outlast_a_group_without_a_majority(tmp_path: Path) 
             return False
 
         until(is_absent)
+        redrive = threads.submit(results.redrive)
         served = next(queue for queue in queues if not lost <= hosts_with(queue.name))
         call(served)
         served.put("job", headers={"ringway-reply-to": results.name})
@@ -218,5 +219,6 @@ def test_calls_and_consumers_outlast_a_group_without_a_majority(tmp_path: Path) 
             for queue in (taken, pushed):
                 other.open(queue.name).put("later")
         assert [loop.result(60).payload for loop in loops] == [b"later"] * 2
+        assert redrive.result(60).moved == 0
         with suppress(ringway.ConnectionLost):  # the recovery may end an attempt
             transfer.result(60)

@@ -202,7 +202,14 @@ impl<L: Link> Hub<L> {
             wanted.wait_ms = waiting.next_request().unwrap_or(0);
             let (deadline, ask) = (waiting.reply_deadline(), Ask::Move(wanted.clone()));
             let words::Moved { moved, refused, state } =
-                self.control_within(deadline, queue, &ask).await?;
+                match self.control_within(deadline, queue, &ask).await {
+                    // The move continues when the Raft group of its queue is back.
+                    Err(error) if error.code() == Some(Code::Draining) => {
+                        self.keep_waiting(&mut waiting, Some(error)).await?;
+                        continue;
+                    }
+                    answer => answer?,
+                };
             match state {
                 MoveState::Running => self.keep_waiting(&mut waiting, None).await?,
                 MoveState::Completed => return Ok(MovedAll { moved, refused }),

@@ -7,10 +7,12 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass, field, replace
 from datetime import datetime
 from functools import partial
+from math import inf
 from secrets import token_hex
 from time import monotonic, time
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from ringway.aio.absence import Absence
 from ringway.aio.bodies import Body, store
 from ringway.aio.calling import Call
 from ringway.aio.group import Group, Start
@@ -45,6 +47,7 @@ from ringway.core.routing import Spreading
 from ringway.core.waiting import Waiting
 from ringway.errors import (
     Conflict,
+    Draining,
     Fate,
     Forbidden,
     InvalidArgument,
@@ -355,11 +358,15 @@ class Queue(Source, Scheduled):
             raise
 
     async def _follow_move(self, task: dict[str, Any]) -> Moved | None:
-        waiting, has_begun = Waiting(None), False
+        waiting, absence, has_begun = Waiting(None), Absence(self._carrier), False
         while True:
             task["wait_ms"], _ = waiting.next_request()
             limit = self._carrier.engine.deadline(None).left(task["wait_ms"] / 1000)
-            reply = await self.ask(partial(requests.move_task, task=task), limit)
+            try:
+                reply = await self.ask(partial(requests.move_task, task=task), limit)
+            except Draining as error:  # the move continues when its Raft group is back
+                await absence.pause(error, inf)
+                continue
             if reply is None and has_begun:
                 raise Conflict(requests.OLDER_HOST)
             has_begun = True

@@ -8,10 +8,12 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass, field, replace
 from datetime import datetime
 from functools import partial
+from math import inf
 from secrets import token_hex
 from time import monotonic, time
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from ringway.blocking.absence import Absence
 from ringway.blocking.bodies import Body, store
 from ringway.blocking.calling import Call
 from ringway.blocking.group import Group, Start
@@ -46,6 +48,7 @@ from ringway.core.routing import Spreading
 from ringway.core.waiting import Waiting
 from ringway.errors import (
     Conflict,
+    Draining,
     Fate,
     Forbidden,
     InvalidArgument,
@@ -356,11 +359,15 @@ class Queue(Source, Scheduled):
             raise
 
     def _follow_move(self, task: dict[str, Any]) -> Moved | None:
-        waiting, has_begun = Waiting(None), False
+        waiting, absence, has_begun = Waiting(None), Absence(self._carrier), False
         while True:
             task["wait_ms"], _ = waiting.next_request()
             limit = self._carrier.engine.deadline(None).left(task["wait_ms"] / 1000)
-            reply = self.ask(partial(requests.move_task, task=task), limit)
+            try:
+                reply = self.ask(partial(requests.move_task, task=task), limit)
+            except Draining as error:  # the move continues when its Raft group is back
+                absence.pause(error, inf)
+                continue
             if reply is None and has_begun:
                 raise Conflict(requests.OLDER_HOST)
             has_begun = True
