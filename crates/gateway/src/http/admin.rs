@@ -87,7 +87,13 @@ pub async fn list(queues: &Queues, wanted: &Wanted) -> Result<Response<Body>, Re
     }
     // As text, since it may be over 2^53; `null` after the last page.
     let next_cursor = (cursor != 0).then(|| cursor.to_string());
-    Ok(object!(StatusCode::OK, queues: found, next_cursor: next_cursor))
+    let why = queues.absence();
+    Ok(object!(
+        StatusCode::OK,
+        queues: found,
+        next_cursor: next_cursor,
+        incomplete if (why.is_some()): why,
+    ))
 }
 
 /// Figures as an object.

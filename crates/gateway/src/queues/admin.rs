@@ -157,6 +157,12 @@ impl Queues {
         Ok(ListResponse { next_cursor, queues: queues.into_iter().map(|it| it.1).collect() })
     }
 
+    /// Returns why a split cluster does not serve some queues, which lists then lack.
+    pub fn absence(&self) -> Option<String> {
+        let survey = self.shard.cluster.as_ref()?.survey();
+        survey.status.absent_groups.first().map(|group| group.reason.clone())
+    }
+
     /// Looks at a page of messages without taking them.
     pub async fn browse<T>(
         &self,

@@ -110,7 +110,13 @@ pub fn components(components: ComponentsBuilder) -> ComponentsBuilder {
         .schema("Options", options(|_| true))
         .schema("Changes", changes)
         .schema("Queue", queue)
-        .schema("Page", object().field("queues", array(entry)).field("next_cursor", next_cursor()))
+        .schema(
+            "Page",
+            object().field("queues", array(entry)).field("next_cursor", next_cursor()).property(
+                "incomplete",
+                text().about("Why a split cluster lists only some of its queues."),
+            ),
+        )
         .schema("Removed", removed())
 }
 
