@@ -1,6 +1,7 @@
 //! `ringway queue move`, `redrive` and `rename`: messages in other queues, queues with other names.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
@@ -270,7 +271,10 @@ fn stoppable(
     };
     thread::scope(|scope| {
         let watcher = scope.spawn(watch);
+        let (running, has_ended) = mpsc::channel();
+        scope.spawn(move || tell_of_absence(client, &has_ended));
         let outcome = run(client);
+        drop(running);
         if interrupted.load(Relaxed) {
             let told = match &outcome {
                 Ok(all) => format!("{} moved", counted(all.moved)),
@@ -283,6 +287,20 @@ fn stoppable(
         watcher.thread().unpark();
         outcome
     })
+}
+
+/// Says once that a Raft group is absent, if that happens before a move has ended.
+fn tell_of_absence(client: &Client, has_ended: &Receiver<()>) {
+    while has_ended.recv_timeout(Duration::from_secs(3)) == Err(RecvTimeoutError::Timeout) {
+        if let Ok(Some(why)) = client.absence() {
+            let why = ringway_command::terminal::line(&why);
+            ringway_command::remark!(
+                "{why}; this move may wait too, and stopping it can then leave its last batch in \
+                 both queues"
+            );
+            return;
+        }
+    }
 }
 
 /// Says what was moved. What had to stay makes the command fail, after the document.

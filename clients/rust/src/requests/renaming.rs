@@ -126,6 +126,10 @@ impl<L: Link> Hub<L> {
 
     /// Moves a queue to a new name on another shard, and deletes it if it is empty then.
     async fn carry(&self, queue: QueueId, old: &Described, name: &str) -> Result<Renamed, Error> {
+        // Its bindings could not be listed, so nothing is changed.
+        if let Some(sentence) = self.absence().await? {
+            return Err(refused(Code::Draining, sentence));
+        }
         let options = QueueOptions { level: self.level(queue).await?, ..old.options };
         let (new, created) = match self.declare_new(name, Some(options)).await {
             Err(Error::Refused { code: Code::Conflict, .. }) => (queue, false),
