@@ -138,6 +138,9 @@ func TestCallsContinueWhenTheGroupOfTheirReplyQueueIsLost(t *testing.T) {
 	}
 	first := replyQueueFor("first")
 	lost := hostsOf(first)[:2]
+	for number := range 20 {
+		must(must(client.Declare(ctx, fmt.Sprint("bound", number)))(t).Bind(ctx, "all"))(t)
+	}
 	for _, host := range hosts {
 		if slices.Contains(lost, host.Address) {
 			host.Signal(syscall.SIGKILL)
@@ -153,4 +156,5 @@ func TestCallsContinueWhenTheGroupOfTheirReplyQueueIsLost(t *testing.T) {
 		name = fmt.Sprint("jobs", number)
 	}
 	equal(t, replyQueueFor(name) != first, true)
+	equal(t, must(client.Publish(ctx, "other", ringway.Message{}))(t).Matched, 0)
 }

@@ -18,7 +18,10 @@ func (q *Queue) revive(ctx context.Context) error {
 	if found == nil {
 		return nil
 	}
-	err := q.client.checkExists(ctx, found.id)
+	err := q.client.checkExists(context.WithValue(ctx, hasChoice{}, true), found.id)
+	if refusedWith(err, ErrDraining) {
+		return nil // its Raft group is absent, and the cluster refuses what it would miss
+	}
 	if refusedWith(err, ErrNoSuchQueue) {
 		_, err = q.lookUp(ctx, found, false)
 	}

@@ -183,6 +183,14 @@ impl Proposer {
         }
     }
 
+    /// Adds changes of bindings for group 0. They have positions in the journal, which the next
+    /// [`Proposer::propose`] takes.
+    pub(crate) fn add_bindings(&mut self, sections: Vec<u8>) {
+        self.waiting_bytes += sections.len();
+        self.routes[0].gathered.extend(sections);
+        self.routes[0].gathered_after.get_or_insert(self.position);
+    }
+
     fn gather(&mut self, shard: usize, stores: &mut Stores) {
         let after = std::mem::replace(&mut self.position, stores.journal().appended());
         let partitions = stores.partitions();

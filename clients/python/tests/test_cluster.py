@@ -184,6 +184,7 @@ def test_calls_and_consumers_outlast_a_group_without_a_majority(tmp_path: Path) 
         names = (f"waiting{number}" for number in range(999))
         names = (name for name in names if hosts_with(name) == hosts_with(mailbox))
         taken, pushed, results = map(client.declare, islice(names, 3))
+        results.bind("absent")
         threads = ThreadPoolExecutor()
         stack.callback(threads.shutdown, wait=False)
         loops = [threads.submit(next, it) for it in (taken.consume(), pushed.subscribe())]
@@ -202,6 +203,9 @@ def test_calls_and_consumers_outlast_a_group_without_a_majority(tmp_path: Path) 
         redrive = threads.submit(results.redrive)
         served = next(queue for queue in queues if not lost <= hosts_with(queue.name))
         call(served)
+        assert client.publish("other", "news").matched == 0
+        with pytest.raises(ringway.Draining, match="no majority"):
+            client.publish("absent", "news")
         served.put("job", headers={"ringway-reply-to": results.name})
         with ringway.connect(",".join(hosts), timeout=2) as hasty:
             for job in islice(hasty.open(served.name).consume(), 2):

@@ -14,10 +14,12 @@
 //! | [`roster`], [`wire`] | the members, and what they send each other |
 //! | [`placement`], [`planning`] | which hosts store each group of a split cluster, and why |
 //! | [`offers`], [`summary`] | how one plane begins from the groups of a split cluster |
+//! | `bindings` | which names may be published while one of these groups is absent |
 //! | [`backup`] | how the directories of these groups are copied together |
 //! | [`host`] | the threads and sockets around a node and its plane |
 
 pub mod backup;
+mod bindings;
 pub mod checkpoint;
 pub mod host;
 pub mod jobs;

@@ -50,6 +50,10 @@ pub const MEMBERS_MAX: usize = 9;
 pub const ZONE_BYTES_MAX: usize = 63;
 /// Raft groups of a split cluster, beside group 0. Each has four threads on each host.
 pub const GROUPS_MAX: u8 = 64;
+
+/// Rosters in the log after which a checkpoint frees their memory. In a split cluster each new
+/// pattern of a binding adds one, with up to 2 KiB for each group.
+pub const CHECKPOINT_ROSTERS: usize = 512;
 /// Ticks for which a layout waits while groups move to other hosts, so that clients pause once.
 pub const MOVING_TICKS: u64 = 2 * ELECTION_TICKS;
 /// Bytes of its backlog that a group sends to a new replica in a second, unless operators choose

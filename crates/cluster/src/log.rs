@@ -70,6 +70,11 @@ impl Log {
         self.base() + self.slots.len() as u64
     }
 
+    /// Returns the number of rosters among the entries.
+    pub fn rosters(&self) -> usize {
+        self.rosters.len()
+    }
+
     /// Returns the roster after the entry with this index.
     pub fn roster_at(&self, index: u64) -> Roster {
         match self.rosters.range(..=index).next_back() {

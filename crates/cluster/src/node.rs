@@ -19,6 +19,7 @@
 //! | `moves`, `hosting` | how the leader moves replicas; how a host creates and deletes its own |
 //! | `pacing`, `dozing` | how fast a new replica gets the backlog; how an idle group saves work |
 //! | `placing`, `gathering` | how the leader lays out the groups; how a host begins such a layout |
+//! | `topics` | how group 0 stores the names that each group may have bound |
 //! | `recovering` | how a cluster or a group continues whose majority is lost |
 //! | `cuts` | how the groups find a common end for a backup |
 
@@ -48,6 +49,7 @@ mod splitting;
 mod standby;
 mod status;
 mod steering;
+mod topics;
 mod transfer;
 mod upgrades;
 
@@ -345,10 +347,7 @@ impl Node {
         if self.takes_part() {
             self.check_layout();
             self.follow_steer();
-            self.change_members();
-            self.complete_split();
-            self.raise_format();
-            self.move_replicas();
+            self.tend_roster();
             self.append_if_wanted();
             self.watch_disks();
             self.watch_layout();
@@ -377,6 +376,7 @@ impl Node {
         self.split_if_wanted();
         self.run_core();
         self.answer_requests();
+        self.store_topics();
         self.run_core();
         self.release_paced();
         self.check_layout();
@@ -428,6 +428,14 @@ impl Node {
     /// Returns the partitions of a further group, as far as its node knows them.
     pub fn partitions(&self) -> Vec<u16> {
         self.roster.split.iter().flat_map(|split| split.partitions(self.config.group)).collect()
+    }
+
+    /// Begins the next change of the roster that is due.
+    fn tend_roster(&mut self) {
+        self.change_members();
+        self.complete_split();
+        self.raise_format();
+        self.move_replicas();
     }
 
     fn id(&self) -> u64 {

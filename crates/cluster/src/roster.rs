@@ -66,6 +66,9 @@ pub struct Split {
     /// The rate at which a new replica gets the backlog; 0 for the usual one.
     #[prost(uint64, tag = 7)]
     pub move_bytes_per_second: u64,
+    /// The encoded topics, from group 1 on; empty while they are unknown.
+    #[prost(bytes = "vec", repeated, tag = 8)]
+    pub topics: Vec<Vec<u8>>,
 }
 
 impl Split {
@@ -161,6 +164,11 @@ impl Roster {
     pub fn without(mut self, id: u64) -> Self {
         self.members.retain(|member| member.id != id);
         self.removed.push(id);
+        self
+    }
+
+    pub(crate) fn without_topics(mut self) -> Self {
+        self.split.iter_mut().for_each(|split| split.topics.clear());
         self
     }
 

@@ -4,11 +4,15 @@
 //! blobs contain the number of the partition. The number of partitions does not change with the
 //! number of shards. A plane without a data directory has one partition for each shard.
 
+mod topics;
+
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use ringway_protocol::name::partition_of;
 use ringway_protocol::{Code, QueueId, Rejection};
+
+pub use self::topics::Topics;
 
 /// How many partitions a plane has, and which shard runs which of them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -28,8 +32,23 @@ struct Table {
     absences: Absences,
 }
 
-/// The Raft groups that a plane does not serve, each with the reason.
-pub type Absences = BTreeMap<u8, String>;
+/// The Raft groups that a plane does not serve.
+pub type Absences = BTreeMap<u8, Absent>;
+
+/// A Raft group that a plane does not serve.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Absent {
+    /// The sentence that clients get.
+    pub why: String,
+    /// The names to which its queues may be bound.
+    pub topics: Topics,
+}
+
+impl Absent {
+    fn refusal(&'static self) -> Rejection {
+        Rejection::new(Code::Draining, &self.why)
+    }
+}
 
 impl Default for Partitions {
     fn default() -> Self {
@@ -138,8 +157,7 @@ impl Partitions {
     /// Returns the refusal for the queues of a partition whose Raft group is absent. Its shard has
     /// an empty store in its place.
     pub fn absence(self, partition: usize) -> Option<Rejection> {
-        let why = self.table?.absences.get(&self.group(partition))?;
-        Some(Rejection::new(Code::Draining, why))
+        self.table?.absences.get(&self.group(partition)).map(Absent::refusal)
     }
 
     /// Fails if one of these queues is in an absent group.
@@ -151,8 +169,15 @@ impl Partitions {
     /// Fails if any group is absent.
     #[inline]
     pub fn check_whole(self) -> Result<(), Rejection> {
-        let why = self.table.and_then(|table| table.absences.values().next());
-        why.map_or(Ok(()), |why| Err(Rejection::new(Code::Draining, why)))
+        let absent = self.table.and_then(|table| table.absences.values().next());
+        absent.map(Absent::refusal).map_or(Ok(()), Err)
+    }
+
+    /// Fails if a queue of an absent group may be bound to a name, and would miss its messages.
+    pub fn check_published(self, name: &str) -> Result<(), Rejection> {
+        let mut absences = self.table.into_iter().flat_map(|table| table.absences.values());
+        let absent = absences.find(|absent| absent.topics.may_match(name));
+        absent.map(Absent::refusal).map_or(Ok(()), Err)
     }
 
     /// Returns true if the changes of a shard go to several logs, which commit them in any order.

@@ -32,6 +32,8 @@ pub struct Bindings {
     published: BTreeMap<Box<str>, Rc<[QueueId]>>,
     /// The number of queues in `published`, for all names together.
     published_queues: usize,
+    /// On the first shard of a split cluster: a section for each change that group 0 has not got.
+    pub(crate) unproposed: Option<Vec<u8>>,
 }
 
 impl Bindings {
@@ -109,7 +111,7 @@ impl Bindings {
     }
 
     /// Returns the queues that a published name reaches, each once, ordered by shard. Refuses a
-    /// name that reaches too many.
+    /// name that reaches too many, or that may reach an absent Raft group.
     pub fn reached(
         &mut self,
         name: &str,
@@ -118,6 +120,7 @@ impl Bindings {
         if let Some(queues) = self.published.get(name) {
             return Ok(queues.clone());
         }
+        partitions.check_published(name)?;
         let mut queues = Vec::new();
         self.tree.visit(name, &mut |found| queues.extend_from_slice(found));
         queues.sort_unstable_by_key(|queue| (partitions.shard_of(*queue), *queue));

@@ -18,7 +18,7 @@ use crate::storage::archive::Archive;
 use crate::storage::loader::Loader;
 use crate::storage::log::Log;
 use crate::storage::recovery::{Progress, recover};
-use crate::storage::replicated::FORGET;
+use crate::storage::replicated::{FORGET, add_section};
 use crate::world::{Purpose, World};
 
 const FULL: Rejection = Rejection::new(
@@ -78,6 +78,11 @@ impl<W: World> Shard<W> {
     /// one is in progress. If the shard has neither, replies may be sent at once.
     pub(super) fn commit(&mut self) {
         if let Some(proposer) = &mut self.proposer {
+            if let Some(sections) =
+                self.performer.bindings.unproposed.as_mut().filter(|it| !it.is_empty())
+            {
+                proposer.add_bindings(std::mem::take(sections));
+            }
             proposer.propose(self.config.shard, &mut self.performer.stores, || self.world.now_ns());
             let archive = self.loader.as_ref().map(|loader| loader.archive());
             let lacks_files = archive.is_some_and(|it| it.lacks_files());
@@ -248,6 +253,11 @@ impl<W: World> Shard<W> {
             store.count_all_as_used(now);
             store.continue_ids_at(number);
         });
+        if partitions.is_split() && self.config.shard == 0 {
+            // The first proposal has all bindings, so it is needed even if there are none.
+            add_section(self.performer.bindings.unproposed.insert(Vec::new()), 0, |_| ());
+            self.performer.stores.journal().append();
+        }
         for change in &begin.known.changes {
             let change = Change::decode(change).expect("this process has encoded it");
             change.apply(&mut self.performer);

@@ -3,7 +3,7 @@
 
 use super::StorageError;
 use super::format::{
-    ALL, BadHeader, FILE_HEADER_BYTES, FileHeader, FileKind, OWNERS_VERSION, PLACED_VERSION,
+    ALL, BadHeader, FILE_HEADER_BYTES, FileHeader, FileKind, OWNERS_VERSION, TOPICS_VERSION,
     VERSION,
 };
 use super::manifest::{MANIFEST, Manifest, missing_file};
@@ -217,7 +217,7 @@ impl Folder {
     pub fn header(&self, kind: FileKind, owner: u16, number: u64) -> FileHeader {
         let version = match kind {
             FileKind::Settings => VERSION,
-            _ if self.is_split.load(Relaxed) => PLACED_VERSION,
+            _ if self.is_split.load(Relaxed) => TOPICS_VERSION,
             FileKind::Log | FileKind::Records | FileKind::Checkpoint => OWNERS_VERSION,
         };
         let created_ms = clock::wall_ns() / 1_000_000;

@@ -49,8 +49,10 @@ pub const BLOCKS_VERSION: u16 = 8;
 pub const OWNERS_VERSION: u16 = crate::queue::journal::OWNERS_FORMAT;
 /// The first version with the files of a [split cluster](super::groups).
 pub const GROUPS_VERSION: u16 = 10;
-/// The newest version, in which a host of a split cluster has only some of the groups.
+/// The first version in which a host of a split cluster has only some of the groups.
 pub const PLACED_VERSION: u16 = 11;
+/// The newest version, in which the roster has the names that each group may have bound.
+pub const TOPICS_VERSION: u16 = 12;
 /// Maximum number of partitions.
 pub const PARTITIONS_MAX: usize = 256;
 /// The owner of a single host's checkpoint, and of files of records.
@@ -158,7 +160,7 @@ impl FileHeader {
         let short = "a header has all of its fields";
         let mut reader = Reader::new(&covered[8..]);
         let version = reader.u16().expect(short);
-        if version > PLACED_VERSION {
+        if version > TOPICS_VERSION {
             return Err(BadHeader::Newer(version));
         }
         let kind =

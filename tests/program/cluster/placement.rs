@@ -5,14 +5,15 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fs, thread};
 
-use ringway_client::{Batch, Code, NewMessage, QueueOptions, TakeOptions};
+use ringway_client::{Batch, Client, Code, NewMessage, QueueOptions, TakeOptions};
+use ringway_cluster::limits::CHECKPOINT_ROSTERS;
 use ringway_cluster::planning::divide;
 use ringway_gateway::proto::ClusterStatus;
 use ringway_protocol::SpreadOrder;
 use ringway_protocol::name::{part_of, partition_of};
 use ringway_shards::plane::data::PARTITIONS;
 
-use super::{Cluster, until};
+use super::{Cluster, curl, until};
 use crate::command::run;
 
 const GROUPS: u32 = 4;
@@ -57,6 +58,10 @@ impl Cluster {
         let has =
             |it: &usize| Path::new(&self.data(*it)).join(format!("group-{group:02}")).exists();
         (0..self.servers.len()).filter(has).collect()
+    }
+
+    fn absent_and_served(&self, lost: [usize; 2]) -> (Vec<u32>, Vec<u32>) {
+        (1..=GROUPS).partition(|it| lost.iter().all(|host| self.hosts_of(*it).contains(host)))
     }
 
     /// Takes the backlog of a group through one host.
@@ -143,7 +148,7 @@ fn a_group_without_a_majority_names_its_hosts_and_loses_nothing_while_the_others
     until("it has subscribed", || {
         client.stat_queue(queue).is_ok_and(|it| it.get(0, "subscriptions") > 0)
     });
-    drop(client);
+    let early = client;
 
     let (lost, last) = cluster.lose_first_group();
     let (client, batch) = (cluster.client_of(last), Batch::of(&["order"]).expect("it is short"));
@@ -162,9 +167,13 @@ fn a_group_without_a_majority_names_its_hosts_and_loses_nothing_while_the_others
         assert!(names_hosts(&run(&Vec::from_iter(words.split(' '))).stderr), "{words}");
     }
     assert!(names_hosts(&run(&["top", "--once", "--address", &cluster.ip(last)]).well()));
-    let (absent, served): (Vec<_>, Vec<_>) =
-        (1..=GROUPS).partition(|it| lost.iter().all(|host| cluster.hosts_of(*it).contains(host)));
+    let url = format!("http://{}/v1/queues", cluster.server(last).address);
+    until("the list names its gap", || names_hosts(&curl(&url, &[])));
+    let redrive = thread::spawn(move || early.redrive_into(queue, None));
+    let (absent, served) = cluster.absent_and_served(lost);
     let jobs = client.declare(&name_in(served[0], "jobs"), None).expect("declared");
+    let other = name_in(served[0], "renamed");
+    assert!(client.rename_or_move(jobs, &other).is_ok() == client.open(&other).is_ok());
     for _ in 0..20 {
         // Each client draws the name of its reply queue.
         let answer = cluster.client().request(jobs, "job", Duration::from_millis(200));
@@ -177,8 +186,46 @@ fn a_group_without_a_majority_names_its_hosts_and_loses_nothing_while_the_others
     until("the binding is back", || {
         client.publish("orders", &batch).is_ok_and(|it| it.stored == 1)
     });
+    assert_eq!(redrive.join().expect("it ends").expect("it has waited").moved, 0);
     assert!(subscriber.join().expect("it has waited").contains("order"));
     assert_eq!(client.stat_queue(spread).expect("it exists").get(0, "ready"), 5);
+}
+
+#[test]
+fn only_the_names_that_an_absent_group_has_bound_are_refused_also_after_a_restart() {
+    let mut cluster = Cluster::of(5, &[]);
+    let bind = |client: &Client, group, pattern: &str| {
+        let queue = client.declare(&name_in(group, "bound"), None).expect("declared");
+        client.bind(queue, pattern).expect("bound");
+    };
+    (1..=GROUPS).for_each(|group| bind(&cluster.client(), group, &format!("early.{group}")));
+    cluster.fill_and_split();
+    let (client, wide) = (cluster.client(), QueueOptions { spread: 16, ..Default::default() });
+    for group in 1..=GROUPS {
+        let spread = client.declare(&name_in(group, "spread"), Some(wide)).expect("declared");
+        client.bind(spread, &format!("wide.{group}")).expect("bound");
+        ["all", &format!("*.late.{group}")].iter().for_each(|it| bind(&client, group, it));
+    }
+    // So many rosters are replaced by a checkpoint.
+    let users = client.open(&name_in(1, "bound")).expect("it exists");
+    (0..CHECKPOINT_ROSTERS)
+        .for_each(|it| _ = client.bind(users, &format!("user.{it}")).expect("bound"));
+    let (lost, _) = cluster.lose_first_group();
+    let (served, batch) = (cluster.absent_and_served(lost).1[0], Batch::of(&["a"]).expect("short"));
+    for restarts in [false, true] {
+        let left = (0..5).filter(|host| restarts && !lost.contains(host));
+        left.clone().for_each(|host| cluster.kill(host));
+        left.for_each(|host| cluster.start(host));
+        let publish =
+            |name: &str| client.publish(name, &batch).map(|it| it.stored).map_err(|it| it.code());
+        for name in [format!("early.{served}"), format!("a.late.{served}")] {
+            until("it is stored", || publish(&name) == Ok(1));
+        }
+        until("no queue gets it", || publish("user.none") == Ok(0));
+        for name in ["early.1", "a.late.1", "user.7", "all", "wide.1", &format!("wide.{served}")] {
+            until("it is refused", || publish(name).expect_err(name) == Some(Code::Draining));
+        }
+    }
 }
 
 #[test]

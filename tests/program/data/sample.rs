@@ -18,7 +18,7 @@ use ringway_protocol::{GroupId, Reply, Request};
 use ringway_shards::storage::folder::{Folder, files};
 use ringway_shards::storage::format::{
     BLOCKS_VERSION, CLUSTER_VERSION, GROUPS_VERSION, JOBS_VERSION, OUTLINED_VERSION,
-    OWNERS_VERSION, PLACED_VERSION, SERIES_VERSION, VERSION,
+    OWNERS_VERSION, PLACED_VERSION, SERIES_VERSION, TOPICS_VERSION, VERSION,
 };
 
 use super::{Data, batch_of, drain, wait_for_message, write_checkpoints};
@@ -317,7 +317,7 @@ fn the_directory_of_a_cluster_is_opened() {
 
 #[test]
 fn the_directory_of_a_split_cluster_is_opened() {
-    for version in [GROUPS_VERSION, PLACED_VERSION] {
+    for version in [GROUPS_VERSION, PLACED_VERSION, TOPICS_VERSION] {
         let data = Data::new();
         copy(&sample(version), data.path());
         let server = data.serve(&["--shards", "2", "--cluster-listen", "127.0.0.1:0"]);
@@ -347,7 +347,7 @@ fn everything_continues_in_a_split_cluster() {
 #[test]
 #[ignore = "writes the directory of a new version, which must never change"]
 fn the_sample_of_a_split_cluster_is_written() {
-    let (cluster, sample) = (split_sample(), sample(PLACED_VERSION).display().to_string());
+    let (cluster, sample) = (split_sample(), sample(TOPICS_VERSION).display().to_string());
     crate::command::run(&["data", "backup", &cluster.data(0), &sample]).well();
 }
 

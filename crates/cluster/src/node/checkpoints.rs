@@ -3,7 +3,7 @@
 use super::{Node, status};
 use crate::checkpoint::{Checkpoint, Plan};
 use crate::jobs::{Job, OUTDATED};
-use crate::limits::{CHECKPOINT_ENTRIES, REPEAT_TICKS, TICK, UPKEEP_TICKS};
+use crate::limits::{CHECKPOINT_ENTRIES, CHECKPOINT_ROSTERS, REPEAT_TICKS, TICK, UPKEEP_TICKS};
 use crate::roster::{Member, Roster};
 use raft::Storage;
 use raft::eraftpb::Entry;
@@ -44,6 +44,14 @@ impl Node {
         self.checkpoints.checked_at = self.now;
         let (log, archive) = (self.log(), &self.config.archive);
         let Some(before) = &log.checkpoint else { return };
+        if log.rosters() >= CHECKPOINT_ROSTERS {
+            // A member that is away gets the checkpoint, which is shorter than these entries.
+            let waits = log.rosters() < 2 * CHECKPOINT_ROSTERS;
+            let index = if waits { self.unneeded() } else { self.core.raft.raft_log.applied };
+            if self.roster.has_no_queues() && index > before.index {
+                return self.write_checkpoint_at(index);
+            }
+        }
         let (newest, bytes) = log.files.full(archive.counted_bytes_min(1));
         let entries = newest.saturating_sub(before.index);
         let is_idle = bytes < archive.logs_bytes_max() && entries < CHECKPOINT_ENTRIES;

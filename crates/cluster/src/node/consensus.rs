@@ -162,7 +162,11 @@ impl Node {
         if let Some(change) = self.roster.change_to(&roster) {
             self.core.apply_conf_change(&change).expect("a voter is left");
         }
-        self.roster = roster;
+        let before = std::mem::replace(&mut self.roster, roster);
+        // Topics change often, and only a leader with a settled roster reads them.
+        if self.is_split() && before.without_topics() == self.roster.clone().without_topics() {
+            return;
+        }
         // This host was elected while its removal was on the way.
         if self.is_leader() && self.roster.member(self.id()).is_none() {
             self.step_down();

@@ -8,6 +8,7 @@ use super::Node;
 use super::cuts::Cuts;
 use super::sharers::Sharer;
 use super::standby::State;
+use super::topics::Bound;
 use crate::limits::{DOUBT_TICKS, LAST_REPLY_TICKS, LAYOUT_TICKS, PARTING_TICKS, RETURN_TICKS};
 use crate::wire::{Body, Layout, Leader, Report};
 use ringway_protocol::limits::SHARDS_MAX;
@@ -36,6 +37,7 @@ pub struct Layouts {
     /// Whether their states may have changed since the leader last looked.
     pub has_news: bool,
     pub cuts: Cuts,
+    pub bound: Bound,
 }
 
 impl Layouts {
@@ -68,6 +70,7 @@ impl Node {
     /// Gives a layout its id, and announces it.
     pub(super) fn begin_layout(&mut self, layout: Layout) {
         self.layouts.count += 1;
+        self.layouts.bound = Bound::default();
         (self.layouts.began_at, self.layouts.waits_since) = (self.now, None);
         self.layouts.sharers = layout.hosts.iter().map(|host| Sharer::new(host.id)).collect();
         let (term, number) = (self.core.raft.term, self.layouts.count);

@@ -97,9 +97,13 @@ impl Node {
     /// A leader changes the roster only after an entry of its own term is committed. Before that,
     /// a change of an earlier leader could still take effect.
     pub(super) fn may_change_roster(&self) -> bool {
+        self.is_roster_settled() && self.handover.is_none()
+    }
+
+    /// Returns true if this node leads, and its log has no newer roster.
+    pub(super) fn is_roster_settled(&self) -> bool {
         let raft = &self.core.raft;
-        let is_settled = !raft.has_pending_conf() && raft.commit_to_current_term();
-        self.is_leader() && is_settled && self.handover.is_none()
+        self.is_leader() && !raft.has_pending_conf() && raft.commit_to_current_term()
     }
 
     pub(super) fn propose_roster(&mut self, roster: &Roster) {

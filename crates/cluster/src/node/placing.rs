@@ -74,7 +74,8 @@ impl Node {
             }
             return;
         }
-        let may_miss = |group| self.is_absent(group) && !self.roster.placements().is_empty();
+        let knows_topics = self.is_roster_settled() && !self.roster.placements().is_empty();
+        let may_miss = |group| self.is_absent(group) && knows_topics;
         let leads = (1..=self.group_count())
             .map(|group| lead(group).or(may_miss(group).then(GroupLead::default)));
         let Some(leads) = leads.collect::<Option<Vec<_>>>() else { return };
@@ -90,7 +91,11 @@ impl Node {
         hosts.retain(|host| host.id == self.id() || leads.iter().any(|it| it.host == host.id));
         hosts[1..].sort_by_key(|host| self.roster.members.iter().position(|it| it.id == host.id));
         let absent = (1..).zip(&leads).filter(|(_, lead)| lead.host == 0).map(|(group, _)| group);
-        let absence = |group: u8| Absence { group: group.into(), why: self.why_absent(group) };
+        let absence = |group: u8| Absence {
+            group: group.into(),
+            why: self.why_absent(group),
+            topics: self.stored_topics(group),
+        };
         let absences = Vec::from_iter(absent.map(absence));
         absences.iter().for_each(|absence| log::error!("{}", absence.why));
         let groups = self.roster.split.as_ref().expect("it is split").groups.clone();

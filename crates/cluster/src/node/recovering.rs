@@ -11,7 +11,7 @@ use crate::roster::{Member, Roster};
 use crate::wire::GroupReport;
 use ringway_gateway::cluster::Refusal;
 use ringway_proto::RecoverClusterRequest;
-use ringway_shards::storage::format::PLACED_VERSION;
+use ringway_shards::storage::format::TOPICS_VERSION;
 use ringway_shards::storage::groups::{path_of, replica_in};
 
 const GIVING_UP: &str = "--without-lost-groups gives up their queues, with the parts and \
@@ -71,6 +71,8 @@ impl Node {
         let newest = self.roster.split.clone().unwrap_or_default();
         (split.replicas, split.move_bytes_per_second) =
             (newest.replicas, newest.move_bytes_per_second);
+        // The groups may have bindings that this log has not heard of.
+        split.topics.clear();
         // After the split, the queues of the checkpoint are outdated.
         let (host, has_queues) = (self.config.archive.folder().path(), !newest.is_done);
         let (mut placements, mut lost) = (Vec::new(), Vec::new());
@@ -90,7 +92,7 @@ impl Node {
                  {GIVING_UP}"
             )));
         }
-        Ok(with_placements(Roster { format: PLACED_VERSION.into(), ..roster }, placements))
+        Ok(with_placements(Roster { format: TOPICS_VERSION.into(), ..roster }, placements))
     }
 
     fn check_newest(&self) -> Result<(), Refusal> {

@@ -27,6 +27,20 @@ impl Sharer {
     pub fn new(id: u64) -> Self {
         Self { id, ..Self::default() }
     }
+
+    pub fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// Takes proposals that do not become entries. [`Sharer::commit_with`] has to follow.
+    pub fn take_waiting(&mut self) -> VecDeque<Bytes> {
+        std::mem::take(&mut self.waiting)
+    }
+
+    /// Lets so many proposals count as committed when the entry with this index is.
+    pub fn commit_with(&mut self, proposals: usize, index: u64) {
+        self.appended.extend(std::iter::repeat_n(index, proposals));
+    }
 }
 
 impl Node {
@@ -52,6 +66,10 @@ impl Node {
 
     /// Appends waiting proposals to the log. The hosts take turns.
     pub(super) fn append_proposals(&mut self) {
+        // Group 0 then gets only bindings, which `store_topics` takes.
+        if self.is_split() {
+            return;
+        }
         let (first, term) = (self.core.raft.raft_log.last_index() + 1, self.core.raft.term);
         let pauses = self.leading.as_ref().is_some_and(|leading| leading.pause != 0);
         let (mut room, mut has_more) = (self.log().files.room(), self.have_all_begun() && !pauses);

@@ -20,7 +20,7 @@ use raft::Storage;
 use ringway_gateway::cluster::Refusal;
 use ringway_proto::SplitClusterRequest;
 use ringway_protocol::Code;
-use ringway_shards::storage::format::PLACED_VERSION;
+use ringway_shards::storage::format::TOPICS_VERSION;
 
 impl Node {
     /// Begins to split the cluster, or changes the settings of its split. It has to be asked again
@@ -52,7 +52,7 @@ impl Node {
         let placements = self.first_split(request).placements;
         let obstacle = |member @ Member { id, address, .. }: &Member| match *id {
             id if !self.is_reachable(id) => Some(format!("{address} is down")),
-            id if self.format_of(id) < PLACED_VERSION.into() => {
+            id if self.format_of(id) < TOPICS_VERSION.into() => {
                 Some(format!("{address} needs an upgrade"))
             }
             id if !self.has_good_disk(id) => Some(format!("the disk of {address} is not well")),
@@ -133,7 +133,7 @@ impl Node {
         } else if self.known.layout.is_some() {
             self.end_layout(self.now + PARTING_TICKS);
         } else if self.may_change_roster() {
-            let (split, format) = (Some(self.first_split(&request)), PLACED_VERSION.into());
+            let (split, format) = (Some(self.first_split(&request)), TOPICS_VERSION.into());
             log::info!("the cluster is being split into {} Raft groups", request.groups);
             self.propose_roster(&Roster {
                 split,
@@ -169,7 +169,7 @@ impl Node {
         }
     }
 
-    fn write_checkpoint_at(&mut self, index: u64) {
+    pub(super) fn write_checkpoint_at(&mut self, index: u64) {
         if self.log().noted() >= index {
             let term = self.log().term(index).expect("the entry is after the checkpoint") as u32;
             self.begin_checkpoint((index, term), self.log().roster_at(index), false);

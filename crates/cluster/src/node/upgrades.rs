@@ -17,7 +17,8 @@ impl Node {
 
     /// Raises the format of the cluster to that of its leader, if all members have it.
     pub(super) fn raise_format(&mut self) {
-        let format = self.usual_format();
+        let is_placed = !self.roster.placements().is_empty();
+        let format = if is_placed { self.config.format } else { self.usual_format() };
         if self.roster.format >= format || !self.may_change_roster() {
             return;
         }

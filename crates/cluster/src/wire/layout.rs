@@ -1,7 +1,7 @@
 //! The messages between the leader of the log and the hosts that lead partitions.
 
 use bytes::Bytes;
-use ringway_shards::queue::partitions::Partitions;
+use ringway_shards::queue::partitions::{Absences, Absent, Partitions, Topics};
 
 /// The term of a layout, and its number in that term.
 pub type LayoutId = (u64, u64);
@@ -50,6 +50,9 @@ pub struct Absence {
     /// The sentence that clients get.
     #[prost(string, tag = 2)]
     pub why: String,
+    /// Its encoded [`Topics`]; empty before format 12.
+    #[prost(bytes = "vec", tag = 3)]
+    pub topics: Vec<u8>,
 }
 
 /// The host that leads a Raft group in a [`Layout`].
@@ -135,11 +138,18 @@ impl Layout {
         if self.leads.is_empty() {
             return Partitions::across(count, &shards);
         }
-        let absences = self.absences.iter().map(|it| (it.group as u8, it.why.clone())).collect();
-        Partitions::split((&self.groups, absences), &shards, |group| {
+        Partitions::split((&self.groups, self.absent_groups()), &shards, |group| {
             let lead = &self.leads[usize::from(group - 1)];
             self.hosts.iter().position(|it| it.id == lead.host).unwrap_or(0)
         })
+    }
+
+    /// Returns what the shards need to know of the groups that they do not serve.
+    pub fn absent_groups(&self) -> Absences {
+        let for_shards = |Absence { group, why, topics }| {
+            (group as u8, Absent { why, topics: Topics::decode(&topics) })
+        };
+        self.absences.iter().cloned().map(for_shards).collect()
     }
 
     /// Returns the Raft groups that the host with this index leads, with their offers.

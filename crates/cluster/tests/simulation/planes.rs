@@ -98,8 +98,7 @@ impl Shards for Standby {
                 };
                 let is_own = |shard: &usize| is_split || shard % layout.hosts.len() == here;
                 let leads = (0..shards).filter(is_own).map(lead).collect();
-                let absences = layout.absences.iter().map(|it| (it.group as u8, it.why.clone()));
-                let groups = (layout.groups.clone(), absences.collect());
+                let groups = (layout.groups.clone(), layout.absent_groups());
                 self.leading = Some(Leading { layout: layout.id(), leads, groups, spare });
                 self.hosts = layout.hosts.iter().map(|it| (it.address.clone(), it.id)).collect();
             }
@@ -219,6 +218,11 @@ impl Cluster for Hosts {
             self.world.step();
         }
         (self.layout, self.serving) = (self.world.shared.layout(), self.world.serving());
+        // The first shard proposes its bindings on the first host of the layout.
+        self.serving.sort_by_key(|host| {
+            let host = &mut self.world.hosts[*host];
+            host.standby().map(|standby| standby.hosts[0].1) != Some(host.id)
+        });
         let (mut seed, mut groups, mut leads) = (0, Default::default(), BTreeMap::<_, Lead>::new());
         for host in &self.serving {
             let standby = self.world.hosts[*host].standby().expect("it serves");

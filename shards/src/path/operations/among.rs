@@ -44,6 +44,7 @@
 use super::spread::spread_of;
 use crate::path::perform::{Asker, Performed, Performer};
 use crate::queue::{Allowance, Demand, Return, Store};
+use crate::storage::replicated::add_section;
 use crate::world::Outgoing;
 use ringway_jobs::moves::{Arrival, Spans};
 use ringway_jobs::words::{from_json, to_json};
@@ -194,8 +195,17 @@ impl<'a> Change<'a> {
         }
     }
 
+    /// Passes the change on to group 0 if this shard has that task. Later replies wait for it.
+    pub(super) fn propose(&self, performer: &mut Performer) {
+        if let Some(sections) = &mut performer.bindings.unproposed {
+            add_section(sections, 0, |out| out.extend(self.encode()));
+            performer.stores.journal().append();
+        }
+    }
+
     /// Applies the change to the tables of this shard.
     pub fn apply(&self, performer: &mut Performer) {
+        self.propose(performer);
         match *self {
             Change::Bind { number, queue, pattern } => {
                 performer.bindings.insert(number, queue, pattern);

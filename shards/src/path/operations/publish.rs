@@ -21,8 +21,6 @@ impl Runner<'_> {
         publish: &request::Publish<'_>,
     ) -> Result<Begun, Rejection> {
         self.performer.may_put()?;
-        // The bindings of an absent Raft group are not known, so its queues could miss messages.
-        self.partitions().check_whole()?;
         let (queues, records) =
             (self.performer.bindings.reached(publish.name, self.partitions())?, publish.records);
         let bytes = records.as_bytes().len();
@@ -38,6 +36,7 @@ impl Runner<'_> {
         let (mut parts, mut split, mut refused) = (Vec::new(), Vec::new(), 0);
         let spreads = &self.performer.spreads;
         let any_spread = queues.iter().any(|queue| spreads.has(*queue));
+        queues.iter().take_while(|_| any_spread).try_for_each(|it| spreads.check_served(*it))?;
         for queue in queues.iter().filter(|_| any_spread) {
             match self.target(&Put::new(*queue, records)) {
                 Ok(Target::Whole(part)) => parts.push(part),

@@ -83,6 +83,7 @@ impl Runner<'_> {
     /// come after it.
     fn tell(&mut self, asked: (Origin, Kind), change: Change<'_>, outcome: u64) -> Begun {
         self.performer.count_request(asked.0);
+        change.propose(self.performer);
         let change = change.encode();
         self.spawn(asked, None, |operation| async move {
             operation.tell(&change).await;

@@ -13,7 +13,7 @@ from ringway.aio.carrier import Carrier
 from ringway.core.deadline import Deadline
 from ringway.core.replies import Published
 from ringway.core.requests import Request
-from ringway.errors import ConnectionLost, Fate, Forbidden, NoSuchQueue, RingwayError
+from ringway.errors import ConnectionLost, Draining, Fate, Forbidden, NoSuchQueue, RingwayError
 
 if TYPE_CHECKING:
     from ringway.aio.queue import Queue
@@ -81,6 +81,8 @@ class Bound:
                 if queue not in self._missing:
                     log.warning("%s gets no published messages: %s", queue.name, error)
                 missing.add(queue)
+            except Draining:
+                continue  # its Raft group is absent, and the cluster refuses what it would miss
             except RingwayError as error:
                 error.fate = fate
                 raise
