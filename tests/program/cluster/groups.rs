@@ -58,7 +58,11 @@ fn a_cluster_is_split_under_load_and_keeps_its_backlog_in_the_same_files() {
         cluster.kill(host);
         cluster.start(host);
     }
-    until("it joins", || cluster.ask(1, &format!("join {}", cluster.ip(0))).stderr.is_empty());
+    until("it joins", || {
+        let joined = cluster.ask(1, &format!("join {}", cluster.ip(0)));
+        eprint!("{}", joined.stderr);
+        joined.code == Some(0)
+    });
     cluster.ask(1, &format!("lead {}", cluster.ip(1))).well();
     until("it leads everything", || cluster.partitions(1, 1).len() == 256);
     let (client, all) = (cluster.client(), TakeOptions { messages_max: 100, ..Default::default() });
