@@ -30,7 +30,10 @@ wait $installing && [[ -z $failed ]] || exit 1
   steps bridge-test go-test && [[ -z $failed ]]
 } &
 beside=$!
-steps test test-drivers test-others pytest django-test quick || failed=yes
+steps test test-drivers test-others || failed=yes
+steps pytest & python=$!
+steps quick django-test || failed=yes
+wait $python || failed=yes
 wait $beside || failed=yes
 [[ -z $failed ]] || { echo "check: FAILED after $SECONDS s"; exit 1; }
 echo "check: everything passed in $SECONDS s"
