@@ -11,6 +11,7 @@ pub(crate) mod marks;
 pub(crate) mod moves;
 pub(crate) mod named;
 pub(crate) mod outline;
+mod records;
 pub(crate) mod stamps;
 pub(crate) mod windows;
 
@@ -23,6 +24,7 @@ use self::marks::Marks;
 use self::moves::{Moved, Moves};
 use self::named::Named;
 use self::outline::Outline;
+use self::records::Body;
 use self::stamps::Stamps;
 use self::windows::Windows;
 use super::piece::{Budget, Piece, Position, walk};
@@ -240,7 +242,7 @@ impl Segment {
     }
 
     #[inline]
-    pub fn bytes(&self) -> &[u8] {
+    fn bytes(&self) -> &[u8] {
         self.memory().as_slice()
     }
 
@@ -440,9 +442,9 @@ impl Segment {
 
     /// Like [`Segment::within`] for any segment. The first `messages_max` messages must be live.
     pub fn reach(&self, offset: u32, Budget { messages_max, bytes_max }: Budget) -> (u32, u32) {
-        match &self.outline {
-            None => walk(self.from(offset), messages_max, bytes_max as usize),
-            Some(outline) => outline.reach(offset, Budget { messages_max, bytes_max }),
+        match self.body() {
+            Body::Resident(it) => walk(it.from(offset), messages_max, bytes_max as usize),
+            Body::Cold(outline) => outline.reach(offset, Budget { messages_max, bytes_max }),
         }
     }
 
@@ -475,7 +477,7 @@ impl Segment {
     #[inline]
     pub fn prefetch_records(&self, piece: &Piece) {
         if self.is_plain {
-            let records = self.records(piece.offset, piece.bytes);
+            let records = &self.bytes()[piece.offset as usize..][..piece.bytes as usize];
             records.iter().take(PREFETCHED_BYTES).step_by(64).for_each(prefetch);
         }
     }
@@ -498,28 +500,6 @@ impl Segment {
     #[inline]
     pub fn prefetch_way(&self, offset: u32) {
         self.moves.prefetch_near(offset);
-    }
-
-    /// Returns the live record that was put at `offset`, and the bytes after it in its memory.
-    #[inline]
-    pub fn from(&self, offset: u32) -> &[u8] {
-        match &self.memory {
-            Some(memory) => &memory.as_slice()[self.locate(offset)..],
-            None => self.windows().from(offset),
-        }
-    }
-
-    /// Returns the live record that was put at `offset`.
-    #[inline]
-    pub fn record(&self, offset: u32) -> &[u8] {
-        let rest = self.from(offset);
-        &rest[..ringway_protocol::record::record_bytes(rest)]
-    }
-
-    /// Returns the live records that start at `offset` and have this many bytes.
-    #[inline]
-    pub fn records(&self, offset: u32, bytes: u32) -> &[u8] {
-        &self.from(offset)[..bytes as usize]
     }
 
     /// Returns the offset of the live message `to`. Searches from an earlier message, which may be
@@ -558,7 +538,7 @@ impl Segment {
     #[inline(always)]
     pub fn for_each_message(&self, mut piece: Piece, mut visit: impl FnMut(Piece)) {
         let mut lengths = self.outline.as_ref().map(|outline| outline.lengths_from(piece.offset));
-        let mut records = if lengths.is_none() { self.from(piece.offset) } else { &[] };
+        let mut records = self.resident().map_or(&[][..], |it| it.from(piece.offset));
         while piece.count > 0 {
             let (count, length) = match &mut lengths {
                 Some(lengths) => lengths.next().expect("the outline has the piece"),
@@ -572,12 +552,12 @@ impl Segment {
     /// Like [`Segment::for_each_message`], with the attributes that the server reads.
     #[inline(always)]
     pub fn for_each_traits(&self, mut piece: Piece, mut visit: impl FnMut(Piece, Record<'_>)) {
-        if self.outline.is_some() {
+        let Some(resident) = self.resident() else {
             return self.for_each_message(piece, |one| {
                 visit(one, self.traits_of(self.index(one.sequence), one.offset))
             });
-        }
-        let mut records = self.records(piece.offset, piece.bytes);
+        };
+        let mut records = resident.records(piece.offset, piece.bytes);
         while let Some((record, rest)) = ringway_protocol::record::first(records) {
             visit(piece.split_front(1, (records.len() - rest.len()) as u32), record);
             records = rest;

@@ -149,7 +149,7 @@ impl Page<'_> {
             self.bytes_left = self.bytes_left.saturating_sub(bytes);
             self.is_empty = false;
             let put_ms = self.wall_ms(segment.put_at_ms(one.sequence));
-            let record = segment.records(one.offset, one.bytes);
+            let record = segment.record(one.offset);
             let standing = Standing {
                 sequence: one.sequence,
                 put_ms,

@@ -218,8 +218,8 @@ fn fetch(segments: &Segments, places: &[u64]) {
     let mut room = [&[][..]; TOGETHER];
     let mut count = 0;
     let spots = places.iter().filter_map(|place| segments.spot(*place));
-    for spot in spots.filter(|spot| !segments[spot.segment].is_cold()) {
-        room[count] = segments[spot.segment].from(spot.offset);
+    for record in spots.filter_map(|it| Some(segments[it.segment].resident()?.from(it.offset))) {
+        room[count] = record;
         count += 1;
     }
     // A processor stalls after only a few prefetches whose pages are not in its TLB. So these

@@ -52,11 +52,14 @@ impl Store {
         let mut list = holder.leases;
         for run in runs {
             let (segment, changes) = (&segments.slots[run.segment], &mut segments.changes);
-            let (mut records, mut left) = (segment.records(run.offset, run.bytes), *run);
+            let (mut slices, mut records, mut left) = (segment.slices(run), &[][..], *run);
             let (mut counted, mut unrecorded) = (Counted::NONE, *run);
             let mut log =
                 |it| changes.record_leased(slot, group as u16, ends_ns, it, &mut unrecorded);
-            while !records.is_empty() {
+            while left.count > 0 {
+                if records.is_empty() {
+                    records = slices.next().expect("each message of a run has a record");
+                }
                 let (record, rest) = records.split_at(record_bytes(records));
                 let piece = left.split_front(1, record.len() as u32);
                 let mut held = (LeaseId::NONE, 0);
@@ -105,9 +108,7 @@ impl Store {
             self.end_culled(slot, group, now);
         }
         let Self { catalog, segments, selection: Selection { pieces, .. }, .. } = self;
-        pieces
-            .iter()
-            .for_each(|it| prefetch_bytes(segments[it.segment].records(it.offset, it.bytes)));
+        pieces.iter().flat_map(|it| segments[it.segment].slices(it)).for_each(prefetch_bytes);
         if !pieces.is_empty() {
             catalog.at_mut(slot).count_selected(segments, group, pieces, take, now);
         }

@@ -193,17 +193,17 @@ impl Store {
                     write_outlined(queue.id, segment, index, left, writer)?;
                     index += std::mem::take(&mut left);
                 }
-                while left > 0 {
+                while let Some(resident) = segment.resident().filter(|_| left > 0) {
                     let sequence = segment.first_sequence + u64::from(index);
                     let put_ms = segment.put_at_ms(sequence);
                     let most = segment.put_before(sequence, left.min(MESSAGES_MAX), put_ms + 1);
                     let offset = segment.offset_of(sequence);
-                    let (count, bytes) = match walk(segment.from(offset), most, RECORD_BYTES_MAX) {
+                    let (count, bytes) = match walk(resident.from(offset), most, RECORD_BYTES_MAX) {
                         (0, _) => (1, segment.span(offset, 1)),
                         some => some,
                     };
                     skip(writer, sequence, sequence + u64::from(count))?;
-                    let records = segment.records(offset, bytes);
+                    let records = resident.records(offset, bytes);
                     writer
                         .add_at(put_ms, &Change::Held { queue: slot, sequence, count, records })?;
                     (index, left) = (index + count, left - count);

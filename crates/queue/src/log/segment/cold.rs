@@ -10,6 +10,7 @@ use super::Segment;
 use super::marks::Marks;
 use super::moves::{Moved, Moves};
 use super::outline::{Outline, PLAIN, visit_records};
+use super::records::Body;
 use super::windows::Windows;
 use crate::clock::Now;
 
@@ -72,9 +73,9 @@ impl Segment {
     /// read, and may lack the payload.
     #[inline]
     pub fn traits_of(&self, index: u32, offset: u32) -> Record<'_> {
-        let bytes = match &self.outline {
-            Some(outline) => outline.stub(index).0,
-            None => self.from(offset),
+        let bytes = match self.body() {
+            Body::Cold(outline) => outline.stub(index).0,
+            Body::Resident(resident) => resident.from(offset),
         };
         record::first(bytes).expect("a stored record is whole").0
     }
@@ -179,6 +180,7 @@ impl Segment {
 
     /// Makes a segment with memory cold, and returns the memory.
     pub fn evict(&mut self) -> Option<SegmentMemory> {
+        let resident = self.resident().expect("a cold segment is not evicted");
         let mut outline = Outline::new(self.capacity() as u32);
         if self.moves.is_empty() {
             outline.push_records(self.bytes());
@@ -186,7 +188,7 @@ impl Segment {
             for (index, count) in self.stretches(0..self.messages) {
                 let offset = self.offset_of(self.first_sequence + u64::from(index));
                 outline.skip_to(index, offset);
-                outline.push_records(self.records(offset, self.span(offset, count)));
+                outline.push_records(resident.records(offset, self.span(offset, count)));
             }
             outline.skip_to(self.messages, outline.len());
         }

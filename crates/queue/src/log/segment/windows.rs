@@ -125,10 +125,11 @@ impl Windows {
         std::mem::take(&mut self.loaded)
     }
 
-    /// Returns the loaded record that was put at an offset, and the bytes after it in its window.
-    pub fn from(&self, offset: u32) -> &[u8] {
+    /// Returns the first of so many bytes of adjacent loaded records: those in one window.
+    pub(super) fn front(&self, offset: u32, bytes_max: u32) -> &[u8] {
         let window = self.at(offset);
-        &window.memory.as_slice()[window.locate(offset)..]
+        let rest = &window.memory.as_slice()[window.locate(offset)..];
+        &rest[..rest.len().min(bytes_max as usize)]
     }
 
     /// Returns a slice of adjacent loaded records. It is a copy if they are in several windows.
@@ -139,9 +140,9 @@ impl Windows {
         }
         let mut copy = SegmentMemory::to_be_filled(bytes as usize);
         while offset < end {
-            let length = self.at(offset).offsets.end.min(end) - offset;
-            copy.append(&self.from(offset)[..length as usize]).expect("it has room for all");
-            offset += length;
+            let front = self.front(offset, end - offset);
+            copy.append(front).expect("it has room for all");
+            offset += front.len() as u32;
         }
         copy.pin(0, bytes as usize)
     }

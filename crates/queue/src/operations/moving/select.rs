@@ -208,7 +208,7 @@ impl Walk<'_> {
         if !segments.is_ready(one) {
             return false;
         }
-        let bytes = segments[one.segment].records(one.offset, one.bytes);
+        let bytes = segments[one.segment].record(one.offset);
         let (record, _) = record::first(bytes).expect("a stored record is whole");
         if is_selected(filter, one.sequence, &record) {
             let bytes = u64::from(one.bytes) + record.blob().map_or(0, |(_, length)| length);

@@ -143,7 +143,7 @@ impl Store {
         let mut dead_letters = std::mem::take(&mut self.dead_letter);
         dead_letters.clear();
         let segment = &self.segments[message.segment];
-        let record = segment.records(message.offset, message.bytes);
+        let record = segment.record(message.offset);
         let queue = self.catalog.at(slot);
         let put_ms = segment.put_at_ms(message.sequence);
         let died_ms = queue.time_of_death(&self.segments, groups, message, now);
