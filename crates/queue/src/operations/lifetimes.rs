@@ -248,7 +248,7 @@ impl Store {
         }
     }
 
-    /// Ends a group's ready messages that have expired by the queue's time to live. Returns when
+    /// Ends a group's waiting messages that have expired by the queue's time to live. Returns when
     /// the oldest remaining one was put, in milliseconds of the monotonic clock.
     fn end_oldest(&mut self, holder: GroupSlot, left: &mut u32, now: Now) -> Option<u64> {
         loop {
@@ -257,7 +257,8 @@ impl Store {
                 (0..SCHEDULED).map(|priority| self.end_oldest_of(holder, priority, left, now));
             let oldest = logs.flatten().min();
             if *left == before || *left == 0 {
-                return oldest;
+                let aside = (0..SCHEDULED).map(|it| self.end_oldest_aside(holder, it, left, now));
+                return aside.flatten().chain(oldest).min();
             }
             // The next messages with the same keys are ready now. They can be in a priority that
             // was checked before, so check all of them again.
@@ -293,6 +294,41 @@ impl Store {
             let (piece, claimed) = log.next_of_all(&mut self.segments, group, count)?;
             *left -= piece.count;
             self.end_expired(GroupSlot { slot, group }, piece, claimed, now);
+        }
+    }
+
+    /// Like [`Store::end_oldest_of`], for the messages that wait for their keys.
+    fn end_oldest_aside(
+        &mut self,
+        holder @ GroupSlot { slot, group }: GroupSlot,
+        priority: usize,
+        left: &mut u32,
+        now: Now,
+    ) -> Option<u64> {
+        let (needs_room, mut tried) = (!self.expires_without_room(slot), None);
+        loop {
+            let (queue, segments) = (self.catalog.at_mut(slot), &mut self.segments);
+            let (log, keys) = (queue.logs.get(priority)?, &queue.groups.at(group).keys);
+            let passed = log.earliest(segments)..log.cursors.at(group).sequence;
+            // A message whose dead letter was refused is set aside again.
+            let first = keys.first_aside(log, segments, passed);
+            let (sequence, at) = first.filter(|it| tried.replace(*it) != Some(*it))?;
+            let put_ms = segments[at].put_at_ms(sequence);
+            let mut can_die = || {
+                self.dead_letters_left > 0
+                    && !(needs_room && segments.changes.lacks_room(slot))
+                    && segments.is_ready(&segments.piece(at, sequence, 1))
+            };
+            if *left == 0
+                || put_ms >= queue.oldest_put_ms(now)
+                || queue.keeps_expired() && !can_die()
+            {
+                return Some(put_ms);
+            }
+            let keys = &mut queue.groups.at_mut(group).keys;
+            let one = keys.remove(segments[at].key_of(sequence), sequence, &*segments)?;
+            *left -= 1;
+            self.end_expired(holder, one, false, now);
         }
     }
 
