@@ -18,7 +18,7 @@ use ringway_command::remedy::failure;
 use ringway_command::table::plain;
 use tokio::runtime::{Builder, Runtime};
 
-use self::reading::Reading;
+use self::reading::{Hidden, Reading};
 use self::table::{Table, View};
 use crate::connect::ServerArguments;
 use crate::failure::{Failure, Outcome};
@@ -82,8 +82,9 @@ fn show(arguments: TopArguments) -> Outcome {
     if !std::io::stdout().is_terminal() {
         return Err(Failure::usage("this is no terminal", "add --once to print everything once"));
     }
-    let first = runtime.block_on(Reading::take(&client, &prefix)).map_err(failure)?;
-    screen::run(first, &read_on((runtime, client), prefix, every))
+    let mut hidden = Hidden::default();
+    let first = runtime.block_on(Reading::take(&client, &prefix, &mut hidden)).map_err(failure)?;
+    screen::run(first, &read_on((runtime, client), prefix, hidden, every))
         .map_err(|error| Failure::failed(format!("the terminal has failed: {error}"), "try again"))
 }
 
@@ -91,6 +92,7 @@ fn show(arguments: TopArguments) -> Outcome {
 fn read_on(
     (runtime, client): (Runtime, Client),
     prefix: String,
+    mut hidden: Hidden,
     every: Duration,
 ) -> Receiver<Result<Reading, String>> {
     let (sender, readings) = channel();
@@ -98,7 +100,7 @@ fn read_on(
         runtime.block_on(async {
             loop {
                 tokio::time::sleep(every).await;
-                let reading = Reading::take(&client, &prefix).await;
+                let reading = Reading::take(&client, &prefix, &mut hidden).await;
                 if sender.send(reading.map_err(|error| error.to_string())).is_err() {
                     break;
                 }
@@ -117,9 +119,10 @@ fn print_once(
 ) -> Outcome {
     let (before, now) = runtime
         .block_on(async {
-            let before = Reading::take(client, prefix).await?;
+            let hidden = &mut Hidden::default();
+            let before = Reading::take(client, prefix, hidden).await?;
             tokio::time::sleep(every).await;
-            Ok((before, Reading::take(client, prefix).await?))
+            Ok((before, Reading::take(client, prefix, hidden).await?))
         })
         .map_err(failure)?;
     if as_json {

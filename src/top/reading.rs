@@ -1,6 +1,6 @@
 //! The figures of a server at one time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -52,13 +52,32 @@ impl Figures {
     }
 }
 
+/// The workflows that the user may not read; an empty name stands for the whole server. They are not
+/// asked again, since each refusal is a line of the audit log.
+#[derive(Default)]
+pub struct Hidden(BTreeSet<String>);
+
+impl Hidden {
+    async fn read<T>(
+        &mut self,
+        name: &str,
+        request: impl Future<Output = Result<T, Error>>,
+    ) -> Result<Option<T>, Error> {
+        if !self.0.contains(name) {
+            match request.await {
+                Err(why) if why.code() == Some(Code::Forbidden) => self.0.insert(name.to_owned()),
+                reply => return reply.map(Some),
+            };
+        }
+        Ok(None)
+    }
+}
+
 impl Reading {
-    pub async fn take(client: &Client, prefix: &str) -> Result<Self, Error> {
-        let shards = match client.stat_plane().await {
-            // Users without that permission see their queues.
-            Err(error) if error.code() == Some(Code::Forbidden) => Vec::new(),
-            shards => Figures::all(&shards?),
-        };
+    pub async fn take(client: &Client, prefix: &str, hidden: &mut Hidden) -> Result<Self, Error> {
+        // Users without the permission to operate see their queues.
+        let shards = hidden.read("", client.stat_plane()).await?;
+        let shards = shards.as_ref().map(Figures::all).unwrap_or_default();
         let mut listed = client.list(prefix).await?;
         let count = listed.len();
         listed.sort_by_key(|queue| std::cmp::Reverse(queue.ready + queue.leased));
@@ -66,8 +85,8 @@ impl Reading {
         for workflow in listed.iter().filter_map(|queue| queue.name.strip_suffix(WORKFLOW_SUFFIX)) {
             let wanted = WorkflowList { stuck: true, limit: STUCK_MAX, ..WorkflowList::default() };
             // Users may see the queue of a workflow and not its instances.
-            let page = client.workflow(workflow).instances(&wanted).await.unwrap_or_default();
-            stuck.extend(page.instances);
+            let page = hidden.read(workflow, client.workflow(workflow).instances(&wanted)).await;
+            stuck.extend(page.ok().flatten().unwrap_or_default().instances);
         }
         // The requests travel together, which saves most of the server's time for them.
         let figures =

@@ -27,6 +27,8 @@ use std::task::{Poll, Waker};
 const LOOK_NS_MIN: u64 = 1_000_000;
 const LOOK_NS_MAX: u64 = 1_000_000_000;
 const LOOK_DIVISOR: u64 = 32;
+/// Milliseconds between two takes that find no messages, at least.
+const WAIT_MS_MIN: u32 = 100;
 /// Leases that one look asks about.
 const LEASES_PER_LOOK: usize = 16;
 /// Bytes on their way to a client that needs to settle nothing, before it gets more.
@@ -93,6 +95,17 @@ impl Follower {
         let (unsettled, last, full_since_ns, looked_at) = Default::default();
         let messages_max = messages_max.max(1);
         Self { queues, messages_max, acknowledges, unsettled, last, full_since_ns, looked_at }
+    }
+
+    /// Returns how long the next take may wait, after a take has found no messages.
+    /// If the queue allows hardly any wait, this pauses instead.
+    pub async fn patience_ms(&self, queue: QueueId, wanted_ms: u32) -> Result<u32, Refused> {
+        let wait_ms = self.queues.describe(queue).await?.0.wait_max_ms.min(wanted_ms);
+        if wait_ms < WAIT_MS_MIN {
+            self.queues.session.executor().sleep(u64::from(WAIT_MS_MIN) * 1_000_000).await;
+            return Ok(0);
+        }
+        Ok(wait_ms)
     }
 
     /// A delivery is about to be written. If the connection ends before it has reached the client's

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-use ringway_protocol::{BlobId, LeaseId, QueueId, Rejection, Request, copy};
+use ringway_protocol::{BlobId, LeaseId, Permission, QueueId, Rejection, Request, copy};
 
 use super::Shared;
 use super::requests::{ENDED, PendingReply, Requests};
@@ -254,6 +254,12 @@ impl Session {
     /// Returns true if the user may know that there is a queue of this name.
     pub fn shows(&self, name: &str) -> bool {
         self.state.shared.gate.shows(self.user, name)
+    }
+
+    /// Returns true if the user has a permission for the queue of this name. Ask this before a
+    /// request that a response can do without, since the audit log would show its refusal.
+    pub fn may(&self, permission: Permission, name: &str) -> bool {
+        self.state.shared.gate.may(self.user, permission, name)
     }
 
     /// Returns an id that names no queue, but the partition of this name.

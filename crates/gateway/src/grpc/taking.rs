@@ -71,13 +71,16 @@ pub async fn subscribe(
 ) -> Result<Response<Body>, Status> {
     let mut request: TakeRequest = messages.only().await?;
     let follower = Follower::new(queues.clone(), request.messages_max, false);
-    request.wait_ms = SUBSCRIPTION_WAIT_MS.min(wait_ms_max);
-    Ok(Body::of(Subscription { follower, request, sending: None }, None).into_grpc())
+    request.wait_ms = 0;
+    let wait_ms = SUBSCRIPTION_WAIT_MS.min(wait_ms_max);
+    Ok(Body::of(Subscription { follower, request, wait_ms, sending: None }, None).into_grpc())
 }
 
 struct Subscription {
     follower: Follower,
     request: TakeRequest,
+    /// The longest wait, if the queue allows it.
+    wait_ms: u32,
     /// The delivery that is being written.
     sending: Option<Sending>,
 }
@@ -91,7 +94,7 @@ impl Source for Subscription {
                 return Ok(Some(piece));
             }
             self.sending = None;
-            let messages_max = self.follower.room(self.request.wait_ms).await?;
+            let messages_max = self.follower.room(self.wait_ms).await?;
             if messages_max == 0 {
                 continue;
             }
@@ -103,6 +106,8 @@ impl Source for Subscription {
                 let sending = Sending::new(queues, taken, parts);
                 self.follower.begin(sending.delivery());
                 self.sending = Some(sending);
+            } else {
+                self.request.wait_ms = self.follower.patience_ms(taken.queue, self.wait_ms).await?;
             }
         }
     }

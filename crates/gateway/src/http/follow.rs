@@ -53,11 +53,12 @@ pub async fn begin(
     let (format, kind) =
         if is_events { (Format::Events, EVENTS) } else { (Format::Lines, "application/x-ndjson") };
     let mut wanted = Wanted::read(name, query, &text::decode(body)?)?;
-    // A queue or a group that is not there is refused before the stream begins.
-    queues.on(name, async |queue| queues.group(queue, &wanted.take.group).await).await?;
     let follower = Follower::new(queues.clone(), wanted.take.messages_max, wanted.acknowledged);
-    wanted.take.wait_ms = SILENCE_MS;
-    let following = Following { follower, wanted, format, delivery: None, has_ended: false };
+    wanted.take.wait_ms = 0;
+    let (first, delivery) = (None, None);
+    let mut following = Following { follower, wanted, format, first, delivery, has_ended: false };
+    // The first take comes before the response, so that its refusal has a status.
+    following.first = following.piece().await?;
     let mut response = json::of_type(kind, StatusCode::OK, Body::of(following, None));
     let no_store = HeaderValue::from_static("no-store");
     response.headers_mut().insert(header::CACHE_CONTROL, no_store);
@@ -69,6 +70,8 @@ struct Following {
     follower: Follower,
     wanted: Wanted,
     format: Format,
+    /// The piece that was made before the response began.
+    first: Option<Bytes>,
     /// The delivery that is being written.
     delivery: Option<Delivery>,
     /// Whether a problem was the last that it got.
@@ -80,7 +83,7 @@ impl Source for Following {
         if self.has_ended {
             return Ok(None);
         }
-        Ok(Some(self.piece().await.unwrap_or_else(|why| {
+        Ok(Some(self.piece_or_sign().await.unwrap_or_else(|why| {
             self.has_ended = true;
             let [before, after] = self.format.around("problem");
             [&before[..], &Problem::from(why).line(), &after].concat().into()
@@ -90,22 +93,34 @@ impl Source for Following {
 
 impl Following {
     /// The next piece of a delivery, or a sign of life after a while.
-    async fn piece(&mut self) -> Result<Bytes, Refused> {
+    async fn piece_or_sign(&mut self) -> Result<Bytes, Refused> {
+        let executor = self.follower.queues.session.executor().clone();
+        let (mut piece, until_ms) =
+            (self.first.take(), executor.now().ms() + u64::from(SILENCE_MS));
+        while piece.is_none() && executor.now().ms() < until_ms {
+            piece = self.piece().await?;
+        }
+        Ok(piece.unwrap_or(self.format.sign_of_life()))
+    }
+
+    /// The next piece of a delivery, or `None` if a wait has ended without one.
+    async fn piece(&mut self) -> Result<Option<Bytes>, Refused> {
         if let Some(delivery) = &mut self.delivery
             && let Some(piece) = delivery.piece().await?
         {
-            return Ok(piece);
+            return Ok(Some(piece));
         }
         self.delivery = None;
         let Wanted { take, acknowledged } = &mut self.wanted;
         take.messages_max = self.follower.room(SILENCE_MS).await?;
         if take.messages_max == 0 {
-            return Ok(self.format.sign_of_life());
+            return Ok(None);
         }
         let queues = self.follower.queues.clone();
         let taken = queues.take(take).await?;
         if taken.delivery().count() == 0 {
-            return Ok(self.format.sign_of_life());
+            take.wait_ms = self.follower.patience_ms(taken.queue, SILENCE_MS).await?;
+            return Ok(None);
         }
         let taken = taken.for_follower(Some(queues.session.shard()));
         let (mut parts, _) = delivery::write(&queues, &taken, *acknowledged).await?;
@@ -122,7 +137,6 @@ impl Following {
         }
         let delivery = Delivery::new(queues, taken, parts);
         self.follower.begin(&delivery);
-        let first = self.delivery.insert(delivery).piece().await?;
-        Ok(first.expect("a delivery has text"))
+        self.delivery.insert(delivery).piece().await
     }
 }

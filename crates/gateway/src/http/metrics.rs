@@ -25,7 +25,7 @@ use ::http::{Response, StatusCode};
 use futures_util::future::{Either, select};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ringway_jobs::words::{Ask, Summary};
-use ringway_protocol::Code;
+use ringway_protocol::{Code, Permission};
 use std::fmt::Write;
 use std::pin::pin;
 
@@ -213,10 +213,10 @@ fn write_sqs(text: &mut String, queues: &Queues) {
 
 /// Appends the figures that the shards have to be asked for. It only waits between whole lines.
 async fn write_plane(text: &mut String, queues: &Queues, wanted: &Wanted) -> Result<(), Refused> {
-    let shards = match in_time(queues, queues.stat_plane()).await {
-        // Users without that permission see the figures of their queues.
-        Err(why) if why.code == Code::Forbidden => Vec::new(),
-        shards => shards?,
+    let shards = match queues.session.may(Permission::Operate, "") {
+        true => in_time(queues, queues.stat_plane()).await?,
+        // Other users see the figures of their queues.
+        false => Vec::new(),
     };
     let numbered = shards.iter().enumerate();
     let subjects = numbered.map(|(shard, figures)| (format!("shard=\"{shard}\""), figures));

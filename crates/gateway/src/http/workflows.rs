@@ -7,6 +7,7 @@ use super::{created_or_found, json};
 use crate::queues::{Queues, random_id};
 use crate::response::Body;
 use ::http::{Method, Response, StatusCode};
+use ringway_protocol::Permission;
 use ringway_protocol::limits::LIST_ENTRIES_MAX;
 use ringway_protocol::options::WAIT_MS_MAX;
 use ringway_workflows::words::{
@@ -213,7 +214,8 @@ async fn list(queues: &Queues) -> Result<Response<Body>, Problem> {
     let (mut found, mut cursor) = (Vec::new(), 0);
     loop {
         let page = queues.list((cursor, LIST_ENTRIES_MAX), "").await?;
-        for queue in page.queues {
+        for queue in page.queues.iter().filter(|it| queues.session.may(Permission::Take, &it.name))
+        {
             let Some(workflow) = queue.name.strip_suffix(SUFFIX) else { continue };
             let few = Ask::List(List { limit: 1, stuck: true, ..List::default() });
             // A queue with such a name can be without a definition.

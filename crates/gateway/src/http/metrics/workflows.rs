@@ -4,7 +4,7 @@ use super::durations::describe;
 use super::{AT_ONCE, add, in_time};
 use crate::queues::{Queues, Refused};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use ringway_protocol::{Code, QueueId};
+use ringway_protocol::{Code, Permission, QueueId};
 use ringway_workflows::SUFFIX;
 use ringway_workflows::words::{Ask, Counts, List, Page};
 
@@ -14,13 +14,14 @@ pub async fn write(
     queues: &Queues,
     listed: &[(String, QueueId)],
 ) -> Result<(), Refused> {
-    let flows = listed.iter().filter_map(|(name, id)| Some((name.strip_suffix(SUFFIX)?, *id)));
+    let readable = listed.iter().filter(|(name, _)| queues.session.may(Permission::Take, name));
+    let flows = readable.filter_map(|(name, id)| Some((name.strip_suffix(SUFFIX)?, *id)));
     let ask = Ask::List(List { limit: 1, ..List::default() });
     let counted = stream::iter(flows).map(async |(name, queue)| {
         match in_time(queues, queues.read_workflow_of::<Page>(queue, &ask)).await {
             // A queue with such a name can be without a definition.
             Ok(page) => Ok((page.version > 0).then_some((name, page.counts))),
-            // The user may not read the workflow, or the queue is gone or is no workflow.
+            // The queue is gone or is no workflow.
             Err(why) if why.code.retry_after().is_none() && why.code != Code::Draining => Ok(None),
             Err(why) => Err(why),
         }
