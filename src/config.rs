@@ -116,6 +116,7 @@ impl Config {
         })
         .with_spans(export.counts())
         .with_front(front(settings)?)
+        .with_chosen_limits(settings.has_queue_limits)
         .with_access_keys(keys.with_token(&String::from_utf8_lossy(&plane.token)));
         plane.gateway = Some(Arc::new(gateway.clone()));
         let http = match plane.gateway_ports {

@@ -62,6 +62,9 @@ pub struct Settings {
     pub heartbeat: Span,
     pub queue_messages_max: u64,
     pub queue_bytes_max: Size,
+    /// Whether one of these two was named, with whatever value.
+    #[serde(skip)]
+    pub has_queue_limits: bool,
     pub queue_lease: Span,
     pub queue_wait_max: Span,
     pub queue_deliveries_max: u32,
@@ -122,6 +125,7 @@ impl Default for Settings {
             heartbeat: Span::of_ms(limits::HEARTBEAT_MS),
             queue_messages_max: queue.messages_max,
             queue_bytes_max: Size(queue.bytes_max),
+            has_queue_limits: false,
             queue_lease: Span::of_ms(queue.lease_ms.into()),
             queue_wait_max: Span::of_ms(queue.wait_max_ms.into()),
             queue_deliveries_max: queue.deliveries_max,
@@ -161,6 +165,8 @@ impl Settings {
             table.remove("token_file");
         }
         table.extend(said);
+        let has_queue_limits =
+            ["queue_messages_max", "queue_bytes_max"].into_iter().any(|it| table.contains_key(it));
         let mut settings = values::file::convert(table.into()).map_err(|error| {
             Failure::usage(
                 format!("the settings are wrong: {error}"),
@@ -168,7 +174,7 @@ impl Settings {
             )
         })?;
         flags.set_paths(&mut settings);
-        Ok(settings)
+        Ok(Self { has_queue_limits, ..settings })
     }
 
     /// Returns true if a file with keys or users is missing, empty or closed to this user. Whoever

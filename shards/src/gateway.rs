@@ -79,6 +79,12 @@ pub trait Gateway: Debug + Send + Sync {
     fn answer_while_restoring(&self, _path: &str, _sentence: &str) -> Option<Vec<u8>> {
         None
     }
+
+    /// Returns true if SQS may remove the built-in limits on the size of a stored queue. That is
+    /// wrong if an operator has chosen these values as the defaults of the server.
+    fn lifts_limits(&self) -> bool {
+        true
+    }
 }
 
 /// The gateway on one shard.

@@ -250,7 +250,7 @@ fn write_handoff(
     handoff: Handoff<LinuxSocket>,
 ) -> Option<Vec<u8>> {
     let kind = if matches!(handoff, Handoff::Requests(_)) { REQUESTS } else { REPLIES };
-    let (words, name) = match handoff {
+    let (words, rest) = match handoff {
         Handoff::Requests(batch) | Handoff::Replies(batch) => {
             write(out, kind, shards, |out| out.extend_from_slice(&batch));
             return Some(batch);
@@ -263,14 +263,18 @@ fn write_handoff(
         Handoff::Undelivered(queue, lease) => ([4, queue.0, lease.0], None),
         Handoff::Unnamed(blob) => ([5, blob.0, 0], None),
         Handoff::Late(late) => {
-            ([6, late.consumer.0.into(), late.messages.into()], Some(late.queue))
+            ([6, late.consumer.0.into(), late.messages.into()], Some(late.queue.into_bytes()))
+        }
+        // Earlier hosts with this `VERSION` read it as the settlement of no lease, and ignore it.
+        Handoff::Cancelled(peer, numbers) => {
+            ([7, 0, peer], Some(numbers.iter().flat_map(|it| it.to_le_bytes()).collect()))
         }
         Handoff::Spared(peer) => ([8, peer, 0], None),
         Handoff::Settled(lease, messages) => ([7, lease.0, messages.into()], None),
     };
     write(out, SIGNAL, shards, |out| {
         out.extend_from_slice(words.map(u64::to_le_bytes).as_flattened());
-        out.extend_from_slice(name.unwrap_or_default().as_bytes());
+        out.extend_from_slice(&rest.unwrap_or_default());
     });
     None
 }
@@ -446,6 +450,10 @@ fn signal(body: &[u8]) -> Result<Handoff<LinuxSocket>, Rejection> {
             let (consumer, queue) =
                 (queue::Consumer(first as u16), text(reader.rest())?.to_owned());
             Handoff::Late(Box::new(Late { consumer, queue, messages: second as u32 }))
+        }
+        7 if first == 0 => {
+            let numbers = reader.rest().as_chunks().0.iter().copied().map(u32::from_le_bytes);
+            Handoff::Cancelled(second, numbers.collect())
         }
         7 => Handoff::Settled(LeaseId(first), second as u32),
         8 => Handoff::Spared(first),

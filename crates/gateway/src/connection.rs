@@ -68,7 +68,7 @@ pub struct Server {
 
 impl Server {
     pub fn new(
-        Gateway { config, cluster, spans, monitor, keys, front, departure, sqs_counts }: Gateway,
+        Gateway { config, cluster, spans, monitor, keys, front, departure, sqs_counts, .. }: Gateway,
         executor: &Handle,
     ) -> Self {
         let runtime = Runtime::new(executor);

@@ -65,6 +65,7 @@ pub struct Gateway {
     front: Front,
     departure: Departure,
     sqs_counts: sqs::AllCounts,
+    has_chosen_limits: bool,
 }
 
 impl Gateway {
@@ -79,6 +80,7 @@ impl Gateway {
             front: Front::default(),
             departure: Departure::default(),
             sqs_counts: sqs::AllCounts::default(),
+            has_chosen_limits: false,
         }
     }
 
@@ -103,6 +105,11 @@ impl Gateway {
         Self { front, ..self }
     }
 
+    /// Says whether the default limits of queues were chosen, so that they hold for SQS too.
+    pub fn with_chosen_limits(self, has_chosen_limits: bool) -> Self {
+        Self { has_chosen_limits, ..self }
+    }
+
     /// Returns the switch with which the host stops being ready.
     pub fn departure(&self) -> Departure {
         self.departure.clone()
@@ -117,6 +124,10 @@ impl Gateway {
 impl ringway_shards::gateway::Gateway for Gateway {
     fn open(&self, executor: &Handle) -> Box<dyn Acceptor> {
         Box::new(connection::Server::new(self.clone(), executor))
+    }
+
+    fn lifts_limits(&self) -> bool {
+        !self.has_chosen_limits
     }
 
     fn answer_while_restoring(&self, path: &str, sentence: &str) -> Option<Vec<u8>> {

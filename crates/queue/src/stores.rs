@@ -295,6 +295,12 @@ impl Stores {
         requests
     }
 
+    /// Answers the waiting requests of a peer that have these numbers as if their time were over.
+    /// The numbers are in ascending order.
+    pub fn cancel(&mut self, peer: (u8, u64), numbers: &[u32], now: Now) {
+        self.with_peer(peer, |store| store.cancel(peer, numbers, now));
+    }
+
     /// Lets a peer keep its pushed messages for a moment: see [`Store::spare`].
     pub fn spare(&mut self, shard: u8, peer: u64, now: Now) {
         self.with_peer((shard, peer), |store| store.spare((shard, peer), now));

@@ -49,6 +49,11 @@ pub fn id_of_start<'a>(record: &Record<'a>) -> Option<&'a str> {
     chosen.filter_map(|id| std::str::from_utf8(id).ok()).find(|id| is_id(id))
 }
 
+/// Returns true if a workflow would take the answer to this message for the result of a step.
+pub fn names_step(record: &Record<'_>) -> bool {
+    record.header(CORRELATION).and_then(Place::read).is_some()
+}
+
 impl<'a> Arrived<'a> {
     /// Finds out what a message means.
     pub fn read(record: &Record<'a>) -> Self {

@@ -45,7 +45,7 @@ mod workflow;
 #[cfg(feature = "engine")]
 pub use advance::Now;
 #[cfg(feature = "engine")]
-pub use arrived::id_of_start;
+pub use arrived::{id_of_start, names_step};
 #[cfg(feature = "engine")]
 pub use definition::{DEFINITION_BYTES_MAX, Definition};
 #[cfg(feature = "engine")]

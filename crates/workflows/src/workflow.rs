@@ -318,6 +318,18 @@ impl Workflow {
         });
     }
 
+    /// If a message would end a step, returns the owner of its instance and the queue of the step.
+    pub fn step_ended_by(&self, message: &Record<'_>) -> Option<(&str, Option<&str>)> {
+        let place = match Arrived::read(message) {
+            Arrived::Nothing | Arrived::Start { .. } => return None,
+            Arrived::Result(it, _) | Arrived::Failed(it, _) | Arrived::Ended(it, _) => it,
+        };
+        let instance = self.instances.get(place.id)?;
+        let definition = self.versions[&instance.version].definition.as_ref()?;
+        let step = &definition.steps[definition.find(place.step)?];
+        Some((&instance.origin().owner, step.work.queue()))
+    }
+
     /// Follows a step that has returned from the dead letters to the place in the payload of
     /// `offer`.
     ///

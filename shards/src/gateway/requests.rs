@@ -41,13 +41,23 @@ enum Slot {
     Abandoned(QueueId),
 }
 
-/// The requests of one session. The number of a request is its index in `slots`.
+/// The low bits of a request's number are the index of its slot. The others change when a request
+/// is abandoned, so that a cancellation which arrives late misses the next request of that slot.
+const INDEX_BITS: u32 = 20;
+
+fn index(number: u32) -> usize {
+    (number % (1 << INDEX_BITS)) as usize
+}
+
+/// The requests of one session.
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
     slots: Vec<Slot>,
     /// For each slot the user, and the request of the gateway if there is an audit log.
     askers: Vec<(UserId, Option<Rc<Visit>>)>,
     free: Vec<u32>,
+    /// The numbers of abandoned requests that the shard has to cancel.
+    pub cancelled: Vec<u32>,
     /// Whether the connection ends after the requests that are under way. It gets no more messages.
     pub is_parting: bool,
     /// Frames that the shard has not handled yet.
@@ -80,10 +90,10 @@ impl Requests {
         if let Some(why) = refusal.or((self.is_parting && queue.0 != 0).then_some(PARTING)) {
             let frame = refusal_of(stream, number, why);
             self.unowed += frame.len();
-            self.slots[number as usize] = Slot::Replied(QueueId(0), frame);
+            self.slots[index(number)] = Slot::Replied(QueueId(0), frame);
             return Ok(number);
         }
-        self.askers[number as usize] = (Identity::of_stream(stream).user, visit);
+        self.askers[index(number)] = (Identity::of_stream(stream).user, visit);
         let written = &mut self.asked.written;
         let before = written.len();
         if let Err(why) = write(written, number) {
@@ -96,7 +106,7 @@ impl Requests {
         frame[..HEADER_BYTES].copy_from_slice(&Header { stream, ..header }.encode());
         let end = written.len();
         self.asked.lent.extend(lent.into_iter().map(|bytes| (end, bytes)));
-        self.slots[number as usize] = Slot::Waiting(queue, None);
+        self.slots[index(number)] = Slot::Waiting(queue, None);
         Ok(number)
     }
 
@@ -108,7 +118,7 @@ impl Requests {
             self.end(Rejection::new(code, "the server ends this connection"));
             return 0;
         }
-        let Some(slot) = self.slots.get_mut(header.request as usize) else { return 0 };
+        let Some(slot) = self.slots.get_mut(index(header.request)) else { return 0 };
         match std::mem::replace(slot, Slot::Free) {
             Slot::Refused(queue, why) => {
                 discard(queue, frame, shared);
@@ -123,7 +133,7 @@ impl Requests {
                 frame.len()
             }
             Slot::Abandoned(queue) => {
-                self.free.push(header.request);
+                self.forget(header.request);
                 discard(queue, frame, shared);
                 0
             }
@@ -133,6 +143,13 @@ impl Requests {
                 0
             }
         }
+    }
+
+    /// Frees the slot of an abandoned request that gets no further reply.
+    pub fn forget(&mut self, number: u32) {
+        self.slots[index(number)] = Slot::Free;
+        self.free.push(number.wrapping_add(1 << INDEX_BITS));
+        self.cancelled.retain(|it| *it != number);
     }
 
     /// Ends all requests with this refusal, and refuses later ones.
@@ -163,7 +180,7 @@ impl Requests {
     }
 
     pub fn visit_of(&self, number: u32) -> Option<Rc<Visit>> {
-        self.askers.get(number as usize)?.1.clone()
+        self.askers.get(index(number))?.1.clone()
     }
 
     pub fn have_ended(&self) -> bool {
@@ -176,7 +193,7 @@ impl Requests {
         number: u32,
         context: &Context<'_>,
     ) -> Poll<Result<(QueueId, Vec<u8>), Rejection>> {
-        let slot = &mut self.slots[number as usize];
+        let slot = &mut self.slots[index(number)];
         match std::mem::replace(slot, Slot::Free) {
             Slot::Replied(queue, frame) => {
                 self.free.push(number);
@@ -184,6 +201,7 @@ impl Requests {
             }
             Slot::Refused(queue, why) => {
                 *slot = Slot::Abandoned(queue);
+                self.cancelled.push(number);
                 Poll::Ready(Err(why))
             }
             Slot::Waiting(queue, _) => {
@@ -201,9 +219,12 @@ impl Requests {
     /// Notes that the future no longer waits. If the reply contains a lease, its messages return to
     /// their queue, now or when the reply arrives.
     fn abandon(&mut self, number: u32, shared: &Shared) {
-        let slot = &mut self.slots[number as usize];
+        let slot = &mut self.slots[index(number)];
         match std::mem::replace(slot, Slot::Free) {
-            Slot::Waiting(queue, _) | Slot::Refused(queue, _) => *slot = Slot::Abandoned(queue),
+            Slot::Waiting(queue, _) | Slot::Refused(queue, _) => {
+                *slot = Slot::Abandoned(queue);
+                self.cancelled.push(number);
+            }
             Slot::Replied(queue, frame) => {
                 self.free.push(number);
                 self.released += frame.len();

@@ -232,6 +232,12 @@ impl<S> Connection<S> {
         }
     }
 
+    /// Releases what was reserved for the reply of a cancelled operation.
+    pub(crate) fn release_operation(&mut self, (promised, waits, requests): (u32, bool, u32)) {
+        self.elsewhere -= requests;
+        *(if waits { &mut self.promised } else { &mut self.expected }) -= promised as usize;
+    }
+
     /// Returns true if a further request may be in flight.
     #[inline]
     pub(crate) fn has_room_in_flight(&self) -> bool {

@@ -76,6 +76,8 @@ pub enum Handoff<S> {
     /// The number of messages of a lease that were settled. The lease belongs to a client of the
     /// gateway on the receiving shard.
     Settled(LeaseId, u32),
+    /// The waits of a peer of the sender with these request numbers, in ascending order, end now.
+    Cancelled(u64, Box<[u32]>),
 }
 
 /// Creates a buffer for batches. It has its full capacity from the start: unused pages cost

@@ -102,6 +102,8 @@ pub struct Performer {
     pub data_created_ms: Option<u64>,
     /// Whether to create a queue when a client opens it and it does not exist.
     pub auto_declare: bool,
+    /// See [`Gateway::lifts_limits`](crate::gateway::Gateway::lifts_limits).
+    pub(crate) lifts_limits: bool,
     /// Whether puts are refused because the server is shutting down.
     pub draining: bool,
     /// Which requests are refused because memory is short.
@@ -202,6 +204,7 @@ impl Performer {
             started_ms: 0,
             data_created_ms: None,
             auto_declare,
+            lifts_limits: true,
             draining: false,
             shed: Shed::Nothing,
             budget_bytes: u64::MAX,

@@ -59,6 +59,9 @@ impl<W: World> Shard<W> {
             Handoff::Spared(peer) => {
                 self.performer.stores.spare(shard as u8, peer, self.performer.now)
             }
+            Handoff::Cancelled(peer, numbers) => {
+                self.performer.stores.cancel((shard as u8, peer), &numbers, self.performer.now);
+            }
             Handoff::Forgotten(peer, requests) => self.note_forgotten(peer, requests),
             Handoff::Behind(peer, is_behind) => {
                 self.performer.stores.set_behind(shard, peer, is_behind);
@@ -545,11 +548,7 @@ impl<W: World> Shard<W> {
         let Some(connection) = connections.at(slot) else { return };
         let mut runner = Runner::new(operations, performer, handoffs);
         let ended = connection.holds.take_idle().filter_map(|operation| runner.cancel(operation));
-        for (promised, waits, requests) in ended {
-            connection.elsewhere -= requests;
-            let counted = if waits { &mut connection.promised } else { &mut connection.expected };
-            *counted -= promised as usize;
-        }
+        Vec::from_iter(ended).into_iter().for_each(|it| connection.release_operation(it));
     }
 
     /// Serves the next request of connections that had to wait for an operation.

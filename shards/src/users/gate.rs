@@ -313,6 +313,13 @@ impl Gate {
         }
     }
 
+    /// Logs an event that only the shard of its queue can see. That does not know the address.
+    pub(crate) fn record_in(&self, queue: &str, what: Happened, user: UserId) {
+        if self.has_log() {
+            self.send(Event { queue: queue.to_owned(), ..self.event(what, user, None) });
+        }
+    }
+
     /// Returns an event without a queue.
     pub(crate) fn event(&self, what: Happened, user: UserId, address: Option<IpAddr>) -> Event {
         let user = self.table.borrow().get(user).map_or_else(|| "".into(), |it| it.name.clone());

@@ -19,6 +19,7 @@ use crate::reports::Reports;
 
 pub(crate) use self::gate::{CHANGED, audited, may_be_audited};
 pub use self::gate::{Credentials, Gate, Grant, Name};
+pub(crate) use self::replies::names_queue;
 pub use self::table::{Registry, Seat, Table};
 pub(crate) use self::trail::{Pending, Trail, Visit};
 pub use crate::queue::Scope;

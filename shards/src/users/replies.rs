@@ -1,4 +1,5 @@
-//! Keeps the reply queues of users apart, and checks where their messages ask for results.
+//! Keeps the reply queues of users apart, and checks the queues that their messages name: those
+//! for results, and those to which a redrive would return them.
 //!
 //! A client calls its reply queue `ringway-replies/NAME`. With users, the server places that name
 //! below `ringway-replies/user-HASH/`, where the hash is that of the user's name. So a queue's name
@@ -14,11 +15,14 @@ use ringway_protocol::{
     Attribute, Code, Frame, HEADER_BYTES, Kind, Permission, Record, Records, Rejection, Request,
     Tags,
 };
-use ringway_workflows::SUFFIX;
+use ringway_workflows::{SUFFIX, names_step};
 
 use super::{Gate, hash};
 use crate::origin::UserId;
+use crate::queue::QUEUE_HEADER;
 
+/// Replaces [`QUEUE_HEADER`] where the producer could not have put the message itself.
+const SOURCE_QUEUE: &str = "ringway-source-queue";
 const FOLDER: &str = "user-";
 /// Bytes of `user-HASH/`.
 const FOLDER_BYTES: usize = FOLDER.len() + 17;
@@ -26,6 +30,11 @@ const FOLDER_BYTES: usize = FOLDER.len() + 17;
 const NO_REPLY_PERMISSION: Rejection = Rejection::new(
     Code::Forbidden,
     "the user has no permission for the queue that the header ringway-reply-to names",
+);
+const NO_STEP_PERMISSION: Rejection = Rejection::new(
+    Code::Forbidden,
+    "the answer to this message would end a step of a workflow: that needs the permissions 'put' \
+     and 'take' for the queue that the header ringway-reply-to names",
 );
 const NO_ROOM: Rejection =
     Rejection::new(Code::TooLarge, "the batch has no room for the full names of its reply queues");
@@ -41,6 +50,17 @@ pub(super) fn split_folder(name: &str) -> Option<(&str, &str)> {
     let (folder, rest) = name.strip_prefix(REPLIES_PREFIX)?.split_at_checked(FOLDER_BYTES)?;
     let hash = folder.strip_prefix(FOLDER)?.strip_suffix('/')?;
     hash.bytes().all(|byte| byte.is_ascii_hexdigit()).then_some((folder, rest))
+}
+
+/// Returns true if [`Gate::place_replies`] has to see the message with this record.
+#[inline]
+pub(crate) fn names_queue(record: &[u8]) -> bool {
+    record::first(record).is_some_and(|(record, _)| has_names(record))
+}
+
+#[inline]
+fn has_names(record: Record<'_>) -> bool {
+    record.header(REPLY_TO).is_some() || record.header(QUEUE_HEADER).is_some()
 }
 
 impl Gate {
@@ -111,8 +131,7 @@ impl Gate {
 
     /// Returns other records for a batch, unless it stays as it is.
     fn place_all(&self, user: UserId, records: Records<'_>) -> Result<Option<Vec<u8>>, Rejection> {
-        let has_caller = |record: Record<'_>| record.header(REPLY_TO).is_some();
-        if !records.tags().meets(Tags::HEADER) || !records.iter().any(has_caller) {
+        if !records.tags().meets(Tags::HEADER) || !records.iter().any(has_names) {
             return Ok(None);
         }
         let mut bytes = Vec::with_capacity(records.as_bytes().len());
@@ -120,6 +139,14 @@ impl Gate {
             self.place_one(user, &record, &mut bytes)?;
         }
         Ok(Some(bytes).filter(|bytes| bytes != records.as_bytes()))
+    }
+
+    /// Returns true if a user's messages may reach a queue on the authority of the server, without
+    /// the checks of a put.
+    fn is_trusted_in(&self, user: UserId, queue: &str) -> bool {
+        let may = |permission| self.may(user, permission, queue);
+        may(Permission::Administer)
+            || may(Permission::Put) && (may(Permission::Take) || !queue.ends_with(SUFFIX))
     }
 
     /// Appends a record with the full name of its reply queue. The server answers on its own
@@ -146,6 +173,10 @@ impl Gate {
                 }
                 is_restricted = record.header(RESTRICTED).is_none();
             }
+            // The server puts the answer, so the workflow could not tell whose it is.
+            if name.ends_with(SUFFIX) && names_step(record) && !self.is_trusted_in(user, name) {
+                return Err(NO_STEP_PERMISSION);
+            }
             names.push(placed);
         }
         let mut names = names.iter();
@@ -153,6 +184,11 @@ impl Gate {
             Attribute::Header { name: REPLY_TO, value } => {
                 let placed = names.next().and_then(|name| name.as_deref());
                 Attribute::Header { name: REPLY_TO, value: placed.map_or(value, str::as_bytes) }
+            }
+            Attribute::Header { name: QUEUE_HEADER, value }
+                if !self.is_trusted_in(user, &String::from_utf8_lossy(value)) =>
+            {
+                Attribute::Header { name: SOURCE_QUEUE, value }
             }
             other => other,
         });

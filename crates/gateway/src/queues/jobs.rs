@@ -8,7 +8,7 @@ use ringway_jobs::words::{
 use ringway_proto::PlacedJob;
 use ringway_protocol::record::{ID, check_label};
 use ringway_protocol::reply::{PutOutcome, Receipt};
-use ringway_protocol::{Attribute, Code, QueueId, Reply, Request};
+use ringway_protocol::{Attribute, QueueId, Reply, Request};
 use serde::de::DeserializeOwned;
 
 /// The longest wait for the end of a job.
@@ -73,12 +73,8 @@ impl Queues {
         if wait_ms == 0 || self.session.is_draining() {
             return self.control(name, &Ask::Show(id)).await;
         }
-        let wait = Wait { id: id.clone(), wait_ms: wait_ms as u32, ..Wait::default() };
-        match self.control(name, &Ask::Wait(wait)).await {
-            // Waits that a client has given up can still fill its connection.
-            Err(why) if why.code == Code::TooManyWaits => self.control(name, &Ask::Show(id)).await,
-            job => job,
-        }
+        let wait = Wait { id, wait_ms: wait_ms as u32, ..Wait::default() };
+        self.control(name, &Ask::Wait(wait)).await
     }
 
     /// Returns a page of jobs. It skips empty pages, but only a limited number.

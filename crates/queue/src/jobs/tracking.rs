@@ -18,7 +18,6 @@ use crate::state::ending::Ending;
 use crate::state::groups::GroupSlot;
 use crate::state::leases::End;
 use crate::state::placements::{Scratch, Stored};
-use crate::state::queue::Queue;
 use crate::store::Store;
 
 /// Errors and progress are shortened to this many bytes.
@@ -63,8 +62,11 @@ impl Store {
     /// Returns true if messages with these attributes become jobs or instances in a queue, so that
     /// they need their owner.
     pub fn needs_owner(&self, queue: QueueId, tags: Tags) -> bool {
-        let jobs = self.catalog.get(queue).ok().and_then(Queue::known_jobs);
-        tags.meets(Tags::ID) || jobs.is_some_and(|it| it.track_ms > 0) || self.has_workflow(queue)
+        let Ok(queue) = self.catalog.get(queue) else { return false };
+        // The workflow may be defined after the put.
+        tags.meets(Tags::ID)
+            || queue.known_jobs().is_some_and(|it| it.track_ms > 0)
+            || queue.name.as_str().ends_with(ringway_workflows::SUFFIX)
     }
 
     /// Stores the placed records of a put to a queue with job control: all new ones or none.

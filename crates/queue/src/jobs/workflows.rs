@@ -208,6 +208,15 @@ impl Store {
         self.workflows.all.get(&(queue.slot() as u32))?.workflow.origin(id)
     }
 
+    /// See [`Workflow::step_ended_by`].
+    pub fn step_ended_by(
+        &self,
+        queue: QueueId,
+        message: &Record<'_>,
+    ) -> Option<(&str, Option<&str>)> {
+        self.workflows.all.get(&(queue.slot() as u32))?.workflow.step_ended_by(message)
+    }
+
     /// Lets a workflow follow a step that has returned from the dead letters, or refuses the step.
     pub fn offer_step(
         &mut self,

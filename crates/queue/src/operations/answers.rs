@@ -177,6 +177,21 @@ impl Store {
         requests
     }
 
+    /// See [`Stores::cancel`](crate::stores::Stores::cancel).
+    pub(crate) fn cancel(&mut self, peer: AskerName, numbers: &[u32], now: Now) {
+        let is_meant = |slot: &u32| {
+            let Wait { asks, origin, .. } = &self.waits[*slot];
+            matches!(asks, Asks::Take(_) | Asks::Put(_) | Asks::Event(_))
+                && numbers.binary_search(&origin.request).is_ok()
+        };
+        for slot in Vec::from_iter(self.waits.of_asker(peer).filter(is_meant)) {
+            if let Some(timer) = self.waits[slot].timer {
+                self.wheel.disarm(timer);
+                self.time_out(slot, now);
+            }
+        }
+    }
+
     /// Returns true if a connection has waiting requests or uploads here.
     pub(crate) fn has_peer(&self, peer: AskerName) -> bool {
         self.waits.latest_of(peer).is_some() || self.segments.blobs.uploaders().contains_key(&peer)

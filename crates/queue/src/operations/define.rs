@@ -3,7 +3,7 @@
 //! A definition is checked as a whole before anything changes. Its changes are recorded in one
 //! turn, so they are in one entry of the log, and a crash keeps all of them or none.
 
-use ringway_jobs::definition::{Definition, Features, Patch};
+use ringway_jobs::definition::{Definition, Features, Patch, UNLIMITED, lift_default_limits};
 use ringway_jobs::interval_ns;
 use ringway_jobs::words::{Controls, from_json, to_json};
 use ringway_protocol::{Code, Level, QueueId, QueueName, QueueOptions, Rejection};
@@ -44,7 +44,7 @@ impl Store {
         let old = self.definition_of(id)?;
         let new = self.resolve(name, &old, patch)?;
         let given = patch.only(|option| !option.is_feature());
-        let olds = [old.options, before_lift(old.options)];
+        let olds = [old.options, before_lift(self.catalog.get(id)?)];
         let leads_to_old = |base: QueueOptions| {
             let base = Definition::plain(QueueOptions { level: old.options.level, ..base });
             self.resolve(name, &base, &given).is_ok_and(|it| olds.contains(&it.options))
@@ -115,7 +115,7 @@ impl Store {
         }
         self.catalog.at_mut(slot).featured().features = new.features;
         if *settings != old.features.settings_json() {
-            self.segments.changes.record(|| Change::Settings { queue: slot, settings });
+            self.record_settings(slot);
             self.watch_moves(slot, now);
         }
         if limits != old.features.limits() {
@@ -124,6 +124,36 @@ impl Store {
             self.change_limits(id, &limits, now);
         }
         Ok(())
+    }
+
+    /// Notes that an administrator has named the limits on messages or bytes that a queue has now.
+    pub fn choose_limits(&mut self, id: QueueId) -> Result<(), Rejection> {
+        let queue = self.catalog.get_mut(id)?;
+        // The limits of a queue in memory are never lifted.
+        if !queue.options.level.is_memory() && !queue.has_chosen_limits {
+            queue.has_chosen_limits = true;
+            self.record_settings(id.slot() as u32);
+        }
+        Ok(())
+    }
+
+    /// Lets the disk limit a stored queue that has the built-in limits on messages and bytes, unless
+    /// they were chosen. Returns true if this has changed the queue.
+    pub fn lift_limits(&mut self, id: QueueId, now: Now) -> Result<bool, Rejection> {
+        let (queue, mut new) = (self.catalog.get(id)?, self.definition_of(id)?);
+        lift_default_limits(&mut new.options);
+        let lifts = !queue.has_chosen_limits
+            && new.options != queue.options
+            && [new.options.messages_max, new.options.bytes_max] == [UNLIMITED; 2];
+        if lifts {
+            self.define(id, new, now)?;
+        }
+        Ok(lifts)
+    }
+
+    fn record_settings(&mut self, slot: u32) {
+        let settings = &self.catalog.at(slot).settings_json();
+        self.segments.changes.record(|| Change::Settings { queue: slot, settings });
     }
 
     /// Returns the controls of a queue.
@@ -138,15 +168,15 @@ impl Store {
         change: Change<'_>,
         now: Now,
     ) -> Result<(), Rejection> {
-        let features = &mut self.catalog.at_mut(slot).featured().features;
+        let queue = self.catalog.at_mut(slot);
         match change {
             Change::Settings { settings, .. } => {
-                let new: Features = from_json(settings).or(Err(UNFIT))?;
-                *features = new.with_limits(features.limits());
+                queue.apply_settings(from_json(settings).or(Err(UNFIT))?);
                 Ok(())
             }
             Change::Controlled { controls, .. } => {
                 let limits: Controls = from_json(controls).or(Err(UNFIT))?;
+                let features = &mut queue.featured().features;
                 *features = std::mem::take(features).with_limits(limits.clone());
                 self.set_limits(slot, &limits, now).or(Err(UNFIT))
             }

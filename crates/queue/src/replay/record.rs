@@ -125,9 +125,7 @@ impl Store {
             for (group, _) in queue.groups.iter() {
                 self.write_group(queue, group, &mut writer)?;
             }
-            if let Some(featured) = queue.known_featured() {
-                featured.write(queue.id.slot() as u32, |change| writer.add(change))?;
-            }
+            queue.write_features(|change| writer.add(change))?;
             if let Some(control) = &queue.control {
                 control.write(queue.id.slot() as u32, |change| writer.add(change))?;
             }

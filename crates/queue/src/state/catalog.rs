@@ -25,9 +25,10 @@ pub(crate) const NO_SUCH_QUEUE: Rejection =
     Rejection::new(Code::NoSuchQueue, "no queue has that name or id");
 
 /// Returns the options that a queue had before SQS lifted its limits. Its declaration still fits.
-pub(crate) fn before_lift(options: QueueOptions) -> QueueOptions {
+pub(crate) fn before_lift(&Queue { options, has_chosen_limits, .. }: &Queue) -> QueueOptions {
     let QueueOptions { messages_max, bytes_max, .. } = QueueOptions::default();
-    let is_lifted = [options.messages_max, options.bytes_max] == [UNLIMITED; 2];
+    let is_lifted =
+        !has_chosen_limits && [options.messages_max, options.bytes_max] == [UNLIMITED; 2];
     if is_lifted { QueueOptions { messages_max, bytes_max, ..options } } else { options }
 }
 
@@ -217,7 +218,7 @@ impl Catalog {
         let options = options.transpose()?;
         if let Some(queue) = known {
             let defaults = defaults_for(&name, self.defaults);
-            let olds = [queue.options, before_lift(queue.options)];
+            let olds = [queue.options, before_lift(queue)];
             if options.is_some_and(|new| !olds.iter().any(|old| describes(new, *old, defaults))) {
                 return Err(OTHER_OPTIONS);
             }

@@ -17,6 +17,10 @@ pub(crate) const JSON_BYTES_MAX: usize = 64 << 10;
 pub(crate) const TOO_LONG: Rejection =
     Rejection::new(Code::TooLarge, "the settings of a queue or of a move have at most 64 KiB");
 
+/// The label under which [`Queue::has_chosen_limits`] is stored. Earlier versions keep a label that
+/// they do not know, so this needs no new format.
+const CHOSEN_LIMITS: &str = "ringway-chosen-limits";
+
 /// The state of a queue that uses features.
 #[derive(Debug, Default)]
 pub(crate) struct Featured {
@@ -35,23 +39,42 @@ impl Featured {
         self.features != off
             || self.moves.tasks.iter().any(|task| task.plan.is_some() || task.is_of_sqs())
     }
-
-    /// Passes the stored state on as changes of the queue in this slot.
-    pub fn write<E>(
-        &self,
-        queue: u32,
-        mut write: impl FnMut(&Change<'_>) -> Result<(), E>,
-    ) -> Result<(), E> {
-        let limits = self.features.limits();
-        if limits != Controls::default() {
-            write(&Change::Controlled { queue, controls: &to_json(&limits) })?;
-        }
-        write(&Change::Settings { queue, settings: &self.features.settings_json() })?;
-        write(&Change::Moves { queue, tasks: &self.moves.to_json() })
-    }
 }
 
 impl Queue {
+    /// Passes the stored state of the features on as changes.
+    pub fn write_features<E>(
+        &self,
+        mut write: impl FnMut(&Change<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let (queue, featured) = (self.id.slot() as u32, self.known_featured());
+        let limits = featured.map(|it| it.features.limits()).unwrap_or_default();
+        if limits != Controls::default() {
+            write(&Change::Controlled { queue, controls: &to_json(&limits) })?;
+        }
+        if featured.is_some() || self.has_chosen_limits {
+            write(&Change::Settings { queue, settings: &self.settings_json() })?;
+        }
+        featured.map_or(Ok(()), |it| write(&Change::Moves { queue, tasks: &it.moves.to_json() }))
+    }
+
+    /// Returns the JSON of the change `Settings`.
+    pub fn settings_json(&self) -> String {
+        let mut features = self.features().cloned().unwrap_or_default();
+        features.labels.remove(CHOSEN_LIMITS);
+        features.labels.extend(self.has_chosen_limits.then(|| (CHOSEN_LIMITS.into(), "1".into())));
+        features.settings_json()
+    }
+
+    /// Applies the change `Settings`.
+    pub fn apply_settings(&mut self, mut new: Features) {
+        self.has_chosen_limits = new.labels.remove(CHOSEN_LIMITS).is_some();
+        if self.features().is_some() || !self.has_chosen_limits || new != Features::default() {
+            let features = &mut self.featured().features;
+            *features = new.with_limits(features.limits());
+        }
+    }
+
     /// Returns the state of the features, and creates it if necessary.
     pub fn featured(&mut self) -> &mut Featured {
         self.rare().featured.get_or_insert_default()

@@ -45,6 +45,8 @@ pub(crate) struct Queue {
     pub mortal: bool,
     /// Whether a message may have a header, and so a caller or a limit of attempts.
     pub has_headers: bool,
+    /// Whether an administrator has named a limit on messages or bytes, which SQS must not lift.
+    pub has_chosen_limits: bool,
     /// Whether a put may have to check more than the limits: see [`Queue::is_careful`].
     special: bool,
     pub pause: Pause,
@@ -150,6 +152,7 @@ impl Queue {
             seed,
             mortal: false,
             has_headers: false,
+            has_chosen_limits: false,
             special: false,
             pause: Pause::default(),
             quotas: 0,

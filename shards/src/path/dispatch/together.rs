@@ -12,6 +12,7 @@ use ringway_protocol::{HEADER_BYTES, Header, Kind, QueueId};
 use super::{Dispatcher, Promise};
 use crate::limits::SERIES_BYTES_MAX;
 use crate::path::connection::{Connection, Phase};
+use crate::users::names_queue;
 
 /// A put, take or acknowledgement of one message.
 #[derive(Clone, Copy)]
@@ -138,8 +139,9 @@ impl<S> Dispatcher<'_, S> {
         let (mut rest, before) = (bytes, connection.elsewhere);
         // This shard decides where a user's message may be answered.
         let has_users = self.performer.gate.has_users();
-        let stays =
-            |bytes| has_users && SinglePut::split_any(bytes).is_some_and(|it| it.0.has_caller());
+        let stays = |bytes| {
+            has_users && SinglePut::split_any(bytes).is_some_and(|it| names_queue(it.0.record))
+        };
         while let Some(first) = Single::first(rest)
             && !stays(rest)
             && let Some(shard) = self.other_shard(first.queue)

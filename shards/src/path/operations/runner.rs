@@ -202,6 +202,12 @@ impl<'a> Runner<'a> {
         Some((promised, waits, requests))
     }
 
+    /// Returns the number of the request that has begun an operation, unless that has ended.
+    pub(crate) fn request_of(&self, peer: u64) -> Option<u32> {
+        let call = self.operations.slots[peer as u32 as usize].call.as_ref();
+        call.filter(|call| call.peer == peer).map(|call| call.origin.request)
+    }
+
     /// Changes the credit of a subscription to a spread queue, or ends the subscription. Other
     /// requests of the connection wait until this is done. Returns the id of the change, and the
     /// queues that it holds.

@@ -41,6 +41,11 @@ impl Performer {
             Request::Declare { name, options } => {
                 self.may_declare(asker.origin, name)?;
                 let (queue, created) = self.declare(name, options)?;
+                // This request names all options. It also fits a queue whose limits were lifted.
+                let bytes_max = self.stores.get(queue).options(queue)?.bytes_max;
+                if options.is_some_and(|it| it.bytes_max == bytes_max) {
+                    self.choose_limits(asker.origin.identity.user, queue)?;
+                }
                 reply::declared(out, ids, queue, created);
             }
             Request::Open { name } => {
@@ -106,6 +111,7 @@ impl Performer {
             Request::Remove { queue, sequences } => self.remove(ids, queue, sequences, out)?,
             Request::Alter { queue, options } => {
                 self.stores.of(queue).alter(queue, options, self.now)?;
+                self.choose_limits(asker.origin.identity.user, queue)?;
                 self.note_altered(queue);
                 reply::done(out, kind, ids);
             }

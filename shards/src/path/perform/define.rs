@@ -41,8 +41,22 @@ impl Performer {
             },
         };
         self.stores.of(queue).define(queue, new, self.now)?;
+        let (Patching::Alter(_, patch) | Patching::Declare(Declare { options: patch, .. })) =
+            request;
+        if ["messages_max", "bytes_max"].into_iter().any(|name| patch.get(name).is_some()) {
+            self.choose_limits(user, queue)?;
+        }
         self.note_altered(queue);
         Ok(self.defined(queue, created)?)
+    }
+
+    /// Notes that a request has named the limits that a queue has, if its user may choose them.
+    pub(super) fn choose_limits(&mut self, user: UserId, queue: QueueId) -> Result<(), Rejection> {
+        let may = self.gate.may(user, Permission::Administer, self.stores.get(queue).name(queue)?);
+        if may && !self.stores.journal().has_old_readers() {
+            self.stores.of(queue).choose_limits(queue)?;
+        }
+        Ok(())
     }
 
     /// Returns true if the queue of a request is spread, or will be.

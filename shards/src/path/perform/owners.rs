@@ -1,15 +1,21 @@
 //! Gives jobs, instances and schedules their owners. A user who may only put into a queue sees and
 //! changes only its own.
 
-use ringway_protocol::record::{self, OWNER};
+use ringway_protocol::record::{self, CORRELATION, OWNER};
 use ringway_protocol::request::Put;
-use ringway_protocol::{Code, Permission, QueueId, Records, Rejection};
+use ringway_protocol::{Code, Kind, Permission, QueueId, Record, Records, Rejection, Tags};
 use ringway_workflows::Refused;
 
 use super::Performer;
 use crate::origin::UserId;
 use crate::queue::OWNER_REFUSED;
-use crate::users::Gate;
+use crate::users::{Gate, Happened};
+
+const FOREIGN_STEP: Rejection = Rejection::new(
+    Code::Forbidden,
+    "the header ringway-correlation names a step of another user's instance: answering it needs \
+     the permission 'take' for the queue of the step",
+);
 
 impl Performer {
     /// Returns the name of a user who may only put into a queue, or `None` for any other client.
@@ -29,17 +35,44 @@ impl Performer {
             return Ok(None);
         }
         self.may_refer(user, put)?;
-        let needs_owner = self.stores.get(put.queue).needs_owner(put.queue, put.records.tags());
-        Ok(needs_owner.then(|| self.with_owner(user, put)).flatten())
+        let tags = put.records.tags();
+        let needs_owner = self.stores.get(put.queue).needs_owner(put.queue, tags)
+            || tags.meets(Tags::HEADER) && put.records.iter().any(|it| it.header(OWNER).is_some());
+        if needs_owner { self.with_owner(user, put) } else { Ok(None) }
     }
 
     #[cold]
-    fn with_owner(&self, user: UserId, put: &Put<'_>) -> Option<Vec<u8>> {
-        let (owner, mut bytes) = (self.owner_in(user, put.queue)?, Vec::new());
+    fn with_owner(&self, user: UserId, put: &Put<'_>) -> Result<Option<Vec<u8>>, Rejection> {
+        let Some(owner) = self.owner_in(user, put.queue) else { return Ok(None) };
+        let mut bytes = Vec::new();
         for message in put.records.iter() {
+            if !self.may_end_step(user, put.queue, &message) {
+                let name = self.stores.get(put.queue).name(put.queue)?;
+                self.gate.record_in(name, Happened::Refused(Kind::Put, FOREIGN_STEP), user);
+                return Err(FOREIGN_STEP);
+            }
             record::write_with_header(&mut bytes, &message, OWNER, owner.as_bytes());
         }
-        Some(bytes)
+        Ok(Some(bytes))
+    }
+
+    /// Returns false for a message that would end a step, although its producer may not do that.
+    /// The put was checked too, but the instance may have begun while the message waited.
+    pub(super) fn may_reach_workflow(&self, flow: QueueId, message: &Record<'_>) -> bool {
+        let is_answer = self.gate.has_users() && message.header(CORRELATION).is_some();
+        message.header(OWNER).filter(|_| is_answer).is_none_or(|name| {
+            let user = self.gate.user_named(Some(&String::from_utf8_lossy(name)));
+            self.may_end_step(user, flow, message)
+        })
+    }
+
+    /// A user who may only put ends the steps of its own instances, and those that it may take:
+    /// workers of earlier versions put their results themselves.
+    fn may_end_step(&self, user: UserId, flow: QueueId, message: &Record<'_>) -> bool {
+        self.stores.get(flow).step_ended_by(flow, message).is_none_or(|(owner, queue)| {
+            self.owner_in(user, flow).is_none_or(|name| !name.is_empty() && name == owner)
+                || queue.is_some_and(|queue| self.gate.may(user, Permission::Take, queue))
+        })
     }
 }
 

@@ -82,9 +82,12 @@ impl Performer {
         self.count_request(asker.origin);
         let header = Header { kind: Kind::Put as u8, ..frame.header };
         let prepared = match Request::decode(Frame { header, ..frame }) {
-            Ok(Request::Put(put)) => self
-                .may_add_to(put.queue)
-                .and_then(|()| self.stores.of(put.queue).prepare(&put, self.now)),
+            Ok(Request::Put(put)) => {
+                self.check_put(asker.origin.identity.user, &put).and_then(|it| {
+                    let put = it.as_ref().map_or(Ok(put), |records| owned(&put, records))?;
+                    self.stores.of(put.queue).prepare(&put, self.now)
+                })
+            }
             Ok(_) => unreachable!("the kind says what is decoded"),
             Err(why) => Err(why),
         };

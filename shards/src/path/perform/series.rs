@@ -10,6 +10,7 @@ use crate::limits::{SERIES_BYTES_MAX, SERIES_RECORD_BYTES_MAX};
 use crate::origin::{Identity, Origin};
 use crate::queue::Stored;
 use crate::shedding::Shed;
+use crate::users::names_queue;
 use crate::world::Outgoing;
 
 impl Performer {
@@ -91,7 +92,7 @@ impl Performer {
             && put.record.len() <= SERIES_RECORD_BYTES_MAX as usize
             && gathered.count() < messages_max
             && gathered.body_bytes() + (PUT_PREFIX_BYTES + put.record.len()) as u64 <= bytes_max
-            && !(has_users && put.has_caller())
+            && !(has_users && names_queue(put.record))
         {
             gathered.records.extend_from_slice(put.record);
             gathered.ids.push(put.ids);

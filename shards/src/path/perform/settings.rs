@@ -11,6 +11,7 @@ use ringway_workflows::{Refused, SUFFIX};
 
 use super::Performer;
 use crate::origin::UserId;
+use crate::users::Happened;
 
 /// Messages that one request may name. Finding one can take a search.
 const DELIVERIES_MAX: usize = 16;
@@ -56,14 +57,11 @@ impl Performer {
             }
             Ask::Attempt { .. } => unreachable!("it needs the origin"),
             Ask::Lift {} => {
-                let mut new = store.definition_of(queue)?;
-                let was_limited = new.options.bytes_max != UNLIMITED;
-                lift_default_limits(&mut new.options);
-                let is_lifted = [new.options.messages_max, new.options.bytes_max] == [UNLIMITED; 2];
-                if is_lifted && was_limited {
-                    store.define(queue, new, now)?;
+                if self.lifts_limits && store.lift_limits(queue, now)? {
+                    self.gate.record_in(store.name(queue)?, Happened::Control("lift"), user);
                 }
-                to_json(&is_lifted)
+                let options = store.options(queue)?;
+                to_json(&([options.messages_max, options.bytes_max] == [UNLIMITED; 2]))
             }
             Ask::Overdue {} => to_json(&store.count_overdue(queue)?),
             Ask::EndDelays {} => to_json(&store.end_delays(queue, now)?),
@@ -109,7 +107,9 @@ impl Performer {
     /// SQS has no limit on a backlog, and no attribute that could show or raise one.
     fn define_new(&mut self, user: UserId, queue: QueueId, new: Definition) -> Result<(), Refused> {
         let mut unlimited = self.stores.get(queue).definition_of(queue)?;
-        lift_default_limits(&mut unlimited.options);
+        if self.lifts_limits {
+            lift_default_limits(&mut unlimited.options);
+        }
         self.stores.of(queue).define(queue, unlimited, self.now)?;
         self.redefine(user, queue, new)
     }

@@ -163,7 +163,10 @@ impl Performer {
             delivery.runs().flat_map(|run| (run.first_sequence..).take(run.count as usize));
         let records = delivery.records.iter().flat_map(Records::iter);
         for (record, sequence) in records.zip(sequences) {
-            self.stores.of(take.queue).pass_to_workflow(take.queue, (&record, sequence), self.now);
+            if self.may_reach_workflow(take.queue, &record) {
+                let store = self.stores.of(take.queue);
+                store.pass_to_workflow(take.queue, (&record, sequence), self.now);
+            }
         }
         self.await_results(take.queue);
         self.send_steps(take.queue);
