@@ -3,7 +3,7 @@
 # argument. Fails on each break that tests/released/api-exceptions.txt does not list.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-released=${1:-b103ce0b} work=$(realpath -m "${CARGO_TARGET_DIR:-target}/api")
+released=${1:-f51c540f} work=$(realpath -m "${CARGO_TARGET_DIR:-target}/api")
 PATH+=:$work/bin
 
 scripts/setup.sh build dist

@@ -41,6 +41,7 @@ fi
 PATH=$environment/bin:$PATH
 pip install --quiet --disable-pip-version-check "clients/python[test-django]"
 
+(($#)) || scripts/released.sh f51c540f/site_with_django.py
 cd clients/python
 mypy --cache-dir "$environment/mypy" src/ringway/django/*.py tests_django/*.py tests_django/shop
 pytest -o pythonpath="tests tests_django" tests_django "$@"

@@ -43,8 +43,8 @@ if [[ ${1:-} == worker ]]; then
   go build -C tests/chaos/application/go -o "$target/go-worker"
   exec echo "$target/go-worker"
 fi
-unformatted=$(gofmt -l clients/go bench/go tests/chaos/application/go)
+unformatted=$(gofmt -l clients/go bench/go tests)
 [[ -z $unformatted ]] || { echo "go: run gofmt -w on:" $unformatted >&2; exit 1; }
-go vet -C tests/chaos/application/go
-go vet -C clients/go ./...
+for it in clients/go tests/*/*/go; do go vet -C "$it" ./...; done
+(($#)) || scripts/released.sh f51c540f/go.py
 go test -C clients/go -count=1 ./... "$@"

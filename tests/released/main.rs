@@ -1,10 +1,10 @@
 //! Programs written against released versions, which every later one must serve: `docs/` promises
 //! their functions, arguments, flags, routes and bytes. Those of commit 58dde72 are in this folder,
-//! and `7930bb43/` and `b103ce0b/` have programs for what those commits added.
+//! and the folders that are named after later commits have programs for what those added.
 //!
 //! They are frozen. If one fails, the change is wrong and not the program, unless it relied
 //! on a result that was wrong. `python.py`, `grpc.py` and `7930bb43/services.py` run with the tests
-//! of the Python client, which has what they need.
+//! of the Python client, which has what they need. `make go` and `make django` run their programs.
 
 #[allow(dead_code, reason = "the tests in `program/` use more of it")]
 #[path = "../program/command.rs"]
@@ -122,4 +122,14 @@ fn applications_for_sqs_go_on_working() {
 #[test]
 fn the_names_of_later_metrics_go_on_working() {
     run_python("b103ce0b/metrics.py");
+}
+
+#[test]
+fn hooks_and_typed_arguments_go_on_working() {
+    run_python("f51c540f/rentals.py");
+}
+
+#[test]
+fn repairs_and_splits_go_on_working() {
+    run_python("f51c540f/operating.py");
 }
