@@ -20,6 +20,12 @@ use crate::taken::Taken;
 use crate::wire::mux::Call;
 use crate::wire::outbox::Outbox;
 
+/// The bytes that a waiting take of one message reserves on its connection. The message comes
+/// whatever its size, and with the server's default only 32 takes could wait.
+const ONE_MESSAGE_BYTES: u32 = 4 << 10;
+/// The time between two attempts of a take that has no room to wait in the server.
+const POLL_PAUSE: Duration = Duration::from_millis(100);
+
 /// Options of a take. [`Default`] takes one message for the group `default`, does not wait, and
 /// uses the queue's lease time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -219,19 +225,23 @@ impl<L: Link> Hub<L> {
         deadline: Deadline,
     ) -> Result<u32, Error> {
         let waiting = (!options.wait.is_zero()).then(|| Deadline::after(options.wait));
-        let mut queue = self.directory.current(queue);
+        let (mut queue, mut polls) = (self.directory.current(queue), false);
+        let bytes_max = match options.bytes_max {
+            0 if options.messages_max == 1 && waiting.is_some() => ONE_MESSAGE_BYTES,
+            bytes_max => bytes_max,
+        };
         loop {
             let take = Take {
                 queue,
                 messages_max: options.messages_max,
-                bytes_max: options.bytes_max,
+                bytes_max,
                 wait_ms: 0,
                 lease_ms: milliseconds(options.lease),
                 group: self.directory.current_group(queue, options.group),
                 acknowledged: options.acknowledged,
             };
             let write = |outbox: &mut Outbox, number| {
-                let wait_ms = waiting.map_or(0, |waiting| milliseconds(waiting.left()));
+                let wait_ms = waiting.filter(|_| !polls).map_or(0, |it| milliseconds(it.left()));
                 outbox.request(&Request::Take(Take { wait_ms, ..take }), number);
             };
             let call = Call { kind: Kind::Take, queue, write: &write };
@@ -243,8 +253,14 @@ impl<L: Link> Hub<L> {
                     if let Some(first) = taken.message(0) {
                         self.spreading.note_taken(queue, part, first.sequence);
                     }
-                    return Ok(taken.count());
+                    let left = waiting.map(|it| it.left()).unwrap_or_default();
+                    if !std::mem::take(&mut polls) || !taken.is_empty() || left.is_zero() {
+                        return Ok(taken.count());
+                    }
+                    L::sleep(left.min(POLL_PAUSE)).await;
                 }
+                // The takes of other callers have reserved all the room of this connection.
+                Err(Error::Refused { code: Code::TooManyWaits, .. }) if !polls => polls = true,
                 Err(Error::Refused { code: Code::NoSuchQueue, .. })
                     if self.follow(&mut queue, true, deadline).await? => {}
                 // The queue was spread further during the wait.

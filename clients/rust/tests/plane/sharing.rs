@@ -35,6 +35,22 @@ fn every_thread_gets_its_own_replies_over_one_connection_to_each_shard() {
     assert!(client.stat_plane().unwrap().sum("connections") <= 2);
 }
 
+#[test]
+fn more_threads_wait_than_their_connection_has_room_for() {
+    let (_plane, client) = served();
+    let queue = client.declare("idle", None).unwrap();
+    for messages_max in [1, 10] {
+        let options = TakeOptions { messages_max, wait: PATIENCE, ..TakeOptions::default() };
+        thread::scope(|scope| {
+            for _ in 0..64 {
+                scope.spawn(|| assert!(!client.take(queue, &options).unwrap().is_empty()));
+            }
+            thread::sleep(Duration::from_millis(300));
+            client.put(queue, &vec!["x"; 64 * messages_max as usize]).unwrap();
+        });
+    }
+}
+
 /// A take that waits does not delay other requests on its connection.
 #[test]
 fn a_waiting_take_delays_no_other_request() {
