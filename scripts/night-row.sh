@@ -19,9 +19,9 @@ tests() {
 while PROPTEST_RNG_SEED=$SEED && echo "night: $1 with seed $SEED"; do
     case $1 in
     kills) tests program killed:: ;;
-    cuts) tests queue power::a_power_cut ;;
-    bits) tests queue each_changed_bit_of_a_log a_log_that_is_cut_off --show-output ;;
-    errors) tests queue power::an_error ;;
+    cuts) tests storage power::a_power_cut ;;
+    bits) tests storage each_changed_bit_of_a_log a_log_that_is_cut_off --show-output ;;
+    errors) tests storage power::an_error ;;
     repairs) tests program any_damage_leaves ;;
     stops) tests program sigterm_under_load ;;
     idle) tests program an_idle_connection --show-output ;;

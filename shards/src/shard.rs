@@ -5,6 +5,7 @@
 //! `plane` on Linux, a scheduler in the simulator.
 
 pub(crate) mod accept;
+mod checking;
 mod closing;
 mod driving;
 mod growth;
@@ -258,6 +259,7 @@ impl<W: World> Shard<W> {
         self.note_history(); //   read the counters of the queues, if a minute has ended
         self.reap(); //           collect completions
         self.note_stored(); //    send the replies whose changes have reached the disk
+        self.note_states(); //    for tests: the states in which fast paths run
         self.load(); //           use payloads from the disk, and repeat requests that need them
         self.accept(); //         accept connections, for this shard or another one
         self.receive(); //        decode frames, and perform them or hand them off

@@ -20,7 +20,7 @@ const LAYERS: &[&[&str]] = &[
 
 /// Those of the queues. All data structures are below the store.
 const QUEUE_LAYERS: &[&[&str]] = &[
-    &["history", "listing"],
+    &["history", "listing", "invariants"],
     &["stores"],
     &["replay"],
     &["jobs"],
@@ -29,7 +29,7 @@ const QUEUE_LAYERS: &[&[&str]] = &[
     &["state"],
     &["log"],
     &["containers"],
-    &["limits", "origin", "clock", "partitions"],
+    &["limits", "origin", "clock", "partitions", "trials"],
 ];
 
 const QUEUE: &str = "crates/queue/src/";

@@ -60,6 +60,11 @@ impl Chance {
         self.generator.u32(..times) == 0
     }
 
+    /// Returns up to `most` of `values`, and often none or one. Some may be equal.
+    pub fn few<T: Copy>(&mut self, values: &[T], most: usize) -> Vec<T> {
+        (0..self.below(most + 1)).map(|_| self.pick(values)).collect()
+    }
+
     /// Returns one of `values`, which must not be empty.
     pub fn pick<T: Copy>(&mut self, values: &[T]) -> T {
         values[self.below(values.len())]

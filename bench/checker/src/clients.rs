@@ -3,9 +3,9 @@
 //! real sockets.
 //!
 //! [`peer`] is one connection with its requests; [`worker`] puts, takes and settles messages;
-//! [`workflows`], [`jobs`], [`fifo`] and [`relay`] are each a [`script`]; [`vandal`] violates the
-//! protocol; [`glutton`] requests much and does not read; [`sweeper`] empties every queue at the
-//! end. The checker records all their requests and replies.
+//! [`workflows`], [`jobs`], [`fifo`], [`relay`] and [`uploads`] are each a [`script`]; [`vandal`]
+//! violates the protocol; [`glutton`] requests much and does not read; [`sweeper`] empties every
+//! queue at the end. The checker records all their requests and replies.
 
 pub mod fifo;
 pub mod glutton;
@@ -16,6 +16,7 @@ pub mod relay;
 pub mod script;
 mod side;
 pub mod sweeper;
+pub mod uploads;
 pub mod vandal;
 pub mod worker;
 pub mod workflows;

@@ -162,11 +162,14 @@ impl Checker {
     /// [`Checker::first_seen_in_order`] judges them.
     fn first_in_order(&mut self, source: Source, taken: Taken) {
         let Some(message) = taken.message else { return };
-        if taken.deliveries != 1 || self.messages[&message].traits.key.is_some() {
+        let Traits { key, tenant, .. } = self.messages[&message].traits;
+        if taken.deliveries != 1 || key.is_some() || tenant.is_some() {
             return;
         }
         let Source { connection, queue, group, order, waits, push, .. } = source;
         let line = (queue, group, line(taken.sequence));
+        // The replies to such takes can pass each other.
+        let waits = waits || self.queue(queue).facts.spread > 1;
         let from = self.connections.entry(connection).or_default();
         let latest = Latest { sequence: taken.sequence, order, pushed: push.is_some() };
         let Some(before) = from.last_first.insert(line, latest) else { return };

@@ -94,6 +94,9 @@ pub struct Traits {
     pub ttl_ms: u64,
     /// Its deduplication id.
     pub deduplication: Option<u64>,
+    /// Its tenant.
+    #[serde(default)]
+    pub tenant: Option<u16>,
 }
 
 /// Properties of a queue that the checker relies on. [`Default`] has none of them.

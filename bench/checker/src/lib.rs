@@ -107,6 +107,8 @@ pub struct Checker {
     /// The times in which requests may have waited for a disk that has failed.
     stalls: Vec<std::ops::Range<u64>>,
     printed: bool,
+    /// Gets a copy of each answer, if it is set.
+    pub answers: Option<Vec<(Moment, Answer)>>,
     connections: HashMap<u64, Connection>,
     queues: BTreeMap<u64, Queue>,
     messages: HashMap<u64, Message>,
@@ -158,6 +160,9 @@ impl Checker {
     pub fn record(&mut self, event: Event) {
         if self.printed {
             eprintln!("{event:?}");
+        }
+        if let (Some(answers), Event::Answered { moment, answer }) = (&mut self.answers, &event) {
+            answers.push((*moment, answer.clone()));
         }
         match event {
             Event::Asked { moment, ask } => {

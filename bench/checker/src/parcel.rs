@@ -31,6 +31,9 @@ pub fn write(out: &mut Vec<u8>, message: u64, traits: &Traits, filler: usize) {
         attributes.push(Attribute::Priority(traits.priority));
     }
     attributes.extend(id.as_ref().map(|id| Attribute::DeduplicationId(id)));
+    let tenant = traits.tenant.map(|it| it.to_string().into_bytes());
+    attributes
+        .extend(tenant.as_ref().map(|value| Attribute::Header { name: record::TENANT, value }));
     record::write(out, &attributes, &payload(message, filler));
 }
 
@@ -57,6 +60,7 @@ pub fn traits(record: &Record<'_>) -> Traits {
         },
         ttl_ms: traits.ttl_ms,
         deduplication: traits.deduplication.and_then(number),
+        tenant: record.tenant().and_then(|it| str::from_utf8(it).ok()?.parse().ok()),
     }
 }
 
@@ -106,7 +110,14 @@ mod tests {
     #[test]
     fn a_message_keeps_its_attributes() {
         for due in [Due::Now, Due::After(5), Due::At(1_700_000_000_000)] {
-            let traits = Traits { key: Some(3), priority: 7, due, ttl_ms: 20, deduplication: None };
+            let traits = Traits {
+                key: Some(3),
+                priority: 7,
+                due,
+                ttl_ms: 20,
+                deduplication: None,
+                tenant: Some(4),
+            };
             for traits in [traits, Traits::default()] {
                 let mut bytes = Vec::new();
                 write(&mut bytes, 9, &traits, 30);

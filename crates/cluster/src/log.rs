@@ -70,6 +70,22 @@ impl Log {
         self.base() + self.slots.len() as u64
     }
 
+    /// Panics unless the invariants hold. Visits all entries.
+    pub fn check_invariants(&self) {
+        assert!(self.slots.iter().is_sorted_by_key(|slot| slot.term), "terms never decrease");
+        let uncached = self.slots.len().checked_sub(self.cached.len()).expect("entries are cached");
+        let is_written = |slot: &Slot| slot.file != 0 || slot.length == 0;
+        assert!(self.slots.range(..uncached).all(is_written), "an entry is cached or written");
+        let lengths = || self.cached.iter().map(Bytes::len);
+        let expected = self.slots.range(uncached..).map(|slot| slot.length as usize);
+        assert!(lengths().eq(expected), "the cache has the last entries");
+        assert_eq!(self.cached_bytes, lengths().sum::<usize>(), "the cache counts its bytes");
+        let entries = self.base() + 1..=self.last();
+        assert!(self.rosters.keys().all(|it| entries.contains(it)), "a roster is an entry");
+        assert!(self.state.commit <= self.last(), "a committed entry stays");
+        assert!(self.noted.0 <= self.last(), "an entry stays when the archive has its payloads");
+    }
+
     /// Returns the number of rosters among the entries.
     pub fn rosters(&self) -> usize {
         self.rosters.len()

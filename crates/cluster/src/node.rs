@@ -415,6 +415,23 @@ impl Node {
         ClusterId { id: self.roster.cluster, created_ms: self.roster.created_ms }
     }
 
+    /// Panics unless the invariants of its log, its roster and its archive hold between two turns.
+    /// Returns the index and the term of its last committed entry, on which all hosts must agree.
+    /// Only simulations can afford this.
+    pub fn check_invariants(&self) -> (u64, u64) {
+        self.log().check_invariants();
+        self.config.archive.check_invariants();
+        let (raft, members) = (&self.core.raft, &self.roster.members);
+        let (applied, committed) = (raft.raft_log.applied, raft.raft_log.committed);
+        let indices = [self.log().base(), applied, committed, raft.raft_log.last_index()];
+        assert!(indices.is_sorted(), "checkpoint <= applied <= committed <= last: {indices:?}");
+        assert!(raft.raft_log.last_term() <= raft.term, "no entry is of a later term");
+        for (at, member) in members.iter().enumerate() {
+            assert!(members[..at].iter().all(|it| it.id != member.id), "a member has one vote");
+        }
+        (committed, raft.raft_log.term(committed).expect("the log has its last committed entry"))
+    }
+
     /// Returns true if this node was elected in its term.
     pub fn is_leader(&self) -> bool {
         self.core.raft.state == StateRole::Leader

@@ -16,6 +16,7 @@
 mod clock;
 mod containers;
 pub mod history;
+mod invariants;
 mod jobs;
 pub mod limits;
 pub mod listing;
@@ -27,6 +28,7 @@ mod replay;
 mod state;
 mod store;
 pub mod stores;
+pub mod trials;
 
 pub use self::clock::Now;
 pub use self::containers::figure::Figure;

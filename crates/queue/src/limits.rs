@@ -18,7 +18,7 @@ pub const SERIES_BYTES_MAX: u32 = 16 << 10;
 /// Bytes of a record in such a batch. The limit is low because each record is copied once more.
 pub const SERIES_RECORD_BYTES_MAX: u32 = 1 << 10;
 /// Takes in such a batch.
-pub(crate) const SERIES_TAKES_MAX: u64 = 128;
+pub(crate) const SERIES_TAKES_MAX: usize = 128;
 /// Timers of one kind that fire in one call. A turn repeats the call while it has time.
 pub const TIMERS_PER_CALL_MAX: usize = 256;
 /// Messages that become due or expire in one call. Each costs up to 8 us if its queue, segment and

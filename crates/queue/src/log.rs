@@ -39,10 +39,9 @@ use self::cursor::{Cursor, Cursors};
 use self::kept::Kept;
 use self::piece::{Alike, FreeRun, Piece};
 use self::segment::{Place, Segment};
-use self::segments::{Segments, Spot};
+use self::segments::{Segments, Spot, segment_bytes};
 use crate::clock::Now;
 use crate::containers::slab::{List, NIL};
-use crate::limits::SEGMENT_BYTES;
 
 /// A log with its segments and cursors.
 ///
@@ -158,7 +157,7 @@ impl Log {
         segments[self.tail].capacity() as usize - segments[self.tail].len() as usize
     }
 
-    /// Opens a new tail. `size` is an index into [`SEGMENT_BYTES`], and `queue` the slot of the
+    /// Opens a new tail. `size` is an index into [`segment_bytes`], and `queue` the slot of the
     /// queue.
     #[inline]
     pub fn open_tail(&mut self, segments: &mut Segments, size: usize, queue: u32) {
@@ -200,7 +199,7 @@ impl Log {
         if self.kept.is_some() {
             segments[slot].begin_keeping();
         }
-        self.waste_unit = SEGMENT_BYTES[size] as u64;
+        self.waste_unit = segment_bytes()[size] as u64;
         self.held_bytes += self.waste_unit;
         self.order.append(&mut segments.slots, slot, Segment::order);
         self.cursors.for_each_mut(|cursor| {

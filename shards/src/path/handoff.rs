@@ -23,6 +23,7 @@ use crate::limits::{HANDOFF_BATCH_BYTES, HANDOFF_BUFFER_BYTES_MAX, HANDOFF_SLOTS
 use crate::origin::Identity;
 use crate::queue::Late;
 use crate::queue::journal::Journal;
+use crate::queue::trials::Size;
 use crate::stats::ShardStats;
 
 /// Refuses a request whose id or cursor contains a partition that does not exist.
@@ -80,6 +81,12 @@ pub enum Handoff<S> {
     Cancelled(u64, Box<[u32]>),
 }
 
+/// Returns the bytes at which a batch is full.
+#[inline(always)]
+fn batch_bytes() -> usize {
+    Size::RingBatch.or(HANDOFF_BATCH_BYTES)
+}
+
 /// Creates a buffer for batches. It has its full capacity from the start: unused pages cost
 /// nothing, and growing would copy the used ones.
 fn new_buffer() -> Vec<u8> {
@@ -110,8 +117,8 @@ impl<S> Handoffs<S> {
             (0..shards).map(|_| (0..shards).map(|_| None).collect()).collect();
         let pairs = (0..shards).flat_map(|low| (low + 1..shards).map(move |high| (low, high)));
         for (low, high) in pairs {
-            let (to_high, from_low) = RingBuffer::new(HANDOFF_SLOTS);
-            let (to_low, from_high) = RingBuffer::new(HANDOFF_SLOTS);
+            let (to_high, from_low) = RingBuffer::new(Size::RingSlots.or(HANDOFF_SLOTS));
+            let (to_low, from_high) = RingBuffer::new(Size::RingSlots.or(HANDOFF_SLOTS));
             ends[low][high] = Some(Link::new(to_high, from_high));
             ends[high][low] = Some(Link::new(to_low, from_low));
         }
@@ -173,7 +180,7 @@ impl<S> Handoffs<S> {
     #[inline(always)]
     pub fn has_room(&mut self, shard: usize) -> bool {
         let link = self.link(shard);
-        link.requests.len() < HANDOFF_BATCH_BYTES || !link.to.is_full()
+        link.requests.len() < batch_bytes() || !link.to.is_full()
     }
 
     /// Returns true if there is room for more replies to that shard. If not, its requests have to
@@ -181,7 +188,7 @@ impl<S> Handoffs<S> {
     #[inline]
     fn has_reply_room(&self, shard: usize) -> bool {
         let link = self.links[shard].as_ref();
-        link.is_some_and(|link| link.replies.len() < HANDOFF_BATCH_BYTES)
+        link.is_some_and(|link| link.replies.len() < batch_bytes())
     }
 
     /// Returns true if there is no room for more replies to one of the shards. Then no waiting
@@ -189,7 +196,7 @@ impl<S> Handoffs<S> {
     pub fn is_crowded(&self) -> bool {
         let mut links = self.links.iter().flatten();
         (self.unsent || self.committing.is_some())
-            && links.any(|link| link.replies.len() >= HANDOFF_BATCH_BYTES)
+            && links.any(|link| link.replies.len() >= batch_bytes())
     }
 
     /// Adds a request to the next batch for a shard, together with the promise to its peer. If
@@ -250,7 +257,7 @@ impl<S> Handoffs<S> {
     fn requests(&mut self, shard: usize, stats: &ShardStats) -> &mut Vec<u8> {
         self.unsent = true;
         let link = self.links[shard].as_mut().expect("a shard has no ring to itself");
-        if link.requests.len() >= HANDOFF_BATCH_BYTES {
+        if link.requests.len() >= batch_bytes() {
             link.push_requests(stats);
         }
         if link.requests.capacity() == 0 {
@@ -491,7 +498,8 @@ impl<S> Link<S> {
     /// ones. Buffers are only sent while half of the ring is free, and they do not wake the other
     /// shard.
     fn return_surplus(&mut self, spare: &mut Vec<Vec<u8>>) {
-        while self.surplus > SURPLUS_MAX && self.to.slots() > HANDOFF_SLOTS / 2 {
+        while self.surplus > SURPLUS_MAX && self.to.slots() > Size::RingSlots.or(HANDOFF_SLOTS) / 2
+        {
             let Some(buffer) = spare.pop() else { break };
             self.surplus -= 1;
             self.to.push(Handoff::Buffer(buffer)).expect("half of the slots are free");

@@ -15,6 +15,7 @@ use crate::machine::executor::{ParkEvent, has_glommio, has_tasks_beside};
 use crate::machine::linux::{LinuxConfig, LinuxWorld, StartError};
 use crate::machine::listeners::Listener;
 use crate::path::handoff::Handoffs;
+use crate::queue::trials::Trial;
 use crate::shard::Restored;
 use crate::shard::{Life, Shard, ShardConfig, Turn};
 use crate::stats::ShardStats;
@@ -74,6 +75,7 @@ pub async fn drive(
             return refuse(&ready, ShardStartError::World(StartError::Doorbell(error)));
         }
     };
+    Trial::follow_environment();
     let mut shard = Shard::new(start.config, world, start.handoffs, start.stats);
     shard.listen_to(commands);
     start.gateway.iter().for_each(|gateway| shard.open_gateway(&**gateway));

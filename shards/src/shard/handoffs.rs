@@ -19,6 +19,7 @@ use crate::path::perform::{
     AnswerEffect, Asker, Performed, Performer, UNLIMITED, is_for_workflows,
 };
 use crate::queue::stores::Stores;
+use crate::queue::trials::{FastPath, State};
 use crate::queue::{Answer, Asked, Store};
 use crate::world::{Outgoing, World};
 
@@ -90,18 +91,21 @@ impl<W: World> Shard<W> {
     /// are left, if it stops at an operation whose connection has a waitlist. Operations rely on
     /// the order of the ring, so no request may pass theirs.
     fn serve_requests(&mut self, shard: usize, mut rest: &[u8]) -> usize {
+        State::Forwarded.set(true);
         loop {
             rest = self.serve_usual(shard, rest);
-            let Some((entry, after)) = first_entry(rest) else { return 0 };
+            let Some((entry, after)) = first_entry(rest) else { break };
             if is_operation(entry.peer) && self.performer.waitlists.has((shard as u8, entry.queue))
             {
-                return rest.len();
+                break;
             }
             if !self.performer.waitlists.keep(shard as u8, &entry) {
                 self.serve_other_shard(shard, entry);
             }
             rest = after;
         }
+        State::Forwarded.set(false);
+        rest.len()
     }
 
     /// Serves the requests that have waited behind a parked request of another shard's connection.
@@ -149,6 +153,11 @@ impl<W: World> Shard<W> {
     #[inline(never)]
     fn serve_usual<'a>(&mut self, shard: usize, mut rest: &'a [u8]) -> &'a [u8] {
         let Self { performer, handoffs, .. } = self;
+        // Only this function can serve a series.
+        let is_usual = |entry: &Entry<'_>| {
+            is_usual(entry)
+                && (FastPath::UsualRequests.is_on() || entry.frame.header.kind == SERIES)
+        };
         if first_entry(rest).is_none_or(|(entry, _)| !is_usual(&entry)) {
             return rest;
         }
@@ -159,7 +168,10 @@ impl<W: World> Shard<W> {
         {
             match entry.frame.header.kind {
                 SERIES => serve_series(performer, shard, &entry, &mut out),
-                _ => serve_one(performer, shard, &entry, &mut out),
+                _ => {
+                    FastPath::UsualRequests.note();
+                    serve_one(performer, shard, &entry, &mut out);
+                }
             }
             rest = after;
         }
@@ -174,7 +186,9 @@ impl<W: World> Shard<W> {
         while let Some((Entry { peer, .. }, _)) = first_entry(rest).filter(|it| is_usual(&it.0))
             && let Some((slot, connection)) = self.connections.of_peer(peer)
             && connection.takes_replies()
+            && FastPath::UsualReplies.is_on()
         {
+            FastPath::UsualReplies.note();
             connection.open_outbox(&mut self.spare_outboxes);
             while let Some((entry, after)) = first_entry(rest)
                 && entry.peer == peer

@@ -6,6 +6,7 @@
 //! of the current checkpoint, frozen ones from which the next checkpoint is made, and recent ones.
 
 mod growth;
+mod invariants;
 mod mending;
 mod presence;
 mod redundancy;

@@ -23,6 +23,7 @@ pub use super::data_file::DataFile;
 use super::format::BLOCKS_VERSION;
 use crate::limits::{BLOB_BLOCK_BYTES, EXTENT_BYTES, RECORD_BLOCK_BYTES};
 use crate::queue::cache::{Key, StoredRun};
+use crate::queue::trials::Size;
 use crate::queue::varint;
 
 /// Maximum number of fragments of an extent. Finding a block decodes the earlier ones.
@@ -111,7 +112,7 @@ fn read_checksum(rest: &mut &[u8]) -> Option<u32> {
 
 /// Returns how many bytes of a file a block of this key spans, unless one record is longer.
 pub fn block_bytes(key: Key) -> usize {
-    if matches!(key, Key::Log(..)) { RECORD_BLOCK_BYTES } else { BLOB_BLOCK_BYTES }
+    if matches!(key, Key::Log(..)) { Size::Block.or(RECORD_BLOCK_BYTES) } else { BLOB_BLOCK_BYTES }
 }
 
 impl Extent {
@@ -137,7 +138,7 @@ impl Extent {
     ) -> bool {
         let (last, end) = (self.last_fragment(), at + bytes.len() as u64);
         let continues = run.first == self.end() && Arc::ptr_eq(file, &self.file) && at >= last.end;
-        let is_full = self.bytes as usize + bytes.len() > EXTENT_BYTES
+        let is_full = self.bytes as usize + bytes.len() > Size::Extent.or(EXTENT_BYTES)
             || self.layout.as_ref().is_some_and(|it| it.joints + 1 >= FRAGMENTS_MAX);
         if !continues || is_full {
             return false;

@@ -82,6 +82,11 @@ impl Loader {
         self.of_partitions = all.collect();
     }
 
+    /// Returns the archive with the payloads of a partition.
+    pub(crate) fn archive_of(&self, partition: usize) -> &Archive {
+        self.of_partitions.get(partition).unwrap_or(&self.archive)
+    }
+
     /// Returns the archive of the data directory.
     pub fn archive(&self) -> &Archive {
         &self.archive
@@ -120,7 +125,7 @@ impl Loader {
     #[inline]
     pub fn pass_pins(&self) {
         for (blob, is_pinned) in self.cache.take_pins() {
-            self.of_partitions.get(blob.partition()).unwrap_or(&self.archive).pin(blob, is_pinned);
+            self.archive_of(blob.partition()).pin(blob, is_pinned);
         }
     }
 

@@ -12,7 +12,7 @@ use crate::machine::doorbell::Doorbell;
 use crate::{Weakened, check};
 
 pub mod queue {
-    pub use ringway_shards::queue::{Late, journal};
+    pub use ringway_shards::queue::{Late, journal, trials};
 
     pub mod stores {
         use ringway_shards::queue::journal::Journal;

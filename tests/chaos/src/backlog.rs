@@ -15,9 +15,12 @@ use ringway_client::{
 
 use crate::storage::Storage;
 
-/// Messages that are put or consumed between two pauses, and those of a take.
+/// Messages that are put or consumed between two pauses, and those of a put to one of many queues.
 const BATCH: u64 = 100;
-const TAKEN: u64 = 10;
+const SMALL_BATCH: u64 = 10;
+/// The habits from which a seed chooses: threads that share the client, and messages of a take.
+const CONSUMERS: [u64; 4] = [1, 8, 8, 64];
+const TAKEN: [u64; 4] = [1, 1, 10, 100];
 /// The longest delay of a message or a retry, in milliseconds.
 const LATER_MS: u64 = 2_000;
 /// The pause after each batch of a full backlog, which leaves the CPUs to the other clients.
@@ -30,6 +33,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 pub enum Shape {
     /// Long messages, keys and delays in one queue.
     Mixed,
+    /// One queue without any feature.
+    Plain,
     /// 100 queues in turn.
     Queues,
     /// Tenants that put one after the other.
@@ -70,6 +75,8 @@ struct Keeper {
     client: Client,
     shape: Shape,
     chance: Chance,
+    consumers: u64,
+    taken: u64,
     /// The next request goes to the first one.
     queues: VecDeque<QueueId>,
     /// The number of messages that it keeps, and that of the next one.
@@ -82,6 +89,15 @@ struct Keeper {
     changed: Option<u64>,
 }
 
+/// What one consumer has got.
+#[derive(Default)]
+struct Consumed {
+    /// The messages that it has tried to acknowledge.
+    numbers: Vec<u64>,
+    bytes: u64,
+    changed: Option<u64>,
+}
+
 impl Backlog {
     /// Declares the queues and keeps them filled, if the run has a backlog.
     pub fn start(client: Client, seed: u64, storage: Storage) -> Result<Option<Self>, String> {
@@ -90,6 +106,9 @@ impl Backlog {
         };
         let memory = storage.flag().unwrap_or_default();
         println!("a backlog of {mib} MiB with the shape {shape:?}, for {disk_mib} MiB {memory}");
+        let mut chance = Chance::new(seed);
+        let (consumers, taken) = (chance.pick(&CONSUMERS), chance.pick(&TAKEN));
+        println!("{consumers} consumers on one client take {taken} of its messages at a time");
         let (bytes_max, messages_max, deliveries_max) = (1 << 40, 1 << 31, 0);
         let options =
             QueueOptions { bytes_max, messages_max, deliveries_max, ..QueueOptions::default() };
@@ -100,7 +119,9 @@ impl Backlog {
             queues: queues.map_err(|error| format!("the backlog is not declared: {error}"))?,
             client,
             shape,
-            chance: Chance::new(seed),
+            chance,
+            consumers,
+            taken,
             messages: (mib << 20) / shape.mean_bytes(),
             next: 0,
             owed: BTreeSet::new(),
@@ -135,7 +156,7 @@ impl Keeper {
             // Any request may fail during a fault.
             let has_failed = !is_full && self.put().is_err();
             if is_full || has_failed {
-                _ = (0..BATCH / TAKEN).try_for_each(|_| self.consume());
+                _ = self.consume();
                 thread::sleep(PAUSE);
             }
         }
@@ -168,7 +189,7 @@ impl Keeper {
 
     fn put(&mut self) -> Result<(), Error> {
         let (queue, mut first, mut batch) = (self.next_queue(), self.next, Batch::default());
-        self.next += if self.shape == Shape::Queues { TAKEN } else { BATCH };
+        self.next += if self.shape == Shape::Queues { SMALL_BATCH } else { BATCH };
         if self.shape == Shape::Mixed {
             let long = self.shape.payload(first);
             self.client.put_from(queue, &NewMessage::new(""), long.len() as u64, &long[..])?;
@@ -192,32 +213,55 @@ impl Keeper {
         Ok(())
     }
 
+    /// Lets all consumers take about a batch together.
     fn consume(&mut self) -> Result<(), Error> {
-        let wait = Duration::from_millis(100) / self.queues.len() as u32;
-        let (messages_max, lease) = (TAKEN as u32, Duration::from_secs(10));
+        let takes = BATCH.div_ceil(self.consumers * self.taken);
+        let queues = Vec::from_iter((0..takes).map(|_| self.next_queue()));
+        let chances = Vec::from_iter((0..self.consumers).map(|_| self.chance.fork()));
+        let work = |mut chance| {
+            let mut got = Consumed::default();
+            (queues.iter().try_for_each(|queue| self.take(*queue, &mut chance, &mut got)), got)
+        };
+        let all = thread::scope(|scope| {
+            let threads = Vec::from_iter(chances.into_iter().map(|it| scope.spawn(|| work(it))));
+            Vec::from_iter(threads.into_iter().map(|it| it.join().expect("it does not panic")))
+        });
+        for (_, got) in &all {
+            self.compared += got.numbers.iter().filter(|it| self.owed.remove(it)).count() as u64;
+            self.delivered_bytes += got.bytes;
+            self.changed = self.changed.or(got.changed);
+        }
+        all.into_iter().try_for_each(|(outcome, _)| outcome)
+    }
+
+    fn take(&self, queue: QueueId, chance: &mut Chance, got: &mut Consumed) -> Result<(), Error> {
+        let wait = Duration::from_millis(self.taken * self.consumers).min(PAUSE)
+            / self.queues.len() as u32;
+        let (messages_max, lease) = (self.taken as u32, Duration::from_secs(10));
         let options = TakeOptions { messages_max, wait, lease, ..TakeOptions::default() };
-        let queue = self.next_queue();
         let taken = self.client.take(queue, &options)?;
         // If a payload cannot be read, the messages come again when the lease ends.
-        let Some(numbers) = self.compare(&taken).filter(|it| !it.is_empty()) else { return Ok(()) };
-        if self.shape == Shape::Retries && self.chance.once_in(3) {
-            let later = Retry::After(Duration::from_millis(self.chance.between(1, LATER_MS)));
+        let Some(numbers) = self.compare(&taken, got).filter(|it| !it.is_empty()) else {
+            return Ok(());
+        };
+        if self.shape == Shape::Retries && chance.once_in(3) {
+            let later = Retry::After(Duration::from_millis(chance.between(1, LATER_MS)));
             return self.client.nack_with(&taken, &[taken.all()], later).map(drop);
         }
-        self.compared += numbers.iter().filter(|number| self.owed.remove(number)).count() as u64;
+        got.numbers.extend(numbers);
         self.client.ack(&taken, &[taken.all()]).map(drop)
     }
 
     /// Returns the numbers of delivered messages, and notes if one has changed.
-    fn compare(&mut self, taken: &Taken) -> Option<Vec<u64>> {
+    fn compare(&self, taken: &Taken, got: &mut Consumed) -> Option<Vec<u64>> {
         let mut numbers = Vec::new();
         for message in taken.messages() {
             let mut read = Vec::new();
             self.client.read_body(taken, &message).read_to_end(&mut read).ok()?;
             let number = read.first_chunk().copied().map_or(u64::MAX, u64::from_le_bytes);
             let has_changed = number >= self.next || read != self.shape.payload(number);
-            self.changed = self.changed.or(has_changed.then_some(number));
-            self.delivered_bytes += read.len() as u64;
+            got.changed = got.changed.or(has_changed.then_some(number));
+            got.bytes += read.len() as u64;
             numbers.push(number);
         }
         Some(numbers)

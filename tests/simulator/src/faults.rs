@@ -42,6 +42,10 @@ pub struct Faults {
     pub crash: Rate,
     /// A write to the disk or a sync fails, which ends the process.
     pub disk_error: Rate,
+    /// Another program fills the disk, or frees it again.
+    pub full_disk: Rate,
+    /// Whether clients log in as a user.
+    pub has_users: bool,
     /// Whether it stores what it does.
     pub stores: bool,
     /// What else goes wrong if it does.
@@ -163,6 +167,8 @@ impl Faults {
             clock_step,
             crash,
             disk_error: Rate(10 * crash.0),
+            full_disk: Rate::NEVER,
+            has_users: false,
             stores: chance.once_in(2),
             storage,
             single_shot: chance.once_in(8),
@@ -214,6 +220,8 @@ impl Faults {
             clock_step: never,
             crash: never,
             disk_error: never,
+            full_disk: never,
+            has_users: false,
             stores: false,
             storage: StorageFaults::NONE,
             single_shot: false,
@@ -227,6 +235,7 @@ impl Faults {
     /// The same sizes with nothing going wrong any more: how a run ends.
     pub fn calm(&self) -> Self {
         Self {
+            has_users: self.has_users,
             stores: self.stores,
             storage: self.storage.calm(),
             single_shot: self.single_shot,

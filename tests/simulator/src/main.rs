@@ -4,7 +4,10 @@ use std::process::{Command, ExitCode};
 use std::time::Instant;
 
 use clap::Parser;
+use ringway_shards::queue::trials::Reached;
 use ringway_simulator::canary::Canary;
+use ringway_simulator::compare::compare;
+use ringway_simulator::reach;
 use ringway_simulator::run::{Options, STEPS_DEFAULT, expects_panic, run};
 
 /// Runs Ringway's shards in a simulated world; everything follows from the seed.
@@ -38,7 +41,20 @@ struct Arguments {
     /// Adds a backlog on a small disk, and judges what it costs.
     #[arg(long)]
     backlog: bool,
+    /// Lets each seed choose a few features, the habits of its clients, and small sizes. From 100
+    /// seeds on, further ones follow until each fast path has run in each possible state.
+    #[arg(long, conflicts_with_all = ["canary", "backlog"])]
+    swarm: bool,
+    /// Runs such seeds with and without fast paths, and compares the results.
+    #[arg(long, conflicts_with_all = ["canary", "backlog", "workflows", "data", "swarm"])]
+    compare: bool,
+    /// Goes on after a seed has failed.
+    #[arg(long)]
+    keep_going: bool,
 }
+
+/// The fewest swarm seeds whose reach is judged.
+const REACHING_SEEDS: u64 = 100;
 
 fn canary(word: &str) -> Result<Canary, String> {
     Canary::from_word(word).ok_or_else(|| {
@@ -50,10 +66,13 @@ fn canary(word: &str) -> Result<Canary, String> {
 }
 
 fn main() -> ExitCode {
-    let Arguments { seed, seeds, steps, shards, canary, trace, workflows, data, backlog } =
-        Arguments::parse();
+    let arguments = Arguments::parse();
+    let Arguments { seed, seeds, steps, shards, canary, trace, workflows, data, backlog, .. } =
+        arguments;
+    let (swarm, run) = (arguments.swarm, if arguments.compare { compare } else { run });
     let shards = shards.map(usize::from);
-    let options = Options { steps, shards, canary, planted: true, trace, workflows, data, backlog };
+    let options =
+        Options { steps, shards, canary, planted: true, trace, workflows, data, backlog, swarm };
     // A failed assertion is a verdict here: it is reported below, with its seed.
     std::panic::set_hook(Box::new(|panic| {
         if let Some(location) = panic.location()
@@ -65,24 +84,45 @@ fn main() -> ExitCode {
     println!("commit {}, {}", output("git", &["rev-parse", "HEAD"]), output("uname", &["-sr"]));
     let started = Instant::now();
     let (mut events, mut messages, mut faults) = (0, 0, 0);
+    let (mut reached, mut has_failed) = (Reached::default(), false);
     for seed in seed..seed.saturating_add(seeds) {
         match run(seed, options) {
             Ok(report) => {
                 events += report.events;
                 messages += report.messages;
                 faults += report.completion_faults();
+                reached.add(&report.reached);
                 if seeds == 1 {
-                    println!("{report:#?}");
+                    println!(
+                        "hash {:x}, {} shards: {:#?}",
+                        report.hash, report.shards, report.tally
+                    );
                 }
             }
             Err(failure) => {
                 println!("{failure}");
-                println!("FAILED after {:.1} s", started.elapsed().as_secs_f64());
-                return ExitCode::FAILURE;
+                has_failed = true;
+                if !arguments.keep_going {
+                    break;
+                }
             }
         }
     }
+    let mut gaps = Vec::new();
+    if swarm && seeds >= REACHING_SEEDS && shards.is_none() && !has_failed {
+        gaps = reach::complete_on_one_host(&mut reached, seed + seeds, |seed| {
+            let report = run(seed, options).inspect_err(|failure| println!("{failure}"));
+            has_failed |= report.is_err();
+            report.map(|it| it.reached).unwrap_or_default()
+        });
+    }
     let seconds = started.elapsed().as_secs_f64();
+    print!("{}", reach::table(&reached));
+    if has_failed || !gaps.is_empty() {
+        gaps.iter().for_each(|gap| println!("{gap}"));
+        println!("FAILED after {seconds:.1} s");
+        return ExitCode::FAILURE;
+    }
     println!(
         "seeds {seed} to {}: passed in {seconds:.1} s, {events} events, {messages} messages, \
          {faults} faults of completions",

@@ -234,6 +234,10 @@ impl Network {
 }
 
 impl ClientSide for Network {
+    fn token(&self) -> &[u8] {
+        if self.faults.has_users { b"simulated" } else { b"" }
+    }
+
     fn now_ns(&self) -> u64 {
         self.clock_ns
     }

@@ -10,18 +10,21 @@ use crate::canary::Canary;
 use crate::cluster::Cluster;
 use crate::faults::{Faults, StorageFaults};
 use crate::network::Network;
-use crate::scheduler::Scheduler;
+use crate::scheduler::{Observed, Scheduler};
+use crate::swarm::Swarm;
 use crate::trace::Trace;
 use ringway_checker::Verdict;
 use ringway_checker::chance::Chance;
 use ringway_checker::clients::ClientSide;
 use ringway_checker::clients::fifo::Fifo;
 use ringway_checker::clients::jobs::Jobs;
-use ringway_checker::clients::queues::{self, Scene};
+use ringway_checker::clients::queues::{self, QueuePlan, Scene};
 use ringway_checker::clients::relay::Relay;
+use ringway_checker::clients::uploads::Uploads;
 use ringway_checker::clients::workflows::Workflows;
 use ringway_protocol::Level;
 use ringway_shards::queue::partitions::Partitions;
+use ringway_shards::queue::trials::Reached;
 
 thread_local! {
     /// Whether a panic of this thread is a part of the run.
@@ -51,6 +54,8 @@ pub(crate) fn expect_panic<T>(expected: &str, call: impl FnOnce() -> T) -> Optio
 
 /// Steps of a run unless it says otherwise.
 pub const STEPS_DEFAULT: u64 = 20_000;
+/// A swarm seed takes this fraction of the steps, since its clients do more in each.
+const SWARM_STEPS_DIVISOR: u64 = 4;
 
 /// How a run differs from what its seed alone would make it.
 #[derive(Clone, Copy, Debug)]
@@ -72,6 +77,8 @@ pub struct Options {
     pub data: bool,
     /// Whether a client keeps a backlog on a small disk. The run then judges its cost too.
     pub backlog: bool,
+    /// Whether the seed chooses only a few features, and the habits of its clients.
+    pub swarm: bool,
 }
 
 impl Default for Options {
@@ -85,6 +92,7 @@ impl Default for Options {
             workflows: false,
             data: false,
             backlog: false,
+            swarm: false,
         }
     }
 }
@@ -108,6 +116,8 @@ pub struct Report {
     pub messages: u64,
     /// How often each fault happened.
     pub tally: BTreeMap<&'static str, u64>,
+    /// How often each fast path ran in each state.
+    pub reached: Reached,
 }
 
 impl Report {
@@ -137,6 +147,23 @@ pub struct Failure {
     pub replay: String,
 }
 
+impl Failure {
+    pub(crate) fn new(
+        seed: u64,
+        options: Options,
+        swarm: Option<&Swarm>,
+        mut sentences: Vec<String>,
+        hash: u64,
+    ) -> Self {
+        let mut replay = replay(seed, options);
+        if let Some(swarm) = swarm {
+            sentences.insert(0, format!("{swarm:?}"));
+            replay += if swarm.is_in_step { " --compare" } else { " --swarm" };
+        }
+        Self { seed, sentences, hash, replay }
+    }
+}
+
 impl std::fmt::Display for Failure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         writeln!(f, "seed {} failed:", self.seed)?;
@@ -159,7 +186,8 @@ pub fn run_in(
     options: Options,
     change: impl FnOnce(&mut Faults),
 ) -> Result<Report, Failure> {
-    run_with(seed, options, change, |_| None)
+    let swarm = options.swarm.then(|| Swarm::draw(seed));
+    Ok(run_with(seed, options, swarm, change, |_| None)?.0)
 }
 
 /// Runs a seed on the cluster that `cluster` creates for the partitions of the plane.
@@ -168,17 +196,29 @@ pub fn run_on(
     options: Options,
     cluster: impl FnOnce(Partitions) -> Box<dyn Cluster>,
 ) -> Result<Report, Failure> {
-    run_with(seed, Options { data: true, ..options }, |_| (), |it| Some(cluster(it)))
+    let swarm = options.swarm.then(|| Swarm::draw(seed));
+    Ok(run_with(seed, Options { data: true, ..options }, swarm, |_| (), |it| Some(cluster(it)))?.0)
+}
+
+/// Runs a seed with given choices.
+pub(crate) fn run_swarm(
+    seed: u64,
+    options: Options,
+    swarm: Swarm,
+) -> Result<(Report, Vec<Observed>), Failure> {
+    run_with(seed, options, Some(swarm), |_| (), |_| None)
 }
 
 fn run_with(
     seed: u64,
     options: Options,
+    swarm: Option<Swarm>,
     change: impl FnOnce(&mut Faults),
     cluster: impl FnOnce(Partitions) -> Option<Box<dyn Cluster>>,
-) -> Result<Report, Failure> {
-    let mut chance = Chance::new(seed);
-    let mut faults = Faults::draw(&mut chance, StorageFaults::draw(&mut Chance::new(!seed)));
+) -> Result<(Report, Vec<Observed>), Failure> {
+    let (mut chance, swarm) = (Chance::new(seed), swarm.as_ref());
+    let drawn = Faults::draw(&mut chance, StorageFaults::draw(&mut Chance::new(!seed)));
+    let mut faults = swarm.map(|it| it.world(&drawn)).unwrap_or(drawn);
     faults.stores |= options.data;
     if options.backlog {
         faults.prepare_backlog(&mut chance);
@@ -195,66 +235,90 @@ fn run_with(
         network.plant(canary);
     }
     let network = Rc::new(RefCell::new(network));
-    let started_ns = network.borrow().now_ns();
-    let mut plans = queues::draw(Scene::simulated(), &mut chance);
+    let (started_ns, mut observed) = (network.borrow().now_ns(), Vec::new());
+    let play = || {
+        let plans = plans(options, swarm, network.borrow().faults(), &mut chance);
+        let mut scheduler = Scheduler::new(network.clone(), shards, plans, chance.fork(), cluster);
+        let account = add_clients(&mut scheduler, options, swarm, &mut chance);
+        // Planted bugs and differences between paths have to show in what clients see.
+        scheduler.shards.is_checked =
+            options.canary.is_none() && !swarm.is_some_and(|it| it.is_in_step);
+        match swarm.map(|it| it.is_in_step) {
+            None => scheduler.run(options.steps),
+            Some(false) => scheduler.run(options.steps / SWARM_STEPS_DIVISOR),
+            Some(true) => observed = scheduler.run_in_step(options.steps / SWARM_STEPS_DIVISOR),
+        }
+        conclude(scheduler, account)
+    };
+    let trial = swarm.map(Swarm::trial).unwrap_or_default();
+    let (ran, reached) = trial.run(|| catch_unwind(AssertUnwindSafe(play)));
+    let ran = ran.unwrap_or_else(|panic| {
+        let text = panic.downcast_ref::<String>().cloned();
+        let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| text.to_string()));
+        Err(vec![text.unwrap_or_else(|| "a panic without a sentence".to_owned())])
+    });
+    let network = network.borrow();
+    let (hash, events) = (network.trace().hash(), network.trace().events());
+    let (connections, messages) = ran.map_err(|it| Failure::new(seed, options, swarm, it, hash))?;
+    let (simulated_ns, tally) = (network.now_ns() - started_ns, network.tally().clone());
+    let report =
+        Report { seed, hash, shards, simulated_ns, events, connections, messages, tally, reached };
+    Ok((report, observed))
+}
+
+/// Draws the queues of a run.
+fn plans(
+    options: Options,
+    swarm: Option<&Swarm>,
+    faults: &Faults,
+    chance: &mut Chance,
+) -> Rc<[QueuePlan]> {
+    let mut plans = match swarm {
+        Some(swarm) => queues::with_features(Scene::simulated(), &swarm.features, chance),
+        None => queues::draw(Scene::simulated(), chance),
+    };
     if let Some(canary) = options.canary {
         canary.season(&mut plans);
     }
-    if network.borrow().faults().has_written_queues() {
+    if faults.has_written_queues() {
         plans.iter_mut().skip(1).for_each(|plan| plan.options.level = Level::Written);
     }
-    let plans: Rc<[_]> = plans.into();
-    let mut scheduler = Scheduler::new(network.clone(), shards, plans, chance.fork(), cluster);
-    if options.workflows {
+    plans.into()
+}
+
+/// Adds the clients with scripts. Returns the account of the backlog, if there is one.
+fn add_clients(
+    scheduler: &mut Scheduler,
+    options: Options,
+    swarm: Option<&Swarm>,
+    chance: &mut Chance,
+) -> Option<Rc<Account>> {
+    if options.trace {
+        scheduler.checker.print();
+    }
+    swarm.into_iter().for_each(|swarm| scheduler.keep_to(swarm.habits));
+    if swarm.is_some_and(|it| it.has_uploads) {
+        scheduler.run_script(Box::<Uploads>::default(), chance.fork());
+    }
+    let has_workflows = options.workflows || swarm.is_some_and(|it| it.has_workflows);
+    if has_workflows {
         scheduler.run_script(Box::<Workflows>::default(), chance.fork());
         scheduler.run_script(Box::<Jobs>::default(), chance.fork());
         scheduler.run_script(Box::<Fifo>::default(), chance.fork());
     }
-    if options.workflows || options.canary == Some(Canary::TransferEarly) {
+    if has_workflows || options.canary == Some(Canary::TransferEarly) {
         scheduler.run_script(Box::<Relay>::default(), chance.fork());
     }
-    let account = options.backlog.then(Rc::<Account>::default);
-    if let Some(account) = &account {
-        scheduler.run_script(Box::new(Backlog::new(&mut chance, account.clone())), chance.fork());
-    }
-    if options.trace {
-        scheduler.checker.print();
-    }
-    let ran = catch_unwind(AssertUnwindSafe(|| play(scheduler, options.steps, account)));
-    let network = network.borrow();
-    let hash = network.trace().hash();
-    let sentences = match ran {
-        Ok(Ok((connections, messages))) => {
-            let (events, tally) = (network.trace().events(), network.tally().clone());
-            let simulated_ns = network.now_ns() - started_ns;
-            return Ok(Report {
-                seed,
-                hash,
-                shards,
-                simulated_ns,
-                events,
-                connections,
-                messages,
-                tally,
-            });
-        }
-        Ok(Err(sentences)) => sentences,
-        Err(panic) => {
-            let text = panic.downcast_ref::<String>().cloned();
-            let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| text.to_string()));
-            vec![text.unwrap_or_else(|| "a panic without a sentence".to_owned())]
-        }
-    };
-    Err(Failure { seed, sentences, hash, replay: replay(seed, options) })
+    let account = options.backlog.then(Rc::<Account>::default)?;
+    scheduler.run_script(Box::new(Backlog::new(chance, account.clone())), chance.fork());
+    Some(account)
 }
 
-/// The whole story of a run; returns how many connections and messages it had.
-fn play(
+/// Ends the faults of a run and judges it; returns how many connections and messages it had.
+fn conclude(
     mut scheduler: Scheduler,
-    steps: u64,
     account: Option<Rc<Account>>,
 ) -> Result<(u64, u64), Vec<String>> {
-    scheduler.run(steps);
     scheduler.calm();
     let mut sentences = Vec::new();
     let settled = scheduler.settle_requests().and_then(|()| match &account {

@@ -3,6 +3,7 @@
 
 mod crashes;
 mod ending;
+mod in_step;
 mod replicating;
 
 use std::cell::RefCell;
@@ -18,10 +19,12 @@ use ringway_checker::clients::queues::{HOUR_MS, QueuePlan};
 use ringway_checker::clients::script::{Script, Scripted};
 use ringway_checker::clients::sweeper::Sweeper;
 use ringway_checker::clients::vandal::Vandal;
-use ringway_checker::clients::worker::Worker;
+use ringway_checker::clients::worker::{Habits, Worker};
 use ringway_checker::clients::{ClientSide, Found, Outside};
 use ringway_checker::{Checker, Event};
 use ringway_shards::queue::partitions::Partitions;
+
+pub(crate) use in_step::Observed;
 
 /// Longest that a shard gets no turn, in nanoseconds.
 const STARVED_NS_MAX: usize = 60_000_000;
@@ -42,9 +45,9 @@ const REREAD_NS: u64 = 1_000_000_000;
 const COMES_NS: u64 = 1_500_000_000;
 /// The same after a restart, which gives leases of subscriptions five seconds.
 const RESTARTED_NS: u64 = 6_000_000_000;
-/// Nanoseconds within which all scripts end: refused steps are tried again after a second, and
-/// leases that a restart has found end after five.
-const SCRIPTS_NS: u64 = 30_000_000_000;
+/// Nanoseconds within which all scripts end: a step that has failed often pauses for 30 s, and
+/// may fail again.
+const SCRIPTS_NS: u64 = 300_000_000_000;
 /// Nanoseconds within which everything ends: connections linger for a second at most.
 const ENDED_NS: u64 = 3_000_000_000;
 
@@ -138,6 +141,13 @@ impl Scheduler {
         }
     }
 
+    /// Leaves only a few workers, which have these habits.
+    pub fn keep_to(&mut self, habits: Habits) {
+        let workers = self.workers.drain(..).take(self.chance.between(1, 4) as usize);
+        self.workers = workers.map(|worker| worker.with_habits(habits)).collect();
+        (self.vandals, self.glutton) = (Vec::new(), None);
+    }
+
     /// Adds a client that follows a script.
     pub fn run_script(&mut self, script: Box<dyn Script>, chance: Chance) {
         self.scripts.push(Scripted::new(script, chance, self.sleep.len()));
@@ -194,6 +204,9 @@ impl Scheduler {
             let ahead_ms = self.chance.pick(&[-hour, 0, hour]) + little;
             self.set_wall(ahead_ms);
             self.network.borrow_mut().count("steps of the wall clock");
+        }
+        if self.chance.happens(faults.full_disk) {
+            self.shards.fill_disk(self.chance.once_in(2));
         }
         if self.chance.happens(faults.starved_shard) {
             let shard = self.chance.below(self.sleep.len());

@@ -17,11 +17,13 @@ use ringway_shards::gateway::GatewayPorts;
 use ringway_shards::limits;
 use ringway_shards::path::dispatch::Reception;
 use ringway_shards::path::handoff::Handoffs;
+use ringway_shards::queue::Quotas;
 use ringway_shards::queue::ids::{FIRST_NUMBER, NS_PER_NUMBER};
 use ringway_shards::queue::partitions::Partitions;
 use ringway_shards::shard::{Begin, Destination, Known, Life, Shard, ShardConfig, Turn};
 use ringway_shards::shedding::Budget;
 use ringway_shards::stats::ShardStats;
+use ringway_shards::users::{Permissions, Registry, Scope, User, hash};
 
 use crate::canary::Canary;
 use crate::cluster::{Cluster, Lead};
@@ -41,6 +43,8 @@ pub struct ShardsUnderTest {
     network: Rc<RefCell<Network>>,
     partitions: Partitions,
     storage: Storage,
+    /// Whether invariants are checked after each step that has done something.
+    pub is_checked: bool,
 }
 
 /// Where the shards store their changes.
@@ -57,7 +61,7 @@ impl ShardsUnderTest {
     /// Shards in a network that has one listener for each of them and a shared one after those.
     pub fn new(network: &Rc<RefCell<Network>>, partitions: Partitions, storage: Storage) -> Self {
         let (shards, network) = (Vec::new(), network.clone());
-        let mut under_test = Self { shards, network, partitions, storage };
+        let mut under_test = Self { shards, network, partitions, storage, is_checked: false };
         under_test.start();
         under_test
     }
@@ -112,6 +116,26 @@ impl ShardsUnderTest {
         all.into_iter().map(event).collect()
     }
 
+    /// The figures of each group of each queue, without the position of its cursor.
+    pub fn groups(&mut self) -> Vec<Vec<u64>> {
+        let mut all = Vec::new();
+        for store in self.shards.iter_mut().flat_map(|shard| shard.stores().iter()) {
+            for queue in store.queue_ids() {
+                let visit = |_, _, _: &str, figures: &[u64]| all.push(figures[1..].to_vec());
+                store.groups(queue, visit).expect("it was listed a moment ago");
+            }
+        }
+        all
+    }
+
+    /// Leaves no free room on the disk of the data directory, or gives the room back.
+    pub fn fill_disk(&self, is_full: bool) {
+        if let Storage::Data(data) = &self.storage {
+            let usual = self.network.borrow().faults().storage.disk_bytes;
+            data.archive().limit_bytes(if is_full { limits::FREE_BYTES_MIN } else { usual });
+        }
+    }
+
     /// The queues of all shards.
     pub fn queues(&mut self) -> Vec<QueueId> {
         let stores = self.shards.iter_mut().flat_map(|shard| shard.stores().iter());
@@ -149,6 +173,7 @@ impl ShardsUnderTest {
                 Partitions::split((&layout.groups, layout.absences.clone()), &[count], |_| 0);
         }
         let stats: Arc<[ShardStats]> = (0..count).map(|_| ShardStats::default()).collect();
+        let users = users(self.network.borrow().token(), count);
         let budget = Arc::new(Budget::new(MEMORY_BYTES));
         for (number, handoffs) in Handoffs::connect(count).into_iter().enumerate() {
             let mut listeners = vec![number];
@@ -156,6 +181,9 @@ impl ShardsUnderTest {
                 listeners.push(count);
             }
             let mut config = config(number, (self.partitions, &budget), listeners.len());
+            if let Some(users) = &users {
+                config.reception.users = users.table();
+            }
             if self.store() {
                 (config.defaults.level, config.seed) = match &layout {
                     Some(layout) => (Level::Replicated, layout.seed),
@@ -211,6 +239,12 @@ impl ShardsUnderTest {
         if before.is_some_and(|before| before < messages_of_relay(shard)) {
             let journal = shard.stores().journal();
             journal.commit(journal.appended());
+        }
+        if turn == Turn::Worked && self.is_checked {
+            shard.check_invariants();
+            if let Storage::Data(data) = &self.storage {
+                data.archive().check_invariants();
+            }
         }
         turn == Turn::Worked
     }
@@ -283,6 +317,16 @@ fn messages_of_relay(shard: &mut Shard<SimWorld>) -> u64 {
         }
     }
     messages
+}
+
+/// Returns one user with this token and all permissions, or `None` for an empty token.
+fn users(token: &[u8], shards: usize) -> Option<Registry> {
+    let all = || vec![Scope::new("*").expect("it stands for all queues")];
+    let permissions = Permissions { put: all(), take: all(), administer: all(), operate: true };
+    let user =
+        User { name: "shop".into(), token: Some(hash(token)), permissions, ..User::default() };
+    let registry = || Registry::new(Some(&[user]), Quotas::new(&[], shards)?);
+    (!token.is_empty()).then(|| registry().expect("one user is within all limits"))
 }
 
 fn config(

@@ -116,6 +116,11 @@ pub struct Arrival {
 }
 
 impl Arrival {
+    /// Returns the number of its request.
+    pub fn request(&self) -> u32 {
+        self.header.request
+    }
+
     /// Decodes the reply.
     pub fn reply(&self) -> Reply<'_> {
         let frame = Frame { header: self.header, body: &self.body };
@@ -237,7 +242,16 @@ impl Peer {
         outside: &mut Outside<'_>,
         arrivals: &mut Vec<Arrival>,
     ) -> Standing {
-        let length = chance.magnitude(PIECE_BYTES_MAX);
+        self.read_up_to(chance.magnitude(PIECE_BYTES_MAX), outside, arrivals)
+    }
+
+    /// Like [`Peer::read`], for a piece of at most this length.
+    pub fn read_up_to(
+        &mut self,
+        length: usize,
+        outside: &mut Outside<'_>,
+        arrivals: &mut Vec<Arrival>,
+    ) -> Standing {
         match outside.network.read(self.connection, length) {
             Read::Nothing => Standing::Alive,
             Read::Bytes(bytes) => {

@@ -2,6 +2,7 @@
 //! options.
 
 mod draw;
+mod features;
 
 use std::rc::Rc;
 
@@ -12,6 +13,7 @@ use crate::chance::Chance;
 use crate::{Due, Facts, Traits};
 
 pub use draw::draw;
+pub use features::{Feature, with_features};
 
 /// What all queues of a run have in common: the prefix of their names, and the speed of time.
 #[derive(Clone, Debug)]
@@ -54,6 +56,10 @@ pub struct QueuePlan {
     pub groups: Vec<GroupPlan>,
     /// Number of different keys of its messages; 0 for messages without keys.
     pub keys: u64,
+    /// Number of different tenants of its messages; 0 for messages without tenants.
+    pub tenants: usize,
+    /// The request of job control that a client makes when it has found the queue.
+    pub control: Option<&'static str>,
     /// True if its messages have priorities.
     pub urgent: bool,
     /// True if some of its messages have a delay or a time of delivery.
@@ -170,6 +176,9 @@ impl QueuePlan {
         let mut traits = Traits::default();
         if self.keys > 0 && !chance.once_in(4) {
             traits.key = Some(chance.between(1, self.keys));
+        }
+        if self.tenants > 0 {
+            traits.tenant = Some(chance.below(self.tenants) as u16);
         }
         if self.urgent {
             traits.priority = chance.between(0, 7) as u8;

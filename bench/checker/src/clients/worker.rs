@@ -4,6 +4,7 @@
 mod administer;
 mod ask;
 mod conduct;
+mod habits;
 mod learn;
 mod pushing;
 mod putting;
@@ -16,11 +17,13 @@ use ringway_protocol::request::Browse;
 use ringway_protocol::{GroupId, QueueId};
 
 use super::Outside;
-use super::peer::{Peer, Sending, Server, Standing};
+use super::peer::{Arrival, Peer, Sending, Server, Standing};
 use super::queues::QueuePlan;
 use super::vandal::junk;
 use crate::chance::Chance;
 use conduct::Conduct;
+pub use habits::Habits;
+use habits::Tide;
 use pushing::Subscribed;
 
 /// Puts with an unknown outcome that a client remembers, to repeat them.
@@ -33,6 +36,10 @@ const UNWRITTEN_BYTES_MAX: usize = 256 << 10;
 pub struct Worker {
     chance: Chance,
     conduct: Conduct,
+    habits: Option<Habits>,
+    tide: Tide,
+    /// True if its last take has found nothing.
+    is_idle: bool,
     plans: Rc<[QueuePlan]>,
     /// The number of shards with their own listener. The shared listener has the next number.
     shards: usize,
@@ -73,6 +80,8 @@ struct Known {
     bound: bool,
     /// Its dead-letter queue, once its id is known.
     dead: Option<QueueId>,
+    /// The request of job control that it has yet to make.
+    control: Option<&'static str>,
 }
 
 /// A lease, with the number of its messages.
@@ -98,6 +107,9 @@ impl Worker {
             chance,
             plans,
             shards,
+            habits: None,
+            tide: Tide::default(),
+            is_idle: false,
             peer: None,
             leases: VecDeque::new(),
             subscriptions: Vec::new(),
@@ -157,6 +169,11 @@ impl Worker {
         let mut arrivals = Vec::new();
         let standing = if now_ns < self.reads_from_ns {
             Standing::Alive
+        } else if self.habits.is_some() {
+            // Its requests then depend neither on the runs of replies, nor on their order.
+            let standing = peer.read_up_to(usize::MAX, outside, &mut arrivals);
+            arrivals.sort_by_key(Arrival::request);
+            standing
         } else if self.calm {
             peer.read_much(&mut self.chance, outside, &mut arrivals)
         } else {
@@ -172,7 +189,9 @@ impl Worker {
                 peer.close(outside);
             }
             Standing::Alive => {
-                if !self.calm
+                if let Some(habits) = self.habits.filter(|_| !self.calm) {
+                    self.follow(habits, &mut Server { peer: &mut peer, outside });
+                } else if !self.calm
                     && peer.unwritten() < UNWRITTEN_BYTES_MAX
                     && peer.outstanding() < self.conduct.requests_in_flight_max
                     && self.chance.happens(self.conduct.asks)

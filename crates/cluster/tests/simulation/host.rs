@@ -222,6 +222,11 @@ impl Host {
         let mut process = self.process.take().unwrap_or_else(|| self.start(shared));
         let disk = (shared.now_ms < self.stalled_until_ms, shared.now_ms < self.full_until_ms);
         let envelopes = process.turn(disk, &self.granted, shared);
+        for node in process.nodes() {
+            let (index, term) = node.check_invariants();
+            let entry = (node.cluster().id, node.config().group, index);
+            assert_eq!(*shared.terms.entry(entry).or_insert(term), term, "{entry:?} was replaced");
+        }
         for node in process.nodes().filter(|node| node.is_leader()) {
             let (group, term) = (node.config().group, node.vote().0);
             // In a split cluster, some of its logs may have had no write since the backup.

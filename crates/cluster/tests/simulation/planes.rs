@@ -15,10 +15,12 @@ use ringway_gateway::cluster::Request;
 use ringway_proto::MoveLeaderRequest;
 use ringway_shards::plane::Sections;
 use ringway_shards::queue::partitions::{Absences, Partitions};
+use ringway_shards::queue::trials::{Reached, State};
 use ringway_shards::replication::Proposer;
 use ringway_shards::storage::archive::Archive;
 use ringway_simulator::canary::Canary;
 use ringway_simulator::cluster::{Cluster, Layout, Lead, Standing};
+use ringway_simulator::reach;
 use ringway_simulator::run::{Failure, Options, Report, run_on};
 
 use crate::host::Shards;
@@ -260,8 +262,11 @@ impl Drop for Hosts {
 
 /// Runs a seed. The tally of the report includes what has happened to the hosts.
 fn run(seed: u64, splits: bool, canary: Option<Canary>) -> Result<Report, Failure> {
-    let (options, counts) =
-        (Options { canary, workflows: true, ..Options::default() }, Rc::default());
+    run_with(seed, splits, Options { canary, workflows: true, ..Options::default() })
+}
+
+fn run_with(seed: u64, splits: bool, options: Options) -> Result<Report, Failure> {
+    let counts = Rc::default();
     let hosts =
         |partitions| Box::new(Hosts::new((seed, splits), partitions, Rc::clone(&counts))) as _;
     let mut report = run_on(seed, options, hosts)
@@ -278,6 +283,18 @@ fn real_shards_keep_their_promises_through_failovers() {
 #[test]
 fn real_shards_keep_their_promises_in_a_split_cluster() {
     check_seeds(true, &["planes of several groups", "pieces of groups"]);
+}
+
+#[test]
+fn real_shards_use_each_fast_path_after_a_failover() {
+    let (options, seeds) = (Options { swarm: true, ..Options::default() }, crate::seeds(4));
+    let run = |seed| {
+        run_with(seed, seed % 3 == 0, options).unwrap_or_else(|failure| panic!("{failure}")).reached
+    };
+    let mut reached = Reached::default();
+    seeds.clone().for_each(|seed| reached.add(&run(seed)));
+    let gaps = reach::complete(&mut reached, |state| state == State::TakenOver, seeds.end, run);
+    assert!(gaps.is_empty(), "{gaps:#?}\n{}", reach::table(&reached));
 }
 
 fn check_seeds(splits: bool, expected: &[&str]) {

@@ -46,6 +46,8 @@ pub struct Shared {
     /// The id of the leader of each term.
     pub leaders: BTreeMap<u64, u64>,
     pub group_leaders: BTreeMap<(u8, u64), BTreeMap<u64, u64>>,
+    /// The terms of committed entries, by their cluster, Raft group and index.
+    pub terms: BTreeMap<(u64, u8, u64), u64>,
     /// The offers of groups with which shards have begun.
     pub offers: BTreeSet<(u8, LayoutId)>,
     pub last_cut: Option<Cut>,
@@ -147,6 +149,7 @@ impl World {
             states,
             groups: None,
             group_leaders: BTreeMap::new(),
+            terms: BTreeMap::new(),
             offers: BTreeSet::new(),
             last_cut: None,
             leaders,

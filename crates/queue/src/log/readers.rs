@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::limits::READ_AHEAD_BYTES_MAX;
+use crate::trials::Size;
 
 /// A miss at most so many messages after the end of a plan continues it.
 const NEAR_MESSAGES: u64 = 16;
@@ -98,7 +99,7 @@ impl Readers {
         let share = self.bytes_max / self.all.len().max(1) as u64;
         let reader = self.all.entry(id).or_default();
         reader.is_active = true;
-        (reader, share.min(READ_AHEAD_BYTES_MAX as u64) as u32)
+        (reader, share.min(Size::ReadAhead.or(READ_AHEAD_BYTES_MAX) as u64) as u32)
     }
 }
 

@@ -11,9 +11,10 @@ use super::cache::{Cache, WindowId};
 use super::logs::priority_of;
 use super::piece::{Budget, Piece};
 use super::readers::{ReaderId, Way};
-use super::segments::Segments;
+use super::segments::{Segments, segment_bytes};
 use crate::containers::slab::NIL;
 use crate::limits::{PLANNED_RUNS_MAX, SEGMENT_BYTES};
+use crate::trials::Size;
 
 /// The message that a reader needs now, and the limits of its request.
 #[derive(Clone, Copy, Debug)]
@@ -78,7 +79,7 @@ impl Segments {
         }
         if windows.wanted(index).is_none() {
             // A take ends at a message that is not in memory, and no plan knows all that it needs.
-            if segment.bytes_of_use() as usize <= SEGMENT_BYTES[0]
+            if segment.bytes_of_use() as usize <= segment_bytes()[0]
                 || cache.has_room_for(self.outlined)
             {
                 self.want(cache, slot, 0..segment.messages);
@@ -166,7 +167,9 @@ impl<'a> Plan<'a> {
             (end - start, (end - start) * segment.average_bytes())
         };
         self.include(slot, start..start + count, bytes);
-        count == end - start && self.bytes < self.horizon && self.runs < PLANNED_RUNS_MAX
+        count == end - start
+            && self.bytes < self.horizon
+            && self.runs < Size::PlannedRuns.or(PLANNED_RUNS_MAX)
     }
 
     /// Adds adjacent messages with so many bytes, whatever the horizon is.

@@ -100,6 +100,8 @@ pub(crate) struct Segment {
     pub is_listed: bool,
     /// Whether the segment was opened or compacted since it last was the next candidate.
     pub is_new: bool,
+    /// Whether recorded changes have built this cold segment. Only trials ask for that.
+    pub is_replayed: bool,
 }
 
 impl Segment {
@@ -134,6 +136,7 @@ impl Segment {
             cached_bytes: 0,
             is_listed: false,
             is_new: false,
+            is_replayed: false,
         }
     }
 

@@ -30,6 +30,7 @@ use super::segment::windows::Window;
 use crate::containers::slab::{NIL, Slab, index_by_slot};
 use crate::containers::surplus::Surplus;
 use crate::limits::{SEGMENT_BYTES, SEGMENT_POOL_BYTES_MAX};
+use crate::trials::Size;
 
 /// The number of bits for an index in a segment, and for an offset. The remaining bits are for the
 /// handle.
@@ -41,6 +42,13 @@ const HANDLES_MAX: u32 = 1 << (64 - INDEX_BITS - OFFSET_BITS);
 /// When more handles than this belong to closed segments, the timer queues are swept, however many
 /// live entries they contain.
 const CLOSED_MAX: u32 = 1 << 22;
+
+/// Returns [`SEGMENT_BYTES`], or the sizes of a trial.
+#[inline(always)]
+pub(crate) fn segment_bytes() -> [usize; SEGMENT_BYTES.len()] {
+    let [small, middle, large] = SEGMENT_BYTES;
+    [Size::SmallSegment.or(small), Size::MiddleSegment.or(middle), large]
+}
 
 /// All segments of a partition, in use or kept for reuse.
 #[derive(Debug)]
@@ -115,14 +123,14 @@ impl Segments {
         let pooled = self.pooled[size];
         let slot = if pooled != NIL {
             self.pooled[size] = self[pooled].links.next;
-            self.surplus.note_taken(SEGMENT_BYTES[size]);
+            self.surplus.note_taken(segment_bytes()[size]);
             pooled
         } else {
             self.create(size)
         };
         self[slot].open(queue, first_sequence);
         if is_cached {
-            self.count_cached(slot, SEGMENT_BYTES[size] as u64);
+            self.count_cached(slot, segment_bytes()[size] as u64);
         }
         slot
     }
@@ -131,8 +139,9 @@ impl Segments {
     #[cold]
     pub fn open_cold(&mut self, size: usize, queue: u32, first_sequence: u64) -> u32 {
         let slot = self.slots.reuse(Segment::bare);
-        self[slot].begin_cold(SEGMENT_BYTES[size]);
+        self[slot].begin_cold(segment_bytes()[size]);
         self[slot].open(queue, first_sequence);
+        self[slot].is_replayed = self.changes.follows;
         self.outlined += 1;
         self.directory.iter_mut().for_each(|it| _ = it.insert((queue, first_sequence), slot));
         slot
@@ -232,15 +241,15 @@ impl Segments {
     /// Returns memory for so many bytes, from the pool if they fill most of a segment.
     pub fn memory_for(&mut self, bytes: usize) -> SegmentMemory {
         let fits = |capacity: &usize| (capacity / 2 + 1..=*capacity).contains(&bytes);
-        let Some(size) = SEGMENT_BYTES.iter().position(fits) else {
+        let Some(size) = segment_bytes().iter().position(fits) else {
             return SegmentMemory::to_be_filled(bytes);
         };
         let slot = self.pooled[size];
         if slot == NIL {
-            return SegmentMemory::new(SEGMENT_BYTES[size]);
+            return SegmentMemory::new(segment_bytes()[size]);
         }
         self.pooled[size] = self[slot].links.next;
-        self.surplus.note_taken(SEGMENT_BYTES[size]);
+        self.surplus.note_taken(segment_bytes()[size]);
         let memory = self[slot].strip().expect("a pooled segment has memory");
         self.slots.free(slot);
         memory
@@ -250,7 +259,9 @@ impl Segments {
     pub fn pool(&mut self, memory: Option<SegmentMemory>) {
         let Some(mut memory) = memory.filter(|memory| !memory.is_pinned()) else { return };
         let capacity = memory.capacity();
-        let Some(size) = SEGMENT_BYTES.iter().position(|bytes| *bytes == capacity) else { return };
+        let Some(size) = segment_bytes().iter().position(|bytes| *bytes == capacity) else {
+            return;
+        };
         memory.clear();
         let slot = self.slots.reuse(Segment::bare);
         self[slot].fill(memory);
@@ -261,7 +272,7 @@ impl Segments {
     #[cold]
     fn create(&mut self, size: usize) -> u32 {
         let slot = self.slots.reuse(Segment::bare);
-        self[slot].fill(SegmentMemory::new(SEGMENT_BYTES[size]));
+        self[slot].fill(SegmentMemory::new(segment_bytes()[size]));
         slot
     }
 
@@ -282,7 +293,7 @@ impl Segments {
         let segment = &mut self.slots[slot];
         segment.close();
         let capacity = segment.capacity() as usize;
-        let size = SEGMENT_BYTES.iter().position(|bytes| *bytes == capacity);
+        let size = segment_bytes().iter().position(|bytes| *bytes == capacity);
         let size = size.expect("a plain segment has a usual size");
         segment.links.next = std::mem::replace(&mut self.pooled[size], slot);
         self.surplus.note_returned(capacity);
@@ -298,7 +309,7 @@ impl Segments {
             let slot = self.pooled[size];
             self.pooled[size] = self[slot].links.next;
             self.strip(slot);
-            freed += SEGMENT_BYTES[size];
+            freed += segment_bytes()[size];
         }
         self.surplus.note_freed(freed);
         if self.shrinks_at().is_none() && self.surplus.is_small() {

@@ -18,7 +18,7 @@ use crate::log::changes;
 use crate::log::changes::{Change, Stretch};
 use crate::log::logs::{LOGS, SCHEDULED};
 use crate::log::piece::{Alike, walk};
-use crate::log::segments::Segments;
+use crate::log::segments::{Segments, segment_bytes};
 use crate::log::timers::Timer;
 use crate::origin::Origin;
 use crate::state::dedup::producers::Seen;
@@ -27,6 +27,7 @@ use crate::state::placements::{Admission, Part, Placement, Scratch, Stored};
 use crate::state::queue::Queue;
 use crate::state::quota::Leeway;
 use crate::store::Store;
+use crate::trials::FastPath;
 
 /// A queue may waste the memory that its puts fill in such a part of a second. Compacting messages
 /// that young would cost more than all else if they leave out of order.
@@ -92,7 +93,12 @@ impl Store {
     /// can try its messages again one by one.
     #[inline(always)]
     pub fn try_put(&mut self, put: &Put<'_>, now: Now, stored: &mut Stored) -> bool {
-        self.store(put, false, now, stored).is_ok()
+        let is_stored = self.store(put, false, now, stored).is_ok();
+        if is_stored {
+            let slot = put.queue.slot() as u32;
+            FastPath::PutSeries.note_in(|| self.catalog.at(slot).oldest_states(&self.segments));
+        }
+        is_stored
     }
 
     /// Returns how many more messages, and how many bytes, fit the limits of a queue now. Returns
@@ -118,7 +124,11 @@ impl Store {
         stored.level = found.options.level.promised();
         // A producer's numbers have no effect unless the queue deduplicates messages.
         let numbered = put.producer.is_some() && found.options.dedup_ms > 0;
-        if records.tags().meets(Tags::QUEUEING) || numbered || found.is_careful() {
+        if records.tags().meets(Tags::QUEUEING)
+            || numbered
+            || found.is_careful()
+            || !FastPath::PlainPut.is_on()
+        {
             return self.put_carefully(put, first, now, stored);
         }
         let wanted = Wanted::of(records);
@@ -126,6 +136,7 @@ impl Store {
         if !found.has_room(wanted) {
             make_room(found, &mut self.segments, wanted, !self.controlled.is_redriving)?;
         }
+        FastPath::PlainPut.note_in(|| found.oldest_states(&self.segments));
         found.append(&mut self.segments, 0, records, now);
         found.has_headers |= records.tags().meets(Tags::HEADER);
         found.counters.puts += wanted.messages;
@@ -184,8 +195,7 @@ impl Queue {
         while left > 0 {
             let wanted = (self.logs.held_bytes() / 4).max(u64::from(left) * u64::from(length));
             let size = size_for(wanted, self.options.bytes_max);
-            // The largest record fits the middle segment.
-            let size = size.max(usize::from(length as usize > SEGMENT_BYTES[0]));
+            let size = size.max(size_holding(length as usize));
             let (slot, log) = (self.id.slot() as u32, self.logs.make(priority));
             let count =
                 log.append_outlined(segments, size, slot, Alike { count: left, length, stub }, now);
@@ -212,9 +222,9 @@ impl Queue {
         let size = size_for(wanted, self.options.bytes_max);
         let passing = self.puts.per_second(now.ns) * bytes.len() as u64 / u64::from(left.max(1));
         let (slot, log) = (self.id.slot() as u32, self.logs.at_mut(priority));
-        let slack = SEGMENT_BYTES[size_for(passing / SLACKS_PER_SECOND, self.options.bytes_max)];
-        if bytes.len() <= SEGMENT_BYTES[size] && log.tail_room(segments) <= SEGMENT_BYTES[size] / 8
-        {
+        let sizes = segment_bytes();
+        let slack = sizes[size_for(passing / SLACKS_PER_SECOND, self.options.bytes_max)];
+        if bytes.len() <= sizes[size] && log.tail_room(segments) <= sizes[size] / 8 {
             log.open_tail(segments, size, slot);
         }
         loop {
@@ -230,9 +240,7 @@ impl Queue {
             if left == 0 {
                 return log.allow_waste(slack as u64);
             }
-            // The largest record fits the middle segment.
-            let is_large = record_bytes(bytes) > SEGMENT_BYTES[size];
-            log.open_tail(segments, if is_large { 1 } else { size }, slot);
+            log.open_tail(segments, size.max(size_holding(record_bytes(bytes))), slot);
         }
     }
 
@@ -346,11 +354,17 @@ impl Queue {
 /// Returns the index of the smallest segment size with at least `wanted` bytes, or of the largest
 /// size that a queue with the limit `bytes_max` uses.
 fn size_for(wanted: u64, bytes_max: u64) -> usize {
-    SEGMENT_BYTES[..SEGMENT_BYTES.len() - 1]
-        .iter()
-        .zip(&SEGMENT_BYTES[1..])
-        .take_while(|(size, larger)| (**size as u64) < wanted && **larger as u64 <= bytes_max / 8)
-        .count()
+    let [small, middle, large] = segment_bytes();
+    let grows = |size, larger| (size as u64) < wanted && larger as u64 <= bytes_max / 8;
+    // A trial with small segments stays with them.
+    usize::from(grows(small, middle))
+        + usize::from(grows(middle, large) && middle == SEGMENT_BYTES[1])
+}
+
+/// Returns the index of the smallest segment size that holds a record.
+fn size_holding(record_bytes: usize) -> usize {
+    let [small, middle, _] = segment_bytes();
+    usize::from(record_bytes > small) + usize::from(record_bytes > middle)
 }
 
 /// Puts that need more than appending a batch to the first log: messages with keys, priorities,

@@ -20,6 +20,7 @@ use crate::origin::Origin;
 use crate::state::leases::{Consumer, Lease, Leases, Terms};
 use crate::state::selection::Selection;
 use crate::store::Store;
+use crate::trials::{FastPath, Size};
 
 /// How far ahead a series of acknowledgements fetches its leases, which have left the cache.
 const PREFETCHED_LEASES: usize = 4;
@@ -38,7 +39,10 @@ impl Store {
     ) -> u32 {
         let Some((group, most)) = self.ready_for_series(take) else { return 0 };
         let (slot, wanted) = (take.queue.slot() as u32, requests.clone().take(most).count() as u32);
-        let budget = Budget { messages_max: wanted, bytes_max: SERIES_BYTES_MAX };
+        let budget = Budget {
+            messages_max: wanted,
+            bytes_max: Size::SeriesBytes.or(SERIES_BYTES_MAX as usize) as u32,
+        };
         let only = self.catalog.at_mut(slot).only_run(group, &mut self.segments, budget, now);
         if only.is_none() && !self.select_series(take, group, budget, now) {
             return 0;
@@ -46,6 +50,7 @@ impl Store {
         let Self { catalog, segments, leases, wheel, uses, selection, .. } = self;
         let (queue, runs) =
             (catalog.at_mut(slot), only.as_ref().map_or(&selection.pieces[..], slice::from_ref));
+        FastPath::TakeSeries.note_in(|| queue.states(segments, runs));
         let lease_ms = if take.lease_ms == 0 { queue.options.lease_ms } else { take.lease_ms };
         let (ends_ns, consumer) = (deadline_ns(now.ns, lease_ms), Consumer::of(origin));
         let (holder, mut count) = (queue.groups.at_mut(group), 0);
@@ -97,13 +102,10 @@ impl Store {
     #[inline(never)]
     fn select_series(&mut self, take: &Take, group: usize, budget: Budget, now: Now) -> bool {
         let slot = take.queue.slot() as u32;
-        self.catalog.at_mut(slot).collect(
-            group,
-            &mut self.segments,
-            budget,
-            now,
-            &mut self.selection,
-        );
+        let Self { catalog, segments, selection, .. } = self;
+        selection.is_series = true;
+        catalog.at_mut(slot).collect(group, segments, budget, now, selection);
+        selection.is_series = false;
         if !self.selection.expired.is_empty() {
             self.end_culled(slot, group, now);
         }
@@ -120,14 +122,18 @@ impl Store {
     fn ready_for_series(&self, take: &Take) -> Option<(usize, usize)> {
         let queue = self.catalog.get(take.queue).ok()?;
         let (group, holder) = check(take, queue).ok()?;
-        let is_usual = holder.serves_all()
+        let is_usual = FastPath::TakeSeries.is_on()
+            && holder.serves_all()
             && holder.untold_drops == 0
             && !queue.pause.takes
             && !queue.has_key_batches()
+            // Such a take frees its key, or its place within a limit, for the next one.
+            && !(take.acknowledged && (queue.keys.is_some() || queue.controls_takes()))
             && queue.logs.live_bytes() <= queue.logs.live() * u64::from(SERIES_RECORD_BYTES_MAX)
             && !self.has_suspects()
             && self.check_consumer(take.queue, take.group).is_ok();
-        let most = queue.ready_for(group, holder).min(SERIES_TAKES_MAX) as usize;
+        let most = queue.ready_for(group, holder).min(Size::SeriesTakes.or(SERIES_TAKES_MAX) as u64)
+            as usize;
         Some((group, most.min(self.leases.room()))).filter(|(_, most)| is_usual && *most > 0)
     }
 
@@ -147,7 +153,8 @@ impl Store {
         let (Ok(queue), Some(first)) = (catalog.get_mut(id), first) else { return 0 };
         let Lease { group, consumer, .. } = leases[first];
         let holder = queue.groups.at_mut(group.into());
-        if holder.single_active || !self.steps.has_none_withdrawn() {
+        if holder.single_active || !self.steps.has_none_withdrawn() || !FastPath::AckSeries.is_on()
+        {
             return 0;
         }
         let (mut count, mut counted) = (0, Counted::NONE);
@@ -171,6 +178,7 @@ impl Store {
         log(counted);
         leases.count_ended(consumer, count);
         self.ending.push(run);
+        FastPath::AckSeries.note_in(|| queue.states(segments, &self.ending));
         let offers = queue.settle_leased(segments, group.into(), &self.ending, uses, now);
         self.ending.clear();
         if offers {

@@ -23,6 +23,7 @@ use crate::state::leases::{End, Found, Lease, Taker};
 use crate::state::queue::Queue;
 use crate::state::quota::Uses;
 use crate::store::Store;
+use crate::trials::FastPath;
 
 const NO_SUCH_LEASE: Rejection =
     Rejection::new(Code::NoSuchLease, "the lease has ended, or never was one of this queue");
@@ -51,8 +52,10 @@ impl Store {
             && let holder = queue.groups.at_mut(group)
             && !holder.single_active
             && self.steps.has_none_withdrawn()
+            && FastPath::AckPiece.is_on()
         {
             leases.end(slot, &mut holder.leases);
+            FastPath::AckPiece.note_in(|| queue.states_of(segments, piece.segment));
             let slot = settle.queue.slot() as u32;
             segments.changes.record(|| Change::Acknowledged { queue: slot, lease: settle.lease });
             if queue.settle_leased(segments, group, &[piece], uses, now) {
@@ -74,6 +77,7 @@ impl Store {
         if let Some(slot) = self.leases.whole(settle)
             && !self.leases[slot].first.is_suspect()
             && self.steps.has_none_withdrawn()
+            && FastPath::AckWhole.is_on()
         {
             return Ok(self.ack_whole(settle.queue, slot, now));
         }
@@ -98,6 +102,7 @@ impl Store {
         let (mut pieces, group) = (std::mem::take(&mut self.ending), usize::from(group));
         self.leases[slot].append_pieces(&mut pieces);
         self.segments.changes.record(|| Change::Acknowledged { queue, lease });
+        FastPath::AckWhole.note_in(|| self.catalog.at(queue).states(&self.segments, &pieces));
         self.refund(slot, &pieces);
         self.close_lease(slot);
         self.note_settled(subscription, position, now);

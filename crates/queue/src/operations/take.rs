@@ -24,6 +24,7 @@ use crate::state::queue::Queue;
 use crate::state::quota::Uses;
 use crate::state::selection::{Selection, limits};
 use crate::store::Store;
+use crate::trials::FastPath;
 
 /// How often one take may try to collect messages behind those that waiting consumers will get.
 const COLLECTIONS_MAX: usize = 16;
@@ -327,10 +328,12 @@ impl Queue {
         limits: Budget,
         now: Now,
     ) -> Option<Piece> {
-        if !self.is_taken_in_order() {
+        if !self.is_taken_in_order() || !FastPath::OnlyRun.is_on() {
             return None;
         }
         let piece = self.logs.first.only_run(segments, group, limits)?;
+        let slot = piece.segment;
+        FastPath::OnlyRun.note_in(|| self.states_of(segments, slot));
         Some(Piece { deliveries: 1, first_ms: short_ms(now), ..piece })
     }
 
@@ -423,6 +426,9 @@ impl Queue {
                 if self.let_urgent_pass(segments, group, SIFTED_PER_TAKE_MAX) {
                     self.sift(log, SIFTED_PER_TAKE_MAX, segments, limits, now, selection);
                 }
+                if selection.lacks_bytes && selection.is_series {
+                    break;
+                }
             }
             return;
         }
@@ -447,15 +453,19 @@ impl Queue {
         if !keyed && !mortal {
             return selection.fill(self.logs.at_mut(priority), group, segments, limits);
         }
-        if !mortal && segments.outlined == 0 {
+        if !mortal && segments.outlined == 0 && FastPath::HeldKeys.is_on() {
             // These keep their own keys busy, so they need no look.
             let ready = &mut self.logs.at_mut(priority).cursors.at_mut(group).ready;
+            let before = selection.pieces.len();
             ready.drain_first(|piece| selection.add_within(piece, limits));
             while !ready.is_empty() && selection.wants_more(limits) {
                 match ready.take_first(segments, selection.left(limits), selection.count == 0) {
                     Some(piece) => selection.add(piece),
                     None => return selection.lacks_bytes = true,
                 }
+            }
+            if selection.pieces.len() > before {
+                FastPath::HeldKeys.note_in(|| self.states(segments, &selection.pieces[before..]));
             }
         }
         while selection.wants_more(limits) && selection.sifted < sifted_max {
@@ -472,6 +482,7 @@ impl Queue {
                 // aside wait for them.
                 let room = self.room_aside(group, priority).min(sifted_max - selection.sifted);
                 if room > 0
+                    && FastPath::BusyKeys.is_on()
                     && let Some(sifted) = self.pass_busy_run(segments, group, priority, room)
                 {
                     selection.sifted += sifted;
@@ -520,11 +531,16 @@ impl Queue {
         selection: &mut Selection,
     ) {
         if !self.is_mortal() {
-            let mut turns = self.turns(log);
-            if segments.outlined == 0 {
+            let (mut turns, before) = (self.turns(log), selection.pieces.len());
+            if segments.outlined == 0 && FastPath::TenantsTogether.is_on() {
                 turns.serve_together(segments, limits, selection);
             }
+            let together = before..selection.pieces.len();
             while turns.serve_one(segments, limits, selection, Selection::add) {}
+            if !together.is_empty() {
+                FastPath::TenantsTogether
+                    .note_in(|| self.states(segments, &selection.pieces[together]));
+            }
             return;
         }
         while selection.sifted < sifted_max {

@@ -40,6 +40,7 @@ use crate::log::logs::{SCHEDULED, priority_of};
 use crate::log::piece::{Budget, Piece};
 use crate::log::segment::NO_KEY;
 use crate::log::segments::Segments;
+use crate::trials::FastPath;
 
 /// The states that one step frees.
 const FREED_STATES: usize = 4_096;
@@ -210,6 +211,8 @@ impl Queue {
         let messages_max = if run < BUSY_RUN_MIN { busy() as u32 } else { run };
         let piece =
             log.next_ahead(segments, group, Budget { messages_max, bytes_max: u32::MAX }, true)?;
+        FastPath::BusyKeys.note_in(|| self.states_of(segments, slot));
+        let states = &mut self.groups.at_mut(group).keys;
         if run < BUSY_RUN_MIN {
             states.claim_all(segments, piece, |_| unreachable!("their keys are busy"));
             return Some(piece.count);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ringway_jobs::moves::{Filter, HeldKeys};
 use ringway_protocol::reply::{GROUP_COLUMNS, QUEUE_COLUMNS};
-use ringway_protocol::{QueueId, QueueName, QueueOptions, SpreadOrder};
+use ringway_protocol::{Level, QueueId, QueueName, QueueOptions, SpreadOrder};
 
 use super::control::Control;
 use super::dedup::Memory;
@@ -19,6 +19,7 @@ use crate::containers::wheel::TimerId;
 use crate::log::logs::{LOGS, Logs, SCHEDULED, priority_of};
 use crate::log::piece::Piece;
 use crate::log::segments::Segments;
+use crate::trials::{State, States};
 
 /// In release builds, the invariants of a queue are checked once for this many messages.
 const CHECKED_MESSAGES: u64 = 64;
@@ -359,6 +360,29 @@ impl Queue {
             let held = self.waiting(index) + group.held();
             assert!(held + scheduled <= self.logs.live(), "a group holds live messages");
         }
+    }
+}
+
+/// Tells [trials](crate::trials) which states a fast path meets.
+impl Queue {
+    /// Returns the states of the segments of some messages.
+    pub fn states(&self, segments: &Segments, pieces: &[Piece]) -> States {
+        pieces.iter().fold(States::default(), |all, it| all | self.states_of(segments, it.segment))
+    }
+
+    /// Returns the states of the oldest segment.
+    pub fn oldest_states(&self, segments: &Segments) -> States {
+        let oldest = self.logs.first.slots(segments).next();
+        oldest.map(|slot| self.states_of(segments, slot)).unwrap_or_default()
+    }
+
+    /// Returns the states of one segment.
+    pub fn states_of(&self, segments: &Segments, slot: u32) -> States {
+        let (segment, is_replicated) = (&segments[slot], self.options.level == Level::Replicated);
+        State::OnDisk.when(segment.is_cold())
+            | State::Compacted.when(!segment.is_cold() && !segment.is_plain())
+            | State::Replayed.when(segment.is_replayed && !is_replicated)
+            | State::TakenOver.when(segment.is_replayed && is_replicated)
     }
 }
 

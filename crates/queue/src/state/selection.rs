@@ -48,6 +48,9 @@ pub(crate) struct Selection {
     pub is_cold: bool,
     /// Whether a message did not fit the limit on bytes.
     pub lacks_bytes: bool,
+    /// Whether each message is for another take. A shorter one of a lower priority must not use
+    /// the remaining bytes then, since its take has room for the urgent one.
+    pub is_series: bool,
 }
 
 impl Selection {

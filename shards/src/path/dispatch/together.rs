@@ -12,6 +12,7 @@ use ringway_protocol::{HEADER_BYTES, Header, Kind, QueueId};
 use super::{Dispatcher, Promise};
 use crate::limits::SERIES_BYTES_MAX;
 use crate::path::connection::{Connection, Phase};
+use crate::queue::trials::{FastPath, Size};
 use crate::users::names_queue;
 
 /// A put, take or acknowledgement of one message.
@@ -131,7 +132,7 @@ impl<S> Dispatcher<'_, S> {
     ) -> usize {
         // The rate of a user is counted on the shard of the connection, put by put.
         let has_rate = self.performer.gate.advance(connection.identity.user) != [u64::MAX; 2];
-        if has_rate || !is_unhindered(connection) {
+        if has_rate || !is_unhindered(connection) || !FastPath::ForwardSeries.is_on() {
             return 0;
         }
         let header = Header::decode(bytes.first_chunk().expect("the caller has found a frame"));
@@ -153,12 +154,13 @@ impl<S> Dispatcher<'_, S> {
             let (mut count, mut length) = (1, first.frame.len());
             while let Some(more) = first.continued_by(&rest[length..])
                 && !stays(&rest[length..])
-                && length + more <= SERIES_BYTES_MAX as usize
+                && length + more <= Size::SeriesBytes.or(SERIES_BYTES_MAX as usize)
                 && self.handoffs.local().contains(&shard)
                 && reserve(connection, promise)
             {
                 (count, length) = (count + 1, length + more);
             }
+            FastPath::ForwardSeries.note();
             let frames = rest.split_off(..length).expect("they are complete");
             let asker = (peer, connection.identity, promise);
             self.handoffs.ask_encoded(shard, asker, (frames, count), self.performer.stats());

@@ -7,6 +7,7 @@ use super::{Asker, Performed, Performer};
 use crate::origin::UserId;
 use crate::path::operations::is_operation;
 use crate::path::reply::append;
+use crate::queue::trials::FastPath;
 use crate::queue::{NO_SUCH_BLOB, Store};
 use crate::shedding::Shed;
 use crate::users::Gate;
@@ -49,10 +50,12 @@ impl Performer {
         // The first chunk is only stored as a whole. If the connection ended before the reply, the
         // client would not know the blob's id, which it needs to continue.
         let is_named = part.blob != BlobId::NONE;
-        if !is_mine || !is_named || self.draining || self.shed != Shed::Nothing {
+        if !is_mine || !is_named || self.shed != Shed::Nothing || !FastPath::ChunkParts.is_on() {
             return None;
         }
+        self.may_add_to(part.queue).ok()?;
         let (blob, _) = self.stores.of(part.queue).upload(part, self.now).ok()?;
+        FastPath::ChunkParts.note();
         Some(blob)
     }
 

@@ -9,6 +9,7 @@ use super::owners::owned;
 use crate::limits::{SERIES_BYTES_MAX, SERIES_RECORD_BYTES_MAX};
 use crate::origin::{Identity, Origin};
 use crate::queue::Stored;
+use crate::queue::trials::{FastPath, Size};
 use crate::shedding::Shed;
 use crate::users::names_queue;
 use crate::world::Outgoing;
@@ -25,6 +26,7 @@ impl Performer {
         out: &mut Outgoing,
     ) -> (u64, usize) {
         let (count, frame_bytes) = match kind {
+            Kind::Put if !FastPath::PutSeries.is_on() => return (0, 0),
             Kind::Put => return self.put_series(origin.identity, bytes, &mut out.bytes),
             _ if self.traces.as_ref().is_some_and(|traces| !traces.is_empty()) => return (0, 0),
             Kind::Take => (self.take_series(origin, bytes, &mut out.bytes), SingleTake::BYTES),
@@ -84,7 +86,8 @@ impl Performer {
         let Some(room) = self.stores.get(queue).room(queue) else { return (0, 0) };
         let [paid_messages, paid_bytes] = self.gate.advance(sender.user);
         let messages_max = room.messages.min(paid_messages);
-        let bytes_max = room.bytes.min(paid_bytes).min(SERIES_BYTES_MAX.into());
+        let bytes_max =
+            room.bytes.min(paid_bytes).min(Size::SeriesBytes.or(SERIES_BYTES_MAX as usize) as u64);
         let (mut gathered, mut rest) = (std::mem::take(&mut self.gathered), bytes);
         let has_users = self.gate.has_users();
         while let Some((put, after)) = SinglePut::split_any(rest)

@@ -14,6 +14,7 @@ impl Scheduler {
             self.crash();
         }
         self.calm_cluster();
+        self.shards.fill_disk(false);
         self.network.borrow_mut().calm();
         // Every time of day for which a message was scheduled has come.
         self.set_wall(2 * HOUR_MS as i64);

@@ -65,6 +65,11 @@ impl Data {
         self.path.path()
     }
 
+    /// Returns its archive.
+    pub fn archive(&self) -> &Archive {
+        &self.open.as_ref().expect("shards open their directory at their start").archive
+    }
+
     /// Returns the bytes of the files in use, beyond twice what these queues need. Returns `None`
     /// while puts are refused.
     pub fn wasted_bytes(&self, queues: &[QueueId]) -> Option<u64> {

@@ -6,3 +6,4 @@ mod rows;
 mod rules;
 mod seeds;
 mod stepped;
+mod swarm;

@@ -24,7 +24,8 @@ pub fn draw(scene: Scene, chance: &mut Chance) -> Vec<QueuePlan> {
     (0..count).map(|index| plan(index, &scene, chance)).collect()
 }
 
-fn plan(index: u64, scene: &Rc<Scene>, chance: &mut Chance) -> QueuePlan {
+/// Draws a queue without any feature.
+pub(super) fn plain(index: u64, scene: &Rc<Scene>, chance: &mut Chance) -> QueuePlan {
     let name = format!("{}queue/{index}.{}", scene.prefix, chance.between(0, 99));
     let name = QueueName::new(&name).expect("made of letters, digits, a slash and a dot");
     let options = QueueOptions {
@@ -32,7 +33,7 @@ fn plan(index: u64, scene: &Rc<Scene>, chance: &mut Chance) -> QueuePlan {
         wait_max_ms: scene.ms(chance.between(1, 60)) as u32,
         ..QueueOptions::default()
     };
-    let mut plan = QueuePlan {
+    QueuePlan {
         name,
         alias: None,
         options,
@@ -40,6 +41,8 @@ fn plan(index: u64, scene: &Rc<Scene>, chance: &mut Chance) -> QueuePlan {
         empty: false,
         groups: Vec::new(),
         keys: 0,
+        tenants: 0,
+        control: None,
         urgent: false,
         delayed: false,
         mortal: false,
@@ -49,7 +52,11 @@ fn plan(index: u64, scene: &Rc<Scene>, chance: &mut Chance) -> QueuePlan {
         redriven: false,
         credit_max: chance.pick(&[2, 8, 64]),
         scene: scene.clone(),
-    };
+    }
+}
+
+fn plan(index: u64, scene: &Rc<Scene>, chance: &mut Chance) -> QueuePlan {
+    let mut plan = plain(index, scene, chance);
     plan.add_special_property(index, chance);
     // Each of the first queues has one special property, and most of them have few others. This
     // makes a fault easy to explain.
@@ -96,7 +103,7 @@ impl QueuePlan {
         }
     }
 
-    fn group(&mut self, chance: &mut Chance) {
+    pub(super) fn group(&mut self, chance: &mut Chance) {
         let groups = chance.between(1, 3);
         let start = |chance: &mut Chance| match chance.below(5) {
             0 => StartPlan::Latest,
@@ -111,7 +118,7 @@ impl QueuePlan {
         }
     }
 
-    fn spread(&mut self, chance: &mut Chance) {
+    pub(super) fn spread(&mut self, chance: &mut Chance) {
         self.options.spread = chance.between(2, GROWN.into()) as u16;
         match chance.below(3) {
             0 => self.options.spread_order = SpreadOrder::PerKey,

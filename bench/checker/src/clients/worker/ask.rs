@@ -53,7 +53,7 @@ impl Worker {
         self.chance.between(0, STREAMS - 1) as u32
     }
 
-    fn declare(&mut self, index: usize, server: &mut Server<'_, '_>) {
+    pub(super) fn declare(&mut self, index: usize, server: &mut Server<'_, '_>) {
         let plan = &self.plans[index];
         let mut name = plan.name.as_str();
         let options = Some(plan.options);
@@ -66,7 +66,7 @@ impl Worker {
         server.ask(asked, Ask::Other, 0, &request);
     }
 
-    fn make_group(&mut self, known: &Known, nth: usize, server: &mut Server<'_, '_>) {
+    pub(super) fn make_group(&mut self, known: &Known, nth: usize, server: &mut Server<'_, '_>) {
         let plan = &self.plans[known.index];
         let GroupPlan { ref name, start, single_active } = plan.groups[nth];
         let (start, judged) = match start {
@@ -113,6 +113,11 @@ impl Worker {
             group,
             acknowledged,
         };
+        Self::send_take(known, take, stream, server);
+    }
+
+    pub(super) fn send_take(known: &Known, take: Take, stream: u32, server: &mut Server<'_, '_>) {
+        let Take { queue, messages_max, group, acknowledged, .. } = take;
         if group != GroupId::DEFAULT {
             server.outside.network.count("takes from groups");
         }

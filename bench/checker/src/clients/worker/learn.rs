@@ -23,7 +23,14 @@ impl Worker {
             | (Asked::Open(index), Reply::Opened { queue }) => {
                 let plan = &self.plans[*index];
                 let groups = vec![None; plan.groups.len()];
-                let known = Known { index: *index, queue, groups, bound: false, dead: None };
+                let known = Known {
+                    index: *index,
+                    queue,
+                    groups,
+                    bound: false,
+                    dead: None,
+                    control: plan.control,
+                };
                 if self.queues[*index].as_ref().is_none_or(|other| other.queue != queue) {
                     self.queues[*index] = Some(known);
                 }
@@ -67,12 +74,14 @@ impl Worker {
                 if receipt.duplicate {
                     outside.network.count("puts known to be repeats");
                 }
+                self.is_idle = false;
                 self.was_put(*index, &receipt, outside);
                 if self.unsure.is_empty() && self.chance.happens(self.conduct.repeats) {
                     self.unsure.push_back((*index, sending.clone()));
                 }
             }
             (Asked::Take(_, of) | Asked::Subscribe(_, of), Reply::Delivery(delivery)) => {
+                self.is_idle = delivery.count() == 0;
                 Self::was_given(*of, &delivery, arrival.connection, outside);
                 if matches!(arrival.asked, Asked::Subscribe(..)) {
                     outside.network.count_many("messages pushed", delivery.count().into());
@@ -84,7 +93,7 @@ impl Worker {
                     let (queue, lease) = (QueueId(of.0), delivery.lease.0);
                     self.leases.push_back(Held { queue, lease, count: delivery.count() });
                 }
-                if self.leases.len() > LEASES_MAX {
+                if self.leases.len() > LEASES_MAX && self.habits.is_none() {
                     self.leases.pop_front();
                 }
             }

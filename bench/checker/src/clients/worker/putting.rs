@@ -26,8 +26,9 @@ impl Worker {
                 sending
             }
             None => {
-                let count = self.chance.magnitude(self.conduct.batch_max) as u64;
-                self.new_messages(index, count, server.outside)
+                let usual = self.habits.map(|it| it.put_messages);
+                let count = usual.unwrap_or_else(|| self.chance.magnitude(self.conduct.batch_max));
+                self.new_messages(index, count as u64, server.outside)
             }
         };
         let records = self.records(&sending);

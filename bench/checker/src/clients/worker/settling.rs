@@ -21,8 +21,7 @@ impl Worker {
         if self.chance.once_in(50) {
             held.lease = LeaseId::new(u32::MAX, 0, self.chance.between(0, 9) as u32).0;
         }
-        let Held { queue, lease, count } = held;
-        let ranges = self.ranges(count);
+        let ranges = self.ranges(held.count);
         let nacks = self.chance.happens(self.conduct.nacks);
         let how = match self.chance.below(6) {
             _ if !nacks => How::Ack,
@@ -30,13 +29,23 @@ impl Worker {
             1 | 2 => How::Nack(self.plans[0].scene.ms(self.chance.between(1, 30)) as u32),
             _ => How::Nack(0),
         };
+        self.send_settlement(held, &ranges, how, server);
+    }
+
+    pub(super) fn send_settlement(
+        &mut self,
+        Held { queue, lease, .. }: Held,
+        ranges: &[Range],
+        how: How,
+        server: &mut Server<'_, '_>,
+    ) {
         let pairs = ranges.iter().map(|range| (range.first, range.count)).collect();
         let ask = Ask::Settle(Settled { queue: queue.0, lease, ranges: pairs }, how);
         let (stream, lease) = (self.stream(), (queue, LeaseId(lease)));
         server.peer.ask(Asked::Other, ask, stream, server.outside, |name, out| match how {
-            How::Ack => encode_settle(Kind::Ack, lease, &ranges, name, out),
-            How::Nack(delay_ms) => encode_nack(lease, &ranges, delay_ms, name, out),
-            How::Reject => encode_nack(lease, &ranges, DEAD_LETTER, name, out),
+            How::Ack => encode_settle(Kind::Ack, lease, ranges, name, out),
+            How::Nack(delay_ms) => encode_nack(lease, ranges, delay_ms, name, out),
+            How::Reject => encode_nack(lease, ranges, DEAD_LETTER, name, out),
         });
     }
 

@@ -147,6 +147,21 @@ impl Windows {
         copy.pin(0, bytes as usize)
     }
 
+    /// Panics unless the invariant holds in a segment with so many messages.
+    pub fn check_invariants(&self, messages: u32) {
+        let wanted = self.wanted.borrow();
+        assert!(wanted.is_sorted_by_key(|it| it.indices.start), "wanted windows are in order");
+        let follows = |one: &Window, next: &Window| {
+            one.indices.end <= next.indices.start && one.offsets.end <= next.offsets.start
+        };
+        assert!(self.loaded.is_sorted_by(follows), "loaded windows are in order");
+        let loaded = self.loaded.iter().map(|it| &it.indices);
+        let mut all = Vec::from_iter(loaded.chain(wanted.iter().map(|it| &it.indices)));
+        all.sort_by_key(|it| it.start);
+        let borders = all.iter().flat_map(|it| [it.start, it.end]).chain([messages]);
+        assert!(borders.is_sorted(), "windows lie side by side in their segment: {all:?}");
+    }
+
     fn at(&self, offset: u32) -> &Window {
         let found = self.loaded.get(self.loaded.partition_point(|it| it.offsets.end <= offset));
         found.filter(|it| it.offsets.start <= offset).expect("the record is loaded")

@@ -1,0 +1,123 @@
+//! Job control: ids, limits, turns of tenants and schedules, also after another store takes over.
+
+mod bursts;
+mod jobs;
+mod limits;
+mod random;
+mod schedules;
+mod weights;
+
+use ringway_jobs::words::{Job, State, from_json};
+use ringway_protocol::record::{self, ID, TENANT};
+use ringway_protocol::request::{Finish, Outcome, Put, Range};
+use ringway_protocol::{Attribute, Code, LeaseId, QueueId, QueueOptions, Records};
+use ringway_queue::Stored;
+
+use crate::leases::stage::Stage;
+
+/// A store with the queue `q`, and all changes that it has recorded.
+struct Shop {
+    stage: Stage,
+    queue: QueueId,
+    log: Vec<u8>,
+}
+
+fn id(id: &str) -> Attribute<'_> {
+    Attribute::Header { name: ID, value: id.as_bytes() }
+}
+
+fn tenant(tenant: &str) -> Attribute<'_> {
+    Attribute::Header { name: TENANT, value: tenant.as_bytes() }
+}
+
+impl Shop {
+    fn new(controls: &str) -> Self {
+        Self::with(controls, QueueOptions::default())
+    }
+
+    fn with(controls: &str, options: QueueOptions) -> Self {
+        let mut stage = Stage::durable();
+        stage.store.record_changes();
+        let mut shop = Self { queue: stage.declare("q", options), stage, log: Vec::new() };
+        shop.configure(controls);
+        shop
+    }
+
+    fn configure(&mut self, controls: &str) {
+        let controls = from_json(&format!("{{{controls}}}")).unwrap();
+        let store = &mut self.stage.store;
+        let name = ringway_protocol::QueueName::new(store.name(self.queue).unwrap()).unwrap();
+        let new = store.resolve(&name, &store.definition_of(self.queue).unwrap(), &controls);
+        store.define(self.queue, new.unwrap(), self.stage.now).unwrap();
+    }
+
+    /// Continues with a store that has read the log, or a checkpoint of it.
+    fn restart(&mut self, from_checkpoint: bool) {
+        self.stage.store.append_changes(&mut self.log);
+        if from_checkpoint {
+            let mut follower = Stage::durable().store;
+            follower.apply(&std::mem::take(&mut self.log)).unwrap();
+            follower
+                .write_state(&mut |part| std::io::Write::write_all(&mut self.log, part))
+                .unwrap();
+        }
+        self.stage.store = Stage::durable().store;
+        self.stage.store.apply(&self.log).unwrap();
+        self.stage.store.lead();
+        self.stage.store.record_changes();
+        self.stage.store.tell_time(self.stage.now);
+    }
+
+    /// Puts a message so many times in one batch, and returns how many were stored.
+    fn put(
+        &mut self,
+        payload: &str,
+        attributes: &[Attribute<'_>],
+        count: u32,
+    ) -> Result<u64, Code> {
+        let (mut one, mut stored) = (Vec::new(), Stored::new());
+        record::write(&mut one, attributes, payload.as_bytes());
+        let bytes = one.repeat(count as usize);
+        let put = Put::new(self.queue, Records::parse(&bytes, count).unwrap());
+        let outcome = self.stage.store.put_at_once(&put, self.stage.now, &mut stored);
+        outcome.map(|()| stored.new_messages()).map_err(|why| why.code)
+    }
+
+    /// Takes messages, and joins their payloads.
+    fn take(&mut self, most: u32) -> (LeaseId, String) {
+        let (lease, messages) = self.stage.take(self.queue, most);
+        (lease, messages.into_iter().map(|message| message.payload).collect())
+    }
+
+    fn ack(&mut self, lease: LeaseId, index: u32) {
+        assert_eq!(self.stage.ack(self.queue, lease, &[(index, 1)]).settled, 1);
+    }
+
+    fn nack(&mut self, lease: LeaseId, delay_ms: u32) {
+        assert_eq!(self.stage.nack_with(self.queue, lease, &[(0, 1)], delay_ms), 1);
+    }
+
+    fn report(&mut self, lease: LeaseId, outcome: Outcome<'_>) {
+        let finish =
+            Finish { queue: self.queue, lease, range: Range { first: 0, count: 1 }, outcome };
+        let report = self.stage.store.report_of(&finish, self.stage.now);
+        report.iter().for_each(|report| self.stage.store.note_report(&finish, report));
+    }
+
+    fn job(&self, id: &str) -> Option<Job> {
+        self.stage.store.job(self.queue, id, self.stage.now).ok().map(|it| it.job)
+    }
+
+    fn state(&self, id: &str) -> Option<State> {
+        self.job(id).map(|job| job.state)
+    }
+
+    fn cancel(&mut self, id: &str) -> Option<State> {
+        self.stage.store.cancel_job(self.queue, id, self.stage.now).ok().map(|job| job.state)
+    }
+
+    fn retry(&mut self, id: &str) -> Result<State, Code> {
+        let retried = self.stage.store.retry_job(self.queue, id, self.stage.now);
+        retried.map(|job| job.state).map_err(|why| why.code)
+    }
+}

@@ -1,0 +1,32 @@
+//! What a shard does only for simulations: it names its states, and checks its invariants.
+
+use super::Shard;
+use crate::queue::trials::{self, State};
+use crate::shedding::Shed;
+use crate::world::World;
+
+impl<W: World> Shard<W> {
+    #[inline(always)]
+    pub(super) fn note_states(&self) {
+        if trials::ARE_BUILT {
+            State::MemoryShort.set(self.performer.shed > Shed::Nothing);
+            State::DiskFull.set(self.is_disk_full() && self.performer.not_stored.is_some());
+            State::Users.set(self.performer.gate.has_users());
+        }
+    }
+
+    /// Panics unless the invariants of its queues hold between two turns, and the archive can find
+    /// each payload that is only on the disk. Visits all segments and leases.
+    pub fn check_invariants(&self) {
+        let stores = &self.performer.stores;
+        stores.iter().for_each(|store| store.check_invariants());
+        // A new segment is cold while the cache is overrun, even before its entry is written.
+        let is_written = stores.journal().committed() == stores.journal().appended();
+        for store in stores.iter().filter(|_| is_written && !self.waits_for_disk()) {
+            store.visit_cold_payloads(|partition, run| {
+                let loader = self.loader.as_ref().expect("only a stored queue has cold segments");
+                loader.archive_of(partition).check_run(partition, run);
+            });
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Log files grow with the load, and give their room back when it has ended.
+
+use std::path::Path;
+
+use ringway_shards::queue::stores::Stores;
+
+use super::stage::{TestPlane, fast_folder, name_in, names, put_in, restored};
+use crate::requests::take;
+
+const WHOLE_BYTES: u64 = 64 << 20;
+/// Messages of 60 KB that make a quiet log worth a checkpoint.
+const MESSAGES: usize = 150;
+
+fn bytes_in(path: &Path) -> u64 {
+    names(path).iter().map(|name| path.join(name).metadata().expect("it is there").len()).sum()
+}
+
+/// Lets the first shard store changes, even if its file has to grow first.
+fn store(plane: &mut TestPlane, change: impl FnOnce(&mut Stores)) {
+    plane.shards[0].turn(change);
+    assert!(plane.preparing.step());
+    plane.shards[0].turn(|_| {});
+    assert!(plane.shards[0].is_committed() && !plane.archive.is_full());
+}
+
+fn pass_a_minute(plane: &mut TestPlane) {
+    for _ in 0..120 {
+        plane.checkpointing.step();
+        store(plane, |_| {});
+    }
+}
+
+#[test]
+fn a_write_waits_until_its_file_has_room() {
+    let folder = fast_folder();
+    let mut plane = TestPlane::start_with(folder.path(), 1, 1, WHOLE_BYTES);
+    assert!(bytes_in(folder.path()) < 100 << 10);
+    let (now, shard) = (plane.shards[0].now, &mut plane.shards[0]);
+    shard.turn(|stores| (0..3).for_each(|_| put_in(stores, 0, &[7; 60_000], now)));
+    assert!(shard.disk.operations.is_empty() && !shard.is_committed());
+    store(&mut plane, |_| {});
+    for _ in 0..20 {
+        plane.shards[0].turn(|stores| put_in(stores, 0, &[7; 60_000], now));
+        assert!(plane.shards[0].is_committed(), "there is room ahead of a steady load");
+        plane.preparing.step();
+    }
+}
+
+#[test]
+fn a_quiet_log_gives_its_room_back() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let mut plane = TestPlane::start_with(folder.path(), 2, 1, WHOLE_BYTES);
+    let now = plane.shards[0].now;
+    store(&mut plane, |stores| (0..MESSAGES).for_each(|_| put_in(stores, 0, &[7; 60_000], now)));
+    assert!(plane.archive.bytes() > 20 << 20);
+    pass_a_minute(&mut plane);
+    assert!(plane.archive.bytes() < 10 << 20, "{}", plane.archive.bytes());
+    assert_eq!(plane.archive.next_log_number(), 5, "a backlog gets no further file");
+    store(&mut plane, |stores| {
+        let queue = stores.at(0).open(&name_in(0)).expect("it was declared");
+        (1..MESSAGES).for_each(|_| _ = take(stores.at(0), queue, true, now.ns));
+    });
+    pass_a_minute(&mut plane);
+    assert!(bytes_in(folder.path()) < 2 << 20, "{:?}", names(folder.path()));
+    let before = names(folder.path());
+    pass_a_minute(&mut plane);
+    assert_eq!(names(folder.path()), before, "an idle server writes no checkpoints");
+    let state = plane.state();
+    drop(plane);
+    assert!(restored(folder.path(), 2) == state);
+}

@@ -1,0 +1,71 @@
+//! A schedule in which the plane finishes all work after each step of a client.
+
+use ringway_checker::{Answer, Moment};
+
+use super::{Scheduler, Sleep};
+
+/// One step here does about as much as so many of a random schedule, and takes their time.
+const STEPS_TOGETHER: u64 = 10;
+const STEP_NS_MAX: u64 = 200_000;
+/// The plane has finished when no shard has worked or waited for the disk in so many rounds.
+const IDLE_ROUNDS: u32 = 2;
+const ROUNDS_MAX: u32 = 100_000;
+
+/// Something that a fast path must not change.
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) enum Observed {
+    Answer(Moment, Answer),
+    /// The figures of each group of each queue after a step.
+    Groups(Vec<Vec<u64>>),
+}
+
+impl Scheduler {
+    pub(crate) fn run_in_step(&mut self, steps: u64) -> Vec<Observed> {
+        let mut observed = Vec::new();
+        self.set_wall(0);
+        for _ in 0..steps / STEPS_TOGETHER {
+            (0..STEPS_TOGETHER).for_each(|_| self.crash_at_times());
+            self.network.borrow_mut().advance(self.chance.between(0, STEP_NS_MAX));
+            self.finish_work();
+            self.checker.answers = Some(Vec::new());
+            self.visit_client();
+            self.finish_work();
+            self.with_outside(|outside, this| {
+                this.scripts.iter_mut().for_each(|it| it.step(outside))
+            });
+            let mut answers = self.checker.answers.take().unwrap_or_default();
+            answers.sort_by_key(|(moment, _)| (moment.connection, moment.name));
+            for (moment, mut answer) in answers {
+                if let Answer::Delivered(delivered) = &mut answer {
+                    // The id of a lease has no meaning.
+                    delivered.lease = delivered.lease.min(1);
+                }
+                observed.push(Observed::Answer(moment, answer));
+            }
+            observed.push(Observed::Groups(self.shards.groups()));
+        }
+        self.sleep.fill(Sleep::Awake);
+        observed
+    }
+
+    fn finish_work(&mut self) {
+        let mut idle = 0;
+        for _ in 0..ROUNDS_MAX {
+            let events = self.network.borrow().trace().events();
+            self.shards.tend_files();
+            let mut is_busy = false;
+            for shard in 0..self.sleep.len() {
+                self.network.borrow_mut().advance(0);
+                self.network.borrow_mut().progress_all(shard);
+                is_busy |= self.turn(shard) || self.network.borrow().pending(shard);
+            }
+            is_busy |=
+                self.shards.waits_for_disk() || self.network.borrow().trace().events() > events;
+            idle = if is_busy { 0 } else { idle + 1 };
+            if idle == IDLE_ROUNDS {
+                return;
+            }
+        }
+        panic!("the plane never finishes its work");
+    }
+}

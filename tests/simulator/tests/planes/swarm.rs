@@ -1,0 +1,34 @@
+//! Seeds with a few features, fixed habits and small sizes. `make night` tries many more.
+
+use ringway_shards::queue::trials::Reached;
+use ringway_simulator::compare::compare;
+use ringway_simulator::reach;
+use ringway_simulator::run::{Options, run};
+
+const SEEDS: u64 = 60;
+const COMPARED_SEEDS: u64 = 40;
+
+#[test]
+fn each_fast_path_works_in_each_state() {
+    let options = Options { swarm: true, ..Options::default() };
+    let run = |seed| run(seed, options).unwrap_or_else(|failure| panic!("{failure}")).reached;
+    let mut reached = Reached::default();
+    (0..SEEDS).for_each(|seed| reached.add(&run(seed)));
+    let gaps = reach::complete_on_one_host(&mut reached, SEEDS, run);
+    assert!(gaps.is_empty(), "{gaps:#?}\n{}", reach::table(&reached));
+}
+
+#[test]
+fn fast_paths_give_the_results_of_the_general_path() {
+    for seed in 0..COMPARED_SEEDS {
+        compare(seed, Options::default()).unwrap_or_else(|failure| panic!("{failure}"));
+    }
+}
+
+#[test]
+fn a_pair_that_is_never_reached_is_named() {
+    let gaps = reach::complete_on_one_host(&mut Reached::default(), 0, |_| Reached::default());
+    for gap in ["TakeSeries never met OnDisk", "ChunkParts never ran"] {
+        assert!(gaps.iter().any(|it| it == gap), "{gaps:#?}");
+    }
+}
