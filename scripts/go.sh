@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Tests the Go client: gofmt, go vet, and its tests against the real server with the race detector.
 # RINGWAY is the program to test with; without it, it is built. Arguments go to `go test`, or are:
-# `install` (only Go), `worker` (builds the worker of chaos, and prints its path), `bench FLAGS`.
+# `install` (only Go), `worker` (builds that of chaos, and prints its path), `bench` or `run FLAGS`.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 oldest=23 pinned=1.26.3 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
@@ -25,13 +25,12 @@ install_go() {
 find_go || { install_go >&2 && find_go; } ||
   { echo "go: put Go 1.$oldest or newer on PATH, or install micromamba" >&2; exit 1; }
 [[ ${1:-} != install ]] || exit 0
-
-if [[ ${1:-} != worker && ! -x ${RINGWAY:-} ]]; then
+if [[ ${1:-} != @(worker|run) && ! -x ${RINGWAY:-} ]]; then
   scripts/setup.sh build
   cargo build --release --quiet --package ringway
   RINGWAY=$target/release/ringway
 fi
-[[ ${1:-} == worker ]] || { RINGWAY=$(realpath "$RINGWAY") && export RINGWAY; }
+[[ ${1:-} == @(worker|run) ]] || { RINGWAY=$(realpath "$RINGWAY") && export RINGWAY; }
 if [[ ${1:-} == bench ]]; then
   scripts/setup.sh build +redis-server +golang-github-gomodule-redigo-dev
   CGO_ENABLED=0 exec go run -C bench/go . "${@:2}"
@@ -39,6 +38,7 @@ fi
 
 # All other builds have the same flags, so that the standard library is compiled only once.
 export CGO_ENABLED=1 CC=${CC:-cc} GOFLAGS+=" -race -gcflags=all=-dwarf=false"
+[[ ${1:-} != run ]] || exec go "$@"
 if [[ ${1:-} == worker ]]; then
   go build -C tests/chaos/application/go -o "$target/go-worker"
   exec echo "$target/go-worker"

@@ -477,6 +477,7 @@ fn no_edge_of_a_workflow_passes_behind_a_step() {
 }
 
 /// A real load would make this a timed test, so the page gets the figures of a busy shard.
+#[ignore = "needs Chromium"]
 #[test]
 fn the_page_names_a_queue_that_saturates_its_shard() {
     let server = Server::start(&["--shards", "2"]);

@@ -125,3 +125,17 @@ fn who_does_not_read_gets_no_more_than_its_host_takes_and_gives_the_rest_back() 
         until("what it did not get is kept from others", || figure(&client, queue, "leased") == 0);
     }
 }
+
+#[test]
+fn a_refusal_has_its_status_and_a_short_longest_wait_is_none() {
+    let server = Server::start(&["--shards", "2"]);
+    server.queue(&["declare", "jobs", "--wait-max", "100ms"]).well();
+    for (path, status) in [("none/messages", 404), ("jobs/messages?group=none", 404)] {
+        let response = crate::http::get(&server.address, &format!("/v1/queues/{path}"));
+        assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{response}");
+    }
+    let mut follower = follow(&server, "jobs", "ack=true");
+    std::thread::sleep(MOMENT);
+    server.queue(&["put", "jobs", "late"]).well();
+    assert!(next(&mut follower).contains(r#""payload":"late""#));
+}

@@ -18,7 +18,9 @@ PROGRAM = os.environ.get("RINGWAY", str(ROOT / "target" / "release" / "ringway")
 def free_port(following: int = 0) -> int:
     """A port that no server has, like so many following ones. The kernel gives none of these to
     others, so that a server can start there again."""
-    ports = list(range(23_000, 24_000))
+    # Each process of a parallel run has its own ports.
+    first = 23_250 + 250 * int(os.environ.get("PYTEST_XDIST_WORKER", "-1").removeprefix("gw"))
+    ports = list(range(first, first + 230))
     begin = os.getpid() % len(ports)
     for port in ports[begin:] + ports[:begin]:
         with suppress(OSError):

@@ -171,3 +171,14 @@ def test_a_payload_names_its_task_without_a_header(client: ringway.Client, name:
     with pytest.raises(ringway.Conflict):
         queue.put('{"task": "refund", "args": [7]}', id="order-7")
     assert queue.job("order-7").details().task == "charge"
+
+
+def test_a_job_expires_while_it_waits_for_its_key(address: str, name: str) -> None:
+    with ringway.connect(address) as client:
+        jobs = client.declare(name, track="1h")
+        jobs.put("long", key="customer")
+        jobs.put("old", id="sync", key="customer")
+        assert [it.payload for it in jobs.take(2, lease=600)] == [b"long"]
+        jobs.alter(ttl=0.2)
+        assert jobs.job("sync").wait(PATIENCE).state == "expired"
+        assert not jobs.put("new", id="sync", key="customer").duplicate

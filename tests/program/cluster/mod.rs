@@ -38,7 +38,7 @@ pub struct Cluster {
     network: String,
     flags: Vec<String>,
     /// The size of the log files.
-    log_bytes: u64,
+    pub log_bytes: u64,
 }
 
 /// Runs `ringway cluster`.
@@ -87,7 +87,7 @@ impl Cluster {
         self.folder.path().join(host.to_string()).display().to_string()
     }
 
-    fn start(&mut self, host: usize) {
+    pub fn start(&mut self, host: usize) {
         self.start_with(host, Server::start);
     }
 
@@ -110,7 +110,7 @@ impl Cluster {
         std::fs::remove_dir_all(self.data(host)).expect("the test's own folder");
     }
 
-    fn server(&self, host: usize) -> &Server {
+    pub fn server(&self, host: usize) -> &Server {
         self.servers[host].as_ref().expect("it runs")
     }
 

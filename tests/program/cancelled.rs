@@ -1,0 +1,55 @@
+//! A cancelled stream of HTTP/2 frees its wait, on whichever shard that is.
+
+use crate::command::Server;
+use crate::http2::*;
+use crate::waiting::until;
+
+/// The error code of a cancelled stream.
+const CANCEL: u32 = 8;
+
+/// Fills a connection with long waits and cancels them. A short wait is refused only in between.
+fn check(server: &Server, is_get: bool, path: &str, room: usize) {
+    let (mut raw, mut streams) = (Raw::connect(server, &[]), (1..).step_by(2));
+    raw.send(&frame(WINDOW_UPDATE, 0, 0, &(1_u32 << 30).to_be_bytes()));
+    let mut begin = |raw: &mut Raw, wait_ms: u32| {
+        let (mut headers, stream) = (post(&format!("{path}&wait_ms={wait_ms}")), streams.next());
+        // In the static table of HPACK, GET stands before POST.
+        headers[0] -= u8::from(is_get);
+        raw.send(&frame(HEADERS, END_HEADERS | END_STREAM, stream.unwrap(), &headers));
+        stream.unwrap()
+    };
+    let is_refused = |raw: &mut Raw| {
+        let mut frames = std::iter::from_fn(|| raw.next());
+        let answer = frames.find(|it| it.kind == DATA && !it.body.is_empty()).expect("an answer");
+        String::from_utf8_lossy(&answer.body).contains(r#""status":429"#)
+    };
+    let mut waiting = Vec::new();
+    for _ in 0..room / 32 {
+        waiting.extend((0..32).map(|_| begin(&mut raw, 600_000)));
+        begin(&mut raw, 0);
+        assert!(!is_refused(&mut raw), "{path}");
+    }
+    begin(&mut raw, 1);
+    assert!(is_refused(&mut raw), "{path}");
+    waiting.iter().for_each(|it| raw.send(&frame(RST_STREAM, 0, *it, &CANCEL.to_be_bytes())));
+    until(path, || {
+        begin(&mut raw, 1);
+        !is_refused(&mut raw)
+    });
+}
+
+#[test]
+fn takes_and_waits_for_jobs_end_with_their_streams() {
+    let mut server = Server::start(&["--shards=2", "--shard-ports=0"]);
+    for words in ["plain", "spread --spread=2", "jobs"] {
+        let words = format!("declare --wait-max=10m {words}");
+        server.queue(&Vec::from_iter(words.split(' '))).well();
+    }
+    server.queue(&["put", "jobs", "x", "--id=a"]).well();
+    for shard in server.client().welcome().expect("it greets").shards.clone() {
+        server.address = shard;
+        check(&server, false, "/v1/queues/plain/take?max=2", 32);
+        check(&server, false, "/v1/queues/spread/take?max=2", 32);
+        check(&server, true, "/v1/jobs/jobs?id=a", 2_048);
+    }
+}
