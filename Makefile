@@ -216,8 +216,8 @@ build:
 
 built: $(if $(BUILT),,build)
 
-# Instructions of queues and protocol beside bench/instructions.json; ARGS=--save writes a new
-# baseline. It is that of x86-64 with CARGO_INCREMENTAL=0; other processors only print their counts.
+# Instructions of queues and protocol beside those of the last release, in bench/instructions.json.
+# These are for x86-64 with CARGO_INCREMENTAL=0; other processors only print their counts.
 UNCOMPARED = $(if $(filter x86_64,$(shell uname -m)),,--save --file $(TARGET)/instructions.json)
 instructions: built
 	@$${CARGO_TARGET_DIR:-target}/debug/ringway-instructions $(or $(ARGS),$(UNCOMPARED))

@@ -13,7 +13,7 @@ steps() {
   local status=0 verdict took wall user system TIMEFORMAT='%0R %0U %0S'
   for step in "$@"; do
     verdict=
-    took=$({ time ${priority:-} make BUILT=yes "$step" >&3 2>&4; } 2>&1) || verdict=FAILED status=1
+    took=$({ time ${with:-} make BUILT=yes "$step" >&3 2>&4; } 2>&1) || verdict=FAILED status=1
     read -r wall user system <<<"$took"
     printf '  %-14s%5d%5d %s\n' "$step" "$wall" $((user + system)) "$verdict" >>"$times"
   done 3>&1 4>&2
@@ -26,11 +26,12 @@ steps build || failed=yes
 wait $installing && [[ -z $failed ]] || exit 1
 
 {
-  priority="chrt --idle 0" steps bridge-build lint docs examples instructions || failed=yes
+  with="chrt --idle 0" steps bridge-build lint docs examples instructions || failed=yes
   steps bridge-test go-test && [[ -z $failed ]]
 } &
 beside=$!
-steps test test-drivers test-others || failed=yes
+with=scripts/bare.sh steps test || failed=yes
+steps test-drivers test-others || failed=yes
 steps pytest & python=$!
 steps quick django-test || failed=yes
 wait $python || failed=yes

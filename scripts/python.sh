@@ -23,10 +23,12 @@ pip install --quiet --disable-pip-version-check "clients/python[test]"
 cd clients/python
 scripts=(../../scripts/sandbox.py ../../bench/shapes.py)
 example=../../deploy/balancer/shop.py tests=(../../tests/program/sqs/{promises,proxies,recipe}.py)
+tests+=(../../tests/program/consumers ../../tests/released/f51c540f)
 ruff check --quiet --config pyproject.toml . "${scripts[@]}" $example
 ruff check --quiet --config pyproject.toml --ignore D1 "${tests[@]}"
 ruff format --check --quiet --config pyproject.toml . "${scripts[@]}" $example "${tests[@]}"
 mypy
 mypy "${scripts[@]}"
 mypy --ignore-missing-imports $example
-pytest "$@"
+# Most tests wait for servers and timers. Those of one file share their fixtures.
+pytest --numprocesses 3 --dist loadfile "$@"

@@ -33,3 +33,12 @@ fn a_case_is_run_by_its_name() {
     assert!(known.status.success(), "{known:?}");
     assert_eq!(run(program, &["run", "nothing", "3"]).status.code(), Some(2));
 }
+
+#[test]
+fn the_counts_of_a_release_are_not_saved_again() {
+    let file = concat!(env!("CARGO_TARGET_TMPDIR"), "/instructions.json");
+    std::fs::write(file, include_str!("../instructions.json")).expect("written");
+    let arguments = ["--save", "--file", file];
+    let output = run(env!("CARGO_BIN_EXE_ringway-instructions"), &arguments);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("with --release"), "{output:?}");
+}

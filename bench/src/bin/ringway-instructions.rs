@@ -1,4 +1,4 @@
-//! `ringway-instructions`: compares instruction counts with the committed baseline.
+//! `ringway-instructions`: compares instruction counts with those of the last release.
 
 use std::fs;
 use std::path::PathBuf;
@@ -13,16 +13,20 @@ const LIMIT_PERCENT: f64 = 5.0;
 /// The same with another compiler than that of the baseline, which writes other code.
 const OTHER_COMPILER_PERCENT: f64 = 25.0;
 
-/// Counts the instructions of queues and protocol, and fails when there are more than before.
+/// Counts the instructions of queues and protocol, and fails when there are more than in the
+/// last release.
 #[derive(Parser)]
 #[command(name = "ringway-instructions", version)]
 struct Arguments {
     /// The baseline
     #[arg(long, value_name = "FILE", default_value = "bench/instructions.json")]
     file: PathBuf,
-    /// Write the counts as the new baseline
+    /// Write the counts to the file
     #[arg(long)]
     save: bool,
+    /// The release whose counts these are. Only another release replaces the counts of one
+    #[arg(long, value_name = "COMMIT", requires = "save")]
+    release: Option<String>,
     #[command(subcommand)]
     run: Option<Run>,
 }
@@ -37,6 +41,7 @@ enum Run {
 /// The file.
 #[derive(Serialize, Deserialize)]
 struct Baseline {
+    release: Option<String>,
     compiler: String,
     instructions: Counts,
 }
@@ -51,7 +56,6 @@ fn main() -> ExitCode {
         Ok(worse) => {
             eprintln!("ringway-instructions: more than the baseline allows:");
             worse.iter().for_each(|line| eprintln!("  {line}"));
-            eprintln!("If the change is worth it, save a new baseline: --save");
             ExitCode::FAILURE
         }
         Err(told) => {
@@ -64,16 +68,24 @@ fn main() -> ExitCode {
 /// What got worse.
 fn compare(arguments: &Arguments) -> Result<Vec<String>, String> {
     let file = arguments.file.display();
-    let now = Baseline { compiler: compiler()?, instructions: count()? };
+    let text = fs::read_to_string(&arguments.file).map_err(|error| format!("{file}: {error}"));
+    let before: Result<Baseline, _> =
+        text.and_then(|it| serde_json::from_str(&it).map_err(|error| format!("{file}: {error}")));
+    let release = arguments.release.clone();
+    if let Ok(Baseline { release: Some(last), .. }) = &before
+        && arguments.save
+        && release.as_ref().is_none_or(|it| it == last)
+    {
+        return Err(format!("{file} is that of release {last}: name the next one with --release"));
+    }
+    let now = Baseline { release, compiler: compiler()?, instructions: count()? };
     now.instructions.iter().for_each(|(name, count)| println!("{count:>10}  {name}"));
     if arguments.save {
         let text = serde_json::to_string_pretty(&now).map_err(|error| error.to_string())?;
         fs::write(&arguments.file, text + "\n").map_err(|error| format!("{file}: {error}"))?;
         return Ok(Vec::new());
     }
-    let text = fs::read_to_string(&arguments.file).map_err(|error| format!("{file}: {error}"))?;
-    let before: Baseline =
-        serde_json::from_str(&text).map_err(|error| format!("{file}: {error}"))?;
+    let before = before?;
     let is_same = before.compiler == now.compiler;
     let limit = if is_same { LIMIT_PERCENT } else { OTHER_COMPILER_PERCENT };
     Ok(worse(&before.instructions, &now.instructions, limit))

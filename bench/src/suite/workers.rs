@@ -48,7 +48,7 @@ struct Workers(Child);
 impl Drop for Workers {
     fn drop(&mut self) {
         // Both fail only if it has ended already.
-        let _ = Command::new("kill").arg(self.0.id().to_string()).status();
+        let _ = Command::new("sh").arg("-c").arg(format!("kill {}", self.0.id())).status();
         let _ = self.0.wait();
     }
 }
