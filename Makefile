@@ -51,7 +51,7 @@ test-others: $(if $(BUILT),,programs go-build) built ## the tests that need othe
 	@scripts/tests.sh others $(ARGS)
 
 .PHONY: test-queue test-drivers
-test-queue: ## the unit tests of the queues alone
+test-queue: ## the tests of the queues alone, with their model
 	cargo test --quiet --package ringway-queue $(ARGS)
 
 # The contract of `World`, and planes and programs with faults and crashes.
@@ -77,6 +77,12 @@ bench: ## measure Ringway beside the limits of this host: make bench ARGS="--onl
 .PHONY: criterion tune
 criterion: ## time rings, queue and protocol alone: make criterion ARGS=rings
 	cargo bench --package ringway-bench --bench parts -- $(ARGS)
+
+.PHONY: fast-paths
+fast-paths: ## what each fast path gains: make fast-paths ARGS="--only PutSeries"
+	cargo build --profile demo --quiet --package ringway --package ringway-queue \
+	  --features ringway-queue/trials
+	@bench/fast_paths.py $(TARGET)/demo/ringway $(ARGS)
 
 tune: ## try 1 to N shards, and recommend --shards and --cpus: make tune ARGS="--batch 256"
 	@$(RINGWAY) tune $(ARGS)

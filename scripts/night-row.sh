@@ -33,12 +33,16 @@ while PROPTEST_RNG_SEED=$SEED && echo "night: $1 with seed $SEED"; do
     hosts) SEEDS=$CLUSTERS tests simulation clusters_keep real_shards ;;
     sim) "$simulator" --seed "$SEED" --seeds "$SEEDS" ;;
     backlogs) "$simulator" --seed "$SEED" --seeds $((SEEDS / 4)) --backlog ;;
+    swarm | compare) "$simulator" --seed "$SEED" --seeds "$SEEDS" "--$1" ;;
+    long-planes) NIGHT=yes tests planes ;;
+    long-hosts) (unset SEED SEEDS; export NIGHT=yes; tests simulation; tests program each_host) ;;
+    consumers) BACKLOG_MB=${BACKLOG_MB:-50} tests program consumers:: --include-ignored ;;
     chaos) make chaos DURATION=1m ;;
     chaos-cluster) make chaos DURATION=1m ARGS="--hosts 3" ;;
     fuzz) scripts/fuzz.sh ;;
     busy-*) (unset "${counts[@]}" SEEDS && scripts/busy.sh "${1#busy-}") ;;
     esac
     # Another seed changes nothing in some rows, and one pass of others may take long.
-    [[ ! $1 =~ ^(bits|idle|loom|busy-.*)$ ]] && ((SECONDS < 60 * MINUTES)) || break
+    [[ ! $1 =~ ^(bits|idle|loom|consumers|(long|busy)-.*)$ ]] && ((SECONDS < 60 * MINUTES)) || break
     SEED=$((SEED + CUTS))
 done

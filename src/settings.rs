@@ -232,7 +232,8 @@ mod tests {
         assert_eq!(read.quota.to_string(), "a=1,1MiB b/=0,5");
         let read = settings("quota = 'x=1,1 y=2,2'", "").expect("file");
         assert_eq!(read.quota.0.len(), 2);
-        assert_eq!(settings(&read.to_toml().expect("text"), ""), Ok(read));
+        let again = settings(&read.to_toml().expect("text"), "");
+        assert_eq!(again, Ok(Settings { has_queue_limits: true, ..read }));
     }
 
     #[test]

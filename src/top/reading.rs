@@ -52,8 +52,8 @@ impl Figures {
     }
 }
 
-/// The workflows that the user may not read; an empty name stands for the whole server. They are not
-/// asked again, since each refusal is a line of the audit log.
+/// The workflows that the user may not read; an empty name stands for the whole server. They are
+/// not asked again, since each refusal is a line of the audit log.
 #[derive(Default)]
 pub struct Hidden(BTreeSet<String>);
 

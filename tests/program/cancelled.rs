@@ -2,14 +2,15 @@
 
 use crate::command::Server;
 use crate::http2::*;
-use crate::waiting::until;
 
 /// The error code of a cancelled stream.
 const CANCEL: u32 = 8;
+const TOGETHER: usize = 12;
 
-/// Fills a connection with long waits and cancels them. A short wait is refused only in between.
+/// Begins and cancels more long waits than a connection has room for. None may be refused.
 fn check(server: &Server, is_get: bool, path: &str, room: usize) {
     let (mut raw, mut streams) = (Raw::connect(server, &[]), (1..).step_by(2));
+    raw.0.set_nodelay(true).expect("an option of every socket");
     raw.send(&frame(WINDOW_UPDATE, 0, 0, &(1_u32 << 30).to_be_bytes()));
     let mut begin = |raw: &mut Raw, wait_ms: u32| {
         let (mut headers, stream) = (post(&format!("{path}&wait_ms={wait_ms}")), streams.next());
@@ -18,24 +19,16 @@ fn check(server: &Server, is_get: bool, path: &str, room: usize) {
         raw.send(&frame(HEADERS, END_HEADERS | END_STREAM, stream.unwrap(), &headers));
         stream.unwrap()
     };
-    let is_refused = |raw: &mut Raw| {
+    for _ in 0..room / TOGETHER + 2 {
+        let waiting = [(); TOGETHER].map(|()| begin(&mut raw, 600_000));
+        // When this one has ended, the others wait.
+        begin(&mut raw, 1);
         let mut frames = std::iter::from_fn(|| raw.next());
         let answer = frames.find(|it| it.kind == DATA && !it.body.is_empty()).expect("an answer");
-        String::from_utf8_lossy(&answer.body).contains(r#""status":429"#)
-    };
-    let mut waiting = Vec::new();
-    for _ in 0..room / 32 {
-        waiting.extend((0..32).map(|_| begin(&mut raw, 600_000)));
-        begin(&mut raw, 0);
-        assert!(!is_refused(&mut raw), "{path}");
+        let answer = String::from_utf8_lossy(&answer.body);
+        assert!(!answer.contains("status"), "{path}: {answer}");
+        raw.send(&waiting.map(|it| frame(RST_STREAM, 0, it, &CANCEL.to_be_bytes())).concat());
     }
-    begin(&mut raw, 1);
-    assert!(is_refused(&mut raw), "{path}");
-    waiting.iter().for_each(|it| raw.send(&frame(RST_STREAM, 0, *it, &CANCEL.to_be_bytes())));
-    until(path, || {
-        begin(&mut raw, 1);
-        !is_refused(&mut raw)
-    });
 }
 
 #[test]

@@ -29,6 +29,8 @@ mod left_out;
 mod levels;
 mod memory;
 mod metrics;
+#[path = "../common/night.rs"]
+mod night;
 mod outcomes;
 mod pages;
 mod ports;

@@ -29,7 +29,8 @@ const QUEUE_LAYERS: &[&[&str]] = &[
     &["state"],
     &["log"],
     &["containers"],
-    &["limits", "origin", "clock", "partitions", "trials"],
+    &["limits", "origin", "clock", "partitions"],
+    &["trials"],
 ];
 
 const QUEUE: &str = "crates/queue/src/";

@@ -418,9 +418,9 @@ impl Node {
     /// Panics unless the invariants of its log, its roster and its archive hold between two turns.
     /// Returns the index and the term of its last committed entry, on which all hosts must agree.
     /// Only simulations can afford this.
-    pub fn check_invariants(&self) -> (u64, u64) {
+    pub fn check_invariants(&self, partitions: usize) -> (u64, u64) {
         self.log().check_invariants();
-        self.config.archive.check_invariants();
+        self.config.archive.check_invariants(partitions);
         let (raft, members) = (&self.core.raft, &self.roster.members);
         let (applied, committed) = (raft.raft_log.applied, raft.raft_log.committed);
         let indices = [self.log().base(), applied, committed, raft.raft_log.last_index()];

@@ -67,10 +67,9 @@ pub struct Server {
 }
 
 impl Server {
-    pub fn new(
-        Gateway { config, cluster, spans, monitor, keys, front, departure, sqs_counts, .. }: Gateway,
-        executor: &Handle,
-    ) -> Self {
+    pub fn new(gateway: Gateway, executor: &Handle) -> Self {
+        let Gateway { config, cluster, spans, monitor, keys, front, departure, sqs_counts, .. } =
+            gateway;
         let runtime = Runtime::new(executor);
         let mut http1 = http1::Builder::new();
         http1

@@ -15,11 +15,15 @@ impl<W: World> Shard<W> {
         }
     }
 
-    /// Panics unless the invariants of its queues hold between two turns, and the archive can find
-    /// each payload that is only on the disk. Visits all segments and leases.
+    /// Panics unless the invariants of its queues hold between two turns. Visits all segments.
     pub fn check_invariants(&self) {
+        self.performer.stores.iter().for_each(|store| store.check_invariants());
+    }
+
+    /// Panics unless the archive can find each payload that is only on the disk. This does not hold
+    /// in a cluster, where other hosts can commit an entry before the leader has written it.
+    pub fn check_cold_payloads(&self) {
         let stores = &self.performer.stores;
-        stores.iter().for_each(|store| store.check_invariants());
         // A new segment is cold while the cache is overrun, even before its entry is written.
         let is_written = stores.journal().committed() == stores.journal().appended();
         for store in stores.iter().filter(|_| is_written && !self.waits_for_disk()) {

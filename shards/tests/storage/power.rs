@@ -175,7 +175,7 @@ fn record(seed: u64, queue: usize, number: u64) -> Vec<u8> {
 
 #[test]
 fn a_power_cut_takes_nothing_that_was_safe() {
-    let (first, cuts) = (setting("SEED", 1), setting("CUTS", 10_000));
+    let (first, cuts) = (setting("SEED", 1), setting("CUTS", 2_000));
     for seed in first..first + cuts.div_ceil(CUTS_PER_SEED) {
         (0..CUTS_PER_SEED).fold(Run::new(seed), |run, _| run.work_and_restart());
     }

@@ -13,7 +13,7 @@ use ringway_protocol::SpreadOrder;
 use ringway_protocol::name::{part_of, partition_of};
 use ringway_shards::plane::data::PARTITIONS;
 
-use super::{Cluster, curl, until};
+use super::{Cluster, until};
 use crate::command::run;
 
 const GROUPS: u32 = 4;
@@ -167,8 +167,8 @@ fn a_group_without_a_majority_names_its_hosts_and_loses_nothing_while_the_others
         assert!(names_hosts(&run(&Vec::from_iter(words.split(' '))).stderr), "{words}");
     }
     assert!(names_hosts(&run(&["top", "--once", "--address", &cluster.ip(last)]).well()));
-    let url = format!("http://{}/v1/queues", cluster.server(last).address);
-    until("the list names its gap", || names_hosts(&curl(&url, &[])));
+    let list = || crate::http::get(&cluster.server(last).address, "/v1/queues");
+    until("the list names its gap", || names_hosts(&list()));
     let redrive = thread::spawn(move || early.redrive_into(queue, None));
     let (absent, served) = cluster.absent_and_served(lost);
     let jobs = client.declare(&name_in(served[0], "jobs"), None).expect("declared");

@@ -22,7 +22,7 @@ fn payload(number: u64) -> String {
 
 /// Returns the number of messages that it has put.
 fn fill(client: &Client) -> u64 {
-    let (bytes_max, dedup_ms, count) = (1 << 40, 600_000, 1_000 * setting("BACKLOG_MB", 2));
+    let (bytes_max, dedup_ms, count) = (1 << 40, 600_000, 1_000 * setting("BACKLOG_MB", 1));
     let options = QueueOptions { bytes_max, dedup_ms, ..QueueOptions::default() };
     let queue = client.declare("backlog", Some(options)).expect("declared");
     for first in (0..count).step_by(500) {

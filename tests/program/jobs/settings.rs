@@ -1,7 +1,6 @@
 //! The settings and requests that SQS needs, over the other interfaces.
 
 use super::*;
-use crate::alerts::curl;
 
 fn payloads(taken: &Taken) -> String {
     taken.messages().map(|it| String::from_utf8_lossy(it.record.payload).into_owned()).collect()
@@ -65,8 +64,8 @@ fn a_redrive_fetches_only_its_own_dead_letters_of_any_size() {
     }
     says(&server, "queue redrive d --reason rejected", 0, "1 message brought");
     command(&server, "queue rm b.dead").well();
-    let url = format!("http://{}/v1/queues/a/redrive", server.address);
-    assert!(curl(&["-X", "POST", &url]).is_some_and(|it| it.contains(r#""moved":1"#)));
+    let response = crate::http::ask(&server.address, "POST", "/v1/queues/a/redrive");
+    assert!(response.contains(r#""moved":1"#), "{response}");
     for name in &names[1..3] {
         assert_eq!(document(&server, &format!("queue redrive {name}"), 0)["moved"], 1);
     }

@@ -243,7 +243,8 @@ impl ShardsUnderTest {
         if turn == Turn::Worked && self.is_checked {
             shard.check_invariants();
             if let Storage::Data(data) = &self.storage {
-                data.archive().check_invariants();
+                shard.check_cold_payloads();
+                data.archive().check_invariants(self.partitions.count());
             }
         }
         turn == Turn::Worked

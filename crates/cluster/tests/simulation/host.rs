@@ -222,8 +222,10 @@ impl Host {
         let mut process = self.process.take().unwrap_or_else(|| self.start(shared));
         let disk = (shared.now_ms < self.stalled_until_ms, shared.now_ms < self.full_until_ms);
         let envelopes = process.turn(disk, &self.granted, shared);
-        for node in process.nodes() {
-            let (index, term) = node.check_invariants();
+        // Most turns do nothing. A planted bug has to show in what clients see.
+        let is_checked = !envelopes.is_empty() && shared.bug.is_none();
+        for node in process.nodes().filter(|_| is_checked) {
+            let (index, term) = node.check_invariants(shared.partitions());
             let entry = (node.cluster().id, node.config().group, index);
             assert_eq!(*shared.terms.entry(entry).or_insert(term), term, "{entry:?} was replaced");
         }

@@ -8,6 +8,8 @@ mod clients;
 mod faults;
 mod forming;
 mod host;
+#[path = "../../../../tests/common/night.rs"]
+mod night;
 mod payloads;
 mod placements;
 mod planes;
@@ -22,20 +24,27 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::panic::catch_unwind;
 
+use night::or_at_night;
 use world::{Bug, World};
 
-/// Seeds in which each kind of event happens. `make night` tries more.
+/// Seeds in which each kind of event happens.
 const SEEDS: u64 = 20;
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().expect("a number"))
 }
 
-/// Returns the seeds that the environment asks for, or else so many.
-fn seeds(usual: u64) -> Range<u64> {
+/// Returns the seeds that the environment asks for, or else so many at night, and a sixth by day.
+fn seeds(at_night: u64) -> Range<u64> {
+    let usual = or_at_night(at_night.div_ceil(6), at_night);
     let count = number("SEEDS").unwrap_or(if number("SEED").is_some() { 1 } else { usual });
     let first = number("SEED").unwrap_or(1);
     first..first + count
+}
+
+/// Returns all cases of a scripted test at night, and every seventh by day.
+fn some_of<T>(cases: impl Iterator<Item = T>) -> impl Iterator<Item = T> {
+    cases.step_by(or_at_night(7, 1))
 }
 
 #[test]

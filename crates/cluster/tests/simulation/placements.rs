@@ -53,7 +53,7 @@ fn placed(seed: u64, hosts: usize) -> World {
 
 #[test]
 fn hosts_that_join_later_get_their_share_in_their_zones_and_others_drop_it() {
-    for seed in 1..=4 {
+    for seed in crate::some_of(1..=4) {
         let mut world = World::with_hosts(seed, None, &[6]);
         world.hosts.iter_mut().zip(["a", "b", "c"].repeat(2)).for_each(|(it, zone)| it.zone = zone);
         (3..6).for_each(|host| world.hosts[host].crash(u64::MAX, &mut world.shared));
@@ -76,7 +76,7 @@ fn hosts_that_join_later_get_their_share_in_their_zones_and_others_drop_it() {
 
 #[test]
 fn the_groups_of_a_dead_host_are_copied_when_it_leaves() {
-    for seed in 1..=4 {
+    for seed in crate::some_of(1..=4) {
         let (mut world, victim) = (placed(seed, 4), seed as usize - 1);
         world.hosts[victim].crash(u64::MAX, &mut world.shared);
         world.pass(5_000);
@@ -90,7 +90,7 @@ fn the_groups_of_a_dead_host_are_copied_when_it_leaves() {
 
 #[test]
 fn a_group_without_a_majority_names_its_missing_hosts_and_the_others_are_served() {
-    for seed in 1..=6 {
+    for seed in crate::some_of(1..=6) {
         let mut world = placed(seed, 6);
         let missing = world.hosts_of(2)[..2].to_vec();
         for host in &missing {
@@ -117,7 +117,7 @@ fn a_group_without_a_majority_names_its_missing_hosts_and_the_others_are_served(
 
 #[test]
 fn a_group_is_recovered_from_its_last_replica_although_the_lost_ones_return() {
-    for seed in 1..=6 {
+    for seed in crate::some_of(1..=6) {
         let mut world = placed(seed, 6);
         assert!(world.recover(RECOVER).contains("needs no recovery"));
         world.shared.is_idle = true;
@@ -154,7 +154,7 @@ fn a_group_without_any_replica_begins_again_only_on_request() {
 
 #[test]
 fn an_idle_split_cluster_sends_few_heartbeats_and_still_fails_over_in_time() {
-    for seed in 1..=6 {
+    for seed in crate::some_of(1..=6) {
         let mut world = placed(seed, 3);
         world.consume_all();
         world.shared.is_idle = true;
@@ -186,7 +186,7 @@ fn groups_that_doze_and_wake_at_any_time_keep_their_leaders() {
 
 #[test]
 fn an_absent_group_keeps_no_other_one_from_its_new_host() {
-    for seed in 1..=4 {
+    for seed in crate::some_of(1..=4) {
         let mut world = placed(seed, 5);
         let [first, second] = [1, 2].map(|group| world.hosts_of(group));
         let [shared, other] =

@@ -26,7 +26,7 @@ use ringway_simulator::run::{Failure, Options, Report, run_on};
 use crate::host::Shards;
 use crate::world::{Counts, Shared, World};
 
-/// Seeds in which each kind of event happens. `make night` tries more.
+/// Seeds in which each kind of event happens.
 const SEEDS: u64 = 12;
 /// Steps between two faults, on average: 1.5 s.
 const STEPS_PER_FAULT: u32 = 270;
@@ -287,7 +287,7 @@ fn real_shards_keep_their_promises_in_a_split_cluster() {
 
 #[test]
 fn real_shards_use_each_fast_path_after_a_failover() {
-    let (options, seeds) = (Options { swarm: true, ..Options::default() }, crate::seeds(4));
+    let (options, seeds) = (Options { swarm: true, ..Options::default() }, crate::seeds(SEEDS));
     let run = |seed| {
         run_with(seed, seed % 3 == 0, options).unwrap_or_else(|failure| panic!("{failure}")).reached
     };

@@ -51,7 +51,7 @@ fn balanced(seed: u64) -> (World, usize) {
 
 #[test]
 fn partitions_move_away_from_a_host_that_fails_and_return_later() {
-    for (seed, fault) in (1..=10).zip(PASSING.into_iter().cycle()) {
+    for (seed, fault) in crate::some_of((1..=10).zip(PASSING.into_iter().cycle())) {
         let (mut world, follower) = balanced(seed);
         let before = world.shared.layout();
         fault(&mut world, follower);
@@ -66,7 +66,7 @@ fn partitions_move_away_from_a_host_that_fails_and_return_later() {
 
 #[test]
 fn a_layout_outlasts_lost_messages_and_ends_on_request() {
-    for seed in 1..=4 {
+    for seed in crate::some_of(1..=4) {
         let (mut world, follower) = balanced(seed);
         let (before, entries) = (world.shared.layout(), world.shared.applied);
         world.loss = Rate(20_000);
@@ -94,7 +94,7 @@ fn followers_that_do_not_reach_each_other_do_not_lead_together() {
 
 #[test]
 fn a_host_stays_while_the_cluster_needs_it_after_a_failure() {
-    for seed in 1..=6 {
+    for seed in crate::some_of(1..=6) {
         let mut world = World::new(seed, None);
         world.until("the cluster is whole", World::is_whole);
         // The leader does not know yet that these hosts are gone.
@@ -108,7 +108,7 @@ fn a_host_stays_while_the_cluster_needs_it_after_a_failure() {
 
 #[test]
 fn a_recovery_keeps_entries_that_were_not_committed() {
-    for seed in 1..=8 {
+    for seed in crate::some_of(1..=8) {
         let mut world = World::new(seed, None);
         world.until("the cluster is whole", World::is_whole);
         let last = world.leader().expect("it is whole");

@@ -12,7 +12,7 @@ use crate::faults::PASSING;
 use crate::host::new_folder;
 use crate::world::{Counts, World};
 
-/// Seeds in which each kind of event happens. `make night` tries more.
+/// Seeds in which each kind of event happens.
 const SEEDS: u64 = 12;
 
 pub const RECOVER: RecoverClusterRequest =
@@ -74,7 +74,7 @@ fn split(seed: u64) -> World {
 
 #[test]
 fn a_split_outlasts_a_power_failure_at_any_point() {
-    for seed in 1..=40 {
+    for seed in crate::some_of(1..=40) {
         let (mut world, leader) = whole(seed);
         world.hosts[leader].split(3);
         world.pass(200 + 25 * seed);
@@ -107,7 +107,7 @@ fn a_split_is_refused_with_its_reason() {
 
 #[test]
 fn the_last_host_recovers_all_groups() {
-    for seed in 1..=8 {
+    for seed in crate::some_of(1..=8) {
         let mut world = split(seed);
         world.shared.is_idle = true;
         world.pass(1_000);
@@ -127,7 +127,7 @@ fn the_last_host_recovers_all_groups() {
 
 #[test]
 fn a_backup_ends_all_groups_in_a_pause_without_another_layout() {
-    for seed in 1..=8 {
+    for seed in crate::some_of(1..=8) {
         let (mut world, copy) = (split(seed), new_folder());
         let (directory, layout) = (world.hosts[1].directory(), world.shared.layout());
         // Its groups are behind by different times.
@@ -154,7 +154,7 @@ fn a_backup_ends_all_groups_in_a_pause_without_another_layout() {
 
 #[test]
 fn groups_leave_a_host_that_fails_and_return_later() {
-    for (seed, fault) in (1..=10).zip(PASSING.into_iter().cycle()) {
+    for (seed, fault) in crate::some_of((1..=10).zip(PASSING.into_iter().cycle())) {
         let mut world = split(seed);
         let (before, victim) = (world.shared.layout(), world.serving()[seed as usize % 3]);
         fault(&mut world, victim);
@@ -171,7 +171,7 @@ fn groups_leave_a_host_that_fails_and_return_later() {
 
 #[test]
 fn one_host_leads_all_groups_on_request() {
-    for seed in 1..=4 {
+    for seed in crate::some_of(1..=4) {
         let mut world = split(seed);
         let host = seed as usize % 3;
         let member = world.hosts[host].address.clone();
@@ -186,7 +186,7 @@ fn one_host_leads_all_groups_on_request() {
 
 #[test]
 fn a_group_leaves_a_host_that_does_not_reach_the_leader() {
-    for seed in 1..=4 {
+    for seed in crate::some_of(1..=4) {
         let mut world = split(seed);
         let leader = world.leader().expect("it serves");
         let other = world.serving().into_iter().find(|host| *host != leader).expect("three lead");

@@ -28,7 +28,7 @@ fn turns(world: &mut World) -> (bool, bool) {
 
 #[test]
 fn new_changes_wait_for_the_last_member_and_then_stay_allowed() {
-    for seed in 1..=4 {
+    for seed in crate::some_of(1..=4) {
         let mut world = old_cluster(seed);
         if seed.is_multiple_of(2) {
             world.ask_any(Request::Balance);

@@ -137,8 +137,8 @@ impl Store {
         Ok(())
     }
 
-    /// Lets the disk limit a stored queue that has the built-in limits on messages and bytes, unless
-    /// they were chosen. Returns true if this has changed the queue.
+    /// Lets the disk limit a stored queue that has the built-in limits on messages and bytes,
+    /// unless they were chosen. Returns true if this has changed the queue.
     pub fn lift_limits(&mut self, id: QueueId, now: Now) -> Result<bool, Rejection> {
         let (queue, mut new) = (self.catalog.get(id)?, self.definition_of(id)?);
         lift_default_limits(&mut new.options);

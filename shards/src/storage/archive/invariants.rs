@@ -7,8 +7,8 @@ use crate::queue::cache::StoredRun;
 use crate::storage::places::Places;
 
 impl Archive {
-    /// Panics unless the levels of each partition are in order, and all extents are in its files.
-    pub fn check_invariants(&self) {
+    /// Panics unless the levels of so many partitions are in order, and their extents in its files.
+    pub fn check_invariants(&self, partitions: usize) {
         let files = Vec::from_iter(lock(&self.files).all.values().map(Arc::as_ptr));
         let check = |places: &Places| {
             let mut last = None;
@@ -19,7 +19,7 @@ impl Archive {
                 assert!(files.contains(&Arc::as_ptr(&extent.file)), "the file of {end:?} is kept");
             }
         };
-        for index in self.indices.iter().map(lock) {
+        for index in self.indices[..partitions].iter().map(lock) {
             let levels = || [&index.base].into_iter().chain(&index.frozen);
             let lasts = levels().map(|(last, _)| *last).chain([index.last]);
             assert!(lasts.is_sorted(), "a later level of places has later entries");

@@ -4,7 +4,9 @@
 use ringway_simulator::canary::Canary;
 use ringway_simulator::run::{Options, run};
 
-/// Seeds that each bug gets, and how many of them must find it.
+use crate::night::or_at_night;
+
+/// Seeds that each bug gets, and how many of them must find it at night.
 const SEEDS: u64 = 12;
 const FINDERS: usize = 6;
 
@@ -26,9 +28,10 @@ fn failures(canary: Canary) -> impl Iterator<Item = String> {
 fn every_planted_bug_is_found() {
     for &canary in Canary::ALL {
         // The rest need not run.
-        let found = failures(canary).take(FINDERS).count();
+        let enough = or_at_night(1, FINDERS);
+        let found = failures(canary).take(enough).count();
         let (name, meaning) = (canary.as_str(), canary.meaning());
-        assert!(found == FINDERS, "{name} ({meaning}) was found by {found} of {SEEDS} seeds only");
+        assert!(found == enough, "{name} ({meaning}) was found by {found} of {SEEDS} seeds only");
     }
 }
 
@@ -59,18 +62,22 @@ fn the_checker_names_what_it_finds() {
         (Canary::PartsForgetKeys, "Key: "),
         (Canary::PartsReordered, "Order: "),
     ] {
-        // Two are enough, and the rest need not run.
+        let enough = or_at_night(1, 2);
         let named =
-            failures(canary).filter(|sentences| sentences.contains(verdict)).take(2).count();
-        assert!(named == 2, "{} is called {verdict}by {named} of {SEEDS} seeds", canary.as_str());
+            failures(canary).filter(|sentences| sentences.contains(verdict)).take(enough).count();
+        assert!(
+            named == enough,
+            "{} is called {verdict}by {named} of {SEEDS} seeds",
+            canary.as_str()
+        );
     }
 }
 
 /// Some of the seeds with the same queues and faults: only the bug makes them fail.
 #[test]
 fn without_the_bug_the_same_runs_are_clean() {
-    for &canary in Canary::ALL {
-        for seed in 0..SEEDS / 3 {
+    for &canary in Canary::ALL.iter().step_by(or_at_night(4, 1)) {
+        for seed in 0..or_at_night(1, SEEDS / 3) {
             let options = Options { planted: false, ..options(canary) };
             run(seed, options).unwrap_or_else(|failure| panic!("{}: {failure}", canary.as_str()));
         }

@@ -2,6 +2,8 @@
 //! one for each file takes longer than running most of them.
 
 mod canaries;
+#[path = "../../../common/night.rs"]
+mod night;
 mod rows;
 mod rules;
 mod seeds;

@@ -4,7 +4,9 @@ use ringway_checker::chance::Rate;
 use ringway_simulator::faults::Faults;
 use ringway_simulator::run::{Options, run_in};
 
-/// Seeds for each row.
+use crate::night::or_at_night;
+
+/// Seeds for each row. By day, a row ends when its faults have happened.
 const SEEDS: u64 = 6;
 
 /// Runs seeds in a world with these faults alone; each fault of `tried` must happen.
@@ -15,6 +17,9 @@ fn check(row: &str, faults: Faults, tried: &[&str]) {
         let report = report.unwrap_or_else(|failure| panic!("{row}: {failure}"));
         for (seen, name) in seen.iter_mut().zip(tried) {
             *seen += report.tally.get(name).copied().unwrap_or_default();
+        }
+        if or_at_night(!seen.contains(&0), false) {
+            break;
         }
     }
     assert!(seen.iter().all(|seen| *seen > 0), "{row}: {tried:?} happened {seen:?} times");

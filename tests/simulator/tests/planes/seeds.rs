@@ -1,9 +1,11 @@
-//! Whole planes under a hundred seeds: nothing may be wrong, everything must have been tried, and a
-//! seed says it all.
+//! Whole planes with all features: nothing may be wrong, everything must have been tried, and a
+//! seed says it all. By day, only a few seeds run, which need not try everything.
 
 use std::collections::BTreeMap;
 
 use ringway_simulator::run::{Options, Report, run};
+
+use crate::night::or_at_night;
 
 const SEEDS: u64 = 100;
 /// Further seeds, which have found faults.
@@ -89,10 +91,10 @@ const BACKLOG_SEEDS: u64 = 24;
 const COMPLETION_FAULTS_MIN: u64 = 10_000;
 
 #[test]
-fn a_hundred_seeds_pass_and_try_everything() {
+fn seeds_pass_and_try_everything() {
     let mut tally: BTreeMap<&str, u64> = BTreeMap::new();
     let (mut shards, mut faults) = ([0; 5], 0);
-    for seed in (0..SEEDS).chain(MORE) {
+    for seed in (0..or_at_night(5, SEEDS)).chain(MORE) {
         let report = run(seed, Options::default()).unwrap_or_else(|failure| panic!("{failure}"));
         shards[report.shards] += 1;
         faults += report.completion_faults();
@@ -100,7 +102,9 @@ fn a_hundred_seeds_pass_and_try_everything() {
             *tally.entry(name).or_default() += count;
         }
     }
-    println!("{tally:#?}");
+    if or_at_night(true, false) {
+        return;
+    }
     for name in TRIED {
         assert!(tally.get(name).is_some_and(|times| *times > 0), "no seed had {name}: {tally:?}");
     }
@@ -113,11 +117,12 @@ fn a_hundred_seeds_pass_and_try_everything() {
 fn workflows_end_whatever_happens() {
     let mut tally: BTreeMap<&str, u64> = BTreeMap::new();
     let options = Options { workflows: true, ..Options::default() };
-    for seed in 0..WORKFLOW_SEEDS {
+    let seeds = or_at_night(6, WORKFLOW_SEEDS);
+    for seed in 0..seeds {
         let report = run(seed, options).unwrap_or_else(|failure| panic!("{failure}"));
         report.tally.into_iter().for_each(|(name, count)| *tally.entry(name).or_default() += count);
     }
-    assert!(tally["workflows done"] >= 4 * WORKFLOW_SEEDS, "{tally:?}");
+    assert!(tally["workflows done"] >= 4 * seeds, "{tally:?}");
     for name in [
         "steps that failed",
         "jobs done",
@@ -128,7 +133,8 @@ fn workflows_end_whatever_happens() {
         "process crashes",
         "power failures",
     ] {
-        assert!(tally.get(name).is_some_and(|times| *times > 0), "no seed had {name}: {tally:?}");
+        let has_happened = tally.get(name).is_some_and(|times| *times > 0);
+        assert!(has_happened || seeds < WORKFLOW_SEEDS, "no seed had {name}: {tally:?}");
     }
 }
 
@@ -136,11 +142,12 @@ fn workflows_end_whatever_happens() {
 #[test]
 fn a_backlog_of_any_shape_costs_little() {
     let (options, mut refused) = (Options { backlog: true, ..Options::default() }, 0);
-    for seed in 0..BACKLOG_SEEDS {
+    let seeds = or_at_night(4, BACKLOG_SEEDS);
+    for seed in 0..seeds {
         let report = run(seed, options).unwrap_or_else(|failure| panic!("{failure}"));
         refused += report.tally.get("puts of the backlog refused").unwrap_or(&0);
     }
-    assert!(refused > 0, "no disk was full");
+    assert!(refused > 0 || seeds < BACKLOG_SEEDS, "no disk was full");
 }
 
 #[test]
@@ -148,21 +155,21 @@ fn a_seed_replays_to_the_last_byte() {
     let report = |seed| -> Report {
         run(seed, Options::default()).unwrap_or_else(|failure| panic!("{failure}"))
     };
-    let mut hashes = Vec::new();
-    for seed in 1000..1008 {
+    let (mut hashes, seeds) = (Vec::new(), or_at_night(2, 8));
+    for seed in (1000..).take(seeds) {
         let once = report(seed);
         assert_eq!(once, report(seed), "seed {seed} went two ways");
         hashes.push(once.hash);
     }
     hashes.sort_unstable();
     hashes.dedup();
-    assert_eq!(hashes.len(), 8, "different seeds are different runs");
+    assert_eq!(hashes.len(), seeds, "different seeds are different runs");
 }
 
 #[test]
 fn many_shards_in_one_thread() {
     let options = Options { shards: Some(12), ..Options::default() };
-    for seed in 0..4 {
+    for seed in 0..or_at_night(1, 4) {
         let report = run(seed, options).unwrap_or_else(|failure| panic!("{failure}"));
         assert_eq!(report.shards, 12);
     }

@@ -1,0 +1,91 @@
+#!/usr/bin/env python3
+"""Measures the CPU time that each fast path saves the server, under a load that uses the path.
+
+`make fast-paths` builds a program in which they can be switched off, and runs this with it.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import statistics
+import subprocess
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+# The flags of `ringway load` for each path.
+LOADS = {
+    "PutSeries": "--batch 1",
+    "TakeSeries": "--batch 1",
+    "AckSeries": "--batch 1",
+    "ForwardSeries": "--batch 1 --route other",
+    "UsualRequests": "--batch 2 --route other",
+    "UsualReplies": "--batch 2 --route other",
+    "PlainPut": "--batch 16",
+    "OnlyRun": "--batch 2",
+    "AckPiece": "--batch 2",
+    "AckWhole": "--batch 64 --tenants 100 --uniform tenants",
+    "HeldKeys": "--batch 64 --keys 1000 --uniform keys",
+    "BusyKeys": "--batch 64 --keys 1000 --uniform keys",
+    "TenantsTogether": "--batch 256 --tenants 10 --uniform tenants",
+    "ChunkParts": "--op put --size 8MiB --pipeline 1",
+}
+
+
+@contextmanager
+def serving(program: str, shards: int, without: str) -> Iterator[tuple[str, int]]:
+    """Runs a server on one CPU, and yields its address and process id."""
+    with tempfile.TemporaryDirectory() as folder:
+        port, cpu = Path(folder, "port"), min(os.sched_getaffinity(0))
+        flags = f"--listen=127.0.0.1:0 --shards={shards} --spin=0s --log=error".split()
+        command = ["taskset", "-c", str(cpu), program, "serve", f"--port-file={port}", *flags]
+        with subprocess.Popen(command, env=os.environ | {"WITHOUT_FAST_PATHS": without}) as server:
+            try:
+                while not port.exists() and server.poll() is None:
+                    time.sleep(0.01)
+                yield port.read_text().strip(), server.pid
+            finally:
+                server.kill()
+
+
+def cpu_ns(pid: int) -> int:
+    """Returns the CPU time of all threads of a process."""
+    files = Path(f"/proc/{pid}/task").glob("*/schedstat")
+    return sum(int(file.read_text().split()[0]) for file in files)
+
+
+def cost_ns(program: str, server: tuple[str, int], load: str) -> float:
+    """Returns the CPU time of the server for a message."""
+    address, pid = server
+    flags = f"--address={address} --connections=4 --warmup=0s --duration=500ms --json {load}"
+    before = cpu_ns(pid)
+    report = json.loads(subprocess.check_output([program, "load", *flags.split()]))
+    return (cpu_ns(pid) - before) / int(report["messages"])
+
+
+def main() -> None:
+    """Prints a row for each path: the median of the rounds, and their quartiles."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("program")
+    parser.add_argument("--only", nargs="+", choices=LOADS, default=list(LOADS))
+    parser.add_argument("--load", help="other flags for `ringway load`")
+    parser.add_argument("--rounds", type=int, default=7)
+    arguments = parser.parse_args()
+    for path in arguments.only:
+        program, load = arguments.program, arguments.load or LOADS[path]
+        shards = 2 if "--route" in load else 1
+        with serving(program, shards, "") as fast, serving(program, shards, path) as general:
+            gains = [
+                100 * (cost_ns(program, general, load) / cost_ns(program, fast, load) - 1)
+                for _ in range(arguments.rounds)
+            ]
+        low, median, high = statistics.quantiles(gains)
+        print(f"| `{path}` | `{load}` | {median:.0f} % ({low:.0f} to {high:.0f}) |", flush=True)
+
+
+if __name__ == "__main__":
+    main()
