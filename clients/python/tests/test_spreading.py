@@ -7,9 +7,11 @@ from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from pathlib import Path
 from typing import Literal
 
 import pytest
+from operating import take
 from pools import PATIENCE
 from server import serving, until
 
@@ -154,3 +156,17 @@ def test_the_first_messages_of_the_parts_reach_several_consumers(
             queue.put(b"job", key=str(key))
             until(is_received, PATIENCE, pause=0)
         assert len(got) > 1
+
+
+def test_parts_on_one_shard_make_their_dead_letters_known(tmp_path: Path) -> None:
+    data = f"--data={tmp_path / 'data'}"
+    with serving(tmp_path, data, shards=3) as address, ringway.connect(address) as client:
+        jobs = client.declare("jobs", spread=3, spread_order="per-key")
+        for key in range(30):
+            jobs.put(key=str(key))
+        client.open("jobs.dead").delete()
+    with serving(tmp_path, data, shards=1) as address, ringway.connect(address) as client:
+        jobs = client.open("jobs")
+        for _ in range(30):
+            take(jobs).fail("no paper", retry=False)
+        until(lambda: client.open("jobs.dead").stat()["ready"] == 30)

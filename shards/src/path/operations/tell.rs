@@ -118,6 +118,10 @@ impl Runner<'_> {
     /// dead-letter queue for itself.
     pub fn ask_for_dead_letters(&mut self, part: QueueId) {
         let Some(queue) = self.performer.spreads.whole(part) else { return };
+        if self.shard_of(queue) == self.here() {
+            _ = self.make_dead_letters(self.no_origin(), queue);
+            return;
+        }
         let header = Header { kind: DEAD_LETTERS, length: 8, ..Header::request(Kind::Alter, 0, 0) };
         let frame = Frame { header, body: &queue.0.to_le_bytes() };
         self.pass_to(

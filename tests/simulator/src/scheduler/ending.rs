@@ -5,6 +5,8 @@ use crate::backlog::Account;
 
 /// After a read, the requests that have waited for it are served within this time.
 const SERVED_NS: u64 = 10_000_000;
+/// Nanoseconds within which the files of consumed messages are freed.
+const ROOM_NS: u64 = 30_000_000_000;
 
 impl Scheduler {
     /// Ends all faults, and lets clients send no new requests.
@@ -66,7 +68,7 @@ impl Scheduler {
     /// Runs the calm world until the directory has little more than the messages that are kept.
     pub fn await_room(&mut self) -> Result<(), String> {
         let queues = self.shards.queues();
-        self.settle("room returns", SCRIPTS_NS, |this| this.shards.has_room(&queues))
+        self.settle("room returns", ROOM_NS, |this| this.shards.has_room(&queues))
     }
 
     /// Disconnects all clients, sometimes after the plane has stopped. Runs until all is complete.

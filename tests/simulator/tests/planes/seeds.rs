@@ -9,7 +9,7 @@ use crate::night::or_at_night;
 
 const SEEDS: u64 = 100;
 /// Further seeds, which have found faults.
-const MORE: [u64; 10] = [408, 564, 591, 5_270, 6_640, 7_072, 9_144, 9_192, 11_943, 20_817];
+const MORE: [u64; 11] = [71, 408, 564, 591, 5_270, 6_640, 7_072, 9_144, 9_192, 11_943, 20_817];
 
 /// Everything that must have gone wrong, or been used, somewhere in the seeds, or they test less
 /// than they say.
