@@ -14,9 +14,12 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
+UPLOADS = "ringway queue put, 16 MB"
 # The flags of `ringway load` for each path.
 LOADS = {
     "PutSeries": "--batch 1",
@@ -27,12 +30,12 @@ LOADS = {
     "UsualReplies": "--batch 2 --route other",
     "PlainPut": "--batch 16",
     "OnlyRun": "--batch 2",
-    "AckPiece": "--batch 2",
+    "AckPiece": "--batch 2 --size 16 --pipeline 512",
     "AckWhole": "--batch 64 --tenants 100 --uniform tenants",
     "HeldKeys": "--batch 64 --keys 1000 --uniform keys",
-    "BusyKeys": "--batch 64 --keys 1000 --uniform keys",
+    "BusyKeys": "--batch 256 --keys 1000 --zipf keys",
     "TenantsTogether": "--batch 256 --tenants 10 --uniform tenants",
-    "ChunkParts": "--op put --size 8MiB --pipeline 1",
+    "ChunkParts": UPLOADS,
 }
 
 
@@ -41,9 +44,10 @@ def serving(program: str, shards: int, without: str) -> Iterator[tuple[str, int]
     """Runs a server on one CPU, and yields its address and process id."""
     with tempfile.TemporaryDirectory() as folder:
         port, cpu = Path(folder, "port"), min(os.sched_getaffinity(0))
-        flags = f"--listen=127.0.0.1:0 --shards={shards} --spin=0s --log=error".split()
+        flags = f"--listen=127.0.0.1:0 --shards={shards} --spin=0s".split()
         command = ["taskset", "-c", str(cpu), program, "serve", f"--port-file={port}", *flags]
-        with subprocess.Popen(command, env=os.environ | {"WITHOUT_FAST_PATHS": without}) as server:
+        variables = os.environ | {"WITHOUT_FAST_PATHS": without}
+        with subprocess.Popen(command, env=variables, stderr=subprocess.DEVNULL) as server:
             try:
                 while not port.exists() and server.poll() is None:
                     time.sleep(0.01)
@@ -58,13 +62,26 @@ def cpu_ns(pid: int) -> int:
     return sum(int(file.read_text().split()[0]) for file in files)
 
 
-def cost_ns(program: str, server: tuple[str, int], load: str) -> float:
+def cost_ns(program: str, load: str, server: tuple[str, int]) -> float:
     """Returns the CPU time of the server for a message."""
     address, pid = server
-    flags = f"--address={address} --connections=4 --warmup=0s --duration=500ms --json {load}"
-    before = cpu_ns(pid)
-    report = json.loads(subprocess.check_output([program, "load", *flags.split()]))
-    return (cpu_ns(pid) - before) / int(report["messages"])
+
+    def run(words: str, given: bytes = b"") -> bytes:
+        command = ["taskset", "-c", str(max(os.sched_getaffinity(0))), program, *words.split()]
+        done = subprocess.run([*command, f"--address={address}"], input=given, capture_output=True)
+        if done.returncode:
+            raise SystemExit(done.stderr.decode())
+        return done.stdout
+
+    before, messages = cpu_ns(pid), 8
+    if load == UPLOADS:
+        run("queue declare long --messages-max 2 --when-full drop-oldest")
+        for _ in range(messages):
+            run("queue put long --raw", bytes(16_000_000))
+    else:
+        report = run(f"load --connections=4 --warmup=0s --duration=1s --wait=block --json {load}")
+        messages = json.loads(report)["messages"]
+    return (cpu_ns(pid) - before) / messages
 
 
 def main() -> None:
@@ -73,16 +90,18 @@ def main() -> None:
     parser.add_argument("program")
     parser.add_argument("--only", nargs="+", choices=LOADS, default=list(LOADS))
     parser.add_argument("--load", help="other flags for `ringway load`")
-    parser.add_argument("--rounds", type=int, default=7)
+    parser.add_argument("--rounds", type=int, default=5)
     arguments = parser.parse_args()
     for path in arguments.only:
         program, load = arguments.program, arguments.load or LOADS[path]
         shards = 2 if "--route" in load else 1
         with serving(program, shards, "") as fast, serving(program, shards, path) as general:
-            gains = [
-                100 * (cost_ns(program, general, load) / cost_ns(program, fast, load) - 1)
-                for _ in range(arguments.rounds)
-            ]
+            # Both run at the same time, since the speed of a shared host changes within seconds.
+            measure, gains = partial(cost_ns, program, load), []
+            for _ in range(arguments.rounds):
+                with ThreadPoolExecutor() as threads:
+                    with_path, without = threads.map(measure, [fast, general])
+                gains.append(100 * (without / with_path - 1))
         low, median, high = statistics.quantiles(gains)
         print(f"| `{path}` | `{load}` | {median:.0f} % ({low:.0f} to {high:.0f}) |", flush=True)
 
