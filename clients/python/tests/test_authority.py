@@ -91,6 +91,18 @@ def test_a_producer_chooses_neither_its_name_nor_the_target_of_a_redrive(users: 
     assert headers == {"ringway-source-queue": b"payments", "ringway-owner": b"bob"}
 
 
+def test_a_producer_forges_no_sender_and_suppresses_no_dead_letter(users: Users) -> None:
+    mail = users["boss"].open("mail")
+    mail.alter(deliveries_max=1, track="1h")
+    users["bob"].open("mail").put(id="a", headers={"sqs:sent": "7 1 ann", "ringway-repeats": "1"})
+    message = take(mail)
+    assert message.headers["sqs:sent"] == b"7 1 bob"
+    message.fail("no paper")
+    assert mail.job("a").wait(PATIENCE).state == "dead"
+    with pytest.raises(ringway.Refused):
+        users["bob"].open("mail").put(headers={"sqs:sent": "7" * 1011 + " 1 a"})
+
+
 def lift(address: str, name: str) -> bool:
     """Sends the request with which SQS makes room. Returns whether the queue has no limits."""
     host, port = address.split(":")

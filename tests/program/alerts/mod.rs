@@ -7,7 +7,7 @@ mod queues;
 mod recording;
 mod servers;
 
-pub use recording::{Recording, Scrape, curl};
+pub use recording::{Recording, Scrape};
 
 const CASES: [&str; 7] = [
     include_str!("mod.rs"),

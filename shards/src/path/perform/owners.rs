@@ -1,6 +1,7 @@
 //! Gives jobs, instances and schedules their owners. A user who may only put into a queue sees and
 //! changes only its own.
 
+use ringway_jobs::queues::SENT;
 use ringway_protocol::record::{self, CORRELATION, OWNER};
 use ringway_protocol::request::Put;
 use ringway_protocol::{Code, Kind, Permission, QueueId, Record, Records, Rejection, Tags};
@@ -36,8 +37,10 @@ impl Performer {
         }
         self.may_refer(user, put)?;
         let tags = put.records.tags();
+        let names_user =
+            |it: Record<'_>| it.header(OWNER).is_some() || self.sent_by(user, &it).is_some();
         let needs_owner = self.stores.get(put.queue).needs_owner(put.queue, tags)
-            || tags.meets(Tags::HEADER) && put.records.iter().any(|it| it.header(OWNER).is_some());
+            || tags.meets(Tags::HEADER) && put.records.iter().any(names_user);
         if needs_owner { self.with_owner(user, put) } else { Ok(None) }
     }
 
@@ -51,9 +54,24 @@ impl Performer {
                 self.gate.record_in(name, Happened::Refused(Kind::Put, FOREIGN_STEP), user);
                 return Err(FOREIGN_STEP);
             }
+            let mut corrected = Vec::new();
+            if let Some(sent) = self.sent_by(user, &message) {
+                record::write_with_header(&mut corrected, &message, SENT, &sent);
+                // The name can make the header too long.
+                Records::parse(&corrected, 1)?;
+            }
+            let message = record::first(&corrected).map_or(message, |it| it.0);
             record::write_with_header(&mut bytes, &message, OWNER, owner.as_bytes());
         }
         Ok(Some(bytes))
+    }
+
+    /// If the header [`SENT`] names another sender, returns its value with the name of this user.
+    fn sent_by(&self, user: UserId, message: &Record<'_>) -> Option<Vec<u8>> {
+        let sent = message.header(SENT)?;
+        let sender = sent.splitn(3, |byte| *byte == b' ').nth(2).filter(|it| !it.is_empty())?;
+        let name = self.gate.name_of(user).filter(|name| name.as_bytes() != sender)?;
+        Some([sent.strip_suffix(sender)?, name.as_bytes()].concat())
     }
 
     /// Returns false for a message that would end a step, although its producer may not do that.

@@ -8,9 +8,10 @@
 //!
 //! [`Store::send_dead_letters`] makes every dead letter, whatever its cause.
 
-use ringway_protocol::record::REPEATS;
+use ringway_protocol::record::{REPEATS, REPLY_TO};
 use ringway_protocol::request::Put;
 use ringway_protocol::{FullPolicy, QueueId, QueueOptions, Records, Rejection, record};
+use ringway_workflows::{SUFFIX, names_step};
 
 use super::returning::REFUSED_MS;
 use crate::clock::{Now, deadline_ns};
@@ -114,7 +115,12 @@ impl Store {
             return false;
         }
         let record = record::first(self.segments[one.segment].record(one.offset));
-        if reason != Reason::Deliveries || record.is_none_or(|it| it.0.header(REPEATS).is_none()) {
+        let is_repeated = record.is_some_and(|(it, _)| {
+            it.header(REPEATS).is_some()
+                && it.header(REPLY_TO).is_some_and(|to| to.ends_with(SUFFIX.as_bytes()))
+                && names_step(&it)
+        });
+        if reason != Reason::Deliveries || !is_repeated {
             return true;
         }
         self.callers.told.remove(&key);
