@@ -124,7 +124,7 @@ fn dependencies(file: &File) -> Vec<String> {
 
 /// The words of a line: what is between everything that cannot be part of a name.
 fn words(line: &str) -> impl Iterator<Item = &str> {
-    line.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| !word.is_empty())
+    line.split(|c: char| !c.is_alphanumeric() && c != '_')
 }
 
 fn complain(

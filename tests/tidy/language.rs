@@ -41,7 +41,7 @@ pub fn language(file: &File) -> Vec<String> {
     let text = if file.is_rust() { file.comments() } else { file.text.clone() };
     let is_vague = |word: &str| VAGUE.iter().any(|vague| word.eq_ignore_ascii_case(vague));
     let sentence = "does not name the thing that it is about".to_owned();
-    let mut found = complain(file, &text, |line| words(line).any(is_vague), sentence);
+    let mut found = complain(file, &text, |line| words(line.trim()).any(is_vague), sentence);
     // Programs of users still contain replaced terms, which these files re-export and test.
     let keeps_old_terms = ["shards/src/old_paths.rs", "shards/tests/old_paths.rs"];
     if file.is_rust() && !keeps_old_terms.contains(&&*file.path) {
@@ -54,7 +54,7 @@ fn replaced_terms(file: &File) -> Vec<String> {
     let is_queue = file.is_on_the_path();
     let mut found = Vec::new();
     for (at, line) in file.code().lines().enumerate() {
-        found.extend(words(line).filter_map(|name| {
+        found.extend(words(line).filter(|name| !name.is_empty()).filter_map(|name| {
             let standard = standard_term(name, is_queue)?;
             Some(format!("{}: '{name}' is called '{standard}' now (line {})", file.path, at + 1))
         }));
