@@ -172,7 +172,13 @@ impl Swarm {
             // A large take has no strict turns.
             FastPath::TenantsTogether => true,
             // It passes messages that have just expired, or that are too long for the take.
-            FastPath::BusyKeys => self.is_mortal() || self.habits.take_bytes > 0,
+            // It also reads less, so another one of several takes may have to wait for the disk.
+            FastPath::BusyKeys => {
+                let is_cold = |bytes| bytes < PLENTY_BYTES || !self.hardships.is_empty();
+                self.is_mortal()
+                    || self.habits.take_bytes > 0
+                    || self.habits.depth > 1 && self.cache_bytes.is_some_and(is_cold)
+            }
             _ => false,
         }
     }
