@@ -153,3 +153,12 @@ def test_tasks_that_wait_share_the_messages_of_one_push(address: str, name: str)
             assert sorted(message.payload for message in messages) == [b"0", b"1", b"2", b"3"]
 
     asyncio.run(run())
+
+
+def test_many_threads_wait_for_several_messages_each(address: str, name: str) -> None:
+    with ringway.connect(address) as client, ThreadPoolExecutor(64) as threads:
+        queue = client.declare(name)
+        assert not any(list(threads.map(lambda _: queue.take(10, wait=0.5), range(64))))
+        takes = [threads.submit(queue.take, 10, wait=30) for _ in range(64)]
+        queue.put_many([b"x"] * 640)
+        assert all(take.result() for take in takes)

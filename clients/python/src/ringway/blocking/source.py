@@ -24,11 +24,13 @@ from ringway.core.lease import Lease, Way
 from ringway.core.replies import Browsed, Delivery, Page, Settled, State
 from ringway.core.requests import Request
 from ringway.core.routing import part_to_take_from
-from ringway.errors import NoSuchLease, NoSuchQueue
+from ringway.errors import NoSuchLease, NoSuchQueue, TooManyWaits
 
 T = TypeVar("T")
 TAKE_MESSAGES_MAX = 4096
 """Most messages of one take."""
+POLL_SECONDS = 0.1
+"""The time between two attempts of a take that has no room to wait in the server."""
 
 
 class Source:
@@ -83,16 +85,20 @@ class Source:
             return kept
 
         def make(queue: int) -> Request[list[Message]]:
-            return self.taking(queue, count, wait, lease, acknowledged)
+            return self.taking(queue, count, left, lease, acknowledged)
 
-        began = monotonic()
-        try:
-            return self.ask(make, timeout)
-        except NoSuchLease:  # The queue was spread further during the wait.
+        began, left = monotonic(), wait
+        while True:
+            try:
+                return self.ask(make, timeout)
+            except NoSuchLease:  # The queue was spread further during the wait.
+                pass
+            except TooManyWaits:  # Other callers have reserved all the room of this connection.
+                pause, left = min(arguments.seconds(left, "wait"), POLL_SECONDS), 0
+                if messages := self.ask(make, timeout):
+                    return messages
+                self._carrier.sleep(pause)
             left = max(arguments.seconds(wait, "wait") - (monotonic() - began), 0)
-        return self.take(
-            count, wait=left, lease=lease, acknowledged=acknowledged, timeout=timeout
-        )
 
     def taking(
         self, queue: int, count: int, wait: Seconds, lease: Seconds = 0, acknowledged: bool = False
