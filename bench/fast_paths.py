@@ -11,6 +11,7 @@ import json
 import os
 import statistics
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Iterator
@@ -19,7 +20,19 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
-UPLOADS = "ringway queue put, 16 MB"
+CLIENT = Path(__file__).parent.parent / "clients/python/src"
+# `ringway load` cannot make this load: one customer imports much, and another one sends a message.
+IMPORT = "single takes behind the backlog of one key"
+IMPORTER = """
+import ringway
+queue = ringway.connect().declare("keys")
+for _ in range(200):
+    queue.put_many([ringway.NewMessage(b"x" * 100, key="import")] * 1_000)
+queue.put(b"x", key="other")
+assert queue.take(wait=30) and queue.take(wait=30)
+print(queue.stat()["messages"])
+queue.delete()
+"""
 # The flags of `ringway load` for each path.
 LOADS = {
     "PutSeries": "--batch 1",
@@ -33,9 +46,8 @@ LOADS = {
     "AckPiece": "--batch 2 --size 16 --pipeline 512",
     "AckWhole": "--batch 64 --tenants 100 --uniform tenants",
     "HeldKeys": "--batch 64 --keys 1000 --uniform keys",
-    "BusyKeys": "--batch 256 --keys 1000 --zipf keys",
+    "BusyKeys": IMPORT,
     "TenantsTogether": "--batch 256 --tenants 10 --uniform tenants",
-    "ChunkParts": UPLOADS,
 }
 
 
@@ -66,21 +78,20 @@ def cost_ns(program: str, load: str, server: tuple[str, int]) -> float:
     """Returns the CPU time of the server for a message."""
     address, pid = server
 
-    def run(words: str, given: bytes = b"") -> bytes:
-        command = ["taskset", "-c", str(max(os.sched_getaffinity(0))), program, *words.split()]
-        done = subprocess.run([*command, f"--address={address}"], input=given, capture_output=True)
+    def run(*words: str) -> bytes:
+        command = ["taskset", "-c", str(max(os.sched_getaffinity(0))), *words]
+        variables = os.environ | {"RINGWAY_ADDRESS": address, "PYTHONPATH": str(CLIENT)}
+        done = subprocess.run(command, env=variables, capture_output=True)
         if done.returncode:
             raise SystemExit(done.stderr.decode())
         return done.stdout
 
-    before, messages = cpu_ns(pid), 8
-    if load == UPLOADS:
-        run("queue declare long --messages-max 2 --when-full drop-oldest")
-        for _ in range(messages):
-            run("queue put long --raw", bytes(16_000_000))
+    before = cpu_ns(pid)
+    if load == IMPORT:
+        messages = int(run(sys.executable, "-c", IMPORTER))
     else:
-        report = run(f"load --connections=4 --warmup=0s --duration=1s --wait=block --json {load}")
-        messages = json.loads(report)["messages"]
+        flags = f"--connections=4 --warmup=0s --duration=1s --wait=block --json {load}"
+        messages = json.loads(run(program, "load", *flags.split()))["messages"]
     return (cpu_ns(pid) - before) / messages
 
 

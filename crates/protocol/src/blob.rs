@@ -10,7 +10,7 @@
 use crate::bytes::{Append, Reader};
 use crate::code::{Code, Rejection};
 use crate::copy;
-use crate::frame::{self, HEADER_BYTES, Header, Kind};
+use crate::frame::{self, Header, Kind};
 use crate::id::{BlobId, QueueId};
 use crate::limits::{CHUNK_BYTES_MAX, DOWNLOAD_BYTES_MAX};
 use crate::request::queue_id;
@@ -58,49 +58,6 @@ impl<'a> Upload<'a> {
 
     fn fields(&self) -> [u64; 4] {
         [self.queue.0, self.blob.0, self.offset, self.total]
-    }
-}
-
-/// What the frame of an upload says before its chunk, which can be stored in parts as it comes.
-#[derive(Clone, Copy, Debug)]
-pub struct Announced {
-    header: Header,
-    /// The upload, without any bytes yet.
-    pub upload: Upload<'static>,
-}
-
-impl Announced {
-    /// Bytes of a frame before its chunk.
-    pub const BYTES: usize = HEADER_BYTES + FIELDS_BYTES;
-
-    /// Reads the beginning of a frame; `None` if it is no upload, or is refused for what it says.
-    pub fn read(start: &[u8; Self::BYTES]) -> Option<Self> {
-        let (header, fields) = start.split_first_chunk()?;
-        let header = Header::decode(header);
-        let chunk_bytes = (header.length as usize).checked_sub(FIELDS_BYTES)?;
-        let is_valid = header.kind == Kind::Upload as u8 && header.code == 0;
-        if !is_valid || chunk_bytes > CHUNK_BYTES_MAX {
-            return None;
-        }
-        let mut reader = Reader::new(fields);
-        let (queue, blob) = (queue_id(&mut reader).ok()?, BlobId(reader.u64().ok()?));
-        let (offset, total) = (reader.u64().ok()?, reader.u64().ok()?);
-        Some(Self { header, upload: Upload { queue, blob, offset, total, bytes: &[] } })
-    }
-
-    /// The beginning of a frame that uploads the rest, once so many bytes are stored in `blob`. If
-    /// that is all of them it is the whole frame: one that asks how much is held.
-    pub fn after(mut self, stored: usize, blob: BlobId) -> [u8; Self::BYTES] {
-        self.header.length -= stored as u32;
-        self.upload.offset = self.upload.offset.saturating_add(stored as u64);
-        self.upload.blob = blob;
-        let mut start = [0; Self::BYTES];
-        let (header, fields) = start.split_at_mut(HEADER_BYTES);
-        header.copy_from_slice(&self.header.encode());
-        for (field, number) in fields.chunks_mut(size_of::<u64>()).zip(self.upload.fields()) {
-            field.copy_from_slice(&number.to_le_bytes());
-        }
-        start
     }
 }
 

@@ -130,13 +130,6 @@ impl<'a> SinglePut<'a> {
         let (record, rest) = bytes[START_BYTES..].split_at_checked(record_bytes)?;
         Some((Self { ids: (ids as u32, (ids >> 32) as u32), queue: QueueId(queue), record }, rest))
     }
-
-    /// Returns true if the message names a queue for its answer.
-    #[inline]
-    pub fn has_caller(&self) -> bool {
-        crate::record::first(self.record)
-            .is_some_and(|(record, _)| record.header(crate::record::REPLY_TO).is_some())
-    }
 }
 
 /// Appends what stands before the records of a put without a producer, for writers that append

@@ -11,7 +11,7 @@ use crate::id::{LeaseId, QueueId, SubscriptionId};
 use crate::options::QueueOptions;
 
 pub use crate::binding::{Binding, Publish, publish_prefix};
-pub use crate::blob::{Announced, Download, Upload};
+pub use crate::blob::{Download, Upload};
 pub use crate::browse::{Browse, MessageState, Sequences, encode_remove};
 pub use crate::finish::{FINISH_BYTES, Failed, Finish, Outcome};
 pub use crate::group::{ChangeGroup, DEFAULT_GROUP_NAME, GroupFlags, GroupOperation, Start};

@@ -52,8 +52,6 @@ listed! {
         BusyKeys,
         /// A large take gets several messages of a tenant in one turn.
         TenantsTogether,
-        /// The chunk of a blob is stored while it arrives.
-        ChunkParts,
     }
 }
 

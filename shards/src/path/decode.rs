@@ -2,8 +2,7 @@
 //! size.
 
 use ringway_protocol::limits::{FRAME_BYTES_MAX, GREETING_BYTES_MAX};
-use ringway_protocol::request::{Announced, Upload};
-use ringway_protocol::{BlobId, Frame, HEADER_BYTES, Header, Kind, Rejection, Split, copy, frame};
+use ringway_protocol::{Frame, HEADER_BYTES, Header, Kind, Rejection, Split, copy, frame};
 
 use super::dispatch::NOT_A_GREETING;
 use crate::limits::LARGE_BUFFER_BYTES;
@@ -69,7 +68,7 @@ impl Inbox {
         spare: &mut Vec<Vec<u8>>,
         server: &mut impl Serve,
     ) -> Result<Flow, Rejection> {
-        let bytes = self.complete(bytes, server)?;
+        let bytes = self.complete(bytes)?;
         match self.serve_kept(spare, server)? {
             Flow::Next => {}
             flow => {
@@ -82,17 +81,24 @@ impl Inbox {
         }
         debug_assert!(self.bytes.is_empty(), "a kept frame was completed before new ones");
         let (consumed, flow) = serve_all(bytes, &mut self.body_bytes_max, server)?;
-        let (start, rest) =
-            bytes[consumed..].split_at((bytes.len() - consumed).min(Announced::BYTES));
-        if !start.is_empty() {
-            self.hold(start, spare);
-        }
-        if flow == Flow::Next {
-            self.complete(rest, server)?;
-        } else {
-            self.hold(rest, spare);
+        if consumed < bytes.len() {
+            self.hold(&bytes[consumed..], spare);
         }
         Ok(flow)
+    }
+
+    /// Appends new bytes to the incomplete frame in the inbox until it is complete. Returns the
+    /// remaining bytes, which the caller serves without copying them.
+    fn complete<'a>(&mut self, mut bytes: &'a [u8]) -> Result<&'a [u8], Rejection> {
+        while !self.bytes.is_empty()
+            && !bytes.is_empty()
+            && let Split::NeedMore(total) = split(&self.bytes, self.body_bytes_max)?
+        {
+            let (lacking, rest) = bytes.split_at(bytes.len().min(total - self.bytes.len()));
+            copy::append(&mut self.bytes, lacking);
+            bytes = rest;
+        }
+        Ok(bytes)
     }
 
     /// Serves the frames that were kept while the connection was stalled.
@@ -151,45 +157,6 @@ fn serve_all(
     Ok((consumed, Flow::Next))
 }
 
-/// Handles frames that arrive in parts. Long chunks of blobs are stored part by part. If the parts
-/// were kept until the frame is complete, each byte would be copied twice.
-impl Inbox {
-    /// Appends new bytes to the incomplete frame in the inbox until it is complete. Returns the
-    /// remaining bytes, which the caller serves without copying them. Parts of a long chunk are
-    /// stored at once instead of being kept.
-    fn complete<'a>(
-        &mut self,
-        mut bytes: &'a [u8],
-        server: &mut impl Serve,
-    ) -> Result<&'a [u8], Rejection> {
-        while !self.bytes.is_empty() && !bytes.is_empty() {
-            let Split::NeedMore(total) = split(&self.bytes, self.body_bytes_max)? else {
-                break;
-            };
-            let held = self.bytes.len();
-            let wanted = if held < Announced::BYTES { total.min(Announced::BYTES) } else { total };
-            let (lacking, rest) = bytes.split_at(bytes.len().min(wanted - held));
-            if held != Announced::BYTES || !self.store_part(lacking, server) {
-                copy::append(&mut self.bytes, lacking);
-            }
-            bytes = rest;
-        }
-        Ok(bytes)
-    }
-
-    /// Stores a part of a chunk, if the inbox contains the start of an upload's frame. Then changes
-    /// this start, so that it describes an upload of the rest of the chunk. Returns false if
-    /// nothing was stored.
-    fn store_part(&mut self, part: &[u8], server: &mut impl Serve) -> bool {
-        let start = self.bytes.first_chunk().expect("the caller has counted");
-        let Some(announced) = Announced::read(start) else { return false };
-        let upload = Upload { bytes: part, ..announced.upload };
-        let Some(blob) = server.store_part(&upload) else { return false };
-        self.bytes.copy_from_slice(&announced.after(part.len(), blob));
-        true
-    }
-}
-
 /// Serves the frames of a connection.
 pub trait Serve {
     /// Serves a complete frame.
@@ -199,12 +166,6 @@ pub trait Serve {
     /// number of bytes consumed, or 0.
     fn serve_together(&mut self, _: &[u8]) -> usize {
         0
-    }
-
-    /// Stores a part of a chunk whose frame is not complete yet, and returns its blob. Returns
-    /// `None` if the chunk must be served as a complete frame.
-    fn store_part(&mut self, _: &Upload<'_>) -> Option<BlobId> {
-        None
     }
 }
 
@@ -232,8 +193,8 @@ fn split(bytes: &[u8], body_bytes_max: usize) -> Result<Split<'_>, Rejection> {
 
 #[cfg(test)]
 mod tests {
+    use ringway_protocol::Request;
     use ringway_protocol::greeting::Greet;
-    use ringway_protocol::{QueueId, Request};
 
     use super::*;
 
@@ -277,56 +238,6 @@ mod tests {
             assert_eq!(flow, Ok(Flow::Next));
         }
         assert_eq!(frames, WHOLE);
-    }
-
-    /// Stores parts of chunks while it has fewer than `parts_max` bytes, and records the numbers of
-    /// the complete frames that it serves.
-    struct Storage {
-        stored: Vec<u8>,
-        parts_max: usize,
-        frames: Vec<u32>,
-    }
-
-    impl Serve for Storage {
-        fn serve(&mut self, frame: Frame<'_>) -> Flow {
-            let Ok(Request::Upload(chunk)) = Request::decode(frame) else { return Flow::Close };
-            assert_eq!(chunk.offset, self.stored.len() as u64);
-            self.stored.extend_from_slice(chunk.bytes);
-            self.frames.push(frame.header.request);
-            Flow::Next
-        }
-
-        fn store_part(&mut self, part: &Upload<'_>) -> Option<BlobId> {
-            if self.stored.len() >= self.parts_max {
-                return None;
-            }
-            assert_eq!(part.offset, self.stored.len() as u64);
-            self.stored.extend_from_slice(part.bytes);
-            Some(BlobId(7))
-        }
-    }
-
-    #[test]
-    fn a_chunk_is_stored_as_it_comes_and_answered_once() {
-        let content: Vec<u8> = (0..600).map(|at| at as u8).collect();
-        let (queue, mut stream) = (QueueId::new(1, 0, 1), Vec::new());
-        for (number, bytes) in content.chunks(300).enumerate() {
-            let (blob, offset) = (BlobId(7 * number as u64), 300 * number as u64);
-            let upload = Upload { queue, blob, offset, total: 600, bytes };
-            Request::Upload(upload).encode(0, number as u32, &mut stream);
-        }
-        for parts_max in [0, 100, 600] {
-            for piece in [1, 7, 47, 48, 49, 150, 347, 348, 349, stream.len()] {
-                let mut server = Storage { stored: Vec::new(), parts_max, frames: Vec::new() };
-                let (mut inbox, mut spare) = (Inbox::default(), Vec::new());
-                inbox.body_bytes_max = FRAME_BYTES_MAX;
-                for piece in stream.chunks(piece) {
-                    assert_eq!(inbox.feed(piece, &mut spare, &mut server), Ok(Flow::Next));
-                }
-                assert_eq!((server.stored == content, server.frames), (true, vec![0, 1]));
-                assert!(inbox.is_empty());
-            }
-        }
     }
 
     #[test]

@@ -11,7 +11,7 @@ mod together;
 
 use ringway_jobs::operations::{has_operation, may_sleep};
 use ringway_protocol::options::OPTIONS_BYTES;
-use ringway_protocol::request::{Take, Upload};
+use ringway_protocol::request::Take;
 use ringway_protocol::{
     BlobId, Code, Frame, Header, Kind, QueueId, QueueName, Rejection, Request, Target,
 };
@@ -296,16 +296,6 @@ impl<S> Serve for Served<'_, S> {
     #[inline]
     fn serve_together(&mut self, bytes: &[u8]) -> usize {
         self.dispatcher.serve_together(self.connection, self.peer, bytes)
-    }
-
-    fn store_part(&mut self, part: &Upload<'_>) -> Option<BlobId> {
-        let (connection, gate) = (&*self.connection, &self.dispatcher.performer.gate);
-        let may_go_on = connection.phase == Phase::Ready
-            && connection.must_wait().is_none()
-            && connection.holds.is_empty()
-            // If the gate examines uploads, it must see the whole frame first.
-            && !gate.examines(connection.identity.user, Kind::Upload as u8);
-        if may_go_on { self.dispatcher.performer.store_part(part) } else { None }
     }
 }
 

@@ -13,17 +13,14 @@ fn obstacle(path: FastPath, state: State) -> Option<&'static str> {
     use State::*;
     let is_cold = matches!(state, OnDisk | Replayed | TakenOver);
     Some(match (path, state) {
-        (ForwardSeries | UsualRequests | UsualReplies | ChunkParts, _)
-            if is_cold || state == Compacted =>
-        {
+        (ForwardSeries | UsualRequests | UsualReplies, _) if is_cold || state == Compacted => {
             "it uses no segment"
         }
-        (ForwardSeries | UsualReplies | ChunkParts, Forwarded) => "it runs beside the connection",
+        (ForwardSeries | UsualReplies, Forwarded) => "it runs beside the connection",
         (OnlyRun | HeldKeys | TenantsTogether, _) if is_cold => "it needs records in memory",
         (OnlyRun, Compacted) => "it needs records at the offsets where they were put",
-        (PutSeries | ChunkParts, MemoryShort) => "the general path counts the refusals",
-        (PutSeries | ChunkParts, DiskFull) => "a stored queue refuses the request",
-        (ChunkParts, Users) => "permissions are checked for whole frames",
+        (PutSeries, MemoryShort) => "the general path counts the refusals",
+        (PutSeries, DiskFull) => "a stored queue refuses the request",
         _ => return None,
     })
 }

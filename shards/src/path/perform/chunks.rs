@@ -7,9 +7,7 @@ use super::{Asker, Performed, Performer};
 use crate::origin::UserId;
 use crate::path::operations::is_operation;
 use crate::path::reply::append;
-use crate::queue::trials::FastPath;
 use crate::queue::{NO_SUCH_BLOB, Store};
-use crate::shedding::Shed;
 use crate::users::Gate;
 use crate::world::Outgoing;
 
@@ -39,24 +37,6 @@ impl Performer {
         }
         reply::uploaded(&mut out.bytes, asker.ids(), blob, length);
         Ok(Performed::Answered)
-    }
-
-    /// Appends the part of a chunk that has arrived so far, and returns its blob. Returns `None` if
-    /// the part cannot be stored. Then the chunk must be uploaded when it is complete, which also
-    /// gives the client the reason for a refusal.
-    pub fn store_part(&mut self, part: &Upload<'_>) -> Option<BlobId> {
-        let is_mine =
-            self.stores.partitions().shard_of(part.queue) == self.shard && self.spreads.is_empty();
-        // The first chunk is only stored as a whole. If the connection ended before the reply, the
-        // client would not know the blob's id, which it needs to continue.
-        let is_named = part.blob != BlobId::NONE;
-        if !is_mine || !is_named || self.shed != Shed::Nothing || !FastPath::ChunkParts.is_on() {
-            return None;
-        }
-        self.may_add_to(part.queue).ok()?;
-        let (blob, _) = self.stores.of(part.queue).upload(part, self.now).ok()?;
-        FastPath::ChunkParts.note();
-        Some(blob)
     }
 
     /// Refuses messages that refer to blobs which their user may not read. Otherwise the user could

@@ -28,7 +28,7 @@ fn fast_paths_give_the_results_of_the_general_path() {
 #[test]
 fn a_pair_that_is_never_reached_is_named() {
     let gaps = reach::complete_on_one_host(&mut Reached::default(), 0, |_| Reached::default());
-    for gap in ["TakeSeries never met OnDisk", "ChunkParts never ran"] {
+    for gap in ["TakeSeries never met OnDisk", "UsualReplies never ran"] {
         assert!(gaps.iter().any(|it| it == gap), "{gaps:#?}");
     }
 }
