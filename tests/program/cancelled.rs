@@ -5,7 +5,6 @@ use crate::http2::*;
 
 /// The error code of a cancelled stream.
 const CANCEL: u32 = 8;
-const TOGETHER: usize = 12;
 
 /// Begins and cancels more long waits than a connection has room for. None may be refused.
 fn check(server: &Server, is_get: bool, path: &str, room: usize) {
@@ -19,15 +18,17 @@ fn check(server: &Server, is_get: bool, path: &str, room: usize) {
         raw.send(&frame(HEADERS, END_HEADERS | END_STREAM, stream.unwrap(), &headers));
         stream.unwrap()
     };
-    for _ in 0..room / TOGETHER + 2 {
-        let waiting = [(); TOGETHER].map(|()| begin(&mut raw, 600_000));
+    // Clients also wait with many more takes than have room for a full reply.
+    for together in std::iter::repeat_n(12, room / 12 + 2).chain([200]) {
+        let waiting = Vec::from_iter((0..together).map(|_| begin(&mut raw, 600_000)));
         // When this one has ended, the others wait.
         begin(&mut raw, 1);
         let mut frames = std::iter::from_fn(|| raw.next());
         let answer = frames.find(|it| it.kind == DATA && !it.body.is_empty()).expect("an answer");
         let answer = String::from_utf8_lossy(&answer.body);
         assert!(!answer.contains("status"), "{path}: {answer}");
-        raw.send(&waiting.map(|it| frame(RST_STREAM, 0, it, &CANCEL.to_be_bytes())).concat());
+        let cancel = |stream| frame(RST_STREAM, 0, stream, &CANCEL.to_be_bytes());
+        raw.send(&Vec::from_iter(waiting.into_iter().flat_map(cancel)));
     }
 }
 

@@ -59,19 +59,22 @@ impl Share {
         }
     }
 
-    /// Uses more. The first body may be as long as it likes.
-    fn grow(&mut self, bytes: usize) -> Result<(), Refused> {
+    /// Uses more, unless the budget would exceed `most`. Its first user may have any number.
+    pub fn grow_within(&mut self, bytes: usize, most: usize) -> bool {
         let used = self.budget.used.get();
-        if used > self.bytes && used + bytes > BODIES_BYTES_MAX {
-            return Err(Refused::new(
-                Code::Overloaded,
-                "the requests of this connection have more than 8 MiB of bodies under way",
-            ));
+        if used > self.bytes && used + bytes > most {
+            return false;
         }
         self.budget.used.set(used + bytes);
         self.budget.used_by_all.update(|all| all + bytes);
         self.bytes += bytes;
-        Ok(())
+        true
+    }
+
+    fn grow(&mut self, bytes: usize) -> Result<(), Refused> {
+        let sentence = "the requests of this connection have more than 8 MiB of bodies under way";
+        let has_grown = self.grow_within(bytes, BODIES_BYTES_MAX);
+        if has_grown { Ok(()) } else { Err(Refused::new(Code::Overloaded, sentence)) }
     }
 
     /// Uses more for the only body of a request. While the server refuses puts for want of memory,

@@ -169,6 +169,8 @@ pub struct Connection {
     /// For the bodies of requests, and for long messages in responses.
     pub incoming: Rc<Budget>,
     pub outgoing: Rc<Budget>,
+    /// For the replies that waiting takes may get.
+    waiting: Rc<Budget>,
     /// What the client has done with long messages of gRPC.
     pub accepted: Rc<Accepted>,
     /// The access key of the last request of SQS.
@@ -186,8 +188,8 @@ impl Deref for Queues {
 impl Queues {
     pub fn new(session: Session, shard: Rc<Shared>) -> Self {
         let incoming = Rc::new(Budget::within(&shard.incoming_bytes));
-        let (outgoing, accepted, signer) = Default::default();
-        let connection = Connection { shard, incoming, outgoing, accepted, signer };
+        let (outgoing, waiting, accepted, signer) = Default::default();
+        let connection = Connection { shard, incoming, outgoing, waiting, accepted, signer };
         Self { session, connection: Rc::new(connection), trace: None }
     }
 

@@ -221,6 +221,11 @@ impl Session {
         self.mark = RECEIVER | u32::from(number) << 16;
     }
 
+    /// Returns true if its takes are receives of SQS.
+    pub fn is_receiver(&self) -> bool {
+        self.mark >= RECEIVER
+    }
+
     /// Returns true if the client has closed the connection, or its own direction of it.
     pub fn has_peer_ended(&self) -> bool {
         self.state.bytes.borrow().ended && !self.is_parting()

@@ -73,7 +73,7 @@ impl Host {
     }
 }
 
-fn signals() -> [Handoff<LinuxSocket>; 8] {
+fn signals() -> [Handoff<LinuxSocket>; 9] {
     let late = Late { consumer: Consumer(9), queue: "jobs".into(), messages: 10 };
     [
         Handoff::Gone(1),
@@ -84,6 +84,7 @@ fn signals() -> [Handoff<LinuxSocket>; 8] {
         Handoff::Unnamed(BlobId(7)),
         Handoff::Late(Box::new(late)),
         Handoff::Settled(LeaseId(11), 12),
+        Handoff::Cancelled(13, [14, 15].into()),
     ]
 }
 

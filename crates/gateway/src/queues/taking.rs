@@ -14,10 +14,13 @@ use ringway_protocol::request::Take;
 use ringway_protocol::{Code, QueueId, Record, Reply, Request, Tags};
 use ringway_shards::gateway::OwnedReply;
 use ringway_shards::limits::{REQUESTS_IN_FLIGHT_MAX, TAKE_BYTES_DEFAULT, WAIT_BYTES_MAX};
+use ringway_shards::path::perform::promised_bytes;
 
-/// What a take of one message asks for, which comes whatever its size: so little that all requests
-/// of a connection may wait at the same time.
-const ONE_MESSAGE_BYTES: u32 = WAIT_BYTES_MAX as u32 / REQUESTS_IN_FLIGHT_MAX;
+/// The first waiting takes of a connection may reserve half of its room for replies.
+const LARGE_WAITS_BYTES: usize = WAIT_BYTES_MAX / 2;
+/// What further ones ask for: so little that all requests may wait at the same time. The first
+/// message comes whatever its size.
+const SMALL_WAIT_BYTES: u32 = (WAIT_BYTES_MAX - LARGE_WAITS_BYTES) as u32 / REQUESTS_IN_FLIGHT_MAX;
 /// Bytes of a trailer that is read into memory. No message of SQS has more.
 const TRAILER_BYTES_MAX: usize = 2 << 20;
 
@@ -159,10 +162,9 @@ impl Queues {
         let mut share = Share::new(&self.outgoing);
         loop {
             if take.messages_max == 1 && take.bytes_max == 0 {
-                take.bytes_max = ONE_MESSAGE_BYTES;
+                take.bytes_max = SMALL_WAIT_BYTES;
             }
-            let write = |out: &mut Vec<u8>, number| Request::Take(take).encode(0, number, out);
-            let reply = self.begin(queue, write)?.await?;
+            let reply = self.take_within_room(take).await?;
             let delivery = match delivery_of(&reply) {
                 // The queue was spread further during the wait.
                 Err(why) if why.code == Code::NoSuchLease && take.wait_ms > 0 => {
@@ -190,6 +192,26 @@ impl Queues {
             self.stat(queue).await?;
             (take.messages_max, take.wait_ms) = (fitting, 0);
         }
+    }
+
+    /// Sends a take. If other waiting takes have reserved much, it waits for fewer bytes.
+    async fn take_within_room(&self, mut take: Take) -> Result<OwnedReply, Refused> {
+        let send = |take: Take| {
+            self.begin(take.queue, move |out, number| Request::Take(take).encode(0, number, out))
+        };
+        let (mut reserved, bytes) = (Share::new(&self.waiting), promised_bytes(&take));
+        let is_large_wait = take.wait_ms > 0 && bytes > SMALL_WAIT_BYTES as usize;
+        if is_large_wait && !reserved.grow_within(bytes, LARGE_WAITS_BYTES) {
+            // A backlog is still taken in full batches. An attempt id of SQS holds for one take.
+            if !self.session.is_receiver() {
+                let reply = send(Take { wait_ms: 0, ..take })?.await?;
+                if delivery_of(&reply)?.count() > 0 {
+                    return Ok(reply);
+                }
+            }
+            take.bytes_max = SMALL_WAIT_BYTES;
+        }
+        Ok(send(take)?.await?)
     }
 }
 
