@@ -178,7 +178,7 @@ impl Store {
     }
 
     /// See [`Stores::cancel`](crate::stores::Stores::cancel).
-    pub(crate) fn cancel(&mut self, peer: AskerName, numbers: &[u32], now: Now) {
+    pub fn cancel(&mut self, peer: (u8, u64), numbers: &[u32], now: Now) {
         let is_meant = |slot: &u32| {
             let Wait { asks, origin, .. } = &self.waits[*slot];
             matches!(asks, Asks::Take(_) | Asks::Put(_) | Asks::Event(_))

@@ -3,6 +3,7 @@
 
 use ringway_protocol::request::Move;
 use ringway_protocol::{Attribute, GroupId, QueueId, QueueOptions};
+use ringway_queue::trials::{Size, Trial};
 
 use crate::leases::stage::Stage;
 use crate::support::moving::move_within;
@@ -255,4 +256,22 @@ fn an_empty_queue_frees_its_tables_of_keys() {
     assert!(grown < 4 * KEPT_BYTES_MAX, "{grown} bytes");
     round(&names[..2_000], true);
     assert_eq!(stage.figures(queue, ["messages", "blocked", "leased"]), [0, 0, 0]);
+}
+
+#[test]
+fn the_last_segments_of_all_priorities_are_compacted_too() {
+    const SEGMENT_BYTES: u32 = 16 << 10;
+    let trial = Trial::default().with(Size::SmallSegment, 64);
+    trial.with(Size::MiddleSegment, SEGMENT_BYTES).run(|| {
+        let (mut stage, payload) = (Stage::new(), "x".repeat(1_000));
+        let queue = stage.declare("q", QueueOptions::default());
+        for priority in 0..8 {
+            stage.put_with(queue, &[(&*payload, &[Attribute::Priority(priority)][..]); 15]);
+            let (lease, _) = stage.take(queue, 15);
+            stage.ack(queue, lease, &[(1, 14)]);
+        }
+        run_until_idle(&mut stage);
+        let [held, live] = stage.figures(queue, ["held_bytes", "live_bytes"]);
+        assert!(held - live <= 3 * u64::from(SEGMENT_BYTES), "{held} for {live}");
+    });
 }

@@ -17,6 +17,11 @@ fn name() -> impl Strategy<Value = &'static str> {
     prop_oneof![8 => plain, 3 => Just("c"), 1 => Just("d"), 3 => Just("e")]
 }
 
+/// A case uses one queue most, so that its messages are delivered often enough to die.
+fn mostly(focus: &'static str) -> impl Strategy<Value = &'static str> {
+    prop_oneof![2 => Just(focus), 1 => name()]
+}
+
 fn group() -> impl Strategy<Value = &'static str> {
     prop_oneof![4 => Just("default"), 2 => Just("g"), 1 => Just("h")]
 }
@@ -52,11 +57,11 @@ fn options() -> impl Strategy<Value = String> {
     )
 }
 
-fn declare() -> impl Strategy<Value = String> {
+fn declare(name: impl Strategy<Value = &'static str>) -> impl Strategy<Value = String> {
     let ttl = optional((1_u32..4_000).prop_map(|ms| format!("ttl={ms}")));
     let hold = prop_oneof![2 => Just(""), 1 => Just("policy=hold")];
     let expired = prop_oneof![3 => Just(""), 1 => Just("expired=dead")];
-    let all = (name(), optional(options()), ttl, (hold, expired));
+    let all = (name, optional(options()), ttl, (hold, expired));
     all.prop_map(|(name, options, ttl, (hold, expired))| match (name, &*options) {
         (name, "") => format!("declare {name}"),
         ("c", options) => format!("declare c {options} {ttl} {expired}"),
@@ -80,7 +85,7 @@ fn for_each_message<T: std::fmt::Display + std::fmt::Debug + 'static>(
     optional(values.prop_map(move |values| format!("{key}={}", values.join(","))))
 }
 
-fn put() -> impl Strategy<Value = String> {
+fn put(focus: &'static str) -> impl Strategy<Value = String> {
     let size = prop_oneof![6 => 4_usize..300, 2 => 300_usize..9_000, 1 => 9_000_usize..60_000];
     let keys = for_each_message("keys", prop_oneof![Just("k"), Just("l"), Just("m")]);
     let priority = for_each_message("priority", 0_u8..8);
@@ -92,8 +97,8 @@ fn put() -> impl Strategy<Value = String> {
     let producer = optional((0_u8..2, 0_u8..12).prop_map(|(id, at)| format!("producer={id}:{at}")));
     let sizes = prop::collection::vec(size, 1..14);
     let ttl = for_each_message("ttl", 1_u32..3_000);
-    (name(), sizes, (keys, priority, later, ttl), (ids, headers, client()), producer).prop_map(
-        |(name, sizes, (keys, priority, later, ttl), (ids, headers, by), producer)| {
+    (mostly(focus), sizes, (keys, priority, later, ttl), (ids, headers, client()), producer)
+        .prop_map(|(name, sizes, (keys, priority, later, ttl), (ids, headers, by), producer)| {
             // Messages of the other queues are removed, moved and kept. In these cases the model
             // does not follow expired messages that are still stored, nor moves between priorities.
             let plain = !["c", "d", "e"].contains(&name);
@@ -107,16 +112,15 @@ fn put() -> impl Strategy<Value = String> {
             };
             let traits = format!("{keys} {priority} {later} {ttl} {ids} {headers} {producer}");
             format!("put {name} {sizes} {traits} by={by}")
-        },
-    )
+        })
 }
 
-fn take() -> impl Strategy<Value = String> {
+fn take(focus: &'static str) -> impl Strategy<Value = String> {
     let bytes = optional((1_u32..40_000).prop_map(|bytes| format!("bytes={bytes}")));
     let lease = optional((1_u32..2_000).prop_map(|lease| format!("lease={lease}")));
     let wait = optional((0_u32..6_000).prop_map(|wait| format!("wait={wait}")));
     let how = prop_oneof![4 => Just(""), 1 => Just("acknowledged"), 2 => Just("pin")];
-    (name(), 1_u32..20, bytes, lease, wait, how, (client(), group())).prop_map(
+    (mostly(focus), 1_u32..20, bytes, lease, wait, how, (client(), group())).prop_map(
         |(name, messages, bytes, lease, wait, how, (by, group))| {
             format!("take {name} {messages} {bytes} {lease} {wait} {how} by={by} group={group}")
         },
@@ -141,12 +145,12 @@ fn change_group() -> impl Strategy<Value = String> {
     )
 }
 
-fn subscribe() -> impl Strategy<Value = String> {
+fn subscribe(focus: &'static str) -> impl Strategy<Value = String> {
     let bytes = optional((1_u32..60_000).prop_map(|bytes| format!("bytes={bytes}")));
     let batch = optional((1_u32..8).prop_map(|batch| format!("batch={batch}")));
     let rate = optional((1_u32..60).prop_map(|rate| format!("rate={rate}")));
     let lease = optional((1_u32..2_000).prop_map(|lease| format!("lease={lease}")));
-    (name(), 1_u32..20, (bytes, batch), (rate, lease), (client(), group())).prop_map(
+    (mostly(focus), 1_u32..20, (bytes, batch), (rate, lease), (client(), group())).prop_map(
         |(name, credit, (bytes, batch), (rate, lease), (by, group))| {
             let credit = format!("credit={credit} {bytes} {batch}");
             format!("subscribe {name} {credit} {rate} {lease} by={by} group={group}")
@@ -185,20 +189,21 @@ fn extend_or_transfer() -> impl Strategy<Value = String> {
     ]
 }
 
-fn command() -> impl Strategy<Value = String> {
+fn command(focus: &'static str) -> impl Strategy<Value = String> {
     prop_oneof![
-        2 => declare(),
+        2 => declare(name()),
         // This queue is small, so that it sometimes refuses the dead letters of expired messages.
         1 => Just("declare c.dead deliveries=0 messages=2".to_owned()),
-        10 => put(),
-        10 => take(),
+        10 => put(focus),
+        10 => take(focus),
         12 => settle(),
         2 => extend_or_transfer(),
-        4 => subscribe(),
+        4 => subscribe(focus),
         2 => credit(),
         2 => recent().prop_map(|recent| format!("unsubscribe - {recent}")),
         1 => recent().prop_map(|recent| format!("release - {recent}")),
         5 => prop_oneof![0_u64..20, 20_u64..4_000].prop_map(|ms| format!("advance {ms}")),
+        2 => recent().prop_map(|recent| format!("cancel {recent}")),
         5 => Just("answers".to_owned()),
         1 => name().prop_map(|name| format!("purge {name}")),
         1 => name().prop_map(|name| format!("delete {name}")),
@@ -257,6 +262,44 @@ fn administer() -> impl Strategy<Value = String> {
     ]
 }
 
+/// Commands and attributes that a case may do without. Otherwise a purge or a key would soon end
+/// each rare state.
+const OPTIONAL: [&str; 21] = [
+    "ack",
+    "nack",
+    "subscribe",
+    "unsubscribe",
+    "advance",
+    "purge",
+    "delete",
+    "forget",
+    "group",
+    "remove",
+    "move",
+    "rename",
+    "pause",
+    "keys=",
+    "priority=",
+    "delay=",
+    "at=",
+    "ids=",
+    "producer=",
+    "group=",
+    "bytes=",
+];
+
+/// Small limits with which a case may begin.
+const SETTINGS: [&str; 3] =
+    ["declare a.dead deliveries=0 messages=2", "alter a deliveries=1", "alter b keep_messages=9"];
+
+/// Returns a command without these attributes, or `None` if its verb is among them.
+fn without(left_out: &[&str], command: &str) -> Option<String> {
+    let (verb, rest) = command.split_once(' ').unwrap_or((command, ""));
+    let is_kept = |word: &&str| word.find('=').is_none_or(|at| !left_out.contains(&&word[..=at]));
+    let rest = Vec::from_iter(rest.split_whitespace().filter(is_kept)).join(" ");
+    (!left_out.contains(&verb)).then(|| format!("{verb} {rest}"))
+}
+
 /// If the test fails, prints the commands so far as a case for `tests/cases/queue`.
 struct PrintedOnFailure(Pair);
 
@@ -272,14 +315,26 @@ proptest! {
     #[test]
     fn the_store_agrees_with_the_model(
         start_ns in prop_oneof![Just(0_u64), any::<u32>().prop_map(|hour| u64::from(hour) << 20)],
-        commands in prop::collection::vec(command(), 1..160),
+        left_out in prop::sample::subsequence(&OPTIONAL[..], 0..16),
+        settings in prop::sample::subsequence(&SETTINGS[..], 0..3),
+        answers_at_once: bool,
+        (declaration, commands) in name().prop_flat_map(|focus| {
+            (declare(Just(focus)), prop::collection::vec(command(focus), 1..160))
+        }),
     ) {
         let mut pair = PrintedOnFailure(Pair::new(start_ns));
+        pair.0.run(&declaration);
         pair.0.run("declare a");
         pair.0.run("declare e");
         // Returned messages often reach the maximum backoff.
         pair.0.run("declare b deliveries=0 backoff=50 backoff_max=100");
-        commands.iter().for_each(|command| pair.0.run(command));
+        settings.iter().for_each(|it| pair.0.run(it));
+        for command in commands.iter().filter_map(|it| without(&left_out, it)) {
+            pair.0.run(&command);
+            if answers_at_once {
+                pair.0.run("answers");
+            }
+        }
         pair.0.run("answers");
         pair.0.finish();
     }

@@ -86,3 +86,12 @@ fn ids_do_not_run_ahead_of_the_clock_if_a_queue_is_created_repeatedly() {
     let slots: std::collections::BTreeSet<_> = ids.iter().map(|queue| queue.slot()).collect();
     assert!(slots.len() < 2_000, "{} slots for one queue at a time", slots.len());
 }
+
+#[test]
+fn a_lane_that_stops_leaves_no_subscription() {
+    let mut store = started_after(0);
+    let (queue, _, subscription, _) = create_ids(&mut store, 0);
+    store.unsubscribe_all(CLIENT, at(0));
+    let again = store.unsubscribe(queue, subscription, CLIENT, at(0));
+    assert_eq!(again.map_err(|why| why.code), Err(Code::NoSuchLease));
+}

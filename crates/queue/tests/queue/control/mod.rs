@@ -1,9 +1,11 @@
 //! Job control: ids, limits, turns of tenants and schedules, also after another store takes over.
 
 mod bursts;
+mod fairness;
 mod jobs;
 mod limits;
 mod random;
+mod restored;
 mod schedules;
 mod weights;
 

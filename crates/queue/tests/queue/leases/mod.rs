@@ -4,5 +4,6 @@
 mod bounded;
 mod dead;
 mod delays;
+mod receipts;
 pub mod stage;
 mod transfer;

@@ -47,7 +47,7 @@ impl Stage {
         let config = StoreConfig {
             partition: 0,
             defaults: QueueOptions { level, ..QueueOptions::default() },
-            queues_max: 100,
+            queues_max: 1_000,
             leases_max: 100_000,
             waits_max: 1_000,
             seed,

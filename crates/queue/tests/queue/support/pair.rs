@@ -8,7 +8,7 @@ use super::model::{Event, Limits, Model};
 use super::options::Options;
 use super::outcome::Outcome;
 use super::real::Real;
-use super::words::{Words, sequence_text};
+use super::words::{Words, sequence_of, sequence_text};
 
 /// The clock stops at least this long after a deadline, since the timers of the store have ticks of
 /// about a millisecond.
@@ -98,7 +98,9 @@ impl Pair {
         let real = self.real.run(command);
         let last = self.script.last_mut().expect("it was just pushed");
         *last += &format!(" -> {real}");
-        self.follow_lease_order();
+        if command.starts_with("advance") {
+            self.follow_lease_order();
+        }
         if ["take", "answers"].iter().any(|verb| command.starts_with(verb)) {
             self.follow_refused_dead_letters();
         }
@@ -163,12 +165,17 @@ impl Pair {
             let Some(queue) = queue.filter(|queue| queue.options.deliveries_max > 0) else {
                 continue;
             };
-            let dead_letters = format!("browse {}.dead ready limit=1000000", queue.name);
-            let dead_letters = self.real.browse(&dead_letters).unwrap_or_default();
+            let dead_letters = ["ready", "blocked"].map(|state| {
+                let command = format!("browse {}.dead {state} limit=1000000", queue.name);
+                self.real.browse(&command).unwrap_or_default()
+            });
             let unsettled = lease.messages.iter().filter(|(_, settled)| !settled);
             let places = unsettled.filter_map(|(sequence, _)| {
-                let sequence = super::words::sequence_text(*sequence);
-                dead_letters.rfind(&format!(" of {}:{sequence} by {} ", queue.name, lease.group))
+                let sequence = sequence_text(*sequence);
+                let origin = format!(" of {}:{sequence} by {} ", queue.name, lease.group);
+                let letters = dead_letters.iter().flat_map(|it| it.split(", "));
+                let own = letters.filter(|it| it.contains(&origin));
+                own.filter_map(|it| Some(sequence_of(it.split_once(' ')?.0) as usize)).max()
             });
             order.extend(places.min().map(|at| (index, at)));
         }

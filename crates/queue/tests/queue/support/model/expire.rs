@@ -3,7 +3,7 @@
 use super::queue::{Due, Group, SCHEDULED, priority_of};
 use super::{Kind, Model};
 use crate::support::outcome::Outcome;
-use crate::support::words::Words;
+use crate::support::words::{Words, index_of};
 
 /// Something that happens at a certain time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -199,6 +199,17 @@ impl Model {
         let message = self.queue_mut(number).messages.remove(&sequence);
         let message = message.expect("it was scheduled");
         self.enqueue(number, &message.spec);
+    }
+
+    /// Ends a waiting take or a held put as if its time were over.
+    pub(super) fn cancel(&mut self, request: &str) -> Outcome {
+        if let Some(index) = index_of(request, self.requests.len())
+            && !self.requests[index].ended
+            && !matches!(self.requests[index].kind, Kind::Subscription(_))
+        {
+            self.wait_is_over(index);
+        }
+        Outcome::ok()
     }
 
     fn wait_is_over(&mut self, request: usize) {

@@ -199,6 +199,7 @@ impl Model {
             "unsubscribe" => self.unsubscribe(words),
             "answers" => Ok(self.answers(real)),
             "forget" => Ok(self.forget(words.word(0).chars().next().expect("a letter"))),
+            "cancel" => Ok(self.cancel(words.word(0))),
             "group" => self.change_group(words),
             "groups" => self.list_groups(words),
             "browse" => self.browse(words),

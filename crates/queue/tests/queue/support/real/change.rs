@@ -7,7 +7,7 @@ use super::{Real, Result};
 use crate::support::clock::Clock;
 use crate::support::outcome::Outcome;
 use crate::support::spec::Spec;
-use crate::support::words::{Words, expand, sequence_of};
+use crate::support::words::{Words, expand, index_of, sequence_of};
 use crate::support::{purge, settle};
 
 impl Real {
@@ -30,6 +30,13 @@ impl Real {
             "forget" => {
                 let client = words.word(0).chars().next().expect("a client is a letter");
                 self.store.forget(1, u64::from(u32::from(client)), self.now());
+                Ok(Outcome::ok())
+            }
+            "cancel" => {
+                if let Some(index) = index_of(words.word(0), self.requests.len()) {
+                    let origin = self.origin_of(index);
+                    self.store.cancel(origin.asker(), &[origin.request], self.now());
+                }
                 Ok(Outcome::ok())
             }
             other => Ok(Outcome::text(format!("no command is called {other}"))),
