@@ -27,7 +27,7 @@ while PROPTEST_RNG_SEED=$SEED && echo "night: $1 with seed $SEED"; do
     idle) tests program an_idle_connection --show-output ;;
     loom) tests ring_models --show-output ;;
     model)
-        tests queue the_store_agrees_with_the_model
+        tests queue the_store_agrees_with_the_model fairness::
         PROPTEST_CASES=10 tests queue compaction_changes_only
         ;;
     hosts) SEEDS=$CLUSTERS tests simulation clusters_keep real_shards ;;
@@ -35,7 +35,8 @@ while PROPTEST_RNG_SEED=$SEED && echo "night: $1 with seed $SEED"; do
     backlogs) "$simulator" --seed "$SEED" --seeds $((SEEDS / 4)) --backlog ;;
     swarm | compare) "$simulator" --seed "$SEED" --seeds "$SEEDS" "--$1" ;;
     long-planes) NIGHT=yes tests planes ;;
-    long-hosts) (unset SEED SEEDS; export NIGHT=yes; tests simulation; tests program each_host) ;;
+    long-hosts) (unset SEED SEEDS; NIGHT=yes tests simulation) ;;
+    long-tests) (unset SEED SEEDS; NIGHT=yes scripts/tests.sh $(grep -v '#' tests/at-night.txt)) ;;
     consumers) BACKLOG_MB=${BACKLOG_MB:-50} tests program consumers:: --include-ignored ;;
     chaos) make chaos DURATION=1m ;;
     chaos-cluster) make chaos DURATION=1m ARGS="--hosts 3" ;;

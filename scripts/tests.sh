@@ -2,10 +2,11 @@
 # Runs the tests that `make built` has built: with nextest if it is installed, otherwise with Cargo.
 # The argument `others` chooses the tests that need other programs or privileges. These carry
 # `#[ignore = "needs ..."]` and fail if a program is missing. Further arguments filter by name.
-# With ALL_TESTS=yes, as in `make check`, only a refusal by the host may leave tests out.
+# With ALL_TESTS=yes, as in `make check`, a missing tool or a setting may leave no test out.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-target=${CARGO_TARGET_DIR:-target} chosen=() patterns=() kinds=(--tests)
+target=${CARGO_TARGET_DIR:-target} chosen=() kinds=(--tests)
+mapfile -t patterns < <(grep '^[^#]' tests/at-night.txt)
 
 fail() { echo "tests: $1" >&2; exit 1; }
 skip() { for name; do chosen+=(--skip "$name"); done; }
@@ -17,11 +18,11 @@ needs() { # FEATURE PATTERN...
   (($? == 77)) || fail "the probe for $1 has failed: install its tools, or fix scripts/allows.sh"
   leave_out "the host refuses $1 ($why)" "${@:2}"
 }
+[[ -n ${NIGHT:-} ]] || skip "${patterns[@]}"
 needs io_uring on_io_uring
 [[ ${RINGWAY_DRIVER:-} != epoll ]] || avoidable "RINGWAY_DRIVER is set to epoll" on_io_uring
 if [[ ${1:-} == others ]]; then
-  shift
-  PATH+=:/usr/sbin:/sbin kinds=(--lib --test '*') chosen+=(--ignored)
+  shift && PATH+=:/usr/sbin:/sbin kinds=(--lib --test '*') chosen+=(--ignored)
   patterns+=(_is_written browser::)
   skip _is_written # these two only write the samples of a new format
   needs namespaces while_hosts_fail a_peer_that_vanishes starts_before_its_network \

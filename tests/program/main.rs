@@ -29,8 +29,6 @@ mod left_out;
 mod levels;
 mod memory;
 mod metrics;
-#[path = "../common/night.rs"]
-mod night;
 mod outcomes;
 mod pages;
 mod ports;

@@ -52,12 +52,20 @@ pub fn language(file: &File) -> Vec<String> {
 
 fn replaced_terms(file: &File) -> Vec<String> {
     let is_queue = file.is_on_the_path();
-    let mut found = Vec::new();
-    for (at, line) in file.code().lines().enumerate() {
-        found.extend(words(line).filter(|name| !name.is_empty()).filter_map(|name| {
-            let standard = standard_term(name, is_queue)?;
-            Some(format!("{}: '{name}' is called '{standard}' now (line {})", file.path, at + 1))
-        }));
+    let (code, mut found, mut seen) = (file.code(), Vec::new(), std::collections::HashSet::new());
+    for (at, line) in code.lines().enumerate() {
+        found.extend(
+            words(line.trim()).filter(|name| !name.is_empty() && seen.insert(*name)).filter_map(
+                |name| {
+                    let standard = standard_term(name, is_queue)?;
+                    Some(format!(
+                        "{}: '{name}' is called '{standard}' now (line {})",
+                        file.path,
+                        at + 1
+                    ))
+                },
+            ),
+        );
     }
     found
 }

@@ -1,5 +1,6 @@
 //! The files of the repository, and a reader that knows code from comments and literals.
 
+use std::cell::OnceCell;
 use std::path::Path;
 
 /// One text file.
@@ -8,6 +9,8 @@ pub struct File {
     pub path: String,
     /// What it says.
     pub text: String,
+    /// Its code and its comments, which several rules read.
+    parts: OnceCell<(String, String)>,
 }
 
 /// Folders that hold nothing written by hand. Hidden ones are left out too, but for these.
@@ -17,7 +20,7 @@ const HIDDEN_BUT_OURS: [&str; 2] = [".ci", ".github"];
 impl File {
     /// A file that exists only in a test.
     pub fn new(path: &str, text: &str) -> Self {
-        Self { path: path.to_owned(), text: text.to_owned() }
+        Self { path: path.to_owned(), text: text.to_owned(), parts: OnceCell::new() }
     }
 
     /// Whether this is Rust.
@@ -38,12 +41,12 @@ impl File {
 
     /// Rust with comments and literals blanked, line by line.
     pub fn code(&self) -> String {
-        code_of(&self.text)
+        self.parts.get_or_init(|| split(&self.text)).0.clone()
     }
 
     /// The comments of Rust, with everything else blanked.
     pub fn comments(&self) -> String {
-        split(&self.text).1
+        self.parts.get_or_init(|| split(&self.text)).1.clone()
     }
 }
 
@@ -69,7 +72,7 @@ fn collect(root: &Path, folder: &Path, files: &mut Vec<File>) {
             }
         } else if let Ok(text) = std::fs::read_to_string(&path) {
             let path = path.strip_prefix(root).expect("the walk stays below the root");
-            files.push(File { path: path.to_string_lossy().into_owned(), text });
+            files.push(File::new(&path.to_string_lossy(), &text));
         }
     }
 }

@@ -90,7 +90,7 @@ fn puts_are_stored_once_while_each_host_is_killed_stopped_or_ended() {
 pub(super) fn lose_each_host(mut cluster: Cluster) {
     cluster.under_load(|cluster, more| {
         let ends = [0, 1, 2].into_iter().flat_map(|it| [(it, "KILL"), (it, "TERM")]);
-        for (host, signal) in ends.step_by(crate::night::or_at_night(3, 1)) {
+        for (host, signal) in ends {
             cluster.server(host).signal(signal);
             let (status, said) = cluster.servers[host].take().expect("it runs").ended();
             assert_eq!(status.success(), signal == "TERM", "{said}");
