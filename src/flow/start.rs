@@ -94,7 +94,13 @@ fn wait(workflow: &Workflow, id: &str, timeout: Span) -> Result<WorkflowState, F
                 std::thread::sleep(LOOK_EVERY / 10);
                 continue;
             }
-            state => state.map_err(failure)?,
+            Err(error) => {
+                // Without this line, its user would start a second instance.
+                let news = format!("instance {id} has started, but waiting for it has failed");
+                ringway_command::remark!("{}", terminal::line(&news));
+                return Err(failure(error));
+            }
+            Ok(state) => state,
         };
         if state.state != "running" {
             return Ok(state);

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import socket
 import struct
+import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from http.client import HTTPConnection
@@ -13,7 +14,7 @@ from pathlib import Path
 import pytest
 from operating import take
 from pools import PATIENCE
-from server import serving, until
+from server import PROGRAM, serving, until
 from test_owners import token
 
 import ringway
@@ -144,3 +145,15 @@ def test_only_a_refused_request_is_a_refusal_in_the_audit_log(tmp_path: Path) ->
                 assert connection.getresponse().status == status
         until(lambda: "'take'" in log.read_text(), explain=log.read_text)
     assert log.read_text().count('"event":"refused"') == 1
+
+
+def test_a_user_who_may_not_wait_learns_that_its_instance_has_started(tmp_path: Path) -> None:
+    file = tmp_path / "users.toml"
+    boss, ann = (token(file, "create", name, *PERMISSIONS[name]) for name in ("boss", "ann"))
+    with serving(tmp_path, f"--users={file}") as address:
+        with ringway.connect(address, token=boss) as client:
+            client.flow("order").define("[charge]\nqueue = 'payments'")
+        words = f"flow start order x --id=7 --wait --address={address} --token={ann}".split()
+        done = subprocess.run([PROGRAM, *words], capture_output=True, text=True, check=False)
+    assert done.returncode == 1
+    assert "instance 7 has started" in done.stderr
