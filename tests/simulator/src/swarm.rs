@@ -141,6 +141,8 @@ impl Swarm {
                 let (small, filler) = chance.pick(&[(1 << 10, 100), (1 << 10, 100), (64, 600)]);
                 self.sizes.extend([(Size::SmallSegment, small), (Size::MiddleSegment, 2 * small)]);
                 self.habits.filler_bytes_max = filler;
+                // Expired messages leave holes in front of the consumers.
+                self.features.extend(chance.once_in(2).then_some(Feature::MessageTtl));
             }
             State::Replayed | State::TakenOver => meet(Hardship::Restarts),
             State::MemoryShort => meet(Hardship::ShortMemory),
@@ -152,7 +154,9 @@ impl Swarm {
 
     /// Keeps only what gives the same replies in each run, with and without a fast path.
     pub fn in_step(mut self) -> Self {
-        self.hardships.retain(|it| *it == Hardship::Restarts);
+        // Two runs write checkpoints at different times, which round delays to milliseconds.
+        let may_restart = !self.features.contains(&Feature::Delays);
+        self.hardships.retain(|it| *it == Hardship::Restarts && may_restart);
         // A take of several messages may end wherever a window does, and a dead letter is made a
         // moment later if its record has to be read.
         if self.habits.take_messages > 1
@@ -161,6 +165,10 @@ impl Swarm {
         {
             self.hardships.clear();
             self.cache_bytes = self.cache_bytes.and(Some(PLENTY_BYTES));
+            // Records that exceed the shrunk segments get large ones, which fill even that cache.
+            if self.cache_bytes.is_some() && self.habits.filler_bytes_max > 100 {
+                self.sizes.retain(|it| !matches!(it.0, Size::SmallSegment | Size::MiddleSegment));
+            }
         }
         self.habits.strays = Rate::NEVER;
         Self { without: Vec::new(), has_workflows: false, is_in_step: true, ..self }
@@ -171,6 +179,11 @@ impl Swarm {
         match path {
             // A large take has no strict turns.
             FastPath::TenantsTogether => true,
+            // An expired message frees its key after the series, as after a take of several.
+            FastPath::TakeSeries => {
+                self.is_mortal()
+                    && self.features.iter().any(|it| matches!(it, Feature::Keys | Feature::FewKeys))
+            }
             // It passes messages that have just expired, or that are too long for the take.
             // It also reads less, so another one of several takes may have to wait for the disk.
             FastPath::BusyKeys => {
