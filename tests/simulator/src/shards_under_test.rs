@@ -303,7 +303,12 @@ impl ShardsUnderTest {
 
     /// Whether every shard has gone down.
     pub fn have_stopped(&self) -> bool {
-        self.shards.iter().all(|shard| shard.life() == Life::Stopped)
+        (0..self.shards.len()).all(|shard| self.has_stopped(shard))
+    }
+
+    /// Returns true if the thread of a real shard would have ended.
+    pub fn has_stopped(&self, shard: usize) -> bool {
+        self.shards.get(shard).is_some_and(|it| it.life() == Life::Stopped)
     }
 }
 

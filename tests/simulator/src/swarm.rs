@@ -170,6 +170,10 @@ impl Swarm {
                 self.sizes.retain(|it| !matches!(it.0, Size::SmallSegment | Size::MiddleSegment));
             }
         }
+        // Other messages pass a suspect whose record has to be read.
+        if self.is_cold() {
+            self.habits.lingers = Rate::NEVER;
+        }
         self.habits.strays = Rate::NEVER;
         Self { without: Vec::new(), has_workflows: false, is_in_step: true, ..self }
     }
@@ -187,13 +191,16 @@ impl Swarm {
             // It passes messages that have just expired, or that are too long for the take.
             // It also reads less, so another one of several takes may have to wait for the disk.
             FastPath::BusyKeys => {
-                let is_cold = |bytes| bytes < PLENTY_BYTES || !self.hardships.is_empty();
                 self.is_mortal()
                     || self.habits.take_bytes > 0
-                    || self.habits.depth > 1 && self.cache_bytes.is_some_and(is_cold)
+                    || self.habits.depth > 1 && self.is_cold()
             }
             _ => false,
         }
+    }
+
+    fn is_cold(&self) -> bool {
+        self.cache_bytes.is_some_and(|bytes| bytes < PLENTY_BYTES || !self.hardships.is_empty())
     }
 
     pub fn is_mortal(&self) -> bool {

@@ -154,7 +154,11 @@ impl Scheduler {
         for shard in 0..self.sleep.len() {
             self.network.borrow_mut().progress_all(shard);
             // Turn, announce, sleep: three visits.
-            (0..3).for_each(|_| self.visit(shard));
+            for _ in 0..3 {
+                if !self.shards.has_stopped(shard) {
+                    self.visit(shard);
+                }
+            }
         }
         self.with_outside(|outside, this| {
             this.workers.iter_mut().for_each(|worker| worker.step(outside));
