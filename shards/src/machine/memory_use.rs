@@ -159,14 +159,16 @@ mod tests {
     #[test]
     fn memory_that_is_written_to_counts() {
         let account = MemoryUse::open();
-        let before = account.bytes();
-        let written = vec![1_u8; 64 << 20];
-        let after = account.usage();
-        assert!(before > 0 && after.private >= before + 60 * MIB, "{before} then {after:?}");
+        let grow = || {
+            let before = account.bytes();
+            let _written = std::hint::black_box(vec![1_u8; 64 << 20]);
+            Some(account.usage()).filter(|it| before > 0 && it.private >= before + 60 * MIB)
+        };
+        // Without nextest, other tests free memory of this process meanwhile.
+        let after = (0..20).find_map(|_| grow()).expect("the written memory is counted");
         assert!(after.addresses > after.data && after.data >= 60 * MIB, "{after:?}");
         let limit = limit(after).expect("every host has an amount of memory");
         assert!(limit.bytes > after.private, "{limit:?}");
-        drop(written);
     }
 
     #[test]

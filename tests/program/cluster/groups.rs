@@ -163,14 +163,17 @@ fn the_room_of_a_backlog_returns_although_each_group_has_little_of_it() {
         let queue = client.declare(name, None).expect("declared");
         client.put(queue, &vec![vec![b'x'; 10_000]; 80]).expect("put");
     }
-    cluster.ask(1, "split 12").well();
-    cluster.ask(1, "balance").well();
+    let folders = [0, 1, 2].map(|host| cluster.data(host));
     let is_shared = |group| {
-        let files = fs::read_dir(format!("{}/group-{group:02}", cluster.data(0)));
-        let files = files.into_iter().flatten().flat_map(|it| it?.metadata());
-        files.into_iter().any(|file| file.nlink() > 1)
+        let files = folders.iter().flat_map(|it| fs::read_dir(format!("{it}/group-{group:02}")));
+        files.flatten().flat_map(|it| it?.metadata()).any(|file| file.nlink() > 1)
     };
-    until("the groups share files", || (1..=12).any(is_shared));
+    // A host that is behind copies its groups instead, and the others may soon rewrite their files.
+    std::thread::scope(|scope| {
+        scope.spawn(|| until("the groups share files", || (1..=12).any(is_shared)));
+        cluster.ask(1, "split 12").well();
+    });
+    cluster.ask(1, "balance").well();
     let (client, all) = (cluster.client(), TakeOptions { messages_max: 80, ..Default::default() });
     for name in &names {
         let (queue, mut left) = (client.declare(name, None).expect("known"), 80);
