@@ -31,6 +31,9 @@ pub fn compare(seed: u64, options: Options) -> Result<Report, Failure> {
         if expected.get(at) != found.get(at) {
             sentences.push(format!("with fast paths: {:.2000}", format!("{:?}", expected.get(at))));
             sentences.push(format!("without them:    {:.2000}", format!("{:?}", found.get(at))));
+            let later = expected.iter().zip(&found).skip(at + 1);
+            let (all, others) = (later.len(), later.filter(|(one, other)| one != other).count());
+            sentences.push(format!("{others} of the {all} results after this one differ too"));
         }
         let still_on = swarm.without.iter().filter(|it| general.reached.count(**it, None) > 0);
         sentences.extend(still_on.map(|path| format!("{path:?} has run although it is off")));

@@ -1,6 +1,8 @@
 //! A schedule in which the plane finishes all work after each step of a client.
 
+use ringway_checker::clients::ClientSide;
 use ringway_checker::{Answer, Moment};
+use ringway_shards::queue::wheel::TICK_NS;
 
 use super::{Scheduler, Sleep};
 
@@ -24,8 +26,7 @@ impl Scheduler {
         let mut observed = Vec::new();
         self.set_wall(0);
         for _ in 0..steps / STEPS_TOGETHER {
-            (0..STEPS_TOGETHER).for_each(|_| self.crash_at_times());
-            self.network.borrow_mut().advance(self.chance.between(0, STEP_NS_MAX));
+            self.reach_next_step();
             self.finish_work();
             self.checker.answers = Some(Vec::new());
             self.visit_client();
@@ -46,6 +47,20 @@ impl Scheduler {
         }
         self.sleep.fill(Sleep::Awake);
         observed
+    }
+
+    /// A start from a log fires the timers of the current tick at once, and one from a checkpoint
+    /// at the end of the tick. Runs differ in their checkpoints, so a start waits for that end.
+    fn reach_next_step(&mut self) {
+        let before_ns = self.network.borrow().now_ns();
+        (0..STEPS_TOGETHER).for_each(|_| self.crash_at_times());
+        let now_ns = self.network.borrow().now_ns();
+        let has_restarted = now_ns > before_ns;
+        let mut next_ns = now_ns + self.chance.between(0, STEP_NS_MAX);
+        if has_restarted {
+            next_ns = next_ns.next_multiple_of(TICK_NS);
+        }
+        self.network.borrow_mut().advance(next_ns - now_ns);
     }
 
     fn finish_work(&mut self) {
