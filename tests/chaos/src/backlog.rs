@@ -85,8 +85,16 @@ struct Keeper {
     /// The messages whose puts were confirmed, and that have not been delivered.
     owed: BTreeSet<u64>,
     compared: u64,
-    delivered_bytes: u64,
+    drained: Drained,
     changed: Option<u64>,
+}
+
+/// What all consumers have got.
+#[derive(Clone, Copy, Default)]
+pub struct Drained {
+    pub bytes: u64,
+    /// The takes of one consumer. Each waits for the one before it, so they cannot share a sync.
+    pub turns: u64,
 }
 
 /// What one consumer has got.
@@ -126,7 +134,7 @@ impl Backlog {
             next: 0,
             owed: BTreeSet::new(),
             compared: 0,
-            delivered_bytes: 0,
+            drained: Drained::default(),
             changed: None,
         };
         let is_over = Arc::new(AtomicBool::new(false));
@@ -138,14 +146,14 @@ impl Backlog {
         Ok(Some(Self { is_over, thread }))
     }
 
-    /// Consumes the rest, and returns its bytes. An error says what was lost or changed.
-    pub fn end(self) -> Result<u64, String> {
+    /// Consumes the rest. An error says what was lost or changed.
+    pub fn end(self) -> Result<Drained, String> {
         self.is_over.store(true, Relaxed);
         let mut keeper = self.thread.join().expect("it does not panic");
-        let before = keeper.delivered_bytes;
+        keeper.drained = Drained::default();
         keeper.drain()?;
         println!("{} messages of the backlog were delivered unchanged", keeper.compared);
-        Ok(keeper.delivered_bytes - before)
+        Ok(keeper.drained)
     }
 }
 
@@ -226,9 +234,10 @@ impl Keeper {
             let threads = Vec::from_iter(chances.into_iter().map(|it| scope.spawn(|| work(it))));
             Vec::from_iter(threads.into_iter().map(|it| it.join().expect("it does not panic")))
         });
+        self.drained.turns += takes;
         for (_, got) in &all {
             self.compared += got.numbers.iter().filter(|it| self.owed.remove(it)).count() as u64;
-            self.delivered_bytes += got.bytes;
+            self.drained.bytes += got.bytes;
             self.changed = self.changed.or(got.changed);
         }
         all.into_iter().try_for_each(|(outcome, _)| outcome)

@@ -294,9 +294,9 @@ fn run(settings: &Settings, seed: u64, data: &Path, report: &mut Report) -> Resu
     }
     let Some(backlog) = backlog else { return Ok(()) };
     storage::forget_cached(data);
-    let (before, delivered) = (ground.server.disk_bytes()?, backlog.end()?);
+    let (before, drained) = (ground.server.disk_bytes()?, backlog.end()?);
     let after = ground.server.disk_bytes()?;
-    storage::judge_cost([0, 1].map(|at| after[at] - before[at]), delivered)?;
+    storage::judge_cost([0, 1].map(|at| after[at] - before[at]), drained)?;
     storage::await_room(data)
 }
 

@@ -11,13 +11,15 @@ use ringway_checker::chance::Chance;
 use rustix::fs::{Advice, fadvise};
 
 use crate::Settings;
-use crate::backlog::Shape;
+use crate::backlog::{Drained, Shape};
 use crate::cluster::hosts::finish;
 
-/// The bytes that a server may read and write for each one that it delivers. Each take and each
-/// acknowledgement writes a whole block, and a checkpoint copies the rest of sparse files.
+/// The bytes that a server may read and write for each one that it delivers. A checkpoint copies
+/// the rest of sparse files.
 const READ_RATIO_MAX: u64 = 10;
 const WRITTEN_RATIO_MAX: u64 = 5;
+/// A take and its acknowledgement are synced one after the other, and a sync writes a whole block.
+const TURN_BYTES: u64 = 2 * 4096;
 /// The bytes that it may read, write or fetch beside these, and keep for empty queues.
 pub const SLACK_BYTES: u64 = 16 << 20;
 /// A server frees its files when its logs have been quiet for 20 s.
@@ -98,14 +100,15 @@ pub fn forget_cached(data: &Path) {
     files(data).for_each(|it| _ = it.sync_data().map(|()| fadvise(&it, 0, None, Advice::DontNeed)));
 }
 
-/// Judges the bytes that a server has read and written while it delivered so many.
-pub fn judge_cost([read, written]: [u64; 2], delivered: u64) -> Result<(), String> {
+/// Judges the bytes that a server has read and written while it drained a backlog.
+pub fn judge_cost([read, written]: [u64; 2], drained: Drained) -> Result<(), String> {
+    let Drained { bytes: delivered, turns } = drained;
     let [to_read, to_write] = [read, written].map(|it| it as f64 / delivered.max(1) as f64);
     let sentence =
         format!("a delivered byte cost {to_read:.1} read and {to_write:.1} written ones");
     println!("{sentence}");
     let is_cheap = read <= READ_RATIO_MAX * delivered + SLACK_BYTES
-        && written <= WRITTEN_RATIO_MAX * delivered + SLACK_BYTES;
+        && written <= WRITTEN_RATIO_MAX * delivered + TURN_BYTES * turns + SLACK_BYTES;
     if is_cheap { Ok(()) } else { Err(sentence) }
 }
 
