@@ -10,8 +10,8 @@ scripts/setup.sh build dist
 rm -rf "$work"/{sources,old,new} && mkdir -p "$work/sources"
 git archive "$released" | tar -x -C "$work/sources"
 command -v griffe >/dev/null || { python3 -m venv "$work" && "$work/bin/pip" install -q griffe; }
-command -v cargo-semver-checks >/dev/null ||
-  cargo install --locked --debug --root "$work" cargo-semver-checks
+command -v cargo-semver-checks >/dev/null || cargo install --locked --debug --root "$work" \
+  --config 'profile.dev.package."*".opt-level=0' cargo-semver-checks
 
 # Writes rustdoc's JSON of the libraries in folder $1, and of our crates that they use, to $2.
 describe() (
