@@ -68,7 +68,7 @@ impl Server {
     }
 
     pub fn status(&self) -> Result<ClusterStatus, Failure> {
-        patiently(|| self.first_status().map(|(_, status)| status))
+        patiently(ELECTION_TIME, || self.first_status().map(|(_, status)| status))
     }
 
     /// Fails if the address names hosts of different clusters. Silent hosts do not count.
@@ -117,7 +117,9 @@ impl Server {
             is_member(status) && (was_new || has_left)
         };
         let mut was_dropped = false;
-        patiently(|| {
+        // A host refuses requests until its groups have started, which can outlast an election.
+        let time = if name == "split" { super::PATIENCE } else { ELECTION_TIME };
+        patiently(time, || {
             let host = if has_several { self.first_status()?.0 } else { &self.address };
             let socket =
                 starting(self.patience, || Socket::connect(host, &self.options, STATUS_TIME));
@@ -176,9 +178,12 @@ impl Server {
     }
 }
 
-/// Repeats an attempt for as long as a change of the leader may take.
-fn patiently<T>(mut attempt: impl FnMut() -> Result<T, Setback>) -> Result<T, Failure> {
-    let deadline = Instant::now() + ELECTION_TIME;
+/// Repeats an attempt until this time has passed.
+fn patiently<T>(
+    time: Duration,
+    mut attempt: impl FnMut() -> Result<T, Setback>,
+) -> Result<T, Failure> {
+    let deadline = Instant::now() + time;
     loop {
         match attempt() {
             Err(Setback::Passing(_)) if Instant::now() < deadline => {

@@ -63,6 +63,16 @@ fn a_request_is_repeated_while_the_host_changes_its_role() {
 }
 
 #[test]
+fn a_split_may_take_longer_than_an_election() {
+    // Each attempt uses two responses and a tenth of a second, so these last for over 8 s.
+    let mut turns = vec![response("503 Unavailable", r#"{"detail":"going down"}"#); 170];
+    let member = r#"{"address":"a:7310","role":"leader","groups":[1,2],"partitions":[0,1]}"#;
+    let status = format!(r#"{{"host":"a:7310","groups":2,"members":[{member}]}}"#);
+    turns.extend([response("200 OK", &status), response("200 OK", &status)]);
+    assert!(ask(&scripted(turns), "split 2").well().contains("a:7310"));
+}
+
+#[test]
 fn a_list_is_asked_until_a_member_answers() {
     let mut cluster = Cluster::new(&["--token", "sécret", "--cluster-secret-file"]);
     let secret = cluster.folder.path().join("secret");
