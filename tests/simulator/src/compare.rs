@@ -15,8 +15,12 @@ pub fn compare(seed: u64, options: Options) -> Result<Report, Failure> {
     let mut swarm = Swarm::draw(seed).in_step();
     let run = |swarm: &Swarm| {
         let (report, mut observed) = run_swarm(seed, options, swarm.clone())?;
-        // A message counts as expired when a take has looked at it, and paths look differently far.
-        observed.retain(|it| !swarm.is_mortal() || matches!(it, Observed::Answer(..)));
+        observed.retain(|it| match it {
+            Observed::Answer(..) => true,
+            // A message counts as expired when a take has seen it, and paths look differently far.
+            Observed::Groups(_) => !swarm.is_mortal(),
+            Observed::FirstRead => swarm.depends_on_reads(),
+        });
         Ok((report, observed))
     };
     let (report, expected) = run(&swarm)?;
@@ -28,7 +32,9 @@ pub fn compare(seed: u64, options: Options) -> Result<Report, Failure> {
         let (general, found) = run(&swarm)?;
         let at = expected.iter().zip(&found).take_while(|(one, other)| one == other).count();
         let mut sentences = Vec::new();
-        if expected.get(at) != found.get(at) {
+        let has_read =
+            |all: &[Observed]| all.iter().take(at + 1).any(|it| *it == Observed::FirstRead);
+        if expected.get(at) != found.get(at) && !has_read(&expected) && !has_read(&found) {
             sentences.push(format!("with fast paths: {:.2000}", format!("{:?}", expected.get(at))));
             sentences.push(format!("without them:    {:.2000}", format!("{:?}", found.get(at))));
             let later = expected.iter().zip(&found).skip(at + 1);

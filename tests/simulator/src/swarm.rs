@@ -22,7 +22,7 @@ const SIZES: [(Size, &[u32]); 8] = [
     (Size::RingBatch, &[1, 1_000]),
 ];
 
-/// A cache that no run fills.
+/// A cache that only the memory budget of its shard limits.
 const PLENTY_BYTES: u64 = 1 << 30;
 
 /// A kind of fault.
@@ -157,18 +157,9 @@ impl Swarm {
         // Two runs write checkpoints at different times, which round delays to milliseconds.
         let may_restart = !self.features.contains(&Feature::Delays);
         self.hardships.retain(|it| *it == Hardship::Restarts && may_restart);
-        // A take of several messages may end wherever a window does, and a dead letter is made a
-        // moment later if its record has to be read.
-        if self.habits.take_messages > 1
-            || self.is_mortal()
-            || self.features.contains(&Feature::DeadLetters)
-        {
+        if self.depends_on_reads() {
             self.hardships.clear();
             self.cache_bytes = self.cache_bytes.and(Some(PLENTY_BYTES));
-            // Records that exceed the shrunk segments get large ones, which fill even that cache.
-            if self.cache_bytes.is_some() && self.habits.filler_bytes_max > 100 {
-                self.sizes.retain(|it| !matches!(it.0, Size::SmallSegment | Size::MiddleSegment));
-            }
         }
         // Other messages pass a suspect whose record has to be read.
         if self.is_cold() {
@@ -176,6 +167,14 @@ impl Swarm {
         }
         self.habits.strays = Rate::NEVER;
         Self { without: Vec::new(), has_workflows: false, is_in_step: true, ..self }
+    }
+
+    /// Returns true if results may differ once payloads are read: a take of several messages may
+    /// end wherever a window does, and a dead letter is made a moment later.
+    pub fn depends_on_reads(&self) -> bool {
+        self.habits.take_messages > 1
+            || self.is_mortal()
+            || self.features.contains(&Feature::DeadLetters)
     }
 
     /// Returns true if the manual allows other results without a path. The checker judges these.

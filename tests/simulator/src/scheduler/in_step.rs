@@ -13,17 +13,19 @@ const STEP_NS_MAX: u64 = 200_000;
 const IDLE_ROUNDS: u32 = 2;
 const ROUNDS_MAX: u32 = 100_000;
 
-/// Something that a fast path must not change.
+/// The results that a fast path must not change.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum Observed {
     Answer(Moment, Answer),
     /// The figures of each group of each queue after a step.
     Groups(Vec<Vec<u64>>),
+    /// The next results may come from payloads that were read from the disk.
+    FirstRead,
 }
 
 impl Scheduler {
     pub(crate) fn run_in_step(&mut self, steps: u64) -> Vec<Observed> {
-        let mut observed = Vec::new();
+        let (mut observed, mut has_read) = (Vec::new(), false);
         self.set_wall(0);
         for _ in 0..steps / STEPS_TOGETHER {
             self.reach_next_step();
@@ -34,6 +36,10 @@ impl Scheduler {
             self.with_outside(|outside, this| {
                 this.scripts.iter_mut().for_each(|it| it.step(outside))
             });
+            if !has_read && self.network.borrow().tally().contains_key("whole reads") {
+                has_read = true;
+                observed.push(Observed::FirstRead);
+            }
             let mut answers = self.checker.answers.take().unwrap_or_default();
             answers.sort_by_key(|(moment, _)| (moment.connection, moment.name));
             for (moment, mut answer) in answers {
