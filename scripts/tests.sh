@@ -5,7 +5,7 @@
 # With ALL_TESTS=yes, as in `make check`, a missing tool or a setting may leave no test out.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-target=${CARGO_TARGET_DIR:-target} chosen=() kinds=(--tests)
+target=${CARGO_TARGET_DIR:-target} chosen=() kinds=(--lib --bin ringway --test '*')
 mapfile -t patterns < <(grep '^[^#]' tests/at-night.txt)
 
 fail() { echo "tests: $1" >&2; exit 1; }
@@ -22,7 +22,7 @@ needs() { # FEATURE PATTERN...
 needs io_uring on_io_uring
 [[ ${RINGWAY_DRIVER:-} != epoll ]] || avoidable "RINGWAY_DRIVER is set to epoll" on_io_uring
 if [[ ${1:-} == others ]]; then
-  shift && PATH+=:/usr/sbin:/sbin kinds=(--lib --test '*') chosen+=(--ignored)
+  shift && PATH+=:/usr/sbin:/sbin chosen+=(--ignored)
   patterns+=(_is_written browser::)
   skip _is_written # these two only write the samples of a new format
   needs namespaces while_hosts_fail a_peer_that_vanishes starts_before_its_network \
@@ -40,7 +40,7 @@ if command -v cargo-nextest >/dev/null; then
   built=(--binaries-metadata "$target/tests.json" --cargo-metadata "$target/packages.json")
   run=(cargo nextest run "${built[@]}")
   names=$(cargo nextest list "${built[@]}" --run-ignored all --color never)
-else
+else # `--tests` would include the benchmarks, and criterion refuses `--skip`
   run=(env RUST_TEST_THREADS=6 cargo test --workspace --quiet --no-fail-fast "${kinds[@]}")
   names=$("${run[@]}" -- --list)
 fi
