@@ -165,6 +165,8 @@ impl Swarm {
         if self.is_cold() {
             self.habits.lingers = Rate::NEVER;
         }
+        // A waiting take pauses for a millisecond if its payload was evicted before it was written.
+        self.habits.waits &= self.cache_bytes.is_none_or(|bytes| bytes == PLENTY_BYTES);
         self.habits.strays = Rate::NEVER;
         Self { without: Vec::new(), has_workflows: false, is_in_step: true, ..self }
     }
