@@ -102,10 +102,12 @@ def test_random_headers_reach_no_foreign_step_or_queue(tmp_path: Path, shards: i
             boss.open(name).bind(name)
         ann.flow("order").start(id="one")
         run, delivered = boss.flow("order").run("one"), 0
+        # The draws of the worker depend on timing, and must not change the messages of a seed.
+        outcomes = Random(chance.random())
         for _ in range(200):
             with suppress(ringway.Refused):
                 forge(chance, bob, http, tokens["bob"])
-            delivered += pass_on(chance, boss)
+            delivered += pass_on(outcomes, boss)
             assert run.state().state == "running", f"RINGWAY_SEED={SEED}"
         assert delivered > 20
         assert not boss.open("secrets").take()
