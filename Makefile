@@ -50,7 +50,10 @@ test: setup built $(if $(BUILT),,examples) ## the tests; ARGS=dead_letter choose
 test-others: $(if $(BUILT),,programs go-build) built ## the tests that need other programs, or root
 	@scripts/tests.sh others $(ARGS)
 
-.PHONY: test-queue test-drivers
+.PHONY: test-slow test-queue test-drivers
+test-slow: built ## the tests in tests/slow.txt, such as those of split clusters
+	@scripts/tests.sh $$(grep '^[^#]' tests/slow.txt)
+
 test-queue: ## the tests of the queues alone, with their model
 	cargo test --quiet --package ringway-queue $(ARGS)
 

@@ -3,7 +3,7 @@
 # those that fail by chance.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-(($#)) || set -- test test-others pytest
+(($#)) || set -- test test-slow test-others pytest
 [[ $* == test ]] || make programs
 make build
 while :; do :; done &

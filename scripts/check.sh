@@ -31,7 +31,7 @@ wait $installing && [[ -z $failed ]] || exit 1
 } &
 beside=$!
 with=scripts/bare.sh steps test || failed=yes
-steps test-drivers test-others || failed=yes
+steps test-slow test-drivers test-others || failed=yes
 steps pytest & python=$!
 steps quick django-test || failed=yes
 wait $python || failed=yes

@@ -6,8 +6,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 target=${CARGO_TARGET_DIR:-target} chosen=() kinds=(--lib --bin ringway --test '*')
-mapfile -t patterns < <(grep '^[^#]' tests/at-night.txt)
-
+lists=(tests/at-night.txt); (($#)) || lists+=(tests/slow.txt)
+mapfile -t patterns < <(grep -h '^[^#]' "${lists[@]}")
 fail() { echo "tests: $1" >&2; exit 1; }
 skip() { for name; do chosen+=(--skip "$name"); done; }
 leave_out() { echo "tests: LEFT OUT, since $1: ${*:2}"; skip "${@:2}"; }

@@ -9,6 +9,7 @@ from pathlib import Path
 
 SCRIPTS = Path(__file__).resolve().parents[2] / "scripts"
 AT_NIGHT = (SCRIPTS.parent / "tests/at-night.txt").read_text()
+SLOW = (SCRIPTS.parent / "tests/slow.txt").read_text()
 DENIED = "echo 'unshare: unshare failed: Operation not permitted' >&2; exit 1"
 
 
@@ -16,7 +17,7 @@ class LeftOut(unittest.TestCase):
     def run_with(self, tools, *arguments, under=(), names=None, **variables):
         """Returns status and output. A tool is a line of shell, a real program, or missing."""
         # By default the script itself is the list of tests, so each of its patterns matches.
-        variables["NAMES"] = (names or (SCRIPTS / "tests.sh").read_text()) + AT_NIGHT
+        variables["NAMES"] = (names or (SCRIPTS / "tests.sh").read_text()) + AT_NIGHT + SLOW
         cargo = 'case "$*" in *list*) echo "$NAMES" ;; *) echo "RAN $*" ;; esac'
         usual = dict.fromkeys(["python3", "unshare", "mount", "modprobe", "chromedriver"], ":")
         usual |= {it: Path(shutil.which(it)) for it in ["bash", "dirname", "env", "grep", "uname"]}
@@ -41,7 +42,11 @@ class LeftOut(unittest.TestCase):
         self.check(self.run_with({}, "name", ALL_TESTS="yes", NIGHT="yes"), 0, "^RAN .* -- name$")
 
     def test_long_tests_wait_for_the_night(self):
-        self.check(self.run_with({}), 0, f"--skip {AT_NIGHT.split()[-1]}$")
+        self.check(self.run_with({}), 0, f"--skip {AT_NIGHT.split()[-1]} ")
+
+    def test_slow_tests_run_only_if_they_are_chosen(self):
+        self.check(self.run_with({}), 0, f"--skip {SLOW.split()[-1]}$")
+        self.check(self.run_with({}, "name"), 0, f"--skip {AT_NIGHT.split()[-1]} name$")
 
     def test_a_refusal_leaves_tests_out(self):
         result = self.run_with({"unshare": DENIED}, "others", ALL_TESTS="yes")
