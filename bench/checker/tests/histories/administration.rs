@@ -7,39 +7,37 @@ use crate::check;
 fn nothing_comes_from_what_is_paused() {
     check(
         "
-        paused: asked for after the pause was known
+        given:
         0 c1#1 put q1: 7
         1 c1#1 stored 0 x1
+
+        paused: asked for after the pause was known
         2 c1#2 pause q1 takes
         3 c1#2 done
         4 c2#1 take-for-good q1 max 1
         5 c2#1 got for good: 0/1=7
 
         paused: asked for behind the pause, on its connection
-        0 c1#1 put q1: 7
-        1 c1#1 stored 0 x1
         2 c1#2 pause q1 takes
         3 c1#3 take-for-good q1 max 1
         4 c1#2 done
         5 c1#3 got for good: 0/1=7
 
         good: it was under way before the pause
-        0 c1#1 put q1: 7
-        1 c1#1 stored 0 x1
         2 c2#1 take-for-good q1 max 1
         3 c1#2 pause q1 takes
         4 c1#2 done
         5 c2#1 got for good: 0/1=7
 
         good: somebody may have let it go on
-        0 c1#1 put q1: 7
-        1 c1#1 stored 0 x1
         2 c1#2 pause q1 takes
         3 c1#2 done
         4 c2#1 take-for-good q1 max 1
         5 c3#1 pause q1
         6 c2#1 got for good: 0/1=7
         7 c3#1 done
+
+        given: nothing
 
         paused: what was pushed was put after that
         0 c2#1 subscribe q1 max 2
@@ -52,26 +50,27 @@ fn nothing_comes_from_what_is_paused() {
         7 c2#2 ack q1 lease 5: 0+1
         8 c2#2 settled
 
-        paused: stored while puts were paused
+        given:
         0 c1#1 pause q1 puts
         1 c1#1 done
         2 c1#2 put q1: 7
+
+        paused: stored while puts were paused
         3 c1#2 stored 0 x1
         4 c2#1 take-for-good q1 max 1
         5 c2#1 got for good: 0/1=7
 
         good: refused while puts were paused
-        0 c1#1 pause q1 puts
-        1 c1#1 done
-        2 c1#2 put q1: 7
         3 c1#2 refused
 
-        paused: the group is
+        given:
         0 c1#1 group q1 named 3
         1 c1#1 group 65537
         1 c1#2 put q1: 7
         2 c1#2 stored 0 x1
         3 c1#3 pause-group q1 named 3
+
+        paused: the group is
         4 c1#3 group 65537
         5 c2#1 take-for-good q1 g65537 max 1
         6 c2#1 got for good: 0/1=7
@@ -79,11 +78,6 @@ fn nothing_comes_from_what_is_paused() {
         8 c2#2 got for good: 0/1=7
 
         good: another group of that name is
-        0 c1#1 group q1 named 3
-        1 c1#1 group 65537
-        1 c1#2 put q1: 7
-        2 c1#2 stored 0 x1
-        3 c1#3 pause-group q1 named 3
         4 c1#3 group 131073
         5 c2#1 take-for-good q1 g65537 max 1
         6 c2#1 got for good: 0/1=7
@@ -96,11 +90,13 @@ fn nothing_comes_from_what_is_paused() {
 fn a_single_active_consumer_is_the_only_one() {
     check(
         "
-        active: the first one lives, and has not unsubscribed
+        given:
         0 c1#1 group q1 named 3 earliest single
         1 c1#1 group 65537
         2 c1#2 put q1: 7 8
         3 c1#2 stored 0 x2
+
+        active: the first one lives, and has not unsubscribed
         4 c2#1 take-for-good q1 g65537 max 1
         5 c2#1 got for good: 0/1=7
         6 c3#1 take-for-good q1 g65537 max 1
@@ -109,10 +105,6 @@ fn a_single_active_consumer_is_the_only_one() {
         9 c3#2 got for good: 0/1=7 1/1=8
 
         good: the first one has gone
-        0 c1#1 group q1 named 3 earliest single
-        1 c1#1 group 65537
-        2 c1#2 put q1: 7 8
-        3 c1#2 stored 0 x2
         4 c2#1 take-for-good q1 g65537 max 1
         5 c2#1 got for good: 0/1=7
         5 c2 gone
@@ -122,10 +114,6 @@ fn a_single_active_consumer_is_the_only_one() {
         9 c3#2 got for good: 0/1=7 1/1=8
 
         good: the first one unsubscribed, and holds nothing
-        0 c1#1 group q1 named 3 earliest single
-        1 c1#1 group 65537
-        2 c1#2 put q1: 7 8
-        3 c1#2 stored 0 x2
         4 c2#1 subscribe q1 g65537 max 1
         5 c2#1 subscribed 4
         5 c2#1 got lease 5 for 50ms: 0/1=7
@@ -139,10 +127,6 @@ fn a_single_active_consumer_is_the_only_one() {
         12 c3#2 got for good: 0/1=7 1/1=8
 
         active: it unsubscribed, and holds what it took
-        0 c1#1 group q1 named 3 earliest single
-        1 c1#1 group 65537
-        2 c1#2 put q1: 7 8
-        3 c1#2 stored 0 x2
         4 c2#1 take q1 g65537 max 1
         5 c2#1 got lease 5 for 50ms: 0/1=7
         6 c2#2 unsubscribe q1 4
@@ -160,25 +144,23 @@ fn a_single_active_consumer_is_the_only_one() {
 fn a_group_gets_what_it_starts_with() {
     check(
         "
-        lost: the queue keeps what is done, and the group misses it
+        given:
         0 q1 is kept
         0 c1#1 put q1: 7
         1 c1#1 stored 0 x1
         2 c2#1 take-for-good q1 max 1
         3 c2#1 got for good: 0/1=7
         4 c1#2 group q1 named 3 earliest
+
+        lost: the queue keeps what is done, and the group misses it
         5 c1#2 group 65537
 
         good: it is replayed
-        0 q1 is kept
-        0 c1#1 put q1: 7
-        1 c1#1 stored 0 x1
-        2 c2#1 take-for-good q1 max 1
-        3 c2#1 got for good: 0/1=7
-        4 c1#2 group q1 named 3 earliest
         5 c1#2 group 65537
         6 c2#2 take-for-good q1 g65537 max 1
         7 c2#2 got for good: 0/1=7
+
+        given: nothing
 
         lost: it starts with the second one
         0 q1 is kept
@@ -232,7 +214,7 @@ fn a_group_gets_what_it_starts_with() {
         6 c2#2 take-for-good q1 g65537 max 2
         7 c2#2 got for good: 0/1=7 1/1=8
 
-        good: the group that misses it may have been removed
+        given:
         0 c1#1 group q1 named 3 earliest
         1 c1#1 group 65537
         2 c1#2 put q1: 7
@@ -240,16 +222,11 @@ fn a_group_gets_what_it_starts_with() {
         4 c2#1 take-for-good q1 max 1
         5 c2#1 got for good: 0/1=7
         6 c2#2 end-group q1 named 3
+
+        good: the group that misses it may have been removed
         7 c2 gone
 
         lost: it was there at the end
-        0 c1#1 group q1 named 3 earliest
-        1 c1#1 group 65537
-        2 c1#2 put q1: 7
-        3 c1#2 stored 0 x1
-        4 c2#1 take-for-good q1 max 1
-        5 c2#1 got for good: 0/1=7
-        6 c2#2 end-group q1 named 3
         7 c2 gone
         9 q1 g65537 gone 0",
     );
@@ -295,18 +272,17 @@ fn what_is_removed_is_gone_and_what_is_shown_is_there() {
         0 c1#1 browse q1
         1 c1#1 shows 0/1=9
 
-        phantom: a browse shows another message there
+        given:
         0 c1#1 put q1: 7 8
         1 c1#1 stored 0 x2
         2 c1#2 browse q1
+
+        phantom: a browse shows another message there
         3 c1#2 shows 0/0=8
         4 c2#1 take-for-good q1 max 2
         5 c2#1 got for good: 0/1=7 1/1=8
 
         good: a browse takes nothing
-        0 c1#1 put q1: 7 8
-        1 c1#1 stored 0 x2
-        2 c1#2 browse q1
         3 c1#2 shows 0/0=7 1/0=8
         4 c2#1 take-for-good q1 max 2
         5 c2#1 got for good: 0/1=7 1/1=8",
@@ -317,18 +293,17 @@ fn what_is_removed_is_gone_and_what_is_shown_is_there() {
 fn a_binding_that_was_taken_back_brings_nothing() {
     check(
         "
-        phantom: it was known to be taken back
+        given:
         0 c1#1 bind q1 t1
         1 c1#1 done
         2 c1#2 unbind q1 t1
+
+        phantom: it was known to be taken back
         3 c1#2 done
         4 c2#1 publish t1: 7
         5 c2#1 reached 1 stored 1
 
         good: nobody knew yet
-        0 c1#1 bind q1 t1
-        1 c1#1 done
-        2 c1#2 unbind q1 t1
         3 c2#1 publish t1: 7
         4 c1#2 done
         5 c2#1 reached 1 stored 1
@@ -336,9 +311,6 @@ fn a_binding_that_was_taken_back_brings_nothing() {
         7 c2#2 got for good: 0/1=7
 
         lost: it was bound again
-        0 c1#1 bind q1 t1
-        1 c1#1 done
-        2 c1#2 unbind q1 t1
         3 c1#2 done
         4 c1#3 bind q1 t1
         5 c1#3 done

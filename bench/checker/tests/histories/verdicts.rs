@@ -30,39 +30,31 @@ fn what_was_acknowledged_is_seen_or_there_at_the_end() {
         2 c2#1 take-for-good q1 max 1
         3 c2 gone
 
-        lost: a lease that nobody saw must run out
+        given:
         0 c1#1 put q1: 7
         1 c1#1 stored 0 x1
+
+        lost: a lease that nobody saw must run out
         2 c2#1 take q1 max 1
         3 c2 gone
 
         lost: leased, never acknowledged, never seen again
-        0 c1#1 put q1: 7
-        1 c1#1 stored 0 x1
         2 c2#1 take q1 max 1
         3 c2#1 got lease 5 for 50ms: 0/1=7
 
         good: nobody knows whether the acknowledgement arrived
-        0 c1#1 put q1: 7
-        1 c1#1 stored 0 x1
         2 c2#1 take q1 max 1
         3 c2#1 got lease 5 for 50ms: 0/1=7
         4 c2#2 ack q1 lease 5: 0+1
         5 c2 gone
 
         good: purged
-        0 c1#1 put q1: 7
-        1 c1#1 stored 0 x1
         2 q1 gone 1
 
         good: dropped by a queue that drops its oldest
-        0 c1#1 put q1: 7
-        1 c1#1 stored 0 x1
         2 q1 gone 1
 
         good: a dead letter
-        0 c1#1 put q1: 7
-        1 c1#1 stored 0 x1
         2 q1 dead q2
         2 q1 is deliveries 1
         3 c2#1 take-for-good q2 max 1
@@ -116,41 +108,33 @@ fn what_comes_again_has_a_cause() {
         4 c2#2 take-for-good q1 max 1
         5 c2#2 got for good: 0/2=7
 
-        duplicate: the lease lasts until 52 ms
+        given:
         0 c1#1 put q1: 7
         1 c1#1 stored 0 x1
         2 c2#1 take q1 max 1
         3 c2#1 got lease 5 for 50ms: 0/1=7
+
+        duplicate: the lease lasts until 52 ms
         50 c3#1 take-for-good q1 max 1
         51 c3#1 got for good: 0/2=7
 
         good: the lease ran out
-        0 c1#1 put q1: 7
-        1 c1#1 stored 0 x1
-        2 c2#1 take q1 max 1
-        3 c2#1 got lease 5 for 50ms: 0/1=7
         50 c3#1 take-for-good q1 max 1
         52 c3#1 got for good: 0/2=7
 
         good: given back, though the answer was not seen
-        0 c1#1 put q1: 7
-        1 c1#1 stored 0 x1
-        2 c2#1 take q1 max 1
-        3 c2#1 got lease 5 for 50ms: 0/1=7
         4 c2#2 nack q1 lease 5: 0+1
         5 c3#1 take-for-good q1 max 1
         6 c3#1 got for good: 0/2=7
         7 c2 gone
 
         duplicate: acknowledged, then delivered again after the lease would have ended
-        0 c1#1 put q1: 7
-        1 c1#1 stored 0 x1
-        2 c2#1 take q1 max 1
-        3 c2#1 got lease 5 for 50ms: 0/1=7
         4 c2#2 ack q1 lease 5: 0+1
         5 c2#2 settled
         60 c3#1 take-for-good q1 max 1
         61 c3#1 got for good: 0/2=7
+
+        given: nothing
 
         good: put again because nobody knew the outcome
         0 c1#1 put q1: 7
@@ -270,11 +254,13 @@ fn order_is_kept_for_each_producer_and_each_consumer() {
 fn a_stale_acknowledgement_settles_nothing() {
     check(
         "
-        lost stale: asked after the message was seen again
+        given:
         0 c1#1 put q1: 7
         1 c1#1 stored 0 x1
         2 c2#1 take q1 max 1
         3 c2#1 got lease 5 for 10ms: 0/1=7
+
+        lost stale: asked after the message was seen again
         20 c3#1 take q1 max 1
         21 c3#1 got lease 6 for 10ms: 0/2=7
         22 c2#2 ack q1 lease 5: 0+1
@@ -283,10 +269,6 @@ fn a_stale_acknowledgement_settles_nothing() {
         25 c3#2 settled: stale 0+1
 
         good: the same, told the truth
-        0 c1#1 put q1: 7
-        1 c1#1 stored 0 x1
-        2 c2#1 take q1 max 1
-        3 c2#1 got lease 5 for 10ms: 0/1=7
         20 c3#1 take q1 max 1
         21 c3#1 got lease 6 for 10ms: 0/2=7
         22 c2#2 ack q1 lease 5: 0+1
@@ -295,10 +277,6 @@ fn a_stale_acknowledgement_settles_nothing() {
         25 c3#2 settled
 
         good: a nack whose answer is read after the message was delivered again and acknowledged
-        0 c1#1 put q1: 7
-        1 c1#1 stored 0 x1
-        2 c2#1 take q1 max 1
-        3 c2#1 got lease 5 for 10ms: 0/1=7
         4 c2#2 nack q1 lease 5: 0+1
         5 c3#1 take q1 max 1
         6 c3#1 got lease 6 for 10ms: 0/2=7
@@ -307,16 +285,12 @@ fn a_stale_acknowledgement_settles_nothing() {
         9 c2#2 settled
 
         lost stale: given back after it was acknowledged
-        0 c1#1 put q1: 7
-        1 c1#1 stored 0 x1
-        2 c2#1 take q1 max 1
-        3 c2#1 got lease 5 for 10ms: 0/1=7
         4 c2#2 ack q1 lease 5: 0+1
         5 c2#2 settled
         6 c2#3 nack q1 lease 5: 0+1
         7 c2#3 settled
 
-        stale: the same delivery settled twice
+        given:
         0 c1#1 put q1: 7 8
         1 c1#1 stored 0 x2
         2 c2#1 take q1 max 2
@@ -324,16 +298,11 @@ fn a_stale_acknowledgement_settles_nothing() {
         4 c2#2 ack q1 lease 5: 0+2
         5 c2#2 settled
         6 c2#3 ack q1 lease 5: 1+1
+
+        stale: the same delivery settled twice
         7 c2#3 settled
 
         good: repeating an acknowledgement is harmless
-        0 c1#1 put q1: 7 8
-        1 c1#1 stored 0 x2
-        2 c2#1 take q1 max 2
-        3 c2#1 got lease 5 for 10ms: 0/1=7 1/1=8
-        4 c2#2 ack q1 lease 5: 0+2
-        5 c2#2 settled
-        6 c2#3 ack q1 lease 5: 1+1
         7 c2#3 settled: stale 1+1",
     );
 }
