@@ -1,7 +1,7 @@
 //! Records attempts to store messages, and checks their replies.
 
 use super::event::{Batch, Place, Stretch};
-use super::state::{Outcome, Put, SCHEDULED, Unseen, band};
+use super::state::{Outcome, Publish, Put, SCHEDULED, band};
 use super::switch::During;
 use super::{Checker, Verdict};
 
@@ -18,36 +18,19 @@ impl Checker {
             self.messages.entry(*message).or_default().sent = true;
             self.queue(queue).holdings.entry(*message).or_default().puts.push(put);
         }
-        let (answered_ns, outcome) = (None, Outcome::Unknown);
-        self.puts.push(Put {
-            connection,
-            queue,
-            messages,
-            producer,
-            asked_ns,
-            order,
-            answered_ns,
-            outcome,
-        });
+        let asked =
+            Put { connection, queue, messages, producer, asked_ns, order, ..Put::default() };
+        self.puts.push(asked);
         put
     }
 
     /// Records a publish as one put for each queue that may be bound to the topic. Returns the
     /// indexes of these puts.
-    pub(super) fn publish_asked(
-        &mut self,
-        from: (u64, u64),
-        asked_ns: u64,
-        topic: u64,
-        messages: &[u64],
-    ) -> Vec<usize> {
-        for message in messages {
+    pub(super) fn publish_asked(&mut self, publish: Publish) -> Vec<usize> {
+        for message in &publish.messages {
             self.messages.entry(*message).or_default().sent = true;
         }
-        let batch = |queue| Batch { queue, messages: messages.to_vec(), producer: None };
-        let during = published(from, asked_ns, asked_ns);
-        let puts = self.may_be_bound(topic, during).into_iter().map(batch);
-        puts.map(|batch| self.put_asked(from, asked_ns, batch)).collect()
+        self.put_into_bound(publish.during(publish.asked_ns), publish)
     }
 
     /// Returns the queues that may have been bound to a topic at some time in `during`.
@@ -57,23 +40,16 @@ impl Checker {
         bound.map(|(queue, _)| *queue).collect()
     }
 
-    pub(super) fn published(
-        &mut self,
-        from: (u64, u64),
-        (topic, messages): (u64, &[u64]),
-        (asked_ns, at_ns): (u64, u64),
-        puts: &[usize],
-        (matched, stored): (u32, u32),
-    ) {
-        let during = published(from, asked_ns, at_ns);
+    pub(super) fn published(&mut self, publish: Publish, at_ns: u64, matched: u32, stored: u32) {
+        let (topic, during) = (publish.topic, publish.during(at_ns));
         // Replies since the request may show that some of these queues were not bound.
         let bound = self.may_be_bound(topic, during);
         let is_bound = |put: &usize| bound.contains(&self.puts[*put].queue);
-        let (puts, others): (Vec<usize>, Vec<usize>) = puts.iter().partition(|put| is_bound(put));
+        let (puts, others): (Vec<_>, Vec<_>) = publish.puts.into_iter().partition(is_bound);
         for put in others {
             self.puts[put].outcome = Outcome::Refused;
         }
-        let all = self.published_late(from, (topic, messages), during, &puts);
+        let all = self.put_into_bound(during, Publish { puts, ..publish });
         let sure = |queue: &u64| {
             let binding = self.topics.get(&topic).and_then(|bindings| bindings.get(queue));
             self.queues[queue].deletions == 0
@@ -105,30 +81,22 @@ impl Checker {
 
     /// Adds a put for each further queue that may have been bound in `during`. Returns all puts of
     /// the publish.
-    fn published_late(
-        &mut self,
-        from: (u64, u64),
-        (topic, messages): (u64, &[u64]),
-        during: During,
-        puts: &[usize],
-    ) -> Vec<usize> {
-        let mut late = self.may_be_bound(topic, during);
-        late.retain(|queue| puts.iter().all(|put| self.puts[*put].queue != *queue));
-        let mut all = puts.to_vec();
-        for queue in late {
-            let batch = Batch { queue, messages: messages.to_vec(), producer: None };
-            all.push(self.put_asked(from, during.from_ns, batch));
+    fn put_into_bound(&mut self, during: During, publish: Publish) -> Vec<usize> {
+        let Publish { from, topic, messages, asked_ns, mut puts } = publish;
+        for queue in self.may_be_bound(topic, during) {
+            if puts.iter().all(|put| self.puts[*put].queue != queue) {
+                let batch = Batch { queue, messages: messages.clone(), producer: None };
+                puts.push(self.put_asked(from, asked_ns, batch));
+            }
         }
-        all
+        puts
     }
 
     /// Handles publishes without a reply: their messages may have reached every queue that was
     /// bound until the end of the history.
     pub(super) fn publish_unseen(&mut self) {
         for unseen in std::mem::take(&mut self.unseen_publishes) {
-            let Unseen { from, topic, messages, asked_ns, puts } = unseen;
-            let during = published(from, asked_ns, u64::MAX);
-            self.published_late(from, (topic, &messages), during, &puts);
+            self.put_into_bound(unseen.during(u64::MAX), unseen);
         }
     }
 
@@ -209,9 +177,12 @@ impl Checker {
     }
 }
 
-/// Returns the period in which a publish may take effect: from its request until `to_ns`.
-fn published((connection, order): (u64, u64), asked_ns: u64, to_ns: u64) -> During {
-    During { connection, order: Some(order), asked_ns, from_ns: asked_ns, to_ns }
+impl Publish {
+    /// Returns the period in which it may take effect: from its request until `to_ns`.
+    fn during(&self, to_ns: u64) -> During {
+        let Self { from: (connection, order), asked_ns, .. } = *self;
+        During { connection, order: Some(order), asked_ns, from_ns: asked_ns, to_ns }
+    }
 }
 
 /// Returns the sequence and the place of each message.

@@ -17,6 +17,12 @@ pub struct Chance {
     generator: fastrand::Rng,
 }
 
+impl Default for Chance {
+    fn default() -> Self {
+        Self::new(0)
+    }
+}
+
 impl Chance {
     /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Self {

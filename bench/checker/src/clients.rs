@@ -23,8 +23,9 @@ pub mod workflows;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringway_protocol::GroupId;
 use ringway_protocol::reply::Delivery;
+use ringway_protocol::request::Take;
+use ringway_protocol::{GroupId, QueueId};
 
 use crate::{Checker, Event, Facts, parcel};
 
@@ -99,4 +100,10 @@ impl Outside<'_> {
             }
         }
     }
+}
+
+/// Returns a take from the default group that does not wait, under the queue's own lease.
+fn take(queue: QueueId, messages_max: u32) -> Take {
+    let (group, acknowledged) = (GroupId::DEFAULT, false);
+    Take { queue, messages_max, bytes_max: 0, wait_ms: 0, lease_ms: 0, group, acknowledged }
 }

@@ -28,15 +28,7 @@ impl Checker {
         let copy = *known.copies.entry(sequence).or_insert(new);
         if copy == new {
             known.holdings.entry(message).or_default().copies.push(new);
-            self.copies.push(Copy {
-                queue,
-                sequence,
-                message,
-                acknowledged: false,
-                put: None,
-                courses: Default::default(),
-                letters: Vec::new(),
-            });
+            self.copies.push(Copy { queue, sequence, message, ..Copy::default() });
             let priority = self.messages.entry(message).or_default().traits.priority;
             if band(sequence) != u64::from(priority) {
                 let sentence = format!(
@@ -94,11 +86,7 @@ impl Checker {
                 lease: (!for_good).then_some(lease),
                 first: index == 0,
                 subscription: push,
-                nack: None,
-                rejected: false,
-                end_asked_ns: None,
-                acks_open: 0,
-                settled: None,
+                ..Delivery::default()
             });
         }
         if let Some(push) = push {

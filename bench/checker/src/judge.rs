@@ -19,11 +19,8 @@ impl Checker {
     /// Judges the history and returns all violations. Before this, takes that are part of the
     /// history must have emptied every group.
     pub fn finish(mut self) -> Violations {
-        for copy in 0..self.copies.len() {
-            let Self { copies, deliveries, .. } = &mut self;
-            for course in copies[copy].courses.values_mut() {
-                course.sort_by_key(|delivery| deliveries[*delivery].count);
-            }
+        for course in self.copies.iter_mut().flat_map(|copy| copy.courses.values_mut()) {
+            course.sort_by_key(|delivery| self.deliveries[*delivery].count);
         }
         self.publish_unseen();
         self.unanswered();
@@ -64,14 +61,5 @@ impl Checker {
     fn is_subscribed(&self, asked: &super::state::Outstanding) -> bool {
         let subscribes = matches!(asked.ask, super::Ask::Subscribe(_));
         subscribes && self.subscriptions[asked.place].name.is_some()
-    }
-
-    /// Describes a copy for the sentence of a violation.
-    fn called(&self, copy: usize) -> String {
-        let copy = &self.copies[copy];
-        format!(
-            "sequence {:#x} of queue {:#x} (message {})",
-            copy.sequence, copy.queue, copy.message
-        )
     }
 }

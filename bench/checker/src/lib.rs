@@ -36,7 +36,7 @@ use std::collections::{BTreeMap, HashMap};
 use switch::Switch;
 
 use state::{
-    Connection, Copy, Delivery, Lease, Message, Put, Queue, Subscription, Transfer, Unseen,
+    Connection, Copy, Delivery, Lease, Message, Publish, Put, Queue, Subscription, Transfer,
 };
 
 pub use event::{
@@ -123,7 +123,7 @@ pub struct Checker {
     /// For each topic, the queues that are or were bound to it.
     topics: HashMap<u64, BTreeMap<u64, Switch>>,
     /// Publishes whose reply was lost.
-    unseen_publishes: Vec<Unseen>,
+    unseen_publishes: Vec<Publish>,
     /// Changes of the wall clock: the monotonic time in nanoseconds, and the new wall time in
     /// milliseconds.
     clock: Vec<(u64, u64)>,

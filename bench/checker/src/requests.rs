@@ -2,7 +2,7 @@
 
 use super::copies::Source;
 use super::event::{Answer, Ask, Moment, Push, Start};
-use super::state::{Credit, Outstanding, Subscription, Unseen};
+use super::state::{Credit, Outstanding, Publish, Subscription};
 use super::{Checker, Verdict};
 
 impl Checker {
@@ -14,7 +14,8 @@ impl Checker {
         match &ask {
             Ask::Put(batch) => puts.push(self.put_asked((connection, order), at_ns, batch.clone())),
             Ask::Publish { topic, messages } => {
-                puts = self.publish_asked((connection, order), at_ns, *topic, messages);
+                let (from, topic, messages) = ((connection, order), *topic, messages.clone());
+                puts = self.publish_asked(Publish { from, topic, messages, asked_ns: at_ns, puts });
             }
             Ask::Remove { queue, sequences } => {
                 let removals = &mut self.queue(*queue).removals;
@@ -102,14 +103,9 @@ impl Checker {
                 self.put_answered(puts[0], at_ns, stretches)
             }
             (Ask::Publish { topic, messages }, Answer::Published { matched, stored }) => {
-                let when = (*asked_ns, at_ns);
-                self.published(
-                    (connection, *order),
-                    (*topic, messages),
-                    when,
-                    puts,
-                    (matched, stored),
-                );
+                let (from, messages, puts) = ((connection, *order), messages.clone(), puts.clone());
+                let publish = Publish { from, topic: *topic, messages, asked_ns: *asked_ns, puts };
+                self.published(publish, at_ns, matched, stored);
             }
             (Ask::Remove { queue, sequences }, Answer::Removed { missing: 0, .. }) => {
                 let gone = sequences.iter().map(|sequence| (*sequence, Some(at_ns)));
@@ -245,14 +241,8 @@ impl Checker {
     ) -> usize {
         let place = self.subscriptions.len();
         let Push { queue, messages_max, .. } = push;
-        let known_ns = Some(asked_ns);
-        self.subscriptions.push(Subscription {
-            queue,
-            credits: vec![Credit { messages_max, order, asked_ns, known_ns }],
-            name: None,
-            ended_ns: None,
-            deliveries: Vec::new(),
-        });
+        let credits = vec![Credit { messages_max, order, asked_ns, known_ns: Some(asked_ns) }];
+        self.subscriptions.push(Subscription { queue, credits, ..Subscription::default() });
         self.connections.entry(connection).or_default().subscriptions.push(place);
         place
     }
@@ -292,7 +282,7 @@ impl Checker {
             match ask {
                 Ask::Publish { topic, messages } => {
                     let from = (connection, order);
-                    let unseen = Unseen { from, topic, messages, asked_ns, puts };
+                    let unseen = Publish { from, topic, messages, asked_ns, puts };
                     self.unseen_publishes.push(unseen);
                 }
                 Ask::Take { queue, group, messages_max, for_good, .. } => {

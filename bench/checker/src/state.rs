@@ -1,6 +1,7 @@
 //! The state that the checker derives from a history.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::fmt;
 
 use super::event::{Ask, Facts, Letter, RequestName, Start, Stretch, Traits};
 use super::switch::Switch;
@@ -153,6 +154,7 @@ pub(super) struct Message {
 }
 
 /// One stored message.
+#[derive(Default)]
 pub(super) struct Copy {
     pub queue: u64,
     pub sequence: u64,
@@ -168,6 +170,14 @@ pub(super) struct Copy {
     pub letters: Vec<Letter>,
 }
 
+impl fmt::Display for Copy {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { sequence, queue, message, .. } = self;
+        write!(out, "sequence {sequence:#x} of queue {queue:#x} (message {message})")
+    }
+}
+
+#[derive(Default)]
 pub(super) struct Delivery {
     pub copy: usize,
     /// The number of this delivery among those of the copy to the group, counted by the server from
@@ -212,6 +222,7 @@ pub(super) struct Lease {
     pub cut_ns: u64,
 }
 
+#[derive(Default)]
 pub(super) struct Subscription {
     pub queue: u64,
     /// Its credits, in the order in which they were requested.
@@ -235,6 +246,7 @@ pub(super) struct Credit {
     pub known_ns: Option<u64>,
 }
 
+#[derive(Default)]
 pub(super) struct Put {
     pub connection: u64,
     pub queue: u64,
@@ -247,9 +259,10 @@ pub(super) struct Put {
     pub outcome: Outcome,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) enum Outcome {
     /// The messages may be stored.
+    #[default]
     Unknown,
     /// The messages are not stored.
     Refused,
@@ -259,12 +272,14 @@ pub(super) enum Outcome {
     Somewhere,
 }
 
-/// A publish whose reply was lost.
-pub(super) struct Unseen {
+/// A request to put messages into all queues of a topic.
+pub(super) struct Publish {
+    /// The connection, and the position of the request among all requests.
     pub from: (u64, u64),
     pub topic: u64,
     pub messages: Vec<u64>,
     pub asked_ns: u64,
+    /// The indexes of its puts, one for each queue that may be bound.
     pub puts: Vec<usize>,
 }
 
@@ -297,6 +312,18 @@ pub(super) fn part(sequence: u64) -> u64 {
 pub(super) const SCHEDULED: u64 = 8;
 
 impl super::Checker {
+    /// Returns all courses, each with its copy and its group.
+    pub(super) fn courses(&self) -> impl Iterator<Item = (&Copy, u32, &[usize])> {
+        self.copies.iter().flat_map(|copy| {
+            copy.courses.iter().map(move |(group, course)| (copy, *group, &course[..]))
+        })
+    }
+
+    /// Returns the deliveries of a copy to all groups.
+    pub(super) fn deliveries_of(&self, copy: &Copy) -> impl Iterator<Item = &Delivery> {
+        copy.courses.values().flatten().map(|at| &self.deliveries[*at])
+    }
+
     /// Returns the earliest time at which a delivery can have ended, for whatever reason.
     pub(super) fn over_ns(&self, delivery: &Delivery) -> u64 {
         let Some(lease) = delivery.lease else { return delivery.seen_ns };

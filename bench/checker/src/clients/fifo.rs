@@ -6,14 +6,11 @@ use std::collections::BTreeSet;
 use ringway_jobs::queues::{self, Delivered, Found, OwnLease, Step};
 use ringway_jobs::words::{Ask, Controls, from_json, to_json};
 use ringway_protocol::reply::Delivery;
-use ringway_protocol::request::{
-    DEAD_LETTER, Failed, Finish, Outcome, Put, Range, Take, encode_settle,
-};
-use ringway_protocol::{
-    Attribute, GroupId, Kind, LeaseId, QueueId, QueueOptions, Records, Reply, Request, record,
-};
+use ringway_protocol::request::{DEAD_LETTER, Failed, Finish, Outcome, Range, Take, encode_settle};
+use ringway_protocol::{Attribute, Kind, LeaseId, QueueId, QueueOptions, Records, Reply, Request};
 
 use super::script::{Script, Turn};
+use super::take;
 
 const MESSAGES: u8 = 12;
 const KEYS: u8 = 2;
@@ -70,10 +67,8 @@ impl Script for Fifo {
             self.asked = Asked::Configure;
             turn.ask(Request::Control { queue, ask: &to_json(&ask) });
         } else if self.puts < MESSAGES && !turn.chance.once_in(4) {
-            let mut bytes = Vec::new();
-            record::write(&mut bytes, &[Attribute::Key(&[self.puts % KEYS])], &[self.puts]);
+            turn.put(queue, &[Attribute::Key(&[self.puts % KEYS])], &[self.puts]);
             (self.asked, self.puts) = (Asked::Put(self.puts), self.puts + 1);
-            turn.ask(Request::Put(Put::new(queue, Records::parse(&bytes, 1).expect("one record"))));
         } else if !self.waiting.is_empty() {
             self.take(queue, Asked::Take, turn);
         } else if !self.dead.is_empty() {
@@ -126,15 +121,7 @@ impl Script for Fifo {
 impl Fifo {
     fn take(&mut self, queue: QueueId, asked: Asked, turn: &mut Turn<'_, '_>) {
         self.asked = asked;
-        turn.ask(Request::Take(Take {
-            queue,
-            messages_max: 64,
-            bytes_max: 0,
-            wait_ms: LEASE_MS,
-            lease_ms: LEASE_MS,
-            group: GroupId::DEFAULT,
-            acknowledged: false,
-        }));
+        turn.ask(Request::Take(Take { wait_ms: LEASE_MS, lease_ms: LEASE_MS, ..take(queue, 64) }));
     }
 
     /// Judges a delivery, and acts on one of its messages. The lease of the rest runs out.

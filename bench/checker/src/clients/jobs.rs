@@ -8,9 +8,10 @@ use ringway_protocol::limits::DURATION_MS_MAX;
 use ringway_protocol::record::{self, ID, TENANT};
 use ringway_protocol::reply::Delivery;
 use ringway_protocol::request::{DEAD_LETTER, Failed, Finish, Outcome, Put, Range, Take};
-use ringway_protocol::{Attribute, Code, GroupId, QueueId, Records, Reply, Request};
+use ringway_protocol::{Attribute, Code, QueueId, Records, Reply, Request};
 
 use super::script::{Script, Turn};
+use super::take;
 
 const JOBS: u32 = 12;
 const CONCURRENCY: u32 = 2;
@@ -66,17 +67,8 @@ impl Script for Jobs {
             (6 | 7, Some(id)) => Ask::Show(id),
             _ => {
                 self.asked_ns = turn.outside.network.now_ns();
-                let (messages_max, bytes_max, wait_ms, lease_ms) = (4, 0, 20, 20);
-                let (group, acknowledged) = (GroupId::DEFAULT, false);
-                return turn.ask(Request::Take(Take {
-                    queue,
-                    messages_max,
-                    bytes_max,
-                    wait_ms,
-                    lease_ms,
-                    group,
-                    acknowledged,
-                }));
+                let take = Take { wait_ms: 20, lease_ms: 20, ..take(queue, 4) };
+                return turn.ask(Request::Take(take));
             }
         };
         turn.ask(Request::Control { queue, ask: &to_json(&ask) });
@@ -94,11 +86,8 @@ impl Script for Jobs {
                 });
                 if matches!(job.state, State::Done | State::Cancelled) {
                     self.open.remove(&job.id);
-                    turn.outside.network.count(if has_result {
-                        "jobs done"
-                    } else {
-                        "jobs cancelled"
-                    });
+                    let counter = if has_result { "jobs done" } else { "jobs cancelled" };
+                    turn.outside.network.count(counter);
                 }
                 if matches!(job.state, State::Done | State::Cancelled | State::Cancelling) {
                     self.ended.insert(job.id);

@@ -19,7 +19,7 @@ const PIECE_BYTES_MAX: usize = 8 << 10;
 const PIECES_MAX: usize = 32;
 
 /// A client's end of one connection.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Peer {
     /// The connection's number in the network.
     pub connection: usize,
@@ -143,22 +143,10 @@ impl Peer {
     pub fn connect(listener: usize, outside: &mut Outside<'_>) -> Option<Self> {
         let connection = outside.network.connect(listener)?;
         *outside.connections += 1;
-        let mut peer = Self {
-            connection,
-            name: *outside.connections,
-            outbox: Vec::new(),
-            written: 0,
-            inbox: Vec::new(),
-            next_request: 0,
-            spoiled: false,
-            outstanding: BTreeMap::new(),
-            subscribed: BTreeMap::new(),
-        };
+        let mut peer = Self { connection, name: *outside.connections, ..Self::default() };
         let token = outside.network.token().to_vec();
         let greeting = Request::Greet(Greet::new(&token));
-        peer.ask(Asked::Greet, Ask::Other, 0, outside, |name, out| {
-            greeting.encode(name.0, name.1, out);
-        });
+        Server { peer: &mut peer, outside }.ask(Asked::Greet, Ask::Other, 0, &greeting);
         Some(peer)
     }
 
@@ -359,11 +347,8 @@ impl Peer {
         let answer = wire::answer(&reply);
         outside.checker.record(Event::Answered { moment, answer: answer.clone() });
         let Some(asked) = self.known(name, &answer) else { return };
-        match (&asked, &reply) {
-            (Asked::Echo(sent), Reply::Echo(back)) if sent != back => {
-                self.complain(outside, "an echo came back changed");
-            }
-            _ => {}
+        if matches!((&asked, &reply), (Asked::Echo(sent), Reply::Echo(back)) if sent != back) {
+            self.complain(outside, "an echo came back changed");
         }
         let body = frame.body.to_vec();
         arrivals.push(Arrival { asked, connection: self.name, header, body });

@@ -3,9 +3,10 @@
 
 use ringway_protocol::reply::{Delivery, Figures, QUEUE_COLUMNS};
 use ringway_protocol::request::{Put, Range, Take, encode_settle, encode_transfer};
-use ringway_protocol::{GroupId, Kind, QueueId, QueueOptions, Records, Reply, Request, record};
+use ringway_protocol::{Kind, QueueId, QueueOptions, Records, Reply, Request, record};
 
 use super::script::{Script, Turn};
+use super::take;
 
 /// The start of the names of its queues.
 pub const PREFIX: &str = "relay-";
@@ -53,16 +54,8 @@ impl Script for Relay {
         }
         let queue = self.queue_after(self.hops);
         match self.next {
-            Step::Put => turn.ask(Request::Put(put(queue, &message(0)))),
-            Step::Take => turn.ask(Request::Take(Take {
-                queue,
-                messages_max: 1,
-                bytes_max: 0,
-                wait_ms: 0,
-                lease_ms: LEASE_MS,
-                group: GroupId::DEFAULT,
-                acknowledged: false,
-            })),
+            Step::Put => turn.put(queue, &[], &[0]),
+            Step::Take => turn.ask(Request::Take(Take { lease_ms: LEASE_MS, ..take(queue, 1) })),
             Step::CountSource => turn.ask(Request::Stat { queue: Some(queue) }),
             Step::CountTarget => {
                 turn.ask(Request::Stat { queue: Some(self.queue_after(self.hops + 1)) });
@@ -110,19 +103,11 @@ impl Relay {
         if record.payload != [self.hops] {
             return turn.send(|name, out| encode_settle(Kind::Ack, lease, &all, name, out));
         }
-        let (to, next) = (self.queue_after(self.hops + 1), message(self.hops + 1));
-        turn.send(|name, out| encode_transfer(lease, &all, &put(to, &next), name, out));
+        let (to, mut next) = (self.queue_after(self.hops + 1), Vec::new());
+        record::write(&mut next, &[], &[self.hops + 1]);
+        let put = Put::new(to, Records::parse(&next, 1).expect("one record"));
+        turn.send(|name, out| encode_transfer(lease, &all, &put, name, out));
     }
-}
-
-fn message(hops: u8) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    record::write(&mut bytes, &[], &[hops]);
-    bytes
-}
-
-fn put(queue: QueueId, message: &[u8]) -> Put<'_> {
-    Put::new(queue, Records::parse(message, 1).expect("one record"))
 }
 
 fn has_messages(figures: &Figures<'_>) -> bool {

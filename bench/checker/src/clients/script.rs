@@ -1,6 +1,7 @@
 //! A client that follows a script with one request at a time, and deletes its queues at the end.
 
-use ringway_protocol::{Code, Reply, Request};
+use ringway_protocol::request::Put;
+use ringway_protocol::{Attribute, Code, QueueId, Records, Reply, Request, record};
 
 use super::Outside;
 use super::peer::{Asked, Peer, Standing};
@@ -44,6 +45,13 @@ impl Turn<'_, '_> {
     /// Sends a request.
     pub fn ask(&mut self, request: Request<'_>) {
         self.send(|name, out| request.encode(name.0, name.1, out));
+    }
+
+    /// Puts one message.
+    pub(super) fn put(&mut self, queue: QueueId, attributes: &[Attribute<'_>], payload: &[u8]) {
+        let mut bytes = Vec::new();
+        record::write(&mut bytes, attributes, payload);
+        self.ask(Request::Put(Put::new(queue, Records::parse(&bytes, 1).expect("one record"))));
     }
 
     /// Delays the next request.

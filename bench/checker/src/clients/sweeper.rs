@@ -8,9 +8,9 @@ use ringway_protocol::reply::{GROUP_COLUMNS, Groups, QUEUE_COLUMNS};
 use ringway_protocol::request::{ChangeGroup, GroupFlags, GroupOperation, Take};
 use ringway_protocol::{GroupId, QueueId, QueueName, Reply, Request};
 
-use super::Outside;
 use super::peer::{Arrival, Asked, Peer, Standing};
 use super::queues::QueuePlan;
+use super::{Outside, take};
 use crate::chance::Chance;
 use crate::{Ask, Event};
 
@@ -18,6 +18,7 @@ use crate::{Ask, Event};
 const LOOK_AGAIN_NS: u64 = 5_000_000;
 
 /// A client that empties the queues one after the other.
+#[derive(Default)]
 pub struct Sweeper {
     chance: Chance,
     plans: Rc<[QueuePlan]>,
@@ -42,8 +43,9 @@ pub struct Sweeper {
 }
 
 /// The next request.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum Next {
+    #[default]
     Open,
     OpenDead,
     Resume,
@@ -58,22 +60,7 @@ enum Next {
 impl Sweeper {
     /// Creates a sweeper that connects to this listener.
     pub fn new(chance: Chance, plans: Rc<[QueuePlan]>, listener: usize) -> Self {
-        Self {
-            chance,
-            plans,
-            listener,
-            peer: None,
-            at: 0,
-            queue: None,
-            alias: false,
-            dead: false,
-            groups: Vec::new(),
-            paused: Vec::new(),
-            next: Next::Open,
-            rests_until_ns: 0,
-            taken: 0,
-            left: String::new(),
-        }
+        Self { chance, plans, listener, ..Self::default() }
     }
 
     /// Returns true if it has emptied every queue.
@@ -179,8 +166,7 @@ impl Sweeper {
         let messages_max = TAKE_MESSAGES_MAX;
         let (id, number, waits) = (queue.0, group.0, false);
         let ask = Ask::Take { queue: id, group: number, messages_max, for_good: true, waits };
-        let (bytes_max, wait_ms, lease_ms, acknowledged) = (0, 0, 0, true);
-        let take = Take { queue, messages_max, bytes_max, wait_ms, lease_ms, group, acknowledged };
+        let take = Take { group, acknowledged: true, ..take(queue, messages_max) };
         (Asked::Take(self.at, (id, group)), ask, Request::Take(take))
     }
 

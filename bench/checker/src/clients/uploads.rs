@@ -1,9 +1,10 @@
 //! A client that uploads blobs in chunks, and compares what their messages deliver.
 
-use ringway_protocol::request::{Download, Put, Take, Upload};
-use ringway_protocol::{Attribute, BlobId, GroupId, QueueId, Records, Reply, Request, record};
+use ringway_protocol::request::{Download, Upload};
+use ringway_protocol::{Attribute, BlobId, QueueId, Records, Reply, Request};
 
 use super::script::{Script, Turn};
+use super::take;
 use crate::parcel;
 
 const QUEUE: [&str; 1] = ["uploads"];
@@ -28,9 +29,7 @@ impl Uploads {
         if let Some(bytes) = whole[offset as usize..].chunks(CHUNK_BYTES).next() {
             return turn.ask(Request::Upload(Upload { queue, blob, offset, total, bytes }));
         }
-        let mut bytes = Vec::new();
-        record::write(&mut bytes, &[Attribute::Blob { id: blob, length: total }], b"");
-        turn.ask(Request::Put(Put::new(queue, Records::parse(&bytes, 1).expect("it was written"))));
+        turn.put(queue, &[Attribute::Blob { id: blob, length: total }], b"");
     }
 }
 
@@ -57,15 +56,7 @@ impl Script for Uploads {
             (Some(queue), Reply::Uploaded { blob, length }) => {
                 self.upload(queue, blob, length, turn)
             }
-            (Some(queue), Reply::Put(_)) => turn.ask(Request::Take(Take {
-                queue,
-                messages_max: 1,
-                bytes_max: 0,
-                wait_ms: 0,
-                lease_ms: 0,
-                group: GroupId::DEFAULT,
-                acknowledged: false,
-            })),
+            (Some(queue), Reply::Put(_)) => turn.ask(Request::Take(take(queue, 1))),
             (Some(queue), Reply::Delivery(delivery)) => {
                 let mut records = delivery.records.iter().flat_map(Records::iter);
                 if let Some((blob, length)) = records.find_map(|record| record.blob()) {

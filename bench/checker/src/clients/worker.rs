@@ -33,6 +33,7 @@ const UNSURE_MAX: usize = 16;
 const UNWRITTEN_BYTES_MAX: usize = 256 << 10;
 
 /// A client that puts, takes and settles messages.
+#[derive(Default)]
 pub struct Worker {
     chance: Chance,
     conduct: Conduct,
@@ -107,21 +108,7 @@ impl Worker {
             chance,
             plans,
             shards,
-            habits: None,
-            tide: Tide::default(),
-            is_idle: false,
-            peer: None,
-            leases: VecDeque::new(),
-            subscriptions: Vec::new(),
-            subscribes_asked: 0,
-            unsure: VecDeque::new(),
-            numbers: HashMap::new(),
-            stored: VecDeque::new(),
-            browsing: None,
-            active: false,
-            rests_until_ns: 0,
-            reads_from_ns: 0,
-            calm: false,
+            ..Self::default()
         }
     }
 

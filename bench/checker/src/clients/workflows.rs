@@ -4,11 +4,10 @@
 use std::collections::BTreeMap;
 
 use ringway_protocol::request::{DEAD_LETTER, Put, Range, Take, encode_nack, encode_transfer};
-use ringway_protocol::{
-    Attribute, GroupId, LeaseId, QueueId, Record, Records, Reply, Request, record,
-};
+use ringway_protocol::{Attribute, LeaseId, QueueId, Record, Records, Reply, Request, record};
 
 use super::script::{Script, Turn};
+use super::take;
 
 /// Instances of a run.
 const INSTANCES: u64 = 4;
@@ -97,10 +96,7 @@ impl Workflows {
         let Some(queue) = self.queues.get(&step).copied() else {
             return turn.ask(Request::Open { name: QUEUES[step] });
         };
-        let (messages_max, bytes_max, wait_ms, lease_ms) = (1, 0, 0, 20);
-        let (group, acknowledged) = (GroupId::DEFAULT, false);
-        let take = Take { queue, messages_max, bytes_max, wait_ms, lease_ms, group, acknowledged };
-        turn.ask(Request::Take(take));
+        turn.ask(Request::Take(Take { lease_ms: 20, ..take(queue, 1) }));
     }
 
     /// Returns the result of a step, or fails it.

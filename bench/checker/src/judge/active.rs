@@ -16,12 +16,9 @@ struct Hold {
 impl Checker {
     pub(super) fn one_consumer(&self) {
         let mut lines: BTreeMap<(u64, u32), Vec<usize>> = BTreeMap::new();
-        for copy in &self.copies {
-            for (group, course) in &copy.courses {
-                let known = self.queues[&copy.queue].groups.get(group);
-                if known.is_some_and(|group| group.single) {
-                    lines.entry((copy.queue, *group)).or_default().extend(course);
-                }
+        for (copy, group, course) in self.courses() {
+            if self.queues[&copy.queue].groups.get(&group).is_some_and(|group| group.single) {
+                lines.entry((copy.queue, group)).or_default().extend(course);
             }
         }
         for (of, mut deliveries) in lines {
@@ -45,7 +42,7 @@ impl Checker {
             let other =
                 others.find(|(_, hold)| until_ns > seen_ns || delivery.began_ns >= hold.seen_ns);
             if let Some((number, hold)) = other {
-                let (one, two) = (self.called(copy), self.called(hold.copy));
+                let (one, two) = (&self.copies[copy], &self.copies[hold.copy]);
                 let sentence = format!(
                     "{one} came to connection {} of group {} while connection {number} was active, \
                      which got {two}",

@@ -1,20 +1,15 @@
 //! Checks deliveries after the first one: each needs a cause in the delivery before it.
 
-use super::super::state::{Delivery, Ended};
+use super::super::state::{Copy, Delivery, Ended};
 use super::super::{Checker, Verdict};
 
 impl Checker {
     pub(super) fn redeliveries(&self) {
-        for (index, copy) in self.copies.iter().enumerate() {
-            for (group, course) in &copy.courses {
-                self.redeliveries_to(index, *group, course);
-            }
-        }
+        self.courses().for_each(|(copy, group, course)| self.redeliveries_to(copy, group, course));
     }
 
-    fn redeliveries_to(&self, index: usize, group: u32, course: &[usize]) {
-        let copy = &self.copies[index];
-        let (queue, name) = (&self.queues[&copy.queue], self.called(index));
+    fn redeliveries_to(&self, copy: &Copy, group: u32, course: &[usize]) {
+        let queue = &self.queues[&copy.queue];
         let delivery = |at: &usize| &self.deliveries[*at];
         let mut unseen = course.first().is_some_and(|first| delivery(first).count > 1);
         for pair in course.windows(2) {
@@ -25,10 +20,10 @@ impl Checker {
                 continue;
             };
             let again = later.count;
-            self.violation(verdict, format!("{name} came to group {group} again ({again}): {why}"));
+            self.violation(verdict, format!("{copy} came to group {group} again ({again}): {why}"));
         }
         if unseen && queue.groups.get(&group).is_none_or(|group| group.takes_unseen == 0) {
-            let sentence = format!("{name} counts a delivery that no take can have had");
+            let sentence = format!("{copy} counts a delivery that no take can have had");
             self.violation(Verdict::Duplicate, sentence);
         }
         let most = queue.facts.deliveries_max;
@@ -36,7 +31,7 @@ impl Checker {
             && most > 0
             && last.count > most
         {
-            let sentence = format!("{name} was delivered {} times, of {most}", last.count);
+            let sentence = format!("{copy} was delivered {} times, of {most}", last.count);
             self.violation(Verdict::Duplicate, sentence);
         }
     }

@@ -14,13 +14,11 @@ type Lane = (u64, u32, u64, u64);
 impl Checker {
     pub(super) fn keys_in_order(&self) {
         let mut lanes: BTreeMap<Lane, Vec<usize>> = BTreeMap::new();
-        for copy in &self.copies {
+        for (copy, group, course) in self.courses() {
             let Some(key) = self.messages[&copy.message].traits.key else { continue };
             let facts = self.queues[&copy.queue].facts;
             let part = if facts.per_key { 0 } else { part(copy.sequence) };
-            for (group, course) in &copy.courses {
-                lanes.entry((copy.queue, *group, key, part)).or_default().extend(course);
-            }
+            lanes.entry((copy.queue, group, key, part)).or_default().extend(course);
         }
         for (lane, mut deliveries) in lanes {
             // Indexes of deliveries are in the order in which clients saw them.
@@ -37,7 +35,7 @@ impl Checker {
         let parts: BTreeMap<u64, usize> =
             copies.map(|copy| (part(self.copies[copy].sequence), copy)).collect();
         if let (Some((_, one)), Some((_, two))) = (parts.iter().next(), parts.iter().nth(1)) {
-            let (one, two, key) = (self.called(*one), self.called(*two), lane.2);
+            let (one, two, key) = (&self.copies[*one], &self.copies[*two], lane.2);
             let sentence = format!("{one} and {two} are of key {key}, and of two parts");
             self.violation(Verdict::Key, sentence);
         }
@@ -56,7 +54,7 @@ impl Checker {
                 continue;
             }
             if let Some((_, other)) = held.iter().find(|(_, copy)| *copy != delivery.copy) {
-                let (one, two) = (self.called(*other), self.called(delivery.copy));
+                let (one, two) = (&self.copies[*other], &self.copies[delivery.copy]);
                 let (_, group, key, _) = lane;
                 let sentence =
                     format!("{two} came to group {group} while {one} of key {key} was out");
@@ -91,7 +89,7 @@ impl Checker {
                 let ahead = own.into_iter().chain(others);
                 let ahead = ahead.max_by_key(|copy| sequence(*copy));
                 if let Some(ahead) = ahead.filter(|it| sequence(*it) > sequence(delivery.copy)) {
-                    let (one, two) = (self.called(ahead), self.called(delivery.copy));
+                    let (one, two) = (&self.copies[ahead], &self.copies[delivery.copy]);
                     let (_, group, key, _) = lane;
                     let sentence = format!("{two} came to group {group} after {one} of key {key}");
                     self.violation(Verdict::Key, sentence);

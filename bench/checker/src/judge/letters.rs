@@ -7,24 +7,18 @@ use super::super::{Checker, Verdict};
 
 impl Checker {
     pub(super) fn letters_with_reason(&self) {
-        for (index, copy) in self.copies.iter().enumerate() {
-            if copy.letters.is_empty() {
-                continue;
-            }
-            let name = self.called(index);
+        for copy in self.copies.iter().filter(|copy| !copy.letters.is_empty()) {
             if copy.letters.len() > self.groups_max(copy.queue) && self.dies_alone(copy) {
                 let letters = copy.letters.len();
-                self.violation(Verdict::Duplicate, format!("{name} is {letters} dead letters"));
+                self.violation(Verdict::Duplicate, format!("{copy} is {letters} dead letters"));
             }
-            let mut deliveries = copy.courses.values().flatten().map(|at| &self.deliveries[*at]);
-            let acked = deliveries.any(Delivery::is_acked);
-            if self.groups_max(copy.queue) == 1 && acked {
-                let sentence = format!("{name} was acknowledged, and is a dead letter too");
+            if self.is_acked_by_all(copy) {
+                let sentence = format!("{copy} was acknowledged, and is a dead letter too");
                 self.violation(Verdict::Duplicate, sentence);
             }
             for letter in &copy.letters {
-                if let Some(why) = self.without_reason(copy, letter.reason, letter.deliveries) {
-                    self.violation(Verdict::Letter, format!("{name} is a dead letter, {why}"));
+                if let Some(why) = self.without_reason(copy, letter) {
+                    self.violation(Verdict::Letter, format!("{copy} is a dead letter, {why}"));
                 }
             }
         }
@@ -44,19 +38,22 @@ impl Checker {
 
     /// Returns true if a dead letter can come from this copy.
     pub(in super::super) fn may_have_died(&self, copy: &Copy, letter: &Letter) -> bool {
-        let mut deliveries = copy.courses.values().flatten().map(|at| &self.deliveries[*at]);
-        let acked = self.groups_max(copy.queue) == 1 && deliveries.any(Delivery::is_acked);
-        !acked && self.without_reason(copy, letter.reason, letter.deliveries).is_none()
+        !self.is_acked_by_all(copy) && self.without_reason(copy, letter).is_none()
     }
 
-    fn without_reason(&self, copy: &Copy, reason: Reason, deliveries: u32) -> Option<String> {
+    /// Returns true if the queue has only one group, and that group has acknowledged the copy.
+    fn is_acked_by_all(&self, copy: &Copy) -> bool {
+        self.groups_max(copy.queue) == 1 && self.deliveries_of(copy).any(Delivery::is_acked)
+    }
+
+    fn without_reason(&self, copy: &Copy, letter: &Letter) -> Option<String> {
         let facts = self.queues[&copy.queue].facts;
-        let (most, mut all) = (facts.deliveries_max, copy.courses.values().flatten());
-        match reason {
+        let (most, deliveries) = (facts.deliveries_max, letter.deliveries);
+        match letter.reason {
             Reason::Deliveries if most == 0 || deliveries < most => {
                 Some(format!("delivered too often after {deliveries} of {most} deliveries"))
             }
-            Reason::Rejected if !all.any(|at| self.deliveries[*at].rejected) => {
+            Reason::Rejected if !self.deliveries_of(copy).any(|delivery| delivery.rejected) => {
                 Some("and nobody rejected it".to_owned())
             }
             Reason::Expired if !facts.dead_letter_expired => {

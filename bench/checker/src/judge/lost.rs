@@ -35,7 +35,7 @@ impl Checker {
                 let copy = &self.copies[*index];
                 let (put_ns, _) = self.stored_between(copy);
                 if self.misses(copy, group, known, put_ns) && !self.moved_on(queue, *message) {
-                    let sentence = format!("group {group} misses {}", self.called(*index));
+                    let sentence = format!("group {group} misses {copy}");
                     missing.push((sentence, self.may_expire(*message, number, put_ns)));
                 }
             }

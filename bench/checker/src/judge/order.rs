@@ -97,24 +97,21 @@ impl Checker {
     /// time are not checked.
     pub(super) fn urgent_first(&self) {
         let mut lines: HashMap<(u64, u32, u64), Line> = HashMap::new();
-        for copy in &self.copies {
+        for (copy, group, course) in self.courses() {
             let queue = &self.queues[&copy.queue];
             if !queue.facts.strict {
                 continue;
             }
-            for (group, course) in &copy.courses {
-                let of = (copy.queue, *group, part(copy.sequence));
-                let line = lines.entry(of).or_default();
-                // A returned message that may crash its consumer is delivered alone, regardless of
-                // the order.
-                let limit = queue.facts.deliveries_max;
-                let first = |at: &&usize| {
-                    let Delivery { first, count, .. } = self.deliveries[**at];
-                    first && count <= 2 && (count == 1 || count != limit)
-                };
-                line.begins.extend(course.iter().filter(first));
-                line.waits.extend(self.wait(copy, course));
-            }
+            let line = lines.entry((copy.queue, group, part(copy.sequence))).or_default();
+            // A returned message that may crash its consumer is delivered alone, regardless of
+            // the order.
+            let limit = queue.facts.deliveries_max;
+            let first = |at: &&usize| {
+                let Delivery { first, count, .. } = self.deliveries[**at];
+                first && count <= 2 && (count == 1 || count != limit)
+            };
+            line.begins.extend(course.iter().filter(first));
+            line.waits.extend(self.wait(copy, course));
         }
         for ((queue, group, _), mut line) in lines {
             let unseen = self.queues[&queue].groups.get(&group).map(|group| &group.unseen[..]);
@@ -165,7 +162,7 @@ impl Checker {
                 is_waited_for && overlaps && band(self.copies[copy].sequence) > lower
             };
             if let Some(higher) = higher.filter(|_| !begins.iter().any(reserves)) {
-                let name = self.called(delivery.copy);
+                let name = &self.copies[delivery.copy];
                 let sentence = format!("{name} came while one of band {higher} was there");
                 self.violation(Verdict::Order, sentence);
             }

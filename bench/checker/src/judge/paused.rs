@@ -7,28 +7,25 @@ use super::super::{Checker, Verdict};
 
 impl Checker {
     pub(super) fn nothing_while_paused(&self) {
-        for (index, copy) in self.copies.iter().enumerate() {
+        for (copy, group, course) in self.courses() {
             let queue = &self.queues[&copy.queue];
-            for (group, course) in &copy.courses {
-                let name = queue.groups.get(group).and_then(|group| group.name);
-                let paused = name.and_then(|name| queue.groups_paused.get(&name));
-                let paused = |during| {
-                    let group_paused = paused.is_some_and(|it| it.surely(true, *group, during));
-                    group_paused || queue.takes_paused.surely(true, 0, during)
-                };
-                let deliveries = course.iter().map(|place| &self.deliveries[*place]);
-                let mut during = deliveries.filter(|one| one.first).map(|one| During {
-                    connection: one.connection,
-                    order: None,
-                    asked_ns: one.asked_ns,
-                    from_ns: one.began_ns,
-                    to_ns: one.seen_ns,
-                });
-                if during.any(paused) {
-                    let name = self.called(index);
-                    let sentence = format!("{name} came to group {group}, which was paused");
-                    self.violation(Verdict::Paused, sentence);
-                }
+            let name = queue.groups.get(&group).and_then(|group| group.name);
+            let paused = name.and_then(|name| queue.groups_paused.get(&name));
+            let paused = |during| {
+                let group_paused = paused.is_some_and(|it| it.surely(true, group, during));
+                group_paused || queue.takes_paused.surely(true, 0, during)
+            };
+            let deliveries = course.iter().map(|place| &self.deliveries[*place]);
+            let mut during = deliveries.filter(|one| one.first).map(|one| During {
+                connection: one.connection,
+                order: None,
+                asked_ns: one.asked_ns,
+                from_ns: one.began_ns,
+                to_ns: one.seen_ns,
+            });
+            if during.any(paused) {
+                let sentence = format!("{copy} came to group {group}, which was paused");
+                self.violation(Verdict::Paused, sentence);
             }
         }
         for put in &self.puts {
@@ -47,7 +44,7 @@ impl Checker {
     /// Checks that removed messages are not delivered afterwards. A scheduled message is delivered
     /// with another sequence, so it is recognised only if it was put once.
     pub(super) fn nothing_removed(&self) {
-        for (index, copy) in self.copies.iter().enumerate() {
+        for copy in &self.copies {
             let queue = &self.queues[&copy.queue];
             let holding = queue.holdings.get(&copy.message);
             let scheduled = holding.and_then(|holding| match holding.scheduled[..] {
@@ -58,10 +55,8 @@ impl Checker {
             let moved = !queue.moved_from.is_empty() || !queue.origins.is_empty();
             let later = scheduled.filter(|_| !moved).and_then(removed);
             let Some(gone_ns) = removed(copy.sequence).or(later) else { continue };
-            let mut deliveries = copy.courses.values().flatten();
-            if deliveries.any(|place| self.deliveries[*place].began_ns >= gone_ns) {
-                let sentence = format!("{} came after it was removed", self.called(index));
-                self.violation(Verdict::Phantom, sentence);
+            if self.deliveries_of(copy).any(|delivery| delivery.began_ns >= gone_ns) {
+                self.violation(Verdict::Phantom, format!("{copy} came after it was removed"));
             }
         }
     }

@@ -11,14 +11,11 @@ const TICKS_NS: i128 = 2_000_000;
 
 impl Checker {
     pub(super) fn nothing_from_before(&self) {
-        for (index, copy) in self.copies.iter().enumerate() {
-            for group in copy.courses.keys() {
-                let known = self.queues[&copy.queue].groups.get(group);
-                if known.is_some_and(|group| self.is_before(copy, group)) {
-                    let name = self.called(index);
-                    let sentence = format!("{name} came to group {group}, which begins after it");
-                    self.violation(Verdict::Phantom, sentence);
-                }
+        for (copy, group, _) in self.courses() {
+            let known = self.queues[&copy.queue].groups.get(&group);
+            if known.is_some_and(|group| self.is_before(copy, group)) {
+                let sentence = format!("{copy} came to group {group}, which begins after it");
+                self.violation(Verdict::Phantom, sentence);
             }
         }
     }

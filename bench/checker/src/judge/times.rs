@@ -9,25 +9,24 @@ pub(super) const TICK_NS: u64 = 1_000_000;
 
 impl Checker {
     pub(super) fn too_early_or_late(&self) {
-        for (index, copy) in self.copies.iter().enumerate() {
+        for copy in &self.copies {
             // The times of dead letters and moved messages do not apply any more.
             let queue = &self.queues[&copy.queue];
             if !queue.origins.is_empty() || !queue.moved_from.is_empty() {
                 continue;
             }
             if let Some(why) = self.early(copy) {
-                self.violation(Verdict::Early, format!("{} {why}", self.called(index)));
+                self.violation(Verdict::Early, format!("{copy} {why}"));
             }
             if let Some(why) = self.late(copy) {
-                self.violation(Verdict::Expired, format!("{} {why}", self.called(index)));
+                self.violation(Verdict::Expired, format!("{copy} {why}"));
             }
         }
     }
 
     fn early(&self, copy: &Copy) -> Option<String> {
         let (put_ns, _) = self.stored_between(copy);
-        let seen = copy.courses.values().flatten().map(|at| self.deliveries[*at].seen_ns);
-        let first_ns = seen.min()?;
+        let first_ns = self.deliveries_of(copy).map(|delivery| delivery.seen_ns).min()?;
         match self.messages[&copy.message].traits.due {
             Due::Now => None,
             Due::After(delay_ms) => {
@@ -56,8 +55,7 @@ impl Checker {
         // The time to live of a scheduled message begins when it is due, which no event shows.
         let (_, put_ns) = self.stored_between(copy);
         let over_ns = put_ns?.saturating_add(lifetime_ns).saturating_add(TICK_NS + self.slack_ns);
-        let asked = copy.courses.values().flatten().map(|at| self.deliveries[*at].asked_ns);
-        let last_ns = asked.max()?;
+        let last_ns = self.deliveries_of(copy).map(|delivery| delivery.asked_ns).max()?;
         (last_ns >= over_ns).then(|| format!("was asked for {} ns too late", last_ns - over_ns))
     }
 

@@ -92,7 +92,7 @@ impl<'a> Words<'a> {
     pub fn ask(&mut self, what: &str) -> Option<Ask> {
         Some(match what {
             "put" => Ask::Put(self.batch()?),
-            "publish" => Ask::Publish { topic: self.number()?, messages: self.numbers()? },
+            "publish" => Ask::Publish { topic: self.number()?, messages: self.rest(number)? },
             "bind" => Ask::Bind { queue: self.number()?, topic: self.number()? },
             "unbind" => Ask::Unbind { queue: self.number()?, topic: self.number()? },
             "take" | "take-for-good" => Ask::Take {
@@ -146,7 +146,7 @@ impl<'a> Words<'a> {
                 puts: self.takes("puts"),
                 takes: self.takes("takes"),
             },
-            "remove" => Ask::Remove { queue: self.number()?, sequences: self.sequences()? },
+            "remove" => Ask::Remove { queue: self.number()?, sequences: self.rest(sequence)? },
             "browse" => Ask::Browse { queue: self.number()? },
             "end-group" => Ask::EndGroup { queue: self.number()?, name: self.after("named")? },
             "move" => {
@@ -169,12 +169,9 @@ impl<'a> Words<'a> {
         })
     }
 
-    fn sequences(&mut self) -> Option<Vec<u64>> {
-        std::iter::from_fn(|| self.word()).map(sequence).collect()
-    }
-
-    fn numbers(&mut self) -> Option<Vec<u64>> {
-        std::iter::from_fn(|| self.word()).map(number).collect()
+    /// Parses each of the remaining words.
+    fn rest<T>(&mut self, parse: fn(&str) -> Option<T>) -> Option<Vec<T>> {
+        self.words.by_ref().map(parse).collect()
     }
 
     fn batch(&mut self) -> Option<Batch> {
@@ -184,7 +181,7 @@ impl<'a> Words<'a> {
             let (id, sequence) = self.word()?.split_once('/')?;
             producer = Some((number(id)?, number(sequence)?));
         }
-        Some(Batch { queue, messages: self.numbers()?, producer })
+        Some(Batch { queue, messages: self.rest(number)?, producer })
     }
 
     /// Parses the lease and the ranges of a settlement, and the delay of a return in milliseconds.
@@ -209,7 +206,7 @@ impl<'a> Words<'a> {
                 self.takes("for");
                 // A time, or `good:`.
                 let lease_ms = number(self.word()?).unwrap_or(0) as u32;
-                Answer::Delivered(Delivered { lease, lease_ms, messages: self.messages()? })
+                Answer::Delivered(Delivered { lease, lease_ms, messages: self.rest(taken)? })
             }
             "settled" => Answer::Settled(vec![]),
             "settled:" => Answer::Settled(self.outcomes()?),
@@ -219,15 +216,11 @@ impl<'a> Words<'a> {
             "removed" => {
                 Answer::Removed { removed: self.small()?, missing: self.after("missing")? as u32 }
             }
-            "shows" => Answer::Shown(self.messages()?),
+            "shows" => Answer::Shown(self.rest(taken)?),
             "refused" => Answer::Refused,
             "done" => Answer::Other,
             _ => return None,
         })
-    }
-
-    fn messages(&mut self) -> Option<Vec<Taken>> {
-        std::iter::from_fn(|| self.word()).map(taken).collect()
     }
 
     fn stretches(&mut self, first: &'a str) -> Option<Vec<Stretch>> {

@@ -3,7 +3,7 @@
 use crate::chance::{Chance, Rate};
 
 /// How a client behaves. This is drawn once for each client.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Conduct {
     pub requests_in_flight_max: usize,
     pub batch_max: usize,

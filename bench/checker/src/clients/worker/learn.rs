@@ -9,11 +9,10 @@ use super::{Held, Known, Worker};
 use crate::clients::Outside;
 use crate::clients::peer::{Arrival, Asked};
 use crate::clients::queues::StartPlan;
+use crate::state::part;
 
 /// Leases that a client remembers.
 const LEASES_MAX: usize = 16;
-/// The bit of a sequence at which the number of its part begins.
-const PART_SHIFT: u32 = 52;
 
 impl Worker {
     pub(super) fn learn(&mut self, arrival: &Arrival, outside: &mut Outside<'_>) {
@@ -135,8 +134,7 @@ impl Worker {
         {
             receipt.runs().for_each(|run| self.remember(queue, run.first_sequence));
         }
-        let mut parts: Vec<u64> =
-            receipt.runs().map(|run| run.first_sequence >> PART_SHIFT & 0xff).collect();
+        let mut parts: Vec<u64> = receipt.runs().map(|run| part(run.first_sequence)).collect();
         parts.dedup();
         if parts.len() > 1 {
             outside.network.count("puts cut for several parts");
@@ -149,7 +147,7 @@ impl Worker {
         connection: u64,
         outside: &mut Outside<'_>,
     ) {
-        let further = delivery.runs().filter(|run| run.first_sequence >> PART_SHIFT & 0xff > 0);
+        let further = delivery.runs().filter(|run| part(run.first_sequence) > 0);
         let further = further.map(|run| u64::from(run.count)).sum();
         outside.network.count_many("messages of further parts", further);
         outside.replayed(of, delivery);
