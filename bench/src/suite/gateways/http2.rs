@@ -11,13 +11,13 @@ use super::{Speech, refused};
 use crate::http2::*;
 use ringway_measure::runner::figure::Failure;
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
 
 /// Longest body of a frame that every peer takes.
 const FRAME_BYTES_MAX: usize = 16 << 10;
 /// Bytes that a connection may send before it hears of more.
 const FIRST_WINDOW: i64 = 65_535;
 
+#[derive(Clone, Default)]
 pub(super) struct Http2 {
     /// Frames of a request, those of the first one before the others: the headers differ.
     first: Vec<Vec<u8>>,
@@ -28,9 +28,8 @@ pub(super) struct Http2 {
     stream: u32,
     frame: usize,
     window: i64,
-    /// Streams from the oldest that is not answered on: when they were asked, and whether a body
-    /// has come.
-    asked: VecDeque<Option<(Instant, bool)>>,
+    /// Streams from the oldest that is not answered on: whether a body has come.
+    asked: VecDeque<Option<bool>>,
     /// The number of that one.
     oldest: u32,
     under_way: usize,
@@ -40,12 +39,12 @@ pub(super) struct Http2 {
 
 impl Http2 {
     pub(super) fn new(
-        (method, headers): (&str, &[(&str, &str)]),
+        headers: &[(&str, &str)],
         body: &[u8],
         pipeline: usize,
         good: &'static [u8],
     ) -> Self {
-        let (first, others) = blocks(method, headers);
+        let (first, others) = blocks(headers);
         let request = |block: Vec<u8>| {
             let mut frames = vec![frame(HEADERS, END_HEADERS, 0, &block)];
             let pieces = body.chunks(FRAME_BYTES_MAX);
@@ -53,24 +52,13 @@ impl Http2 {
             frames.last_mut().expect("there is one")[4] |= END_STREAM;
             frames
         };
-        Self {
-            first: request(first),
-            others: request(others),
-            pipeline,
-            greeted: false,
-            stream: 1,
-            frame: 0,
-            window: FIRST_WINDOW,
-            asked: VecDeque::new(),
-            oldest: 1,
-            under_way: 0,
-            good,
-        }
+        let (first, others, window) = (request(first), request(others), FIRST_WINDOW);
+        Self { first, others, pipeline, stream: 1, window, oldest: 1, good, ..Self::default() }
     }
 }
 
 impl Speech for Http2 {
-    fn ask(&mut self, out: &mut Vec<u8>, now: Instant) {
+    fn ask(&mut self, out: &mut Vec<u8>) {
         if !self.greeted {
             self.greeted = true;
             out.extend(PREFACE);
@@ -84,7 +72,7 @@ impl Speech for Http2 {
                     return;
                 }
                 self.under_way += 1;
-                self.asked.push_back(Some((now, false)));
+                self.asked.push_back(Some(false));
             }
             let frames = if self.stream == 1 { &self.first } else { &self.others };
             let next = &frames[self.frame];
@@ -105,13 +93,7 @@ impl Speech for Http2 {
         }
     }
 
-    fn hear(
-        &mut self,
-        bytes: &[u8],
-        out: &mut Vec<u8>,
-        now: Instant,
-        on_answer: &mut dyn FnMut(Duration),
-    ) -> Result<usize, Failure> {
+    fn hear(&mut self, bytes: &[u8], out: &mut Vec<u8>, done: &mut u64) -> Result<usize, Failure> {
         let mut rest = bytes;
         while let Some((header, after)) = rest.split_first_chunk::<HEADER_BYTES>() {
             let length = u32::from_be_bytes([0, header[0], header[1], header[2]]) as usize;
@@ -127,12 +109,11 @@ impl Speech for Http2 {
                 }
                 RST_STREAM | GOAWAY => return Err(refused(body)),
                 DATA | HEADERS => {
-                    let good = self.good;
                     let place = stream.wrapping_sub(self.oldest) / 2;
                     let asked = self.asked.get_mut(place as usize);
-                    let Some(Some((at, has_body))) = asked else { return Err(refused(body)) };
+                    let Some(Some(has_body)) = asked else { return Err(refused(body)) };
                     if kind == DATA && !*has_body && !body.is_empty() {
-                        if !body.starts_with(good) {
+                        if !body.starts_with(self.good) {
                             return Err(refused(body));
                         }
                         *has_body = true;
@@ -141,7 +122,7 @@ impl Speech for Http2 {
                         if !*has_body {
                             return Err(refused(body));
                         }
-                        on_answer(now - *at);
+                        *done += 1;
                         self.asked[place as usize] = None;
                         self.under_way -= 1;
                         while let Some(None) = self.asked.front() {
@@ -160,11 +141,11 @@ impl Speech for Http2 {
 
 /// The headers twice: as the first request of a connection has them, which puts them into the
 /// table, and as the others name them there.
-fn blocks(method: &str, headers: &[(&str, &str)]) -> (Vec<u8>, Vec<u8>) {
+fn blocks(headers: &[(&str, &str)]) -> (Vec<u8>, Vec<u8>) {
     /// The first place after the fixed table, of what was put there last.
     const LAST: u8 = 62;
-    // Places of the fixed table: `:method: GET` or `POST`, `:scheme: http`.
-    let fixed = [0x80 | if method == "GET" { 2 } else { 3 }, 0x80 | 6];
+    // Places of the fixed table: `:method: POST`, `:scheme: http`.
+    let fixed = [0x80 | 3, 0x80 | 6];
     let (mut first, mut others) = (fixed.to_vec(), fixed.to_vec());
     for (at, (name, value)) in headers.iter().enumerate() {
         first.push(0x40);
@@ -183,19 +164,18 @@ mod tests {
     use super::*;
 
     /// What a connection says to so many bytes from the server, and how many answers it counts.
-    fn heard(speech: &mut Http2, bytes: &[u8]) -> Result<(Vec<u8>, u32), String> {
-        let (mut out, mut answers, now) = (Vec::new(), 0, Instant::now());
-        let heard = speech.hear(bytes, &mut out, now, &mut |_| answers += 1);
+    fn heard(speech: &mut Http2, bytes: &[u8]) -> Result<(Vec<u8>, u64), String> {
+        let (mut out, mut answers) = (Vec::new(), 0);
+        let heard = speech.hear(bytes, &mut out, &mut answers);
         assert!(heard.map_err(|failure| failure.to_string())? == bytes.len(), "all of it");
-        speech.ask(&mut out, now);
+        speech.ask(&mut out);
         Ok((out, answers))
     }
 
     fn asked(pipeline: usize, body: &[u8]) -> (Http2, Vec<u8>) {
-        let mut speech =
-            Http2::new(("POST", &[(":path", "/"), ("te", "trailers")]), body, pipeline, b"{");
+        let mut speech = Http2::new(&[(":path", "/"), ("te", "trailers")], body, pipeline, b"{");
         let mut out = Vec::new();
-        speech.ask(&mut out, Instant::now());
+        speech.ask(&mut out);
         let greeting = 24 + HEADER_BYTES + HEADER_BYTES + 4;
         (speech, out.split_off(greeting))
     }

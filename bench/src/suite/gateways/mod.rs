@@ -8,13 +8,11 @@ mod http2;
 pub(super) mod sqs;
 
 use std::io::{ErrorKind, Read, Write};
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
 use prost::Message as _;
-use ringway_measure::floors::latency;
 use ringway_measure::runner::figure::{Failure, Figures};
 use ringway_measure::runner::subject::Bench;
 use ringway_proto::{IngestRequest, Message};
@@ -22,7 +20,7 @@ use ringway_proto::{IngestRequest, Message};
 use super::server::{NO_SPIN, PAYLOAD, connect, dropping, serve};
 use super::{failed, on_cpu, under_load, warm_up};
 use crate::http2::grpc;
-use http1::Http1;
+use http1::{Http1, post};
 use http2::Http2;
 
 const QUEUE: &str = "jobs";
@@ -33,19 +31,13 @@ const READ_BYTES: usize = 64 << 10;
 const TOLD_MAX: usize = 300;
 
 /// One connection's side of a protocol, without the socket.
-trait Speech {
+trait Speech: Clone + Sync {
     /// Appends the requests that may be sent now.
-    fn ask(&mut self, out: &mut Vec<u8>, now: Instant);
+    fn ask(&mut self, out: &mut Vec<u8>);
 
     /// Reads replies, and returns how many bytes it has used. Control frames that it has to answer
-    /// with are appended to `out`.
-    fn hear(
-        &mut self,
-        bytes: &[u8],
-        out: &mut Vec<u8>,
-        now: Instant,
-        on_answer: &mut dyn FnMut(Duration),
-    ) -> Result<usize, Failure>;
+    /// with are appended to `out`, and finished messages are added to `done`.
+    fn hear(&mut self, bytes: &[u8], out: &mut Vec<u8>, done: &mut u64) -> Result<usize, Failure>;
 }
 
 /// Returns the failure for an unexpected reply.
@@ -57,7 +49,7 @@ fn refused(told: &[u8]) -> Failure {
 /// Puts one message a request over HTTP/1.1, on 64 connections.
 pub(super) fn http(bench: &Bench) -> Result<Figures, Failure> {
     let path = format!("/v1/queues/{QUEUE}/messages");
-    measure(bench, 64, || Box::new(Http1::new("POST", &path, &PAYLOAD)))
+    measure(bench, 64, &Http1::of(post(&path, "", &PAYLOAD)))
 }
 
 /// Puts one message a call over gRPC, with 64 calls in flight on each of 4 connections.
@@ -72,61 +64,47 @@ pub(super) fn ingest(bench: &Bench) -> Result<Figures, Failure> {
         ("te", "trailers"),
     ];
     // A good reply begins with the flag of a message that is not compressed.
-    measure(bench, 4, || Box::new(Http2::new(("POST", &headers), &body, 64, &[0])))
+    measure(bench, 4, &Http2::new(&headers, &body, 64, &[0]))
 }
 
-fn measure(
-    bench: &Bench,
-    connections: usize,
-    speech: impl Fn() -> Box<dyn Speech> + Send,
-) -> Result<Figures, Failure> {
+fn measure(bench: &Bench, connections: usize, speech: &impl Speech) -> Result<Figures, Failure> {
     let server = serve(bench, NO_SPIN)?;
     connect(&server)?.declare(QUEUE, Some(dropping())).map_err(failed)?;
     drive(bench, (server.address(), server.id()), connections, speech)
 }
 
-/// Loads the server with this address and process id.
+/// Loads the server with this address and process id. Each connection gets a copy of `speech`.
 fn drive(
     bench: &Bench,
     (address, process): (&str, u32),
     connections: usize,
-    speech: impl Fn() -> Box<dyn Speech> + Send,
+    speech: &impl Speech,
 ) -> Result<Figures, Failure> {
     on_cpu(bench.cpus.client, || {
-        let address = address.parse().map_err(failed)?;
         let mut load = Load::connect(address, connections, speech)?;
         load.run_for(warm_up(bench))?;
-        load.latencies = latency::Recorder::default();
-        under_load(&[process], || {
-            load.run_for(bench.duration)?;
-            Ok(load.latencies.latency().count)
-        })
+        under_load(&[process], || load.run_for(bench.duration))
     })
 }
 
-struct Connection {
+struct Connection<S> {
     socket: TcpStream,
-    speech: Box<dyn Speech>,
+    speech: S,
     outgoing: Vec<u8>,
     sent: usize,
     incoming: Vec<u8>,
 }
 
-struct Load {
-    connections: Vec<Connection>,
+struct Load<S> {
+    connections: Vec<Connection<S>>,
     poll: Poll,
     buffer: Vec<u8>,
-    latencies: latency::Recorder,
 }
 
-impl Load {
-    fn connect(
-        address: SocketAddr,
-        count: usize,
-        speech: impl Fn() -> Box<dyn Speech>,
-    ) -> Result<Self, Failure> {
+impl<S: Speech> Load<S> {
+    fn connect(address: &str, count: usize, speech: &S) -> Result<Self, Failure> {
         let poll = Poll::new()?;
-        let connect = |at| -> Result<Connection, Failure> {
+        let connect = |at| -> Result<Connection<S>, Failure> {
             let socket = std::net::TcpStream::connect(address)?;
             socket.set_nodelay(true)?;
             socket.set_nonblocking(true)?;
@@ -134,50 +112,41 @@ impl Load {
             let both = Interest::READABLE | Interest::WRITABLE;
             poll.registry().register(&mut socket, Token(at), both)?;
             // The client speaks first, even where the server has said something already.
-            let (mut speech, mut outgoing) = (speech(), Vec::new());
-            speech.ask(&mut outgoing, Instant::now());
+            let (mut speech, mut outgoing) = (speech.clone(), Vec::new());
+            speech.ask(&mut outgoing);
             Ok(Connection { socket, speech, outgoing, sent: 0, incoming: Vec::new() })
         };
         let connections = (0..count).map(connect).collect::<Result<_, _>>()?;
-        let (buffer, latencies) = (vec![0; READ_BYTES], latency::Recorder::default());
-        Ok(Self { connections, poll, buffer, latencies })
+        Ok(Self { connections, poll, buffer: vec![0; READ_BYTES] })
     }
 
-    /// Keeps all requests under way for so long.
-    fn run_for(&mut self, duration: Duration) -> Result<(), Failure> {
-        let Self { connections, poll, buffer, latencies, .. } = self;
+    /// Keeps all requests under way for so long. Returns the number of finished messages.
+    fn run_for(&mut self, duration: Duration) -> Result<u64, Failure> {
+        let Self { connections, poll, buffer } = self;
         let (mut events, mut heard) = (Events::with_capacity(1024), Instant::now());
-        let ends = heard + duration;
+        let (ends, mut done) = (heard + duration, 0);
         for connection in &mut *connections {
-            connection.go_on(heard, buffer, latencies)?;
+            connection.go_on(buffer, &mut done)?;
         }
-        while latencies.is_empty() || heard < ends {
+        while done == 0 || heard < ends {
             poll.poll(&mut events, Some(PATIENCE))?;
-            if events.is_empty() && heard.elapsed() < PATIENCE {
-                continue;
+            if !events.is_empty() {
+                heard = Instant::now();
+            } else if heard.elapsed() >= PATIENCE {
+                return Err(failed(format!("no answer within {PATIENCE:?}")));
             }
-            if events.is_empty() {
-                return Err(Failure::Failed(format!("no answer within {PATIENCE:?}")));
-            }
-            heard = Instant::now();
             for event in &events {
-                connections[event.token().0].go_on(heard, buffer, latencies)?;
+                connections[event.token().0].go_on(buffer, &mut done)?;
             }
         }
-        Ok(())
+        Ok(done)
     }
 }
 
-impl Connection {
+impl<S: Speech> Connection<S> {
     /// Reads all that has come, and writes as much as the socket takes.
-    fn go_on(
-        &mut self,
-        now: Instant,
-        buffer: &mut [u8],
-        latencies: &mut latency::Recorder,
-    ) -> Result<(), Failure> {
+    fn go_on(&mut self, buffer: &mut [u8], done: &mut u64) -> Result<(), Failure> {
         let Self { socket, speech, outgoing, sent, incoming } = self;
-        let on_answer = &mut |latency| latencies.record(latency);
         loop {
             let count = match socket.read(buffer) {
                 Ok(0) => return Err(Failure::Failed("the server closed a connection".to_owned())),
@@ -187,18 +156,18 @@ impl Connection {
             };
             // A read nearly always ends with a whole reply, which then needs no copy.
             if incoming.is_empty() {
-                let done = speech.hear(&buffer[..count], outgoing, now, on_answer)?;
-                incoming.extend(&buffer[done..count]);
+                let used = speech.hear(&buffer[..count], outgoing, done)?;
+                incoming.extend(&buffer[used..count]);
             } else {
                 incoming.extend(&buffer[..count]);
-                let done = speech.hear(incoming, outgoing, now, on_answer)?;
-                incoming.drain(..done);
+                let used = speech.hear(incoming, outgoing, done)?;
+                incoming.drain(..used);
             }
             if count < buffer.len() {
                 break;
             }
         }
-        speech.ask(outgoing, now);
+        speech.ask(outgoing);
         while *sent < outgoing.len() {
             match socket.write(&outgoing[*sent..]) {
                 Ok(count) => *sent += count,

@@ -1,16 +1,16 @@
 //! Requests of Amazon SQS in JSON: single sends, and batches that are sent, received and deleted.
 
 use std::fs;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use aws_lc_rs::{digest, hmac};
 use ringway_measure::runner::figure::{Failure, Figures};
 use ringway_measure::runner::server::Folder;
 use ringway_measure::runner::subject::Bench;
 
-use super::{Http1, QUEUE, Speech, drive, measure, refused};
+use super::{Http1, QUEUE, Speech, drive, measure, post, refused};
 use crate::suite::failed;
-use crate::suite::peers::host::{HostServer, Port, find, pinned};
+use crate::suite::peers::host::{HostServer, Port, find, listens, pinned};
 use crate::suite::server::{NO_SPIN, PAYLOAD, Stored, dropping, serve};
 
 const BATCH: usize = 10;
@@ -24,7 +24,7 @@ const FAUXQS: &str = "import(process.argv[1]).then((it) => \
 
 /// Sends one message a request, on 64 connections.
 pub fn send(bench: &Bench) -> Result<Figures, Failure> {
-    measure(bench, 64, || Box::new(Http1::of(request("SendMessage", "", &body(&message())))))
+    measure(bench, 64, &Http1::of(request("SendMessage", "", &body(&message()))))
 }
 
 /// Like [`send`], to a server that verifies each signature.
@@ -39,7 +39,7 @@ pub fn send_signed(bench: &Bench) -> Result<Figures, Failure> {
     client.declare(QUEUE, Some(dropping())).map_err(failed)?;
     let body = body(&message());
     let request = request("SendMessage", &signature(&body), &body);
-    drive(bench, (server.address(), server.id()), 64, || Box::new(Http1::of(request.clone())))
+    drive(bench, (server.address(), server.id()), 64, &Http1::of(request))
 }
 
 /// Sends, receives and deletes batches in a durable queue.
@@ -53,19 +53,16 @@ pub fn fauxqs(bench: &Bench) -> Result<Figures, Failure> {
     let program = find("fauxqs", "npm install --global fauxqs")?.canonicalize()?;
     let (port, mut command) = (Port::reserve()?, pinned(bench.cpus.server, "node"));
     command.args(["-e", FAUXQS]).arg(program.with_file_name("app.js")).arg(port.number.to_string());
-    let listens = |port| std::net::TcpStream::connect(("127.0.0.1", port)).is_ok();
     let server = HostServer::spawn("fauxqs", command, vec![port], listens)?;
     cycle(bench, (&format!("127.0.0.1:{}", server.port), server.processes()[0]))
 }
 
 fn cycle(bench: &Bench, server: (&str, u32)) -> Result<Figures, Failure> {
-    let speech = || -> Box<dyn Speech> {
-        let create = request("CreateQueue", "", &format!(r#"{{"QueueName":"{QUEUE}"}}"#));
-        let send = request("SendMessageBatch", "", &entries(vec![message(); BATCH]));
-        let receive =
-            request("ReceiveMessage", "", &body(&format!(r#""MaxNumberOfMessages":{BATCH}"#)));
-        Box::new(Cycle { next: create, send, receive, step: Step::Delete(0) })
-    };
+    let create = request("CreateQueue", "", &format!(r#"{{"QueueName":"{QUEUE}"}}"#));
+    let send = request("SendMessageBatch", "", &entries(vec![message(); BATCH]));
+    let receive =
+        request("ReceiveMessage", "", &body(&format!(r#""MaxNumberOfMessages":{BATCH}"#)));
+    let speech = &Cycle { next: create, send, receive, step: Step::Delete(0) };
     if !bench.is_quick {
         drive(&Bench { duration: COMPILING, ..bench.clone() }, server, 64, speech)?;
     }
@@ -73,6 +70,7 @@ fn cycle(bench: &Bench, server: (&str, u32)) -> Result<Figures, Failure> {
 }
 
 /// One connection's requests in turn. A message counts when it is deleted.
+#[derive(Clone)]
 struct Cycle {
     /// The request to send now, if any.
     next: Vec<u8>,
@@ -81,6 +79,7 @@ struct Cycle {
     step: Step,
 }
 
+#[derive(Clone)]
 enum Step {
     Send,
     Receive,
@@ -88,17 +87,11 @@ enum Step {
 }
 
 impl Speech for Cycle {
-    fn ask(&mut self, out: &mut Vec<u8>, _: Instant) {
+    fn ask(&mut self, out: &mut Vec<u8>) {
         out.append(&mut self.next);
     }
 
-    fn hear(
-        &mut self,
-        bytes: &[u8],
-        _: &mut Vec<u8>,
-        _: Instant,
-        on_answer: &mut dyn FnMut(Duration),
-    ) -> Result<usize, Failure> {
+    fn hear(&mut self, bytes: &[u8], _: &mut Vec<u8>, done: &mut u64) -> Result<usize, Failure> {
         let text = str::from_utf8(bytes).map_err(failed)?;
         let Some((head, body)) = text.split_once("\r\n\r\n") else { return Ok(0) };
         let length = head.lines().find_map(|it| it.strip_prefix("content-length: ")?.parse().ok());
@@ -119,7 +112,7 @@ impl Speech for Cycle {
                 (Step::Delete(all.len()), request("DeleteMessageBatch", "", &entries(all)))
             }
             Step::Delete(count) => {
-                (0..count).for_each(|_| on_answer(Duration::ZERO));
+                *done += count as u64;
                 (Step::Send, self.send.clone())
             }
         };
@@ -142,8 +135,8 @@ fn entries(all: Vec<String>) -> String {
 }
 
 fn request(action: &str, headers: &str, body: &str) -> Vec<u8> {
-    let head = format!("host: a\r\ncontent-type: {TYPE}\r\nx-amz-target: AmazonSQS.{action}\r\n");
-    format!("POST / HTTP/1.1\r\n{head}{headers}content-length: {}\r\n\r\n{body}", body.len()).into()
+    let head = format!("content-type: {TYPE}\r\nx-amz-target: AmazonSQS.{action}\r\n");
+    post("/", &(head + headers), body.as_bytes())
 }
 
 /// Returns the headers that sign a `SendMessage` for the next 15 minutes.

@@ -4,10 +4,8 @@
 //!
 //! Every connection uses and watches the tube `default`, since it names no other one.
 
-use std::io::Write;
-
-use super::wire::{Answers, Wire, unexpected};
-use super::{Counts, Id, Peer, PeerRun};
+use super::wire::{Answers, Wire, line, unexpected};
+use super::{Counts, Early, Id, Once, Peer, PeerRun};
 use ringway_measure::runner::figure::Failure;
 
 /// Priority, delay and time to run of every job, seconds. Far longer than a run: no job times out.
@@ -24,16 +22,19 @@ impl Peer for Beanstalk {
         Ok(Self)
     }
 
-    fn put(&mut self, out: &mut Vec<u8>, payload: &[u8]) {
-        line(out, format_args!("put {PUT_OPTIONS} {}", payload.len()));
-        out.extend_from_slice(payload);
-        out.extend_from_slice(b"\r\n");
+    fn put(&mut self, out: &mut Vec<u8>, messages: &mut Once, count: u32) {
+        for _ in 0..count {
+            let payload = messages.next();
+            line(out, format_args!("put {PUT_OPTIONS} {}", payload.len()));
+            out.extend_from_slice(payload);
+            out.extend_from_slice(b"\r\n");
+        }
     }
 
-    fn put_reply(&mut self, answers: &mut Answers) -> Result<(), Failure> {
+    fn read(&mut self, answers: &mut Answers, early: &mut Early) -> Result<(), Failure> {
         let line = answers.line()?;
         let id = line.strip_prefix("INSERTED ").and_then(|id| id.parse::<u64>().ok());
-        id.map(|_| ()).ok_or_else(|| unexpected(line, "INSERTED and an id"))
+        id.map(|_| early.confirmed += 1).ok_or_else(|| unexpected(line, "INSERTED and an id"))
     }
 
     fn take(&mut self, out: &mut Vec<u8>, count: u32) {
@@ -42,7 +43,7 @@ impl Peer for Beanstalk {
 
     fn take_reply(
         &mut self,
-        answers: &mut Answers,
+        Wire { answers, .. }: &mut Wire,
         count: u32,
         mut on_message: impl FnMut(Id, &[u8]) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
@@ -64,8 +65,8 @@ impl Peer for Beanstalk {
         ids.iter().for_each(|(id, _)| line(out, format_args!("delete {id}")));
     }
 
-    fn settle_reply(&mut self, answers: &mut Answers, count: u32) -> Result<(), Failure> {
-        (0..count).try_for_each(|_| answers.expect("DELETED"))
+    fn settle_reply(&mut self, wire: &mut Wire, count: u32) -> Result<(), Failure> {
+        (0..count).try_for_each(|_| wire.answers.expect("DELETED"))
     }
 
     fn check_end(&mut self, wire: &mut Wire, _: &PeerRun, counts: Counts) -> Result<(), Failure> {
@@ -99,10 +100,6 @@ fn check_counts(told: &str, Counts { put, settled }: Counts) -> Result<(), Failu
     Ok(())
 }
 
-fn line(out: &mut Vec<u8>, words: std::fmt::Arguments<'_>) {
-    write!(out, "{words}\r\n").expect("a vector takes everything");
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -110,19 +107,19 @@ mod tests {
     #[test]
     fn commands_are_lines() {
         let mut out = Vec::new();
-        Beanstalk.put(&mut out, b"hi");
+        Beanstalk.put(&mut out, &mut Once::new(8), 1);
         Beanstalk.take(&mut out, 2);
         Beanstalk.settle(&mut out, &[(7, 0), (8, 0)]);
-        let wanted = "put 0 0 3600 2\r\nhi\r\nreserve\r\nreserve\r\ndelete 7\r\ndelete 8\r\n";
+        let wanted = "put 0 0 3600 8\r\n\0\0\0\0\0\0\0\0\r\n\
+            reserve\r\nreserve\r\ndelete 7\r\ndelete 8\r\n";
         assert_eq!(String::from_utf8_lossy(&out), wanted);
     }
 
     #[test]
     fn replies_are_what_they_should_be_or_failures() {
         let mut seen = Vec::new();
-        let mut taken = |reply: &'static str| {
-            let mut answers = Answers::of(reply.as_bytes());
-            Beanstalk.take_reply(&mut answers, 2, |(id, _), payload| {
+        let mut taken = |reply| {
+            Beanstalk.take_reply(&mut Wire::with_replies(reply), 2, |(id, _), payload| {
                 seen.push((id, payload.to_vec()));
                 Ok(())
             })
@@ -133,10 +130,9 @@ mod tests {
             assert!(told.contains("and not RESERVED"), "{told}");
         }
         assert_eq!(seen, [(7, b"hi".to_vec()), (8, Vec::new()), (9, b"a".to_vec())]);
-        let put = |reply: &'static str| Beanstalk.put_reply(&mut Answers::of(reply.as_bytes()));
+        let put = |reply| Beanstalk.put_reply(&mut Wire::with_replies(reply), 1);
         assert!(put("INSERTED 1\r\n").is_ok() && put("BURIED 1\r\n").is_err());
-        let settled =
-            |reply: &'static str| Beanstalk.settle_reply(&mut Answers::of(reply.as_bytes()), 1);
+        let settled = |reply| Beanstalk.settle_reply(&mut Wire::with_replies(reply), 1);
         assert!(settled("DELETED\r\n").is_ok() && settled("NOT_FOUND\r\n").is_err());
     }
 

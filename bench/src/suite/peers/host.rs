@@ -1,15 +1,16 @@
 //! Starts the server of another system for one measurement: on a free loopback port, with all its
 //! threads on one CPU. It is killed when it is dropped.
 
+use std::ffi::OsStr;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
-use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use ringway_measure::runner::figure::Failure;
-use ringway_measure::runner::server::Folder;
+use ringway_measure::runner::server::{Folder, Server};
 use ringway_measure::runner::subject::Bench;
 use socket2::{Domain, Socket, Type};
 
@@ -124,7 +125,7 @@ impl Safety {
 
 /// A running server of the host.
 pub struct HostServer {
-    child: Child,
+    process: Server,
     /// Where it listens, on loopback.
     pub port: u16,
     /// Its ports, of which the first is `port`.
@@ -140,8 +141,7 @@ impl HostServer {
     pub fn start(program: &Program, bench: &Bench, safety: Safety) -> Result<Self, Failure> {
         let Program { name, install, .. } = program;
         let file = find(name, install)?;
-        let (port, mut command) =
-            (Port::reserve()?, pinned(bench.cpus.server, &file.to_string_lossy()));
+        let (port, mut command) = (Port::reserve()?, pinned(bench.cpus.server, file));
         command.args(program.arguments).arg(port.number.to_string());
         let stores = match safety {
             Safety::Memory => program.memory,
@@ -174,14 +174,15 @@ impl HostServer {
         let (output, port) = (Folder::new()?, ports[0].number);
         let log = File::create(output.log())?;
         let child = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?;
-        let mut server = Self { child, port, _kept: ports, folder: None, needs: None };
+        let process = Server::new(child, output);
+        let mut server = Self { process, port, _kept: ports, folder: None, needs: None };
         let began = Instant::now();
         while began.elapsed() < START_MAX {
             if answers(port) {
                 return Ok(server);
             }
-            if let Some(status) = server.child.try_wait()? {
-                let told = output.told();
+            if let Some(status) = server.process.child.try_wait()? {
+                let told = server.process.told();
                 return Err(Failure::Failed(format!("{name} ended with {status}: {told}")));
             }
             std::thread::sleep(LOOK_AGAIN);
@@ -192,15 +193,7 @@ impl HostServer {
     /// Returns its process id, and those of the programs that it needs.
     pub fn processes(&self) -> Vec<u32> {
         let needed = self.needs.iter().flat_map(|server| server.processes());
-        [self.child.id()].into_iter().chain(needed).collect()
-    }
-}
-
-impl Drop for HostServer {
-    fn drop(&mut self) {
-        // Both fail only when the child has ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        [self.process.id()].into_iter().chain(needed).collect()
     }
 }
 
@@ -240,10 +233,19 @@ fn find_in(folders: impl Iterator<Item = PathBuf>, program: &str) -> Option<Path
 }
 
 /// `program` on one CPU; taskset becomes it, so the child's id is the program's.
-pub fn pinned(cpu: usize, program: &str) -> Command {
+pub fn pinned(cpu: usize, program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new("taskset");
-    command.args(["--cpu-list", &cpu.to_string(), program]);
+    command.args(["--cpu-list", &cpu.to_string()]).arg(program);
     command
+}
+
+/// A single server has one CPU. The members of a cluster share all CPUs, as those of Ringway do.
+pub(super) fn server_command(program: &Path, bench: &Bench, safety: Safety) -> Command {
+    if safety.servers() == 1 { pinned(bench.cpus.server, program) } else { Command::new(program) }
+}
+
+pub fn listens(port: u16) -> bool {
+    TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok()
 }
 
 pub(super) fn answers(port: u16, (asked, expected): (&str, &str)) -> bool {
@@ -252,23 +254,15 @@ pub(super) fn answers(port: u16, (asked, expected): (&str, &str)) -> bool {
         socket.set_read_timeout(Some(Duration::from_secs(1)))?;
         socket.write_all(asked.as_bytes())?;
         let mut answer = vec![0; expected.len()];
-        match socket.read_exact(&mut answer) {
-            Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(false),
-            other => other.map(|()| answer == expected.as_bytes()),
-        }
+        socket.read_exact(&mut answer).map(|()| answer == expected.as_bytes())
     };
     ask().unwrap_or(false)
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::tests::bench;
     use super::*;
-    use ringway_measure::floors::CpuPair;
-
-    fn bench() -> Bench {
-        let cpus = CpuPair::choose(None, None).expect("this host tells its CPUs");
-        Bench::quick("ringway".into(), cpus)
-    }
 
     #[test]
     fn what_is_not_installed_is_named_with_its_remedy() {

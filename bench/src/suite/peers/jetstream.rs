@@ -7,16 +7,15 @@
 use std::fs;
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, TcpStream};
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
 use super::early::Early;
-use super::host::{HostServer, JETSTREAM, NATS, Port, Safety, answers, find, pinned};
-use super::nats::{ACKNOWLEDGE, Sent, greet, line, next, publish};
-use super::wire::{Answers, Wire, unexpected};
-use super::{Counts, Id, Peer, PeerRun};
+use super::host::{HostServer, JETSTREAM, NATS, Port, Safety, answers, find, server_command};
+use super::nats::{ACKNOWLEDGE, Sent, greet, next, publish};
+use super::wire::{Answers, Wire, line, unexpected};
+use super::{Counts, Id, Once, Peer, PeerRun};
 use crate::suite::failed;
 use ringway_measure::runner::figure::Failure;
 use ringway_measure::runner::server::Folder;
@@ -36,14 +35,12 @@ pub(super) struct JetStream {
     /// Where answers and messages of this connection go, each with a space after it.
     answers: String,
     messages: String,
-    early: Early,
 }
 
 impl Peer for JetStream {
     fn open(wire: &mut Wire) -> Result<Self, Failure> {
         greet(wire)?;
-        let [answers, messages] = [String::new(), String::new()];
-        Ok(Self { answers, messages, early: Early::default() })
+        Ok(Self { answers: String::new(), messages: String::new() })
     }
 
     fn prepare(&mut self, wire: &mut Wire, run: &PeerRun) -> Result<(), Failure> {
@@ -75,26 +72,29 @@ impl Peer for JetStream {
         Ok(())
     }
 
-    fn put(&mut self, out: &mut Vec<u8>, payload: &[u8]) {
-        publish(out, "s", &self.answers, payload);
+    fn put(&mut self, out: &mut Vec<u8>, messages: &mut Once, count: u32) {
+        (0..count).for_each(|_| publish(out, "s", &self.answers, messages.next()));
     }
 
-    fn put_reply(&mut self, answers: &mut Answers) -> Result<(), Failure> {
-        self.early.confirm(answers, 1, read)
+    /// Reads an answer to a put, or a message.
+    fn read(&mut self, answers: &mut Answers, early: &mut Early) -> Result<(), Failure> {
+        let Sent::Message { subscription, id, length } = next(answers)? else {
+            return Err(unexpected("PONG", "MSG"));
+        };
+        let body = answers.body(length)?;
+        if subscription == MESSAGES && id != (0, 0) {
+            early.push(id, body);
+        } else if body.starts_with(b"{\"stream\":") {
+            early.confirmed += 1;
+        } else {
+            return Err(unexpected(&String::from_utf8_lossy(body), "the number of a message"));
+        }
+        Ok(())
     }
 
     fn take(&mut self, out: &mut Vec<u8>, count: u32) {
         let wanted = format!("{{\"batch\":{count}}}");
         publish(out, "$JS.API.CONSUMER.MSG.NEXT.S.C", &self.messages, wanted.as_bytes());
-    }
-
-    fn take_reply(
-        &mut self,
-        answers: &mut Answers,
-        count: u32,
-        on_message: impl FnMut(Id, &[u8]) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
-        self.early.take(answers, count, read, on_message)
     }
 
     /// The server reads only the two numbers of what it put into this subject.
@@ -104,12 +104,8 @@ impl Peer for JetStream {
         }
     }
 
-    fn check_end(
-        &mut self,
-        wire: &mut Wire,
-        run: &PeerRun,
-        Counts { put, settled }: Counts,
-    ) -> Result<(), Failure> {
+    fn check_end(&mut self, wire: &mut Wire, run: &PeerRun, counts: Counts) -> Result<(), Failure> {
+        let Counts { put, settled } = counts;
         count_is(wire, "STREAM.INFO.S", "/state/messages", put)?;
         if run.takes {
             count_is(wire, "CONSUMER.INFO.S.C", "/num_pending", put - settled)?;
@@ -137,12 +133,7 @@ pub(super) fn start(bench: &Bench, safety: Safety) -> Result<HostServer, Failure
             &settings,
             format!("jetstream {{ store_dir: {data:?}, sync_interval: always }}"),
         )?;
-        // The members of a cluster share all CPUs, as those of Ringway do.
-        let mut command = if is_alone {
-            pinned(bench.cpus.server, &program.to_string_lossy())
-        } else {
-            Command::new(&program)
-        };
+        let mut command = server_command(&program, bench, safety);
         command.args(NATS.arguments).arg(port.number.to_string()).arg("--config").arg(settings);
         if !is_alone {
             command.args(["--name", &port.number.to_string(), "--cluster_name", "peers"]);
@@ -199,22 +190,6 @@ fn count_is(wire: &mut Wire, asked: &str, name: &str, wanted: u64) -> Result<(),
     }
 }
 
-/// Reads an answer to a put, or a message.
-fn read(answers: &mut Answers, early: &mut Early) -> Result<(), Failure> {
-    let Sent::Message { subscription, id, length } = next(answers)? else {
-        return Err(unexpected("PONG", "MSG"));
-    };
-    let body = answers.body(length)?;
-    if subscription == MESSAGES && id != (0, 0) {
-        early.push(id, body);
-    } else if body.starts_with(b"{\"stream\":") {
-        early.confirmed += 1;
-    } else {
-        return Err(unexpected(&String::from_utf8_lossy(body), "the number of a message"));
-    }
-    Ok(())
-}
-
 /// Asks for something beside messages, and returns the answer.
 fn request(wire: &mut Wire, what: &str, body: &Value) -> Result<Value, Failure> {
     line(&mut wire.outgoing, format_args!("SUB r 3\r\nUNSUB 3 1"));
@@ -235,16 +210,16 @@ mod tests {
     use super::*;
 
     fn jetstream() -> JetStream {
-        JetStream { answers: "a.0 ".into(), messages: "m.0 ".into(), early: Early::default() }
+        JetStream { answers: "a.0 ".into(), messages: "m.0 ".into() }
     }
 
     #[test]
     fn requests_are_messages() {
         let (mut out, mut jetstream) = (Vec::new(), jetstream());
-        jetstream.put(&mut out, b"hi");
+        jetstream.put(&mut out, &mut Once::new(8), 1);
         jetstream.take(&mut out, 2);
         jetstream.settle(&mut out, &[(7, 8)]);
-        let wanted = "PUB s a.0 2\r\nhi\r\n\
+        let wanted = "PUB s a.0 8\r\n\0\0\0\0\0\0\0\0\r\n\
             PUB $JS.API.CONSUMER.MSG.NEXT.S.C m.0 11\r\n{\"batch\":2}\r\n\
             PUB $JS.ACK.S.C.1.7.8.0.0 0\r\n\r\n";
         assert_eq!(String::from_utf8_lossy(&out), wanted);
@@ -258,14 +233,14 @@ mod tests {
             "MSG a.0 1 23\r\n{\"stream\":\"S\",\"seq\":12}\r\n",
             "MSG a.0 1 12\r\n{\"error\":{}}\r\n",
         ];
-        let mut answers = Answers::of(std::io::Cursor::new(replies.concat()));
-        assert_eq!(jetstream.put_reply(&mut answers), Ok(()));
-        let taken = jetstream.take_reply(&mut answers, 1, |id, payload| {
+        let mut wire = Wire::with_replies(&replies.concat());
+        assert_eq!(jetstream.put_reply(&mut wire, 1), Ok(()));
+        let taken = jetstream.take_reply(&mut wire, 1, |id, payload| {
             assert_eq!((id, payload), ((7, 8), &b"hi"[..]));
             Ok(())
         });
         assert_eq!(taken, Ok(()));
-        let told = jetstream.put_reply(&mut answers).expect_err("it was refused").to_string();
+        let told = jetstream.put_reply(&mut wire, 1).expect_err("it was refused").to_string();
         assert!(told.contains("error"), "{told}");
     }
 }

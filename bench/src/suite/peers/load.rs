@@ -30,7 +30,7 @@ pub(super) fn measure<P: Peer>(
     processes: &[u32],
 ) -> Result<Figures, Failure> {
     on_cpu(bench.cpus.client, || {
-        let mut load = Load::<P>::connect(run, port, run.bytes)?;
+        let mut load = Load::<P>::connect(run, port)?;
         load.run_for(warm_up(bench))?;
         let (before, mut turns) = (load.done, Latency::default());
         let figures = under_load(processes, || {
@@ -66,7 +66,7 @@ pub(super) struct Load<P> {
 }
 
 impl<P: Peer> Load<P> {
-    pub(super) fn connect(run: PeerRun, port: u16, payload_bytes: usize) -> Result<Self, Failure> {
+    pub(super) fn connect(run: PeerRun, port: u16) -> Result<Self, Failure> {
         assert!(
             run.batch > 0 && run.pipeline.is_multiple_of(run.batch),
             "a window is whole batches"
@@ -80,7 +80,7 @@ impl<P: Peer> Load<P> {
             Ok(Lane { wire, peer, under_way: 0, settling: Vec::new(), taken: Vec::new() })
         };
         let lanes = (0..run.connections).map(lane).collect::<Result<_, Failure>>()?;
-        Ok(Self { run, port, lanes, once: Once::new(payload_bytes), done: 0 })
+        Ok(Self { run, port, lanes, once: Once::new(run.bytes), done: 0 })
     }
 
     /// Keeps a window of every connection on its way.
@@ -125,7 +125,7 @@ impl<P: Peer> Load<P> {
         let (out, batches) = (&mut wire.outgoing, messages / run.batch);
         std::mem::swap(settling, taken);
         settling.chunks(run.batch as usize).for_each(|ids| peer.settle(out, ids));
-        (0..batches).for_each(|_| peer.put_batch(out, once, run.batch));
+        (0..batches).for_each(|_| peer.put(out, once, run.batch));
         if run.takes {
             (0..batches).for_each(|_| peer.take(out, run.batch));
         }
@@ -136,17 +136,17 @@ impl<P: Peer> Load<P> {
     fn read_window(&mut self, index: usize) -> Result<(), Failure> {
         let Self { run, lanes, once, done, .. } = self;
         let Lane { wire, peer, under_way, settling, taken } = &mut lanes[index];
-        let (answers, batches) = (&mut wire.answers, *under_way / run.batch);
+        let batches = *under_way / run.batch;
         for ids in settling.chunks(run.batch as usize) {
-            peer.settle_reply(answers, ids.len() as u32)?;
+            peer.settle_reply(wire, ids.len() as u32)?;
             once.settled += ids.len() as u64;
         }
-        (0..batches).try_for_each(|_| peer.put_batch_reply(answers, run.batch))?;
+        (0..batches).try_for_each(|_| peer.put_reply(wire, run.batch))?;
         *done += if run.takes { settling.len() as u64 } else { u64::from(*under_way) };
         settling.clear();
         if run.takes {
             for _ in 0..batches {
-                peer.take_reply(answers, run.batch, |id, payload| {
+                peer.take_reply(wire, run.batch, |id, payload| {
                     taken.push(id);
                     once.took(payload)
                 })?;

@@ -29,6 +29,7 @@ use super::cluster::Cluster;
 use super::failed;
 use super::server::{NO_SPIN, Stored, serve};
 use beanstalk::Beanstalk;
+use early::Early;
 use host::{HostServer, Safety};
 use jetstream::JetStream;
 use nats::Nats;
@@ -55,6 +56,9 @@ struct Counts {
 
 /// The protocol of a system on one connection, with a function for each request and reply.
 trait Peer: Sized {
+    /// Whether it confirms a batch as a whole, and not each of its messages.
+    const CONFIRMS_BATCHES: bool = false;
+
     /// Greets on a new connection.
     fn open(wire: &mut Wire) -> Result<Self, Failure>;
     /// Creates the queues.
@@ -66,31 +70,34 @@ trait Peer: Sized {
         Ok(())
     }
 
-    fn put(&mut self, out: &mut Vec<u8>, payload: &[u8]);
-    fn put_reply(&mut self, answers: &mut Answers) -> Result<(), Failure>;
     /// Puts the next `count` messages: one by one, unless the peer has batches.
-    fn put_batch(&mut self, out: &mut Vec<u8>, messages: &mut Once, count: u32) {
-        (0..count).for_each(|_| self.put(out, messages.next()));
-    }
-    fn put_batch_reply(&mut self, answers: &mut Answers, count: u32) -> Result<(), Failure> {
-        (0..count).try_for_each(|_| self.put_reply(answers))
+    fn put(&mut self, out: &mut Vec<u8>, messages: &mut Once, count: u32);
+    /// Reads one reply into `early`: that to a put, or any other that the peer may send first.
+    fn read(&mut self, answers: &mut Answers, early: &mut Early) -> Result<(), Failure>;
+    /// Reads until a put of `count` messages is confirmed.
+    fn put_reply(&mut self, wire: &mut Wire, count: u32) -> Result<(), Failure> {
+        let count = if Self::CONFIRMS_BATCHES { 1 } else { count.into() };
+        wire.early.confirm(&mut wire.answers, count, |answers, early| self.read(answers, early))
     }
 
     /// Takes `count` messages, under a lease if the peer has leases. Some peers send messages
     /// without being asked.
     fn take(&mut self, _: &mut Vec<u8>, _count: u32) {}
-    /// Reads exactly `count` messages; fewer are a failure.
+    /// Reads exactly `count` messages; fewer are a failure. A peer that answers in the order of its
+    /// requests replaces this, and so copies no payloads.
     fn take_reply(
         &mut self,
-        answers: &mut Answers,
+        wire: &mut Wire,
         count: u32,
         on_message: impl FnMut(Id, &[u8]) -> Result<(), Failure>,
-    ) -> Result<(), Failure>;
+    ) -> Result<(), Failure> {
+        wire.early.take(&mut wire.answers, count, |from, early| self.read(from, early), on_message)
+    }
 
     /// Acknowledges messages, if the peer has acknowledgements.
     fn settle(&mut self, _: &mut Vec<u8>, _: &[Id]) {}
     /// Reads that all `count` messages were acknowledged, if the peer answers that.
-    fn settle_reply(&mut self, _: &mut Answers, _count: u32) -> Result<(), Failure> {
+    fn settle_reply(&mut self, _: &mut Wire, _count: u32) -> Result<(), Failure> {
         Ok(())
     }
 

@@ -4,11 +4,9 @@
 //! server has read the whole batch, and has passed it to subscribers. Each connection has a subject
 //! of its own, so that it gets as many messages as it has put.
 
-use std::io::Write;
-
 use super::early::Early;
 use super::once::Once;
-use super::wire::{Answers, Wire, unexpected};
+use super::wire::{Answers, Wire, line, unexpected};
 use super::{Counts, Id, Peer, PeerRun};
 use ringway_measure::runner::figure::Failure;
 
@@ -20,13 +18,14 @@ pub(super) const ACKNOWLEDGE: &str = "$JS.ACK.";
 /// NATS without storage.
 pub(super) struct Nats {
     subject: String,
-    early: Early,
 }
 
 impl Peer for Nats {
+    const CONFIRMS_BATCHES: bool = true;
+
     fn open(wire: &mut Wire) -> Result<Self, Failure> {
         greet(wire)?;
-        Ok(Self { subject: String::new(), early: Early::default() })
+        Ok(Self { subject: String::new() })
     }
 
     fn join(&mut self, wire: &mut Wire, number: u32, run: &PeerRun) -> Result<(), Failure> {
@@ -40,46 +39,24 @@ impl Peer for Nats {
         Ok(())
     }
 
-    fn put(&mut self, out: &mut Vec<u8>, payload: &[u8]) {
-        publish(out, &self.subject, "", payload);
-        line(out, format_args!("PING"));
-    }
-
-    fn put_reply(&mut self, answers: &mut Answers) -> Result<(), Failure> {
-        self.early.confirm(answers, 1, read)
-    }
-
-    fn put_batch(&mut self, out: &mut Vec<u8>, messages: &mut Once, count: u32) {
+    fn put(&mut self, out: &mut Vec<u8>, messages: &mut Once, count: u32) {
         (0..count).for_each(|_| publish(out, &self.subject, "", messages.next()));
         line(out, format_args!("PING"));
     }
 
-    fn put_batch_reply(&mut self, answers: &mut Answers, _: u32) -> Result<(), Failure> {
-        self.put_reply(answers)
-    }
-
-    fn take_reply(
-        &mut self,
-        answers: &mut Answers,
-        count: u32,
-        on_message: impl FnMut(Id, &[u8]) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
-        self.early.take(answers, count, read, on_message)
+    /// Reads the answer to a PING, or a message.
+    fn read(&mut self, answers: &mut Answers, early: &mut Early) -> Result<(), Failure> {
+        match next(answers)? {
+            Sent::Pong => early.confirmed += 1,
+            Sent::Message { length, .. } => early.push((0, 0), answers.body(length)?),
+        }
+        Ok(())
     }
 
     /// The server keeps no messages that could be counted.
     fn check_end(&mut self, _: &mut Wire, _: &PeerRun, _: Counts) -> Result<(), Failure> {
         Ok(())
     }
-}
-
-/// Reads the answer to a PING, or a message.
-fn read(answers: &mut Answers, early: &mut Early) -> Result<(), Failure> {
-    match next(answers)? {
-        Sent::Pong => early.confirmed += 1,
-        Sent::Message { length, .. } => early.push((0, 0), answers.body(length)?),
-    }
-    Ok(())
 }
 
 /// What a server sends.
@@ -142,19 +119,15 @@ pub(super) fn publish(out: &mut Vec<u8>, subject: &str, reply: &str, payload: &[
     out.extend_from_slice(b"\r\n");
 }
 
-pub(super) fn line(out: &mut Vec<u8>, words: std::fmt::Arguments<'_>) {
-    write!(out, "{words}\r\n").expect("a vector takes everything");
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn a_batch_ends_with_a_ping() {
-        let mut nats = Nats { subject: "s.3".into(), early: Early::default() };
+        let mut nats = Nats { subject: "s.3".into() };
         let (mut out, mut messages) = (Vec::new(), Once::new(8));
-        nats.put_batch(&mut out, &mut messages, 2);
+        nats.put(&mut out, &mut messages, 2);
         let wanted =
             b"PUB s.3 8\r\n\0\0\0\0\0\0\0\0\r\nPUB s.3 8\r\n\x01\0\0\0\0\0\0\0\r\nPING\r\n";
         assert_eq!(out, wanted);

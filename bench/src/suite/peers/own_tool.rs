@@ -22,7 +22,7 @@ impl Subject for OwnTool {
         };
         let requests = if bench.is_quick { 6_400 } else { REQUESTS };
         self.0.with_server(bench, Safety::Memory, &[], |port, processes| {
-            let mut command = pinned(bench.cpus.client, &tool.to_string_lossy());
+            let mut command = pinned(bench.cpus.client, &tool);
             command.args(["-t", "lpush", "-d", "100", "-c", "50", "-P", "64", "--csv"]);
             command.args(["-h", "127.0.0.1", "-p", &port.to_string(), "-n", &requests.to_string()]);
             let mut printed = Vec::new();

@@ -10,7 +10,6 @@ use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
 use std::hash::{BuildHasher, RandomState};
 use std::io::Write;
-use std::net::{Ipv4Addr, TcpStream};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::process::Command;
@@ -18,9 +17,9 @@ use std::sync::LazyLock;
 
 use super::amqp::{call, expect, message, method, next, payload, text};
 use super::early::Early;
-use super::host::{HostServer, Port, Safety, answers, find, pinned};
+use super::host::{HostServer, Port, Safety, answers, find, listens, pinned, server_command};
 use super::wire::{Answers, Wire, unexpected};
-use super::{Counts, Id, Peer, PeerRun};
+use super::{Counts, Id, Once, Peer, PeerRun};
 use crate::suite::failed;
 use ringway_measure::runner::figure::Failure;
 use ringway_measure::runner::server::Folder;
@@ -46,7 +45,6 @@ pub(super) struct Rabbit {
     /// 2 for messages that are stored, 1 for others.
     delivery_mode: u8,
     confirms: Confirms,
-    early: Early,
 }
 
 impl Peer for Rabbit {
@@ -64,8 +62,7 @@ impl Peer for Rabbit {
         method(&mut wire.outgoing, 0, (10, 31), &limits);
         call(wire, 0, (10, 40), b"\x01/\0\0")?;
         call(wire, CHANNEL, (20, 10), b"\0")?;
-        let (confirms, early) = (Confirms::default(), Early::default());
-        Ok(Self { publish: Vec::new(), delivery_mode: 1, confirms, early })
+        Ok(Self { publish: Vec::new(), delivery_mode: 1, confirms: Confirms::default() })
     }
 
     fn prepare(&mut self, wire: &mut Wire, run: &PeerRun) -> Result<(), Failure> {
@@ -91,24 +88,36 @@ impl Peer for Rabbit {
         Ok(())
     }
 
-    fn put(&mut self, out: &mut Vec<u8>, payload: &[u8]) {
-        method(out, CHANNEL, (60, 40), &self.publish);
-        message(out, CHANNEL, self.delivery_mode, payload);
+    fn put(&mut self, out: &mut Vec<u8>, messages: &mut Once, count: u32) {
+        for _ in 0..count {
+            method(out, CHANNEL, (60, 40), &self.publish);
+            message(out, CHANNEL, self.delivery_mode, messages.next());
+        }
     }
 
-    fn put_reply(&mut self, answers: &mut Answers) -> Result<(), Failure> {
-        let Self { confirms, early, .. } = self;
-        early.confirm(answers, 1, |answers, early| read(answers, early, confirms))
-    }
-
-    fn take_reply(
-        &mut self,
-        answers: &mut Answers,
-        count: u32,
-        on_message: impl FnMut(Id, &[u8]) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
-        let Self { confirms, early, .. } = self;
-        early.take(answers, count, |answers, early| read(answers, early, confirms), on_message)
+    /// Reads a confirm, or a message.
+    fn read(&mut self, answers: &mut Answers, early: &mut Early) -> Result<(), Failure> {
+        match next(answers)? {
+            ((60, 80), arguments) => {
+                let Some((number, &[multiple])) = arguments.split_first_chunk() else {
+                    return Err(unexpected("a short answer", "a confirm"));
+                };
+                early.confirmed +=
+                    self.confirms.add(u64::from_be_bytes(*number), multiple & 1 == 1);
+            }
+            ((60, 60), arguments) => {
+                // The number of the message follows the name of the consumer.
+                let after = arguments.first().map_or(0, |length| 1 + usize::from(*length));
+                let number = arguments.get(after..).and_then(<[u8]>::first_chunk);
+                let number = number.ok_or_else(|| unexpected("a short answer", "a message"))?;
+                let id = (u64::from_be_bytes(*number), 0);
+                early.push(id, payload(answers)?);
+            }
+            (method, _) => {
+                return Err(unexpected(&format!("{method:?}"), "a confirm or a message"));
+            }
+        }
+        Ok(())
     }
 
     /// All up to the last one; earlier ones were acknowledged before.
@@ -123,12 +132,8 @@ impl Peer for Rabbit {
         call(wire, CHANNEL, (20, 40), b"\0\0\0\0\0\0\0").map(|_| ())
     }
 
-    fn check_end(
-        &mut self,
-        wire: &mut Wire,
-        run: &PeerRun,
-        Counts { put, settled }: Counts,
-    ) -> Result<(), Failure> {
+    fn check_end(&mut self, wire: &mut Wire, run: &PeerRun, counts: Counts) -> Result<(), Failure> {
+        let Counts { put, settled } = counts;
         let left = (0..run.connections).map(|number| declare(wire, number, ONLY_ASKS, CLASSIC));
         let left = left.sum::<Result<u64, Failure>>()?;
         if left == put - settled {
@@ -145,16 +150,10 @@ pub(super) fn start(bench: &Bench, safety: Safety) -> Result<HostServer, Failure
     let names = port.number;
     let mut register = pinned(bench.cpus.client, "epmd");
     register.env("ERL_EPMD_ADDRESS", "127.0.0.1").args(["-port", &names.to_string()]);
-    let listens = |port| TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok();
     let register = HostServer::spawn("epmd", register, vec![port], listens)?;
     let members = safety.servers();
     (0..members).try_fold(register, |before, member| {
-        // The members of a cluster share all CPUs, as those of Ringway do.
-        let server = if members == 1 {
-            pinned(bench.cpus.server, &program.to_string_lossy())
-        } else {
-            Command::new(&program)
-        };
+        let server = server_command(&program, bench, safety);
         let folder = Folder::on_disk(bench)?;
         let server =
             start_member(server, (member, names), &folder)?.with(Some(folder), Some(before));
@@ -239,28 +238,6 @@ fn declare(wire: &mut Wire, number: u32, flags: u8, options: &[u8]) -> Result<u6
     let count = told.get(queue.len()..).and_then(<[u8]>::first_chunk);
     let count = count.ok_or_else(|| unexpected("a short answer", "a count of messages"))?;
     Ok(u64::from(u32::from_be_bytes(*count)))
-}
-
-/// Reads a confirm, or a message.
-fn read(answers: &mut Answers, early: &mut Early, confirms: &mut Confirms) -> Result<(), Failure> {
-    match next(answers)? {
-        ((60, 80), arguments) => {
-            let Some((number, &[multiple])) = arguments.split_first_chunk() else {
-                return Err(unexpected("a short answer", "a confirm"));
-            };
-            early.confirmed += confirms.add(u64::from_be_bytes(*number), multiple & 1 == 1);
-        }
-        ((60, 60), arguments) => {
-            // The number of the message follows the name of the consumer.
-            let after = arguments.first().map_or(0, |length| 1 + usize::from(*length));
-            let number = arguments.get(after..).and_then(<[u8]>::first_chunk);
-            let number = number.ok_or_else(|| unexpected("a short answer", "a message"))?;
-            let id = (u64::from_be_bytes(*number), 0);
-            early.push(id, payload(answers)?);
-        }
-        (method, _) => return Err(unexpected(&format!("{method:?}"), "a confirm or a message")),
-    }
-    Ok(())
 }
 
 /// Which puts of a channel were confirmed: the server may confirm them one by one in any order, or

@@ -8,7 +8,7 @@ use std::io::Write;
 
 use super::once::Once;
 use super::wire::{Answers, Wire, unexpected};
-use super::{Counts, Id, Peer, PeerRun};
+use super::{Counts, Early, Id, Peer, PeerRun};
 use ringway_measure::runner::figure::Failure;
 
 const LIST: &[u8] = b"l";
@@ -32,12 +32,12 @@ impl Peer for Streams {
         wire.answers.expect("+OK")
     }
 
-    fn put(&mut self, out: &mut Vec<u8>, payload: &[u8]) {
-        command(out, &[b"XADD", STREAM, b"*", FIELD, payload]);
+    fn put(&mut self, out: &mut Vec<u8>, messages: &mut Once, count: u32) {
+        (0..count).for_each(|_| command(out, &[b"XADD", STREAM, b"*", FIELD, messages.next()]));
     }
 
-    fn put_reply(&mut self, answers: &mut Answers) -> Result<(), Failure> {
-        id(answers).map(|_| ())
+    fn read(&mut self, answers: &mut Answers, early: &mut Early) -> Result<(), Failure> {
+        id(answers).map(|_| early.confirmed += 1)
     }
 
     fn take(&mut self, out: &mut Vec<u8>, count: u32) {
@@ -56,7 +56,7 @@ impl Peer for Streams {
     /// ```
     fn take_reply(
         &mut self,
-        answers: &mut Answers,
+        Wire { answers, .. }: &mut Wire,
         count: u32,
         mut on_message: impl FnMut(Id, &[u8]) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
@@ -87,8 +87,8 @@ impl Peer for Streams {
         }
     }
 
-    fn settle_reply(&mut self, answers: &mut Answers, count: u32) -> Result<(), Failure> {
-        number_is(answers, b':', i64::from(count))
+    fn settle_reply(&mut self, wire: &mut Wire, count: u32) -> Result<(), Failure> {
+        number_is(&mut wire.answers, b':', i64::from(count))
     }
 
     fn check_end(&mut self, wire: &mut Wire, _: &PeerRun, counts: Counts) -> Result<(), Failure> {
@@ -110,31 +110,26 @@ impl Peer for Streams {
 pub(super) struct Lists;
 
 impl Peer for Lists {
+    const CONFIRMS_BATCHES: bool = true;
+
     fn open(wire: &mut Wire) -> Result<Self, Failure> {
         greet(wire)?;
         Ok(Self)
     }
 
-    fn put(&mut self, out: &mut Vec<u8>, payload: &[u8]) {
-        command(out, &[b"LPUSH", LIST, payload]);
-    }
-
     /// How long the list is then.
-    fn put_reply(&mut self, answers: &mut Answers) -> Result<(), Failure> {
+    fn read(&mut self, answers: &mut Answers, early: &mut Early) -> Result<(), Failure> {
         match number(answers, b':')? {
-            1.. => Ok(()),
-            length => Err(unexpected(&format!(":{length}"), "the length of a list")),
+            1.. => early.confirmed += 1,
+            length => return Err(unexpected(&format!(":{length}"), "the length of a list")),
         }
+        Ok(())
     }
 
-    fn put_batch(&mut self, out: &mut Vec<u8>, messages: &mut Once, count: u32) {
+    fn put(&mut self, out: &mut Vec<u8>, messages: &mut Once, count: u32) {
         array(out, 2 + count as usize);
         [b"LPUSH", LIST].iter().for_each(|part| bulk(out, part));
         (0..count).for_each(|_| bulk(out, messages.next()));
-    }
-
-    fn put_batch_reply(&mut self, answers: &mut Answers, _: u32) -> Result<(), Failure> {
-        self.put_reply(answers)
     }
 
     fn take(&mut self, out: &mut Vec<u8>, count: u32) {
@@ -143,7 +138,7 @@ impl Peer for Lists {
 
     fn take_reply(
         &mut self,
-        answers: &mut Answers,
+        Wire { answers, .. }: &mut Wire,
         count: u32,
         mut on_message: impl FnMut(Id, &[u8]) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
@@ -234,10 +229,11 @@ mod tests {
     #[test]
     fn commands_are_arrays_of_their_words() {
         let mut out = Vec::new();
-        Streams.put(&mut out, b"hi");
+        Streams.put(&mut out, &mut Once::new(8), 1);
         Streams.take(&mut out, 256);
         Streams.settle(&mut out, &[(17, 0), (18, 12)]);
-        let wanted = "*5\r\n$4\r\nXADD\r\n$1\r\ns\r\n$1\r\n*\r\n$1\r\nm\r\n$2\r\nhi\r\n\
+        let wanted = "*5\r\n$4\r\nXADD\r\n$1\r\ns\r\n$1\r\n*\r\n$1\r\nm\r\n\
+            $8\r\n\0\0\0\0\0\0\0\0\r\n\
             *9\r\n$10\r\nXREADGROUP\r\n$5\r\nGROUP\r\n$1\r\ng\r\n$1\r\nc\r\n$5\r\nCOUNT\r\n\
             $3\r\n256\r\n$7\r\nSTREAMS\r\n$1\r\ns\r\n$1\r\n>\r\n\
             *5\r\n$4\r\nXACK\r\n$1\r\ns\r\n$1\r\ng\r\n$4\r\n17-0\r\n$5\r\n18-12\r\n";
@@ -249,14 +245,14 @@ mod tests {
         *2\r\n$4\r\n17-1\r\n*2\r\n$1\r\nm\r\n$3\r\nyou\r\n";
 
     fn taken(reply: &str, count: u32) -> Result<Vec<(Id, String)>, String> {
-        let mut answers = Answers::of(std::io::Cursor::new(reply.to_owned()));
+        let mut wire = Wire::with_replies(reply);
         let mut seen = Vec::new();
-        let outcome = Streams.take_reply(&mut answers, count, |id, payload| {
+        let outcome = Streams.take_reply(&mut wire, count, |id, payload| {
             seen.push((id, String::from_utf8_lossy(payload).into_owned()));
             Ok(())
         });
         outcome.map_err(|failure| failure.to_string())?;
-        assert!(answers.line().is_err(), "the whole reply is read");
+        assert!(wire.answers.line().is_err(), "the whole reply is read");
         Ok(seen)
     }
 
@@ -278,11 +274,10 @@ mod tests {
             let told = taken(reply, 3).expect_err(wanted);
             assert!(told.contains(wanted), "{told}");
         }
-        let settled =
-            |reply: &'static str| Streams.settle_reply(&mut Answers::of(reply.as_bytes()), 3);
+        let settled = |reply| Streams.settle_reply(&mut Wire::with_replies(reply), 3);
         assert_eq!(settled(":3\r\n"), Ok(()));
         assert!(settled(":2\r\n").is_err(), "one was acknowledged before");
-        let put = |reply: &'static str| Streams.put_reply(&mut Answers::of(reply.as_bytes()));
+        let put = |reply| Streams.put_reply(&mut Wire::with_replies(reply), 1);
         assert_eq!(put("$4\r\n17-0\r\n"), Ok(()));
         assert!(put("-OOM command not allowed\r\n").is_err() && put("$2\r\nno\r\n").is_err());
     }
@@ -290,7 +285,7 @@ mod tests {
     #[test]
     fn a_batch_is_one_command() {
         let (mut out, mut messages) = (Vec::new(), Once::new(8));
-        Lists.put_batch(&mut out, &mut messages, 2);
+        Lists.put(&mut out, &mut messages, 2);
         Lists.take(&mut out, 2);
         let wanted = b"*4\r\n$5\r\nLPUSH\r\n$1\r\nl\r\n$8\r\n\0\0\0\0\0\0\0\0\r\n\
             $8\r\n\x01\0\0\0\0\0\0\0\r\n*3\r\n$4\r\nRPOP\r\n$1\r\nl\r\n$1\r\n2\r\n";
@@ -299,13 +294,11 @@ mod tests {
 
     #[test]
     fn fewer_messages_and_errors_are_failures() {
-        let taken = |reply: &'static str| {
-            let mut answers = Answers::of(reply.as_bytes());
-            Lists.take_reply(&mut answers, 2, |_, _| Ok(())).is_ok()
-        };
+        let taken =
+            |reply| Lists.take_reply(&mut Wire::with_replies(reply), 2, |_, _| Ok(())).is_ok();
         assert!(taken("*2\r\n$1\r\na\r\n$1\r\nb\r\n"));
         assert!(!taken("*1\r\n$1\r\na\r\n") && !taken("*-1\r\n") && !taken("-ERR\r\n"));
-        let put = |reply: &'static str| Lists.put_reply(&mut Answers::of(reply.as_bytes())).is_ok();
+        let put = |reply| Lists.put_reply(&mut Wire::with_replies(reply), 1).is_ok();
         assert!(put(":1\r\n") && !put(":0\r\n") && !put("-OOM\r\n"));
     }
 }

@@ -26,8 +26,6 @@ pub(super) struct Ringway<const LEASES: bool> {
     level: Level,
     /// The last take: its number of messages, and its frame.
     take: (u32, Vec<u8>),
-    /// Replies may come in another order than their requests.
-    early: Early,
     /// Messages whose acknowledgement the server has confirmed, and the load has not counted yet.
     settled: u32,
 }
@@ -35,8 +33,7 @@ pub(super) struct Ringway<const LEASES: bool> {
 impl<const LEASES: bool> Peer for Ringway<LEASES> {
     fn open(wire: &mut Wire) -> Result<Self, Failure> {
         ask(wire, &Request::Greet(Greet::new(&[])))?;
-        let (queue, level, early) = (QueueId(0), Level::Memory, Early::default());
-        Ok(Self { queue, level, take: (0, Vec::new()), early, settled: 0 })
+        Ok(Self { queue: QueueId(0), level: Level::Memory, take: (0, Vec::new()), settled: 0 })
     }
 
     fn join(&mut self, wire: &mut Wire, _: u32, run: &PeerRun) -> Result<(), Failure> {
@@ -50,21 +47,28 @@ impl<const LEASES: bool> Peer for Ringway<LEASES> {
         Ok(())
     }
 
-    fn put(&mut self, out: &mut Vec<u8>, payload: &[u8]) {
-        self.put_records(out, 1, |out| record::write(out, &[], payload));
+    fn put(&mut self, out: &mut Vec<u8>, messages: &mut Once, count: u32) {
+        frame::write(out, Header::request(Kind::Put, 0, 1), |out| {
+            put_prefix(out, self.queue, count);
+            (0..count).for_each(|_| record::write(out, &[], messages.next()));
+        });
     }
 
-    fn put_reply(&mut self, answers: &mut Answers) -> Result<(), Failure> {
-        self.put_batch_reply(answers, 1)
-    }
-
-    fn put_batch(&mut self, out: &mut Vec<u8>, messages: &mut Once, count: u32) {
-        self.put_records(out, count, |out| record::write(out, &[], messages.next()));
-    }
-
-    fn put_batch_reply(&mut self, answers: &mut Answers, count: u32) -> Result<(), Failure> {
-        let Self { level, early, settled, .. } = self;
-        early.confirm(answers, count.into(), |answers, early| read(answers, early, *level, settled))
+    /// Reads the reply to a put, a take or an acknowledgement. They may come in any order.
+    #[inline(always)]
+    fn read(&mut self, answers: &mut Answers, early: &mut Early) -> Result<(), Failure> {
+        let frame = next_frame(answers)?;
+        if let Some(receipt) = Receipt::of_plain(frame).filter(|it| it.level == self.level) {
+            early.confirmed += u64::from(receipt.count);
+        } else if let Some(settlement) = Settlement::of_complete(frame) {
+            self.settled += settlement.settled;
+        } else if let Some(Delivery { lease, records: Some(one), .. }) = Delivery::of_single(frame)
+        {
+            early.push((lease.0, 0), &one.as_bytes()[record::RECORD_HEADER_BYTES..]);
+        } else {
+            return read_batch(frame, early);
+        }
+        Ok(())
     }
 
     fn take(&mut self, out: &mut Vec<u8>, count: u32) {
@@ -76,16 +80,6 @@ impl<const LEASES: bool> Peer for Ringway<LEASES> {
         out.extend_from_slice(&self.take.1);
     }
 
-    fn take_reply(
-        &mut self,
-        answers: &mut Answers,
-        count: u32,
-        on_message: impl FnMut(Id, &[u8]) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
-        let Self { level, early, settled, .. } = self;
-        early.take(answers, count, |from, early| read(from, early, *level, settled), on_message)
-    }
-
     /// The id of a message is its lease, and its index in that lease.
     fn settle(&mut self, out: &mut Vec<u8>, ids: &[Id]) {
         for of_lease in ids.chunk_by(|one, next| one.0 == next.0).filter(|_| LEASES) {
@@ -95,10 +89,10 @@ impl<const LEASES: bool> Peer for Ringway<LEASES> {
         }
     }
 
-    fn settle_reply(&mut self, answers: &mut Answers, count: u32) -> Result<(), Failure> {
+    fn settle_reply(&mut self, wire: &mut Wire, count: u32) -> Result<(), Failure> {
         if LEASES {
             while self.settled < count {
-                read(answers, &mut self.early, self.level, &mut self.settled)?;
+                self.read(&mut wire.answers, &mut wire.early)?;
             }
             self.settled -= count;
         }
@@ -114,42 +108,11 @@ impl<const LEASES: bool> Peer for Ringway<LEASES> {
     }
 }
 
-impl<const LEASES: bool> Ringway<LEASES> {
-    #[inline]
-    fn put_records(&self, out: &mut Vec<u8>, count: u32, mut write: impl FnMut(&mut Vec<u8>)) {
-        frame::write(out, Header::request(Kind::Put, 0, 1), |out| {
-            put_prefix(out, self.queue, count);
-            (0..count).for_each(|_| write(out));
-        });
-    }
-}
-
 fn declare(wire: &mut Wire, options: Option<QueueOptions>) -> Result<QueueId, Failure> {
     match ask(wire, &Request::Declare { name: QUEUE, options })? {
         Reply::Declared { queue, .. } => Ok(queue),
         other => Err(unexpected(&other)),
     }
-}
-
-/// Reads the reply to a put, a take or an acknowledgement.
-#[inline(always)]
-fn read(
-    answers: &mut Answers,
-    early: &mut Early,
-    level: Level,
-    settled: &mut u32,
-) -> Result<(), Failure> {
-    let frame = next_frame(answers)?;
-    if let Some(receipt) = Receipt::of_plain(frame).filter(|it| it.level == level) {
-        early.confirmed += u64::from(receipt.count);
-    } else if let Some(settlement) = Settlement::of_complete(frame) {
-        *settled += settlement.settled;
-    } else if let Some(Delivery { lease, records: Some(one), .. }) = Delivery::of_single(frame) {
-        early.push((lease.0, 0), &one.as_bytes()[record::RECORD_HEADER_BYTES..]);
-    } else {
-        return read_batch(frame, early);
-    }
-    Ok(())
 }
 
 #[inline(never)]

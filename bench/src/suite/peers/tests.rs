@@ -6,7 +6,7 @@ use super::load::Load;
 use super::*;
 use ringway_measure::floors::CpuPair;
 
-fn bench() -> Bench {
+pub(super) fn bench() -> Bench {
     let cpu = CpuPair::choose(None, None).expect("this host tells its CPUs").server;
     let cpus = CpuPair { server: cpu, client: cpu };
     Bench { duration: Duration::from_millis(40), ..Bench::quick("ringway".into(), cpus) }
@@ -89,19 +89,16 @@ const SMALL: PeerRun = PeerRun {
 /// A message that another program put is found: one that is not ours, and one with a number that
 /// came already.
 fn check_intruder<P: Peer>(system: System) {
-    for (payload, wanted) in [
-        (b"not ours".to_vec(), "was not put"),
-        (Once::new(100).next().to_vec(), "message 0 came twice"),
-    ] {
+    for (bytes, wanted) in [(8, "was not put"), (SMALL.bytes, "message 0 came twice")] {
         let outcome = must(|| {
             let server = system.start(&bench(), Safety::Memory)?;
-            let mut load = Load::<P>::connect(SMALL, server.port, 100)?;
+            let mut load = Load::<P>::connect(SMALL, server.port)?;
             let mut wire = Wire::connect(server.port)?;
             let mut stranger = P::open(&mut wire)?;
             stranger.join(&mut wire, 0, &PeerRun { takes: false, ..SMALL })?;
-            stranger.put(&mut wire.outgoing, &payload);
+            stranger.put(&mut wire.outgoing, &mut Once::new(bytes), 1);
             wire.send()?;
-            stranger.put_reply(&mut wire.answers)?;
+            stranger.put_reply(&mut wire, 1)?;
             Ok(load.run_for(Duration::from_millis(5)).and_then(|()| load.finish()))
         });
         let told = outcome.expect_err("a message too many came").to_string();
@@ -130,19 +127,19 @@ fn check_left<P: Peer>(system: System) {
             let mut peer = P::open(&mut wire)?;
             peer.prepare(&mut wire, &run)?;
             peer.join(&mut wire, 0, &run)?;
-            peer.put(&mut wire.outgoing, b"left");
+            peer.put(&mut wire.outgoing, &mut Once::new(8), 1);
             peer.take(&mut wire.outgoing, 1);
             wire.send()?;
-            peer.put_reply(&mut wire.answers)?;
+            peer.put_reply(&mut wire, 1)?;
             let mut ids = Vec::new();
-            peer.take_reply(&mut wire.answers, 1, |id, _| {
+            peer.take_reply(&mut wire, 1, |id, _| {
                 ids.push(id);
                 Ok(())
             })?;
             if settles {
                 peer.settle(&mut wire.outgoing, &ids);
                 wire.send()?;
-                peer.settle_reply(&mut wire.answers, 1)?;
+                peer.settle_reply(&mut wire, 1)?;
             }
             peer.leave(&mut wire)?;
             let mut wire = Wire::connect(server.port)?;

@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 
 use ringway_measure::runner::figure::Failure;
 
+use super::early::Early;
+
 /// The load fails if the server is silent for so long.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// How long a socket is polled before the load yields its CPU, which the server may need.
@@ -28,6 +30,8 @@ pub(super) struct Wire {
     pub(super) outgoing: Vec<u8>,
     /// The replies of the server.
     pub(super) answers: Answers,
+    /// Replies that were read before the load needed them.
+    pub(super) early: Early,
 }
 
 impl Wire {
@@ -38,7 +42,7 @@ impl Wire {
         socket.set_nonblocking(true)?;
         let socket = Polled(Arc::new(socket));
         let answers = Answers::of(socket.clone());
-        Ok(Self { socket, outgoing: Vec::new(), answers })
+        Ok(Self { socket, outgoing: Vec::new(), answers, early: Early::default() })
     }
 
     /// Sends what has gathered.
@@ -165,6 +169,11 @@ impl Answers {
     }
 }
 
+/// Appends a line of a text protocol.
+pub(super) fn line(out: &mut Vec<u8>, words: std::fmt::Arguments<'_>) {
+    write!(out, "{words}\r\n").expect("a vector takes everything");
+}
+
 /// The peer said `line` where it should have said `wanted`.
 pub(super) fn unexpected(line: &str, wanted: &str) -> Failure {
     Failure::Failed(format!("the peer said {line:?} and not {wanted}"))
@@ -173,6 +182,16 @@ pub(super) fn unexpected(line: &str, wanted: &str) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl Wire {
+        /// A connection on which the peer has sent these replies.
+        pub(in super::super) fn with_replies(replies: &str) -> Self {
+            let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+            let wire = listener.local_addr().and_then(|address| Self::connect(address.port()));
+            let answers = Answers::of(io::Cursor::new(replies.to_owned()));
+            Self { answers, ..wire.expect("it listens") }
+        }
+    }
 
     fn told<T>(outcome: Result<T, Failure>) -> String {
         outcome.err().expect("it is wrong").to_string()
