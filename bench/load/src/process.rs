@@ -41,12 +41,10 @@ pub fn threads(process: u32) -> io::Result<BTreeMap<PathBuf, Thread>> {
     let describe = |path: PathBuf| {
         // A thread may have ended since it was listed.
         let read = |name| fs::read_to_string(path.join(name)).unwrap_or_default();
-        let counts = read("io");
-        let output = counts.lines().find_map(|line| line.strip_prefix("wchar:"));
         let thread = Thread {
             name: read("comm").trim_end().to_owned(),
             cpu_ns: first_number(&read("schedstat")).unwrap_or(0),
-            output_bytes: first_number(output.unwrap_or_default()).unwrap_or(0),
+            output_bytes: field(&read("io"), "wchar:").unwrap_or(0),
         };
         (path, thread)
     };
@@ -93,20 +91,22 @@ pub fn cpu_percent(process: u32, time: Duration) -> io::Result<f64> {
 /// KiB, which is much beside the memory of some hundred connections.
 pub fn resident_bytes(process: u32) -> io::Result<u64> {
     let maps = fs::read_to_string(format!("/proc/{process}/smaps_rollup"))?;
-    let line = maps.lines().find_map(|line| line.strip_prefix("Rss:"));
     // The kernel says kB and means KiB.
-    first_number(line.unwrap_or_default()).map(|kibibytes| kibibytes * 1024)
+    field(&maps, "Rss:").map(|kibibytes| kibibytes * 1024)
 }
 
 /// Bytes that `process` has written to disks.
 pub fn written_bytes(process: u32) -> io::Result<u64> {
-    let counts = fs::read_to_string(format!("/proc/{process}/io"))?;
-    first_number(counts.lines().find_map(|it| it.strip_prefix("write_bytes:")).unwrap_or_default())
+    field(&fs::read_to_string(format!("/proc/{process}/io"))?, "write_bytes:")
 }
 
 /// Descriptors that `process` has open.
 pub fn descriptors(process: u32) -> io::Result<usize> {
     Ok(fs::read_dir(format!("/proc/{process}/fd"))?.count())
+}
+
+fn field(text: &str, name: &str) -> io::Result<u64> {
+    first_number(text.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default())
 }
 
 fn first_number(text: &str) -> io::Result<u64> {

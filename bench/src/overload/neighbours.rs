@@ -1,7 +1,7 @@
 //! Well-behaved clients as a subject: alone, and beside clients that misbehave.
 
 use std::io::{BufRead, BufReader, Write};
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
@@ -15,6 +15,7 @@ use ringway_measure::runner::process::descriptors;
 use ringway_measure::runner::server::Server;
 use ringway_measure::runner::subject::{Bench, Subject};
 
+use super::peers::Play;
 use crate::suite::{failed, warm_up};
 
 /// Operations a second of the well-behaved clients. If it is not set before the first measurement,
@@ -37,8 +38,10 @@ pub struct Alone;
 /// Well-behaved clients while others misbehave at the same server.
 #[derive(Debug)]
 pub struct Beside {
-    /// How the others misbehave: a name that `peers::play` knows.
-    pub peer: &'static str,
+    /// The label of the row, by which the process of the others finds `play`.
+    pub label: &'static str,
+    /// How the others misbehave.
+    pub play: Play,
     /// How many there are, in a full run and in a quick one.
     pub counts: (usize, usize),
     /// A program that starts the server with limits of its own, and its arguments.
@@ -54,7 +57,7 @@ pub struct Beside {
 impl Subject for Alone {
     fn measure(&self, bench: &Bench) -> Result<Figures, Failure> {
         let rate = rate(bench)?;
-        let server = serve(bench, &[], &[])?;
+        let server = Server::one_shard(&[], bench, &[])?;
         let load = prepare(bench, &server, Some(rate), bench.duration)?;
         figures(&run(bench, load, || Ok(()))?).map_err(failed)
     }
@@ -63,11 +66,11 @@ impl Subject for Alone {
 impl Subject for Beside {
     fn measure(&self, bench: &Bench) -> Result<Figures, Failure> {
         let rate = rate(bench)?;
-        let server = serve(bench, self.starter, self.serve_flags)?;
+        let server = Server::one_shard(self.starter, bench, self.serve_flags)?;
         let before = descriptors(server.id())?;
         let load = prepare(bench, &server, Some(rate), bench.duration)?;
         let count = if bench.is_quick { self.counts.1 } else { self.counts.0 };
-        let mut others = Process::start(bench, self.peer, count, server.address())?;
+        let mut others = Process::start(bench, self.label, count, server.address())?;
         let report = run(bench, load, || others.go())?;
         let closed = self.is_found_out.then(|| wait_until_closed(&server, before)).transpose()?;
         if others.end()? == 0 {
@@ -97,13 +100,6 @@ impl Beside {
     }
 }
 
-/// Starts a server with one shard, by `starter` if that is not empty.
-pub(super) fn serve(bench: &Bench, starter: &[&str], flags: &[&str]) -> Result<Server, Failure> {
-    let fixed = ["--shards".to_owned(), "1".into(), "--cpus".into(), bench.cpus.server.to_string()];
-    let flags = fixed.into_iter().chain(flags.iter().map(ToString::to_string));
-    Server::start_under(starter, &bench.program, &flags.collect::<Vec<_>>())
-}
-
 /// Operations a second of the well-behaved clients.
 pub(super) fn rate(bench: &Bench) -> Result<f64, Failure> {
     if let Some(rate) = RATE.get() {
@@ -112,7 +108,7 @@ pub(super) fn rate(bench: &Bench) -> Result<f64, Failure> {
     if bench.is_quick {
         return Ok(QUICK_RATE);
     }
-    let server = serve(bench, &[], &[])?;
+    let server = Server::one_shard(&[], bench, &[])?;
     let report = run(bench, prepare(bench, &server, None, bench.duration)?, || Ok(()))?;
     Ok(*RATE.get_or_init(|| report.messages_per_second / 2.0))
 }
@@ -189,7 +185,6 @@ pub fn come_first() -> Result<(), String> {
 /// Misbehaving clients that are connected; killed when dropped.
 struct Process {
     child: Child,
-    stdin: Option<ChildStdin>,
     told: BufReader<ChildStdout>,
 }
 
@@ -206,9 +201,8 @@ impl Process {
             .stdout(Stdio::piped())
             .spawn()
             .map_err(|error| Failure::Failed(format!("chrt of util-linux: {error}")))?;
-        let stdin = child.stdin.take();
         let told = BufReader::new(child.stdout.take().expect("it is piped"));
-        let mut process = Self { child, stdin, told };
+        let mut process = Self { child, told };
         process.hear("ready")?;
         Ok(process)
     }
@@ -216,12 +210,12 @@ impl Process {
     /// Lets them misbehave.
     fn go(&mut self) -> Result<(), Failure> {
         // The pipe stays open until `end`: its end stops them.
-        Ok(self.stdin.as_mut().expect("they have not ended").write_all(b"go\n")?)
+        Ok(self.child.stdin.as_mut().expect("they have not ended").write_all(b"go\n")?)
     }
 
     /// Stops them, and returns how often they have misbehaved.
     fn end(mut self) -> Result<u64, Failure> {
-        self.stdin = None;
+        self.child.stdin = None;
         let done = self.hear("done")?;
         done.parse().map_err(|_| Failure::Failed(format!("'{done}' is no number")))
     }

@@ -8,9 +8,10 @@ use std::fs;
 use std::io;
 use std::time::{Duration, Instant};
 
-use super::neighbours::{prepare, rate, run as load, serve};
+use super::neighbours::{prepare, rate, run as load};
 use ringway_measure::runner::figure::{Failure, Figure};
 use ringway_measure::runner::process::{descriptors, resident_bytes};
+use ringway_measure::runner::server::Server;
 use ringway_measure::runner::subject::Bench;
 
 /// Stretches of a soak, unless they would be longer than this.
@@ -42,7 +43,7 @@ pub struct Soak {
 /// When something does not run, or a client is refused anything.
 pub fn run(bench: &Bench, duration: Duration) -> Result<Soak, Failure> {
     let rate = rate(bench)?;
-    let server = serve(bench, &[], &[])?;
+    let server = Server::one_shard(&[], bench, &[])?;
     let stretch = (duration / STRETCHES).min(STRETCH_MAX);
     let (began, mut soak) = (Instant::now(), Soak { samples: Vec::new(), messages: 0.0 });
     while began.elapsed() < duration {

@@ -88,7 +88,6 @@ impl<'a> Cluster<'a> {
         let mut flags = vec!["--shards", &shards, "--cpus", &cpu, "--data", &data, "--spin", "0us"];
         flags.extend(["--shard-ports", "0", "--cluster-listen", for_hosts]);
         flags.extend(self.bench.is_quick.then_some("--cluster-log-bytes=1048576"));
-        let flags: Vec<_> = flags.into_iter().map(str::to_owned).collect();
         Server::start_at(address, &self.bench.program, &flags)
     }
 

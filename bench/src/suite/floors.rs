@@ -8,6 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use aws_lc_rs::aead::{AES_128_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
+use ringway_measure::floors::Throughput;
 use ringway_measure::floors::epoll::pipelined_echo;
 use ringway_measure::floors::latency::of_trips;
 use ringway_measure::runner::bare::of_latency;
@@ -26,7 +27,7 @@ use crate::queue_figures::{self, Requests, Work};
 /// Bytes of the longest record of TLS.
 const RECORD_BYTES: usize = 16 << 10;
 /// Round trips between two readings of the clock.
-const TRIPS: u32 = 100;
+const TRIPS: u64 = 100;
 
 /// Echoes as many bytes as the defaults of `ringway load` send: 64 requests in flight on each of 50
 /// connections, of which three make a message.
@@ -36,7 +37,7 @@ pub(super) fn echo_of_requests(bench: &Bench) -> Result<Figures, Failure> {
         .encode(0, 0, &mut take);
     let message_bytes = queue_figures::put(1).len() + take.len() + queue_figures::ack(1).len();
     let stream = pipelined_echo(bench.cpus, 50, 64 * message_bytes / 3, bench.duration)?;
-    Ok([(Figure::MessagesPerSecond, stream.bytes_per_second() / message_bytes as f64)].into())
+    Ok([(Figure::MessagesPerSecond, stream.per_second() / message_bytes as f64)].into())
 }
 
 /// Puts, takes and acknowledges one message at a time in the store of a shard, without a socket.
@@ -45,17 +46,15 @@ pub(super) fn queue_alone(bench: &Bench) -> Result<Figures, Failure> {
     on_cpu(bench.cpus.server, || {
         let requests = Requests::new(1, Work::Plain);
         let mut queue = queue_figures::Subject::new(&requests, 0);
-        let (began, mut done) = (Instant::now(), 0);
-        while done == 0 || began.elapsed() < bench.duration / 2 {
+        let all = Throughput::of(bench.duration / 2, || {
             (0..TRIPS).for_each(|_| queue.operation());
-            done += TRIPS;
-        }
-        let mean_ns = began.elapsed().as_nanos() as f64 / f64::from(done);
+            Ok::<_, Failure>(TRIPS)
+        })?;
         let each = of_trips(bench.duration / 2, || {
             queue.operation();
             Ok::<_, Failure>(())
         })?;
-        Ok(of_latency(each).with(Figure::NsPerMessage, Some(mean_ns)))
+        Ok(of_latency(each).with(Figure::NsPerMessage, Some(1e9 / all.per_second())))
     })
 }
 
@@ -103,14 +102,12 @@ pub(super) fn tls_sink(bench: &Bench) -> Result<Figures, Failure> {
         // It ends when the reader closes the connection.
         scope.spawn(|| on_cpu::<()>(bench.cpus.client, send));
         on_cpu(bench.cpus.server, move || {
-            let (began, mut bytes) = (Instant::now(), 0);
-            while bytes == 0 || began.elapsed() < bench.duration {
+            let bytes = Throughput::of(bench.duration, || {
                 let length = to.fill_buf()?.len();
                 to.consume(length);
-                bytes += length;
-            }
-            let rate = bytes as f64 / MESSAGE_BYTES as f64 / began.elapsed().as_secs_f64();
-            Ok([(Figure::MessagesPerSecond, rate)].into())
+                Ok::<_, Failure>(length as u64)
+            })?;
+            Ok([(Figure::MessagesPerSecond, bytes.per_second() / MESSAGE_BYTES as f64)].into())
         })
     })
 }
@@ -127,15 +124,13 @@ pub(super) fn ring_trip(bench: &Bench) -> Result<Figures, Failure> {
         Ok(())
     };
     let hand_out = move || {
-        let (began, mut done) = (Instant::now(), 0);
-        while done == 0 || began.elapsed() < bench.duration / 2 {
-            for _ in 0..TRIPS {
-                jobs.push(PAYLOAD).map_err(failed)?;
-                done +=
-                    next(&mut confirmed, bench).ok_or_else(|| failed("the thread has ended"))?;
-            }
-        }
-        Ok([(Figure::NsPerMessage, began.elapsed().as_nanos() as f64 / done as f64)].into())
+        let mut trip = |_| {
+            jobs.push(PAYLOAD).map_err(failed)?;
+            next(&mut confirmed, bench).ok_or_else(|| failed("the thread has ended"))
+        };
+        let trips =
+            Throughput::of::<Failure>(bench.duration / 2, || (0..TRIPS).map(&mut trip).sum())?;
+        Ok([(Figure::NsPerMessage, 1e9 / trips.per_second())].into())
     };
     thread::scope(|scope| {
         let worker = scope.spawn(|| on_cpu(bench.cpus.client, work));

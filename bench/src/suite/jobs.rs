@@ -8,16 +8,17 @@ use ringway_client::{
 };
 use ringway_measure::load::Settings;
 use ringway_measure::runner::figure::{Failure, Figure, Figures};
+use ringway_measure::runner::load_run::LoadRun;
 use ringway_measure::runner::process::resident_bytes;
 use ringway_measure::runner::subject::Bench;
 use ringway_protocol::record::{ID, TENANT};
 
-use super::server::{NO_SPIN, PAYLOAD, connect, dropping, serve};
-use super::tables::leased;
-use super::warm_up;
-use super::{Row, Run, Table, failed, on_cpu, under_load};
+use super::server::{NO_SPIN, PAYLOAD, Work::InMemory, connect, dropping, serve};
+use super::tables::LEASED;
+use super::{Row, Run, Table, failed, on_cpu, under_load, warm_up};
 
 const BATCH: u64 = 250;
+const TENANTS: LoadRun = LoadRun { load_flags: &["--tenants", "10000"], ..LEASED };
 /// `ringway load` tracks jobs for a second. After this time, as many are forgotten as are added.
 const STEADY: Duration = Duration::from_secs(3);
 
@@ -30,8 +31,8 @@ pub const JOBS: Table = Table {
         (Figure::ResidentBytes, "memory of each"),
     ],
     rows: &[
-        Row::reference("plain", &leased(&[])),
-        Row::ours("10,000 tenants", &leased(&["--tenants", "10000"])).against("plain"),
+        Row::reference("plain", &InMemory(LEASED)),
+        Row::ours("10,000 tenants", &InMemory(TENANTS)).against("plain"),
         Row::ours("tracked ids", &Run(tracked)).against("plain"),
         Row::reference("100,000 waiting tenants", &Run(|it| tenants(it, 100_000))),
         Row::ours("1 million waiting tenants", &Run(|it| tenants(it, 1_000_000)))
@@ -48,9 +49,8 @@ pub const JOBS: Table = Table {
 /// Measures the whole life of an id. The rows with outcomes measure a table that grows.
 fn tracked(bench: &Bench) -> Result<Figures, Failure> {
     let warmup = if bench.is_quick { warm_up(bench) } else { STEADY };
-    leased(&["--dedup", "job"])
-        .0
-        .drive(bench, &[serve(bench, NO_SPIN)?], |it| Settings { warmup, ..it })
+    let run = LoadRun { load_flags: &["--dedup", "job"], ..LEASED };
+    run.drive(bench, &[serve(bench, NO_SPIN)?], |it| Settings { warmup, ..it })
 }
 
 /// A queue, and the number of things that it keeps.

@@ -30,6 +30,8 @@ use ringway_measure::runner::spread::Spread;
 use ringway_measure::runner::subject::{Bench, Subject};
 use serde::{Deserialize, Serialize};
 
+use server::Work::Run;
+
 /// Rows that are measured and shown together.
 #[derive(Debug)]
 pub struct Table {
@@ -236,7 +238,6 @@ impl Results {
         if table.rows.iter().all(|row| row.column.is_some()) {
             return self.grid(table);
         }
-        let line = |cells: Vec<&str>| format!("| {} |\n", cells.join(" | "));
         let has_ratios = table.rows.iter().any(|row| row.against.is_some());
         let has_notes = table.rows.iter().any(|row| !row.note.is_empty());
         let mut rows = String::new();
@@ -245,16 +246,14 @@ impl Results {
             cells.extend(entry.figures().map(|figure| self.cell(entry, figure)));
             cells.extend(has_ratios.then(|| self.ratio(entry).map(digits).unwrap_or_default()));
             cells.extend(has_notes.then(|| entry.row.note.to_owned()));
-            rows += &line(cells.iter().map(String::as_str).collect());
+            rows += &format!("| {} |\n", cells.join(" | "));
         }
         if rows.is_empty() {
             return rows;
         }
-        let mut heads = vec![table.head];
-        heads.extend(table.columns.iter().map(|(_, head)| *head));
-        heads.extend(has_ratios.then_some("ratio").into_iter().chain(has_notes.then_some("note")));
-        let rule = format!("|{}\n", "---|".repeat(heads.len()));
-        line(heads) + &rule + &rows
+        let heads = table.columns.iter().map(|(_, head)| *head);
+        let heads = heads.chain(has_ratios.then_some("ratio")).chain(has_notes.then_some("note"));
+        markdown_head(table.head, heads) + &rows
     }
 
     /// Returns a table whose rows are cells. Further figures follow the first in parentheses.
@@ -269,9 +268,7 @@ impl Results {
         let lines = entries.chunk_by(|one, next| one.row.label == next.row.label);
         for line in lines.filter(|line| line.iter().any(|entry| self.count(*entry) > 0)) {
             if text.is_empty() {
-                let heads = Vec::from_iter(line.iter().filter_map(|it| it.row.column)).join(" | ");
-                text =
-                    format!("| {} | {heads} |\n|{}\n", table.head, "---|".repeat(1 + line.len()));
+                text = markdown_head(table.head, line.iter().filter_map(|it| it.row.column));
             }
             let cells = Vec::from_iter(line.iter().map(cell)).join(" | ");
             text += &format!("| {} | {cells} |\n", line[0].row.label);
@@ -303,14 +300,10 @@ impl Results {
     }
 }
 
-/// A function as a subject.
-#[derive(Debug)]
-struct Run(fn(&Bench) -> Result<Figures, Failure>);
-
-impl Subject for Run {
-    fn measure(&self, bench: &Bench) -> Result<Figures, Failure> {
-        self.0(bench)
-    }
+/// Returns the first two lines of a table in Markdown.
+fn markdown_head<'a>(first: &'a str, further: impl Iterator<Item = &'a str>) -> String {
+    let heads = Vec::from_iter([first].into_iter().chain(further));
+    format!("| {} |\n|{}\n", heads.join(" | "), "---|".repeat(heads.len()))
 }
 
 /// Returns how long a load runs before it is measured.

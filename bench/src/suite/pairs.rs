@@ -9,24 +9,23 @@ use ringway_measure::runner::load_run::LoadRun;
 use ringway_measure::runner::server::Server;
 use ringway_measure::runner::subject::{Bench, Subject};
 
-use super::server::{self, BATCHES, InMemory, OnDisk};
+use super::server::Work::{self, InMemory, OnDisk};
+use super::server::{self, BATCHES};
+use super::tables::{LEASED, LEASED_SINGLY};
 use super::{Row, Run, Table, failed, gateways, workers};
 use Figure::{MessagesPerSecond, P50Ns, ServerCpuNsPerMessage};
 
 /// The program with which [`BUILDS`] compares.
 pub static BEFORE: OnceLock<PathBuf> = OnceLock::new();
 
-const LEASED: LoadRun = LoadRun { op: "put-take", ..BATCHES };
-const SINGLE: LoadRun = LoadRun { batch: 1, pipeline: 64, connections: 50, ..LEASED };
-
 /// A table with two rows for each load, the second of which is divided by the first.
 macro_rules! pairs {
     ($name:literal, $first:tt, $second:tt, [$($further:tt)*]) => {
         pairs!($name, $first, $second;
-            ("batches", Work::Memory(LEASED), MessagesPerSecond),
-            ("single requests", Work::Memory(SINGLE), MessagesPerSecond),
-            ("durable batches", Work::Disk(LoadRun { pipeline: 32, ..LEASED }), MessagesPerSecond),
-            ("round trip", Work::Memory(LoadRun::ROUND_TRIP), P50Ns),
+            ("batches", InMemory(LEASED), MessagesPerSecond),
+            ("single requests", InMemory(LEASED_SINGLY), MessagesPerSecond),
+            ("durable batches", OnDisk(LoadRun { pipeline: 32, ..LEASED }), MessagesPerSecond),
+            ("round trip", InMemory(LoadRun::ROUND_TRIP), P50Ns),
             $($further)*
         )
     };
@@ -56,12 +55,12 @@ pub const BUILDS: Table = pairs!(
     ("before", Side::Before),
     ("now", Side::Now),
     [
-        ("durable puts", Work::Disk(BATCHES), MessagesPerSecond),
-        ("durable round trip", Work::Disk(LoadRun::ROUND_TRIP), P50Ns),
-        ("HTTP", Work::Other(Run(gateways::http)), MessagesPerSecond),
-        ("TLS", Work::Other(Run(server::tls)), MessagesPerSecond),
-        ("a pool", Work::Other(Run(workers::python)), MessagesPerSecond),
-        ("workflow steps", Work::Other(Run(workers::workflow_steps)), MessagesPerSecond),
+        ("durable puts", OnDisk(BATCHES), MessagesPerSecond),
+        ("durable round trip", OnDisk(LoadRun::ROUND_TRIP), P50Ns),
+        ("HTTP", Run(gateways::http), MessagesPerSecond),
+        ("TLS", Run(server::tls), MessagesPerSecond),
+        ("a pool", Run(workers::python), MessagesPerSecond),
+        ("workflow steps", Run(workers::workflow_steps), MessagesPerSecond),
     ]
 );
 
@@ -70,14 +69,6 @@ enum Side {
     Driver(&'static str),
     Before,
     Now,
-}
-
-#[derive(Debug)]
-enum Work {
-    Memory(LoadRun),
-    Disk(LoadRun),
-    /// It starts a server of its own, with the default driver.
-    Other(Run),
 }
 
 #[derive(Debug)]
@@ -97,17 +88,13 @@ impl Subject for On {
             }
             Side::Now => {}
         }
-        match self.1 {
-            Work::Memory(run) => InMemory(run).measure_with(&bench, &flags),
-            Work::Disk(run) => OnDisk(run).measure_with(&bench, &flags),
-            Work::Other(ref run) => run.measure(&bench),
-        }
+        self.1.measure_with(&bench, &flags)
     }
 }
 
 /// Succeeds if a server that may choose its driver takes io_uring.
 fn has_both_drivers(bench: &Bench) -> Result<(), Failure> {
-    let flags = ["--shards".into(), "1".into()];
+    let flags = ["--shards", "1"];
     let server = Server::start_under(&["env", "RINGWAY_DRIVER=auto"], &bench.program, &flags)?;
     match Driver::of_server(&server) {
         driver if driver.name == "io_uring" => Ok(()),

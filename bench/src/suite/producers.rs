@@ -2,53 +2,28 @@
 //!
 //! `bench/producers.py` measures itself. The CPU time in these figures is that of the producer.
 
-use std::process::Command;
-
 use ringway_measure::runner::figure::{Failure, Figure, Figures};
 use ringway_measure::runner::subject::Bench;
 
 use super::failed;
 use super::peers::host::{HostServer, REDIS, Safety, pinned};
 use super::server::serve;
+use super::workers::{PYTHON_CLIENT, require_python};
 
 const PRODUCER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/producers.py");
-const PYTHON_CLIENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../clients/python/src");
-/// Tasks of asyncio, each of which waits for one message at a time.
-const TASKS: usize = 100;
 
-/// A plain loop of blocking `put`.
-pub(super) fn ringway_loop(bench: &Bench) -> Result<Figures, Failure> {
-    with_ringway(bench, 0)
-}
-
-/// Tasks that each await `put`.
-pub(super) fn ringway_tasks(bench: &Bench) -> Result<Figures, Failure> {
-    with_ringway(bench, TASKS)
-}
-
-/// A plain loop of blocking `lpush`.
-pub(super) fn redis_loop(bench: &Bench) -> Result<Figures, Failure> {
-    with_redis(bench, 0)
-}
-
-/// Tasks that each await `lpush`.
-pub(super) fn redis_tasks(bench: &Bench) -> Result<Figures, Failure> {
-    with_redis(bench, TASKS)
-}
-
-fn with_ringway(bench: &Bench, tasks: usize) -> Result<Figures, Failure> {
+/// Tasks that each await `put`, or with 0 tasks a plain loop of blocking calls.
+pub(super) fn ringway<const TASKS: usize>(bench: &Bench) -> Result<Figures, Failure> {
     let server = serve(bench, &[])?;
-    produce(bench, "ringway", server.address(), tasks)
+    produce(bench, "ringway", server.address(), TASKS)
 }
 
-fn with_redis(bench: &Bench, tasks: usize) -> Result<Figures, Failure> {
-    let import = ["-c", "import hiredis, redis.asyncio; redis.asyncio.Redis.aclose"];
-    if !Command::new("python3").args(import).output()?.status.success() {
-        let remedy = "redis-py was not measured: install it with pip install -U 'redis[hiredis]'.";
-        return Err(Failure::NotInstalled(remedy.to_owned()));
-    }
+/// Like [`ringway`], with `lpush`.
+pub(super) fn redis<const TASKS: usize>(bench: &Bench) -> Result<Figures, Failure> {
+    let import = "import hiredis, redis.asyncio; redis.asyncio.Redis.aclose";
+    require_python("redis-py", import, "-U 'redis[hiredis]'")?;
     let redis = HostServer::start(&REDIS, bench, Safety::Memory)?;
-    produce(bench, "redis", &format!("127.0.0.1:{}", redis.port), tasks)
+    produce(bench, "redis", &format!("127.0.0.1:{}", redis.port), TASKS)
 }
 
 /// Runs the producer. Without tasks it uses the blocking client.

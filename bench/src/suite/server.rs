@@ -2,11 +2,12 @@
 //! many things to keep.
 
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ringway_client::{
     Attribute, Batch, Client, FullPolicy, NewMessage, Options, QueueOptions, Tls,
 };
+use ringway_measure::floors::Throughput;
 use ringway_measure::floors::disk::{growing_writes, synced_echo, synced_writes};
 use ringway_measure::load::Settings;
 use ringway_measure::runner::bare::of_latency;
@@ -43,10 +44,7 @@ const FILLING_BATCH: usize = 1_000;
 
 /// Starts a server with one shard. Like other systems, its whole process has one CPU.
 pub(super) fn serve(bench: &Bench, flags: &[&str]) -> Result<Server, Failure> {
-    let cpu = bench.cpus.server.to_string();
-    let flags = [&["--shards", "1", "--cpus", &cpu], flags].concat();
-    let flags: Vec<_> = flags.into_iter().map(str::to_owned).collect();
-    Server::start_under(&["taskset", "--cpu-list", &cpu], &bench.program, &flags)
+    Server::one_shard(&["taskset", "--cpu-list", &bench.cpus.server.to_string()], bench, flags)
 }
 
 /// A server with `--data`.
@@ -109,42 +107,40 @@ pub(super) fn fill_log_files(bench: &Bench, all: &[Server], run: LoadRun) -> Res
     Ok(())
 }
 
-/// A load on queues in memory.
+/// What a row does.
 #[derive(Debug)]
-pub(super) struct InMemory(pub LoadRun);
+pub(super) enum Work {
+    /// A load on queues in memory.
+    InMemory(LoadRun),
+    /// A load on stored queues. It sleeps while it waits, like the plain writer: the host of a
+    /// virtual machine may count the work of the disk among the machine's CPU time.
+    OnDisk(LoadRun),
+    /// A function, which starts its own servers.
+    Run(fn(&Bench) -> Result<Figures, Failure>),
+}
 
-impl Subject for InMemory {
+impl Subject for Work {
     fn measure(&self, bench: &Bench) -> Result<Figures, Failure> {
         self.measure_with(bench, &[])
     }
 }
 
-impl InMemory {
-    /// Measures a server that has these further flags.
+impl Work {
+    /// Gives the server of a load these further flags. A function does not get them.
     pub fn measure_with(&self, bench: &Bench, flags: &[&str]) -> Result<Figures, Failure> {
-        // A round trip has the default, with which the shard polls.
-        let spin = if self.0.connections == 1 { &[] } else { NO_SPIN };
-        drive(bench, &[serve(bench, &[spin, flags].concat())?], self.0)
-    }
-}
-
-/// A load on stored queues. It sleeps while it waits, like the plain writer: the host of a virtual
-/// machine may count the work of the disk among the machine's CPU time.
-#[derive(Debug)]
-pub(super) struct OnDisk(pub LoadRun);
-
-impl Subject for OnDisk {
-    fn measure(&self, bench: &Bench) -> Result<Figures, Failure> {
-        self.measure_with(bench, &[])
-    }
-}
-
-impl OnDisk {
-    /// Measures a server that has these further flags.
-    pub fn measure_with(&self, bench: &Bench, flags: &[&str]) -> Result<Figures, Failure> {
-        let stored = Stored::start(bench, &[NO_SPIN, flags].concat())?;
-        fill_log_files(bench, &stored.server, LoadRun { wait: "block", ..BATCHES })?;
-        drive(bench, &stored.server, LoadRun { wait: "block", ..self.0 })
+        match *self {
+            Self::InMemory(run) => {
+                // A round trip has the default, with which the shard polls.
+                let spin = if run.connections == 1 { &[] } else { NO_SPIN };
+                drive(bench, &[serve(bench, &[spin, flags].concat())?], run)
+            }
+            Self::OnDisk(run) => {
+                let stored = Stored::start(bench, &[NO_SPIN, flags].concat())?;
+                fill_log_files(bench, &stored.server, LoadRun { wait: "block", ..BATCHES })?;
+                drive(bench, &stored.server, LoadRun { wait: "block", ..run })
+            }
+            Self::Run(measure) => measure(bench),
+        }
     }
 }
 
@@ -195,14 +191,9 @@ pub(super) fn sender(bench: &Bench) -> Result<Figures, Failure> {
         let client = connect(&server)?;
         let sender = client.sender(client.declare("jobs", Some(dropping())).map_err(failed)?);
         let send = |time| {
-            let (began, mut sent) = (Instant::now(), 0);
-            while sent == 0 || began.elapsed() < time {
-                for _ in 0..1_000 {
-                    sender.send(&NewMessage::new(&PAYLOAD)).map_err(failed)?;
-                }
-                sent += 1_000;
-            }
-            sender.flush().map_err(failed).map(|_| sent)
+            let one = |_| sender.send(&NewMessage::new(&PAYLOAD)).map(drop).map_err(failed);
+            let sent = Throughput::of(time, || (0..1_000).try_for_each(one).map(|()| 1_000))?;
+            sender.flush().map_err(failed).map(|_| sent.count)
         };
         send(warm_up(bench))?;
         under_load(&[server.id()], || send(bench.duration))
@@ -228,22 +219,13 @@ pub(super) fn echo_with_sync(bench: &Bench) -> Result<Figures, Failure> {
 pub(super) fn message_memory(bench: &Bench, with: &[Attribute<'_>]) -> Result<Figures, Failure> {
     let server = serve(bench, &[])?;
     let before = resident_bytes(server.id())?;
-    let messages = fill(bench, &server, 2_000_000, with)?;
-    let each = resident_bytes(server.id())?.saturating_sub(before) as f64 / messages as f64;
-    Ok(Figures::from([(Figure::BytesBeyondPayload, each - PAYLOAD.len() as f64)]))
-}
-
-/// Puts about so many messages, or one batch in a quick run. Returns their number.
-fn fill(
-    bench: &Bench,
-    server: &Server,
-    messages: usize,
-    attributes: &[Attribute<'_>],
-) -> Result<usize, Failure> {
-    let (client, mut batch) = (connect(server)?, Batch::default());
-    (0..FILLING_BATCH).try_for_each(|_| batch.push(attributes, &PAYLOAD)).map_err(failed)?;
+    let (client, mut batch) = (connect(&server)?, Batch::default());
+    (0..FILLING_BATCH).try_for_each(|_| batch.push(with, &PAYLOAD)).map_err(failed)?;
     let queue = client.declare("jobs", None).map_err(failed)?;
-    let puts = if bench.is_quick { 1 } else { messages / FILLING_BATCH };
+    let puts = if bench.is_quick { 1 } else { 2_000_000 / FILLING_BATCH };
     (0..puts).try_for_each(|_| client.put_batch(queue, &batch).map(drop)).map_err(failed)?;
-    Ok(puts * FILLING_BATCH)
+    drop(client);
+    let more = resident_bytes(server.id())?.saturating_sub(before);
+    let each = more as f64 / (puts * FILLING_BATCH) as f64;
+    Ok(Figures::from([(Figure::BytesBeyondPayload, each - PAYLOAD.len() as f64)]))
 }

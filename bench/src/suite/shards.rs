@@ -18,7 +18,7 @@ use ringway_measure::runner::server::{Folder, Server};
 use ringway_measure::runner::subject::{Bench, Subject};
 
 use super::server::{NO_SPIN, PAYLOAD, connect, wait_for_log_files};
-use super::{Row, Table, failed};
+use super::{Row, Table, failed, markdown_head};
 use crate::instructions::{CACHEGRIND, counted};
 
 /// Connections for each shard. Each has 64 requests of one message in flight.
@@ -102,7 +102,6 @@ impl Case {
         if self.is_stored {
             flags.extend(["--data", &data]);
         }
-        let flags: Vec<_> = flags.into_iter().map(str::to_owned).collect();
         let starter = [&["taskset", "--cpu-list", &cpu], tool].concat();
         Server::start_under(&starter, &bench.program, &flags)
     }
@@ -172,8 +171,8 @@ pub fn instructions(bench: &Bench, show: impl Fn(&str)) -> Result<(), Failure> {
     let tool = ["valgrind", "--fair-sched=yes", "--tool=none"];
     let driver = Driver::of_server(&case.start(bench, &Folder::new()?, &tool)?);
     show(&format!("driver: {driver}\n"));
-    show(&format!("| shards | {} |", COUNTS.map(|count| count.to_string()).join(" | ")));
-    show(&format!("|{}", "---|".repeat(1 + COUNTS.len())));
+    let heads = ROWS[..COUNTS.len()].iter().filter_map(|row| row.column);
+    show(markdown_head(SHARDS.head, heads).trim_end());
     for &(label, is_stored, is_direct) in CASES {
         let mut line = format!("| {label} |");
         for shards in COUNTS {

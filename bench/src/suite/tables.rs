@@ -12,7 +12,8 @@ use ringway_measure::runner::subject::Subject;
 
 use super::peers::host::Safety::{Memory, Replicated, Synced, Written};
 use super::peers::{Idle, Loaded, OwnTool, PeerRun, System::*};
-use super::server::{self, BATCHES, IN_A_WRITE, InMemory, OnDisk};
+use super::server::Work::{InMemory, OnDisk};
+use super::server::{self, BATCHES, IN_A_WRITE};
 use super::shards::{SHARDS, balance};
 use super::{Role, Row, Run, Table, backlog, cluster, floors, gateways, producers, workers};
 use crate::overload::scenarios::{ALONE, GROWING_QUEUE};
@@ -89,9 +90,10 @@ const LONG: PeerRun = PeerRun { pipeline: 256, batch: 64, bytes: 1_000, ..WINDOW
 const ONE: PeerRun = PeerRun { connections: 1, pipeline: 1, batch: 1, takes: false, ..WINDOWS };
 const SYNCED_ONE: PeerRun = PeerRun { safety: Synced, ..ONE };
 /// `ringway load` puts, takes under a lease, and acknowledges.
-const LEASED: LoadRun = LoadRun { op: "put-take", ..BATCHES };
+pub(super) const LEASED: LoadRun = LoadRun { op: "put-take", ..BATCHES };
 /// The defaults of `ringway load`.
-const LEASED_SINGLY: LoadRun = LoadRun { batch: 1, pipeline: 64, connections: 50, ..LEASED };
+pub(super) const LEASED_SINGLY: LoadRun =
+    LoadRun { batch: 1, pipeline: 64, connections: 50, ..LEASED };
 
 const KEEPS: &str = "keeps acknowledged messages";
 const KEEPS_UNCONFIRMED: &str = "keeps acknowledged messages; acknowledgements unconfirmed";
@@ -104,10 +106,6 @@ const fn peer(label: &'static str, subject: &'static dyn Subject) -> Row {
 
 const fn rates(name: &'static str, head: &'static str, rows: &'static [Row]) -> Table {
     Table { name, head, columns: RATE_AND_CPU, rows }
-}
-
-pub(super) const fn leased(load_flags: &'static [&'static str]) -> InMemory {
-    InMemory(LoadRun { load_flags, ..LEASED })
 }
 
 /// Work queues in memory.
@@ -297,14 +295,17 @@ const PYTHON: Table = Table {
     ],
 };
 
+/// Tasks of asyncio, each of which waits for one message at a time.
+const TASKS: usize = 100;
+
 const PRODUCERS: Table = rates(
     "producers",
     "Python producers",
     &[
-        Row::ours("asyncio", &Run(producers::ringway_tasks)).against("redis-py, asyncio"),
-        peer("redis-py, asyncio", &Run(producers::redis_tasks)),
-        Row::ours("loop", &Run(producers::ringway_loop)).against("redis-py, loop"),
-        peer("redis-py, loop", &Run(producers::redis_loop)),
+        Row::ours("asyncio", &Run(producers::ringway::<TASKS>)).against("redis-py, asyncio"),
+        peer("redis-py, asyncio", &Run(producers::redis::<TASKS>)),
+        Row::ours("loop", &Run(producers::ringway::<0>)).against("redis-py, loop"),
+        peer("redis-py, loop", &Run(producers::redis::<0>)),
     ],
 );
 

@@ -19,7 +19,8 @@ use super::peers::host::{HostServer, REDIS, Safety, pinned};
 use super::server::{PAYLOAD, connect, serve};
 use super::{failed, on_cpu, under_load};
 
-const PYTHON_CLIENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../clients/python/src");
+pub(super) const PYTHON_CLIENT: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../clients/python/src");
 /// As with Ringway, a job is acknowledged after it has run, and has no result.
 const CELERY_TASKS: &str = r#"
 import os, sys
@@ -53,6 +54,13 @@ impl Drop for Workers {
     }
 }
 
+/// Fails unless Python can run `import`, which needs `package`.
+pub(super) fn require_python(name: &str, import: &str, package: &str) -> Result<(), Failure> {
+    let is_installed = Command::new("python3").args(["-c", import]).output()?.status.success();
+    let remedy = format!("{name} was not measured: install it with pip install {package}.");
+    if is_installed { Ok(()) } else { Err(Failure::NotInstalled(remedy)) }
+}
+
 /// Returns a folder whose `data()` has `tasks.py`.
 fn tasks(code: &str) -> Result<Folder, Failure> {
     let folder = Folder::new()?;
@@ -66,7 +74,7 @@ pub(super) fn python(bench: &Bench) -> Result<Figures, Failure> {
     let (server, folder) = (serve(bench, &[])?, tasks("def nothing(job): pass\n")?);
     let client = connect(&server)?;
     let queue = client.declare("jobs", None).map_err(failed)?;
-    let mut pool = pinned(bench.cpus.client, &bench.program.to_string_lossy());
+    let mut pool = pinned(bench.cpus.client, &bench.program);
     pool.args(["work", "jobs", "--address", server.address(), "-n", "1"]);
     pool.args(["--python", "tasks:nothing"]).env("PYTHONPATH", PYTHON_CLIENT);
     let pool = Workers(pool.current_dir(folder.data()).stderr(Stdio::null()).spawn()?);
@@ -83,11 +91,7 @@ pub(super) fn python(bench: &Bench) -> Result<Figures, Failure> {
 
 /// The CPU time of a Celery worker and its child for a job that does nothing.
 pub(super) fn celery(bench: &Bench) -> Result<Figures, Failure> {
-    let import = ["-c", "import celery, redis"];
-    if !Command::new("python3").args(import).output()?.status.success() {
-        let remedy = "Celery was not measured: install it with pip install 'celery[redis]'.";
-        return Err(Failure::NotInstalled(remedy.to_owned()));
-    }
+    require_python("Celery", "import celery, redis", "'celery[redis]'")?;
     let (redis, folder) = (HostServer::start(&REDIS, bench, Safety::Memory)?, tasks(CELERY_TASKS)?);
     let python = |cpu, arguments: &[&str]| {
         let mut command = pinned(cpu, "python3");

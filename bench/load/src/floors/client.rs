@@ -4,6 +4,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
+use super::Throughput;
 use super::cpus::CpuPair;
 use super::latency::{self, Latency};
 
@@ -65,7 +66,7 @@ pub fn pipelines(
     connections: usize,
     window_bytes: usize,
     duration: Duration,
-) -> io::Result<(u64, f64)> {
+) -> io::Result<Throughput> {
     let (mut window, mut sockets) = (vec![0x5a; window_bytes], Vec::new());
     for _ in 0..connections {
         let mut socket = TcpStream::connect(address)?;
@@ -73,17 +74,15 @@ pub fn pipelines(
         socket.write_all(&window)?;
         sockets.push(socket);
     }
-    let (began, mut bytes) = (Instant::now(), 0);
-    while bytes == 0 || began.elapsed() < duration {
+    let echoed = Throughput::of(duration, || {
         for socket in &mut sockets {
             socket.read_exact(&mut window)?;
             socket.write_all(&window)?;
-            bytes += window_bytes as u64;
         }
-    }
-    let seconds = began.elapsed().as_secs_f64();
+        io::Result::Ok((connections * window_bytes) as u64)
+    })?;
     sockets.iter_mut().try_for_each(|socket| socket.read_exact(&mut window))?;
-    Ok((bytes, seconds))
+    Ok(echoed)
 }
 
 /// Bytes that were read or written, 0 if the socket was not ready. The end of the stream is an
@@ -99,20 +98,16 @@ pub fn now_or_later(done: io::Result<usize>) -> io::Result<usize> {
 }
 
 /// Writes zeros for `duration`; returns bytes and the seconds until the server had read them all.
-pub fn stream(address: SocketAddr, duration: Duration) -> io::Result<(u64, f64)> {
+pub fn stream(address: SocketAddr, duration: Duration) -> io::Result<Throughput> {
     let mut socket = TcpStream::connect(address)?;
     let block = vec![0; STREAM_WRITE_BYTES];
-    let mut bytes = 0;
     let began = Instant::now();
-    while bytes == 0 || began.elapsed() < duration {
-        socket.write_all(&block)?;
-        bytes += block.len() as u64;
-    }
+    let sent = Throughput::of(duration, || socket.write_all(&block).map(|()| block.len() as u64))?;
     // The server closes when it has read the end of the stream, so megabytes that are still in
     // socket buffers do not count as received before they are.
     socket.shutdown(Shutdown::Write)?;
     socket.read_to_end(&mut Vec::new())?;
-    Ok((bytes, began.elapsed().as_secs_f64()))
+    Ok(Throughput { seconds: began.elapsed().as_secs_f64(), ..sent })
 }
 
 /// Writes all of `bytes`, pausing while a non-blocking socket is full.

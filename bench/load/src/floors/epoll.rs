@@ -13,7 +13,7 @@ use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 use rustix::io::Errno;
 
 use super::client::{self, ClientWait, STREAM_WRITE_BYTES};
-use super::{CpuPair, Latency, Stream, pair};
+use super::{CpuPair, Latency, Throughput, pair};
 
 const EVENTS_MAX: usize = 64;
 const LISTENER: u64 = u64::MAX;
@@ -34,15 +34,6 @@ pub enum ServerWait {
     Busy,
     /// Sleeps in epoll.
     Sleeping,
-}
-
-impl ServerWait {
-    fn timeout(self) -> Option<&'static Timespec> {
-        match self {
-            Self::Busy => Some(&Timespec { tv_sec: 0, tv_nsec: 0 }),
-            Self::Sleeping => None,
-        }
-    }
 }
 
 /// Ping-pong of `message_bytes` with an epoll echo server for about `duration`.
@@ -67,13 +58,12 @@ pub fn echo(
 ///
 /// # Errors
 /// When a thread cannot be pinned or a socket fails.
-pub fn sink(cpus: CpuPair, server: ServerWait, duration: Duration) -> io::Result<Stream> {
-    let (bytes, seconds) = pair::run(
+pub fn sink(cpus: CpuPair, server: ServerWait, duration: Duration) -> io::Result<Throughput> {
+    pair::run(
         cpus,
         |listener| serve(listener, Role::Sink, server, cpus),
         |address| client::stream(address, duration),
-    )?;
-    Ok(Stream { bytes, seconds })
+    )
 }
 
 /// An epoll echo server whose connections have `window_bytes` in flight each, for about `duration`.
@@ -85,13 +75,12 @@ pub fn pipelined_echo(
     connections: usize,
     window_bytes: usize,
     duration: Duration,
-) -> io::Result<Stream> {
-    let (bytes, seconds) = pair::run(
+) -> io::Result<Throughput> {
+    pair::run(
         cpus,
         |listener| serve(listener, Role::Echo, ServerWait::Busy, cpus),
         |address| client::pipelines(address, connections, window_bytes, duration),
-    )?;
-    Ok(Stream { bytes, seconds })
+    )
 }
 
 /// Serves until the last connection has closed.
@@ -99,11 +88,12 @@ fn serve(listener: TcpListener, role: Role, wait: ServerWait, cpus: CpuPair) -> 
     listener.set_nonblocking(true)?;
     let epoll = epoll::create(CreateFlags::CLOEXEC)?;
     epoll::add(&epoll, &listener, EventData::new_u64(LISTENER), EventFlags::IN)?;
+    let timeout = (wait == ServerWait::Busy).then_some(&Timespec { tv_sec: 0, tv_nsec: 0 });
     let mut events = Vec::with_capacity(EVENTS_MAX);
     let mut connections: Vec<Option<TcpStream>> = Vec::new();
     let mut buffer = vec![0; STREAM_WRITE_BYTES];
     loop {
-        match epoll::wait(&epoll, spare_capacity(&mut events), wait.timeout()) {
+        match epoll::wait(&epoll, spare_capacity(&mut events), timeout) {
             Ok(0) | Err(Errno::INTR) if cpus.is_shared() => cpus.pause(),
             Ok(_) | Err(Errno::INTR) => {}
             Err(error) => return Err(error.into()),
@@ -169,7 +159,7 @@ mod tests {
                 assert!(latency.p50 <= latency.p999 && latency.p999 <= latency.max, "{latency:?}");
             }
             let floor = sink(cpus, server, SHORT).expect("sink runs");
-            assert!(floor.bytes_per_second() > 1e4 && floor.seconds >= 0.02, "{floor:?}");
+            assert!(floor.per_second() > 1e4 && floor.seconds >= 0.02, "{floor:?}");
         }
     }
 

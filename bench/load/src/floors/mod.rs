@@ -20,22 +20,33 @@ pub mod epoll;
 pub mod latency;
 pub mod pair;
 
+use std::time::{Duration, Instant};
+
 pub use client::ClientWait;
 pub use cpus::CpuPair;
 pub use latency::Latency;
 
-/// A one-way stream into a server that drops it.
+/// How much was done in some time.
 #[derive(Clone, Copy, Debug)]
-pub struct Stream {
-    /// Bytes the server read, all of them.
-    pub bytes: u64,
-    /// From the first write until the server had read the last byte.
+pub struct Throughput {
+    /// Bytes or messages.
+    pub count: u64,
+    /// The time that they took.
     pub seconds: f64,
 }
 
-impl Stream {
-    /// Bytes a second.
-    pub fn bytes_per_second(&self) -> f64 {
-        self.bytes as f64 / self.seconds
+impl Throughput {
+    /// Repeats `step` for `duration`, and until it has done something. A step returns its count.
+    pub fn of<E>(duration: Duration, mut step: impl FnMut() -> Result<u64, E>) -> Result<Self, E> {
+        let (began, mut count) = (Instant::now(), 0);
+        while count == 0 || began.elapsed() < duration {
+            count += step()?;
+        }
+        Ok(Self { count, seconds: began.elapsed().as_secs_f64() })
+    }
+
+    /// Bytes or messages a second.
+    pub fn per_second(&self) -> f64 {
+        self.count as f64 / self.seconds
     }
 }

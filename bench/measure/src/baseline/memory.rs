@@ -21,9 +21,7 @@ pub struct Memory;
 
 impl Subject for Memory {
     fn measure(&self, bench: &Bench) -> Result<Figures, Failure> {
-        let cpu = bench.cpus.server.to_string();
-        let flags = ["--shards", "1", "--cpus", &cpu].map(str::to_owned);
-        let server = Server::start(&bench.program, &flags)?;
+        let server = Server::one_shard(&[], bench, &[])?;
         let used = || resident_bytes(server.id()).map(|bytes| bytes as f64);
         let told = |error: ringway_client::Error| Failure::Failed(error.to_string());
         let client = Client::connect(server.address(), &Options::default()).map_err(told)?;

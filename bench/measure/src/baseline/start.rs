@@ -21,11 +21,7 @@ impl Subject for Start {
     fn measure(&self, bench: &Bench) -> Result<Figures, Failure> {
         let shards = self.0.to_string();
         let flags = ["--shards".into(), shards, "--cpus".into(), bench.cpus.list()];
-        median_of(STARTS, || {
-            let began = Instant::now();
-            let _server = Server::start(&bench.program, &flags)?;
-            Ok(began.elapsed())
-        })
+        median_of(STARTS, || Server::start(&bench.program, &flags))
     }
 
     fn time_needed(&self, _: &Bench) -> Duration {
@@ -39,11 +35,8 @@ pub struct Spawn;
 
 impl Subject for Spawn {
     fn measure(&self, _: &Bench) -> Result<Figures, Failure> {
-        median_of(SHELL_STARTS, || {
-            let began = Instant::now();
-            Command::new("/bin/sh").args(["-c", "exit 0"]).stdin(Stdio::null()).status()?;
-            Ok(began.elapsed())
-        })
+        let shell = || Command::new("/bin/sh").args(["-c", "exit 0"]).stdin(Stdio::null()).status();
+        median_of(SHELL_STARTS, || Ok(shell()?))
     }
 
     fn time_needed(&self, _: &Bench) -> Duration {
@@ -51,12 +44,10 @@ impl Subject for Spawn {
     }
 }
 
-fn median_of(
-    starts: usize,
-    start: impl Fn() -> Result<Duration, Failure>,
-) -> Result<Figures, Failure> {
-    let times: Result<Vec<_>, _> =
-        (0..starts).map(|_| start().map(|took| took.as_nanos() as f64)).collect();
+/// The time to drop the result of `start` does not count.
+fn median_of<T>(starts: usize, start: impl Fn() -> Result<T, Failure>) -> Result<Figures, Failure> {
+    let time = |began: Instant| start().map(|_running| began.elapsed().as_nanos() as f64);
+    let times: Result<Vec<_>, _> = (0..starts).map(|_| time(Instant::now())).collect();
     let median = Spread::of(&times?).map(|spread| spread.median);
     Ok(Figures::default().with(Figure::StartNs, median))
 }

@@ -4,7 +4,7 @@ use super::figure::{Failure, Figure, Figures};
 use super::load_run::LoadRun;
 use super::subject::{Bench, Subject};
 use crate::floors::epoll::{self, ServerWait};
-use crate::floors::{ClientWait, Latency, Stream};
+use crate::floors::{ClientWait, Latency};
 
 /// Ping-pong with raw epoll.
 #[derive(Debug)]
@@ -19,13 +19,19 @@ impl Subject for EpollEcho {
     }
 }
 
-/// A stream into busy-polling raw epoll.
+/// A stream into raw epoll that uses its whole CPU, counted in messages of the usual size.
 #[derive(Debug)]
 pub struct EpollSink;
 
 impl Subject for EpollSink {
     fn measure(&self, bench: &Bench) -> Result<Figures, Failure> {
-        Ok(of_stream(epoll::sink(bench.cpus, ServerWait::Busy, bench.duration)?))
+        let bytes = epoll::sink(bench.cpus, ServerWait::Busy, bench.duration)?.per_second();
+        let messages = bytes / f64::from(LoadRun::MESSAGE_BYTES);
+        Ok(Figures::from([
+            (Figure::BytesPerSecond, bytes),
+            (Figure::MessagesPerSecond, messages),
+            (Figure::MessagesPerServerCpuSecond, messages),
+        ]))
     }
 }
 
@@ -36,16 +42,5 @@ pub fn of_latency(latency: Latency) -> Figures {
         (Figure::P99Ns, latency.p99 as f64),
         (Figure::P999Ns, latency.p999 as f64),
         (Figure::MaxNs, latency.max as f64),
-    ])
-}
-
-/// A stream as so many messages of the usual size, into a server that uses its whole CPU.
-pub fn of_stream(stream: Stream) -> Figures {
-    let bytes = stream.bytes_per_second();
-    let messages = bytes / f64::from(LoadRun::MESSAGE_BYTES);
-    Figures::from([
-        (Figure::BytesPerSecond, bytes),
-        (Figure::MessagesPerSecond, messages),
-        (Figure::MessagesPerServerCpuSecond, messages),
     ])
 }

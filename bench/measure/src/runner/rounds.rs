@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::figure::{Failure, Figures};
 use super::scenario::Scenario;
-use super::subject::{Bench, Subject};
+use super::subject::Bench;
 
 /// What all rounds gave for one scenario.
 #[derive(Debug)]
@@ -92,12 +92,8 @@ pub fn failures(all: &[Measured]) -> Vec<String> {
 
 /// Returns about how long so many rounds take.
 pub fn time_needed(scenarios: &[&'static Scenario], rounds: u32, bench: &Bench) -> Duration {
-    let of = |subject: &&dyn Subject| subject.time_needed(bench);
-    let in_rounds = |scenario: &&Scenario| {
-        let once = of(&scenario.ours) + scenario.reference.as_ref().map_or(Duration::ZERO, of);
-        once * rounds
-    };
-    scenarios.iter().map(in_rounds).sum()
+    let subjects = scenarios.iter().flat_map(|it| it.reference.into_iter().chain([it.ours]));
+    subjects.map(|subject| subject.time_needed(bench) * rounds).sum()
 }
 
 #[cfg(test)]
@@ -126,7 +122,7 @@ mod tests {
     fn each_round_measures_both_sides_and_only_the_wanted_scenarios() {
         let told = RefCell::new(Vec::new());
         let progress = |text: &str| told.borrow_mut().push(text.to_owned());
-        let script = Script::new("rounds", "exit 3");
+        let script = Script::new("exit 3");
         let is_wanted = |it: &Measured, round| round == 0 || it.scenario.name == "sink";
         let all = run_where(&[&SINK, &BROKEN], 2, &is_wanted, &bench(&script), &progress);
         assert_eq!(told.into_inner(), ["round 1: sink", "round 1: broken", "round 2: sink"]);
@@ -138,7 +134,7 @@ mod tests {
 
     #[test]
     fn the_time_needed_counts_every_side() {
-        let script = Script::new("time", "exit 3");
+        let script = Script::new("exit 3");
         let needed = time_needed(&[&SINK, &BROKEN], 3, &bench(&script));
         assert_eq!(needed, Duration::from_millis(3 * 3 * 5));
     }

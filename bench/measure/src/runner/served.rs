@@ -45,7 +45,7 @@ mod tests {
 
     /// `$9` is the value of `--port-file`: serve --listen A --shards 2 --cpus L --port-file F.
     fn check(name: &str, script: &str, is_idle: bool) {
-        let script = Script::new(name, script);
+        let script = Script::new(script);
         let bench = Bench::quick(script.path.clone(), CpuPair { server: 0, client: 1 });
         let bench = Bench { idle: Duration::from_millis(200), ..bench };
         let figures = Idle(2).measure(&bench).expect("it ran");

@@ -59,30 +59,32 @@ impl Server {
 
     /// Starts `program serve` with `flags` and waits until it serves.
     pub fn start(program: &Path, flags: &[String]) -> Result<Self, Failure> {
-        Self::start_at("127.0.0.1:0", program, flags)
+        Self::start_under(&[], program, &Vec::from_iter(flags.iter().map(String::as_str)))
     }
 
     /// Starts a server at a given address.
-    pub fn start_at(address: &str, program: &Path, flags: &[String]) -> Result<Self, Failure> {
+    pub fn start_at(address: &str, program: &Path, flags: &[&str]) -> Result<Self, Failure> {
         Self::spawn(ringway(program), address, flags)
     }
 
     /// Starts a server with other limits or priorities. `starter` is a program with arguments that
     /// sets them and then becomes the server.
-    pub fn start_under(
-        starter: &[&str],
-        program: &Path,
-        flags: &[String],
-    ) -> Result<Self, Failure> {
+    pub fn start_under(starter: &[&str], program: &Path, flags: &[&str]) -> Result<Self, Failure> {
         let Some((first, arguments)) = starter.split_first() else {
-            return Self::start(program, flags);
+            return Self::start_at("127.0.0.1:0", program, flags);
         };
         let mut command = ringway(Path::new(first));
         command.args(arguments).arg(program);
         Self::spawn(command, "127.0.0.1:0", flags)
     }
 
-    fn spawn(mut program: Command, address: &str, flags: &[String]) -> Result<Self, Failure> {
+    /// Like [`Server::start_under`], with one shard on the CPU of servers.
+    pub fn one_shard(starter: &[&str], bench: &Bench, flags: &[&str]) -> Result<Self, Failure> {
+        let shard = ["--shards", "1", "--cpus", &bench.cpus.server.to_string()];
+        Self::start_under(starter, &bench.program, &[&shard, flags].concat())
+    }
+
+    fn spawn(mut program: Command, address: &str, flags: &[&str]) -> Result<Self, Failure> {
         let folder = Folder::new()?;
         let child = program
             .args(["serve", "--listen", address])
@@ -233,13 +235,13 @@ pub(crate) mod tests {
     /// A program of a few lines of shell that stands in for `ringway`, removed when dropped.
     pub struct Script {
         pub path: PathBuf,
+        _folder: Folder,
     }
 
     impl Script {
-        /// `name` tells the scripts of different tests apart.
-        pub fn new(name: &str, lines: &str) -> Self {
-            let name = format!("ringway-{}-{name}", std::process::id());
-            let path = std::env::temp_dir().join(name);
+        pub fn new(lines: &str) -> Self {
+            let folder = Folder::new().expect("a temporary folder");
+            let path = folder.path.join("ringway");
             // A shell writes it: a descriptor open for writing here could be inherited by a child
             // that another test starts just then, and the kernel runs no file that is open so.
             let written = Command::new("sh")
@@ -247,13 +249,7 @@ pub(crate) mod tests {
                 .args([path.as_os_str(), lines.as_ref()])
                 .status();
             assert!(written.is_ok_and(|status| status.success()), "{} is written", path.display());
-            Self { path }
-        }
-    }
-
-    impl Drop for Script {
-        fn drop(&mut self) {
-            let _ = fs::remove_file(&self.path);
+            Self { path, _folder: folder }
         }
     }
 
@@ -267,7 +263,7 @@ pub(crate) mod tests {
 
     #[test]
     fn it_starts_tells_its_address_and_is_gone_after() {
-        let script = Script::new("stays", STAYS);
+        let script = Script::new(STAYS);
         let server = Server::start(&script.path, &flags()).expect("it serves");
         assert_eq!(server.address(), "127.0.0.1:4711");
         let running = PathBuf::from(format!("/proc/{}", server.id()));
@@ -279,7 +275,7 @@ pub(crate) mod tests {
 
     #[test]
     fn a_server_that_ends_says_why() {
-        let script = Script::new("ends", "echo io_uring is blocked here >&2; exit 78");
+        let script = Script::new("echo io_uring is blocked here >&2; exit 78");
         let failure = Server::start(&script.path, &flags()).err().expect("it ended").to_string();
         assert!(failure.contains("78") && failure.contains("io_uring is blocked"), "{failure}");
     }

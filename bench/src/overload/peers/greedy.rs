@@ -8,7 +8,7 @@ use ringway_protocol::frame::HEADER_BYTES;
 use ringway_protocol::request::{Subscribe, Take};
 use ringway_protocol::{FullPolicy, GroupId};
 
-use super::{Outcome, Place, batch};
+use super::{Outcome, Place, batch, encoded};
 use crate::queue_figures::take;
 use ringway_measure::load::idle::greeted;
 
@@ -28,8 +28,8 @@ const LEASE_MS: u32 = 100;
 const TAKEN: usize = 100;
 
 /// A subscription on each stream of one connection, which then goes, ten times a second.
-pub(super) fn open_streams(place: &Place) -> Outcome {
-    let (control, queue) = place.queue(QueueOptions::default())?;
+pub fn open_streams(place: &Place) -> Outcome {
+    let queue = place.queue(QueueOptions::default(), &[])?;
     let mut subscribes = Vec::new();
     for stream in 0..place.count as u32 {
         let (messages, bytes, batch_max, lease_ms, rate) = (1, 0, 1, 0, 0);
@@ -55,14 +55,12 @@ pub(super) fn open_streams(place: &Place) -> Outcome {
         opened += answered as u64;
         Ok(())
     })?;
-    control.delete(queue)?;
     Ok(opened)
 }
 
 /// All sockets send in the same moment, more of them than there are receive buffers.
-pub(super) fn send_together(place: &Place) -> Outcome {
-    let mut echo = Vec::new();
-    Request::Echo(&[0; TOGETHER_BYTES]).encode(0, 1, &mut echo);
+pub fn send_together(place: &Place) -> Outcome {
+    let echo = encoded(Request::Echo(&[0; TOGETHER_BYTES]));
     let mut peers = greeted(&place.address, "", place.count)?;
     let mut reply = [0; HEADER_BYTES + TOGETHER_BYTES];
     let mut sent = 0;
@@ -77,35 +75,26 @@ pub(super) fn send_together(place: &Place) -> Outcome {
 }
 
 /// Single puts as fast as one connection gets them answered.
-pub(super) fn flood(place: &Place) -> Outcome {
+pub fn flood(place: &Place) -> Outcome {
     let options = QueueOptions { full_policy: FullPolicy::DropOldest, ..Default::default() };
-    let (control, queue) = place.queue(QueueOptions { bytes_max: 64 << 20, ..options })?;
+    let queue = place.queue(QueueOptions { bytes_max: 64 << 20, ..options }, &[])?;
     place.ready();
-    let messages = place.repeat(&Template::put(queue, &batch(1, 100)?), FLOOD_IN_FLIGHT)?;
-    control.delete(queue)?;
-    Ok(messages)
+    place.repeat(&Template::put(queue, &batch(1, 100)?), FLOOD_IN_FLIGHT)
 }
 
 /// Puts batches into a queue without consumers.
-pub(super) fn fill_queue(place: &Place) -> Outcome {
+pub fn fill_queue(place: &Place) -> Outcome {
     let options = QueueOptions { bytes_max: ENDLESS_BYTES, ..Default::default() };
-    let (control, queue) = place.queue(options)?;
+    let queue = place.queue(options, &[])?;
     place.ready();
-    let messages = place.repeat(&Template::put(queue, &batch(FILL.0, FILL.1)?), FILL_IN_FLIGHT)?;
-    control.delete(queue)?;
-    Ok(messages)
+    place.repeat(&Template::put(queue, &batch(FILL.0, FILL.1)?), FILL_IN_FLIGHT)
 }
 
 /// Takes messages and lets their leases end, again and again.
-pub(super) fn never_acknowledge(place: &Place) -> Outcome {
-    let (control, queue) = place.queue(QueueOptions::default())?;
-    let batch = batch(TAKEN, 100)?;
-    for _ in 0..place.count.div_ceil(TAKEN) {
-        control.put_batch(queue, &batch)?;
-    }
+pub fn never_acknowledge(place: &Place) -> Outcome {
+    let batches = place.count.div_ceil(TAKEN);
+    let queue = place.queue(QueueOptions::default(), &vec![&batch(TAKEN, 100)?; batches])?;
     place.ready();
     let take = Take { lease_ms: LEASE_MS, wait_ms: LEASE_MS, ..take(queue, TAKEN as u32) };
-    let messages = place.repeat(&Template::new(&Request::Take(take)), 1)?;
-    control.delete(queue)?;
-    Ok(messages)
+    place.repeat(&Template::new(&Request::Take(take)), 1)
 }

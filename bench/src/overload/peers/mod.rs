@@ -6,54 +6,34 @@
 //! ```
 //! Each client acts at least once, even if it is told to stop before it had any CPU time.
 
-mod greedy;
-mod silent;
-mod storm;
-mod web;
+pub(super) mod greedy;
+pub(super) mod silent;
+pub(super) mod storm;
+pub(super) mod web;
 
+use std::cell::Cell;
 use std::io::{self, BufRead};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use ringway_client::{Batch, Client, Options, Pipeline, QueueId, QueueOptions, Reply, Template};
+use ringway_client::{
+    Batch, Client, Error, Options, Pipeline, QueueId, QueueOptions, Reply, Request, Template,
+};
+
+use super::scenarios::BESIDE;
 
 /// How often the clients have misbehaved, or the error that ends their process.
 pub type Outcome = Result<u64, Box<dyn std::error::Error>>;
 
 /// What a misbehaving client does until it is told to stop.
-type Play = fn(&Place) -> Outcome;
+pub type Play = fn(&Place) -> Outcome;
 
-/// All misbehaving clients, by the names that their process gets.
-const PEERS: &[(&str, Play)] = &[
-    ("stops-reading", silent::stop_reading),
-    ("never-reads", silent::never_read),
-    ("half-open", silent::vanish),
-    ("idle", silent::idle),
-    ("waits", silent::wait),
-    ("writes-bytes", silent::write_bytes),
-    ("connects", storm::connect),
-    ("connects-and-closes", storm::connect_and_close),
-    ("breaks-off", storm::break_off),
-    ("takes-descriptors", storm::take_descriptors),
-    ("opens-streams", greedy::open_streams),
-    ("sends-together", greedy::send_together),
-    ("floods", greedy::flood),
-    ("fills-queue", greedy::fill_queue),
-    ("never-acknowledges", greedy::never_acknowledge),
-    ("resets-streams", web::reset_streams),
-    ("endless-headers", web::never_end_headers),
-    ("bombs-headers", web::bomb_headers),
-    ("sends-nothing", web::send_nothing),
-    ("hurries-calls", web::hurry_calls),
-    ("calls-in-vain", web::call_in_vain),
-    ("has-no-room", web::have_no_room),
-];
-
-/// Misbehaves as the name says.
-pub fn play(peer: &str, place: &Place) -> Outcome {
-    let known = PEERS.iter().find(|(name, _)| *name == peer);
-    let (_, play) = known.ok_or_else(|| format!("no client misbehaves as '{peer}'"))?;
-    play(place)
+/// Misbehaves like the clients of the row with this label.
+pub fn play(label: &str, place: &Place) -> Outcome {
+    let known = BESIDE.iter().find(|beside| beside.label == label);
+    let count = (known.ok_or_else(|| format!("no client misbehaves as '{label}'"))?.play)(place)?;
+    place.delete_queue()?;
+    Ok(count)
 }
 
 static GO: AtomicBool = AtomicBool::new(false);
@@ -67,6 +47,8 @@ pub struct Place {
     pub address: String,
     /// How many connections, streams or messages there are, depending on the kind of client.
     pub count: usize,
+    /// Their queue, if they have one, and the client that has declared it.
+    queue: Cell<Option<(Client, QueueId)>>,
 }
 
 impl Place {
@@ -78,7 +60,7 @@ impl Place {
             }
             STOP.store(true, Ordering::Relaxed);
         });
-        Self { address, count }
+        Self { address, count, queue: Cell::new(None) }
     }
 
     /// Reports that all are connected, and waits for the start.
@@ -112,12 +94,19 @@ impl Place {
         }
     }
 
-    /// A queue of these peers, without a limit of deliveries.
-    fn queue(&self, options: QueueOptions) -> Result<(Client, QueueId), ringway_client::Error> {
+    /// Declares a queue without a limit of deliveries, and puts `batches` into it. It is deleted
+    /// when the peers have gone.
+    fn queue(&self, options: QueueOptions, batches: &[&Batch]) -> Result<QueueId, Error> {
         let control = Client::connect(&self.address, &Options::default())?;
-        let queue = control
-            .declare(&self.queue_name(), Some(QueueOptions { deliveries_max: 0, ..options }))?;
-        Ok((control, queue))
+        let options = QueueOptions { deliveries_max: 0, ..options };
+        let queue = control.declare(&self.queue_name(), Some(options))?;
+        batches.iter().try_for_each(|batch| control.put_batch(queue, batch).map(drop))?;
+        self.queue.set(Some((control, queue)));
+        Ok(queue)
+    }
+
+    fn delete_queue(&self) -> Result<(), Error> {
+        self.queue.take().map_or(Ok(()), |(control, queue)| control.delete(queue).map(drop))
     }
 
     fn queue_name(&self) -> String {
@@ -126,7 +115,7 @@ impl Place {
 
     /// Sends a request again and again, so many at a time. Returns how many messages
     /// were put or taken.
-    fn repeat(&self, request: &Template, in_flight: u64) -> Result<u64, ringway_client::Error> {
+    fn repeat(&self, request: &Template, in_flight: u64) -> Outcome {
         let mut pipeline = Pipeline::connect(&self.address, &Options::default())?;
         let (mut sent, mut answered, mut messages) = (0, 0, 0);
         while self.goes_on() || answered == 0 {
@@ -153,6 +142,12 @@ impl Place {
 }
 
 /// So many messages of so many bytes.
-fn batch(messages: usize, bytes: usize) -> Result<Batch, ringway_client::Error> {
+fn batch(messages: usize, bytes: usize) -> Result<Batch, Error> {
     Batch::of(&vec![vec![0x5a_u8; bytes]; messages])
+}
+
+fn encoded(request: Request<'_>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    request.encode(0, 1, &mut bytes);
+    bytes
 }

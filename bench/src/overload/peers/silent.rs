@@ -1,7 +1,6 @@
 //! Clients that stay connected but do not read, answer, or finish their frames.
 
-use std::io::{self, ErrorKind, Write};
-use std::net::TcpStream;
+use std::io::{ErrorKind, Write};
 use std::time::{Duration, Instant};
 
 use ringway_client::{Outbox, QueueOptions, Request};
@@ -10,7 +9,7 @@ use ringway_protocol::request::{Subscribe, Take};
 use ringway_protocol::{FullPolicy, GroupId};
 use socket2::{SockFilter, SockRef};
 
-use super::{Outcome, Place, batch};
+use super::{Outcome, Place, batch, encoded};
 use crate::queue_figures::take;
 use ringway_measure::load::idle::greeted;
 
@@ -29,14 +28,10 @@ const WAIT_MS: u32 = 60_000;
 const DROP_ALL: SockFilter = SockFilter::new(0x06, 0, 0, 0);
 
 /// Each consumer is pushed as much as a credit allows and reads none of it.
-pub(super) fn stop_reading(place: &Place) -> Outcome {
-    let (control, queue) = place.queue(QueueOptions::default())?;
-    let batch = batch(FILL.0, FILL.1)?;
-    let wanted = place.count * CREDIT_BYTES_MAX as usize;
-    for _ in 0..wanted.div_ceil(FILL.0 * FILL.1) {
-        control.put_batch(queue, &batch)?;
-    }
-    let subscribe = Request::Subscribe(Subscribe {
+pub fn stop_reading(place: &Place) -> Outcome {
+    let batches = (place.count * CREDIT_BYTES_MAX as usize).div_ceil(FILL.0 * FILL.1);
+    let queue = place.queue(QueueOptions::default(), &vec![&batch(FILL.0, FILL.1)?; batches])?;
+    let subscribe = encoded(Request::Subscribe(Subscribe {
         queue,
         group: GroupId::DEFAULT,
         messages: CREDIT_MESSAGES_MAX,
@@ -44,28 +39,26 @@ pub(super) fn stop_reading(place: &Place) -> Outcome {
         batch_max: FILL.0 as u32,
         lease_ms: 0,
         rate: 0,
-    });
+    }));
     let mut consumers = greeted(&place.address, "", place.count)?;
-    consumers.iter_mut().try_for_each(|consumer| send(consumer, &subscribe))?;
+    consumers.iter_mut().try_for_each(|consumer| consumer.write_all(&subscribe))?;
     place.ready();
     let mut stopped = consumers.len() as u64;
     place.every(NEXT_CONSUMER, || {
         let mut next = greeted(&place.address, "", 1)?;
-        send(&mut next[0], &subscribe)?;
+        next[0].write_all(&subscribe)?;
         consumers.append(&mut next);
         consumers.remove(0);
         stopped += 1;
         Ok(())
     })?;
-    drop(consumers);
-    control.delete(queue)?;
     Ok(stopped)
 }
 
 /// Each producer puts until its socket takes no more, and tries again and again.
-pub(super) fn never_read(place: &Place) -> Outcome {
+pub fn never_read(place: &Place) -> Outcome {
     let options = QueueOptions { full_policy: FullPolicy::DropOldest, ..Default::default() };
-    let (control, queue) = place.queue(QueueOptions { bytes_max: 16 << 20, ..options })?;
+    let queue = place.queue(QueueOptions { bytes_max: 16 << 20, ..options }, &[])?;
     let (one, mut puts) = (batch(1, 10)?, Outbox::default());
     (0..1000).for_each(|number| puts.put(queue, &one, number));
     let mut producers = greeted(&place.address, "", place.count)?;
@@ -96,24 +89,24 @@ pub(super) fn never_read(place: &Place) -> Outcome {
     }
     place.ready();
     place.every(Duration::from_millis(1), || push(&mut bytes))?;
-    control.delete(queue)?;
+    place.delete_queue()?;
     Ok(bytes / (puts.unsent().len() as u64 / 1000))
 }
 
 /// The server owes each peer an answer that nothing acknowledges any more, not even TCP.
-pub(super) fn vanish(place: &Place) -> Outcome {
+pub fn vanish(place: &Place) -> Outcome {
     let mut peers = greeted(&place.address, "", place.count)?;
     place.ready();
     for peer in &mut peers {
         SockRef::from(&*peer).attach_filter(&[DROP_ALL])?;
-        send(peer, &Request::Echo(&[0; OWED_BYTES]))?;
+        peer.write_all(&encoded(Request::Echo(&[0; OWED_BYTES])))?;
     }
     place.stay();
     Ok(peers.len() as u64)
 }
 
 /// Connections that do nothing.
-pub(super) fn idle(place: &Place) -> Outcome {
+pub fn idle(place: &Place) -> Outcome {
     let peers = greeted(&place.address, "", place.count)?;
     place.ready();
     place.stay();
@@ -121,23 +114,20 @@ pub(super) fn idle(place: &Place) -> Outcome {
 }
 
 /// All consumers wait for a message of an empty queue.
-pub(super) fn wait(place: &Place) -> Outcome {
-    let (control, queue) = place.queue(QueueOptions::default())?;
+pub fn wait(place: &Place) -> Outcome {
+    let queue = place.queue(QueueOptions::default(), &[])?;
     let mut consumers = greeted(&place.address, "", place.count)?;
-    let take = Request::Take(Take { wait_ms: WAIT_MS, ..take(queue, 1) });
-    consumers.iter_mut().try_for_each(|consumer| send(consumer, &take))?;
+    let take = encoded(Request::Take(Take { wait_ms: WAIT_MS, ..take(queue, 1) }));
+    consumers.iter_mut().try_for_each(|consumer| consumer.write_all(&take))?;
     place.ready();
     place.stay();
-    drop(consumers);
-    control.delete(queue)?;
     Ok(place.count as u64)
 }
 
 /// Each connection writes one byte a second, all of them spread evenly over it. One that the server
 /// has given up writes no more.
-pub(super) fn write_bytes(place: &Place) -> Outcome {
-    let mut frame = Vec::new();
-    Request::Echo(&[0; 64]).encode(0, 1, &mut frame);
+pub fn write_bytes(place: &Place) -> Outcome {
+    let frame = encoded(Request::Echo(&[0; 64]));
     let mut writers = greeted(&place.address, "", place.count)?;
     place.ready();
     let (began, mut turn, mut written) = (Instant::now(), 0, 0);
@@ -151,10 +141,4 @@ pub(super) fn write_bytes(place: &Place) -> Outcome {
         std::thread::sleep(Duration::from_millis(1));
     }
     Ok(written)
-}
-
-fn send(peer: &mut TcpStream, request: &Request<'_>) -> io::Result<()> {
-    let mut bytes = Vec::new();
-    request.encode(0, 1, &mut bytes);
-    peer.write_all(&bytes)
 }

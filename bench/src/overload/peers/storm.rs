@@ -6,7 +6,7 @@ use std::time::Duration;
 use ringway_client::Request;
 use socket2::SockRef;
 
-use super::{Outcome, Place};
+use super::{Outcome, Place, encoded};
 use ringway_measure::load::idle::{connect as connect_one, greeted, resolve};
 
 /// Connections that end together.
@@ -15,7 +15,7 @@ const TOGETHER: usize = 50;
 const FRAME_BYTES: usize = 1000;
 
 /// They come as fast as they can, greet, and stay.
-pub(super) fn connect(place: &Place) -> Outcome {
+pub fn connect(place: &Place) -> Outcome {
     place.ready();
     let mut peers = Vec::new();
     while peers.is_empty() || peers.len() < place.count && place.goes_on() {
@@ -26,7 +26,7 @@ pub(super) fn connect(place: &Place) -> Outcome {
 }
 
 /// They come as fast as they can, and go without a word.
-pub(super) fn connect_and_close(place: &Place) -> Outcome {
+pub fn connect_and_close(place: &Place) -> Outcome {
     let address = resolve(&place.address)?;
     place.ready();
     let mut count = 0;
@@ -39,9 +39,8 @@ pub(super) fn connect_and_close(place: &Place) -> Outcome {
 }
 
 /// They go in the middle of a frame, every other one with a reset.
-pub(super) fn break_off(place: &Place) -> Outcome {
-    let mut frame = Vec::new();
-    Request::Echo(&[0; FRAME_BYTES]).encode(0, 1, &mut frame);
+pub fn break_off(place: &Place) -> Outcome {
+    let frame = encoded(Request::Echo(&[0; FRAME_BYTES]));
     place.ready();
     let mut count = 0;
     while count == 0 || count < place.count && place.goes_on() {
@@ -58,7 +57,7 @@ pub(super) fn break_off(place: &Place) -> Outcome {
 }
 
 /// They come without greeting, which a server without descriptors could not answer, and stay.
-pub(super) fn take_descriptors(place: &Place) -> Outcome {
+pub fn take_descriptors(place: &Place) -> Outcome {
     let address = resolve(&place.address)?;
     place.ready();
     let peers: Result<Vec<_>, _> =

@@ -21,26 +21,24 @@ const PATIENCE: Duration = Duration::from_millis(100);
 const UNREAD: (usize, usize) = (100, 60_000);
 
 /// Each stream is reset right behind its request, which would have waited.
-pub(super) fn reset_streams(place: &Place) -> Outcome {
-    let (control, queue) = place.queue(QueueOptions::default())?;
+pub fn reset_streams(place: &Place) -> Outcome {
+    place.queue(QueueOptions::default(), &[])?;
     let take = post(&format!("/v1/queues/{}/take?wait_ms=60000", place.queue_name()));
-    let written = harass(place, |stream| {
+    harass(place, |stream| {
         let begin = frame(HEADERS, END_HEADERS | END_STREAM, stream, &take);
         [begin, frame(RST_STREAM, 0, stream, &8_u32.to_be_bytes())].concat()
-    })?;
-    control.delete(queue)?;
-    Ok(written)
+    })
 }
 
 /// One request whose headers go on and on.
-pub(super) fn never_end_headers(place: &Place) -> Outcome {
+pub fn never_end_headers(place: &Place) -> Outcome {
     let begin = frame(HEADERS, 0, 1, &post("/healthz"));
     let more = frame(CONTINUATION, 0, 1, &header("x", &"y".repeat(100)));
     harass(place, |stream| if stream == 1 { begin.clone() } else { more.clone() })
 }
 
 /// A value that both sides remember, and requests that name it a thousand times each.
-pub(super) fn bomb_headers(place: &Place) -> Outcome {
+pub fn bomb_headers(place: &Place) -> Outcome {
     let long = [&[0x40, 1, b'x', 0x7f, 0xa1, 0x1e][..], &[b'y'; 4_000]].concat();
     let first = [post("/healthz"), long].concat();
     let others = [post("/healthz"), vec![0xbe; 1_000]].concat();
@@ -51,25 +49,23 @@ pub(super) fn bomb_headers(place: &Place) -> Outcome {
 }
 
 /// One request whose body comes in frames without a byte.
-pub(super) fn send_nothing(place: &Place) -> Outcome {
+pub fn send_nothing(place: &Place) -> Outcome {
     let begin = frame(HEADERS, END_HEADERS, 1, &post("/v1/queues/none/messages"));
     harass(place, |stream| if stream == 1 { begin.clone() } else { frame(DATA, 0, 1, &[]) })
 }
 
 /// Calls that would wait for a message, and may last for a nanosecond.
-pub(super) fn hurry_calls(place: &Place) -> Outcome {
-    let (control, queue) = place.queue(QueueOptions::default())?;
+pub fn hurry_calls(place: &Place) -> Outcome {
+    place.queue(QueueOptions::default(), &[])?;
     let wanted = TakeRequest { queue: place.queue_name(), wait_ms: 60_000, ..Default::default() };
     let wanted = wanted.encode_to_vec();
     let deadline = header("grpc-timeout", "1n");
     let take = |stream| call(stream, "/ringway.v1.QueueService/Take", &deadline, &wanted);
-    let written = harass(place, take)?;
-    control.delete(queue)?;
-    Ok(written)
+    harass(place, take)
 }
 
 /// Calls whose messages say that they are compressed, or have 2 GiB.
-pub(super) fn call_in_vain(place: &Place) -> Outcome {
+pub fn call_in_vain(place: &Place) -> Outcome {
     let path = post("/ringway.v1.IngestService/Ingest");
     let headers = [path, header("content-type", "application/grpc")].concat();
     harass(place, |stream| {
@@ -80,12 +76,8 @@ pub(super) fn call_in_vain(place: &Place) -> Outcome {
 }
 
 /// Consumers that are sent events and have said that there is room for no byte of them.
-pub(super) fn have_no_room(place: &Place) -> Outcome {
-    let (control, queue) = place.queue(QueueOptions::default())?;
-    let one = batch(1, UNREAD.1)?;
-    for _ in 0..UNREAD.0 {
-        control.put_batch(queue, &one)?;
-    }
+pub fn have_no_room(place: &Place) -> Outcome {
+    place.queue(QueueOptions::default(), &[&batch(1, UNREAD.1)?; UNREAD.0])?;
     // The first header says GET instead of POST.
     let follow = post(&format!("/v1/queues/{}/messages", place.queue_name()));
     let follow = [&[0x82], &follow[1..]].concat();
@@ -100,10 +92,7 @@ pub(super) fn have_no_room(place: &Place) -> Outcome {
     let peers = (0..place.count).map(join).collect::<io::Result<Vec<_>>>()?;
     place.ready();
     place.stay();
-    let count = peers.len() as u64;
-    drop(peers);
-    control.delete(queue)?;
-    Ok(count)
+    Ok(peers.len() as u64)
 }
 
 /// Writes what `next` makes of the number of each stream; returns how many the sockets took.
