@@ -26,7 +26,7 @@ BUILT ?=
 TARGET = $${CARGO_TARGET_DIR:-target}
 
 help: ## list the verbs
-	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 13
+	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 13
 
 setup: ## install a C compiler and Python, if they are missing
 	@scripts/setup.sh
@@ -145,6 +145,10 @@ go-bench: ## measure the Go client beside redigo and the Rust client
 
 bridge: ## the bridge to NATS and Kafka: its lints, and its tests with real servers
 	@RINGWAY="$(RINGWAY)" scripts/bridge.sh $(ARGS)
+
+.PHONY: k6
+k6: ## test the scripts in scripts/k6 with the debug build; RINGWAY=PROGRAM tests with that one
+	@scripts/k6.sh
 
 .PHONY: api
 api: ## whether the Rust and Python APIs still serve programs of the last release

@@ -5,6 +5,7 @@ set -euo pipefail
 to=$(realpath "$1")
 cd "$(dirname "$0")/.."
 named=({README,ARCHITECTURE,CHANGELOG,CONTRIBUTING}.md LICENSE-{MIT,APACHE}
+  scripts/k6/{http,grpc,plan}.js
   scripts/{load,tune-shards}.sh clients/python/{README.md,LICENSE-{MIT,APACHE},pyproject.toml})
 
 if [[ -e .git ]]; then

@@ -87,6 +87,8 @@ def test_only_tracked_files_are_packed(dist: Path) -> None:
     for listing in (archive, package):
         scripts = re.findall(r"-rwxr-xr-x .*/scripts/(.+)", listing)
         assert sorted(scripts) == ["load.sh", "tune-shards.sh"]
+        assert sorted(re.findall(r"/scripts/k6/(.+)", listing)) == ["grpc.js", "http.js", "plan.js"]
+        assert "/proto/ringway/v1/queue.proto" in listing, "grpc.js loads it"
 
 
 def test_sources_without_git_give_the_same_files(tmp_path: Path) -> None:
