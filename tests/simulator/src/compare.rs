@@ -27,8 +27,9 @@ pub fn compare(seed: u64, options: Options) -> Result<Report, Failure> {
     let all = Vec::from_iter(FastPath::ALL.iter().copied().filter(|path| !swarm.may_differ(*path)));
     let used = Vec::from_iter(all.iter().copied().filter(|it| report.reached.count(*it, None) > 0));
     let one = (!used.is_empty()).then(|| vec![Chance::new(seed).pick(&used)]);
+    let in_neither = swarm.without.clone();
     for without in one.into_iter().chain([all]) {
-        swarm.without = without;
+        swarm.without = [without, in_neither.clone()].concat();
         let (general, found) = run(&swarm)?;
         let at = expected.iter().zip(&found).take_while(|(one, other)| one == other).count();
         let mut sentences = Vec::new();

@@ -168,7 +168,9 @@ impl Swarm {
         // A waiting take pauses for a millisecond if its payload was evicted before it was written.
         self.habits.waits &= self.cache_bytes.is_none_or(|bytes| bytes == PLENTY_BYTES);
         self.habits.strays = Rate::NEVER;
-        Self { without: Vec::new(), has_workflows: false, is_in_step: true, ..self }
+        // Other paths move the ends of series, so neither run has any where these ends matter.
+        let without = Vec::from_iter(Some(FastPath::TakeSeries).filter(|it| self.may_differ(*it)));
+        Self { without, has_workflows: false, is_in_step: true, ..self }
     }
 
     /// Returns true if results may differ once payloads are read: a take of several messages may
