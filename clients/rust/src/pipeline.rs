@@ -147,6 +147,14 @@ impl Pipeline {
         let Self { inbox, outbox, .. } = self;
         let mut count = 0;
         let loss = loop {
+            inbox.take_frames(|frame| {
+                let is_reply = frame.header.kind != GOODBYE;
+                if is_reply {
+                    on_reply(frame, outbox);
+                    count += 1;
+                }
+                is_reply
+            });
             match inbox.next_frame() {
                 Ok(Some(frame)) if frame.header.kind == GOODBYE => break goodbye(frame),
                 Ok(Some(frame)) => {

@@ -185,6 +185,22 @@ impl Inbox {
         }
     }
 
+    /// Passes on the valid frames in the buffer until `take` refuses one. This is quicker than
+    /// [`Inbox::next_frame`], whose result the processor has to assemble in memory.
+    #[inline(always)]
+    pub(crate) fn take_frames(&mut self, mut take: impl FnMut(Frame<'_>) -> bool) {
+        let mut rest = self.unread();
+        while self.long_received == 0
+            && let Some((head, after)) = rest.split_first_chunk()
+            && let header @ Header { flags: 0, .. } = Header::decode(head)
+            && let Some((body, after)) = after.split_at_checked(header.length as usize)
+            && take(Frame { header, body })
+        {
+            rest = after;
+        }
+        self.consumed = self.received - rest.len();
+    }
+
     /// Received bytes that do not belong to a returned frame.
     pub(crate) fn unread(&self) -> &[u8] {
         &self.bytes[self.consumed..self.received]

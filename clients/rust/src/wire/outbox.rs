@@ -10,6 +10,9 @@ use ringway_protocol::{LeaseId, QueueId, Records};
 
 use crate::batch::Batch;
 
+/// So many sent bytes may stay in front of the unsent ones, or four times as many as those.
+const SENT_BYTES_MAX: usize = 1 << 20;
+
 /// An encoded request that is sent many times with different numbers.
 #[derive(Clone, Debug)]
 pub struct Template {
@@ -62,7 +65,7 @@ impl Outbox {
     }
 
     /// Appends an encoded request with another number. This costs one copy.
-    #[inline]
+    #[inline(always)]
     pub fn template(&mut self, template: &Template, number: u32) {
         const NUMBER_AT: usize = HEADER_BYTES - 4;
         let at = self.bytes.len() + NUMBER_AT;
@@ -139,6 +142,9 @@ impl Outbox {
         if self.sent == self.bytes.len() {
             self.bytes.clear();
             self.sent = 0;
+        } else if self.sent > SENT_BYTES_MAX.max(4 * self.len()) {
+            // A connection that is never idle would otherwise keep all that it has ever sent.
+            self.bytes.drain(..std::mem::take(&mut self.sent));
         }
     }
 
@@ -183,6 +189,18 @@ mod tests {
         request.encode(0, 78, &mut expected);
         assert_eq!(outbox.unsent(), expected);
     }
+
+    #[test]
+    fn an_outbox_that_is_never_empty_stays_small() {
+        let mut outbox = Outbox::default();
+        outbox.complete(&[0; 100_000]);
+        for byte in 1..=100 {
+            outbox.complete(&[byte; 100_000]);
+            outbox.advance(100_000);
+            assert!(outbox.unsent() == [byte; 100_000] && outbox.bytes.len() < 2 * SENT_BYTES_MAX);
+        }
+    }
+
     #[test]
     fn small_requests_in_the_steady_state_keep_the_buffer() {
         let mut outbox = Outbox::default();
