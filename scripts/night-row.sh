@@ -24,6 +24,7 @@ while PROPTEST_RNG_SEED=$SEED && echo "night: $1 with seed $SEED"; do
     errors) tests storage power::an_error ;;
     repairs) tests program any_damage_leaves ;;
     stops) tests program sigterm_under_load ;;
+    loads) tests program random_loads replaces_a_lost_connection ;;
     idle) tests program an_idle_connection --show-output ;;
     loom) tests ring_models --show-output ;;
     model)

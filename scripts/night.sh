@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export SEED=${SEED:-$(date +%s)}
-all=(kills cuts bits errors repairs stops idle loom model hosts sim backlogs chaos chaos-cluster)
+all=(kills cuts bits errors repairs stops loads idle loom model hosts sim backlogs chaos{,-cluster})
 all+=(swarm compare long-{planes,hosts,tests} consumers fuzz busy-test{,-slow,-others} busy-pytest)
 
 for name in "$@"; do

@@ -1,22 +1,24 @@
 //! `ringway bench`: measures this build, and saves the figures for `ringway compare`.
 
-use std::fs::{self, OpenOptions};
 use std::io::IsTerminal;
 use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use clap::Args;
-use ringway_measure::baseline::saved::{Host, Saved};
-use ringway_measure::baseline::{MORE_ROUNDS_UNTIL, run as measure, scenarios::SCENARIOS};
+use ringway_measure::baseline::saved::Saved;
+use ringway_measure::baseline::{run as measure, scenarios::SCENARIOS};
 use ringway_measure::driver::Driver;
 use ringway_measure::floors::CpuPair;
-use ringway_measure::live::Live;
-use ringway_measure::runner::rounds::{failures, time_needed};
-use ringway_measure::runner::scenario::chosen;
+use ringway_measure::load::Settings;
+use ringway_measure::runner::division::HostCpus;
+use ringway_measure::runner::server::Server;
 use ringway_measure::runner::subject::Bench;
+use ringway_measure::scenario::{Played, Player, parse};
+use ringway_shards::machine::affinity::format_cpu_list;
 
 use crate::failure::{Failure, Outcome};
-use crate::html::{Charts, page};
+use crate::results::{Files, read};
 use crate::units::count_within;
 
 /// What follows the options of `ringway bench` in `--help`.
@@ -35,15 +37,11 @@ Examples:
 #[derive(Args)]
 #[command(after_help = AFTER_HELP)]
 pub struct BenchArguments {
-    /// Write all figures to this file
-    #[arg(long, value_name = "FILE")]
-    save: Option<PathBuf>,
+    #[command(flatten)]
+    files: Files,
     /// Keep what the file of --save has, and add this run's rounds
     #[arg(long, requires = "save")]
     add: bool,
-    /// Write a page with charts to this file: throughput, latency, scaling, history
-    #[arg(long, value_name = "FILE")]
-    html: Option<PathBuf>,
     /// An earlier run for the page, from --save (may be repeated, the oldest first)
     #[arg(long, value_name = "FILE", requires = "html")]
     history: Vec<PathBuf>,
@@ -64,27 +62,19 @@ pub struct BenchArguments {
 
 /// Measures, prints the table, and saves.
 pub fn run(arguments: &BenchArguments) -> Outcome {
-    let chosen = chosen(SCENARIOS.iter(), &arguments.only);
+    let is_named = |name: &str| arguments.only.iter().any(|text| name.contains(text));
+    let chosen = Vec::from_iter(
+        SCENARIOS.iter().filter(|it| arguments.only.is_empty() || is_named(it.name)),
+    );
     if chosen.is_empty() {
         let names: Vec<_> = SCENARIOS.iter().map(|scenario| scenario.name).collect();
         let remedy = format!("there are: {}", names.join("; "));
         return Err(Failure::usage("no scenario has such a name", remedy));
     }
-    let earlier = match &arguments.save {
-        Some(path) if arguments.add && path.exists() => {
-            Some(Saved::read(path).map_err(wrong_file)?)
-        }
-        _ => None,
-    };
-    let history = arguments.history.iter().map(|path| Saved::read(path).map_err(wrong_file));
-    let history = history.collect::<Result<Vec<_>, _>>()?;
-    if let Some(path) = &arguments.html {
-        // Before minutes of measuring, not after them.
-        OpenOptions::new().create(true).append(true).open(path).map_err(|error| {
-            let told = format!("{}: {error}", path.display());
-            Failure::usage(told, "name a file that can be written with --html")
-        })?;
-    }
+    let earlier = arguments.files.save.as_deref().filter(|path| arguments.add && path.exists());
+    let earlier = earlier.map(read).transpose()?;
+    let history = arguments.history.iter().map(|it| read(it)).collect::<Result<Vec<_>, _>>()?;
+    arguments.files.check(&[])?;
     let bench = bench(arguments)?;
     let driver = Driver::of_program(&bench.program);
     if let Some(earlier) = earlier.as_ref().filter(|it| it.driver.differs_from(&driver)) {
@@ -92,50 +82,58 @@ pub fn run(arguments: &BenchArguments) -> Outcome {
         return Err(Failure::usage(told, "set RINGWAY_DRIVER, or save to another file"));
     }
     bench.warn("ringway bench");
-    // Servers and loads start and end, too.
-    let seconds = 2 * time_needed(&chosen, arguments.rounds, &bench).as_secs() + 1;
-    let more = if bench.is_quick { seconds } else { MORE_ROUNDS_UNTIL.as_secs() };
-    ringway_command::remark!(
-        "ringway bench: {} scenarios, {seconds} s to {} s",
-        chosen.len(),
-        seconds.max(more)
-    );
-    let live = Live::default();
-    let measured = measure(&chosen, arguments.rounds, &bench, &|text| live.show(text));
-    drop(live);
-    let version = env!("CARGO_PKG_VERSION").to_owned();
-    let mut saved = Saved::new(version, Host::read(), &measured);
+    let (scenarios, rounds) =
+        (crate::text::several(chosen.len() as u64, "scenario"), arguments.rounds);
+    ringway_command::remark!("ringway bench: {scenarios}, {rounds} rounds or more");
+    let mut saved = earlier.unwrap_or_else(|| Saved::new("The benchmarks of a build.".into()));
+    let mut failures = measure(&chosen, rounds, &bench, &mut saved);
     saved.driver = driver;
     let table = saved.text(std::io::stdout().is_terminal());
     // A closed stdout must not keep the results from being saved.
     let _ = crate::output::print_line(format!("{table}\n\ndriver: {}", saved.driver));
-    if let Some(path) = &arguments.html {
-        let failed = |told: String| Failure::failed(told, "the table above is all there is");
-        let charts = Charts::measure(&bench).map_err(|failure| failed(failure.to_string()))?;
-        fs::write(path, page(&saved, &charts, &history))
-            .map_err(|error| failed(format!("{}: {error}", path.display())))?;
-    }
-    if let Some(path) = &arguments.save {
-        let saved = match earlier {
-            Some(mut earlier) => {
-                earlier.add(saved);
-                earlier
-            }
-            None => saved,
-        };
+    if arguments.files.html.is_some() {
+        failures.extend(loads(&bench).map(|loads| saved.loads = loads).err());
         saved
-            .write(path)
-            .map_err(|told| Failure::failed(told, "the table above is all there is"))?;
+            .all_warnings()
+            .iter()
+            .for_each(|it| ringway_command::remark!("charts: warning: {it}"));
     }
-    let failures = failures(&measured);
+    saved.failures.clone_from(&failures);
+    arguments.files.write(&saved, &history)?;
     if failures.is_empty() {
         return Ok(());
     }
-    Err(Failure::failed(failures.join(" "), "the rest was measured"))
+    Err(Failure::failed(failures.join("; "), "the rest was measured"))
 }
 
-fn wrong_file(told: String) -> Failure {
-    Failure::usage(told, "name a file of `ringway bench --save`, or leave it out")
+/// Measures what the charts show: each number of shards that leaves a CPU to the load at full
+/// speed, and one shard at parts of that.
+fn loads(bench: &Bench) -> Result<Vec<Played>, String> {
+    let host = HostCpus::read().map_err(|error| error.to_string())?;
+    let times =
+        if bench.is_quick { "duration = '300ms'\nwarmup = '0s'" } else { "duration = '5s'" };
+    let play = |shards: usize, options: String| -> Result<Vec<Played>, String> {
+        let mut scenario = parse(&format!("[[step]]\nfit = true\n{times}\n{options}"))?;
+        let division = host.divide(shards, &[]);
+        scenario.fit(&division, None)?;
+        let (shards, cpus) = (shards.to_string(), format_cpu_list(&division.server));
+        let flags = ["--shards", &shards, "--cpus", &cpus, "--shard-ports", "0"].map(str::to_owned);
+        let server = Server::start(&bench.program, &flags).map_err(|error| error.to_string())?;
+        let connect = Settings { address: server.address().to_owned(), ..Settings::default() };
+        let never = AtomicBool::new(false);
+        let mut player = Player::new(&connect, &never);
+        player.play(&scenario.steps[0]).map_err(|error| error.to_string())?;
+        Ok(player.played)
+    };
+    let mut all = play(1, "name = '1 shard'".into())?;
+    for percent in [20.0, 50.0, 80.0] {
+        let rate = (all[0].report.messages_per_second * percent / 100.0).max(10.0);
+        all.extend(play(1, format!("name = '{percent} % of that'\nrate = {rate:.0}"))?);
+    }
+    for shards in host.steps(None).into_iter().filter(|it| (2..host.usable()).contains(it)) {
+        all.extend(play(shards, format!("name = '{shards} shards'"))?);
+    }
+    Ok(all)
 }
 
 fn bench(arguments: &BenchArguments) -> Result<Bench, Failure> {

@@ -8,8 +8,8 @@ use clap_complete::Shell;
 
 use crate::failure::{Failure, Outcome};
 use crate::{
-    bench, cert, cluster, compare, data, demo, doctor, flow, job, load, output, schedule, secrets,
-    serve, token, top, tune,
+    bench, cert, cluster, compare, data, demo, doctor, flow, job, load, output, results, schedule,
+    secrets, serve, token, top, tune,
 };
 
 /// What follows the list of commands in `--help`.
@@ -77,8 +77,11 @@ enum Command {
     Doctor(doctor::DoctorArguments),
     /// Measure this build in a few minutes, beside references of the host, and save the figures
     Bench(bench::BenchArguments),
-    /// Say whether one saved run of `bench` is slower than another
+    /// Say whether one saved run of `load`, `tune` or `bench` is slower than another
     Compare(compare::CompareArguments),
+    /// Show a saved run, or add up those of several load hosts
+    #[command(alias = "merge")]
+    Report(results::ReportArguments),
     /// Serve on loopback, drive it with load for some seconds, report, and leave nothing running
     Demo(demo::DemoArguments),
     /// Print the script with which a shell completes commands and flags
@@ -100,7 +103,8 @@ pub fn run() -> ExitCode {
     secrets::hide();
     let outcome = match cli.command {
         Command::Serve(arguments) => serve::run(&arguments),
-        Command::Load(arguments) => return load::run(*arguments),
+        Command::Load(arguments) => load::run(*arguments),
+        Command::Report(arguments) => results::run(&arguments),
         Command::Tune(arguments) => tune::run(&arguments),
         Command::Queue(arguments) => ringway_shell::run(*arguments),
         Command::Job(arguments) => job::run(arguments),

@@ -1,27 +1,34 @@
-//! `ringway compare`: whether one build is slower than another.
+//! `ringway compare`: whether one run is slower than another.
 
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use ringway_measure::baseline::compare::{Limits, Verdict, compare, text};
-use ringway_measure::baseline::saved::Saved;
+use serde_json::json;
 
 use crate::failure::{Failure, Outcome};
 use crate::output::{documented, print_document, print_line};
 
 /// What follows the options of `ringway compare` in `--help`.
 const AFTER_HELP: &str = "\
-Both files come from `ringway bench --save`. Figures are compared by their ratio to a reference of \
-the host, so the runs may come from different days and hosts. A figure may get 20 % worse, a 99th \
-percentile 50 %, and a 99.9th 200 %. More than that with 95 % confidence is a regression, so a \
-slowdown of 25 % is found. --limits reads other limits from a TOML file:
+Both files come from --save of `ringway load`, `tune` or `bench`.
+
+Of loads, the rate and the p50 and p99 of each kind of request may get 20 % worse. A p99 may \
+always grow by 1 ms, and a p50 by 20 us, or by 1 ms if the generator lacked CPU time. The later \
+run must also have passed.
+
+Figures of `bench` are compared by their ratio to a reference of the host, so the runs may come \
+from different days and hosts. A figure may get 20 % worse, a 99th percentile 50 %, and a 99.9th \
+200 %. More than that with 95 % confidence is a regression, so a slowdown of 25 % is found.
+
+--limits reads other limits from a TOML file:
 
   default = 20
   \"batches of 256: messages a second\" = 5
 
 Exit codes: 0 nothing got worse; 1 a regression, or a figure is missing; 2 wrong usage; 3 too \
-noisy to tell: add rounds with `ringway bench --save FILE --add`.";
+noisy to tell: measure for longer, or add rounds with `ringway bench --save FILE --add`.";
 
 #[derive(Args)]
 #[command(after_help = AFTER_HELP)]
@@ -43,10 +50,7 @@ pub struct CompareArguments {
 
 /// Compares, prints, and says by the exit code whether something got worse.
 pub fn run(arguments: &CompareArguments) -> Outcome {
-    let read = |path: &Path| {
-        let remedy = "name a file of `ringway bench --save`";
-        documented(Saved::read(path).map_err(|told| Failure::usage(told, remedy)), arguments.json)
-    };
+    let read = |path| documented(crate::results::read(path), arguments.json);
     let (before, after) = (read(&arguments.before)?, read(&arguments.after)?);
     let mut limits = match &arguments.limits {
         Some(path) => documented(limits(path), arguments.json)?,
@@ -56,8 +60,9 @@ pub fn run(arguments: &CompareArguments) -> Outcome {
     let lines = compare(&before, &after, &limits)
         .map_err(|told| Failure::usage(told, "correct the file of --limits"))?;
     if arguments.json {
-        let drivers = serde_json::json!({ "before": before.driver, "after": after.driver });
-        print_document(&serde_json::json!({ "figures": lines, "drivers": drivers }))?;
+        let drivers = json!({ "before": before.driver, "after": after.driver });
+        let failed = after.violations();
+        print_document(&json!({ "figures": lines, "drivers": drivers, "violations": failed }))?;
     } else {
         print_line(text(&lines, std::io::stdout().is_terminal()))?;
         print_line(format!("\ndriver before: {}\ndriver after: {}", before.driver, after.driver))?;
@@ -67,6 +72,23 @@ pub fn run(arguments: &CompareArguments) -> Outcome {
             "ringway compare: warning: the runs have different drivers; to compare only the \
              builds, measure both with the same RINGWAY_DRIVER"
         );
+    }
+    let differences = Vec::from_iter(before.differences(&after)).join(", ");
+    let differences =
+        (!differences.is_empty()).then(|| format!("the loads differ in: {differences}"));
+    let earlier = [before.violations(), before.all_warnings()].concat();
+    let earlier = earlier.into_iter().map(|it| format!("the earlier run: {it}"));
+    let later = after.all_warnings().into_iter().map(|it| format!("the later run: {it}"));
+    for warning in earlier.chain(later).chain(differences) {
+        ringway_command::remark!("ringway compare: warning: {}", crate::terminal::line(&warning));
+    }
+    if let Some(violation) = after.violations().first() {
+        let sentence = format!("the later run has failed: {violation}");
+        return Err(Failure::failed(sentence, "`ringway report` shows it"));
+    }
+    let is_aborted = before.loads.iter().any(|it| it.report.aborted.is_some());
+    if lines.is_empty() || is_aborted || !before.failures.is_empty() {
+        return Err(Failure::failed("the earlier run is incomplete", "measure it again"));
     }
     let count = |is: fn(&Verdict) -> bool| lines.iter().filter(|line| is(&line.verdict)).count();
     let worse = count(|verdict| matches!(verdict, Verdict::Regression | Verdict::Missing));
@@ -79,8 +101,10 @@ pub fn run(arguments: &CompareArguments) -> Outcome {
         _ => None,
     });
     let Some(rounds) = rounds.max() else { return Ok(()) };
-    let remedy =
-        format!("add {rounds} rounds to each: `ringway bench --save FILE --add --rounds {rounds}`");
+    let remedy = match rounds {
+        0 => "repeat both with a longer --duration, on quiet hosts".to_owned(),
+        _ => format!("add rounds to each: `ringway bench --save FILE --add --rounds {rounds}`"),
+    };
     Err(Failure::undecided("the runs are too noisy to tell", remedy))
 }
 

@@ -14,6 +14,7 @@ use ringway_measure::load::settings::WaitMode;
 use ringway_measure::load::{self, LoadError, Report, text};
 use ringway_measure::runner::division::{Division, HostCpus};
 use ringway_measure::runner::server::{Folder, Server, ringway};
+use ringway_measure::scenario::fit::pipeline_for;
 use ringway_protocol::limits::SHARDS_MAX;
 use ringway_shards::machine::affinity::format_cpu_list;
 
@@ -54,10 +55,6 @@ const INHERITED: [&str; 5] = [
 ];
 /// Connections of each load thread.
 const CONNECTIONS_PER_THREAD: usize = 8;
-/// Messages in flight on a connection, and the requests that this may mean: enough to keep a shard
-/// busy, few enough that a request does not queue for long.
-const IN_FLIGHT: u32 = 1024;
-const PIPELINE: std::ops::RangeInclusive<u32> = 4..=64;
 /// How long the server may take to start and to end on a slow host.
 const PATIENCE: Duration = Duration::from_secs(30);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
@@ -121,11 +118,6 @@ fn against_target(per_second: f64) -> String {
     let percent = (100.0 * per_second / (TARGET_MILLIONS * 1e6)).floor();
     let verdict = if percent < 100.0 { "not reached" } else { "reached" };
     format!("{verdict}, {percent} % of {TARGET_MILLIONS} million operations a second")
-}
-
-/// Returns the requests in flight on a connection, for batches of so many messages.
-pub fn pipeline_for(batch: u32) -> u32 {
-    (IN_FLIGHT / batch.max(1)).clamp(*PIPELINE.start(), *PIPELINE.end())
 }
 
 fn settings(cpus: &Division, arguments: &DemoArguments) -> load::Settings {

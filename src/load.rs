@@ -1,21 +1,25 @@
 //! `ringway load`: the load generator's command line.
 
-use std::io::Write;
-use std::process::ExitCode;
-use std::sync::atomic::AtomicBool;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ringway_client::{Client, Error, Options, resolve_url};
+use ringway_command::remark;
+use ringway_measure::baseline::saved::Saved;
 use ringway_measure::check;
 use ringway_measure::driver::Driver;
-use ringway_measure::load::{LoadError, Settings, run as run_load, text};
-use ringway_measure::scenario::{self, Played};
-use serde::Serialize;
+use ringway_measure::load::hosts::Host;
+use ringway_measure::load::settings::RUN_ID;
+use ringway_measure::load::{LoadError, Settings, amount};
+use ringway_measure::scenario::{self, LoadFlags, Player, Scenario};
 
 use crate::connect::ConnectArguments;
-use crate::failure::Failure;
+use crate::failure::{Failure, Outcome};
+use crate::output::{documented, print};
 use crate::patience::Patience;
-use crate::units::count;
-use crate::{signals, terminal};
+use crate::results::{Files, show};
+use crate::{signals, terminal, values};
 
 /// What follows the options of `ringway load` in `--help`.
 const AFTER_HELP: &str = "\
@@ -27,201 +31,196 @@ no duplicate without a cause, and the promised order. It measures nothing: one t
 of memory each) or --duration. Exit code 1 says that something was violated.
 
 A scenario is a TOML file of steps with these options and with limits, or one of: ramp, spike, soak,
-fan-out, slow-consumers, mixed-sizes, failing-workers. --show prints such a file, as a beginning for
-your own. Exit code 1 says that a limit was not kept, or that a signal has ended the scenario.
+fan-out, slow-consumers, mixed-sizes, failing-workers, backlog, large-messages, many-clients. Flags
+replace the options of all its steps. --show prints such a file, as a beginning for your own.
+
+Exit code 1 says that a run had errors or no data, has ended early, or has not proven its limits.
 
 Examples:
-  ringway load --op put --duration 10s
-  ringway load --scenario spike
+  ringway load --fit --batch 256
+  ringway load --rate 10k --at-most p99=5ms
+  ringway load --scenario spike --save run.json --html run.html
+  ringway load --queue mail --rate 100/s --payload-lines mails.jsonl
   ringway load --check --messages 100000 --connections 20";
 
-/// Options that only a single load has.
-const OF_LOADS: [&str; 17] = [
-    "operation",
-    "size",
-    "batch",
-    "pipeline",
-    "warmup",
-    "rate",
-    "shard_aware",
-    "route",
-    "queues",
-    "queue_bytes",
-    "idle_connections",
-    "threads",
-    "cpus",
-    "wait",
-    "acknowledge",
-    "pause",
-    "WorkOptions",
-];
+/// The options of a load that may accompany `--check`.
+const OF_CHECKS: [&str; 8] =
+    ["address", "token", "connections", "duration", "queue-prefix", "keep", "seed", "fit"];
+/// A later start is probably a mistake.
+const START_WITHIN: Duration = Duration::from_secs(86_400);
 
 /// Drive a server with load and report throughput and latency.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_help = AFTER_HELP)]
 pub struct LoadArguments {
     #[command(flatten)]
-    settings: Settings,
-    #[command(flatten)]
-    connect: ConnectArguments,
-    #[command(flatten)]
-    patience: Patience,
+    flags: LoadFlags,
     /// Judge every message instead of measuring: see below
-    #[arg(long, conflicts_with_all = OF_LOADS)]
+    #[arg(long, conflicts_with_all = ["scenario", "start_at", "Files", "LimitFlags"])]
     check: bool,
     /// Play the loads of a scenario one after the other: see below
-    #[arg(long, value_name = "NAME or FILE", conflicts_with_all = OF_LOADS,
-          conflicts_with_all = ["check", "connections", "duration", "queue_prefix", "keep"],
-          conflicts_with = "seed")]
+    #[arg(long, value_name = "NAME or FILE")]
     scenario: Option<String>,
     /// With --scenario: only print its file
     #[arg(long, requires = "scenario")]
     show: bool,
     /// With --check: ask for nothing new after so many messages
     #[arg(long, default_value_t = 200_000, value_name = "N", requires = "check",
-        value_parser = count::<u64>)]
+        value_parser = amount::count::<u64>)]
     messages: u64,
+    /// Begin together with other load hosts, at 2027-01-05T10:00:00Z or at seconds since 1970
+    #[arg(long, value_name = "TIME", value_parser = start)]
+    start_at: Option<SystemTime>,
+    #[command(flatten)]
+    files: Files,
     /// Print one JSON document on stdout instead of the report
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    connect: ConnectArguments,
+    #[command(flatten)]
+    patience: Patience,
 }
 
-/// A load stays with one host of a cluster: the first that serves, or else the last.
-fn one_of(hosts: &str, options: &Options) -> String {
-    let Some((others, last)) = hosts.rsplit_once(',') else { return hosts.to_owned() };
-    others.split(',').find(|host| Client::connect(host, options).is_ok()).unwrap_or(last).to_owned()
+fn start(text: &str) -> Result<SystemTime, String> {
+    let since = text
+        .trim_start_matches('@')
+        .parse()
+        .ok()
+        .and_then(|it| Duration::try_from_secs_f64(it).ok());
+    let time =
+        since.and_then(|it| UNIX_EPOCH.checked_add(it)).map_or_else(|| values::moment(text), Ok)?;
+    let now = SystemTime::now();
+    let wrong = || {
+        format!(
+            "write a time within the next 24 hours; it is {}",
+            humantime::format_rfc3339_seconds(now)
+        )
+    };
+    (now..now + START_WITHIN).contains(&time).then_some(time).ok_or_else(wrong)
 }
 
-/// Runs the load. 0 if everything asked for was done, 1 if something was refused or failed or
-/// violated a promise, 2 if the options make no sense.
-pub fn run(mut arguments: LoadArguments) -> ExitCode {
-    let Settings { address, token, .. } = &arguments.settings;
-    match arguments.connect.options(address, token) {
-        Ok(options) => {
-            let (hosts, options) = resolve_url(address, options);
-            let (address, Options { token, tls, .. }) = (one_of(&hosts, &options), options);
-            arguments.settings = Settings { address, token, tls, ..arguments.settings };
-        }
-        Err(failure) => return failure.report(),
+/// Runs the load, and fails unless everything that was asked for was done.
+pub fn run(mut arguments: LoadArguments) -> Outcome {
+    let (it, as_json) = (&mut arguments.flags.settings, arguments.json);
+    let options = documented(arguments.connect.options(&it.address, &it.token), as_json)?;
+    let (address, Options { token, tls, .. }) = resolve_url(&it.address, options);
+    (it.address, it.token, it.tls, it.start) = (address, token, tls, arguments.start_at);
+    if arguments.check {
+        return judge(&arguments);
     }
-    // Before signals are caught, so that Ctrl-C ends the wait.
-    let waited = if arguments.show { Ok(()) } else { await_server(&arguments) };
-    // Without signals there is a run all the same: Ctrl-C then ends it without its report.
-    let interrupted = signals::interrupted_or_hung_up().unwrap_or_else(|error| {
-        ringway_command::remark!(
-            "ringway load: signals cannot be caught, Ctrl-C gives no report: {error}"
+    let mut scenario = documented(read(&arguments).map_err(wrong), as_json)?;
+    if let Some(name) = arguments.scenario.as_ref().filter(|_| arguments.show) {
+        return print(terminal::lines(&scenario::text(name).map_err(wrong)?).as_bytes());
+    }
+    documented(arguments.files.check_for(arguments.scenario.as_deref(), &scenario), as_json)?;
+    let mut saved = Saved::new(scenario.about.clone());
+    match play(&arguments, &mut scenario, &mut saved) {
+        Err(LoadError::Usage(why)) if saved.loads.is_empty() => {
+            return documented(Err(wrong(why)), as_json);
+        }
+        played => saved.failures.extend(played.err().map(|error| error.to_string())),
+    }
+    (saved.runs, saved.warnings) = (vec![RUN_ID.clone()], scenario.warnings);
+    // Also after a failure, or the file of an earlier run would pass for this one.
+    let written = arguments.files.write(&saved, &[]);
+    written.and(show("load", saved, as_json))
+}
+
+fn read(arguments: &LoadArguments) -> Result<Scenario, String> {
+    let mut scenario = Scenario::read(arguments.scenario.as_deref(), &arguments.flags)?;
+    if arguments.start_at.is_none() {
+        return Ok(scenario);
+    }
+    if scenario.loads().any(Settings::fills_first)
+        || scenario.steps.iter().rev().skip(1).any(|it| it.grow.is_some())
+    {
+        return Err(
+            "--start-at needs steps of known length: only the last may grow, and --op take \
+                    needs --keep-backlog"
+                .to_owned(),
         );
-        std::sync::Arc::default()
-    });
-    let done = waited.and_then(|()| match &arguments.scenario {
-        Some(name) => play(&arguments, name, &interrupted),
-        None if arguments.check => judge(&arguments, &interrupted),
-        None => measure(&arguments, &interrupted),
-    });
-    match done {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::FAILURE,
-        Err(error) => {
-            ringway_command::remark!("ringway load: {}", terminal::lines(&error.to_string()));
-            if arguments.json {
-                let failure = match error {
-                    LoadError::Usage(_) => Failure::usage(&error, "see --help"),
-                    _ => Failure::failed(&error, "see the log of the server"),
-                };
-                print(&terminal::json(format_args!("{:#}\n", failure.document())), &[]);
-            }
-            ExitCode::from(if matches!(error, LoadError::Usage(_)) { 2 } else { 1 })
-        }
     }
-}
-
-/// Waits for a server that is starting. The load itself reports all other faults.
-fn await_server(LoadArguments { settings, patience, .. }: &LoadArguments) -> Result<(), LoadError> {
-    let attempt = |options: &_| Client::connect(&settings.address, options);
-    match patience.connect(&settings.client_options(), attempt) {
-        Err(error @ Error::NoGreeting { .. }) => Err(LoadError::Failed(error.to_string())),
-        _ => Ok(()),
+    let loads = scenario.steps.iter_mut().flat_map(|step| &mut step.loads);
+    for load in loads.filter(|load| load.given.contains("queue-prefix")) {
+        // The other hosts have the same flags.
+        load.settings.queue_prefix += &format!("{}/", *RUN_ID);
     }
+    Ok(scenario)
 }
 
-/// Returns whether everything that was asked for was done.
-fn measure(arguments: &LoadArguments, interrupted: &AtomicBool) -> Result<bool, LoadError> {
-    let driver = driver_of(&arguments.settings);
-    let report = run_load(&arguments.settings, interrupted)?;
-    print(&with_driver(arguments, driver, &report, &text::render(&report)), &report.warnings);
-    Ok(report.is_clean())
-}
-
-/// Returns whether all limits of the scenario were kept.
+/// Plays the steps. `saved` gets those that were finished, whatever happens later.
 fn play(
     arguments: &LoadArguments,
-    name: &str,
-    interrupted: &AtomicBool,
-) -> Result<bool, LoadError> {
-    let text = scenario::text(name).map_err(LoadError::Usage)?;
-    let scenario = scenario::parse(&text)
-        .map_err(|told| LoadError::Usage(format!("the scenario {name}: {told}")))?;
-    if arguments.show {
-        print(&text, &[]);
-        return Ok(true);
+    scenario: &mut Scenario,
+    saved: &mut Saved,
+) -> Result<(), LoadError> {
+    let (connect, (host, interrupted)) = (&arguments.flags.settings, begin(arguments)?);
+    // Before the load, which the server may not survive.
+    saved.driver = Driver::ask(&host.address, &connect.client_options());
+    scenario.fit_server(connect, &host)?;
+    if arguments.scenario.is_some() && !arguments.json {
+        // A reader that closed the pipe still gets the exit code.
+        let _ = print((terminal::lines(&scenario.about) + "\n").as_bytes());
     }
-    if !arguments.json {
-        print(&format!("{}\n", scenario.about), &[]);
+    if let Some(left) = connect.start.and_then(|it| it.duration_since(SystemTime::now()).ok()) {
+        remark!("ringway load: starts in {} s", left.as_secs());
     }
-    let driver = driver_of(&arguments.settings);
-    let played = scenario.play(&arguments.settings, interrupted)?;
-    let document = serde_json::json!({ "about": scenario.about, "loads": played });
-    print(&with_driver(arguments, driver, document, &scenario::table(&played)), &[]);
-    for Played { step, load, violations, .. } in &played {
-        violations
-            .iter()
-            .for_each(|told| ringway_command::remark!("ringway load: {step} {load}: {told}"));
-    }
-    if interrupted.load(std::sync::atomic::Ordering::Relaxed) {
-        print("", &["a signal has ended the scenario, so its limits are not proven".to_owned()]);
-        return Ok(false);
-    }
-    Ok(played.iter().all(|played| played.violations.is_empty()))
+    let mut player = Player::new(connect, &interrupted);
+    scenario.steps.iter().try_for_each(|step| {
+        if saved.loads.iter().any(|it| it.report.aborted.is_some()) {
+            return Err(LoadError::Failed(format!(
+                "the steps from '{}' on were not run",
+                step.name
+            )));
+        }
+        let played = player.play(step);
+        saved.loads.append(&mut player.played);
+        if arguments.scenario.is_some() && interrupted.load(Ordering::Relaxed) {
+            let sentence = "a signal has ended the scenario, so its limits are not proven";
+            return Err(LoadError::Failed(sentence.to_owned()));
+        }
+        played
+    })
 }
 
-/// Returns whether the server kept its promises.
-fn judge(arguments: &LoadArguments, interrupted: &AtomicBool) -> Result<bool, LoadError> {
-    let LoadArguments { settings, messages, .. } = arguments;
-    let report = check::run(settings, *messages, settings.seed, interrupted)?;
-    let output = if arguments.json { report.to_json() + "\n" } else { report.to_string() };
-    print(&output, &report.warnings);
-    Ok(report.is_good())
+/// Fails unless the server has kept its promises.
+fn judge(arguments: &LoadArguments) -> Outcome {
+    let LoadArguments { flags, messages, json, .. } = arguments;
+    if let Some(flag) = flags.given.keys().find(|it| !OF_CHECKS.contains(&it.as_str())) {
+        return documented(Err(wrong(format!("--check cannot be used with --{flag}"))), *json);
+    }
+    let report = begin(arguments).and_then(|(Host { address, .. }, interrupted)| {
+        let settings = Settings { address, ..flags.settings.clone() };
+        check::run(&settings, *messages, settings.seed, &interrupted)
+    });
+    let failure = |error| match error {
+        LoadError::Usage(why) => wrong(why),
+        error => Failure::failed(error, "nothing was checked"),
+    };
+    let report = documented(report.map_err(failure), *json)?;
+    let output = if *json { report.to_json() + "\n" } else { report.to_string() };
+    let printed = print(output.as_bytes());
+    report.warnings.iter().for_each(|it| remark!("ringway load: warning: {}", terminal::lines(it)));
+    if report.is_good() { printed } else { Err(Failure::said()) }
 }
 
-/// Asks for the driver. That comes before the load, which the server may not survive.
-fn driver_of(settings: &Settings) -> Driver {
-    Driver::ask(&settings.address, &settings.client_options())
+/// Waits for a server that is starting. Returns it, and the flag that signals set from then on.
+fn begin(arguments: &LoadArguments) -> Result<(Host, Arc<AtomicBool>), LoadError> {
+    let settings = &arguments.flags.settings;
+    let attempt = |options: &_| Client::connect(&settings.address, options).map(drop);
+    let host = match arguments.patience.connect(&settings.client_options(), attempt) {
+        Err(error @ Error::NoGreeting { .. }) => Err(error),
+        _ => Host::find(settings),
+    };
+    let host = host.map_err(|error| LoadError::client("connecting", error))?;
+    let interrupted = signals::interrupted_or_hung_up().unwrap_or_else(|error| {
+        remark!("ringway load: signals cannot be caught, Ctrl-C gives no report: {error}");
+        Arc::default()
+    });
+    Ok((host, interrupted))
 }
 
-/// Returns the document or the text of a measurement, with the driver of the server.
-fn with_driver(
-    arguments: &LoadArguments,
-    driver: Driver,
-    figures: impl Serialize,
-    text: &str,
-) -> String {
-    #[derive(Serialize)]
-    struct Document<T> {
-        #[serde(flatten)]
-        figures: T,
-        driver: Driver,
-    }
-    if !arguments.json {
-        return format!("{text}driver: {driver}\n");
-    }
-    let document = serde_json::to_string_pretty(&Document { figures, driver });
-    terminal::json(document.expect("numbers, texts and lists always serialize")) + "\n"
-}
-
-fn print(report: &str, warnings: &[String]) {
-    // A reader that closed the pipe still gets the exit code.
-    let _ = std::io::stdout().write_all(report.as_bytes());
-    for warning in warnings {
-        let _ = writeln!(std::io::stderr(), "ringway load: warning: {}", terminal::lines(warning));
-    }
+fn wrong(why: String) -> Failure {
+    Failure::usage(why, "see `ringway load --help`")
 }

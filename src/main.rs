@@ -18,6 +18,7 @@ mod job;
 mod load;
 mod privileges;
 mod renewal;
+mod results;
 mod schedule;
 mod secrets;
 mod serve;

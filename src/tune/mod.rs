@@ -1,7 +1,7 @@
 //! `ringway tune`: runs one load against servers with 1 to N shards, and recommends one of them.
 //!
-//! [`workload`] fits the load to each number of shards, and [`trial`] measures it on a server of
-//! its own. [`verdict`] says what limited each run and which one to use, and [`report`] shows that.
+//! [`workload`] reads the load, and [`trial`] measures it on a server of its own. [`verdict`] says
+//! which run to use, and [`report`] shows that.
 
 mod report;
 mod trial;
@@ -10,21 +10,23 @@ mod workload;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
+use ringway_measure::bottleneck::Sample;
 use ringway_measure::runner::division::{Division, HostCpus};
-use ringway_measure::scenario::Step;
+use ringway_measure::scenario::{LoadFlags, Scenario, Step};
 use ringway_protocol::limits::SHARDS_MAX;
 use ringway_shards::machine::driver::Driver;
 
 use crate::failure::{Failure, Outcome};
 use crate::output::{documented, print, print_document};
+use crate::results::Files;
 use crate::text::several;
 use crate::units::count_within;
 use report::Report;
 use trial::Trials;
-use verdict::{Run, Sample};
-use workload::{LoadFlags, Workload};
+use verdict::Run;
 
 /// What follows the options of `ringway tune` in `--help`.
 const AFTER_HELP: &str = "\
@@ -49,7 +51,7 @@ Examples:
 const ROUNDS: usize = 3;
 
 #[derive(Args)]
-#[command(after_help = AFTER_HELP)]
+#[command(after_help = AFTER_HELP, mut_args = workload::adapt)]
 pub struct TuneArguments {
     /// Try exactly these numbers of shards, like 1,2,4 or 1-8
     #[arg(long, value_name = "LIST", value_parser = shard_counts)]
@@ -68,12 +70,14 @@ pub struct TuneArguments {
     /// How often each number is measured; the median counts [default: 3, with --scenario 1]
     #[arg(long, value_name = "N", value_parser = count_within::<usize>(1..=100))]
     rounds: Option<usize>,
-    /// Play a scenario of `ringway load`; --duration and --warmup replace those of its steps
+    /// Play a scenario of `ringway load`; flags replace the options of its steps
     #[arg(long, value_name = "NAME or FILE")]
     scenario: Option<String>,
     /// Print one JSON document on stdout instead of the report
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    files: Files,
     #[command(flatten, next_help_heading = "The load")]
     load: LoadFlags,
 }
@@ -108,19 +112,14 @@ struct Candidate {
 /// Measures, reports, and leaves no server and no file behind.
 pub fn run(arguments: &TuneArguments) -> Outcome {
     let report = documented(measure(arguments), arguments.json)?;
+    let written = arguments.files.write(&report.saved(), &[]);
     if arguments.json {
         print_document(&serde_json::json!(report))?;
     } else {
         print(crate::terminal::lines(&report.to_string()).as_bytes())?;
     }
-    let sentence = match &report {
-        Report { interrupted: true, .. } => "a signal has ended the measurement",
-        Report { failures, .. } if !failures.is_empty() => "a run has failed",
-        Report { recommendation: None, .. } => {
-            "no run has kept the rate and the limits of the load"
-        }
-        _ => return Ok(()),
-    };
+    written?;
+    let Some(sentence) = report.failure() else { return Ok(()) };
     Err(Failure::failed(sentence, "the report has the runs that were finished"))
 }
 
@@ -128,16 +127,15 @@ fn measure(arguments: &TuneArguments) -> Result<Report, Failure> {
     let host = HostCpus::read()
         .map_err(|error| Failure::unable(format!("cannot ask for CPUs: {error}"), "mount /proc"))?;
     let scratch = arguments.scratch.as_deref();
-    let workload = Workload::read(
-        &arguments.load,
-        arguments.scenario.as_deref(),
-        scratch.map(trial::free_bytes),
-    )?;
+    let workload =
+        workload::read(&arguments.load, arguments.scenario.as_deref(), scratch.is_some())?;
+    arguments.files.check_for(arguments.scenario.as_deref(), &workload)?;
     let mut candidates = plan(arguments, &host, &workload)?;
     let mut trials = Trials::new(arguments.driver.clone(), scratch)?;
     let rounds = arguments.rounds.unwrap_or(if arguments.scenario.is_some() { 1 } else { ROUNDS });
     let (each, mut failures) = (candidates.len(), Vec::new());
-    let seconds = (workload.time().as_secs_f64() * (rounds * each) as f64).ceil();
+    let time: Duration = workload.steps.iter().map(Step::time).sum();
+    let seconds = (time.as_secs_f64() * (rounds * each) as f64).ceil();
     ringway_command::remark!(
         "ringway tune: {}, {seconds} s or more",
         several((rounds * each) as u64, "run")
@@ -174,13 +172,15 @@ fn measure(arguments: &TuneArguments) -> Result<Report, Failure> {
 fn plan(
     arguments: &TuneArguments,
     host: &HostCpus,
-    workload: &Workload,
+    workload: &Scenario,
 ) -> Result<Vec<Candidate>, Failure> {
     let steps = || host.steps(arguments.shards_max).into_iter().collect();
     let candidate = |shards| {
-        let division = host.divide(shards, &workload.named_cpus());
-        let steps = workload.fitted(&division)?;
-        Ok(Candidate { division, steps, rounds: Vec::new(), has_failed: false })
+        let named = Vec::from_iter(workload.loads().flat_map(|it| it.cpus.clone()));
+        let (division, mut fitted) = (host.divide(shards, &named), workload.clone());
+        let free_bytes = arguments.scratch.as_deref().map(trial::free_bytes);
+        fitted.fit(&division, free_bytes).map_err(workload::wrong)?;
+        Ok(Candidate { division, steps: fitted.steps, rounds: Vec::new(), has_failed: false })
     };
     arguments.shards.clone().unwrap_or_else(steps).into_iter().map(candidate).collect()
 }

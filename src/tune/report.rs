@@ -4,15 +4,16 @@ use std::collections::BTreeSet;
 use std::fmt::{self, Display, Formatter};
 
 use ringway_command::table::plain;
-use ringway_measure::baseline::saved::Host;
+use ringway_measure::baseline::saved::{Host, Saved};
+use ringway_measure::bottleneck::{Limit, Sample};
 use ringway_measure::driver::Driver;
 use ringway_measure::runner::division::HostCpus;
-use ringway_measure::runner::figure::{Figure, digits};
+use ringway_measure::runner::figure::{Figure, digits, percent};
+use ringway_measure::scenario::{Played, Scenario};
 use serde::Serialize;
 
 use super::trial::Trials;
-use super::verdict::{Limit, Recommendation, Run, Sample, Verdict, recommend};
-use super::workload::Workload;
+use super::verdict::{Recommendation, Run, Verdict, recommend};
 use crate::text::several;
 
 /// Columns of the longest bar: three of them fit a terminal of 80.
@@ -31,16 +32,16 @@ pub struct Report {
     load: String,
     scratch: Option<String>,
     runs: Vec<Run>,
-    pub recommendation: Option<Recommendation>,
-    pub failures: Vec<String>,
+    recommendation: Option<Recommendation>,
+    failures: Vec<String>,
     warnings: Vec<String>,
-    pub interrupted: bool,
+    interrupted: bool,
 }
 
 impl Report {
     pub fn new(
         cpus: &HostCpus,
-        workload: &Workload,
+        workload: &Scenario,
         trials: &Trials,
         runs: Vec<Run>,
         failures: Vec<String>,
@@ -68,13 +69,52 @@ impl Report {
             cores: cpus.cores(),
             cpu_quota: cpus.quota,
             driver: trials.drivers.first().map(|(_, driver)| driver.clone()),
-            load: workload.about().to_owned(),
+            load: workload.about.clone(),
             scratch: trials.scratch.as_ref().map(|path| path.display().to_string()),
             recommendation: recommend(&runs).filter(|_| !interrupted),
             runs,
             failures,
-            warnings: doubts.chain(changes).collect(),
+            warnings: doubts.chain(changes).chain(workload.warnings.clone()).collect(),
             interrupted,
+        }
+    }
+
+    /// Returns the median round of each run as a result to save.
+    pub fn saved(&self) -> Saved {
+        let mut saved = Saved::new(self.load.clone());
+        for Run { shards, steps, .. } in &self.runs {
+            for (played, limit) in
+                steps.iter().flat_map(|it| it.sample.loads.iter().map(|load| (load, it.limit)))
+            {
+                let step =
+                    format!("{} {}", several(*shards as u64, "shard"), played.step).trim().into();
+                let limit = if played.growths.is_some() { played.limit } else { limit };
+                let mut played = Played { step, limit, ..played.clone() };
+                // Their remedies are for `ringway load`. Here the limit says the same.
+                played.report.warnings.retain(|it| !it.starts_with("the load generator"));
+                // A number of shards that misses the limits is a finding, and no failure.
+                played.report.warnings.append(&mut played.violations);
+                saved.loads.push(played);
+            }
+        }
+        if let Some(Recommendation { shards, cpus, reason, .. }) = &self.recommendation {
+            saved.about += &format!(". Recommended: --shards {shards} --cpus {cpus}. {reason}");
+        }
+        (saved.warnings, saved.failures) = (self.warnings.clone(), self.failures.clone());
+        saved.failures.extend(self.failure().map(str::to_owned));
+        saved.driver = self.driver.clone().unwrap_or(saved.driver);
+        saved
+    }
+
+    /// Returns why the command fails, if it does.
+    pub fn failure(&self) -> Option<&'static str> {
+        match self {
+            Self { interrupted: true, .. } => Some("a signal has ended the measurement"),
+            Self { failures, .. } if !failures.is_empty() => Some("a run has failed"),
+            Self { recommendation: None, .. } => {
+                Some("no run has kept the rate and the limits of the load")
+            }
+            _ => None,
         }
     }
 
@@ -113,9 +153,9 @@ impl Report {
                 Figure::MessagesPerSecond.show(sample.messages_per_second),
                 format!("{:.2} x", sample.messages_per_second / first),
                 Figure::P99Ns.show(sample.p99_ns as f64),
-                format!("{:.0} %", 100.0 * sample.busiest_shard_share),
-                format!("{:.0} %", 100.0 * sample.load_busy_share),
-                explain(*limit).0.to_owned(),
+                percent(sample.busiest_shard_share),
+                percent(sample.load_busy_share),
+                limit.explain().0.to_owned(),
             ]
         };
         plain(&heads, 0, self.runs.iter().map(row)).trim_fmt()
@@ -151,19 +191,15 @@ impl Display for Report {
                 write!(out, "\nstep: {}", step.sample.step)?;
             }
             writeln!(out, "\n{}\n\n{}", self.table(at), self.chart(at))?;
-            for run in &self.runs {
-                for sentence in &run.steps[at].sample.violations {
-                    writeln!(out, "{}: {sentence}", several(run.shards as u64, "shard"))?;
-                }
-            }
         }
         writeln!(out)?;
         let limits = self.runs.iter().flat_map(|run| &run.steps).map(|step| step.limit);
-        for (name, meaning) in BTreeSet::from_iter(limits).into_iter().map(explain) {
+        for (name, meaning) in BTreeSet::from_iter(limits).into_iter().map(Limit::explain) {
             writeln!(out, "{name}: {meaning}")?;
         }
+        self.saved().events().try_for_each(|line| writeln!(out, "{line}"))?;
         self.failures.iter().try_for_each(|failure| writeln!(out, "failed with {failure}"))?;
-        self.warnings.iter().try_for_each(|warning| writeln!(out, "warning: {warning}"))?;
+        self.saved().all_warnings().iter().try_for_each(|it| writeln!(out, "warning: {it}"))?;
         let Some(chosen) = &self.recommendation else { return Ok(()) };
         let Recommendation { shards, cpus, reason, more_may_help } = chosen;
         writeln!(out, "\nrecommended: ringway serve --shards {shards} --cpus {cpus}\n{reason}")?;
@@ -182,34 +218,4 @@ impl Display for Report {
 pub fn rates(samples: &[Sample]) -> String {
     let rates = samples.iter().map(|it| Figure::MessagesPerSecond.show(it.messages_per_second));
     Vec::from_iter(rates).join(", ")
-}
-
-/// Returns the name of a limit and its meaning.
-fn explain(limit: Limit) -> (&'static str, &'static str) {
-    match limit {
-        Limit::Shards => ("shards", "the shards were busy nearly all the time."),
-        Limit::HotShard => (
-            "hot shard",
-            "one shard was full while others waited. Use more queues, or spread the hot queue.",
-        ),
-        Limit::LoadGenerator => {
-            ("load generator", "its threads were busier than the shards, which could do more.")
-        }
-        Limit::Disk => (
-            "disk",
-            "CPUs were idle while replies waited for writes. Larger batches or a faster disk help.",
-        ),
-        Limit::FixedRate => ("fixed rate", "the server did all that the load offered."),
-        Limit::SharedCpus => ("shared CPUs", "shards and load took turns on the same CPUs."),
-        Limit::SharedCores => {
-            ("shared cores", "the load ran on the other hyperthreads of the shards' cores.")
-        }
-        Limit::CpuQuota => ("CPU quota", "it pays for fewer CPUs than shards and load need."),
-        Limit::OtherThreads => ("other threads", "they took CPU time from the shards or the load."),
-        Limit::RoundTrips => (
-            "round trips",
-            "shards and load waited for each other. Raise --pipeline or --connections.",
-        ),
-        Limit::Errors => ("errors", "messages were refused or have failed."),
-    }
 }

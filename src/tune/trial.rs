@@ -12,17 +12,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use ringway_client::{Client, Options};
+use ringway_measure::bottleneck::Sample;
 use ringway_measure::driver::Driver;
-use ringway_measure::load::{LoadError, Report, Settings};
+use ringway_measure::load::{LoadError, Settings};
 use ringway_measure::runner::division::Division;
 use ringway_measure::runner::process::{cpu_ns, used_ns};
 use ringway_measure::runner::server::{Folder, Server};
-use ringway_measure::scenario::{Played, Scenario, Step};
+use ringway_measure::scenario::{Player, Step};
 use ringway_shards::machine::memory_use::{MemoryUse, host_or_group_bytes};
 use ringway_shards::storage::folder::Folder as DataFolder;
 
-use super::verdict::Sample;
 use crate::demo::serve_command;
 use crate::failure::Failure;
 use crate::signals;
@@ -77,8 +76,11 @@ impl Trials {
         let cpus = BTreeSet::from_iter(division.server.iter().chain(&division.load).copied());
         let (sender, samples) = mpsc::channel::<Result<Vec<_>, _>>();
         std::thread::spawn(move || {
-            sender
-                .send(steps.into_iter().map(|it| play(it, &connect, &cpus, &interrupted)).collect())
+            let mut player = Player::new(&connect, &interrupted);
+            let samples = steps.iter().map(|step| play(&mut player, step, &cpus)).collect();
+            // It removes its queues, which needs the server.
+            drop(player);
+            sender.send(samples)
         });
         let samples = loop {
             match samples.recv_timeout(LOOK_EVERY) {
@@ -159,72 +161,24 @@ fn check_scratch(path: &Path) -> Result<bool, Failure> {
 }
 
 /// Plays a step. `cpus` are those of the shards and the load.
-fn play(
-    step: Step,
-    connect: &Settings,
-    cpus: &BTreeSet<usize>,
-    interrupted: &AtomicBool,
-) -> Result<Sample, LoadError> {
-    let (loads, grows) = (step.loads.len(), step.grow.is_some());
-    let (before, began) = (kept_off_ns(connect), Instant::now());
+fn play(player: &mut Player<'_>, step: &Step, cpus: &BTreeSet<usize>) -> Result<Sample, LoadError> {
     // The server is a child, so its time counts as that of this process.
     let others_ns = || Some(used_ns(cpus).ok()? as f64 - cpu_ns(std::process::id()).ok()? as f64);
-    let others_before_ns = others_ns();
-    let played = Scenario { about: String::new(), steps: vec![step] }.play(connect, interrupted)?;
-    let kept_off = kept_off_ns(connect).into_iter().zip(before);
-    let kept_off_ns = kept_off.map(|(now, then)| now.saturating_sub(then)).max().unwrap_or(0);
-    let others_ns = others_ns().zip(others_before_ns).map_or(0.0, |(now, then)| now - then);
-    let [kept_off_share, other_programs_share] =
-        [kept_off_ns as f64, others_ns / cpus.len() as f64]
-            .map(|ns| (ns / began.elapsed().as_nanos() as f64).clamp(0.0, 1.0));
-    let mut samples: Vec<_> = played.chunks(loads).map(sample).collect();
+    let (before_ns, began) = (others_ns(), Instant::now());
+    player.play(step)?;
+    let others_ns = others_ns().zip(before_ns).map_or(0.0, |(now, then)| now - then);
+    let other_programs_share =
+        (others_ns / cpus.len() as f64 / began.elapsed().as_nanos() as f64).clamp(0.0, 1.0);
+    let loads = std::mem::take(&mut player.played);
+    let mut samples =
+        Vec::from_iter(loads.chunks(step.loads.len()).map(|it| Sample::of(it, |it| it.cpu_ns)));
+    let violations = samples.iter().flat_map(|it| it.violations.clone()).collect();
     // A step grows until the server cannot follow, or until it follows beyond the step's limits.
     if samples.len() > 1 {
         samples.pop_if(|last| last.follows() || last.errors > 0);
     }
-    samples.sort_by(|one, other| one.messages_per_second.total_cmp(&other.messages_per_second));
-    let best = samples.pop().unwrap_or_default();
-    let offered_per_second = best.offered_per_second.filter(|_| !grows);
-    Ok(Sample { kept_off_share, other_programs_share, offered_per_second, ..best })
-}
-
-/// Returns for how long each shard has had work and no CPU; nothing if the server does not say.
-fn kept_off_ns(connect: &Settings) -> Vec<u64> {
-    let client = Client::connect(&connect.address, &Options::default());
-    let figures = client.and_then(|client| client.stat_plane()).unwrap_or_default();
-    (0..figures.rows().count()).map(|shard| figures.get(shard, "kept_off_ns")).collect()
-}
-
-/// Combines the loads that ran at the same time. There is at least one.
-fn sample(played: &[Played]) -> Sample {
-    let reports = || played.iter().map(|played| &played.report);
-    let busy = || reports().flat_map(|it| &it.by_shard).map(|shard| shard.busy_share.min(1.0));
-    let load_cpus = BTreeSet::from_iter(reports().flat_map(|it| &it.settings.cpus)).len();
-    let used = |report: &Report| report.load_busy_share * report.settings.threads as f64;
-    // Threads that share a CPU fill it together.
-    let together = reports().map(used).sum::<f64>() / load_cpus.max(1) as f64;
-    let mut violations = Vec::new();
-    for Played { violations: broken, report, .. } in played {
-        let cause = report.refusals.first().map(|it| &it.sentence).or(report.errors.first());
-        violations.extend(broken.iter().chain(cause.filter(|_| !broken.is_empty())).cloned());
-    }
-    if violations.is_empty() && reports().all(|it| it.messages == 0) {
-        violations
-            .push("no message was finished in the measured time: raise --duration".to_owned());
-    }
-    Sample {
-        step: played[0].step.clone(),
-        messages_per_second: reports().map(|it| it.messages_per_second).sum(),
-        offered_per_second: reports().map(|it| it.offered_per_second).sum(),
-        p99_ns: reports().map(|it| it.latency_ns.p99).max().unwrap_or(0),
-        busiest_shard_share: busy().fold(0.0, f64::max),
-        mean_shard_share: busy().sum::<f64>() / busy().count().max(1) as f64,
-        load_busy_share: reports().map(|it| it.load_busy_share).fold(together, f64::max).min(1.0),
-        connections: reports().map(|it| it.settings.connections).sum(),
-        load_threads: reports().map(|it| it.settings.threads).sum(),
-        stored: reports().any(|it| it.acknowledged.is_some_and(|level| level != "memory")),
-        errors: reports().map(|it| it.refused + it.failed).sum(),
-        violations,
-        ..Sample::default()
-    }
+    let best =
+        samples.into_iter().max_by_key(|it| it.messages_per_second as u64).unwrap_or_default();
+    let offered_per_second = best.offered_per_second.filter(|_| step.grow.is_none());
+    Ok(Sample { other_programs_share, offered_per_second, violations, loads, ..best })
 }

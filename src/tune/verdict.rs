@@ -1,62 +1,14 @@
-//! What limited each run of `ringway tune`, and which run to recommend. Figures in, verdicts out.
+//! Which run of `ringway tune` to recommend. Figures in, verdicts out.
 
-use ringway_measure::runner::division::{Division, Shared};
+use ringway_measure::bottleneck::{Limit, Sample};
+use ringway_measure::runner::division::Division;
 use ringway_shards::machine::affinity::format_cpu_list;
 use serde::Serialize;
 
-/// A thread that is on its CPU for this share of the time has no more to give.
-const SATURATED: f64 = 0.85;
-/// Work is uneven if the mean shard is less busy than this share of the busiest.
-const EVEN: f64 = 0.7;
-/// The share of an offered rate that a server does while it can follow.
-const FOLLOWS: f64 = 0.95;
 /// More shards are not worth their CPUs if fewer reach this share of the best rate.
 const NEARLY: f64 = 0.9;
 /// At a fixed rate, a shard that is busier than this has too little room for a burst.
 const RELAXED: f64 = 0.7;
-
-/// The figures of one step of the load on one server. Shares are of the time, from 0 to 1.
-#[derive(Clone, Debug, Default, Serialize)]
-pub struct Sample {
-    /// The name of the scenario's step, or nothing.
-    pub step: String,
-    pub messages_per_second: f64,
-    /// The fixed rate, if the step has one.
-    pub offered_per_second: Option<f64>,
-    pub p99_ns: u64,
-    pub busiest_shard_share: f64,
-    pub mean_shard_share: f64,
-    pub load_busy_share: f64,
-    /// The largest share in which a shard had work and did not get its CPU.
-    pub kept_off_share: f64,
-    /// The share in which other programs had the CPUs of the shards and the load.
-    pub other_programs_share: f64,
-    pub connections: usize,
-    pub load_threads: usize,
-    /// Whether replies waited for files.
-    pub stored: bool,
-    /// Messages that were refused or have failed.
-    pub errors: u64,
-    /// Limits of the load that were not kept, in sentences.
-    pub violations: Vec<String>,
-}
-
-/// The reason why a run was not faster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Limit {
-    Shards,
-    HotShard,
-    LoadGenerator,
-    Disk,
-    FixedRate,
-    SharedCpus,
-    SharedCores,
-    CpuQuota,
-    OtherThreads,
-    RoundTrips,
-    Errors,
-}
 
 /// All rounds with one number of shards.
 #[derive(Debug, Serialize)]
@@ -85,49 +37,6 @@ pub struct Recommendation {
     pub reason: &'static str,
     /// Whether the measurement could not show if more shards are faster.
     pub more_may_help: bool,
-}
-
-impl Sample {
-    /// Returns true if the step has a fixed rate, and the server has kept it.
-    pub fn follows(&self) -> bool {
-        self.offered_per_second.is_some_and(|rate| self.messages_per_second >= FOLLOWS * rate)
-    }
-
-    /// Returns true if other programs have taken enough CPU time to change the figures.
-    pub fn is_disturbed(&self) -> bool {
-        self.other_programs_share > 1.0 - SATURATED
-    }
-
-    fn limit(&self, shared: Option<Shared>) -> Limit {
-        let (busiest, load) = (self.busiest_shard_share, self.load_busy_share);
-        let is_saturated = busiest.max(load) >= SATURATED;
-        let is_uneven = self.mean_shard_share < EVEN * busiest;
-        match shared {
-            _ if self.errors > 0 => Limit::Errors,
-            _ if self.follows() => Limit::FixedRate,
-            // Other programs have the CPUs while the quota is used up, and take nothing away.
-            Some(Shared::Quota) if !self.stored && !is_saturated => Limit::CpuQuota,
-            _ if self.is_disturbed() && !is_saturated => Limit::OtherThreads,
-            _ if self.stored && busiest + load + self.kept_off_share < RELAXED => Limit::Disk,
-            _ if busiest >= SATURATED.max(load) && is_uneven => Limit::HotShard,
-            Some(Shared::Cpus) => Limit::SharedCpus,
-            Some(Shared::Quota) => Limit::CpuQuota,
-            _ if is_saturated && load > busiest => Limit::LoadGenerator,
-            Some(Shared::Cores) if is_saturated => Limit::SharedCores,
-            _ if is_saturated => Limit::Shards,
-            _ if self.kept_off_share > 1.0 - SATURATED => Limit::OtherThreads,
-            _ if self.stored => Limit::Disk,
-            _ => Limit::RoundTrips,
-        }
-    }
-}
-
-impl Limit {
-    /// Returns true if the way of measuring was the limit, and neither the server nor its work.
-    fn is_of_measurement(self) -> bool {
-        use Limit::*;
-        matches!(self, LoadGenerator | SharedCpus | SharedCores | CpuQuota | OtherThreads)
-    }
 }
 
 impl Run {
@@ -202,7 +111,7 @@ pub fn recommend(runs: &[Run]) -> Option<Recommendation> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringway_measure::runner::division::HostCpus;
+    use ringway_measure::runner::division::{HostCpus, Shared};
 
     /// Reads the rate, then how many percent the busiest shard, the mean shard and the load were
     /// busy, then words. `paced` offers a rate of 100.

@@ -46,6 +46,9 @@ fn a_run_is_saved_and_gets_more_rounds() {
     assert!(bench(&copy, &["--add"]).one_line(2).contains("RINGWAY_DRIVER"));
     assert!(run(&["compare", file, &copy]).stderr.contains("different drivers"));
     assert!(!run(&["compare", file, file]).stderr.contains("different drivers"));
+    assert!(changed["figures"][0]["rounds"][1]["reference"].is_number(), "{changed}");
+    let broken = bench(&copy, &["--program=/bin/false"]);
+    assert_eq!((broken.code, broken.stderr.matches("of 16: ringway serve").count()), (Some(1), 1));
     let other = run(&["bench", "--only", "nothing"]);
     assert_eq!(other.code, Some(2));
     assert!(other.stderr.contains("batches of 16"), "it names what there is: {other:?}");

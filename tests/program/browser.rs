@@ -494,3 +494,30 @@ fn the_page_names_a_queue_that_saturates_its_shard() {
     );
     browser.sees("#state", "jobs saturates shard 1 while others idle: use more queues, or");
 }
+
+#[ignore = "needs chromedriver"]
+#[test]
+fn the_page_of_a_load_stands_alone_and_shows_names_as_text() {
+    let (server, folder) = (Server::start(&["--shards=3"]), tempfile::tempdir().expect("a folder"));
+    let [file, page] = ["a.toml", "a.html"].map(|it| folder.path().join(it).display().to_string());
+    let name = "</svg><img src=x>&amp;";
+    let step = |rate| {
+        format!("[[step]]\nname = '{name}'\nrate = {rate}\n[[step.load]]\nname = '{name}'\n")
+    };
+    std::fs::write(&file, format!("about = '{name}'\n{}{}", step(100), step(200)))
+        .expect("written");
+    let flags = format!("--scenario={file} --html={page} --duration=1s --at-most=p99=1ns");
+    crate::load::load(&server.address, &flags);
+    let browser = Browser::open(&format!("file://{page}"));
+    let all = |selector| {
+        browser.value(&format!(
+            "[...document.querySelectorAll('{selector}')].map((it) => it.textContent)"
+        ))
+    };
+    assert_eq!((&all("h1")[0], &all("td")[0]), (&json!("Ringway: failed"), &json!(name)));
+    assert_eq!(all("img, script, link, [src], [href]"), json!([]));
+    let drawn = "[...document.querySelectorAll('svg')].filter((svg) => [...svg.querySelectorAll(\
+        '[stroke-width=\"2\"]')].some((line) => line.getBBox().width > 0)).length";
+    assert_eq!((browser.value(drawn), all("meter").as_array().map(Vec::len)), (json!(4), Some(6)));
+    browser.fits();
+}

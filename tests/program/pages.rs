@@ -73,7 +73,7 @@ fn the_commands_about_security_work_as_printed() {
     let load = "ringway token create load --put load --take load --administer load >load.token\n\
         export RINGWAY_TOKEN_FILE=load.token\n\
         until ringway queue ls 2>/dev/null; do sleep 0.1; done\n\
-        ringway load --queue-prefix load. --duration 1s --idle-connections 20 --json >report\n\
+        ringway load --queue-prefix load. --duration 0.5s --idle-connections 20 --json >report\n\
         ringway load --check --queue-prefix load. --messages 200 --connections 4 --json >report\n";
     let commands = format!("{commands}export RINGWAY_USERS=users.toml\n{load}kill %1\nwait\n");
     let printed = run_commands(&commands, &free_address());

@@ -95,6 +95,7 @@ fn a_signal_of_the_terminal_ends_the_demo_with_its_report() {
         kill_process_group(Pid::from_child(&child), signal).expect("it is our child");
         let ended = Finished::new(child.wait_with_output().expect("it ends"));
         assert!(ended.stdout.contains("0 refused, 0 failed"), "{ended:?}");
+        assert!(ended.stdout.contains("a signal has ended the run"), "{ended:?}");
         assert_eq!((ended.code, entries(folder), is_in_use(folder)), (Some(0), vec![], false));
     }
 }
@@ -134,7 +135,7 @@ fn wrong_loads_and_the_directories_of_servers_are_refused() {
     for (flags, code, named) in [
         (&["--address", &server.address][..], 2, "--address"),
         (&["--scenario", file.path().to_str().expect("a plain name")], 2, "'address'"),
-        (&["--scenario=spike", "--batch=2"], 2, "--batch"),
+        (&["--scenario=spike", "--batch=0"], 2, "--batch"),
         (&["--batch=0"], 2, "--batch"),
         (&["--shards=4-2"], 2, "backwards"),
         (&["--level=replicated"], 1, "declaring the queue"),
@@ -156,7 +157,11 @@ fn the_scripts_use_the_installed_program() {
         command
     };
     let flags = ["--shards-max=1", "--scenario=failing-workers", "--driver=epoll"];
-    let report = finish(script("tune-shards.sh").args(flags).args(BRIEFLY)).well();
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    let file = file.path().to_str().expect("a plain name");
+    let report =
+        finish(script("tune-shards.sh").args(flags).args(BRIEFLY).args(["--save", file])).well();
+    assert!(run(&["compare", file, file]).well().contains("1 shard half fail: nack p99"));
     for part in ["driver: epoll (", "step: ", "busiest shard", "serve --shards 1 --cpus "] {
         assert!(report.contains(part), "no '{part}' in {report}");
     }

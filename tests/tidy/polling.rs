@@ -7,7 +7,6 @@ const EXEMPT: [&str; 3] = ["tests/common/waiting.rs", "tests/released/", "tests/
 
 /// Loops that sleep, one row for each, and why they are more than a wait.
 const SLEEPING_LOOPS: &[(&str, &str)] = &[
-    ("bench/measure/tests/load/standin.rs", "it is the timer of a server"),
     ("bridge/tests/bridges/kafka.rs", "it paces a producer"),
     ("clients/rust/tests/plane/dropping.rs", "it is a slow consumer"),
     ("clients/rust/tests/plane/restarts.rs", "the connection may have closed before the wait"),

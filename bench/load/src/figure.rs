@@ -62,6 +62,11 @@ impl Figure {
         )
     }
 
+    /// Returns by which share of `before` the value has become worse; below 0 if it is better.
+    pub fn worsening(self, before: f64, after: f64) -> f64 {
+        (if self.is_better_high() { before - after } else { after - before }) / before
+    }
+
     /// Differences below this do not matter: one value counts as at least so much.
     pub fn negligible(self) -> f64 {
         match self {
@@ -92,6 +97,21 @@ impl Figure {
             _ => scaled(value, 1e3, &[" ns", " us", " ms", " s"]),
         }
     }
+}
+
+/// A number of things: `1.5 K`.
+pub fn count(number: f64) -> String {
+    scaled(number, 1e3, &["", " K", " M", " G"])
+}
+
+/// A time: `1.5 ms`. 0 stands for none.
+pub fn time(ns: u64) -> String {
+    if ns == 0 { "-".to_owned() } else { Figure::MaxNs.show(ns as f64) }
+}
+
+/// A share of 1: `50 %`.
+pub fn percent(share: f64) -> String {
+    format!("{:.0} %", 100.0 * share)
 }
 
 /// `value` in the largest unit in which it is at least 1.

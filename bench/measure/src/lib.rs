@@ -2,6 +2,7 @@
 //! systems or more libraries are in the package `ringway-bench`.
 
 pub mod baseline;
+pub mod bottleneck;
 pub mod driver;
 pub mod runner;
 pub mod scenario;

@@ -6,9 +6,10 @@ use std::time::{Duration, Instant};
 
 use ringway_client::{Client, Options, QueueOptions};
 use ringway_measure::floors::ClientWait::Blocking;
+use ringway_measure::floors::Latency;
 use ringway_measure::floors::disk::replicated_echo;
 use ringway_measure::floors::epoll::ServerWait::Sleeping;
-use ringway_measure::floors::latency::Recorder;
+use ringway_measure::load::timeline::Latencies;
 use ringway_measure::runner::bare::{EpollEcho, of_latency};
 use ringway_measure::runner::figure::{Failure, Figure, Figures};
 use ringway_measure::runner::load_run::LoadRun;
@@ -209,7 +210,8 @@ pub(super) fn round_trip(bench: &Bench) -> Result<Figures, Failure> {
 /// The time from `kill -9` of the leader until a client with the usual options has the next
 /// acknowledgement. A split cluster gets a put for each of many queues, since some groups go on.
 pub(super) fn failover<const GROUPS: u8>(bench: &Bench) -> Result<Figures, Failure> {
-    let (mut cluster, mut times) = (Cluster::with_groups(bench, GROUPS)?, Recorder::default());
+    let (mut cluster, mut times) =
+        (Cluster::with_groups(bench, GROUPS)?, Latencies::<3>::default());
     let addresses: Vec<_> = cluster.servers.iter().map(|it| it.address().to_owned()).collect();
     let client = Client::connect(&addresses.join(","), &Options::default()).map_err(failed)?;
     let options = QueueOptions { dedup_ms: 60_000, ..QueueOptions::default() };
@@ -222,11 +224,11 @@ pub(super) fn failover<const GROUPS: u8>(bench: &Bench) -> Result<Figures, Failu
         let began = Instant::now();
         drop(cluster.servers.remove(leader));
         put("after").map_err(failed)?;
-        times.record(began.elapsed());
+        times.record(began.elapsed().as_nanos() as u64, 1);
         cluster.servers.insert(leader, cluster.serve(leader, &addresses[leader])?);
         leader = cluster.ask(leader, &[if GROUPS > 1 { "balance" } else { "ls" }])?;
     }
-    Ok(of_latency(times.latency()))
+    Ok(of_latency(Latency::of(&times.0)))
 }
 
 /// A synced write of one message, and a round trip between two threads that sleep.

@@ -240,3 +240,33 @@ fn a_queue_whose_consumer_waits_is_not_idle_for_the_next_leader() {
     assert!(exists());
     until("it is deleted", || !exists());
 }
+
+#[test]
+fn a_load_continues_through_failovers_and_reports_the_pause() {
+    use crate::load::{begin, end, number};
+    let mut cluster = Cluster::of(3, &[]);
+    let client = cluster.client();
+    let queue = client.declare("mail", None).expect("declared");
+    let flags = "--queue=mail --rate=50 --connections=2 --shard-aware --warmup=0s \
+        --duration=1h --patience=2m";
+    let load = begin(&cluster.address(), flags);
+    let goes_on = || {
+        let ready = || client.stat_queue(queue).map_or(0, |it| it.get(0, "ready"));
+        let before = crate::waiting::found("a host answers", || Some(ready()).filter(|it| *it > 0));
+        until("the load puts", || ready() > before + 20);
+    };
+    goes_on();
+    cluster.kill(0);
+    goes_on();
+    cluster.start(0);
+    // A host that loses its power closes no connection.
+    let leader = cluster.leader();
+    cluster.server(leader).suspend();
+    goes_on();
+    let pid = rustix::process::Pid::from_child(&load);
+    rustix::process::kill_process(pid, rustix::process::Signal::INT).expect("it runs");
+    let report = end(load);
+    assert!(report["aborted"].is_null() && number(&report, "lost_connections") >= 4, "{report}");
+    assert!(number(&report, "longest_pause_ns") > 400_000_000, "{report}");
+    assert!(number(&report, "latency_ns/max") > 400_000_000, "{report}");
+}

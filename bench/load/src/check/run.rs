@@ -17,6 +17,7 @@ use ringway_client::{Client, Options, TakeOptions};
 
 use super::CheckReport;
 use super::sockets::Sockets;
+use crate::load::hosts::{Host, INDIRECT};
 use crate::load::{LoadError, Settings, idle};
 
 /// The unit of leases, waits and delays: the longest are 60 times that. Long enough beside
@@ -64,8 +65,12 @@ pub fn run(
     }
     try_queue(&client, &settings.queue_prefix)
         .map_err(|error| LoadError::client("trying a queue of the run", error))?;
-    let welcome = client.welcome().map_err(failed)?;
-    let listeners = listeners(&settings.address, &welcome.shards)?;
+    let host = Host::find(settings).map_err(failed)?;
+    let is_direct = host.reaches_shards();
+    let shards = host.welcome.shards.iter().map(|it| if is_direct { it } else { &host.address });
+    let listeners = shards.chain([&host.address]).map(|it| idle::resolve(it));
+    let listeners = Result::from_iter(listeners)
+        .map_err(|error| LoadError::failed("looking for the server's addresses", error))?;
     let mut run = Check::new(settings, seed, listeners);
     run.load(settings.duration, messages_max, interrupted);
     if interrupted.load(Ordering::Relaxed) {
@@ -75,6 +80,7 @@ pub fn run(
     }
     let seconds = run.sockets.now_ns() as f64 / 1e9;
     let mut report = run.judge(seed, seconds);
+    report.warnings.extend((!is_direct).then(|| INDIRECT.to_owned()));
     if !settings.keep {
         report.warnings.extend(remove(settings, &options).err().map(|error| {
             format!("the queues {}* may be left on the server: {error}", settings.queue_prefix)
@@ -99,16 +105,6 @@ fn remove(settings: &Settings, options: &Options) -> Result<(), ringway_client::
         client.delete(queue.queue)?;
     }
     Ok(())
-}
-
-/// Where each shard listens, then the plane. Shards without an address are reached by the plane's.
-fn listeners(address: &str, shards: &[String]) -> Result<Vec<SocketAddr>, LoadError> {
-    let resolve = |name: &str| {
-        idle::resolve(name)
-            .map_err(|error| LoadError::failed("looking for the server's addresses", error))
-    };
-    let own = |shard: &String| resolve(if shard.is_empty() { address } else { shard });
-    shards.iter().map(own).chain([resolve(address)]).collect()
 }
 
 /// Clients, their sockets, and who judges.
@@ -198,12 +194,16 @@ impl Check {
         let found = self.checker.finish().into_iter();
         let found = found.filter(|violation| whole || violation.verdict != Verdict::Lost);
         violations.extend(found.map(|violation| violation.to_string()));
+        let happened = self.sockets.into_tally();
+        if !happened.contains_key("puts confirmed") {
+            violations.push("no put was confirmed, so no message was checked".to_owned());
+        }
         CheckReport {
             seed,
             seconds,
             messages: self.messages - 1,
             connections: self.connections,
-            happened: self.sockets.into_tally(),
+            happened,
             verdict: if violations.is_empty() { "good" } else { "violated" },
             violations,
             warnings: Vec::new(),

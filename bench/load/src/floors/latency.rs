@@ -3,15 +3,12 @@
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-/// Three digits: at 20 us a bucket is 16 ns wide, finer than a clock read.
-const SIGNIFICANT_DIGITS: u8 = 3;
-/// Longest latency told apart, one minute; longer ones count as this.
-const LATENCY_NS_MAX: u64 = 60_000_000_000;
+use crate::load::timeline::Latencies;
 
 /// Percentiles of many latencies, nanoseconds.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Latency {
     /// How many were measured.
     pub count: u64,
@@ -19,6 +16,9 @@ pub struct Latency {
     pub p50: u64,
     /// The 90th percentile.
     pub p90: u64,
+    /// The 95th percentile.
+    #[serde(default)]
+    pub p95: u64,
     /// The 99th percentile.
     pub p99: u64,
     /// The 99.9th percentile.
@@ -36,49 +36,29 @@ pub fn of_trips<E>(
     while Instant::now() < warm {
         trip()?;
     }
-    let mut recorder = Recorder::default();
+    let mut all = Latencies::<3>::default();
     let mut began = Instant::now();
     let ends = began + duration;
     // The end of one round trip is the beginning of the next: one clock read a trip.
-    while recorder.is_empty() || began < ends {
+    while all.0.is_empty() || began < ends {
         trip()?;
         let ended = Instant::now();
-        recorder.record(ended - began);
+        all.record((ended - began).as_nanos() as u64, 1);
         began = ended;
     }
-    Ok(recorder.latency())
-}
-
-/// Latencies as they come.
-#[derive(Debug)]
-pub struct Recorder(Histogram<u64>);
-
-impl Default for Recorder {
-    fn default() -> Self {
-        let histogram = Histogram::new_with_bounds(1, LATENCY_NS_MAX, SIGNIFICANT_DIGITS);
-        // The bounds are constants that satisfy 1 <= low, 2 * low <= high, digits <= 5.
-        Self(histogram.expect("constant bounds are valid"))
-    }
-}
-
-impl Recorder {
-    /// Counts one.
-    pub fn record(&mut self, latency: Duration) {
-        self.0.saturating_record(latency.as_nanos() as u64);
-    }
-
-    /// Whether there is none yet.
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// The percentiles so far.
-    pub fn latency(&self) -> Latency {
-        Latency::of(&self.0)
-    }
+    Ok(Latency::of(&all.0))
 }
 
 impl Latency {
+    /// The names of the percentiles, each with the share of the requests that it covers.
+    pub const NAMES: [(&str, f64); 6] =
+        [("p50", 0.5), ("p90", 0.9), ("p95", 0.95), ("p99", 0.99), ("p99.9", 0.999), ("max", 1.0)];
+
+    /// Returns the percentiles in the order of their names.
+    pub fn all(&self) -> [u64; 6] {
+        [self.p50, self.p90, self.p95, self.p99, self.p999, self.max]
+    }
+
     /// The percentiles of a histogram; all are 0 if it is empty.
     pub fn of(histogram: &Histogram<u64>) -> Self {
         let at = |quantile| histogram.value_at_quantile(quantile);
@@ -86,6 +66,7 @@ impl Latency {
             count: histogram.len(),
             p50: at(0.5),
             p90: at(0.9),
+            p95: at(0.95),
             p99: at(0.99),
             p999: at(0.999),
             max: histogram.max(),
@@ -99,9 +80,10 @@ mod tests {
 
     #[test]
     fn percentiles_of_a_ramp() {
-        let mut histogram = Histogram::new(SIGNIFICANT_DIGITS).expect("valid digits");
+        let mut histogram = Histogram::new(3).expect("valid digits");
         (1..=1000).for_each(|latency_ns| histogram.record(latency_ns).expect("it resizes"));
-        let expected = Latency { count: 1000, p50: 500, p90: 900, p99: 990, p999: 999, max: 1000 };
+        let expected =
+            Latency { count: 1000, p50: 500, p90: 900, p95: 950, p99: 990, p999: 999, max: 1000 };
         assert_eq!(Latency::of(&histogram), expected);
     }
 

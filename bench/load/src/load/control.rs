@@ -1,37 +1,49 @@
-//! What the coordinator and the threads of a run share: the clock, two flags, published counters.
+//! What the coordinator and the threads of a run share: the clock, the end of a stage, and counters
+//! for the live line. Results pass through joining the threads, so relaxed atomics suffice.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Instant;
 
 /// What the threads do in a stage.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Task {
     /// Put so many messages on each connection, into each of its queues.
     Fill(u64),
     /// Take so many messages on each connection, from each of its queues.
     Empty(u64),
-    /// Do the run's operation until [`Control::running`] is false.
+    /// Do the run's operation until [`Control::until_ns`].
+    #[default]
     Run,
 }
 
-/// The clock of a run, and how its threads learn what the coordinator wants.
-///
-/// The two flags are hints that threads look at once a round; all data passes through starting and
-/// joining the threads, so relaxed loads and stores suffice for them.
-pub struct Control {
+/// A task with its times. Threads follow them by themselves, also while the coordinator waits for
+/// a frozen server.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Stage {
+    /// What is done.
+    pub task: Task,
+    /// When the schedule of an open loop starts.
+    pub start_ns: u64,
+    /// When the measurement begins; `u64::MAX` for never.
+    pub from_ns: u64,
+    /// How long earlier stages were measured.
+    pub earlier_ns: u64,
+}
+
+/// The clock of a run, and the end of its stage.
+pub struct Control<'a> {
     epoch: Instant,
-    running: AtomicBool,
-    recording: AtomicBool,
+    until_ns: AtomicU64,
+    interrupted: &'a AtomicBool,
 }
 
-impl Default for Control {
-    fn default() -> Self {
-        let (running, recording) = (AtomicBool::new(false), AtomicBool::new(false));
-        Self { epoch: Instant::now(), running, recording }
+impl<'a> Control<'a> {
+    /// Starts the clock.
+    pub fn new(interrupted: &'a AtomicBool) -> Self {
+        Self { epoch: Instant::now(), until_ns: AtomicU64::new(u64::MAX), interrupted }
     }
-}
 
-impl Control {
     /// Nanoseconds since the run was set up.
     #[inline]
     pub fn now(&self) -> u64 {
@@ -39,26 +51,29 @@ impl Control {
         self.epoch.elapsed().as_nanos() as u64
     }
 
-    /// Whether connections may begin another operation.
+    /// Returns the time from which on threads only finish what is in flight.
     #[inline]
-    pub fn running(&self) -> bool {
-        self.running.load(Ordering::Relaxed)
+    pub fn until_ns(&self) -> u64 {
+        if self.is_interrupted() {
+            self.stop();
+        }
+        self.until_ns.load(Relaxed)
     }
 
-    /// Lets the threads begin operations, or only finish what is in flight.
-    pub fn run(&self, on: bool) {
-        self.running.store(on, Ordering::Relaxed);
+    /// Sets the end of the next stage.
+    pub fn run_until(&self, until_ns: u64) {
+        self.until_ns.store(until_ns, Relaxed);
     }
 
-    /// Whether latencies are kept.
+    /// Ends the stage now.
+    pub fn stop(&self) {
+        self.until_ns.fetch_min(self.now(), Relaxed);
+    }
+
+    /// Returns true after Ctrl-C.
     #[inline]
-    pub fn recording(&self) -> bool {
-        self.recording.load(Ordering::Relaxed)
-    }
-
-    /// Starts or ends the keeping of latencies.
-    pub fn record(&self, on: bool) {
-        self.recording.store(on, Ordering::Relaxed);
+    pub fn is_interrupted(&self) -> bool {
+        self.interrupted.load(Relaxed)
     }
 }
 
@@ -66,30 +81,10 @@ impl Control {
 #[derive(Default)]
 #[repr(align(128))]
 pub struct Published {
-    /// Connections that are not lost.
-    pub alive: AtomicUsize,
     /// Operations done, in messages.
     pub messages: AtomicU64,
-    /// Replies that were no refusal.
-    pub requests: AtomicU64,
     /// Messages of refused requests.
     pub refused: AtomicU64,
-    /// Messages of failed requests.
+    /// Messages of failed requests, and lost connections.
     pub failed: AtomicU64,
-    /// Operations done, by the shard that owns the queue.
-    pub by_shard: Vec<AtomicU64>,
-}
-
-impl Published {
-    /// Counters at zero for so many connections to a plane of so many shards.
-    pub fn new(connections: usize, shards: usize) -> Self {
-        let by_shard = (0..shards).map(|_| AtomicU64::new(0)).collect();
-        Self { alive: AtomicUsize::new(connections), by_shard, ..Self::default() }
-    }
-}
-
-/// Adds to a counter that no other thread writes.
-#[inline]
-pub fn advance(counter: &AtomicU64, number: u64) {
-    counter.store(counter.load(Ordering::Relaxed) + number, Ordering::Relaxed);
 }

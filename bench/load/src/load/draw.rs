@@ -3,13 +3,13 @@
 
 use clap::ValueEnum;
 use ringway_checker::chance::Chance;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// Something in which the messages of a load differ.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum, Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Trait {
-    /// From --size to --size-max.
+    /// From --size to --size-max, or among --payload-lines.
     Sizes,
     /// Among --keys.
     Keys,

@@ -16,7 +16,6 @@ use ringway_protocol::limits::{CREDIT_BYTES_MAX, CREDIT_MESSAGES_MAX};
 use ringway_protocol::reply::Delivery;
 use ringway_protocol::request::Subscribe;
 
-use crate::load::control::advance;
 use crate::load::ledger::Ledger;
 use crate::load::settings::Settings;
 use crate::load::tally::Measured;
@@ -120,6 +119,13 @@ impl Feed {
         }
     }
 
+    /// Counts the acknowledgements in flight as unanswered.
+    pub(super) fn abandon(self, ledger: &mut Ledger) {
+        for (_, sent_ns) in self.settling.into_iter().flatten() {
+            ledger.tally.unanswered(Measured::Ack, sent_ns);
+        }
+    }
+
     fn answered(&mut self) {
         self.unanswered = self.unanswered.saturating_sub(1);
     }
@@ -137,13 +143,13 @@ impl Feed {
         if count == 0 || count > ledger.batch {
             return ledger.tally.fail(1, "a push was empty or longer than was asked for");
         }
-        advance(&ledger.tally.published.requests, 1);
+        ledger.tally.count_request();
         ledger.push_came(index, count);
         let account = &mut ledger.accounts_of(index)[0];
         delivery.runs().for_each(|run| account.taken.add_run(run.first_sequence, run.count));
         let again = delivery.runs().filter(|run| run.deliveries > 1);
-        ledger.tally.redelivered += again.map(|run| u64::from(run.count)).sum::<u64>();
-        self.settling[number].push_back((count, ledger.now_ns));
+        ledger.tally.counts.redelivered += again.map(|run| u64::from(run.count)).sum::<u64>();
+        self.settling[number].push_back((count, ledger.tally.now_ns));
         let queue = ledger.targets[index as usize].queue;
         let ack = self.base + (self.settling.len() + number) as u32;
         outbox.ack(queue, delivery.lease, &[Range { first: 0, count }], ack);
@@ -154,8 +160,8 @@ impl Feed {
         let Some((count, sent_ns)) = self.settling[number].pop_front() else {
             return ledger.tally.fail(1, "a reply came that no request waited for");
         };
-        ledger.tally.reply(Measured::Ack, sent_ns, ledger.now_ns);
-        ledger.tally.done(ledger.targets[index as usize].shard, settled);
+        ledger.tally.reply(Measured::Ack, sent_ns);
+        ledger.done(index, settled);
         ledger.came_through(u64::from(count));
         if settled != count {
             let missing = u64::from(count.saturating_sub(settled)).max(1);

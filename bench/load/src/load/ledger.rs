@@ -2,7 +2,6 @@
 //! what the stage is about.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use ringway_checker::chance::Chance;
 use ringway_client::{Outbox, Request, Take, Template};
@@ -10,11 +9,11 @@ use ringway_protocol::request::Producer;
 use ringway_protocol::{GroupId, QueueId};
 
 use crate::load::books::Account;
-use crate::load::control::{Published, Task};
+use crate::load::control::Task;
 use crate::load::draw::{Draw, Trait};
 use crate::load::nacks::Nacks;
-use crate::load::plan::RunQueue;
-use crate::load::puts::Puts;
+use crate::load::plan::{Plan, RunQueue};
+use crate::load::puts::{Messages, Puts};
 use crate::load::settings::{Acknowledge, Operation, Settings};
 use crate::load::tally::{Measured, Tally};
 
@@ -22,8 +21,8 @@ use crate::load::tally::{Measured, Tally};
 pub struct Target {
     /// The queue.
     pub queue: QueueId,
-    /// The shard that has it.
-    pub shard: usize,
+    /// The shards that have its parts.
+    pub shards: Vec<usize>,
     /// Puts of a whole batch.
     pub puts: Puts,
     /// Its groups, and a take of a whole batch from each.
@@ -36,7 +35,7 @@ pub struct Target {
 
 impl Target {
     /// Appends the next put.
-    #[inline]
+    #[inline(always)]
     pub fn send_put(&mut self, producer: &mut Producer, outbox: &mut Outbox, number: u32) {
         self.puts.send(self.turn, producer, outbox, number);
         self.turn = if self.turn + 1 < self.puts.turns() { self.turn + 1 } else { 0 };
@@ -47,12 +46,16 @@ impl Target {
 pub struct Ledger {
     /// The run's operation.
     pub operation: Operation,
-    /// What this stage does.
-    pub task: Task,
     /// Whether a slot that is done begins again by itself: a closed loop that is not told to stop.
     pub restart: bool,
-    /// When the replies at hand were read, in nanoseconds.
-    pub now_ns: u64,
+    /// The shard that serves the connection at hand.
+    pub home: usize,
+    /// Whether the queues may hold other messages than those that a slot has put.
+    pub has_backlog: bool,
+    /// Whether an error has left messages behind, so that the books prove nothing.
+    pub is_unsure: bool,
+    /// What is put.
+    pub messages: Messages,
     /// Replies that brought something about: any but a take that found nothing.
     pub progress: u64,
     /// Every queue of the run.
@@ -95,26 +98,28 @@ pub struct Pushed {
 }
 
 impl Ledger {
-    /// Encodes the requests of a run on these queues. The thread drives so many connections.
+    /// Encodes the requests of the thread with this number, which drives so many connections.
     pub fn new(
         settings: &Settings,
-        queues: &[RunQueue],
-        published: Arc<Published>,
+        Plan { queues, host, .. }: &Plan,
+        thread: usize,
         connections: usize,
     ) -> Result<Self, ringway_client::Error> {
-        let payload = vec![0x5a; settings.size];
+        let payload = vec![0x5a; if queues.is_empty() { settings.size } else { 0 }];
         let batch = u64::from(settings.batch);
         let under_way_max = connections as u64 * u64::from(settings.pipeline) * batch;
         let groups = settings.work.groups;
         let mut ledger = Self {
             operation: settings.operation,
-            task: Task::Run,
             restart: false,
-            now_ns: 0,
+            home: 0,
+            is_unsure: false,
+            has_backlog: settings.keep_backlog,
+            messages: Messages::new(settings, thread),
             progress: 0,
             targets: Vec::new(),
             accounts: vec![Account::default(); queues.len() * groups as usize],
-            tally: Tally { published, ..Tally::default() },
+            tally: Tally::new(host.welcome.shards.len(), settings.rate.is_some()),
             put_batch: settings.put_batch(),
             batch: settings.batch,
             groups,
@@ -124,21 +129,26 @@ impl Ledger {
             nacks: Nacks::new(settings.work.nack_percent),
             pushed: settings.work.subscribe.then_some(Pushed { under_way: 0, under_way_max }),
             echo: Template::new(&Request::Echo(&payload)),
-            take_bytes: (batch * settings.record_bytes()) as u32,
+            take_bytes: if settings.is_long() {
+                1
+            } else {
+                (batch * settings.record_bytes()) as u32
+            },
             take_wait_ms: settings.work.take_wait_ms(),
             size: settings.size,
         };
         let mut chance = Chance::new(settings.seed);
-        for RunQueue { id: queue, shard, groups, .. } in queues {
+        for RunQueue { id: queue, shards, groups } in queues {
             let take = |group| Request::Take(ledger.take(*queue, group, settings.batch));
             let groups = groups.iter().map(|group| (*group, Template::new(&take(*group))));
+            let puts = Puts::new(&ledger.messages, (*queue, queues.len()), &mut chance)?;
             ledger.targets.push(Target {
                 queue: *queue,
-                shard: *shard,
+                shards: shards.clone(),
                 groups: groups.collect(),
-                puts: Puts::new(settings, (*queue, queues.len()), &mut chance)?,
                 awaited: VecDeque::new(),
-                turn: 0,
+                turn: puts.turns() * thread / settings.threads,
+                puts,
             });
         }
         Ok(ledger)
@@ -159,10 +169,23 @@ impl Ledger {
 
     /// Messages that a slot's next round moves.
     pub fn round(&self) -> u32 {
-        match self.task {
+        match self.tally.stage.task {
             Task::Fill(_) => self.put_batch,
             _ => self.batch,
         }
+    }
+
+    /// Returns true if an operation consists of a put and the takes of the same slot.
+    pub fn has_rounds(&self) -> bool {
+        self.operation == Operation::PutTake && self.pushed.is_none()
+    }
+
+    /// Counts operations on a queue. In a spread queue, a connection uses the part on its shard.
+    #[inline(always)]
+    pub fn done(&mut self, target: u32, messages: u32) {
+        let shards = &self.targets[target as usize].shards;
+        let is_at_home = shards.len() > 1 && shards.contains(&self.home);
+        self.tally.done(if is_at_home { self.home } else { shards[0] }, messages);
     }
 
     /// The books of each group of a queue.
@@ -190,13 +213,11 @@ impl Ledger {
 
     /// Counts pushed messages of a queue, as those of its oldest puts.
     pub fn push_came(&mut self, target: u32, mut count: u32) {
-        let Self { targets, tally, now_ns, .. } = self;
+        let Self { targets, tally, .. } = self;
         let awaited = &mut targets[target as usize].awaited;
         while let Some((sent_ns, left)) = awaited.front_mut().filter(|_| count > 0) {
             let came = count.min(*left);
-            if tally.recording {
-                tally.latencies.note(Measured::Push, *sent_ns, *now_ns);
-            }
+            tally.note(Measured::Push, *sent_ns);
             (*left, count) = (*left - came, count - came);
             if *left == 0 {
                 awaited.pop_front();
@@ -217,7 +238,9 @@ impl Ledger {
     /// Gives up messages that were not pushed for too long. Returns their number.
     #[cold]
     pub fn give_up_pushes(&mut self) -> u64 {
-        self.targets.iter_mut().for_each(|target| target.awaited.clear());
+        for (sent_ns, _) in self.targets.iter_mut().flat_map(|target| target.awaited.drain(..)) {
+            self.tally.note(Measured::Push, sent_ns);
+        }
         self.pushed.as_mut().map_or(0, |pushed| std::mem::take(&mut pushed.under_way))
     }
 

@@ -8,15 +8,19 @@
 //! chooses how messages differ.
 //!
 //! What keeps the figures honest: refusals and failures are never operations; an open loop
-//! measures from the intended time of sending ([`pace`]); what is put must be taken exactly once
-//! ([`books::Account`]); and a generator that is itself the bottleneck says so.
+//! measures from the intended time of sending ([`pace`]); a request without a reply counts with its
+//! age; what is put must be taken exactly once ([`books::Account`]); and a generator that is itself
+//! the bottleneck says so.
 
+pub mod amount;
 pub mod books;
 pub mod control;
 pub mod draw;
 mod feed;
+pub mod hosts;
 pub mod idle;
 pub mod ledger;
+mod long;
 mod nacks;
 pub mod pace;
 pub mod placing;
@@ -29,8 +33,8 @@ mod slot;
 pub mod slots;
 pub mod tally;
 pub mod text;
+pub mod timeline;
 pub mod watch;
-mod window;
 pub mod work;
 pub mod worker;
 

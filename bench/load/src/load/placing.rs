@@ -7,7 +7,7 @@
 
 use std::net::{IpAddr, TcpListener, ToSocketAddrs};
 
-use ringway_client::Client;
+use ringway_client::FigureTable;
 use ringway_shards::machine::affinity::{allowed_cpus, format_cpu_list, order_for_shards};
 
 use crate::load::settings::{Settings, WaitMode};
@@ -24,13 +24,10 @@ pub struct Placement {
 }
 
 impl Placement {
-    /// Decides for these settings and the server behind `client`.
-    pub fn of(settings: &Settings, client: &Client, shards: usize) -> Self {
+    /// Decides for these settings and the server with this address and these figures.
+    pub fn of(settings: &Settings, address: &str, figures: &FigureTable) -> Self {
         let allowed = order_for_shards(&allowed_cpus().unwrap_or_default());
-        let figures = client.stat_plane().ok().filter(|_| is_this_host(&settings.address));
-        let cpu = |shard| figures.as_ref().map(|figures| figures.get(shard, "cpu") as usize);
-        let taken: Vec<usize> = (0..shards).filter_map(cpu).collect();
-        Self::choose(settings, &allowed, &taken)
+        Self::choose(settings, &allowed, &cpus_of_shards(address, figures))
     }
 
     /// `allowed` are the CPUs of this process, the best first; `taken` those of the shards if they
@@ -66,6 +63,12 @@ impl Placement {
             )
         })
     }
+}
+
+/// Returns the CPUs of this host on which the server has shards.
+pub fn cpus_of_shards(address: &str, figures: &FigureTable) -> Vec<usize> {
+    let shards = if is_this_host(address) { figures.rows().count() } else { 0 };
+    (0..shards).map(|shard| figures.get(shard, "cpu") as usize).collect()
 }
 
 /// Whether an address belongs to this host.

@@ -1,19 +1,25 @@
 //! Before the run: which queues there are, who connects where, and which thread drives what.
 
 use std::fmt::Display;
+use std::time::Duration;
 
 use ringway_checker::chance::Chance;
-use ringway_client::{Client, Error, GroupFlags, Options, Pipeline, QueueId, Socket, Start};
+use ringway_client::{
+    Client, Code, Error, FigureTable, GroupFlags, Options, QueueId, Socket, Start,
+};
 use ringway_protocol::GroupId;
 use ringway_protocol::greeting::Welcome;
 
 use crate::load::draw::{Draw, Trait};
+use crate::load::hosts::{Host, is_crowded, with_room};
 use crate::load::idle;
 use crate::load::settings::{Operation, Route, Settings};
 use crate::load::slots::{Flow, Slots};
 
 /// The drawn queues of a connection repeat after at least so many rounds.
 const DRAWN_QUEUES: usize = 4_096;
+/// The least time that the server has for a request of the preparation.
+const REPLY_WITHIN: Duration = Duration::from_secs(10);
 
 /// Why a run could not begin.
 #[derive(Debug, thiserror::Error)]
@@ -33,7 +39,7 @@ impl LoadError {
     }
 
     /// A request of the preparation failed.
-    pub(crate) fn client(doing: impl Display, error: Error) -> Self {
+    pub fn client(doing: impl Display, error: Error) -> Self {
         let remedy = "start `ringway serve`, or name its address with --address";
         match error {
             Error::Connect { .. } => Self::Failed(format!("{error}; {remedy}")),
@@ -47,9 +53,7 @@ impl LoadError {
 pub struct RunQueue {
     /// Its id.
     pub id: QueueId,
-    /// The shard that has it, or its first part.
-    pub shard: usize,
-    /// The shards of all its parts.
+    /// The shard that has it, or the shards of its parts.
     pub shards: Vec<usize>,
     /// The groups that take from it: `default`, and those that the run made.
     pub groups: Vec<GroupId>,
@@ -57,144 +61,222 @@ pub struct RunQueue {
 
 /// Everything that is ready before the first measured request.
 pub struct Plan {
-    /// For statistics, and for removing the queues.
-    pub client: Client,
-    /// The server's limits and addresses, and where its queues are.
-    pub welcome: Welcome,
+    /// For statistics. `None` if the load needs all connections that the server allows.
+    pub client: Option<Client>,
+    /// The host to which the load is connected.
+    pub host: Host,
+    /// The server's figures before the load, if it shows them.
+    pub first_figures: FigureTable,
     /// The run's queues.
     pub queues: Vec<RunQueue>,
-    /// Those that this run made, with their names.
-    pub created: Vec<(QueueId, String)>,
-    /// Why the server cannot be reached any more. A request would wait long for its return.
-    pub unreachable: Option<String>,
+    /// Says that another program may use them.
+    pub warning: Option<String>,
     /// Most connections that use one queue.
     pub connections_per_queue: usize,
+    /// The connections that each shard serves.
+    pub connections_of: Vec<u64>,
     /// The connections, dealt out to the threads.
     pub threads: Vec<Vec<Flow>>,
     /// Those that do nothing.
     pub idle: Vec<Socket>,
+    /// The queues that this run made. It is dropped last, because it needs a connection.
+    pub created: Created,
+}
+
+/// Queues that a load has made. They are removed when this is dropped, unless `--keep` was given.
+pub struct Created {
+    settings: Settings,
+    queues: Vec<(QueueId, String)>,
+}
+
+impl Created {
+    pub(super) fn new(settings: &Settings) -> Self {
+        Self { settings: settings.clone(), queues: Vec::new() }
+    }
+
+    /// Removes them. Returns a warning if some are left.
+    pub fn remove(&mut self) -> Option<String> {
+        let queues = std::mem::take(&mut self.queues);
+        let (_, name) = queues.last().filter(|_| !self.settings.keep)?;
+        let error = client(&self.settings).map_or_else(Some, |client| {
+            let mut errors = queues.iter().filter_map(|(queue, _)| client.delete(*queue).err());
+            errors.find(|error| error.code() != Some(Code::NoSuchQueue))
+        })?;
+        Some(format!("this run's queues may be left on the server, such as {name}: {error}"))
+    }
+}
+
+impl Drop for Created {
+    fn drop(&mut self) {
+        if let Some(warning) = self.remove() {
+            ringway_command::remark!("ringway load: {}", ringway_command::terminal::line(&warning));
+        }
+    }
+}
+
+/// Returns a client with one connection.
+pub fn client(settings: &Settings) -> Result<Client, Error> {
+    let reply_timeout = settings.patience.max(REPLY_WITHIN);
+    let options = Options { shard_aware: false, reply_timeout, ..settings.client_options() };
+    with_room(|| Client::connect(&settings.address, &options))
 }
 
 impl Plan {
     /// Connects, makes the queues, and deals everything out.
     pub fn make(settings: &Settings) -> Result<Self, LoadError> {
         idle::check_descriptors(settings)?;
-        let options = settings.client_options();
         let failed = |error| LoadError::client("connecting", error);
-        let client = Client::connect(&settings.address, &options).map_err(failed)?;
-        let welcome = client.welcome().map_err(failed)?;
+        let (host, client) =
+            (Host::find(settings).map_err(failed)?, client(settings).map_err(failed)?);
         let mut plan = Self {
-            client,
-            welcome,
+            client: None,
+            first_figures: client.stat_plane().unwrap_or_default(),
             queues: Vec::new(),
-            created: Vec::new(),
-            unreachable: None,
+            warning: None,
             connections_per_queue: 0,
+            connections_of: vec![0; host.welcome.shards.len()],
             threads: (0..settings.threads).map(|_| Vec::new()).collect(),
             idle: Vec::new(),
+            created: Created::new(settings),
+            host,
         };
-        // From here on queues may be left behind; what fails removes them again.
-        let made = plan
-            .make_queues(settings)
-            .and_then(|()| plan.make_groups(settings))
-            .and_then(|()| plan.connect(settings, &options))
-            .and_then(|()| plan.connect_idle(settings));
-        match made {
-            Ok(()) => Ok(plan),
-            Err(error) => {
-                plan.remove_queues();
-                Err(error)
+        for name in &settings.queue {
+            let failed = |error| LoadError::client(format!("--queue {name}"), error);
+            let queue = client.open(name).map_err(failed)?;
+            if could_displace(queue, &client, settings) == Some(true) {
+                return Err(LoadError::Usage(format!(
+                    "--queue {name} drops its oldest messages, and this load could fill it: lower \
+                     --rate or --duration, or raise its limits"
+                )));
             }
+            plan.add_queue(queue, &client, settings)?;
         }
+        if settings.queue.is_empty() && settings.operation != Operation::Echo {
+            plan.make_queues(&client, settings)?;
+        }
+        plan.client = Some(client);
+        let Settings { token, tls, idle_connections, .. } = settings;
+        plan.idle = idle::greeted_over(&plan.host.address, token, tls.as_ref(), *idle_connections)
+            .map_err(|error| LoadError::failed("opening --idle-connections", error))?;
+        plan.connect(settings)?;
+        Ok(plan)
     }
 
-    fn make_queues(&mut self, settings: &Settings) -> Result<(), LoadError> {
-        if settings.operation == Operation::Echo {
-            return Ok(());
-        }
-        let count = if settings.queues == 0 { self.welcome.shards.len() } else { settings.queues };
-        for index in 0..count {
-            let name = queue_name(&settings.queue_prefix, index, &self.welcome);
+    /// Returns the figures of the shards.
+    pub fn figures(&self) -> Result<FigureTable, String> {
+        self.ask(Client::stat_plane)
+    }
+
+    /// Returns the unfinished messages of the run's queues, and those that have ever left them
+    /// without being done. `None` if the server does not show them.
+    pub fn backlog(&self) -> Option<(u64, u64)> {
+        self.queues.iter().try_fold((0, 0), |(left, gone), queue| {
+            let it = self.ask(|client| client.stat_queue(queue.id)).ok()?;
+            let ends = ["dead_lettered", "dropped", "expired", "purged"].map(|name| it.sum(name));
+            Some((left + it.sum("messages"), gone + ends.iter().sum::<u64>()))
+        })
+    }
+
+    /// Empties the queues that this run has made.
+    pub fn purge(&self) -> Result<(), String> {
+        self.created.queues.iter().try_for_each(|(id, _)| self.ask(|it| it.purge(*id)).map(drop))
+    }
+
+    fn ask<T>(&self, request: impl Fn(&Client) -> Result<T, Error>) -> Result<T, String> {
+        request(self.client.as_ref().ok_or("there is no connection")?).map_err(|it| it.to_string())
+    }
+
+    fn make_queues(&mut self, client: &Client, settings: &Settings) -> Result<(), LoadError> {
+        let shards = self.host.shards();
+        let count =
+            if settings.queues == 0 { self.host.welcome.shards.len() } else { settings.queues };
+        for (index, shard) in (0..count).zip(shards.into_iter().cycle()) {
+            let name =
+                name_on(shard, &format!("{}{index}", settings.queue_prefix), &self.host.welcome);
             let failed = |error| LoadError::client(format!("declaring the queue {name}"), error);
-            let options = Some(settings.queue_options());
-            let (queue, created) = match self.client.declare_new(&name, options) {
-                Err(error) if error.code() == Some(ringway_client::Code::Conflict) => {
+            let (queue, created) = match client.declare_new(&name, Some(settings.queue_options())) {
+                Err(error) if error.code() == Some(Code::Conflict) => {
                     return Err(LoadError::Failed(format!(
                         "the queue {name} exists with other options: choose another --queue-prefix"
                     )));
                 }
                 declared => declared.map_err(failed)?,
             };
-            let shard = self.welcome.shard_named(&name);
-            let shards = shards_of(queue, settings.work.spread, &self.welcome);
-            self.queues.push(RunQueue { id: queue, shard, shards, groups: vec![GroupId::DEFAULT] });
             if created {
-                self.created.push((queue, name.clone()));
+                self.created.queues.push((queue, name.clone()));
                 if let Some(controls) = settings.work.controls() {
-                    self.client.configure(queue, &controls).map_err(failed)?;
+                    client.configure(queue, &controls).map_err(failed)?;
                 }
-                continue;
+            } else if !settings.keep_backlog {
+                let figures = client.stat_queue(queue).map_err(failed)?;
+                let held = figures.get(0, "ready") + figures.get(0, "leased");
+                if held > 0 && settings.operation != Operation::Put {
+                    return Err(LoadError::Usage(format!(
+                        "the queue {name} holds {held} messages, which would spoil the count: \
+                         purge it, or choose another --queue-prefix"
+                    )));
+                }
+                self.warning =
+                    Some(format!("the queue {name} existed already: another load may use it"));
             }
-            let figures = self.client.stat_queue(queue).map_err(failed)?;
-            let held = figures.get(0, "ready") + figures.get(0, "leased");
-            if held > 0 && settings.operation != Operation::Put {
-                return Err(LoadError::Usage(format!(
-                    "the queue {name} holds {held} messages, which would spoil the count: \
-                     purge it, or choose another --queue-prefix"
-                )));
-            }
+            self.add_queue(queue, client, settings)?;
         }
         Ok(())
     }
 
-    fn make_groups(&mut self, settings: &Settings) -> Result<(), LoadError> {
-        for queue in &mut self.queues {
-            for index in 1..settings.work.groups {
-                let (name, flags) = (format!("load-{index}"), GroupFlags::default());
-                let group = self.client.create_group(queue.id, &name, Start::Earliest, flags);
-                let failed = |error| LoadError::client("making groups of consumers", error);
-                queue.groups.push(group.map_err(failed)?);
-            }
+    fn add_queue(&mut self, id: QueueId, client: &Client, of: &Settings) -> Result<(), LoadError> {
+        let mut groups = vec![GroupId::DEFAULT];
+        for name in (1..of.work.groups).map(|index| format!("load-{index}")) {
+            let group = client.create_group(id, &name, Start::Earliest, GroupFlags::default());
+            groups.push(group.map_err(|it| LoadError::client("making groups of consumers", it))?);
         }
+        let shards = shards_of(id, of.work.spread, &self.host.welcome);
+        self.queues.push(RunQueue { id, shards, groups });
         Ok(())
     }
 
-    fn connect(&mut self, settings: &Settings, options: &Options) -> Result<(), LoadError> {
-        let address_of = |shard: usize| self.welcome.shards[shard].clone();
+    fn connect(&mut self, settings: &Settings) -> Result<(), LoadError> {
         // With fewer queues than shards, a client that knows the shards has no use for the rest.
         let is_useful = |shard: &usize| {
             self.queues.is_empty()
                 || settings.route == Route::Other
                 || self.queues.iter().any(|queue| queue.shards.contains(shard))
         };
-        let useful = with_partitions(&self.welcome).filter(is_useful);
-        let addresses: Vec<_> = useful.map(address_of).collect();
-        if settings.shard_aware && addresses.iter().any(String::is_empty) {
+        let useful = Vec::from_iter(self.host.shards().into_iter().filter(is_useful));
+        let Welcome { shards, partitions, .. } = &self.host.welcome;
+        if settings.shard_aware && useful.iter().any(|shard| shards[*shard].is_empty()) {
             let sentence = "--shard-aware: the server gives its shards no addresses of their own";
             return Err(LoadError::Usage(sentence.to_owned()));
         }
         let (mut users, mut chance) = (vec![0; self.queues.len()], Chance::new(!settings.seed));
-        for index in 0..settings.connections {
-            let address = match settings.shard_aware {
-                true => &addresses[index % addresses.len()],
-                false => &settings.address,
-            };
-            let pipeline = Pipeline::connect(address, options)
+        for (index, shard) in (0..settings.connections).zip(useful.into_iter().cycle()) {
+            // After a failover, the connection follows the partition of a queue.
+            let mut all = self.queues.iter().map(|it| it.id.partition()).chain(0..partitions.len());
+            let is_there =
+                |partition: &usize| self.host.welcome.shard_of(*partition) == Some(shard);
+            let partition = all.find(is_there).filter(|_| settings.shard_aware);
+            let pipeline = with_room(|| {
+                let connected = self.host.connect(partition);
+                self.client.take_if(|_| connected.as_ref().is_err_and(is_crowded));
+                connected
+            });
+            let pipeline = pipeline
                 .map_err(|error| LoadError::client(format!("connection {index}"), error))?;
-            let home = usize::from(pipeline.welcome().shard);
+            let home = usize::from(pipeline.welcome().shard) % shards.len();
             let targets = self.choose(settings, home, &mut users, &mut chance)?;
-            let slots = Slots::new(settings, index, targets, home);
-            let thread = index % settings.threads;
-            self.threads[thread].push(Flow { pipeline: Some(pipeline), slots, ready: false });
+            let thread = match settings.work.subscribe {
+                // Neighbours go to different shards, so each thread loads all of them alike.
+                false => index * settings.threads / settings.connections,
+                // A message has to be pushed to the thread that has put it.
+                true if self.queues.len() > settings.connections => 0,
+                true => targets[0] as usize % settings.threads,
+            };
+            let (pipeline, slots) = (Some(pipeline), Slots::new(settings, index, targets));
+            self.threads[thread].push(Flow { pipeline, home, partition, slots, ready: false });
+            self.connections_of[home] += 1;
         }
+        self.threads.retain(|flows| !flows.is_empty());
         self.connections_per_queue = users.iter().copied().max().unwrap_or(0);
-        Ok(())
-    }
-
-    fn connect_idle(&mut self, settings: &Settings) -> Result<(), LoadError> {
-        let Settings { address, token, tls, idle_connections, .. } = settings;
-        self.idle = idle::greeted_over(address, token, tls.as_ref(), *idle_connections)
-            .map_err(|error| LoadError::failed("opening --idle-connections", error))?;
         Ok(())
     }
 
@@ -211,7 +293,7 @@ impl Plan {
             return Ok(Vec::new());
         }
         let allowed = |queue: &RunQueue| match (settings.route, settings.shard_aware) {
-            (Route::Other, _) => queue.shard != home,
+            (Route::Other, _) => queue.shards[0] != home,
             (Route::Any, false) => true,
             (Route::Own, _) | (Route::Any, true) => queue.shards.contains(&home),
         };
@@ -238,36 +320,23 @@ impl Plan {
                 "no queue of the run lives where --route {} wants one for a connection of shard \
                  {home}: the server has {} shards and the run {} queues",
                 if settings.route == Route::Other { "other" } else { "own" },
-                self.welcome.shards.len(),
+                self.host.welcome.shards.len(),
                 self.queues.len(),
             )));
         }
         Ok(chosen)
     }
-
-    /// Removes the queues that this run made. Returns what went wrong.
-    pub fn remove_queues(&mut self) -> Vec<String> {
-        let mut sentences = Vec::new();
-        for (queue, name) in std::mem::take(&mut self.created) {
-            if let Some(why) = &self.unreachable {
-                return vec![format!(
-                    "a server with --data keeps this run's queues, such as {name}: {why}"
-                )];
-            }
-            if let Err(error) = self.client.delete(queue) {
-                sentences.push(format!("{name} is left on the server: {error}"));
-                if error.ends_connection() {
-                    break;
-                }
-            }
-        }
-        sentences
-    }
 }
 
-/// The shards that can have queues. A server may have more shards than partitions.
-fn with_partitions(welcome: &Welcome) -> impl Iterator<Item = usize> {
-    (0..welcome.shards.len()).filter(|shard| welcome.partitions.contains(&(*shard as u8)))
+/// Returns true if the load could push a user's messages out of this queue, should no worker take
+/// any. `None` if the server does not say.
+fn could_displace(queue: QueueId, client: &Client, load: &Settings) -> Option<bool> {
+    let (options, figures) = (client.describe(queue).ok()?.options, client.stat_queue(queue).ok()?);
+    let messages = load.rate? * (load.warmup + load.duration).as_secs_f64() + f64::from(load.batch);
+    let fills = |column, most: u64, more: f64| figures.get(0, column) as f64 + more > most as f64;
+    let is_filled = fills("messages", options.messages_max, messages)
+        || fills("live_bytes", options.bytes_max, messages * load.record_bytes() as f64);
+    Some(is_filled && options.full_policy == ringway_client::FullPolicy::DropOldest)
 }
 
 /// The shards of the parts of a queue, which lie in neighbouring partitions.
@@ -277,16 +346,10 @@ fn shards_of(queue: QueueId, spread: u16, welcome: &Welcome) -> Vec<usize> {
     partitions.take(parts).map(|shard| usize::from(*shard)).collect()
 }
 
-/// A name for a queue, so that each shard that has queues gets an equal share.
-fn queue_name(prefix: &str, index: usize, welcome: &Welcome) -> String {
-    let shards: Vec<_> = with_partitions(welcome).collect();
-    (0..)
-        .map(|attempt| match attempt {
-            0 => format!("{prefix}{index}"),
-            attempt => format!("{prefix}{index}-{attempt}"),
-        })
-        .find(|name| welcome.shard_named(name) == shards[index % shards.len()])
-        .expect("some name hashes to each shard")
+/// Returns `stem`, with a suffix if that is needed for a name on this shard.
+fn name_on(shard: usize, stem: &str, welcome: &Welcome) -> String {
+    let mut names = [stem.to_owned()].into_iter().chain((1..).map(|it| format!("{stem}-{it}")));
+    names.find(|name| welcome.shard_named(name) == shard).expect("some name hashes to each shard")
 }
 
 #[cfg(test)]
@@ -299,20 +362,5 @@ mod tests {
         let welcome = Welcome { shards, partitions, ..Welcome::default() };
         let of = |spread| shards_of(QueueId(0), spread, &welcome);
         assert_eq!([of(0), of(2), of(9)], [vec![2], vec![2, 0], vec![2, 0, 1]]);
-    }
-
-    #[test]
-    fn queues_are_spread_over_the_shards_exactly() {
-        for (shards, partitions) in [(1, 1), (4, 4), (12, 12), (3, 16), (1, 16), (5, 2)] {
-            let welcome = Welcome {
-                shards: vec![String::new(); shards],
-                partitions: (0..partitions).map(|partition| (partition % shards) as u8).collect(),
-                ..Welcome::default()
-            };
-            for index in 0..24 {
-                let name = queue_name("load-7/", index, &welcome);
-                assert_eq!(welcome.shard_named(&name), index % shards.min(partitions), "{name}");
-            }
-        }
     }
 }

@@ -13,6 +13,36 @@ use crate::load::work::{Deduplication, MESSAGE_ID_BYTES, message_id};
 /// The byte of every payload.
 const FILLER: u8 = 0x5a;
 
+/// The messages that one thread puts.
+pub struct Messages {
+    /// They say how messages differ.
+    pub settings: Settings,
+    filler: Vec<u8>,
+    number: u64,
+}
+
+impl Messages {
+    /// Those of the thread with this number.
+    pub fn new(settings: &Settings, thread: usize) -> Self {
+        let filler = vec![FILLER; settings.size_max()];
+        Self { settings: settings.clone(), filler, number: thread as u64 }
+    }
+
+    /// Returns the payload for a value of [`Trait::Sizes`].
+    pub fn payload(&self, value: u32) -> &[u8] {
+        match self.settings.payloads.get(value as usize) {
+            Some(payload) => payload,
+            None => &self.filler[..self.settings.size + value as usize],
+        }
+    }
+
+    /// Returns the number of the next long message. Threads take turns.
+    pub fn next_number(&mut self) -> u64 {
+        let next = self.number + self.settings.threads as u64;
+        std::mem::replace(&mut self.number, next)
+    }
+}
+
 /// The puts of one queue, which are repeated after the last one.
 pub struct Puts {
     queue: QueueId,
@@ -32,14 +62,14 @@ enum Kind {
 impl Puts {
     /// Encodes the puts to one of so many queues of a run.
     pub fn new(
-        settings: &Settings,
+        messages: &Messages,
         (queue, queues): (QueueId, usize),
         chance: &mut Chance,
     ) -> Result<Self, Error> {
-        let count = settings.put_batch();
+        let (settings, count) = (&messages.settings, messages.settings.put_batch());
         let turns = settings.work.different_puts(settings, queues) as u64;
         let batches =
-            (0..turns).map(|turn| batch(settings, turn * u64::from(count), count, chance));
+            (0..turns).map(|turn| batch(messages, turn * u64::from(count), count, chance));
         let kind = match settings.work.dedup.filter(|_| settings.work.ids == 0) {
             None => {
                 let encoded = batches.map(|batch| Ok(Template::put(queue, &batch?.0)));
@@ -68,10 +98,23 @@ impl Puts {
     }
 
     /// Appends the put of a turn as request `number`; `producer` tells its next message.
-    #[inline]
+    #[inline(always)]
     pub fn send(&mut self, turn: usize, producer: &mut Producer, outbox: &mut Outbox, number: u32) {
+        match &self.kind {
+            Kind::Encoded(templates) => outbox.template(&templates[turn], number),
+            _ => self.send_named(turn, producer, outbox, number),
+        }
+    }
+
+    fn send_named(
+        &mut self,
+        turn: usize,
+        producer: &mut Producer,
+        outbox: &mut Outbox,
+        number: u32,
+    ) {
         let (records, named) = match &mut self.kind {
-            Kind::Encoded(templates) => return outbox.template(&templates[turn], number),
+            Kind::Encoded(_) => unreachable!("the caller sends these"),
             Kind::Numbered(batches) => (&batches[turn], Some(*producer)),
             Kind::Named(by, batches) => {
                 let (records, ends) = &mut batches[turn];
@@ -93,16 +136,15 @@ impl Puts {
 /// Returns the messages `first` to `first + count` of a run, through the client's own checks, and
 /// the offset at which the attributes of each one end.
 fn batch(
-    settings: &Settings,
+    messages: &Messages,
     first: u64,
     count: u32,
     chance: &mut Chance,
 ) -> Result<(Batch, Vec<u32>), Error> {
-    let filler = vec![FILLER; settings.size_max()];
-    let (mut batch, mut ends) = (Batch::default(), Vec::new());
+    let (settings, mut batch, mut ends) = (&messages.settings, Batch::default(), Vec::new());
     for number in first..first + u64::from(count) {
         let mut value = |of| settings.work.value(of, settings, number, chance);
-        let payload = &filler[..settings.size + value(Trait::Sizes) as usize];
+        let payload = messages.payload(value(Trait::Sizes));
         settings.work.with_attributes(value, |attributes| batch.push(attributes, payload))?;
         ends.push((batch.as_bytes().len() - payload.len()) as u32);
     }

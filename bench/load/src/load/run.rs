@@ -1,36 +1,33 @@
-//! The coordinator: leads the threads through the stages of a run and measures between them.
+//! The coordinator: leads the threads through the stages of a run, and asks the server for its
+//! figures.
 //!
 //! ```text
 //! put, put-take, echo:  warm up | measure for --duration | finish what is in flight
 //! take:                 fill the queues | measure emptying them | again, until --duration is full
 //! ```
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use ringway_client::{Client, Code, Error, FigureTable};
+use ringway_client::FigureTable;
 
 use crate::figure::Figure;
 use crate::live::Live;
-use crate::load::books::{Account, Imbalance};
-use crate::load::control::{Control, Published, Task};
+use crate::load::books::Account;
+use crate::load::control::{Control, Published, Stage, Task};
 use crate::load::idle::is_open;
-use crate::load::ledger::Ledger;
 use crate::load::placing::Placement;
-use crate::load::plan::{LoadError, Plan};
-use crate::load::report::{Moment, Report};
+use crate::load::plan::{Created, LoadError, Plan, client};
+use crate::load::report::Report;
 use crate::load::settings::{Operation, Settings};
-use crate::load::tally::Tally;
-use crate::load::watch::Watch;
-use crate::load::window::{Snapshot, Window};
-use crate::load::worker::{Busy, Worker};
+use crate::load::worker::Worker;
 use crate::process::cpu_ns;
 
-/// How often the coordinator looks whether a stage is over. It shares CPUs with what it measures.
-const LOOK: Duration = Duration::from_millis(5);
-/// Time between two versions of the live line, in nanoseconds.
+/// How often the coordinator looks at the run. It shares CPUs with what it measures.
+const LOOK_NS: u64 = 100_000_000;
 const SECOND_NS: u64 = 1_000_000_000;
+/// The time for threads to start before the first round of an open loop is due.
+const LEAD_NS: u64 = 5_000_000;
 /// How long emptying the queues should take, in nanoseconds: long enough that its two ends, when
 /// not all connections are at work, do not matter.
 const ROUND_NS: u64 = 250_000_000;
@@ -45,7 +42,7 @@ pub struct Prepared {
     /// With the CPUs and the way of waiting that were chosen for this server.
     settings: Settings,
     plan: Plan,
-    warning: Option<String>,
+    report: Report,
 }
 
 impl Prepared {
@@ -53,124 +50,106 @@ impl Prepared {
     pub fn new(settings: &Settings) -> Result<Self, LoadError> {
         settings.check().map_err(LoadError::Usage)?;
         let plan = Plan::make(settings)?;
-        let placement = Placement::of(settings, &plan.client, plan.welcome.shards.len());
-        let warning = placement.warning();
-        let settings = Settings { cpus: placement.cpus, wait: placement.wait, ..settings.clone() };
-        Ok(Self { settings, plan, warning })
+        let settings = Settings { threads: plan.threads.len(), ..settings.clone() };
+        let placement = Placement::of(&settings, &plan.host.address, &plan.first_figures);
+        let mut report = Report::new(plan.host.welcome.shards.len());
+        report.warnings.extend(placement.warning().into_iter().chain(plan.warning.clone()));
+        report.shares_cpus = !placement.shared.is_empty();
+        let settings = Settings { cpus: placement.cpus, wait: placement.wait, ..settings };
+        Ok(Self { settings, plan, report })
+    }
+
+    /// Returns the new queues, which the run then leaves on the server.
+    pub fn hand_over_queues(&mut self) -> Created {
+        std::mem::replace(&mut self.plan.created, Created::new(&self.settings))
     }
 
     /// Carries it out.
-    pub fn run(mut self, interrupted: &AtomicBool) -> Result<Report, LoadError> {
-        let driven = drive(&self.settings, interrupted, &mut self.plan);
-        let left = if self.settings.keep { Vec::new() } else { self.plan.remove_queues() };
-        let mut report = driven?;
-        report.warnings.extend(self.warning.into_iter().chain(left));
-        Ok(report)
-    }
-}
-
-fn drive(
-    settings: &Settings,
-    interrupted: &AtomicBool,
-    plan: &mut Plan,
-) -> Result<Report, LoadError> {
-    let (control, shards) = (Control::default(), plan.welcome.shards.len());
-    let threads = std::mem::take(&mut plan.threads);
-    let published = threads.iter().map(|flows| Arc::new(Published::new(flows.len(), shards)));
-    let published: Vec<_> = published.collect();
-    let mut workers = Vec::new();
-    for (index, flows) in threads.into_iter().enumerate() {
-        let watch = Watch::new(settings.wait, settings.rate.is_some(), &flows)
-            .map_err(|error| LoadError::failed("watching the connections", error))?;
-        let published = Arc::clone(&published[index]);
-        let ledger = Ledger::new(settings, &plan.queues, published, flows.len())
-            .map_err(|error| LoadError::client("encoding the requests", error))?;
-        let cpu = settings.cpus.iter().cycle().nth(index).copied();
-        workers.push(Worker::new(&control, settings, cpu, flows, ledger, watch));
-    }
-    let mut coordinator = Coordinator {
-        settings,
-        interrupted,
-        control: &control,
-        published,
-        workers,
-        hidden: None,
-        is_disk_full: false,
-        window: Window::new(shards),
-        live: Live::default(),
-        shown: Snapshot::default(),
-        noted: Snapshot::default(),
-        timeline: Vec::new(),
-        plan,
-    };
-    match settings.operation {
-        Operation::Take => coordinator.fill_and_empty(),
-        _ => coordinator.run_for_a_time(),
-    }
-    coordinator.check_server();
-    let is_disk_full = coordinator.is_disk_full;
-    let mut report = coordinator.report();
-    if is_disk_full {
-        let warning =
-            "the run has ended early, since the server's disk is full: lower --queue-bytes";
-        report.warnings.push(warning.to_owned());
-    }
-    Ok(report)
-}
-
-/// The counts of all threads together.
-#[derive(Default)]
-struct Total {
-    tally: Tally,
-    accounts: Vec<Account>,
-    busy: Busy,
-}
-
-impl Total {
-    fn add(&mut self, Worker { ledger, busy, .. }: &Worker<'_>) {
-        self.tally.add(&ledger.tally);
-        self.accounts.resize(ledger.accounts.len(), Account::default());
-        for (mine, theirs) in self.accounts.iter_mut().zip(&ledger.accounts) {
-            mine.add(theirs);
+    pub fn run(self, interrupted: &AtomicBool) -> Result<Report, LoadError> {
+        let Self { ref settings, mut plan, report } = self;
+        let (control, threads) = (&Control::new(interrupted), std::mem::take(&mut plan.threads));
+        let published = &Vec::from_iter(threads.iter().map(|_| Published::default()));
+        let worker = |(at, flows)| Worker::new(settings, &plan, at, flows, control, &published[at]);
+        let workers = threads.into_iter().enumerate().map(worker).collect::<Result<_, _>>()?;
+        let discarded = settings.has_backlog().then(|| plan.backlog()).flatten().map(|it| it.1);
+        let (live, seen) = (Live::default(), Seen { discarded, ..Seen::default() });
+        let mut coordinator =
+            Coordinator { settings, control, published, workers, plan, report, live, seen };
+        match settings.fills_first() {
+            true => coordinator.fill_and_empty(),
+            false => coordinator.run_for_a_time(),
         }
-        self.busy.wall_ns += busy.wall_ns;
-        self.busy.cpu_ns += busy.cpu_ns;
-        self.busy.idle_ns += busy.idle_ns;
+        Ok(coordinator.report())
     }
 }
 
 struct Coordinator<'a> {
     settings: &'a Settings,
-    interrupted: &'a AtomicBool,
-    control: &'a Control,
-    published: Vec<Arc<Published>>,
+    control: &'a Control<'a>,
+    published: &'a [Published],
     workers: Vec<Worker<'a>>,
-    plan: &'a mut Plan,
-    /// Why the server does not show its figures, if it does not.
-    hidden: Option<String>,
-    /// A full disk ends the run, since it also refuses the puts of all other clients.
-    is_disk_full: bool,
-    window: Window,
+    plan: Plan,
+    report: Report,
     live: Live,
-    /// What the live line was last made of.
-    shown: Snapshot,
-    /// What the timeline was last made of.
-    noted: Snapshot,
-    timeline: Vec<Moment>,
+    seen: Seen,
+}
+
+/// What the coordinator remembers from one look to the next.
+#[derive(Default)]
+struct Seen {
+    messages: u64,
+    refused: u64,
+    /// The messages that the queues had discarded before the run.
+    discarded: Option<u64>,
+    /// The time and the messages of the last live line.
+    shown: (u64, u64),
+}
+
+/// The server's figures at one moment.
+struct Reading {
+    at_ns: u64,
+    plane: Result<FigureTable, String>,
+    /// CPU time of the server's processes, if they are known.
+    processes_ns: Option<u64>,
 }
 
 impl Coordinator<'_> {
     fn run_for_a_time(&mut self) {
-        self.stage(Task::Run, false, |this| {
-            this.pass(this.settings.warmup);
-            let before = this.snapshot_before();
-            this.control.record(true);
-            this.pass(this.settings.duration);
-            let after = Snapshot::take(this.control.now(), &this.published);
-            this.control.record(false);
-            this.close_window(&before, after);
-            this.control.run(false);
+        let Settings { warmup, duration, start, rate, .. } = *self.settings;
+        let left = || start.and_then(|start| start.duration_since(SystemTime::now()).ok());
+        while let Some(left) = left().filter(|_| !self.control.is_interrupted()) {
+            self.live.show(&format!("starts in {} s", left.as_secs() + 1));
+            std::thread::sleep(left.min(Duration::from_nanos(LOOK_NS)));
+        }
+        let (mut before, mut after) = (self.read(), None);
+        // A late start shortens the warm-up, so that all hosts still measure the same time.
+        let late = start.and_then(|start| start.elapsed().ok()).unwrap_or_default();
+        let warmup = warmup.saturating_sub(late);
+        let start_ns = self.control.now() + rate.map_or(0, |_| LEAD_NS);
+        let from_ns = start_ns + warmup.as_nanos() as u64;
+        self.report.began = unix_seconds() + warmup.as_secs_f64();
+        self.control.run_until(from_ns + duration.as_nanos() as u64);
+        self.stage(Stage { task: Task::Run, start_ns, from_ns, earlier_ns: 0 }, |this| {
+            this.watch_until(from_ns);
+            if !warmup.is_zero() && this.is_undisturbed() {
+                before = this.read();
+            }
+            this.watch_until(u64::MAX);
+            after = this.is_undisturbed().then(|| this.read());
         });
+        let mut until_ns = self.control.until_ns();
+        if self.settings.ends_when_empty && self.report.backlog == Some(0) {
+            until_ns = self.workers.iter().map(|it| it.ledger.tally.done_ns).max().unwrap_or(0);
+        }
+        if self.plan.client.is_none() {
+            // The load has had all connections of the server. Its shards were idle until the start.
+            self.workers.iter_mut().for_each(Worker::disconnect);
+            self.plan.client = client(self.settings).ok();
+            let plane = Ok(self.plan.first_figures.clone());
+            before = Reading { at_ns: start_ns, plane, processes_ns: None };
+        }
+        let after = after.or_else(|| (!self.is_aborted()).then(|| self.read()));
+        self.add_measured(until_ns.saturating_sub(from_ns), before, after);
     }
 
     /// Rounds of filling and emptying. They grow from a batch until emptying takes long enough to
@@ -180,17 +159,29 @@ impl Coordinator<'_> {
         let most = self.settings.fill_messages(self.plan.queues.len(), users);
         let put_batch = u64::from(self.settings.put_batch());
         let (mut messages, mut grown, mut warm_ns) = (put_batch.min(most), false, 0);
-        while !self.over() && self.window.seconds() < self.settings.duration.as_secs_f64() {
-            self.stage(Task::Fill(messages), false, |_| ());
-            if self.over() {
-                return;
+        let unmeasured = |task| Stage { task, from_ns: u64::MAX, ..Stage::default() };
+        let is_over = |this: &Self| this.control.until_ns() < u64::MAX;
+        self.report.began = unix_seconds();
+        while !is_over(self) && self.report.seconds < self.settings.duration.as_secs_f64() {
+            let failed = self.sum(|it| &it.failed);
+            self.stage(unmeasured(Task::Fill(messages)), |_| ());
+            self.look();
+            if self.seen.refused > 0 {
+                self.abort("requests were refused while the queues were filled or emptied");
+            }
+            if is_over(self) || self.start_over(failed) {
+                continue;
             }
             let measured = grown && warm_ns >= self.settings.warmup.as_nanos() as u64;
-            let before = self.snapshot_before();
-            let end_ns = self.stage(Task::Empty(messages), measured, |_| ());
-            let took_ns = end_ns.saturating_sub(before.at_ns).max(1);
+            let (before, start_ns) = (self.read(), self.control.now());
+            let from_ns = if measured { start_ns } else { u64::MAX };
+            let earlier_ns = (self.report.seconds * 1e9) as u64;
+            let stage = Stage { task: Task::Empty(messages), start_ns, from_ns, earlier_ns };
+            let took_ns = self.stage(stage, |_| ()).saturating_sub(start_ns).max(1);
+            self.start_over(failed);
             if measured {
-                self.close_window(&before, Snapshot::take(end_ns, &self.published));
+                let after = (!self.is_aborted()).then(|| self.read());
+                self.add_measured(took_ns, before, after);
                 continue;
             }
             warm_ns += took_ns;
@@ -202,123 +193,26 @@ impl Coordinator<'_> {
         }
     }
 
-    /// The server's figures first: what comes after belongs to the window.
-    fn snapshot_before(&mut self) -> Snapshot {
-        let plane = self.server_figures().unwrap_or_default();
-        let mut before = Snapshot::take(self.control.now(), &self.published);
-        before.plane = plane;
-        before.processes_cpu_ns = self.processes_cpu_ns();
-        before
-    }
-
-    /// The server's figures last, for the same reason.
-    fn close_window(&mut self, before: &Snapshot, mut after: Snapshot) {
-        after.processes_cpu_ns = self.processes_cpu_ns();
-        match self.server_figures() {
-            Ok(plane) => after.plane = plane,
-            Err(error) => self.hidden = Some(error),
+    /// Empties the queues if a failure has left an unknown number of messages. Returns true then.
+    fn start_over(&mut self, failed_before: u64) -> bool {
+        let has_failed = self.sum(|it| &it.failed) > failed_before;
+        if has_failed
+            && !self.is_aborted()
+            && let Err(error) = self.plan.purge()
+        {
+            self.abort(&format!("the queues cannot be emptied: {error}"));
         }
-        self.window.add(before, &after);
+        has_failed
     }
 
-    fn server_figures(&mut self) -> Result<FigureTable, String> {
-        self.check_server();
-        self.plan.unreachable.clone().map_or(Ok(()), Err)?;
-        self.plan.client.stat_plane().map_err(|error| error.to_string())
-    }
-
-    /// Notes whether the server is gone, if connections were lost.
-    fn check_server(&mut self) {
-        if self.has_lost_connections() {
-            let failure =
-                Client::connect(&self.settings.address, &self.settings.client_options()).err();
-            let is_gone = |error: &Error| matches!(error.code(), None | Some(Code::Draining));
-            self.plan.unreachable = failure.filter(is_gone).map(|error| error.to_string());
-        }
-    }
-
-    fn has_lost_connections(&self) -> bool {
-        let alive = self.published.iter().map(|thread| thread.alive.load(Ordering::Relaxed));
-        alive.sum::<usize>() < self.settings.connections
-    }
-
-    fn processes_cpu_ns(&self) -> Option<u64> {
-        let processes = Some(&self.settings.server_processes).filter(|all| !all.is_empty())?;
-        processes.iter().map(|process| cpu_ns(*process).ok()).sum()
-    }
-
-    /// Lets time pass, unless the run is over before.
-    fn pass(&mut self, time: Duration) {
-        let end_ns = self.control.now() + time.as_nanos() as u64;
-        while !self.over() {
-            let left = Duration::from_nanos(end_ns.saturating_sub(self.control.now()));
-            if left.is_zero() {
-                return;
-            }
-            std::thread::sleep(left.min(20 * LOOK));
-            let refused = self.noted.refused;
-            self.note_moment();
-            if self.noted.refused > refused {
-                self.is_disk_full =
-                    self.server_figures().is_ok_and(|it| it.get(0, "disk_full") > 0);
-            }
-            self.show();
-        }
-    }
-
-    /// Adds to the timeline how much was done since its last moment.
-    fn note_moment(&mut self) {
-        let now = Snapshot::take(self.control.now(), &self.published);
-        let before = std::mem::replace(&mut self.noted, now);
-        let seconds = self.noted.at_ns.saturating_sub(before.at_ns) as f64 / SECOND_NS as f64;
-        if self.control.recording() && seconds > 0.0 {
-            let done = (self.noted.messages - before.messages) as f64;
-            let before = self.timeline.last().map_or(0.0, |moment| moment.seconds);
-            let moment = Moment { seconds: before + seconds, messages_per_second: done / seconds };
-            self.timeline.push(moment);
-        }
-    }
-
-    /// Writes the live line, once a second.
-    fn show(&mut self) {
-        let (now_ns, last) = (self.control.now(), &self.shown);
-        if now_ns < last.at_ns + SECOND_NS {
-            return;
-        }
-        let now = Snapshot::take(now_ns, &self.published);
-        let seconds = (now.at_ns - last.at_ns) as f64 / SECOND_NS as f64;
-        let rate = |before: u64, after: u64| {
-            Figure::MessagesPerSecond.show((after - before) as f64 / seconds)
-        };
-        self.live.show(&format!(
-            "{} of {} s: operations {}, requests {}, {} refused, {} failed",
-            now_ns / SECOND_NS,
-            (self.settings.warmup + self.settings.duration).as_secs().max(1),
-            rate(last.messages, now.messages),
-            rate(last.requests, now.requests),
-            now.refused,
-            now.failed,
-        ));
-        self.shown = now;
-    }
-
-    /// Lets every thread carry out `task`, and calls `meanwhile`. Returns when the last thread was
+    /// Lets every thread carry out a stage, and calls `meanwhile`. Returns when the last thread was
     /// done. Threads give up what does not move, so this ends.
-    fn stage(&mut self, task: Task, record: bool, meanwhile: impl FnOnce(&mut Self)) -> u64 {
-        self.control.record(record);
-        self.control.run(true);
+    fn stage(&mut self, stage: Stage, meanwhile: impl FnOnce(&mut Self)) -> u64 {
         let mut workers = std::mem::take(&mut self.workers);
         let end_ns = std::thread::scope(|scope| {
-            let begin = |worker| scope.spawn(move || Worker::run(worker, task));
+            let begin = |worker| scope.spawn(move || Worker::run(worker, stage));
             let threads: Vec<_> = workers.iter_mut().map(begin).collect();
             meanwhile(self);
-            while !threads.iter().all(|thread| thread.is_finished()) {
-                if self.over() {
-                    self.control.run(false);
-                }
-                std::thread::sleep(LOOK);
-                self.show();
-            }
             let ends = threads.into_iter().map(|thread| thread.join());
             ends.map(|end| end.unwrap_or_else(|panic| std::panic::resume_unwind(panic))).max()
         });
@@ -326,49 +220,141 @@ impl Coordinator<'_> {
         end_ns.unwrap_or_default()
     }
 
-    /// Whether the run was interrupted, or no connection is left.
-    fn over(&self) -> bool {
-        let alive = |thread: &Arc<Published>| thread.alive.load(Ordering::Relaxed) > 0;
-        self.is_disk_full
-            || self.interrupted.load(Ordering::Relaxed)
-            || !self.published.iter().any(alive)
+    /// Lets time pass, unless the stage ends before.
+    fn watch_until(&mut self, end_ns: u64) {
+        let control = self.control;
+        while let left_ns @ 1.. = end_ns.min(control.until_ns()).saturating_sub(control.now()) {
+            std::thread::sleep(Duration::from_nanos(left_ns.min(LOOK_NS)));
+            self.look();
+        }
     }
 
-    fn report(&self) -> Report {
-        let mut total = Total::default();
-        self.workers.iter().for_each(|worker| total.add(worker));
-        let interrupted = self.interrupted.load(Ordering::Relaxed);
-        let lost_connections = self.has_lost_connections();
-        let mut imbalance = Imbalance::default();
-        let checked = match self.settings.operation {
-            Operation::PutTake => !lost_connections,
-            // Interrupted, it leaves queues half emptied.
-            Operation::Take => !lost_connections && !interrupted,
+    /// Ends a run that has no more to do, and writes the live line once a second.
+    fn look(&mut self) {
+        let (messages, refused) = (self.sum(|it| &it.messages), self.sum(|it| &it.refused));
+        // A full disk also refuses the puts of all other clients.
+        if refused > self.seen.refused
+            && self.plan.figures().is_ok_and(|it| it.sum("disk_full") > 0)
+        {
+            self.abort("the server's disk is full: lower --queue-bytes");
+        }
+        let may_be_empty = self.settings.ends_when_empty && messages == self.seen.messages;
+        if may_be_empty && matches!(self.plan.backlog(), Some((0, _))) {
+            self.report.backlog = Some(0);
+            self.control.stop();
+        }
+        (self.seen.messages, self.seen.refused) = (messages, refused);
+        let (now_ns, (shown_ns, shown)) = (self.control.now(), self.seen.shown);
+        if now_ns >= shown_ns + SECOND_NS {
+            let rate = 1e9 * (messages - shown) as f64 / (now_ns - shown_ns) as f64;
+            self.live.show(&format!(
+                "{:.0} of {} s: operations {}, {refused} refused, {} failed",
+                (unix_seconds() - self.report.began).max(0.0),
+                self.settings.duration.as_secs().max(1),
+                Figure::MessagesPerSecond.show(rate),
+                self.sum(|it| &it.failed),
+            ));
+            self.seen.shown = (now_ns, messages);
+        }
+    }
+
+    fn sum(&self, counter: fn(&Published) -> &AtomicU64) -> u64 {
+        self.published.iter().map(|thread| counter(thread).load(Ordering::Relaxed)).sum()
+    }
+
+    /// Returns true if the server can be expected to answer the coordinator at once.
+    fn is_undisturbed(&self) -> bool {
+        self.plan.client.is_some() && self.sum(|it| &it.failed) == 0
+    }
+
+    fn abort(&mut self, reason: &str) {
+        self.report.aborted.get_or_insert_with(|| reason.to_owned());
+        self.control.stop();
+    }
+
+    /// Returns true if a thread has given the server up.
+    fn is_aborted(&self) -> bool {
+        self.workers.iter().any(|it| it.ledger.tally.counts.aborted.is_some())
+    }
+
+    fn read(&self) -> Reading {
+        let processes = Some(&self.settings.server_processes).filter(|all| !all.is_empty());
+        let processes_ns = processes.and_then(|all| all.iter().map(|it| cpu_ns(*it).ok()).sum());
+        Reading { at_ns: self.control.now(), plane: self.plan.figures(), processes_ns }
+    }
+
+    /// Adds a measured time, with the work of the server between two readings near its ends.
+    fn add_measured(&mut self, ns: u64, before: Reading, after: Option<Reading>) {
+        self.report.seconds += ns as f64 / 1e9;
+        // After a failover, the two readings are of different processes.
+        let is_same = self.workers.iter().all(|it| it.ledger.tally.counts.lost_connections == 0);
+        let Some(after) = after.filter(|_| is_same) else { return };
+        let share = ns as f64 / after.at_ns.saturating_sub(before.at_ns).max(1) as f64;
+        let grown = |from: u64, to: u64| (to.saturating_sub(from) as f64 * share.min(1.0)) as u64;
+        let (first, last) = match (before.plane, after.plane) {
+            (Ok(first), Ok(last)) => (first, last),
+            (Err(why), _) | (_, Err(why)) => {
+                return self.report.warn(format!("the server does not show its figures: {why}"));
+            }
+        };
+        for (at, shard) in self.report.by_shard.iter_mut().enumerate() {
+            let grown = |column| grown(first.get(at, column), last.get(at, column));
+            shard.requests += grown("requests");
+            shard.handoffs += grown("handoffs_out");
+            shard.cpu_ns += grown("cpu_ns");
+            shard.work_ns += grown("busy_ns").min(grown("cpu_ns"));
+            shard.kept_off_ns += grown("kept_off_ns");
+            shard.cpu = last.get(at, "cpu");
+            shard.connections = last.get(at, "connections").max(self.plan.connections_of[at]);
+        }
+        let of_shards = (first.sum("cpu_ns"), last.sum("cpu_ns"));
+        let (from_ns, to_ns) = before.processes_ns.zip(after.processes_ns).unwrap_or(of_shards);
+        self.report.server_cpu_ns += grown(from_ns, to_ns);
+    }
+
+    fn report(self) -> Report {
+        let is_aborted = self.is_aborted();
+        let Self { settings, control, workers, mut plan, mut report, seen, .. } = self;
+        let is_unsure = workers.iter().any(|it| it.ledger.is_unsure);
+        let mut accounts = Vec::new();
+        for Worker { ledger, .. } in workers {
+            report.add_counts(&ledger.tally.finish(), 0);
+            accounts.resize(ledger.accounts.len(), Account::default());
+            accounts.iter_mut().zip(&ledger.accounts).for_each(|(sum, it)| sum.add(it));
+        }
+        (report.settings, report.interrupted) = (settings.clone(), control.is_interrupted());
+        let is_balanced = match settings.operation {
+            Operation::PutTake => true,
+            // A run that ends early leaves queues half emptied.
+            Operation::Take => control.until_ns() == u64::MAX,
             Operation::Put | Operation::Echo => false,
         };
-        if checked {
+        if is_balanced && is_unsure {
+            report.warn("after these errors, lost messages cannot be detected".to_owned());
+        } else if is_balanced && !settings.keep_backlog {
             // A delayed message gets its place in line, and with it another sequence, when due.
-            let by_count = !self.settings.work.delay.is_zero();
-            for balance in total.accounts.iter().map(|account| account.balance(by_count)) {
-                imbalance.lost += balance.lost;
-                imbalance.duplicate += balance.duplicate;
+            for balance in accounts.iter().map(|it| it.balance(!settings.work.delay.is_zero())) {
+                report.lost += balance.lost;
+                report.duplicate += balance.duplicate;
+                report.failed += balance.lost + balance.duplicate;
             }
         }
-        let all = Snapshot::take(self.control.now(), &self.published);
-        let (tally, busy) = (&total.tally, total.busy);
-        let counted = (&all, &self.window);
-        let mut report =
-            Report::assemble(self.settings, tally, busy, counted, imbalance, interrupted);
-        report.timeline.clone_from(&self.timeline);
-        report.note_idle(self.plan.idle.iter().filter(|socket| is_open(socket.stream())).count());
-        if let Some(reason) = &self.hidden {
-            report.by_shard.clear();
-            report.warnings.push(format!("the server does not show its figures: {reason}"));
+        if !is_aborted && settings.has_backlog() {
+            let now = plan.backlog();
+            report.backlog = now.map(|it| it.0);
+            report.discarded =
+                now.zip(seen.discarded).map_or(0, |(it, of)| it.1.saturating_sub(of));
         }
-        if lost_connections && self.settings.operation == Operation::PutTake {
-            let sentence = "connections were lost: whether messages were is not known";
-            report.warnings.push(sentence.to_owned());
-        }
+        report.idle_connections = plan.idle.drain(..).filter(|it| is_open(it.stream())).count();
+        report.offered_per_second = settings.rate;
+        report.derive();
+        report.add_warnings();
+        plan.client = None;
+        report.warnings.extend(plan.created.remove());
         report
     }
+}
+
+fn unix_seconds() -> f64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64()
 }

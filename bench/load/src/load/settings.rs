@@ -1,23 +1,27 @@
 //! What a run is asked to do, and what of it makes no sense.
 
 use std::fmt;
-use std::time::Duration;
+use std::hash::{BuildHasher, RandomState};
+use std::path::PathBuf;
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, SystemTime};
 
 use clap::ValueEnum;
 use ringway_client::{FullPolicy, Options, QueueOptions, Tls};
-use ringway_command::values::{count_as, duration as parse_duration, number, size as bytes};
+use ringway_command::values::{duration as parse_duration, size as bytes};
 use ringway_protocol::frame::HEADER_BYTES;
 use ringway_protocol::limits::{FRAME_BYTES_MAX, PAYLOAD_BYTES_MAX, TAKE_MESSAGES_MAX};
 use ringway_protocol::record::RECORD_HEADER_BYTES;
 use ringway_protocol::reply::{DELIVERY_BYTES, RUN_BYTES};
 use ringway_shards::machine::affinity::{allowed_cpus, format_cpu_list, parse_cpu_list};
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
+use crate::load::amount::{count, rate};
 use crate::load::draw::{Draw, Trait};
 use crate::load::work::WorkOptions;
 
 /// What is done again and again.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, ValueEnum, Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Operation {
     /// Put messages; full queues drop their oldest.
@@ -43,7 +47,7 @@ impl fmt::Display for Operation {
 }
 
 /// How a thread waits for replies.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, ValueEnum, Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum WaitMode {
     /// Poll on a CPU without a shard, block where there is none.
@@ -56,7 +60,7 @@ pub enum WaitMode {
 }
 
 /// Whose queues a connection uses.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, ValueEnum, Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Route {
     /// Any shard's.
@@ -69,7 +73,7 @@ pub enum Route {
 }
 
 /// How taken messages are acknowledged.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, ValueEnum, Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Acknowledge {
     /// They are taken under a lease, and a request acknowledges them.
@@ -79,13 +83,18 @@ pub enum Acknowledge {
     AtOnce,
 }
 
+/// Tells this process from the loads of other hosts, which may have the same process id.
+pub static RUN_ID: LazyLock<String> =
+    LazyLock::new(|| format!("{:010x}", RandomState::new().hash_one(0) >> 24));
+
 /// CPUs by their numbers. An alias, because clap takes a field of type `Vec` for a repeated flag.
 type Cpus = Vec<usize>;
 
 /// A run of the load generator. The comments are what `ringway load --help` says.
-#[derive(clap::Args, Clone, Debug, Serialize)]
+#[derive(clap::Args, Clone, Debug, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Settings {
-    /// Where the server listens
+    /// Where the server listens; commas separate the hosts of a cluster
     #[arg(
         long,
         value_name = "HOST:PORT",
@@ -98,50 +107,70 @@ pub struct Settings {
     /// What to do again and again
     #[arg(long = "op", value_enum, default_value_t)]
     pub operation: Operation,
-    /// Bytes of a payload, like 100 or 64KiB
+    /// Bytes of a payload, like 100, 64KiB or 1MB
     #[arg(long, default_value = "100", value_name = "SIZE", value_parser = size)]
     pub size: usize,
+    /// Send the lines of this text file as payloads, in turn
+    #[arg(long, value_name = "FILE", conflicts_with = "size")]
+    pub payload_lines: Option<PathBuf>,
+    /// Send this whole file as the payload of each message
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["size", "payload_lines"])]
+    pub payload_file: Option<PathBuf>,
+    /// The payloads of one of these files; see [`Settings::use_payloads`].
+    #[arg(skip)]
+    #[serde(skip)]
+    pub payloads: Arc<Vec<Vec<u8>>>,
+    /// Their mean size.
+    #[arg(skip)]
+    pub payload_bytes: Option<f64>,
     /// Messages of a request
-    #[arg(long, default_value_t = 1, value_name = "N", value_parser = count_as::<u32>)]
+    #[arg(long, default_value_t = 1, value_name = "N", value_parser = count::<u32>)]
     pub batch: u32,
     /// Requests in flight on a connection
-    #[arg(long, default_value_t = 64, value_name = "N", value_parser = count_as::<u32>)]
+    #[arg(long, default_value_t = 64, value_name = "N", value_parser = count::<u32>)]
     pub pipeline: u32,
     /// Connections in total
-    #[arg(long, default_value_t = 50, value_name = "N", value_parser = count_as::<usize>)]
+    #[arg(long, default_value_t = 50, value_name = "N", value_parser = count::<usize>)]
     pub connections: usize,
     /// Further connections, which greet and then do nothing
-    #[arg(long, default_value_t = 0, value_name = "N", value_parser = count_as::<usize>)]
+    #[arg(long, default_value_t = 0, value_name = "N", value_parser = count::<usize>)]
     pub idle_connections: usize,
     /// How long to measure
     #[arg(long, default_value = "10s", value_parser = parse_duration)]
-    #[serde(rename = "duration_seconds", serialize_with = "seconds")]
+    #[serde(rename = "duration_seconds", with = "seconds")]
     pub duration: Duration,
     /// How long to run before measuring
     #[arg(long, default_value = "1s", value_parser = parse_duration)]
-    #[serde(rename = "warmup_seconds", serialize_with = "seconds")]
+    #[serde(rename = "warmup_seconds", with = "seconds")]
     pub warmup: Duration,
-    /// Open loop: begin so many messages a second in total, and measure from the intended time
-    #[arg(long, value_name = "PER_SECOND", value_parser = number)]
+    /// Open loop: begin so many messages in total, like 100/s or 10k; latency counts from the
+    /// intended time
+    #[arg(long, value_name = "PER_SECOND", value_parser = rate)]
     pub rate: Option<f64>,
+    /// Choose the threads, connections and queues that are not given, so that all shards work
+    #[arg(long, overrides_with = "fit")]
+    pub fit: bool,
     /// Connect to the address of each shard that has queues, and use the queues that live there
     #[arg(long)]
     pub shard_aware: bool,
     /// Whose queues a connection uses: of any shard, of its own, of others
     #[arg(long, value_enum, default_value_t)]
     pub route: Route,
+    /// Only put, at --rate, into these existing queues; they are never changed, purged or deleted
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    pub queue: Vec<String>,
     /// How many queues; 0 for one a shard
-    #[arg(long, default_value_t = 0, value_name = "N", value_parser = count_as::<usize>)]
+    #[arg(long, default_value_t = 0, value_name = "N", value_parser = count::<usize>)]
     pub queues: usize,
-    /// What the names of the queues start with [default: load-PID/]
+    /// What the names of the queues start with [default: load-PID/RANDOM/]
     #[arg(long, value_name = "NAME", hide_default_value = true,
-          default_value_t = format!("load-{}/", std::process::id()))]
+          default_value_t = format!("load-{}/{}/", std::process::id(), *RUN_ID))]
     pub queue_prefix: String,
     /// The bound of each queue; puts alone drop the oldest messages, everything else is refused
     #[arg(long, default_value = "256MiB", value_name = "SIZE", value_parser = bytes)]
     pub queue_bytes: u64,
     /// Threads that drive the connections
-    #[arg(long, default_value_t = 1, value_name = "N", value_parser = count_as::<usize>)]
+    #[arg(long, default_value_t = 1, value_name = "N", value_parser = count::<usize>)]
     pub threads: usize,
     /// Pin the threads to these CPUs in turn, like 0,2-3 [default: CPUs on which no shard runs]
     #[arg(long, value_name = "LIST", default_value = "", hide_default_value = true,
@@ -158,14 +187,25 @@ pub struct Settings {
     #[serde(flatten)]
     pub work: WorkOptions,
     /// Decides what --uniform and --zipf draw, and how the queues and clients of --check behave
-    #[arg(long, default_value_t = 1, value_name = "N", value_parser = count_as::<u64>)]
+    #[arg(long, default_value_t = 1, value_name = "N", value_parser = count::<u64>)]
     pub seed: u64,
     /// Leave the queues on the server afterwards
     #[arg(long)]
     pub keep: bool,
-    /// After this time without any progress, requests in flight count as failed.
-    #[arg(skip = Duration::from_secs(10))]
-    #[serde(rename = "patience_seconds", serialize_with = "seconds")]
+    /// Let the loads of a scenario share their queues: puts stay there, and takes use them up
+    #[arg(long)]
+    pub keep_backlog: bool,
+    /// Whether the run ends when that backlog is used up.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub ends_when_empty: bool,
+    /// When the warm-up begins, if not at once.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub start: Option<SystemTime>,
+    /// End the run after this time without any progress; lost connections are replaced until then
+    #[arg(long, default_value = "10s", value_name = "TIME", value_parser = parse_duration)]
+    #[serde(rename = "patience_seconds", with = "seconds")]
     pub patience: Duration,
     /// The processes of a server on this host, whose whole CPU time counts. Without them, only the
     /// time that the shards report is known.
@@ -174,7 +214,7 @@ pub struct Settings {
     pub server_processes: Vec<u32>,
     /// Sleep so long after each look at the connections, as a slow client does, like 100ms
     #[arg(long, default_value = "0s", value_name = "TIME", value_parser = parse_duration)]
-    #[serde(rename = "pause_seconds", serialize_with = "seconds")]
+    #[serde(rename = "pause_seconds", with = "seconds")]
     pub pause: Duration,
     /// The access token of the server
     #[arg(
@@ -194,13 +234,9 @@ pub struct Settings {
 
 impl Default for Settings {
     fn default() -> Self {
-        defaults()
+        static USUAL: LazyLock<Settings> = LazyLock::new(|| read(&[]).expect("each has a default"));
+        USUAL.clone()
     }
-}
-
-/// The settings of a command line without flags.
-pub(super) fn defaults<T: clap::Args>() -> T {
-    read(&[]).unwrap_or_else(|error| panic!("every flag has a valid default: {error}"))
 }
 
 /// Reads the flags of `ringway load`. Variables of the environment have no effect.
@@ -228,6 +264,11 @@ fn cpus(text: &str) -> Result<Cpus, String> {
 const FILL_BATCH: u32 = 256;
 /// Most bytes that the generator puts into all queues together before it takes them.
 const FILL_BYTES_MAX: u64 = 1 << 30;
+/// Most bytes of a message, and of a file with payloads.
+pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
+/// The longest time of any option, and the highest rate.
+const TIME_MAX: Duration = Duration::from_secs(366 * 86_400);
+const RATE_MAX: f64 = 1e15;
 
 impl Settings {
     /// Says what makes no sense, as a sentence.
@@ -244,13 +285,16 @@ impl Settings {
         if self.threads > self.connections {
             return Err("--threads is above --connections: each thread needs a connection".into());
         }
-        if self.duration.is_zero() {
-            return Err("--duration must be above zero".into());
+        if self.duration.is_zero() || self.patience.is_zero() {
+            return Err("--duration and --patience must be above zero".into());
         }
-        if self.rate.is_some_and(|rate| rate.is_nan() || rate <= 0.0 || rate.is_infinite()) {
-            return Err("--rate must be above zero messages a second".into());
+        if self.duration.max(self.warmup).max(self.patience).max(self.pause) > TIME_MAX {
+            return Err("--duration, --warmup, --patience and --pause are at most a year".into());
         }
-        if self.rate.is_some() && self.operation == Operation::Take {
+        if self.rate.is_some_and(|rate| rate.is_nan() || rate <= 0.0 || rate > RATE_MAX) {
+            return Err("--rate must be above zero, and at most 1e15 messages a second".into());
+        }
+        if self.rate.is_some() && self.fills_first() {
             return Err("--op take has no --rate: it empties queues that were filled".into());
         }
         let allowed = allowed_cpus().unwrap_or_default();
@@ -270,32 +314,58 @@ impl Settings {
                 _ => Err("--op echo has no --batch: its body is one message".into()),
             };
         }
-        if self.size_max() > PAYLOAD_BYTES_MAX {
-            return Err(format!("--size is above {PAYLOAD_BYTES_MAX} bytes, the limit of a load"));
+        if self.size_max() > MESSAGE_BYTES_MAX {
+            return Err(format!("--size is above {MESSAGE_BYTES_MAX} bytes, the limit of a load"));
         }
         if self.batch > TAKE_MESSAGES_MAX {
             return Err(format!("--batch is above {TAKE_MESSAGES_MAX}, the longest take"));
         }
         // A delivery may come in as many runs as it has messages.
-        let batch = self.record_bytes() + RUN_BYTES as u64;
+        let batch = if self.is_long() { 0 } else { self.record_bytes() + RUN_BYTES as u64 };
         if batch * u64::from(self.batch) > (FRAME_BYTES_MAX - DELIVERY_BYTES - HEADER_BYTES) as u64
         {
             return Err("--batch of that --size does not fit a frame of 1 MiB".into());
         }
         if self.operation == Operation::PutTake && self.rate.is_none() {
-            let in_flight = self.connections as u64
-                * u64::from(self.pipeline)
-                * u64::from(self.batch)
-                * self.record_bytes();
-            let is_even = self.work.draw(Trait::Queues) != Draw::Zipf;
-            let queues = if is_even { self.queues.max(1) as u64 } else { 1 };
-            if in_flight > self.queue_bytes / 2 * queues {
+            let in_flight = (self.connections as u64).saturating_mul(self.pipeline.into());
+            if in_flight > self.requests_within(u64::MAX) {
                 return Err("so many messages in flight would fill the queues: lower --pipeline, \
                             --batch or --connections, or raise --queue-bytes or --queues"
                     .into());
             }
         }
         Ok(())
+    }
+
+    /// Returns how many requests may be in flight: they fit so many bytes, and half of the queues.
+    pub fn requests_within(&self, bytes: u64) -> u64 {
+        let is_even = self.work.draw(Trait::Queues) != Draw::Zipf;
+        let queues = if is_even { self.queues.max(1) as u64 } else { 1 };
+        let bytes = bytes.min((self.queue_bytes / 2).saturating_mul(queues));
+        bytes / self.record_bytes() / u64::from(self.batch.max(1))
+    }
+
+    /// Sends these payloads, of which there is at least one, whatever the sizes were.
+    pub fn use_payloads(&mut self, payloads: Arc<Vec<Vec<u8>>>) {
+        let sizes = || payloads.iter().map(Vec::len);
+        (self.size, self.work.size_max) = (sizes().min().unwrap_or(0), sizes().max());
+        self.payload_bytes = Some(sizes().sum::<usize>() as f64 / payloads.len() as f64);
+        self.payloads = payloads;
+    }
+
+    /// Returns true if some messages have to be uploaded in chunks.
+    pub fn is_long(&self) -> bool {
+        self.operation != Operation::Echo && self.size_max() > PAYLOAD_BYTES_MAX
+    }
+
+    /// Returns true if the queues have messages of other loads or programs.
+    pub fn has_backlog(&self) -> bool {
+        self.keep_backlog || !self.queue.is_empty()
+    }
+
+    /// Returns true if the load takes from queues that it has to fill first.
+    pub fn fills_first(&self) -> bool {
+        self.operation == Operation::Take && !self.keep_backlog
     }
 
     /// Bytes of the longest payload.
@@ -305,7 +375,8 @@ impl Settings {
 
     /// Bytes of the average payload.
     pub fn mean_size(&self) -> f64 {
-        self.size as f64 + self.work.draw(Trait::Sizes).mean(self.work.values(Trait::Sizes, self))
+        let above = self.work.draw(Trait::Sizes).mean(self.work.values(Trait::Sizes, self));
+        self.payload_bytes.unwrap_or(self.size as f64 + above)
     }
 
     /// Bytes of the longest message in wire format.
@@ -316,7 +387,7 @@ impl Settings {
     /// Messages of one put: as asked for, or large batches where puts only fill queues. A multiple
     /// of the batch, so that as many whole takes empty a queue as were put.
     pub fn put_batch(&self) -> u32 {
-        if self.operation != Operation::Take {
+        if !self.fills_first() || self.is_long() {
             return self.batch;
         }
         let fit = (FRAME_BYTES_MAX / 2) as u64 / self.record_bytes();
@@ -342,7 +413,7 @@ impl Settings {
             // Never the tighter bound: a record has at least its header.
             messages_max: (self.queue_bytes / RECORD_HEADER_BYTES as u64).max(1),
             full_policy: match self.operation {
-                Operation::Put => FullPolicy::DropOldest,
+                Operation::Put if !self.keep_backlog => FullPolicy::DropOldest,
                 _ => FullPolicy::Reject,
             },
             ..QueueOptions::default()
@@ -352,11 +423,17 @@ impl Settings {
 }
 
 /// Durations in documents.
-pub(super) fn seconds<S: Serializer>(
-    duration: &Duration,
-    serializer: S,
-) -> Result<S::Ok, S::Error> {
-    serializer.serialize_f64(duration.as_secs_f64())
+pub(super) mod seconds {
+    use serde::{Deserialize, Deserializer, Serializer, de};
+    use std::time::Duration;
+
+    pub fn serialize<S: Serializer>(duration: &Duration, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_f64(duration.as_secs_f64())
+    }
+
+    pub fn deserialize<'a, D: Deserializer<'a>>(from: D) -> Result<Duration, D::Error> {
+        Duration::try_from_secs_f64(f64::deserialize(from)?).map_err(de::Error::custom)
+    }
 }
 
 #[cfg(test)]
@@ -379,7 +456,7 @@ mod tests {
             ("--batch", |settings| settings.batch = 0),
             ("--batch", |settings| settings.batch = 5000),
             ("--batch", |settings| (settings.batch, settings.size) = (4096, 1000)),
-            ("--size", |settings| settings.size = 70_000),
+            ("--size", |settings| settings.size = 70_000_000),
             ("--threads", |settings| settings.threads = 51),
             ("--rate", |settings| settings.rate = Some(0.0)),
             ("--rate", |settings| {
@@ -399,7 +476,7 @@ mod tests {
             ("--groups", |s| s.work.groups = 65),
             ("--groups", |s| (s.work.groups, s.operation) = (2, Operation::Take)),
             ("--subscribe", |s| (s.work.subscribe, s.operation) = (true, Operation::Put)),
-            ("--threads", |s| (s.work.subscribe, s.threads) = (true, 2)),
+            ("64 KiB", |s| (s.work.subscribe, s.size) = (true, 70_000)),
             ("--groups", |s| (s.work.subscribe, s.work.groups) = (true, 2)),
             ("--delay", |s| s.work.delay = Duration::from_secs(7200)),
             ("--delay", |s| {

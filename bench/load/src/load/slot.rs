@@ -48,7 +48,7 @@ pub(super) struct Slot {
 
 impl Slot {
     /// Sends a take of what is owed.
-    #[inline]
+    #[inline(always)]
     pub(super) fn send_take(&mut self, number: u32, outbox: &mut Outbox, ledger: &Ledger) {
         let target = &ledger.targets[self.target as usize];
         let (group, take) = &target.groups[self.group as usize];
@@ -60,18 +60,21 @@ impl Slot {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn on_put(&mut self, ledger: &mut Ledger, receipt: &Receipt<'_>) {
-        ledger.tally.reply(Measured::Put, self.sent_ns, ledger.now_ns);
+        ledger.tally.reply(Measured::Put, self.sent_ns);
         ledger.tally.acknowledged(receipt.level);
         let mut stored = receipt.count;
         for run in receipt.runs() {
             if run.outcome == PutOutcome::Duplicate && ledger.repeats_ids {
                 stored -= run.count;
+                ledger.tally.skip(run.count);
                 continue;
             }
-            for account in ledger.accounts_of(self.target) {
-                account.put.add_run(run.first_sequence, run.count);
+            if ledger.operation != Operation::Put {
+                for account in ledger.accounts_of(self.target) {
+                    account.put.add_run(run.first_sequence, run.count);
+                }
             }
             if run.outcome == PutOutcome::Duplicate {
                 let sentence = "a put that came once was taken for a repeated one";
@@ -81,21 +84,18 @@ impl Slot {
         if receipt.count != self.weight {
             ledger.tally.fail(1, "a put was acknowledged for another number of messages");
         }
-        match (ledger.task, ledger.operation) {
+        match (ledger.tally.stage.task, ledger.operation) {
             (Task::Run, Operation::PutTake) if ledger.pushed.is_some() => {}
             (Task::Run, Operation::PutTake) => {
                 (self.owed, self.put, self.group) = (stored, stored, 0);
             }
-            (Task::Run, _) => {
-                let shard = ledger.targets[self.target as usize].shard;
-                ledger.tally.done(shard, stored);
-            }
+            (Task::Run, _) => ledger.done(self.target, stored),
             _ => {}
         }
     }
 
     /// Returns whether it was settled with a request, for which the slot now waits.
-    #[inline]
+    #[inline(always)]
     pub(super) fn on_delivery(
         &mut self,
         number: u32,
@@ -103,8 +103,13 @@ impl Slot {
         ledger: &mut Ledger,
         delivery: &Delivery<'_>,
     ) -> bool {
-        ledger.tally.reply(Measured::Take, self.sent_ns, ledger.now_ns);
         let count = delivery.count();
+        if count == 0 && ledger.has_backlog {
+            // Another load may have taken the messages, or there are no more.
+            ledger.tally.skip(std::mem::take(&mut self.owed));
+            return false;
+        }
+        ledger.tally.reply(Measured::Take, self.sent_ns);
         if count > self.owed {
             ledger.tally.fail(1, "a take returned more messages than were asked for");
         }
@@ -114,9 +119,9 @@ impl Slot {
             return false;
         }
         let again = delivery.runs().filter(|run| run.deliveries > 1);
-        ledger.tally.redelivered += again.map(|run| u64::from(run.count)).sum::<u64>();
+        ledger.tally.counts.redelivered += again.map(|run| u64::from(run.count)).sum::<u64>();
         let queue = ledger.targets[self.target as usize].queue;
-        (self.weight, self.returned, self.sent_ns) = (count, 0, ledger.now_ns);
+        (self.weight, self.returned, self.sent_ns) = (count, 0, ledger.tally.now_ns);
         if ledger.nacks.is_some() {
             self.give_back(number, outbox, ledger, delivery);
             return true;
@@ -160,8 +165,8 @@ impl Slot {
 
     /// Returns whether an acknowledgement is still in flight.
     pub(super) fn on_nack(&mut self, ledger: &mut Ledger, settled: u32) -> bool {
-        ledger.tally.reply(Measured::Nack, self.sent_ns, ledger.now_ns);
-        ledger.tally.nacked += u64::from(settled);
+        ledger.tally.reply(Measured::Nack, self.sent_ns);
+        ledger.tally.counts.nacked += u64::from(settled);
         if settled != self.returned {
             let missing = u64::from(self.returned.saturating_sub(settled)).max(1);
             ledger.tally.fail(missing, "messages were given back after their lease had ended");
@@ -174,9 +179,9 @@ impl Slot {
         self.weight > 0
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn on_ack(&mut self, ledger: &mut Ledger, settled: u32) {
-        ledger.tally.reply(Measured::Ack, self.sent_ns, ledger.now_ns);
+        ledger.tally.reply(Measured::Ack, self.sent_ns);
         self.note_done(ledger, settled);
         if settled != self.weight {
             let missing = u64::from(self.weight.saturating_sub(settled)).max(1);
@@ -188,7 +193,7 @@ impl Slot {
     #[inline]
     fn note_done(&self, ledger: &mut Ledger, count: u32) {
         if self.group + 1 == ledger.groups {
-            ledger.tally.done(ledger.targets[self.target as usize].shard, count);
+            ledger.done(self.target, count);
         }
     }
 
@@ -197,7 +202,7 @@ impl Slot {
     /// Messages that were given back are taken again in whole batches, as a consumer would, in this
     /// round or a later one. When none `follows`, or another group's turn comes, it is taken as it
     /// is.
-    #[inline]
+    #[inline(always)]
     pub(super) fn goes_on(&mut self, ledger: &mut Ledger, follows: bool) -> bool {
         if self.owed > 0 {
             return true;
@@ -213,17 +218,17 @@ impl Slot {
             return true;
         }
         // A round of several requests is measured as a whole too.
-        if self.put > 0 && ledger.tally.recording {
-            ledger.tally.latencies.note(Measured::Operation, self.began_ns, ledger.now_ns);
+        if self.put > 0 {
+            ledger.tally.note(Measured::Operation, self.began_ns);
         }
         self.put = 0;
         false
     }
 
-    pub(super) fn on_echo(&mut self, ledger: &mut Ledger, body: &[u8], home: usize) {
-        ledger.tally.reply(Measured::Echo, self.sent_ns, ledger.now_ns);
+    pub(super) fn on_echo(&mut self, ledger: &mut Ledger, body: &[u8]) {
+        ledger.tally.reply(Measured::Echo, self.sent_ns);
         if body.len() == ledger.size {
-            ledger.tally.done(home, 1);
+            ledger.tally.done(ledger.home, 1);
         } else {
             ledger.tally.fail(1, "an echo came back with another length");
         }
@@ -236,11 +241,27 @@ impl Slot {
         if self.step == Step::Put {
             ledger.put_refused(self.target, self.began_ns, self.weight);
         }
+        if code == Code::QueueFull && !ledger.messages.settings.queue.is_empty() {
+            ledger.tally.counts.aborted = Some("the queue is full, also for its producers".into());
+        }
+        ledger.is_unsure |= self.step != Step::Put || self.debt > 0;
         (self.owed, self.put, self.debt) = (0, 0, 0);
     }
 
-    /// Messages that are lost with the connection.
-    pub(super) fn lost(&self) -> u64 {
+    /// Counts the request as unanswered, and returns the number of its messages.
+    pub(super) fn abandon(&self, ledger: &mut Ledger) -> u64 {
+        let what = match self.step {
+            Step::Idle => return 0,
+            Step::Put => Measured::Put,
+            Step::Take => Measured::Take,
+            Step::Nack => Measured::Nack,
+            Step::Ack => Measured::Ack,
+            Step::Echo => Measured::Echo,
+        };
+        ledger.tally.unanswered(what, self.sent_ns);
+        if ledger.has_rounds() {
+            ledger.tally.note(Measured::Operation, self.began_ns);
+        }
         u64::from((self.weight + self.returned).max(self.owed + self.debt))
     }
 }

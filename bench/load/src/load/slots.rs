@@ -13,7 +13,7 @@
 //! pipeline x batch (and what was nacked and is owed, less than as much again), and when every slot
 //! has finished its round, nothing is left.
 
-use ringway_client::{Outbox, Pipeline, Reply};
+use ringway_client::{Error, Outbox, Pipeline, Reply};
 use ringway_protocol::frame::Frame;
 use ringway_protocol::reply::{Delivery, Receipt, Settlement};
 use ringway_protocol::request::Producer;
@@ -21,6 +21,7 @@ use ringway_protocol::request::Producer;
 use crate::load::control::Task;
 use crate::load::feed::Feed;
 use crate::load::ledger::Ledger;
+use crate::load::long::{Channel, Transfer};
 use crate::load::settings::{Operation, Settings};
 use crate::load::slot::{Slot, Step};
 
@@ -30,12 +31,12 @@ pub struct Slots {
     slots: Vec<Slot>,
     idle: Vec<u32>,
     /// Indices of the queues that this connection uses in turn.
-    targets: Vec<u32>,
+    pub(super) targets: Vec<u32>,
     turn: usize,
     /// Messages that this stage may still begin; `u64::MAX` for no end.
     budget: u64,
-    /// The shard that serves the connection.
-    home: usize,
+    /// The long message of each slot, if the load has any.
+    transfers: Vec<Transfer>,
     /// What the connection's puts are numbered by, where repeated ones would be recognised.
     producer: Producer,
     /// What is pushed to the connection, if anything is.
@@ -43,9 +44,8 @@ pub struct Slots {
 }
 
 impl Slots {
-    /// Slots for the requests about these queues of connection number `index`, which shard `home`
-    /// serves.
-    pub fn new(settings: &Settings, index: usize, targets: Vec<u32>, home: usize) -> Self {
+    /// Slots for the requests about these queues of connection number `index`.
+    pub fn new(settings: &Settings, index: usize, targets: Vec<u32>) -> Self {
         let pipeline = settings.pipeline;
         let feed = settings.work.subscribe.then(|| Feed::new(settings, targets.len()));
         Self {
@@ -54,7 +54,10 @@ impl Slots {
             targets,
             turn: 0,
             budget: 0,
-            home,
+            transfers: vec![
+                Transfer::default();
+                if settings.is_long() { pipeline as usize } else { 0 }
+            ],
             producer: Producer { id: producer_id(index), sequence: 0 },
             feed,
         }
@@ -97,7 +100,7 @@ impl Slots {
         self.begin_in(number, outbox, ledger, intended_ns);
     }
 
-    #[inline]
+    #[inline(always)]
     fn begin_in(
         &mut self,
         number: u32,
@@ -111,7 +114,7 @@ impl Slots {
         }
         let index = self.targets.get(self.turn).copied().unwrap_or(0);
         self.turn = if self.turn + 1 < self.targets.len() { self.turn + 1 } else { 0 };
-        let step = match (ledger.task, ledger.operation) {
+        let step = match (ledger.tally.stage.task, ledger.operation) {
             (Task::Fill(_), _) | (_, Operation::Put | Operation::PutTake) => Step::Put,
             (_, Operation::Take) => Step::Take,
             (_, Operation::Echo) => Step::Echo,
@@ -128,6 +131,10 @@ impl Slots {
             ..Slot::default()
         };
         match step {
+            Step::Put if !self.transfers.is_empty() => {
+                let to = Channel { outbox, queue: ledger.targets[index as usize].queue, number };
+                self.transfers[number as usize].begin(&mut ledger.messages, to);
+            }
             Step::Put => {
                 let target = &mut ledger.targets[index as usize];
                 target.send_put(&mut self.producer, outbox, number);
@@ -138,9 +145,33 @@ impl Slots {
         }
     }
 
-    /// Gives a reply its meaning and appends the request that follows.
+    /// Handles the replies that were read from the connection.
     #[inline]
-    pub fn on_reply(&mut self, frame: Frame<'_>, outbox: &mut Outbox, ledger: &mut Ledger) {
+    pub fn on_replies(&mut self, from: &mut Pipeline, ledger: &mut Ledger) -> Result<usize, Error> {
+        if self.transfers.is_empty() {
+            return from.replies(
+                #[inline(always)]
+                |frame, outbox| self.on_reply(frame, outbox, ledger),
+            );
+        }
+        from.replies(|frame, outbox| {
+            let number = frame.header.request;
+            let Some(transfer) = self.transfers.get_mut(number as usize) else {
+                return ledger.tally.fail(1, "a reply came that no request waited for");
+            };
+            let queue = ledger.targets[self.slots[number as usize].target as usize].queue;
+            match transfer.on_reply(frame, &ledger.messages, Channel { outbox, queue, number }) {
+                Some((header, body)) => {
+                    self.on_reply(Frame { header, body: &body }, outbox, ledger)
+                }
+                None => ledger.progress += 1,
+            }
+        })
+    }
+
+    /// Gives a reply its meaning and appends the request that follows.
+    #[inline(always)]
+    fn on_reply(&mut self, frame: Frame<'_>, outbox: &mut Outbox, ledger: &mut Ledger) {
         let number = frame.header.request;
         let Some(slot) = self.slots.get_mut(number as usize) else {
             return self.on_feed(frame, outbox, ledger);
@@ -159,16 +190,16 @@ impl Slots {
         } else if let (Step::Take, Some(delivery)) = (slot.step, &Delivery::of_single(frame)) {
             slot.on_delivery(number, outbox, ledger, delivery)
         } else {
-            on_any_reply((slot, self.home), frame, outbox, ledger)
+            on_any_reply(slot, frame, outbox, ledger)
         };
         if waits {
             return;
         }
         if slot.goes_on(ledger, follows) {
-            slot.sent_ns = ledger.now_ns;
+            slot.sent_ns = ledger.tally.now_ns;
             slot.send_take(number, outbox, ledger);
         } else if follows && ledger.has_room() {
-            self.begin_in(number, outbox, ledger, ledger.now_ns);
+            self.begin_in(number, outbox, ledger, ledger.tally.now_ns);
         } else {
             slot.step = Step::Idle;
             self.idle.push(number);
@@ -183,30 +214,25 @@ impl Slots {
             None => ledger.tally.fail(1, "a reply came that no request waited for"),
         }
         while ledger.restart && self.can_begin() && ledger.has_room() {
-            let now_ns = ledger.now_ns;
+            let now_ns = ledger.tally.now_ns;
             self.begin(outbox, ledger, now_ns);
         }
     }
 
     /// The connection is lost: what was in flight has failed. Returns how many messages that were.
-    pub fn abandon(&mut self) -> u64 {
-        let mut messages = 0;
-        for (number, slot) in self.slots.iter_mut().enumerate() {
-            if slot.step != Step::Idle {
-                messages += slot.lost();
-                slot.step = Step::Idle;
-                self.idle.push(number as u32);
-            }
+    pub fn abandon(&mut self, ledger: &mut Ledger) -> u64 {
+        self.idle.clear();
+        if let Some(feed) = self.feed.take() {
+            feed.abandon(ledger);
         }
-        (self.budget, self.feed) = (0, None);
-        messages
+        self.slots.drain(..).map(|slot| slot.abandon(ledger)).sum()
     }
 }
 
 /// Passes a reply to its slot. Returns whether the slot waits for another one.
 #[inline(never)]
 fn on_any_reply(
-    (slot, home): (&mut Slot, usize),
+    slot: &mut Slot,
     frame: Frame<'_>,
     outbox: &mut Outbox,
     ledger: &mut Ledger,
@@ -225,7 +251,7 @@ fn on_any_reply(
         }
         (Step::Nack, Ok(Reply::Settled(settlement, _))) => slot.on_nack(ledger, settlement.settled),
         (Step::Echo, Ok(Reply::Echo(body))) => {
-            slot.on_echo(ledger, body, home);
+            slot.on_echo(ledger, body);
             false
         }
         (_, Ok(Reply::Refused { code, sentence })) => {
@@ -251,6 +277,10 @@ fn producer_id(index: usize) -> u64 {
 pub struct Flow {
     /// The connection; `None` once it is lost.
     pub pipeline: Option<Pipeline>,
+    /// The shard that served it at first.
+    pub home: usize,
+    /// The partition to whose shard it connects, unless it uses the host's own port.
+    pub partition: Option<usize>,
     /// Its requests.
     pub slots: Slots,
     /// Whether there may be something to read, as far as the kernel has said.

@@ -2,11 +2,15 @@
 
 use comfy_table::Table;
 
-use crate::figure::{Figure, scaled};
+use crate::figure::{Figure, count, percent, time};
 use crate::floors::Latency;
 use crate::load::report::{Report, Shard};
 use crate::load::settings::{Acknowledge, Operation};
 use ringway_command::table::plain;
+use ringway_command::terminal;
+
+/// A shorter pause is not worth a line.
+pub const PAUSE_NS_MIN: u64 = 250_000_000;
 
 /// The report as text, ending in a line break.
 pub fn render(report: &Report) -> String {
@@ -15,14 +19,13 @@ pub fn render(report: &Report) -> String {
     if report.by_shard.len() > 1 {
         text.push_str(&format!("{}\n", shards(report)));
     }
-    text.push_str(&closing(report));
-    text
+    text + &terminal::lines(&closing(report))
 }
 
 fn headline(report: &Report) -> String {
     let settings = &report.settings;
     let operation = settings.operation;
-    let sizes = match settings.work.size_max {
+    let sizes = match settings.work.size_max.filter(|most| *most > settings.size) {
         Some(most) => format!("{} to {most}", settings.size),
         None => settings.size.to_string(),
     };
@@ -42,30 +45,50 @@ fn headline(report: &Report) -> String {
 
 fn latencies(report: &Report) -> Table {
     let row = |name: &str, latency: &Latency| {
-        let Latency { count: n, p50, p90, p99, p999, max } = *latency;
-        let times = [p50, p90, p99, p999, max].map(|ns| Figure::P50Ns.show(ns as f64));
+        let (times, n) = (latency.all().map(time), latency.count);
         [name.to_owned()].into_iter().chain(times).chain([count(n as f64)]).collect()
     };
     let kinds = &report.latency_ns_by_kind;
     let kinds = kinds.iter().filter(|_| kinds.len() > 1).map(|(name, latency)| row(name, latency));
-    let heads = ["latency", "p50", "p90", "p99", "p99.9", "max", "count"];
+    let heads = ["latency", "p50", "p90", "p95", "p99", "p99.9", "max", "count"];
     plain(&heads, 1, kinds.chain([row("request", &report.latency_ns)]))
 }
 
 fn shards(report: &Report) -> Table {
     let heads = ["shard", "cpu", "connections", "operations/s", "requests", "handoffs", "busy"];
     let row = |shard: &Shard| {
+        let known = |text| if report.server_cpu_ns > 0 { text } else { "-".to_owned() };
         vec![
             shard.shard.to_string(),
-            shard.cpu.to_string(),
-            shard.connections.to_string(),
+            known(shard.cpu.to_string()),
+            known(shard.connections.to_string()),
             count(shard.messages_per_second),
-            count(shard.requests as f64),
-            count(shard.handoffs as f64),
-            percent(shard.busy_share),
+            known(count(shard.requests as f64)),
+            known(count(shard.handoffs as f64)),
+            known(percent(shard.busy_share)),
         ]
     };
     plain(&heads, 1, report.by_shard.iter().map(row))
+}
+
+/// Returns a line for each kind of event that the figures do not explain.
+pub fn events(report: &Report) -> Vec<String> {
+    let Report { unanswered, unsent, lost_connections: lost, longest_pause_ns, .. } = *report;
+    let refusals = report.refusals.iter();
+    let mut lines = Vec::from_iter(
+        refusals.map(|it| format!("refused {} times: {}", it.requests, it.sentence)),
+    );
+    lines.extend(report.errors.iter().map(|error| format!("failed: {error}")));
+    if unanswered + unsent > 0 {
+        let counts = format!("{unanswered} unanswered, {unsent} due and never sent");
+        lines.push(format!("requests: {counts}; they count with their age"));
+    }
+    if lost > 0 || longest_pause_ns >= PAUSE_NS_MIN {
+        lines.push(format!("longest pause: {}; lost connections: {lost}", time(longest_pause_ns)));
+    }
+    let discarded = format!("dead, expired or dropped meanwhile: {}", report.discarded);
+    lines.extend(report.backlog.map(|left| format!("backlog at the end: {left}; {discarded}")));
+    lines
 }
 
 fn closing(report: &Report) -> String {
@@ -82,11 +105,8 @@ fn closing(report: &Report) -> String {
             report.settings.connections, report.idle_connections
         ));
     }
-    for refusal in &report.refusals {
-        lines.push(format!("refused {} times: {}", refusal.requests, refusal.sentence));
-    }
-    lines.extend(report.errors.iter().map(|error| format!("failed: {error}")));
-    if let Some(level) = report.acknowledged {
+    lines.extend(events(report));
+    if let Some(level) = &report.acknowledged {
         let taken = match (report.settings.operation, report.settings.acknowledge) {
             (Operation::Put, _) => "",
             (_, Acknowledge::Lease) => "; taken under a lease, acknowledged by a request",
@@ -112,12 +132,4 @@ fn meaning(level: &str) -> &'static str {
         "durable" => " (synced to disk)",
         _ => "",
     }
-}
-
-fn percent(share: f64) -> String {
-    format!("{:.0} %", 100.0 * share)
-}
-
-fn count(number: f64) -> String {
-    scaled(number, 1e3, &["", " K", " M", " G"])
 }

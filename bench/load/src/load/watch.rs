@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
+use rustix::event::{PollFd, PollFlags, Timespec};
 
 use crate::load::settings::WaitMode;
 use crate::load::slots::Flow;
@@ -45,15 +46,19 @@ impl Watch {
         if block && flows.len() == 1 && !paced {
             return Ok(Watch::Single);
         }
-        let poll = Poll::new()?;
-        for (index, flow) in flows.iter().enumerate() {
-            if let Some(pipeline) = &flow.pipeline {
-                let interest = Interest::READABLE | Interest::WRITABLE;
-                let fd = pipeline.as_raw_fd();
-                poll.registry().register(&mut SourceFd(&fd), Token(index), interest)?;
-            }
-        }
-        Ok(Watch::Ready { poll, events: Events::with_capacity(EVENTS_MAX), block })
+        let events = Events::with_capacity(EVENTS_MAX);
+        let watch = Watch::Ready { poll: Poll::new()?, events, block };
+        flows.iter().enumerate().try_for_each(|(index, flow)| watch.add(index, flow))?;
+        Ok(watch)
+    }
+
+    /// Watches a new connection.
+    pub fn add(&self, index: usize, flow: &Flow) -> io::Result<()> {
+        let (Watch::Ready { poll, .. }, Some(pipeline)) = (self, &flow.pipeline) else {
+            return Ok(());
+        };
+        let interest = Interest::READABLE | Interest::WRITABLE;
+        poll.registry().register(&mut SourceFd(&pipeline.as_raw_fd()), Token(index), interest)
     }
 
     /// Whether the kernel is asked which connections are ready.
@@ -75,8 +80,14 @@ impl Watch {
         longest: Duration,
     ) -> io::Result<()> {
         let Watch::Ready { poll, events, block } = self else { return Ok(()) };
-        let sleep =
+        let mut sleep =
             if *block && ready.is_empty() { longest.min(SLEEP_MAX) } else { Duration::ZERO };
+        if !sleep.is_zero() && sleep < SLEEP_MAX {
+            // epoll counts whole milliseconds, and `ppoll` on its descriptor does not.
+            let time = Timespec::try_from(std::mem::take(&mut sleep)).expect("it is short");
+            let mut watched = [PollFd::new(poll.registry(), PollFlags::IN)];
+            rustix::io::retry_on_intr(|| rustix::event::poll(&mut watched, Some(&time)))?;
+        }
         match poll.poll(events, Some(sleep)) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => return Ok(()),
             result => result?,

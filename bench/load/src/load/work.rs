@@ -6,13 +6,14 @@ use std::time::Duration;
 use clap::ValueEnum;
 use ringway_checker::chance::Chance;
 use ringway_client::Controls;
-use ringway_command::values::{count_as, percent};
+use ringway_command::values::percent;
 use ringway_protocol::record::{ID, TENANT};
 use ringway_protocol::{Attribute, Level, QueueOptions};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
+use crate::load::amount::count;
 use crate::load::draw::{Draw, Trait};
-use crate::load::settings::{Acknowledge, Operation, Settings, defaults, seconds};
+use crate::load::settings::{Acknowledge, Operation, Settings, seconds};
 
 /// Most groups of a queue that a load makes.
 const GROUPS_MAX: u32 = 64;
@@ -32,7 +33,7 @@ const DRAWN_MIN: u64 = 1 << 16;
 const DRAWN_PER_VALUE: u64 = 16;
 
 /// How repeated puts would be recognised.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum, Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Deduplication {
     /// Each connection is a producer that numbers its puts.
@@ -44,7 +45,7 @@ pub enum Deduplication {
 }
 
 /// When puts are acknowledged.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum, Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum StorageLevel {
     /// At once: messages are only in memory.
@@ -69,22 +70,23 @@ impl From<StorageLevel> for Level {
 }
 
 /// What is turned on.
-#[derive(clap::Args, Clone, Debug, PartialEq, Serialize)]
+#[derive(clap::Args, Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct WorkOptions {
     /// Give back so many percent of the messages at their first delivery
     #[arg(long, default_value_t = 0.0, value_name = "PERCENT", value_parser = percent)]
     pub nack_percent: f64,
     /// Give messages so many keys; 0 for none
-    #[arg(long, default_value_t = 0, value_name = "N", value_parser = count_as::<u32>)]
+    #[arg(long, default_value_t = 0, value_name = "N", value_parser = count::<u32>)]
     pub keys: u32,
     /// Give messages so many tenants; 0 for none
-    #[arg(long, default_value_t = 0, value_name = "N", value_parser = count_as::<u32>)]
+    #[arg(long, default_value_t = 0, value_name = "N", value_parser = count::<u32>)]
     pub tenants: u32,
     /// Give messages so many priorities, up to 8; 0 for none
-    #[arg(long, default_value_t = 0, value_name = "N", value_parser = count_as::<u32>)]
+    #[arg(long, default_value_t = 0, value_name = "N", value_parser = count::<u32>)]
     pub priorities: u32,
     /// With --dedup job: use so many ids again and again, instead of a new one for each job
-    #[arg(long, default_value_t = 0, value_name = "N", value_parser = count_as::<u32>)]
+    #[arg(long, default_value_t = 0, value_name = "N", value_parser = count::<u32>)]
     pub ids: u32,
     /// Give payloads sizes from --size up to this
     #[arg(long, value_name = "SIZE", value_parser = super::settings::size)]
@@ -100,7 +102,7 @@ pub struct WorkOptions {
           default_missing_value = "producer")]
     pub dedup: Option<Deduplication>,
     /// Take each message once in each of so many groups
-    #[arg(long, default_value_t = 1, value_name = "N", value_parser = count_as::<u32>)]
+    #[arg(long, default_value_t = 1, value_name = "N", value_parser = count::<u32>)]
     pub groups: u32,
     /// Have messages pushed to subscriptions instead of taking them
     #[arg(long)]
@@ -108,32 +110,57 @@ pub struct WorkOptions {
     /// Have messages become ready so long after they were put, like 500ms
     #[arg(long, default_value = "0s", value_name = "TIME",
           value_parser = ringway_command::values::duration)]
-    #[serde(rename = "delay_seconds", serialize_with = "seconds")]
+    #[serde(rename = "delay_seconds", with = "seconds")]
     pub delay: Duration,
     /// Declare queues with this level, instead of the best that the server has
     #[arg(long, value_enum)]
     pub level: Option<StorageLevel>,
     /// Declare queues that are spread over so many shards; 0 for not at all
-    #[arg(long, default_value_t = 0, value_name = "SHARDS", value_parser = count_as::<u16>)]
+    #[arg(long, default_value_t = 0, value_name = "SHARDS", value_parser = count::<u16>)]
     pub spread: u16,
 }
 
 impl Default for WorkOptions {
     fn default() -> Self {
-        defaults()
+        Settings::default().work
     }
 }
 
 impl WorkOptions {
     /// Says what makes no sense, alone or with the other settings, as a sentence.
     pub fn check(&self, settings: &Settings) -> Result<(), String> {
-        let Settings { operation, acknowledge, threads, .. } = *settings;
+        let Settings { operation, acknowledge, .. } = *settings;
         let takes = matches!(operation, Operation::Take | Operation::PutTake);
         let leased = takes && acknowledge == Acknowledge::Lease;
         let gives_back = self.nack_percent != 0.0;
         let has_rounds = operation != Operation::Take && !self.subscribe;
         let is_plain = *self == Self::default();
+        let is_own = settings.queue.is_empty();
+        let declares = self.spread > 0 || self.level.is_some() || settings.queues > 0;
+        let is_simple = settings.batch == 1 && !self.subscribe && self.spread == 0;
+        let offered = settings.rate.map(|rate| (rate * settings.duration.as_secs_f64()).max(1.0));
         let rules = [
+            (
+                is_own || offered.is_none_or(|all| all >= settings.batch.into()),
+                "--batch is more than --rate allows in the whole run",
+            ),
+            (is_own || operation == Operation::Put, "--queue only puts: your workers take from it"),
+            (
+                is_own || settings.rate.is_some(),
+                "--queue needs a --rate, or it would flood the queue",
+            ),
+            (
+                is_own || !declares,
+                "--queue uses existing queues: remove --queues, --level, --spread",
+            ),
+            (
+                !settings.is_long() || is_simple && self.dedup.is_none(),
+                "a --size over 64 KiB goes without --batch, --dedup, --spread and --subscribe",
+            ),
+            (
+                !settings.keep_backlog || !self.subscribe && self.groups == 1,
+                "--keep-backlog goes without --groups and --subscribe",
+            ),
             ((0.0..=100.0).contains(&self.nack_percent), "--nack-percent is 0 to 100"),
             (
                 !gives_back || leased,
@@ -145,21 +172,13 @@ impl WorkOptions {
             (!self.subscribe || operation == Operation::PutTake, "--subscribe wants --op put-take"),
             (!self.subscribe || leased, "--subscribe wants --acknowledge lease"),
             (
-                !self.subscribe || threads == 1,
-                "--subscribe wants --threads 1: what one thread \
-                                              puts may be pushed to another",
-            ),
-            (
                 !self.subscribe || (self.groups == 1 && !gives_back),
-                "--subscribe goes neither with \
-                                                                    --groups nor with \
-                                                                    --nack-percent",
+                "--subscribe goes neither with --groups nor with --nack-percent",
             ),
             (self.delay <= DELAY_MAX, "--delay is at most 30 min"),
             (
-                self.delay.is_zero() || operation != Operation::Take,
-                "--delay does not go with --op \
-                                                                   take, which fills queues first",
+                self.delay.is_zero() || !settings.fills_first(),
+                "--delay does not go with --op take, which fills queues first",
             ),
             (self.priorities <= 8, "--priorities is at most 8"),
             (
@@ -183,7 +202,7 @@ impl WorkOptions {
             (is_plain || operation != Operation::Echo, "--op echo knows no queues"),
             (
                 self.encoded_bytes(settings) <= ENCODED_BYTES_MAX,
-                "so many --keys, --tenants or --ids do not fit: lower them, --size or --queues",
+                "so many payloads, --keys, --tenants or --ids do not fit: lower them or --queues",
             ),
         ];
         match rules.iter().find(|(holds, _)| !holds) {
@@ -232,6 +251,7 @@ impl WorkOptions {
     pub fn values(&self, of: Trait, settings: &Settings) -> u32 {
         let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
         match of {
+            Trait::Sizes if !settings.payloads.is_empty() => count(settings.payloads.len()),
             Trait::Sizes => {
                 count(settings.size_max().saturating_sub(settings.size).saturating_add(1))
             }
@@ -239,7 +259,7 @@ impl WorkOptions {
             Trait::Tenants => self.tenants,
             Trait::Ids => self.ids,
             Trait::Priorities => self.priorities,
-            Trait::Queues => count(settings.queues),
+            Trait::Queues => count(settings.queues.max(settings.queue.len())),
         }
     }
 
@@ -289,7 +309,7 @@ impl WorkOptions {
     pub fn different_puts(&self, settings: &Settings, queues: usize) -> usize {
         let (in_turn, batch) =
             (self.puts_in_turn(settings), u64::from(settings.put_batch().max(1)));
-        if self.uniform.iter().chain(&self.zipf).all(|it| *it == Trait::Queues) {
+        if in_turn == 0 || self.uniform.iter().chain(&self.zipf).all(|it| *it == Trait::Queues) {
             return in_turn as usize;
         }
         let values = u64::from(self.keys.max(self.tenants).max(self.ids));
@@ -300,6 +320,10 @@ impl WorkOptions {
 
     /// Returns how many puts it takes until each value of each trait was there.
     fn puts_in_turn(&self, settings: &Settings) -> u64 {
+        if settings.is_long() {
+            // They are encoded when they are sent.
+            return 0;
+        }
         let traits = [Trait::Sizes, Trait::Keys, Trait::Tenants, Trait::Ids, Trait::Priorities];
         let in_turn = traits.into_iter().filter(|it| self.draw(*it) == Draw::InTurn);
         let values = in_turn.map(|it| self.values(it, settings)).max().unwrap_or(1);
@@ -308,7 +332,9 @@ impl WorkOptions {
 
     fn encoded_bytes(&self, settings: &Settings) -> u64 {
         let puts = self.puts_in_turn(settings).saturating_mul(settings.queues.max(1) as u64);
-        puts.saturating_mul(settings.put_batch().into()).saturating_mul(settings.record_bytes())
+        let shorter = settings.payload_bytes.map_or(0, |it| settings.size_max() as u64 - it as u64);
+        let messages = puts.saturating_mul(settings.put_batch().into());
+        messages.saturating_mul(settings.record_bytes() - shorter)
     }
 
     /// Returns the value of a trait for the message with this number.

@@ -33,7 +33,7 @@ impl Limits {
     /// Tails depend on what else the host does, even beside a reference.
     fn of(&self, series: &Series) -> f64 {
         let usual = match series.figure {
-            Figure::P99Ns => 50.0,
+            Figure::P99Ns if series.noise.is_none() => 50.0,
             Figure::P999Ns => 200.0,
             _ => 20.0,
         };
@@ -51,7 +51,7 @@ pub enum Verdict {
     Regression,
     /// Neither is certain: so many more rounds of each run would decide.
     TooNoisy {
-        /// Rounds to add.
+        /// Rounds to add; 0 for a load, which has none.
         more_rounds: usize,
     },
     /// The later run lacks it.
@@ -79,28 +79,31 @@ pub struct Line {
 /// # Errors
 /// When a limit names a figure that neither run has.
 pub fn compare(before: &Saved, after: &Saved, limits: &Limits) -> Result<Vec<Line>, String> {
-    let has = |run: &Saved, name: &str| run.figures.iter().any(|series| series.name == name);
+    let (before, after) = (&before.comparable(), &after.comparable());
+    let has = |run: &[Series], name: &str| run.iter().any(|series| series.name == name);
     let is_unknown = |name: &&String| !has(before, name) && !has(after, name);
     if let Some(name) = limits.by_name.keys().find(is_unknown) {
         return Err(format!("no figure is called {name:?}; the report names them"));
     }
     let line = |series: &Series| {
-        let later = after.figures.iter().find(|later| later.name == series.name);
+        let later = after.iter().find(|later| later.name == series.name);
         let limit_percent = limits.of(series);
-        let (verdict, change) = later.map_or((Verdict::Missing, None), |later| {
-            judge(&series.badness(), &later.badness(), limit_percent)
-        });
+        let (verdict, worse) = match later {
+            None => (Verdict::Missing, None),
+            Some(later) if series.noise.is_some() => judge_loads(series, later, limit_percent),
+            Some(later) => judge(&series.badness(), &later.badness(), limit_percent),
+        };
         Line {
             name: series.name.clone(),
             figure: series.figure,
             before: median(series),
             after: later.and_then(median),
-            worse_percent: change.map(|change| change.estimate.exp_m1() * 100.0),
+            worse_percent: worse.map(|share| share * 100.0),
             limit_percent,
             verdict,
         }
     };
-    Ok(before.figures.iter().map(line).collect())
+    Ok(before.iter().map(line).collect())
 }
 
 fn median(series: &Series) -> Option<f64> {
@@ -108,9 +111,22 @@ fn median(series: &Series) -> Option<f64> {
     Spread::of(&ours).map(|spread| spread.median)
 }
 
+/// Compares two single runs. It cannot tell if a part of the earlier one was as bad as the later.
+fn judge_loads(before: &Series, after: &Series, limit_percent: f64) -> (Verdict, Option<f64>) {
+    let [from, to] = [before, after].map(|it| median(it).unwrap_or(0.0));
+    let worse = before.figure.worsening(from, to);
+    let verdict = match before.noise {
+        _ if 100.0 * worse <= limit_percent => Verdict::Pass,
+        Some(noise) if (to - from).abs() < noise.negligible => Verdict::Pass,
+        Some(noise) if worse <= noise.share => Verdict::TooNoisy { more_rounds: 0 },
+        _ => Verdict::Regression,
+    };
+    (verdict, Some(worse))
+}
+
 /// Applies the limit to the estimate, and asks the bounds of its interval whether noise could have
 /// moved it over the limit.
-fn judge(before: &[f64], after: &[f64], limit_percent: f64) -> (Verdict, Option<Change>) {
+fn judge(before: &[f64], after: &[f64], limit_percent: f64) -> (Verdict, Option<f64>) {
     let rounds = before.len().min(after.len());
     let Some(change) = Change::between(before, after) else {
         return (Verdict::TooNoisy { more_rounds: 5_usize.saturating_sub(rounds).max(1) }, None);
@@ -127,7 +143,7 @@ fn judge(before: &[f64], after: &[f64], limit_percent: f64) -> (Verdict, Option<
         let needed = rounds_for(rounds, change.uncertainty(), wanted).min(ROUNDS_MAX);
         Verdict::TooNoisy { more_rounds: needed.saturating_sub(rounds).max(1) }
     };
-    (verdict, Some(change))
+    (verdict, Some(change.estimate.exp_m1()))
 }
 
 /// Whether two runs like this one can be compared: if both bounds are so near to the estimate, two
@@ -146,11 +162,12 @@ pub fn text(lines: &[Line], fits_terminal: bool) -> String {
         let verdict = match line.verdict {
             Verdict::Pass => String::new(),
             Verdict::Regression => "REGRESSION".to_owned(),
+            Verdict::TooNoisy { more_rounds: 0 } => "too noisy".to_owned(),
             Verdict::TooNoisy { more_rounds } => format!("too noisy: {more_rounds} more rounds"),
             Verdict::Missing => "MISSING in the later run".to_owned(),
         };
         vec![
-            Cell::new(&line.name),
+            Cell::new(ringway_command::terminal::line(&line.name)),
             right(show(line.before)),
             right(show(line.after)),
             right(worse),
@@ -158,7 +175,7 @@ pub fn text(lines: &[Line], fits_terminal: bool) -> String {
             Cell::new(verdict),
         ]
     };
-    let heads = ["figure", "before", "after", "worse, against the host", "limit", ""];
+    let heads = ["figure", "before", "after", "worse", "limit", ""];
     markdown(&heads, lines.iter().map(cells), fits_terminal).to_string()
 }
 

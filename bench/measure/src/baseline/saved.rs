@@ -1,33 +1,51 @@
-//! The file of `ringway bench --save`: every figure of every round, as JSON.
+//! The one format of results: the file that `--save` of `load`, `tune` and `bench` writes, as JSON.
 
 use std::fs;
 use std::path::Path;
 
 use comfy_table::Cell;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 use crate::driver::Driver;
-use crate::runner::figure::{Figure, Figures, digits};
-use crate::runner::rounds::Measured;
+use crate::runner::figure::{Figure, digits};
 use crate::runner::spread::Spread;
+use crate::scenario::{Limits, Played};
 use ringway_command::table::{markdown, right};
 
-/// Rises when a program can no longer read what an older one wrote.
-const FORMAT: u32 = 1;
+/// Format 2 may have loads and no figures. A program for format 1 would pass any two such files.
+const FORMAT: u32 = 2;
+/// The columns of [`Saved::rows_of_figures`].
+pub const HEADS: [&str; 4] = ["figure", "ringway", "reference of the host", "ratio"];
 
 /// What one run measured.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Saved {
     format: u32,
-    /// Of the program whose server was measured.
+    /// What was measured, in a sentence.
+    #[serde(default)]
+    pub about: String,
+    /// Of the program that has measured.
     pub version: String,
     /// The host.
     pub host: Host,
     /// The driver of the measured servers.
     #[serde(default = "Driver::of_earlier_versions")]
     pub driver: Driver,
-    /// In the order of the report.
+    /// The id of the run on each load host.
+    #[serde(default)]
+    pub runs: Vec<String>,
+    /// Why the result is incomplete.
+    #[serde(default)]
+    pub failures: Vec<String>,
+    /// What a reader should know, beside the warnings of the loads.
+    #[serde(default)]
+    pub warnings: Vec<String>,
+    /// What a benchmark has measured in rounds.
     pub figures: Vec<Series>,
+    /// The loads, in the order in which they ran.
+    #[serde(default)]
+    pub loads: Vec<Played>,
 }
 
 /// Where it was measured.
@@ -50,6 +68,18 @@ pub struct Series {
     pub figure: Figure,
     /// In the order of measuring.
     pub rounds: Vec<Round>,
+    /// Of a load, which has one round.
+    #[serde(skip)]
+    pub noise: Option<Noise>,
+}
+
+/// How much a figure of a single run can differ by chance.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Noise {
+    /// The share by which the worst part of the run was worse than the whole.
+    pub share: f64,
+    /// A smaller difference says nothing about the server.
+    pub negligible: f64,
 }
 
 /// One round of it.
@@ -63,94 +93,113 @@ pub struct Round {
 }
 
 impl Saved {
-    /// What `measured` gave on `host`.
-    pub fn new(version: String, host: Host, measured: &[Measured]) -> Self {
-        let mut figures = Vec::new();
-        for one in measured {
-            for row in one.scenario.rows {
-                let name = format!("{}: {}", one.scenario.name, row.what);
-                let rounds = Round::all(one, row.figure);
-                if !rounds.is_empty() {
-                    figures.push(Series { name, figure: row.figure, rounds });
-                }
-            }
-        }
+    /// An empty result of this program on this host.
+    pub fn new(about: String) -> Self {
+        let (version, host) = (env!("CARGO_PKG_VERSION").to_owned(), Host::read());
+        let (runs, failures, warnings, figures, loads) = Default::default();
         let driver = Driver::unknown("no server was asked");
-        Self { format: FORMAT, version, host, driver, figures }
+        Self {
+            format: FORMAT,
+            about,
+            version,
+            host,
+            driver,
+            runs,
+            failures,
+            warnings,
+            figures,
+            loads,
+        }
     }
 
-    /// Reads a file.
+    /// Reads a file of `--save`, or the output of `ringway load --json`.
     ///
     /// # Errors
     /// When it cannot be read or is something else; the sentence names the file.
     pub fn read(path: &Path) -> Result<Self, String> {
         let shown = path.display();
-        let text = fs::read_to_string(path).map_err(|error| format!("{shown}: {error}"))?;
-        let saved: Self = serde_json::from_str(text.trim_start_matches('\u{feff}'))
-            .map_err(|error| format!("{shown} is not a file of `ringway bench --save`: {error}"))?;
-        if saved.format != FORMAT {
-            let format = saved.format;
-            return Err(format!("{shown} has format {format}, and this program reads {FORMAT}"));
+        let wrong = |error| format!("{shown} is not a saved result: {error}");
+        let text =
+            ringway_command::text::read(path).map_err(|error| format!("{shown}: {error}"))?;
+        let mut document: Value = serde_json::from_str(&text).map_err(wrong)?;
+        if let Some(format) = document["format"].as_u64().filter(|it| *it > FORMAT.into()) {
+            return Err(format!(
+                "{shown} has format {format}, and this program reads up to {FORMAT}"
+            ));
         }
-        Ok(saved)
+        if document["latency_ns"].is_object() {
+            let mut played = Played::deserialize(&document).map_err(wrong)?;
+            played.report = Deserialize::deserialize(&document).map_err(wrong)?;
+            if document["violations"].is_null() {
+                played.violations = Limits::default().violations(&played.report);
+            }
+            document["loads"] = json!([played]);
+            document["warnings"] = json!([]);
+        }
+        if document["loads"].is_array() && document["format"].is_null() {
+            (document["format"], document["figures"]) = (FORMAT.into(), json!([]));
+            (document["version"], document["host"]) = ("unknown".into(), json!(Host::default()));
+        }
+        serde_json::from_value(document).map_err(wrong)
     }
 
-    /// Writes it, all or nothing.
-    ///
-    /// # Errors
-    /// When the file cannot be written; the sentence names it.
-    pub fn write(&self, path: &Path) -> Result<(), String> {
-        let told = |error: std::io::Error| format!("{}: {error}", path.display());
-        let text = serde_json::to_string_pretty(self).map_err(|error| told(error.into()))?;
-        let mut beside = path.as_os_str().to_owned();
-        beside.push(".part");
-        fs::write(&beside, text + "\n").and_then(|()| fs::rename(&beside, path)).map_err(told)
+    /// Returns the text of its file, in the oldest format that has room for it.
+    pub fn to_json(&self) -> String {
+        let mut document = json!(self);
+        document["format"] = if self.figures.is_empty() { FORMAT } else { 1 }.into();
+        format!("{document:#}\n")
     }
 
-    /// The figures in Markdown: the median of the rounds, with the lowest and the highest.
-    pub fn text(&self, fits_terminal: bool) -> String {
-        let cells = |series: &Series| {
-            let ours: Vec<f64> = series.rounds.iter().map(|round| round.ours).collect();
-            let reference: Vec<f64> = series.rounds.iter().filter_map(|it| it.reference).collect();
-            let ratios: Vec<_> =
-                series.rounds.iter().map(|round| (Some(round.ours), round.reference)).collect();
-            let show = |values: &[f64]| {
-                Spread::of(values)
-                    .map_or(String::new(), |it| it.show(|value| series.figure.show(value)))
+    /// Returns the output of `--json`. It has no histograms, and of a single load only the report.
+    pub fn into_document(mut self) -> Value {
+        let (violations, warnings) = (self.violations(), self.all_warnings());
+        self.loads.iter_mut().for_each(|it| it.report.histograms = Default::default());
+        self.runs.clear();
+        let mut document = json!(self);
+        if let [only] = &self.loads[..]
+            && only.step.is_empty()
+        {
+            document = json!(only.report);
+            (document["driver"], document["limit"]) = (json!(self.driver), json!(only.limit));
+            document["warnings"] = json!(warnings);
+        }
+        if let Some(sentence) = self.failures.first() {
+            document["error"] = json!({ "code": "Failed", "sentence": sentence });
+        }
+        (document["passed"], document["violations"]) =
+            (violations.is_empty().into(), json!(violations));
+        document
+    }
+
+    /// Returns a row for each figure: the median of the rounds, with the lowest and the highest.
+    pub fn rows_of_figures(&self) -> impl Iterator<Item = Vec<String>> {
+        self.figures.iter().map(|series| {
+            let show = |value: fn(&Round) -> Option<f64>| {
+                let spread = Spread::of(&Vec::from_iter(series.rounds.iter().filter_map(value)));
+                spread.map_or(String::new(), |it| it.show(|value| series.figure.show(value)))
             };
-            let ratio = Spread::of_ratios(&ratios);
-            vec![
-                Cell::new(&series.name),
-                right(show(&ours)),
-                right(show(&reference)),
-                right(ratio.map_or(String::new(), |it| it.show(digits))),
-            ]
+            let ratio = series.ratio().map_or(String::new(), |it| it.show(digits));
+            let name = ringway_command::terminal::line(&series.name);
+            vec![name, show(|it| Some(it.ours)), show(|it| it.reference), ratio]
+        })
+    }
+
+    /// Returns these rows in Markdown.
+    pub fn text(&self, fits_terminal: bool) -> String {
+        let cells = |mut row: Vec<String>| {
+            [Cell::new(row.remove(0))].into_iter().chain(row.into_iter().map(right)).collect()
         };
-        let heads = ["figure", "ringway", "reference of the host", "ratio"];
-        markdown(&heads, self.figures.iter().map(cells), fits_terminal).to_string()
+        markdown(&HEADS, self.rows_of_figures().map(cells), fits_terminal).to_string()
     }
 
     /// Adds the rounds of a later run.
-    pub fn add(&mut self, later: Self) {
-        for series in later.figures {
+    pub fn add_rounds(&mut self, later: Vec<Series>) {
+        for series in later {
             match self.figures.iter_mut().find(|known| known.name == series.name) {
                 Some(known) => known.rounds.extend(series.rounds),
                 None => self.figures.push(series),
             }
         }
-    }
-}
-
-impl Round {
-    /// Those in which ours was measured, and its reference if there is one.
-    fn all(measured: &Measured, figure: Figure) -> Vec<Self> {
-        let get = |figures: &Option<Figures>| figures.as_ref()?.get(figure);
-        let has_reference = measured.scenario.reference.is_some();
-        let rounds = measured.rounds.iter().filter_map(|(ours, reference)| {
-            let round = Self { ours: get(ours)?, reference: get(reference) };
-            (round.reference.is_some() == has_reference).then_some(round)
-        });
-        rounds.collect()
     }
 }
 
@@ -168,6 +217,13 @@ impl Host {
 }
 
 impl Series {
+    /// Returns ours by the reference.
+    pub fn ratio(&self) -> Option<Spread> {
+        Spread::of_ratios(&Vec::from_iter(
+            self.rounds.iter().map(|it| (Some(it.ours), it.reference)),
+        ))
+    }
+
     /// Ours by the reference of each round, as logarithms in which more is worse.
     pub(super) fn badness(&self) -> Vec<f64> {
         let sign = if self.figure.is_better_high() { -1.0 } else { 1.0 };
@@ -184,39 +240,11 @@ impl Series {
 mod tests {
     use super::*;
 
-    fn saved(ours: &[f64]) -> Saved {
-        let rounds = ours.iter().map(|ours| Round { ours: *ours, reference: Some(2.0) }).collect();
-        let series =
-            Series { name: "puts: rate".into(), figure: Figure::MessagesPerSecond, rounds };
-        Saved { figures: vec![series], ..Saved::new("1".into(), Host::default(), &[]) }
-    }
-
-    #[test]
-    fn a_file_is_read_as_it_was_written_and_rounds_are_added() {
-        let path = std::env::temp_dir().join(format!("ringway-saved-{}", std::process::id()));
-        saved(&[1.0]).write(&path).expect("a folder for temporary files");
-        let mut read = Saved::read(&path).expect("it was just written");
-        assert_eq!(read, saved(&[1.0]));
-        read.add(saved(&[3.0]));
-        assert_eq!(read, saved(&[1.0, 3.0]));
-        for (text, wanted) in [
-            ("{}", "is not a file of `ringway bench --save`"),
-            (
-                r#"{"format":9,"version":"","host":{"cpu":"","kernel":"","cpus":1},"figures":[]}"#,
-                "has format 9",
-            ),
-        ] {
-            fs::write(&path, text).expect("the file is ours");
-            let told = Saved::read(&path).expect_err("it is something else");
-            assert!(told.contains(wanted), "{told}");
-        }
-        fs::remove_file(&path).expect("the file is ours");
-        assert!(Saved::read(&path).expect_err("it is gone").contains("No such file"));
-    }
-
     #[test]
     fn a_lower_rate_is_worse_and_so_is_a_higher_cost() {
-        let rates = saved(&[2.0, 1.0]).figures.remove(0);
+        let rounds = [2.0, 1.0].map(|ours| Round { ours, reference: Some(2.0) }).into();
+        let rates =
+            Series { name: "puts".into(), figure: Figure::MessagesPerSecond, rounds, noise: None };
         assert!(rates.badness()[1] > rates.badness()[0]);
         let costs = Series { figure: Figure::P50Ns, ..rates };
         assert!(costs.badness()[1] < costs.badness()[0]);

@@ -8,10 +8,34 @@ use super::start::{Spawn, Start};
 use crate::floors::ClientWait::{Blocking, Polling};
 use crate::floors::epoll::ServerWait::Busy;
 use crate::runner::bare::{EpollEcho, EpollSink};
-use crate::runner::figure::Figure::*;
+use crate::runner::figure::Figure::{self, *};
 use crate::runner::load_run::LoadRun;
-use crate::runner::scenario::{Row, Scenario, stated};
 use crate::runner::served::Idle;
+use crate::runner::subject::Subject;
+
+/// Measured once a round.
+#[derive(Debug)]
+pub struct Scenario {
+    /// Short name, for `--only` and the live line.
+    pub name: &'static str,
+    pub(super) ours: &'static dyn Subject,
+    /// The floor of the host, measured right beside it.
+    pub(super) reference: Option<&'static dyn Subject>,
+    pub(super) rows: &'static [Row],
+}
+
+/// A figure of both sides, with its name in the report.
+type Row = (&'static str, Figure);
+
+impl Scenario {
+    const fn new(name: &'static str, ours: &'static dyn Subject, rows: &'static [Row]) -> Self {
+        Self { name, ours, reference: None, rows }
+    }
+
+    const fn beside(self, reference: &'static dyn Subject) -> Self {
+        Self { reference: Some(reference), ..self }
+    }
+}
 
 /// Everything is measured often and for a short time.
 const WARM_UP: &[&str] = &["--warmup", "200ms"];
@@ -24,14 +48,11 @@ const TRIP: LoadRun = LoadRun { load_flags: WARM_UP, ..LoadRun::ROUND_TRIP };
 const HANDOFF: LoadRun =
     LoadRun { shards: 2, load_flags: &["--warmup", "200ms", "--route", "other"], ..BATCHES };
 
-const RATE: Row = stated("messages a second", MessagesPerSecond);
-const CPU: Row = stated("messages a second of server CPU", MessagesPerServerCpuSecond);
-const TRIPS: &[Row] = &[
-    stated("median", P50Ns),
-    stated("99th percentile", P99Ns),
-    stated("99.9th percentile", P999Ns),
-];
-const START: &[Row] = &[stated("time", StartNs)];
+const RATE: Row = ("messages a second", MessagesPerSecond);
+const CPU: Row = ("messages a second of server CPU", MessagesPerServerCpuSecond);
+const TRIPS: &[Row] =
+    &[("median", P50Ns), ("99th percentile", P99Ns), ("99.9th percentile", P999Ns)];
+const START: &[Row] = &[("time", StartNs)];
 
 /// Work of so many connections with one request each under way.
 const fn connections(connections: u32) -> LoadRun {
@@ -68,11 +89,11 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario::new(
         "idle, 2 shards",
         &Idle(2),
-        &[stated("share of a core", CpuPercent), stated("memory", ResidentBytes)],
+        &[("share of a core", CpuPercent), ("memory", ResidentBytes)],
     ),
     Scenario::new(
         "memory",
         &Memory,
-        &[stated("of a queue", BytesPerQueue), stated("of a connection", BytesPerConnection)],
+        &[("of a queue", BytesPerQueue), ("of a connection", BytesPerConnection)],
     ),
 ];

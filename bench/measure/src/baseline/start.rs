@@ -1,7 +1,7 @@
 //! How long a server needs until it serves.
 
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use crate::runner::figure::{Failure, Figure, Figures};
 use crate::runner::server::Server;
@@ -23,10 +23,6 @@ impl Subject for Start {
         let flags = ["--shards".into(), shards, "--cpus".into(), bench.cpus.list()];
         median_of(STARTS, || Server::start(&bench.program, &flags))
     }
-
-    fn time_needed(&self, _: &Bench) -> Duration {
-        Duration::from_millis(500)
-    }
 }
 
 /// Starting a program that ends at once: the reference of the host.
@@ -37,10 +33,6 @@ impl Subject for Spawn {
     fn measure(&self, _: &Bench) -> Result<Figures, Failure> {
         let shell = || Command::new("/bin/sh").args(["-c", "exit 0"]).stdin(Stdio::null()).status();
         median_of(SHELL_STARTS, || Ok(shell()?))
-    }
-
-    fn time_needed(&self, _: &Bench) -> Duration {
-        Duration::from_millis(20)
     }
 }
 

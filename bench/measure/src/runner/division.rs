@@ -98,22 +98,40 @@ impl HostCpus {
 
     /// Divides the CPUs for at least one shard. If `of_load` has any, the load gets exactly those.
     pub fn divide(&self, shards: usize, of_load: &[usize]) -> Division {
-        let is_on_core_of = |cpu: &Cpu, all: &[Cpu]| all.iter().any(|it| it.core == cpu.core);
-        let (mut load, mut server): (Vec<Cpu>, Vec<Cpu>) =
+        let (load, mut server): (Vec<Cpu>, Vec<Cpu>) =
             self.cpus.iter().partition(|cpu| of_load.contains(&cpu.number));
         server.sort_by_key(|cpu| is_on_core_of(cpu, &load));
         server.extend(&load);
         let rest = server.split_off(shards.min(server.len()));
+        self.complete(shards, server, &rest, load)
+    }
+
+    /// Returns the division for a server that runs on these CPUs, or on another host.
+    pub fn beside(&self, shards: usize, taken: &[usize]) -> Division {
+        let (server, rest): (_, Vec<Cpu>) =
+            self.cpus.iter().partition(|it| taken.contains(&it.number));
+        self.complete(shards, server, &rest, Vec::new())
+    }
+
+    /// Chooses the CPUs of the load among `rest`, unless it has some.
+    fn complete(
+        &self,
+        shards: usize,
+        mut server: Vec<Cpu>,
+        rest: &[Cpu],
+        mut load: Vec<Cpu>,
+    ) -> Division {
+        let here = server.len();
         if load.is_empty() {
             let (beside, apart) = rest.iter().partition(|cpu| is_on_core_of(cpu, &server));
             let free = [apart, beside].into_iter().find(|cpus: &Vec<Cpu>| !cpus.is_empty());
             load = free.unwrap_or_else(|| server.clone());
-            let paid = if shards < self.usable() { self.usable() - shards } else { self.usable() };
+            let paid = if here < self.usable() { self.usable() - here } else { self.usable() };
             load.truncate(paid.min(LOAD_CPUS_PER_SHARD * shards));
         }
-        let shared = if shards + load.len() > self.cpus.len() {
+        let shared = if here + load.len() > self.cpus.len() {
             Some(Shared::Cpus)
-        } else if shards + load.len() > self.usable() {
+        } else if here + load.len() > self.usable() {
             Some(Shared::Quota)
         } else {
             load.iter().any(|cpu| is_on_core_of(cpu, &server)).then_some(Shared::Cores)
@@ -122,6 +140,10 @@ impl HostCpus {
         let [server, load] = [server, load].map(|all| all.iter().map(|cpu| cpu.number).collect());
         Division { shards, server, load, shared }
     }
+}
+
+fn is_on_core_of(cpu: &Cpu, all: &[Cpu]) -> bool {
+    all.iter().any(|it| it.core == cpu.core)
 }
 
 impl Division {
@@ -183,5 +205,10 @@ mod tests {
             let [server, load] = [&it.server, &it.load].map(|cpus| format_cpu_list(cpus));
             assert_eq!(format!("{server} | {load} | {:?}", it.shared), expected);
         }
+        let host = HostCpus::new(12, 12, None);
+        assert_eq!(
+            (host.beside(12, &[]).load.len(), host.beside(1, &[1]).load),
+            (12, vec![0, 2, 3, 4])
+        );
     }
 }

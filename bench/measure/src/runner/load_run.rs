@@ -5,13 +5,14 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use super::bare::of_latency;
-use super::division::{Division, HostCpus};
 use super::figure::{Failure, Figure, Figures};
 use super::server::Server;
 use super::subject::Bench;
 use crate::load::settings::{Settings, read};
 use crate::load::{self, Report};
-use ringway_shards::machine::affinity::format_cpu_list;
+
+/// A load that has no message within this time is not repeated.
+const TIME: Duration = Duration::from_secs(5);
 
 /// How one load is put on a server.
 #[derive(Clone, Copy, Debug)]
@@ -50,17 +51,6 @@ impl LoadRun {
         load_flags: &[],
         shards: 1,
     };
-
-    /// Starts a server of its own, loads it, and stops it.
-    ///
-    /// # Errors
-    /// When one of the programs does not run, or something was refused or failed.
-    pub fn run(&self, bench: &Bench) -> Result<Figures, Failure> {
-        let (shards, cpu) = (self.shards.to_string(), bench.cpus.server.to_string());
-        let flags = ["--shards", &shards, "--cpus", &cpu].map(str::to_owned);
-        let server = Server::start(&bench.program, &flags)?;
-        self.drive(bench, std::slice::from_ref(&server), |settings| settings)
-    }
 
     /// Loads the first of `servers`, and counts the CPU time of all. `change` may adjust the
     /// settings.
@@ -120,52 +110,4 @@ pub fn figures(report: &Report) -> Result<Figures, String> {
         .with(Figure::MessagesPerSecond, Some(report.messages_per_second))
         .with(Figure::BytesPerSecond, Some(report.bytes_per_second))
         .with_server_cpu(report.server_cpu_ns_per_message))
-}
-
-/// Connections for each shard.
-const CONNECTIONS_PER_SHARD: usize = 50;
-/// How long a load of [`load_shards`] takes.
-const TIME: Duration = Duration::from_secs(5);
-
-/// Returns the numbers of shards that leave at least one CPU of this host to the load.
-pub fn numbers_of_shards() -> impl Iterator<Item = usize> {
-    let host = HostCpus::read().unwrap_or_else(|_| HostCpus::new(1, 1, None));
-    host.steps(None).into_iter().filter(move |shards| *shards == 1 || *shards < host.usable())
-}
-
-/// Starts a server with so many shards and loads it. Each shard has a CPU of its own, and the load
-/// has others. Like other clients, the load sends each request to the shard that runs the queue.
-/// Under full load shards do not spin, so that their CPU time is that of their work.
-///
-/// # Errors
-/// When one of the programs does not run.
-pub fn load_shards(
-    bench: &Bench,
-    shards: usize,
-    flags: &[&str],
-    rate: Option<f64>,
-) -> Result<Report, Failure> {
-    let Division { server: of_server, load: of_load, .. } = HostCpus::read()?.divide(shards, &[]);
-    let (count, cpus) = (shards.to_string(), format_cpu_list(&of_server));
-    let mut serve = vec!["--shards", &count, "--cpus", &cpus, "--shard-ports", "0"];
-    if rate.is_none() {
-        serve.extend(["--spin", "0us"]);
-    }
-    let serve: Vec<_> = serve.into_iter().map(str::to_owned).collect();
-    let server = Server::start(&bench.program, &serve)?;
-    let failed = |told: String| Failure::Failed(format!("ringway load: {told}"));
-    let asked: Settings = read(flags).map_err(|error| failed(error.to_string()))?;
-    let settings = Settings {
-        address: server.address().to_owned(),
-        warmup: if bench.is_quick { bench.duration } else { asked.warmup },
-        connections: CONNECTIONS_PER_SHARD * shards,
-        duration: if bench.is_quick { bench.duration } else { TIME },
-        threads: of_load.len(),
-        cpus: of_load,
-        rate,
-        shard_aware: true,
-        server_processes: vec![server.id()],
-        ..asked
-    };
-    run_long_enough(settings)
 }

@@ -7,8 +7,6 @@
 pub mod bare;
 pub mod division;
 pub mod load_run;
-pub mod rounds;
-pub mod scenario;
 pub mod served;
 pub mod server;
 pub mod spread;

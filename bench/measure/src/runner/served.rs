@@ -13,7 +13,9 @@ const SETTLES: Duration = Duration::from_millis(500);
 
 impl Subject for LoadRun {
     fn measure(&self, bench: &Bench) -> Result<Figures, Failure> {
-        self.run(bench)
+        let (shards, cpu) = (self.shards.to_string(), bench.cpus.server.to_string());
+        let flags = ["--shards", &shards, "--cpus", &cpu].map(str::to_owned);
+        self.drive(bench, &[Server::start(&bench.program, &flags)?], |settings| settings)
     }
 }
 
@@ -30,10 +32,6 @@ impl Subject for Idle {
             (Figure::CpuPercent, cpu_percent(server.id(), bench.idle)?),
             (Figure::ResidentBytes, resident_bytes(server.id())? as f64),
         ]))
-    }
-
-    fn time_needed(&self, bench: &Bench) -> Duration {
-        bench.idle
     }
 }
 

@@ -47,9 +47,4 @@ pub trait Subject: fmt::Debug + Sync {
     /// # Errors
     /// When something is not installed or did not work, in a sentence.
     fn measure(&self, bench: &Bench) -> Result<Figures, Failure>;
-
-    /// About how long that takes, without starting and ending a server.
-    fn time_needed(&self, bench: &Bench) -> Duration {
-        bench.duration
-    }
 }

@@ -26,18 +26,8 @@ pub struct Behaviour {
     pub token: Vec<u8>,
     /// Shards have addresses of their own.
     pub shard_addresses: bool,
-    /// Every n-th message put is acknowledged and thrown away; 1 throws all away.
-    pub lose_every: Option<u64>,
-    /// Every n-th message put is stored twice.
-    pub duplicate_every: Option<u64>,
-    /// Every n-th put is refused.
-    pub refuse_every: Option<u64>,
     /// A connection is closed after so many requests.
     pub close_after: Option<u64>,
-    /// A connection gets no replies after so many requests.
-    pub silent_after: Option<u64>,
-    /// A take returns at most so many messages, whatever it asks for.
-    pub take_at_most: Option<u32>,
 }
 
 struct Queue {
@@ -54,7 +44,6 @@ struct Plane {
     queues: HashMap<u64, Queue>,
     leases: HashMap<u64, (u64, u32)>,
     counter: u32,
-    puts: u64,
 }
 
 /// A running stand-in; it ends with the process.
@@ -125,9 +114,6 @@ fn serve(mut stream: TcpStream, plane: &Mutex<Plane>, behaviour: &Behaviour, wel
                 let _ = stream.shutdown(Shutdown::Both);
                 return;
             }
-            if behaviour.silent_after.is_some_and(|after| requests > after) {
-                continue;
-            }
             answer(&mut plane, behaviour, welcome, frame, &mut out);
         }
         drop(plane);
@@ -186,16 +172,11 @@ fn carry_out(
             reply::number(out, Kind::Open, to, id);
         }
         Request::Put(Put { queue, records, .. }) => {
-            plane.puts += 1;
-            if behaviour.refuse_every.is_some_and(|every| plane.puts.is_multiple_of(every)) {
-                return Err(Rejection::new(Code::QueueFull, "the queue is full"));
-            }
             let queue = plane.queues.get_mut(&queue.0).ok_or(absent)?;
-            let first = queue.put(records, behaviour)?;
+            let first = queue.put(records)?;
             reply::put(out, to, first, records.count(), Level::Memory);
         }
-        Request::Take(mut take) => {
-            take.messages_max = take.messages_max.min(behaviour.take_at_most.unwrap_or(u32::MAX));
+        Request::Take(take) => {
             plane.take(&take, ok(Kind::Take), out).ok_or(absent)?;
         }
         Request::Nack(_) => {
@@ -304,32 +285,18 @@ impl Plane {
 }
 
 impl Queue {
-    fn put(
-        &mut self,
-        records: ringway_protocol::Records<'_>,
-        behaviour: &Behaviour,
-    ) -> Result<u64, Rejection> {
+    fn put(&mut self, records: ringway_protocol::Records<'_>) -> Result<u64, Rejection> {
         let first = self.next_sequence;
         let full = self.ready.len() as u64 + u64::from(records.count()) > self.options.messages_max;
         if full && self.options.full_policy == FullPolicy::Reject {
             return Err(Rejection::new(Code::QueueFull, "the queue is full"));
         }
         self.next_sequence += u64::from(records.count());
-        if behaviour.lose_every == Some(1) {
-            return Ok(first);
-        }
         let mut rest = records.as_bytes();
         for sequence in first..self.next_sequence {
             let (message, after) = rest.split_at(record::record_bytes(rest));
             rest = after;
-            let hit = |every: Option<u64>| every.is_some_and(|n| sequence % n == n - 1);
-            if hit(behaviour.lose_every) {
-                continue;
-            }
             self.ready.push_back((sequence, message.to_vec()));
-            if hit(behaviour.duplicate_every) {
-                self.ready.push_back((sequence, message.to_vec()));
-            }
         }
         if full {
             let over = self.ready.len().saturating_sub(self.options.messages_max as usize);

@@ -70,6 +70,7 @@ impl Worker {
             }
             (_, Reply::Extended { .. }) => outside.network.count("leases extended"),
             (Asked::Put(index, sending), Reply::Put(receipt)) => {
+                outside.network.count("puts confirmed");
                 if receipt.duplicate {
                     outside.network.count("puts known to be repeats");
                 }

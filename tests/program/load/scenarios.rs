@@ -9,8 +9,18 @@ use serde_json::Value;
 use crate::command::{Finished, Server, run, without_settings};
 use crate::waiting::until;
 
-const NAMES: [&str; 7] =
-    ["ramp", "spike", "soak", "fan-out", "slow-consumers", "mixed-sizes", "failing-workers"];
+const NAMES: [&str; 10] = [
+    "ramp",
+    "spike",
+    "soak",
+    "fan-out",
+    "slow-consumers",
+    "mixed-sizes",
+    "failing-workers",
+    "backlog",
+    "large-messages",
+    "many-clients",
+];
 
 /// Plays a scenario with this text.
 fn play(server: &Server, text: &str) -> Finished {
@@ -32,6 +42,7 @@ fn shortened(text: &str) -> String {
         // On a busy host, a long pause would leave no time for a request.
         Some(("pause", _)) => "pause = \"5ms\"".to_owned(),
         Some(("rate", _)) => "rate = 1_000".to_owned(),
+        Some(("connections", _)) => "connections = 100\nduration = '200ms'\nwarmup = '0s'".into(),
         _ => line.to_owned(),
     });
     lines.collect::<Vec<_>>().join("\n")
@@ -40,7 +51,7 @@ fn shortened(text: &str) -> String {
 #[test]
 fn each_scenario_runs() {
     let server = Server::start(&["--shards", "1"]);
-    let page = include_str!("../../docs/tuning.md");
+    let page = include_str!("../../../docs/load.md");
     let documented = page.split("```toml").find(|block| block.contains("[[step]]"));
     let documented = documented.and_then(|block| block.split("```").next()).expect("an example");
     let known = |name| (name, run(&["load", "--scenario", name, "--show"]).well());
@@ -71,7 +82,7 @@ fn a_limit_that_is_not_kept_fails_the_scenario() {
     };
     with("at-least = 0.01\nat-most = { p50 = \"1m\", errors = 0 }").well();
     for (limit, named) in [
-        ("at-most = { p50 = \"1ns\" }", "puts : p50 was "),
+        ("at-most = { p50 = \"1ns\" }", "puts: p50 was "),
         ("at-least = 1e12", "at least 1000000000000 are required"),
     ] {
         let finished = with(limit);
@@ -88,7 +99,7 @@ fn names_and_values_may_be_written_as_in_other_files() {
     assert_eq!(settings.operation, ringway_measure::load::settings::Operation::Echo);
     assert_eq!((settings.idle_connections, settings.rate), (1000, Some(2500.5)));
     assert!(settings.shard_aware && !settings.work.subscribe);
-    assert_eq!(limits.p99, Some(std::time::Duration::from_millis(5)));
+    assert_eq!(limits.latency[3], Some(std::time::Duration::from_millis(5)));
 }
 
 #[test]
@@ -122,7 +133,7 @@ fn begin_load(server: &Server, flag: &str) -> Child {
     // This undoes `nohup`, under which the tests may run.
     let mut command = without_settings(Command::new("env"));
     command.args(["--default-signal=HUP", env!("CARGO_BIN_EXE_ringway")]);
-    command.args(["load", "--address", &server.address, flag]);
+    command.args(["load", "--address", &server.address]).args(flag.split(' '));
     let load = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("it starts");
     let client = server.client();
     until("the load runs", || client.stat_plane().expect("figures").get(0, "puts") > 0);
@@ -143,9 +154,49 @@ fn a_scenario_whose_terminal_closes_fails_and_removes_its_queues() {
 #[test]
 fn a_load_ends_with_its_server_and_names_its_queues() {
     let server = Server::start(&["--shards", "1"]);
-    let load = begin_load(&server, "--duration=10m");
+    let load = begin_load(&server, "--duration=10m --patience=2s");
     drop(server);
     let ended = load.wait_with_output().expect("it ends");
     assert_eq!(ended.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&ended.stderr).contains("such as load-"), "{ended:?}");
+}
+
+#[test]
+fn the_limits_of_all_hold_in_every_step_and_flags_replace_them() {
+    let (server, file) =
+        (super::serve(1), tempfile::NamedTempFile::new().expect("a temporary file"));
+    let steps = "[[step]]\nat-most = { errors = 0 }\n[[step]]\nat-most = { p95 = '1h' }";
+    let text = format!("[all]\nrate = 1\nduration = '1h'\nat-most = {{ p95 = '1ns' }}\n{steps}");
+    fs::write(&file, text).expect("the test's own file");
+    let flags =
+        format!("--scenario={} --duration=100ms --warmup=0s --rate=0.2k", file.path().display());
+    let report =
+        super::fails(super::fails(super::load(&server.address, &flags), "1: p95"), "2: p95");
+    assert!(report["warnings"].to_string().contains("2: a limit is looser"), "{report}");
+    let report = super::load(&server.address, &format!("{flags} --at-most=p95=1h"));
+    assert!(!report["violations"].to_string().contains("p95"), "{report}");
+    assert_eq!(report["loads"][1]["report"]["offered_per_second"], 200.0);
+}
+
+#[test]
+fn a_crash_fails_a_ramp_and_each_report_keeps_the_finished_steps_with_their_warnings() {
+    let (server, folder) = (super::serve(1), tempfile::tempdir().expect("a temporary folder"));
+    let [file, saved, page] =
+        ["day.toml", "day.json", "day.html"].map(|it| folder.path().join(it).display().to_string());
+    let steps = "[[step]]\nname = 'morning'\nop = 'echo'\nrate = '1G'\nduration = '100ms'\n\
+        [[step]]\nop = 'put'\nrate = 0.1\ngrow = 1.01\nduration = '900ms'\n\
+        [[step]]\nname = 'night'";
+    fs::write(&file, format!("[all]\nwarmup = '0s'\nconnections = 1\n{steps}")).expect("written");
+    let load =
+        super::begin(&server.address, &format!("--scenario={file} --save={saved} --html={page}"));
+    let client = server.client();
+    until("the rate has grown", || client.stat_plane().expect("figures").get(0, "puts") > 1);
+    drop(server);
+    let report = super::end(load);
+    assert_eq!(report["passed"], false);
+    let (text, page) = (run(&["report", &saved]), fs::read_to_string(page).expect("a page"));
+    for shown in [report.to_string(), text.stdout, page] {
+        assert!(shown.contains("morning") && shown.contains("1000000000 operations a"), "{shown}");
+    }
+    assert_eq!(text.code, Some(1));
 }
