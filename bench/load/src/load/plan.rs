@@ -272,7 +272,8 @@ impl Plan {
                 true => targets[0] as usize % settings.threads,
             };
             let (pipeline, slots) = (Some(pipeline), Slots::new(settings, index, targets));
-            self.threads[thread].push(Flow { pipeline, home, partition, slots, ready: false });
+            let flow = Flow { pipeline, home, partition, slots, ready: false, is_ending: false };
+            self.threads[thread].push(flow);
             self.connections_of[home] += 1;
         }
         self.threads.retain(|flows| !flows.is_empty());

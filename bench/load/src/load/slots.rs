@@ -285,4 +285,6 @@ pub struct Flow {
     pub slots: Slots,
     /// Whether there may be something to read, as far as the kernel has said.
     pub ready: bool,
+    /// Whether the end of the stream has arrived. No further event announces it after a read.
+    pub is_ending: bool,
 }

@@ -94,8 +94,8 @@ impl Watch {
         }
         for event in events.iter() {
             let index = event.token().0;
-            if !flows[index].ready {
-                flows[index].ready = true;
+            flows[index].is_ending = event.is_read_closed();
+            if !std::mem::replace(&mut flows[index].ready, true) {
                 ready.push(index);
             }
         }

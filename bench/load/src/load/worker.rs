@@ -253,7 +253,7 @@ impl<'a> Worker<'a> {
                 moved |= count > 0;
                 let flow = &mut self.flows[*index];
                 let drained = flow.pipeline.as_ref().is_none_or(Pipeline::drained);
-                flow.ready = count > 0 && !drained;
+                flow.ready = count > 0 && (!drained || flow.is_ending);
                 flow.ready
             });
             self.ready = ready;
