@@ -40,7 +40,7 @@ fn shortened(text: &str) -> String {
         // The second rate is too high.
         Some(("grow", _)) => "grow = 10000".to_owned(),
         // On a busy host, a long pause would leave no time for a request.
-        Some(("pause", _)) => "pause = \"5ms\"".to_owned(),
+        Some(("pause", _)) => "pause = '5ms'\nduration = '2s'".to_owned(),
         Some(("rate", _)) => "rate = 1_000".to_owned(),
         Some(("connections", _)) => "connections = 100\nduration = '200ms'\nwarmup = '0s'".into(),
         _ => line.to_owned(),
