@@ -184,7 +184,6 @@ pub struct Plan {
 
 impl Plan {
     pub(crate) fn write(&self, archive: &Arc<Archive>) -> Result<Checkpoint, StorageError> {
-        self.roster.split.iter().for_each(|_| archive.folder().note_split());
         let owner = (CLUSTER, self.roster.partitions as usize);
         let mut writer = CheckpointWriter::create(archive, owner, (self.index, self.term))?;
         writer.add(MEMBERS, &self.roster.encode_to_vec())?;

@@ -46,7 +46,7 @@ use ringway_shards::plane::data::{PARTITIONS, open_archive};
 use ringway_shards::plane::{Plane, PlaneConfig, Ports, StartError};
 use ringway_shards::storage::files::FileSizes;
 use ringway_shards::storage::folder::{Folder, random};
-use ringway_shards::storage::format::TOPICS_VERSION;
+use ringway_shards::storage::format::NEWEST_VERSION;
 use ringway_shards::users::User;
 use std::io;
 use std::net::SocketAddr;
@@ -146,7 +146,7 @@ impl Host {
             hosts: config.hosts,
             zone: config.zone,
             shards: ports.advertised(&plane),
-            format: TOPICS_VERSION.into(),
+            format: NEWEST_VERSION.into(),
             piece_bytes: PIECE_BYTES,
             run: random()[0],
         })?;

@@ -283,7 +283,6 @@ impl Worker {
                     parts.next().and_then(|(_, it)| Some((it, Roster::decode(&**it).ok()?)));
                 let (encoded, roster) =
                     first.ok_or_else(|| unfit("the leader's checkpoint has no members"))?;
-                roster.split.iter().for_each(|_| self.archive.folder().note_split());
                 let owner = (CLUSTER, roster.partitions as usize);
                 let mut writer =
                     CheckpointWriter::create(&self.archive, owner, (piece.index, piece.term))?;

@@ -224,11 +224,10 @@ impl Node {
             let why = format!("this is the directory of the Raft group {}", roster.group);
             return Err(StorageError::at(folder.path())(std::io::Error::other(why)));
         }
-        if let Some(split) = &roster.split {
-            folder.note_split();
-            if config.group == 0 {
-                config.archive.require_groups(&roster.replicas_on(id), split.count())?;
-            }
+        if let Some(split) = &roster.split
+            && config.group == 0
+        {
+            config.archive.require_groups(&roster.replicas_on(id), split.count())?;
         }
         let has_moved = roster.member(id).is_some() && !roster.at(&config.address).contains(&id);
         let is_outdated = folder.path().join(OUTDATED).exists();

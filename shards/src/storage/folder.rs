@@ -3,8 +3,7 @@
 
 use super::StorageError;
 use super::format::{
-    ALL, BadHeader, FILE_HEADER_BYTES, FileHeader, FileKind, OWNERS_VERSION, TOPICS_VERSION,
-    VERSION,
+    ALL, BadHeader, FILE_HEADER_BYTES, FileHeader, FileKind, NEWEST_VERSION, VERSION,
 };
 use super::manifest::{MANIFEST, Manifest, missing_file};
 use super::private;
@@ -14,7 +13,6 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -42,7 +40,6 @@ pub struct Folder {
     settings: FileHeader,
     /// The open settings file, which holds the lock.
     lock: File,
-    is_split: AtomicBool,
 }
 
 impl Folder {
@@ -125,7 +122,7 @@ impl Folder {
                 || is_unfinished(name)
         };
         private::restrict_all(path, names(path)?.into_iter().filter(is_ours));
-        Ok(Self { path: path.to_owned(), settings, lock, is_split: false.into() })
+        Ok(Self { path: path.to_owned(), settings, lock })
     }
 
     /// Like [`Folder::open_existing`]. If the settings are damaged or missing, uses their copy in
@@ -139,10 +136,7 @@ impl Folder {
             (opened, _) => return Ok((opened?, None)),
         };
         let lock = File::open(path).map_err(StorageError::at(path))?;
-        Ok((
-            Self { path: path.to_owned(), settings: copy, lock, is_split: false.into() },
-            Some(damage),
-        ))
+        Ok((Self { path: path.to_owned(), settings: copy, lock }, Some(damage)))
     }
 
     /// Reads the settings of a data directory, which another server may use.
@@ -208,17 +202,11 @@ impl Folder {
         self.settings.folder
     }
 
-    /// Lets all further files have the format of a split cluster, which earlier versions refuse.
-    pub fn note_split(&self) {
-        self.is_split.store(true, Relaxed);
-    }
-
     /// Returns the header of a file that is created now.
     pub fn header(&self, kind: FileKind, owner: u16, number: u64) -> FileHeader {
         let version = match kind {
             FileKind::Settings => VERSION,
-            _ if self.is_split.load(Relaxed) => TOPICS_VERSION,
-            FileKind::Log | FileKind::Records | FileKind::Checkpoint => OWNERS_VERSION,
+            FileKind::Log | FileKind::Records | FileKind::Checkpoint => NEWEST_VERSION,
         };
         let created_ms = clock::wall_ns() / 1_000_000;
         FileHeader { version, kind, owner, number, created_ms, ..self.settings }

@@ -44,15 +44,18 @@ pub const SERIES_VERSION: u16 = 6;
 pub const JOBS_VERSION: u16 = crate::queue::journal::JOBS_FORMAT;
 /// The first version whose extents have blocks.
 pub const BLOCKS_VERSION: u16 = 8;
-/// The first version with the attempts of pools, the labels of outcomes, and owners. All files but
-/// the settings are written in it, unless a cluster is split.
+/// The first version with the attempts of pools, the labels of outcomes, and owners.
 pub const OWNERS_VERSION: u16 = crate::queue::journal::OWNERS_FORMAT;
 /// The first version with the files of a [split cluster](super::groups).
 pub const GROUPS_VERSION: u16 = 10;
 /// The first version in which a host of a split cluster has only some of the groups.
 pub const PLACED_VERSION: u16 = 11;
-/// The newest version, in which the roster has the names that each group may have bound.
+/// The first version in which the roster has the names that each group may have bound.
 pub const TOPICS_VERSION: u16 = 12;
+/// The first version with the changes from 60 on.
+pub const AGEING_VERSION: u16 = crate::queue::journal::AGEING_FORMAT;
+/// The version in which all files but the settings are written.
+pub const NEWEST_VERSION: u16 = AGEING_VERSION;
 /// Maximum number of partitions.
 pub const PARTITIONS_MAX: usize = 256;
 /// The owner of a single host's checkpoint, and of files of records.
@@ -160,7 +163,7 @@ impl FileHeader {
         let short = "a header has all of its fields";
         let mut reader = Reader::new(&covered[8..]);
         let version = reader.u16().expect(short);
-        if version > TOPICS_VERSION {
+        if version > NEWEST_VERSION {
             return Err(BadHeader::Newer(version));
         }
         let kind =

@@ -261,7 +261,6 @@ impl Archive {
     fn open_within(&self, path: &Path, id: u64, volume: Volume) -> Result<Arc<Self>, StorageError> {
         let FileSizes { log_bytes, checkpoint_bytes } = self.given_sizes();
         let folder = self.folder_within(path, id)?;
-        folder.note_split();
         let divisor = (log_bytes / LOG_BYTES_MIN).clamp(1, SIZE_DIVISOR);
         let (log_bytes, checkpoint_bytes) = (log_bytes / divisor, checkpoint_bytes / divisor);
         Self::open_on(Arc::new(folder), FileSizes { log_bytes, checkpoint_bytes }, volume)

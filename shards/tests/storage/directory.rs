@@ -6,7 +6,7 @@ use std::path::Path;
 use ringway_shards::storage::StorageError;
 use ringway_shards::storage::checksum::crc32c;
 use ringway_shards::storage::folder::{Folder, log_name};
-use ringway_shards::storage::format::{FILE_HEADER_BYTES, TOPICS_VERSION};
+use ringway_shards::storage::format::{FILE_HEADER_BYTES, NEWEST_VERSION};
 
 use super::stage::{PARTITIONS, TestPlane, names, open, restored};
 
@@ -59,13 +59,13 @@ fn a_file_of_a_later_version_is_refused() {
     for name in [log_name(0, 1), "settings".to_owned()] {
         let path = folder.path().join(name);
         let mut bytes = fs::read(&path).expect("it was written");
-        bytes[8..10].copy_from_slice(&(TOPICS_VERSION + 1).to_le_bytes());
+        bytes[8..10].copy_from_slice(&(NEWEST_VERSION + 1).to_le_bytes());
         let checksum = crc32c(&bytes[..FILE_HEADER_BYTES - 4]);
         bytes[FILE_HEADER_BYTES - 4..FILE_HEADER_BYTES].copy_from_slice(&checksum.to_le_bytes());
         fs::write(&path, &bytes).expect("there is room");
         match refusal(folder.path()) {
             StorageError::Newer { path: named, version } => {
-                assert_eq!((named, version), (path, TOPICS_VERSION + 1));
+                assert_eq!((named, version), (path, NEWEST_VERSION + 1));
             }
             other => panic!("{other:?}"),
         }

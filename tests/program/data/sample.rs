@@ -17,8 +17,8 @@ use ringway_protocol::request::{Range, Take};
 use ringway_protocol::{GroupId, Reply, Request};
 use ringway_shards::storage::folder::{Folder, files};
 use ringway_shards::storage::format::{
-    BLOCKS_VERSION, CLUSTER_VERSION, GROUPS_VERSION, JOBS_VERSION, OUTLINED_VERSION,
-    OWNERS_VERSION, PLACED_VERSION, SERIES_VERSION, TOPICS_VERSION, VERSION,
+    BLOCKS_VERSION, CLUSTER_VERSION, GROUPS_VERSION, JOBS_VERSION, NEWEST_VERSION,
+    OUTLINED_VERSION, OWNERS_VERSION, PLACED_VERSION, SERIES_VERSION, TOPICS_VERSION, VERSION,
 };
 
 use super::{Data, batch_of, drain, wait_for_message, write_checkpoints};
@@ -298,7 +298,7 @@ fn new_logs_and_checkpoints_have_the_newest_version() {
         let id = Folder::read_settings(path).expect("a data directory").folder;
         let mut new = files(path, id).expect("it is readable");
         new.retain(|file| file.header.version > VERSION);
-        assert!(new.iter().all(|it| it.header.version == OWNERS_VERSION), "{new:?}");
+        assert!(new.iter().all(|it| it.header.version == NEWEST_VERSION), "{new:?}");
         new.dedup_by_key(|file| file.header.kind);
         assert!(new.len() >= 2, "{new:?}");
     }
@@ -396,11 +396,12 @@ fn the_sample_of_a_cluster_is_written() {
     crate::command::run(&["data", "backup", &cluster.data(0), &sample]).well();
 }
 
-/// Run it only if the directory is missing: `cargo test --test program -- --ignored the_sample`.
+/// Run it only if the directory is missing:
+/// `cargo test --workspace --test program -- --ignored the_sample_is_written`.
 #[test]
 #[ignore = "writes the directory of a new version, which must never change"]
 fn the_sample_is_written() {
-    let sample = sample(OWNERS_VERSION);
+    let sample = sample(NEWEST_VERSION);
     assert!(!sample.exists(), "{} is there and must not change", sample.display());
     let data = Data::new();
     let server = data.serve(&["--shards", "2"]);

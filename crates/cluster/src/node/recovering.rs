@@ -11,7 +11,6 @@ use crate::roster::{Member, Roster};
 use crate::wire::GroupReport;
 use ringway_gateway::cluster::Refusal;
 use ringway_proto::RecoverClusterRequest;
-use ringway_shards::storage::format::TOPICS_VERSION;
 use ringway_shards::storage::groups::{path_of, replica_in};
 
 const GIVING_UP: &str = "--without-lost-groups gives up their queues, with the parts and \
@@ -92,7 +91,7 @@ impl Node {
                  {GIVING_UP}"
             )));
         }
-        Ok(with_placements(Roster { format: TOPICS_VERSION.into(), ..roster }, placements))
+        Ok(with_placements(roster, placements))
     }
 
     fn check_newest(&self) -> Result<(), Refusal> {

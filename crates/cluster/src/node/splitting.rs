@@ -133,7 +133,8 @@ impl Node {
         } else if self.known.layout.is_some() {
             self.end_layout(self.now + PARTING_TICKS);
         } else if self.may_change_roster() {
-            let (split, format) = (Some(self.first_split(&request)), TOPICS_VERSION.into());
+            let split = Some(self.first_split(&request));
+            let format = self.roster.format.max(TOPICS_VERSION.into());
             log::info!("the cluster is being split into {} Raft groups", request.groups);
             self.propose_roster(&Roster {
                 split,

@@ -7,18 +7,26 @@
 use super::Node;
 use crate::limits::SILENT_TICKS;
 use crate::roster::{Member, Roster};
-use ringway_shards::storage::format::OWNERS_VERSION;
+use ringway_shards::storage::format::{OWNERS_VERSION, TOPICS_VERSION};
 
 impl Node {
-    /// Returns the newest format of this program that a cluster gets without being split.
+    /// Returns the newest format that this program notes in the roster of this node. The roster of
+    /// group 0 decides for the whole cluster, so those of further groups keep their first format.
     pub(super) fn usual_format(&self) -> u32 {
-        self.config.format.min(OWNERS_VERSION.into())
+        let format = self.config.format;
+        if self.config.group == 0 { format } else { format.min(OWNERS_VERSION.into()) }
     }
 
-    /// Raises the format of the cluster to that of its leader, if all members have it.
+    /// Raises the format of the cluster towards that of its leader, if all members have it.
     pub(super) fn raise_format(&mut self) {
-        let is_placed = !self.roster.placements().is_empty();
-        let format = if is_placed { self.config.format } else { self.usual_format() };
+        // A cluster of format 10 gets its placements first.
+        if self.is_split() && self.roster.placements().is_empty() {
+            return;
+        }
+        // Members that lack only the newest format do not hold back the one before it.
+        let before = u32::from(if self.is_split() { TOPICS_VERSION } else { OWNERS_VERSION });
+        let newest = self.usual_format();
+        let format = if self.roster.format < before { newest.min(before) } else { newest };
         if self.roster.format >= format || !self.may_change_roster() {
             return;
         }
@@ -42,8 +50,7 @@ impl Node {
 
     /// Returns true if this host needs an entry to write before it counts as upgraded.
     pub(super) fn awaits_first_write(&self) -> bool {
-        let format = if self.is_split() { self.config.format } else { self.usual_format() };
-        self.roster.format < format && self.stored_format_of(self.id()) == 0
+        self.roster.format < self.usual_format() && self.stored_format_of(self.id()) == 0
     }
 
     /// Returns the format that a member is known to have written, or 0.

@@ -14,7 +14,7 @@ use ringway_proto::{ClusterStatus, SplitClusterRequest};
 use ringway_shards::storage::archive::Archive;
 use ringway_shards::storage::files::FileSizes;
 use ringway_shards::storage::folder::Folder;
-use ringway_shards::storage::format::TOPICS_VERSION;
+use ringway_shards::storage::format::NEWEST_VERSION;
 use ringway_shards::storage::groups::path_of;
 use ringway_shards::storage::inspect::Snapshot;
 use tempfile::TempDir;
@@ -270,7 +270,7 @@ impl Host {
             zone: self.zone.to_owned(),
             shards: vec![String::new(); shards],
             piece_bytes: chance.pick(&[1 << 10, 1 << 20]),
-            format: if self.is_old { 0 } else { TOPICS_VERSION.into() },
+            format: if self.is_old { 0 } else { NEWEST_VERSION.into() },
             run: chance.between(1, u64::MAX),
         };
         let shards: Box<dyn Shards> = match real {

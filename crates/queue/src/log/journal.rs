@@ -11,6 +11,8 @@ use std::cell::Cell;
 pub const JOBS_FORMAT: u16 = 7;
 /// The first one with the attempts of pools, the labels of outcomes, and owners.
 pub const OWNERS_FORMAT: u16 = 9;
+/// The first one with the changes from 60 on, which keep a server healthy as it ages.
+pub const AGEING_FORMAT: u16 = 13;
 
 /// A result or error of up to so many bytes is short.
 const SHORT_BYTES: usize = 4 << 10;
