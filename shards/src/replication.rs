@@ -40,6 +40,8 @@ struct Shared {
     /// free, so it must not become visible before their removal from the ring.
     committed: AtomicU64,
     is_full: AtomicBool,
+    /// While too many disks are full: by how much the state may grow on a majority of them.
+    checkpoint_room_bytes: AtomicU64,
     /// Whether the shard has connections that may still get a reply.
     is_answering: AtomicBool,
     format: AtomicU64,
@@ -242,6 +244,12 @@ impl Proposer {
         self.routes.iter().any(|route| route.shared.is_full.load(Relaxed))
     }
 
+    /// Returns by how many bytes the state may grow on the disks of a majority, if these are full.
+    pub(crate) fn checkpoint_room_bytes(&self) -> u64 {
+        let full = self.routes.iter().filter(|route| route.shared.is_full.load(Relaxed));
+        full.map(|route| route.shared.checkpoint_room_bytes.load(Relaxed)).min().unwrap_or(u64::MAX)
+    }
+
     /// Returns true if another host is about to lead. Changes are committed for a moment longer.
     pub fn must_stop(&self) -> bool {
         self.routes.iter().any(|route| route.shared.must_stop.load(Relaxed))
@@ -281,6 +289,14 @@ impl Proposals {
         // Pairs with the load in `Proposer::note_committed`.
         self.shared.committed.store(position, Release);
         self.wake();
+    }
+
+    /// Says by how many bytes the state may grow while puts are refused.
+    pub fn set_checkpoint_room(&self, bytes: u64) {
+        if self.shared.checkpoint_room_bytes.load(Relaxed) != bytes {
+            self.shared.checkpoint_room_bytes.store(bytes, Relaxed);
+            self.wake();
+        }
     }
 
     /// Lets the shard refuse puts, or accept them again.

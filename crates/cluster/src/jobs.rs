@@ -166,6 +166,8 @@ pub struct Worker {
     upkeep: Upkeep,
     appender: Appender,
     receiving: Option<Receiver>,
+    /// Whether the last piece of a checkpoint has found the disk full.
+    lacked_room: bool,
 }
 
 impl Worker {
@@ -173,7 +175,7 @@ impl Worker {
     pub fn new(archive: Arc<Archive>) -> Self {
         let (upkeep, appender) =
             (Upkeep::new(archive.clone()), Appender::new(archive.uses_huge_pages()));
-        Self { archive, upkeep, appender, receiving: None }
+        Self { archive, upkeep, appender, receiving: None, lacked_room: false }
     }
 
     /// Does a job, and returns what the node has to know.
@@ -238,7 +240,9 @@ impl Worker {
             }
             Job::Mend(block, bytes) => Done::Mended(block.mend(&bytes)),
             Job::Receive(piece, logs_from) => {
-                self.receive(&piece, logs_from).unwrap_or_else(|it| Done::Checkpoint(Err(it)))
+                let received = self.receive(&piece, logs_from);
+                self.lacked_room = received.as_ref().is_err_and(StorageError::is_full);
+                received.unwrap_or_else(|it| Done::Checkpoint(Err(it)))
             }
         };
         Ok(Some(done))
@@ -284,10 +288,12 @@ impl Worker {
                 let (encoded, roster) =
                     first.ok_or_else(|| unfit("the leader's checkpoint has no members"))?;
                 let owner = (CLUSTER, roster.partitions as usize);
+                let is_full = self.lacked_room || self.archive.is_full();
+                let loan = is_full.then(|| self.archive.borrow_reserve());
                 let mut writer =
                     CheckpointWriter::create(&self.archive, owner, (piece.index, piece.term))?;
                 writer.add(MEMBERS, encoded)?;
-                Receiver::new(self.archive.clone(), writer)
+                Receiver::new(self.archive.clone(), writer).with_loan(loan)
             }
         };
         parts.try_for_each(|(partition, part)| receiver.add_changes(*partition as u16, part))?;

@@ -12,6 +12,7 @@
 //! | `members` | how the leader adds and removes hosts |
 //! | `upgrades` | when the log may have changes of a newer format |
 //! | `checkpoints`, `transfer` | when checkpoints are written; how a follower gets the leader's |
+//! | `room` | how a follower with a full disk stays able to catch up |
 //! | `mending` | how a host replaces damaged payloads |
 //! | `requests`, `forwarding`, `status` | what operators ask for |
 //! | `splitting` | how group 0 gives its partitions to other groups |
@@ -44,6 +45,7 @@ mod peers;
 mod placing;
 mod recovering;
 mod requests;
+mod room;
 mod sharers;
 mod splitting;
 mod standby;
@@ -204,6 +206,8 @@ pub struct Node {
     stopped_at: Option<u64>,
     checkpoints: checkpoints::Checkpoints,
     transfers: transfer::Transfers,
+    /// The last index of the log when the next entry did not fit on the disk.
+    declined_at: Option<u64>,
     requests: Vec<requests::Pending>,
     /// The number of the last request that was passed on to the leader.
     asked: u64,
@@ -270,6 +274,7 @@ impl Node {
             stopped_at: None,
             checkpoints: checkpoints::Checkpoints::default(),
             transfers: transfer::Transfers::default(),
+            declined_at: None,
             requests: Vec::new(),
             resources: Resources::default(),
             output: Output::default(),

@@ -218,6 +218,12 @@ pub struct Report {
     /// What its replicas have.
     #[prost(message, repeated, tag = 28)]
     pub holdings: Vec<Holding>,
+    /// Whether its disk has no room for the next entry.
+    #[prost(bool, tag = 40)]
+    pub declines: bool,
+    /// By how much the state may grow, so that its checkpoints still fit.
+    #[prost(uint64, optional, tag = 41)]
+    pub checkpoint_room_bytes: Option<u64>,
 }
 
 /// The request of an operator.

@@ -22,6 +22,7 @@ use std::sync::Arc;
 use ringway_protocol::limits::{
     ATTRIBUTES_BYTES_MAX, CREDIT_BYTES_MAX, FRAME_BYTES_MAX, PAYLOAD_BYTES_MAX,
 };
+use ringway_protocol::name::REPORTS;
 use ringway_protocol::options::LEASE_MS_MAX;
 use ringway_protocol::reply::{self, RangeVerdict};
 use ringway_protocol::request::{Credit, Put, Range, Ranges, Settle, Subscribe, Take, Transfer};
@@ -44,6 +45,7 @@ use crate::queue::stores::Stores;
 use crate::queue::{Admission, Answer, Asked, Sleep, Stored, Taken};
 use crate::shedding::Shed;
 use crate::stats::ShardStats;
+use crate::storage::archive::Shortage;
 use crate::tracing::Traces;
 use crate::users::Gate;
 use crate::world::{Now, Outgoing};
@@ -70,6 +72,11 @@ const NO_NEW_QUEUE: Rejection =
 const TOO_LARGE_BY_NOW: Rejection = Rejection::new(
     Code::Overloaded,
     "the server is short of memory, and this queue is one of those that use most of it",
+);
+const LAST_ROOM: Rejection = Rejection::new(
+    Code::ResourceExhausted,
+    "the disk of the server is full, and its last room is for consumers: consume, purge or delete \
+     a queue, or enlarge the disk",
 );
 const NO_PUTS: Rejection =
     Rejection::new(Code::Overloaded, "the server is short of memory and takes no messages");
@@ -114,6 +121,8 @@ pub struct Performer {
     pub forwards: Vec<Forward>,
     /// The reason for refusing further messages, if the disk is full or too slow.
     pub not_stored: Option<Rejection>,
+    /// Which other requests a full disk has no room for.
+    pub(crate) shortage: Shortage,
     /// True if the replies that were written since the last [`Performer::take_position`] report no
     /// change that has to be committed first. The caller sets it to true before it performs a
     /// request, and a request that needs a commit resets it.
@@ -210,6 +219,7 @@ impl Performer {
             budget_bytes: u64::MAX,
             forwards: Vec::new(),
             not_stored: None,
+            shortage: Shortage::Nothing,
             needs_no_commit: false,
             gathered: Gathered::default(),
             cache: None,
@@ -801,10 +811,18 @@ impl Performer {
     /// Refuses to create queues while memory is short. This does not concern parts and dead-letter
     /// queues of existing queues, since their messages need a place.
     pub(super) fn may_make(&self, name: &str) -> Result<(), Rejection> {
+        if self.shortage >= Shortage::Growth && name != REPORTS && self.stores.open(name).is_err() {
+            return Err(LAST_ROOM);
+        }
         if self.shed == Shed::Nothing || self.stores.open(name).is_ok() {
             return Ok(());
         }
         Err(self.count_shed(NO_NEW_QUEUE))
+    }
+
+    /// Refuses a request for which the disk has no room from this shortage on.
+    pub(super) fn check_disk(&self, from: Shortage) -> Result<(), Rejection> {
+        if self.shortage >= from { Err(LAST_ROOM) } else { Ok(()) }
     }
 
     /// Counts a refusal for lack of memory.

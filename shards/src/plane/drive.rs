@@ -121,7 +121,8 @@ fn restore(
         }
         Source::Leader(feed) => {
             ready.send(Ok(Restored::default())).ok()?;
-            let restored = shard.follow(feed.sections.into_iter().flatten(), feed.created_ms);
+            let sections = feed.sections.into_iter().flatten();
+            let restored = shard.follow_for(Some(&feed.archive), sections, feed.created_ms);
             ready.send(Ok(restored)).ok()?;
             let (begin, place) = feed.begin.recv().ok()?;
             if let Some(place) = place {

@@ -42,6 +42,8 @@ pub struct Feed {
     pub sections: Receiver<Sections>,
     /// Tells the shard to lead.
     pub begin: Receiver<Lead>,
+    /// Keeps room for a checkpoint of the shard's queues.
+    pub archive: Arc<Archive>,
 }
 
 impl Standby {
@@ -60,7 +62,7 @@ impl Standby {
             let ((feed, sections), (to, begin)) = (sync_channel(1), channel());
             standby.feeds.push(feed);
             standby.begins.push(to);
-            Source::Leader(Feed { created_ms, sections, begin })
+            Source::Leader(Feed { created_ms, sections, begin, archive: standby.archive.clone() })
         })?;
         standby.starting.await_shards(None)?;
         Ok(standby)

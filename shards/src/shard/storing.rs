@@ -8,13 +8,16 @@ use bytes::Bytes;
 use ringway_protocol::{Code, QueueId, Rejection};
 
 use super::{Life, Shard, ShardConfig, read_clocks};
+use crate::limits::LOG_START_BYTES;
 use crate::path::dispatch::Reception;
 use crate::path::operations::among::{Change, Part};
+use crate::path::perform::Performer;
+use crate::queue::stores::Stores;
 use crate::queue::{GroupsOfPart, Store};
 use crate::remote::Place;
 use crate::replication::Proposer;
 use crate::storage::StorageError;
-use crate::storage::archive::Archive;
+use crate::storage::archive::{Archive, Shortage};
 use crate::storage::loader::Loader;
 use crate::storage::log::Log;
 use crate::storage::recovery::{Progress, recover};
@@ -84,21 +87,9 @@ impl<W: World> Shard<W> {
                 proposer.add_bindings(std::mem::take(sections));
             }
             proposer.propose(self.config.shard, &mut self.performer.stores, || self.world.now_ns());
-            let archive = self.loader.as_ref().map(|loader| loader.archive());
-            let lacks_files = archive.is_some_and(|it| it.lacks_files());
-            self.performer.not_stored = refusal(
-                proposer.is_full().then_some(MEMBER_FULL),
-                lacks_files,
-                proposer.is_behind(),
-            );
-            if let Some(archive) = archive {
-                // If only other hosts are full, their room is not known.
-                let is_known = archive.is_full() || !proposer.is_full();
-                let [copies, answers] = archive.moved_bytes_max();
-                let room = [if is_known { copies } else { 0 }, answers];
-                let room = room.map(|bytes| bytes.saturating_sub(proposer.waiting_bytes()));
-                self.performer.stores.journal().set_room(room);
-            }
+            let Some(loader) = &self.loader else { return };
+            report_sizes(loader.archive(), &mut self.performer.stores);
+            limit_by_cluster(&mut self.performer, proposer, loader.archive());
             self.handoffs.note_renames(self.performer.stats().renames.get());
             return;
         }
@@ -106,6 +97,7 @@ impl<W: World> Shard<W> {
             let journal = self.performer.stores.journal();
             return journal.commit(journal.appended());
         };
+        report_sizes(log.archive(), &mut performer.stores);
         log.gather(&mut performer.stores, || world.now_ns());
         if self.life >= Life::Stopping {
             log.hurry();
@@ -113,6 +105,7 @@ impl<W: World> Shard<W> {
         log.advance(world, performer.now.ns);
         performer.not_stored =
             refusal(log.is_full().then_some(FULL), log.archive().lacks_files(), log.is_behind());
+        performer.shortage = log.archive().shortage(log.waiting_bytes());
         let room = log.archive().moved_bytes_max().map(|it| it.saturating_sub(log.waiting_bytes()));
         performer.stores.journal().set_room(room);
     }
@@ -124,6 +117,14 @@ impl<W: World> Shard<W> {
         is_full && !self.lacks_files()
     }
 
+    /// Returns by how many bytes the state of all shards may grow, so that checkpoints still fit.
+    pub fn checkpoint_room_bytes(&self) -> u64 {
+        let Some(archive) = self.loader.as_ref().map(|it| it.archive()) else { return u64::MAX };
+        let Some(proposer) = &self.proposer else { return archive.checkpoint_room_bytes() };
+        let own = written_by(proposer, archive).map(Archive::checkpoint_room_bytes);
+        own.fold(proposer.checkpoint_room_bytes(), u64::min)
+    }
+
     pub(super) fn lacks_files(&self) -> bool {
         self.loader.as_ref().is_some_and(|loader| loader.archive().lacks_files())
     }
@@ -133,6 +134,41 @@ impl<W: World> Shard<W> {
     pub(super) fn must_hand_over(&self) -> bool {
         self.proposer.as_ref().is_some_and(|it| it.must_stop()) && self.life < Life::Stopping
     }
+}
+
+/// Reports the sizes of the states that this turn may have changed.
+#[inline]
+fn report_sizes(archive: &Archive, stores: &mut Stores) {
+    stores.active_partitions_mut().for_each(|(partition, it)| archive.note_state(partition, it));
+}
+
+/// Returns the archives that get the changes of queues: that of the host, or those of its groups.
+fn written_by<'a>(proposer: &'a Proposer, host: &'a Archive) -> impl Iterator<Item = &'a Archive> {
+    let groups = proposer.archives();
+    groups.iter().map(|(_, archive)| &**archive).chain(groups.is_empty().then_some(host))
+}
+
+/// Decides for which requests the disks of a cluster have room.
+fn limit_by_cluster(performer: &mut Performer, proposer: &Proposer, host: &Archive) {
+    let (is_full, waiting) = (proposer.is_full(), proposer.waiting_bytes());
+    // The leader learns of a full disk only with its next tick.
+    let outruns_disk = waiting as u64 >= host.log_room_bytes(false) / 2 / host.shards() as u64;
+    let is_behind = proposer.is_behind() || outruns_disk;
+    performer.not_stored = refusal(is_full.then_some(MEMBER_FULL), host.lacks_files(), is_behind);
+    let (mut room, mut shortage) = (host.moved_bytes_max(), Shortage::Nothing);
+    if is_full {
+        // Of the other hosts, only the room for the state is known.
+        let shared = proposer.checkpoint_room_bytes().saturating_sub(LOG_START_BYTES / 2) as usize;
+        room = [if host.is_full() { shared } else { 0 }, shared];
+        shortage = if shared <= waiting { Shortage::Growth } else { shortage };
+        for archive in written_by(proposer, host) {
+            let [letters, answers] = archive.moved_bytes_max();
+            room = [room[0].min(letters), room[1].min(answers)];
+            shortage = shortage.max(archive.shortage(waiting));
+        }
+    }
+    performer.shortage = shortage;
+    performer.stores.journal().set_room(room.map(|bytes| bytes.saturating_sub(waiting)));
 }
 
 /// Returns why no further messages can be stored.
@@ -163,14 +199,25 @@ impl<W: World> Shard<W> {
         sections: impl Iterator<Item = (u16, Bytes)>,
         created_ms: u64,
     ) -> Restored {
+        self.follow_for(None, sections, created_ms)
+    }
+
+    /// Like [`Shard::follow`], and tells the archive of the host how large the states are.
+    pub(crate) fn follow_for(
+        &mut self,
+        archive: Option<&Archive>,
+        sections: impl Iterator<Item = (u16, Bytes)>,
+        created_ms: u64,
+    ) -> Restored {
         self.performer.stores.iter_mut().for_each(Store::keep_outlines);
         for (partition, changes) in sections {
             if partition & FORGET != 0 {
                 self.forget_partition((partition & !FORGET).into());
                 continue;
             }
-            let applied = self.performer.stores.at(partition.into()).apply(&changes);
-            applied.expect("the leader has made these changes to the same state");
+            let store = self.performer.stores.at(partition.into());
+            store.apply(&changes).expect("the leader has made these changes to the same state");
+            archive.iter().for_each(|archive| archive.note_state(partition.into(), store));
         }
         self.restored(created_ms)
     }

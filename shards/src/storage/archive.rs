@@ -5,15 +5,17 @@
 //! [`Extent`] or a checkpoint refers to it. The places of a partition's payloads have levels: those
 //! of the current checkpoint, frozen ones from which the next checkpoint is made, and recent ones.
 
+mod budget;
 mod growth;
 mod invariants;
 mod mending;
 mod presence;
 mod redundancy;
+mod sizes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, fence};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -21,32 +23,31 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use ringway_protocol::{BlobId, Rejection};
 
 use self::growth::Growth;
+pub use self::growth::Loan;
+pub(crate) use self::growth::Shortage;
 pub use self::mending::DamagedBlock;
 pub(super) use self::presence::Presence;
+pub use self::sizes::DiskUsage;
+use self::sizes::NUMBER_BYTES;
+pub(super) use self::sizes::StateSizes;
 use super::StorageError;
 use super::abstracts::Abstracts;
 use super::checkpoint::{Checkpoint, offset_in};
 use super::entries::Entries;
 use super::extent::{DataFile, Extent};
-use super::files::{
-    FileSizes, Fill, Need, Prepared, bytes_reserved_in, delete_in_steps, reserve_in,
-};
-use super::folder::{CHECKPOINT_COPY, Folder, RESERVE, file_name, sync_folder, unfinished};
+use super::files::{FileSizes, Fill, Need, Prepared, delete_in_steps};
+use super::folder::{CHECKPOINT_COPY, Folder, file_name, sync_folder, unfinished};
 use super::format::{ALL, FileHeader, FileKind, PARTITIONS_MAX, StoredFile};
 use super::groups::Volume;
 use super::manifest::{MANIFEST, Manifest};
-use super::places::Places;
+use super::places::{self, Places, Sum};
 use super::room::is_memory;
 use crate::limits::{
-    ABSTRACT_BYTES_MAX, ABSTRACTS_DIVISOR, HUGE_PAGES_FROM_BYTES, LARGE_CHECKPOINT_BYTES,
-    LOG_START_BYTES,
+    ABSTRACT_BYTES_MAX, ABSTRACTS_DIVISOR, HUGE_PAGES_FROM_BYTES, LOG_START_BYTES,
 };
-use crate::machine::heap;
 use crate::queue::cache::{Key, StoredRun};
 use crate::queue::{Payload, Payloads};
 
-/// The unit in which file systems give room.
-const PAGE_BYTES: u64 = 4 << 10;
 /// Maximum number of log files that are kept for reuse: as many as one checkpoint replaces.
 const SPARE_FILES_MAX: usize = 5;
 /// Maximum number of files that one sweep frees, and their bytes. Syncs of the log can wait for
@@ -70,6 +71,15 @@ struct Index {
     abstracts: Abstracts,
     /// The blobs that consumers may still download although the log has ended them.
     pinned: BTreeSet<u64>,
+    /// Whether the checkpoint or an entry has changes of the partition.
+    has_state: bool,
+}
+
+impl Index {
+    /// Returns the levels of places, oldest first.
+    fn levels(&self) -> impl Iterator<Item = &Places> {
+        [&self.base].into_iter().chain(&self.frozen).map(|it| &*it.1).chain([&self.recent])
+    }
 }
 
 /// The files of a directory.
@@ -105,9 +115,9 @@ pub struct Archive {
     skips_abstracts: AtomicBool,
     is_full: AtomicBool,
     lacks_files: AtomicBool,
-    /// Whether a checkpoint is being written with the room of the reserve. The lock is held while
-    /// the reserve changes, so that no thread changes it after it has become the checkpoint.
-    lends_reserve: Mutex<bool>,
+    usage: Mutex<DiskUsage>,
+    /// The number after the highest partition that has had a state.
+    partitions_in_use: AtomicUsize,
     may_free: AtomicBool,
     /// Estimates of the bytes that the next checkpoint frees, and of those that the last one has
     /// left in sparse files.
@@ -196,7 +206,8 @@ impl Archive {
             is_checkpointing: AtomicBool::new(false),
             has_copies: AtomicBool::new(false),
             budget: OnceLock::new(),
-            lends_reserve: Mutex::new(false),
+            usage: Mutex::default(),
+            partitions_in_use: AtomicUsize::new(0),
             reported: Mutex::default(),
             damages: AtomicU64::new(0),
             unmended: Mutex::default(),
@@ -320,12 +331,15 @@ impl Archive {
         changes: &[u8],
         (file, offset): (&Arc<DataFile>, u64),
     ) -> Result<(), Rejection> {
-        let Index { base, frozen, recent, last, payloads, abstracts, .. } =
-            &mut *self.index(partition.into());
+        let index = &mut *self.index(partition.into());
+        let Index { base, recent, last, payloads, abstracts, has_state, .. } = index;
         if entry <= base.0 {
             return Ok(());
         }
         *last = entry;
+        if !std::mem::replace(has_state, true) {
+            self.partitions_in_use.fetch_max(usize::from(partition) % PARTITIONS_MAX + 1, Relaxed);
+        }
         let place = |payload: Payload<'_>| {
             recent.add(payload, (file, offset + offset_in(changes, payload.bytes)));
         };
@@ -341,10 +355,8 @@ impl Archive {
         }
         // Beyond the size of a checkpoint the sum decides nothing, and shards need not share it.
         if ended.count > 0 && self.gain_bytes() < self.checkpoint_bytes.load(Relaxed) {
-            let levels = [&base.1].into_iter().chain(frozen.iter().map(|it| &it.1));
-            let sums = levels.map(|it| it.sum()).chain([recent.sum()]);
-            let (bytes, all) = sums.fold((0, 1), |to, it| (to.0 + it.bytes, to.1 + it.payloads));
-            self.gain_bytes.fetch_add(bytes / all * ended.count.min(all), Relaxed);
+            let sum: Sum = index.levels().map(Places::sum).sum();
+            self.gain_bytes.fetch_add(sum.bytes_of(ended.count), Relaxed);
         }
         Ok(())
     }
@@ -390,10 +402,7 @@ impl Archive {
 
     /// Returns the extent with a position of a key, or `None` if its entry was not added yet.
     pub fn find(&self, partition: usize, key: Key, position: u64) -> Option<Extent> {
-        let index = self.index(partition);
-        let mut levels =
-            [&index.base].into_iter().chain(&index.frozen).map(|it| &*it.1).chain([&index.recent]);
-        levels.find_map(|level| level.find(key, position)).cloned()
+        places::find(self.index(partition).levels(), key, position).cloned()
     }
 
     /// Like [`Archive::find`], but returns only the blocks with the first positions of a run.
@@ -493,6 +502,12 @@ impl Archive {
             let recent = is_all.then(|| std::mem::take(&mut index.recent));
             if is_all {
                 (index.last, index.payloads) = (included, Payloads::after(queues));
+                let bytes = checkpoint.state_bytes(partition as u16);
+                index.has_state = bytes > 0;
+                if index.has_state {
+                    self.partitions_in_use.fetch_max(partition + 1, Relaxed);
+                    self.volume.states.set(partition, bytes + queues.len() as u64 * NUMBER_BYTES);
+                }
             }
             self.change_abstracts(&mut index.abstracts, |abstracts| match is_all {
                 true => *abstracts = Abstracts::after(included),
@@ -533,6 +548,13 @@ impl Archive {
     /// Returns the bytes of the files in use.
     pub fn bytes(&self) -> u64 {
         lock(&self.files).all.values().map(|file| file.share()).sum()
+    }
+
+    /// Returns true if files have [given up](super::receiving) payloads of the checkpoint.
+    pub fn has_hollow_files(&self) -> bool {
+        let (checkpoint, files) = (self.checkpoint(), lock(&self.files));
+        let mut named = checkpoint.contents.files.iter().filter_map(|name| files.all.get(name));
+        named.any(|file| file.is_hollow())
     }
 
     /// Returns the bytes of the files that only have payloads or wait to be freed.
@@ -584,13 +606,9 @@ impl Archive {
         self.set_may_free(true);
         if room.free_bytes < 2 * (needed + room.margin_bytes(true)) {
             self.trim_logs()?;
-            self.shrink_reserve();
         }
-        let inherited: u64 = lock(&self.files).inherited.len() as u64 * LOG_START_BYTES;
-        if self.measure().free_bytes + self.log_reserve_bytes() + 2 * inherited < 2 * needed {
-            // There may be none.
-            let _ = fs::remove_file(self.reserve());
-        }
+        let inherited = lock(&self.files).inherited.len() as u64;
+        self.release_for_start(logs.saturating_sub(inherited));
         Ok(())
     }
 
@@ -666,109 +684,6 @@ impl Archive {
         let spare = || Some(lock(&self.files)).filter(|it| it.spare.len() > kept)?.spare.pop();
         // The next start deletes a file that stays.
         std::iter::from_fn(spare).for_each(|(path, _)| _ = delete_in_steps(&path));
-    }
-
-    /// Writes a checkpoint with `write`. If the disk is full, tries again with the room of the
-    /// reserves and of the spare log files.
-    pub fn with_room<T>(
-        &self,
-        mut write: impl FnMut() -> Result<T, StorageError>,
-    ) -> Result<T, StorageError> {
-        let mut attempt = |is_full| {
-            if is_full {
-                *lock(&self.lends_reserve) = true;
-                self.shrink_reserve();
-            }
-            let outcome = write();
-            if std::mem::take(&mut *lock(&self.lends_reserve)) {
-                self.keep_reserve(false);
-            }
-            outcome
-        };
-        self.is_checkpointing.store(true, Relaxed);
-        let was_full = self.is_full();
-        let outcome = match attempt(was_full) {
-            Err(error) if error.is_full() => {
-                self.delete_spare(0);
-                if was_full {
-                    self.halve_log_reserve();
-                }
-                attempt(true)
-            }
-            outcome => outcome,
-        };
-        if self.checkpoint_bytes.load(Relaxed) >= LARGE_CHECKPOINT_BYTES {
-            heap::release_free_memory();
-        }
-        self.is_checkpointing.store(false, Relaxed);
-        outcome
-    }
-
-    /// On a full disk, turns the reserve into the file of a checkpoint. If it were deleted instead,
-    /// another program could take its room.
-    pub(super) fn lend_reserve(&self, checkpoint: &Path) {
-        let is_lent = lock(&self.lends_reserve);
-        if *is_lent {
-            // There may be none.
-            let _ = fs::rename(self.reserve(), checkpoint);
-        }
-    }
-
-    fn reserve(&self) -> PathBuf {
-        self.folder.path().join(RESERVE)
-    }
-
-    fn reserved_bytes(&self) -> u64 {
-        bytes_reserved_in(&self.reserve())
-    }
-
-    /// Returns the bytes of the reserve that are for the checkpoint itself.
-    fn least_reserve(&self) -> u64 {
-        let checkpoint = Some(self.checkpoint()).filter(|it| it.is_outlined());
-        2 * checkpoint.map_or(0, |it| it.bytes()) + self.sizes.log_bytes / 256
-    }
-
-    /// Returns the bytes of the reserve together with the room for copied payloads.
-    fn whole_reserve(&self) -> u64 {
-        self.least_reserve() + self.sizes().log_bytes.min(self.bytes() / 2)
-    }
-
-    fn shrink_reserve(&self) {
-        let (_unchanged, least) = (lock(&self.lends_reserve), self.least_reserve());
-        if self.reserved_bytes() > least {
-            // If this fails, so will the write that needs the room.
-            let _ = reserve_in(&self.reserve(), least);
-        }
-    }
-
-    /// Reserves room for a checkpoint and, if there is enough, for the payloads that it copies.
-    /// Without a checkpoint no file is freed, however many messages consumers take. Logs that are
-    /// short of room come before all but the bare checkpoint. With `may_shrink`, they get room that
-    /// is reserved already.
-    fn keep_reserve(&self, may_shrink: bool) {
-        let is_lent = lock(&self.lends_reserve);
-        let (least, whole) = (self.least_reserve(), self.whole_reserve());
-        let (reserved, for_logs) = (self.reserved_bytes(), self.bytes_that_logs_lack());
-        let is_whole = (whole - whole / 8..2 * whole).contains(&reserved);
-        if *is_lent || is_whole && for_logs == 0 {
-            return;
-        }
-        let room = reserved + self.measure().free_bytes;
-        let most = room.saturating_sub(for_logs).max(self.bare_reserve().min(room));
-        let most = if may_shrink { most } else { most.max(reserved) };
-        let is_kept = is_whole && reserved <= most
-            || whole <= most && reserve_in(&self.reserve(), whole).is_ok();
-        let bytes = least.max(reserved).min(most / PAGE_BYTES * PAGE_BYTES);
-        if !is_kept && bytes.abs_diff(reserved) >= PAGE_BYTES {
-            // The next attempt follows with the next step.
-            let _ = reserve_in(&self.reserve(), bytes);
-        }
-    }
-
-    /// Returns the bytes for a checkpoint that has grown by an eighth.
-    fn bare_reserve(&self) -> u64 {
-        let bytes = self.checkpoint_bytes.load(Relaxed);
-        (bytes + bytes / 8 + LOG_START_BYTES).min(self.least_reserve())
     }
 
     /// Returns the header of the next file of records.

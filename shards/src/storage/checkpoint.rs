@@ -169,6 +169,14 @@ impl Checkpoint {
         self.files.iter().map(|(file, _)| file.stored.bytes).sum()
     }
 
+    /// Returns the bytes of a partition's changes. In an old format they are mostly payloads, and
+    /// count as one byte.
+    pub(super) fn state_bytes(&self, partition: u16) -> u64 {
+        let parts = self.parts.iter().filter(|part| part.header.partition == partition);
+        let bytes: u64 = parts.map(|part| u64::from(part.header.length)).sum();
+        if self.is_outlined() { bytes } else { bytes.min(1) }
+    }
+
     /// Returns true if it has the current format.
     pub fn is_outlined(&self) -> bool {
         self.file().is_some_and(|file| file.stored.header.version >= OUTLINED_VERSION)

@@ -160,6 +160,11 @@ impl DataFile {
         self.length() / self.links.load(Relaxed)
     }
 
+    /// Returns true if the file has [given up](super::receiving) its payloads.
+    pub(super) fn is_hollow(&self) -> bool {
+        self.length() == FILE_HEADER_BYTES as u64
+    }
+
     /// Returns true if other groups have the file too.
     pub(super) fn is_shared(&self) -> bool {
         self.links.load(Relaxed) > 1

@@ -163,6 +163,13 @@ impl Extent {
         true
     }
 
+    /// Returns the bytes of the list of fragments in a checkpoint, and in memory.
+    #[inline]
+    pub(super) fn layout_bytes(&self) -> (usize, usize) {
+        let shared = size_of::<Layout>() + 2 * size_of::<usize>();
+        self.layout.as_ref().map_or((0, 0), |it| (it.encoded.len(), shared + it.encoded.capacity()))
+    }
+
     /// Frees the memory that further fragments would use.
     pub fn shrink(&mut self) {
         if let Some(layout) = self.layout.as_mut().and_then(Arc::get_mut) {

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::StorageError;
-use super::archive::Archive;
+use super::archive::{Archive, StateSizes};
 use super::checkpoint::Checkpoint;
 use super::files::FileSizes;
 use super::folder::{Folder, SETTINGS, create, sync_folder, unfinished};
@@ -56,12 +56,13 @@ pub(super) struct Volume {
     used: Arc<Mutex<BTreeMap<u8, u64>>>,
     /// Whether the host stores only some of the groups.
     lacks_groups: AtomicBool,
+    pub states: Arc<StateSizes>,
 }
 
 impl Default for Volume {
     fn default() -> Self {
         let (bytes_max, (used, lacks_groups)) = (Arc::new(u64::MAX.into()), Default::default());
-        Self { group: 0, groups: 1, bytes_max, used, lacks_groups }
+        Self { group: 0, groups: 1, bytes_max, used, lacks_groups, states: Arc::default() }
     }
 }
 
@@ -177,7 +178,8 @@ impl Archive {
     /// Opens the directory of one of so many groups. They share the volume and the memory budget.
     pub fn open_group(&self, group: u8, groups: u8) -> Result<Arc<Self>, StorageError> {
         let (bytes_max, used) = (self.volume.bytes_max.clone(), self.volume.used.clone());
-        let volume = Volume { group, groups, bytes_max, used, ..Volume::default() };
+        let states = self.volume.states.clone();
+        let volume = Volume { group, groups, bytes_max, used, states, ..Volume::default() };
         let path = path_of(self.folder().path(), group);
         let archive = self.open_within(&path, Folder::read_settings(&path)?.folder, volume)?;
         archive.set_budget(self.budget() / u64::from(groups), self.shards());

@@ -11,6 +11,10 @@ use crate::queue::Payload;
 use crate::queue::cache::{Key, StoredRun};
 use crate::queue::varint;
 
+/// Bytes of an encoded extent at most, beside its start and its fragments: a kind, its count, bytes
+/// and file, the number of fragments, and the checksum.
+const EXTENT_REST_BYTES: usize = 1 + 3 * 3 + 1 + 4;
+
 /// Extents by their keys.
 ///
 /// Invariant: the extents of a key end at ascending positions.
@@ -18,6 +22,7 @@ use crate::queue::varint;
 pub struct Places {
     extents: BTreeMap<Key, Vec<Extent>>,
     sum: Sum,
+    footprint: Footprint,
 }
 
 /// The bytes of some payloads, and the number of their messages, blobs and parts of instances.
@@ -27,14 +32,84 @@ pub struct Sum {
     pub bytes: u64,
     /// See [`Sum`].
     pub payloads: u64,
+    /// The sum of the squares of their lengths.
+    squares: f64,
 }
 
 impl Sum {
-    fn add(&mut self, StoredRun { key, first, count }: StoredRun, bytes: usize) {
-        self.bytes += bytes as u64;
-        self.payloads +=
-            if matches!(key, Key::Log(..)) { count } else { (first == 0).into() } as u64;
+    /// Estimates the bytes of so many of the payloads. Each counts with the length that the average
+    /// byte belongs to, so that many short payloads do not hide the long ones.
+    pub(super) fn bytes_of(self, payloads: u64) -> u64 {
+        ((self.squares / self.bytes.max(1) as f64 * payloads as f64) as u64).min(self.bytes)
     }
+
+    fn add(&mut self, StoredRun { key, first, count }: StoredRun, bytes: usize) {
+        let (payloads, weight) = match key {
+            Key::Log(..) => (count, bytes as f64 / f64::from(count.max(1))),
+            _ => ((first == 0).into(), 2.0 * first as f64 + bytes as f64),
+        };
+        self.bytes += bytes as u64;
+        self.payloads += u64::from(payloads);
+        self.squares += bytes as f64 * weight;
+    }
+}
+
+impl std::iter::Sum for Sum {
+    fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
+        all.fold(Self::default(), |to, it| Self {
+            bytes: to.bytes + it.bytes,
+            payloads: to.payloads + it.payloads,
+            squares: to.squares + it.squares,
+        })
+    }
+}
+
+/// The size of places in a checkpoint and in memory.
+#[derive(Clone, Copy, Debug, Default)]
+struct Footprint {
+    encoded_bytes: usize,
+    heap_bytes: usize,
+}
+
+impl Footprint {
+    /// Appends an extent to those of its key, and counts it.
+    fn push(&mut self, key: Key, extents: &mut Vec<Extent>, extent: Extent) {
+        let before = extents.capacity();
+        if before == 0 {
+            self.count_key(key);
+            extents.reserve_exact(1);
+        }
+        self.count(&extent);
+        extents.push(extent);
+        self.heap_bytes += (extents.capacity() - before) * size_of::<Extent>();
+    }
+
+    /// Counts the effect of a change on the fragments of an extent.
+    #[inline]
+    fn change<T>(&mut self, extent: &mut Extent, change: impl FnOnce(&mut Extent) -> T) -> T {
+        let (before, outcome, after) =
+            (extent.layout_bytes(), change(extent), extent.layout_bytes());
+        self.encoded_bytes = self.encoded_bytes + after.0 - before.0;
+        self.heap_bytes = self.heap_bytes + after.1 - before.1;
+        outcome
+    }
+
+    fn count_key(&mut self, key: Key) {
+        self.encoded_bytes += key.numbers().map(varint_bytes).sum::<usize>();
+        // The nodes of a tree are at least half full.
+        self.heap_bytes += 2 * size_of::<(Key, Vec<Extent>)>();
+    }
+
+    fn count(&mut self, extent: &Extent) {
+        let (encoded_bytes, heap_bytes) = extent.layout_bytes();
+        let start_bytes = varint_bytes(extent.first) + varint_bytes(extent.offset);
+        self.encoded_bytes += EXTENT_REST_BYTES + start_bytes + encoded_bytes;
+        self.heap_bytes += heap_bytes;
+    }
+}
+
+fn varint_bytes(number: u64) -> usize {
+    number.max(1).ilog2() as usize / 7 + 1
 }
 
 impl Places {
@@ -51,7 +126,7 @@ impl Places {
     /// Notes that payloads are at an offset of a file.
     pub fn add(&mut self, payload: Payload<'_>, (file, mut offset): (&Arc<DataFile>, u64)) {
         let Payload { mut run, mut bytes } = payload;
-        let extents = self.extents.entry(run.key).or_insert_with(|| Vec::with_capacity(1));
+        let (extents, footprint) = (self.extents.entry(run.key).or_default(), &mut self.footprint);
         // A client may repeat a chunk, and an instance may store an equal part again.
         if extents.last().is_some_and(|last| last.end() >= run.first + u64::from(run.count)) {
             return;
@@ -60,11 +135,15 @@ impl Places {
         while run.count > 0 {
             let (count, length) = front(run, bytes);
             let (part, here) = (StoredRun { count, ..run }, &bytes[..length]);
-            if !extents.last_mut().is_some_and(|last| last.extend(part, here, (file, offset))) {
+            let extend = |last: &mut Extent| last.extend(part, here, (file, offset));
+            if !extents.last_mut().is_some_and(|last| footprint.change(last, extend)) {
                 // A repeated chunk may begin before the end of the last one.
                 if extents.last().is_none_or(|last| last.end() < part.first + u64::from(count)) {
-                    extents.last_mut().into_iter().for_each(Extent::shrink);
-                    extents.push(Extent::new(part, here, (file, offset)));
+                    extents
+                        .last_mut()
+                        .into_iter()
+                        .for_each(|it| footprint.change(it, Extent::shrink));
+                    footprint.push(run.key, extents, Extent::new(part, here, (file, offset)));
                 }
             }
             (run.first, run.count) = (run.first + u64::from(count), run.count - count);
@@ -76,24 +155,40 @@ impl Places {
     pub fn push(&mut self, key: Key, extent: Extent) {
         let run = StoredRun { key, first: extent.first, count: extent.count };
         self.sum.add(run, extent.bytes as usize);
-        self.extents.entry(key).or_insert_with(|| Vec::with_capacity(1)).push(extent);
+        self.footprint.push(key, self.extents.entry(key).or_default(), extent);
     }
 
     /// Removes the extents with these keys and ends, which are sorted, and adds their copies.
     pub fn replace(&mut self, copied: &[(Key, u64)], copies: Self) {
-        self.sum.bytes += copies.sum.bytes;
-        self.sum.payloads += copies.sum.payloads;
+        self.sum = [self.sum, copies.sum].into_iter().sum();
         for (key, copies) in copies.extents {
             let extents = self.extents.entry(key).or_default();
             extents.retain(|extent| copied.binary_search(&(key, extent.end())).is_err());
             extents.extend(copies);
             extents.sort_by_key(Extent::end);
         }
+        self.shrink();
     }
 
     /// Frees the memory that further extents would use.
     pub fn shrink(&mut self) {
-        self.extents.values_mut().for_each(Vec::shrink_to_fit);
+        self.footprint = Footprint::default();
+        for (key, extents) in &mut self.extents {
+            extents.shrink_to_fit();
+            self.footprint.count_key(*key);
+            self.footprint.heap_bytes += extents.capacity() * size_of::<Extent>();
+            extents.iter().for_each(|extent| self.footprint.count(extent));
+        }
+    }
+
+    /// Returns the bytes that [`encode`] writes for all extents at most.
+    pub fn checkpoint_bytes(&self) -> u64 {
+        self.footprint.encoded_bytes as u64
+    }
+
+    /// Returns the bytes of memory in use.
+    pub fn heap_bytes(&self) -> usize {
+        self.footprint.heap_bytes
     }
 
     /// Returns the extent with a position of a key.
@@ -121,6 +216,18 @@ impl Places {
         }
         Some(())
     }
+}
+
+/// Returns the extent with a position of a key in the first level that has it. A payload that was
+/// stored again comes before its place in a hollow file.
+pub(super) fn find<'a>(
+    levels: impl Iterator<Item = &'a Places>,
+    key: Key,
+    position: u64,
+) -> Option<&'a Extent> {
+    let mut found = levels.filter_map(|level| level.find(key, position)).peekable();
+    let first = found.peek().copied();
+    found.find(|extent| !extent.file.is_hollow()).or(first)
 }
 
 /// Appends an extent, which is in the file with this number. `key` is `None` if it is the key of
@@ -202,6 +309,10 @@ mod tests {
             let (mut encoded, mut places, mut bytes) = (Vec::new(), Places::default(), Vec::new());
             written.after(None).for_each(|(key, it)| encode(Some(key), (it, 0), &mut encoded));
             prop_assert!(places.decode(&encoded, &[data], BLOCKS_VERSION).is_some());
+            assert_eq!(places.checkpoint_bytes(), written.checkpoint_bytes());
+            // A checkpoint names the key only once.
+            let bytes_min = encoded.len() - 2 * places.after(None).count();
+            assert!((bytes_min..bytes_min * 5 / 4 + 32).contains(&(places.checkpoint_bytes() as usize)));
             for (first, count) in reads {
                 let first = first.index(records.len());
                 let extent = places.find(KEY, first as u64).expect("each record has a place");

@@ -1,5 +1,10 @@
 //! Stores the checkpoint of another host. Its state comes first, and names the payloads that it
 //! needs. Those that this directory has stay where they are, and only the others are fetched.
+//!
+//! A full disk may have room for them only without its old files, which the own checkpoint still
+//! names. A file whose payloads have all ended then becomes *hollow*: only its header stays. That
+//! is safe, because the other checkpoint is committed. This host cannot lead before it has the
+//! changes that have ended these payloads, and it keeps its entries and its vote.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -7,8 +12,9 @@ use std::sync::Arc;
 use ringway_protocol::{Records, Rejection};
 
 use super::StorageError;
-use super::archive::Archive;
+use super::archive::{Archive, Loan};
 use super::checkpoint::Checkpoint;
+use super::folder::file_name;
 use super::places::Places;
 use super::writer::CheckpointWriter;
 use crate::queue::cache::{Key, StoredRun};
@@ -23,12 +29,19 @@ pub struct Receiver {
     missing: VecDeque<(u16, StoredRun)>,
     /// The places of those that the directory has had before, by partition.
     kept: BTreeMap<u16, Places>,
+    /// The reserve, if the disk is full. It returns after the writer has freed its files.
+    loan: Option<Loan>,
 }
 
 impl Receiver {
     /// Continues a checkpoint that has no changes yet.
     pub fn new(archive: Arc<Archive>, writer: CheckpointWriter) -> Self {
-        Self { archive, writer, missing: VecDeque::new(), kept: BTreeMap::new() }
+        Self { archive, writer, missing: VecDeque::new(), kept: BTreeMap::new(), loan: None }
+    }
+
+    /// Keeps the reserve with which the checkpoint has begun on a full disk.
+    pub fn with_loan(self, loan: Option<Loan>) -> Self {
+        Self { loan, ..self }
     }
 
     /// Adds changes of a partition's state, with or without their payloads.
@@ -52,11 +65,12 @@ impl Receiver {
         needed.dedup_by(|next, before| join(before, *next));
         // The payloads of a single host have other names.
         let is_member = self.archive.checkpoint().is_of_cluster();
-        for (partition, mut run) in needed {
+        for (partition, mut run) in needed.iter().copied() {
             let (kept, key) = (self.kept.entry(partition).or_default(), run.key);
             while run.count > 0 && is_member {
                 if kept.find(key, run.first).is_none() {
                     let found = self.archive.find(partition.into(), key, run.first);
+                    let found = found.filter(|extent| !extent.file.is_hollow());
                     found.into_iter().for_each(|extent| kept.push(key, extent));
                 }
                 let Some(extent) = kept.find(key, run.first) else { break };
@@ -64,6 +78,43 @@ impl Receiver {
                 (run.first, run.count) = (run.first + u64::from(count), run.count - count);
             }
             self.missing.extend((run.count > 0).then_some((partition, run)));
+        }
+        if is_member && self.loan.is_some() && !self.missing.is_empty() {
+            self.hollow_files(&needed);
+        }
+    }
+
+    /// Frees the room of the files before the own checkpoint that have none of these sorted runs.
+    fn hollow_files(&self, needed: &[(u16, StoredRun)]) {
+        let (own, mut files) = (self.archive.checkpoint(), BTreeMap::new());
+        for (partition, places) in (0..).zip(&own.places) {
+            for (key, extent) in places.after(None) {
+                let next = needed.partition_point(|(of, run)| {
+                    (*of, run.key, run.first + u64::from(run.count))
+                        <= (partition, key, extent.first)
+                });
+                let overlaps = |(of, run): &(u16, StoredRun)| {
+                    (*of, run.key, run.first) < (partition, key, extent.end())
+                };
+                let entry = files.entry(extent.file.stored.header.name());
+                entry.or_insert((&extent.file, false)).1 |= needed.get(next).is_some_and(overlaps);
+            }
+        }
+        for (_, extent) in self.kept.values().flat_map(|kept| kept.after(None)) {
+            files.remove(&extent.file.stored.header.name());
+        }
+        for (file, is_needed) in files.into_values().filter(|_| own.is_outlined()) {
+            let header = &file.stored.header;
+            if is_needed || own.is_continued_by(header) || file.is_hollow() {
+                continue;
+            }
+            // A new file leaves the old one whole for a backup, and for other Raft groups.
+            let content = header.encode();
+            file.set_length(content.len() as u64);
+            if let Err(error) = self.archive.replace_file(&file_name(header), &content) {
+                error.end_if_disk_failed();
+                return log::warn!("a file that is not needed any more stays: {error}");
+            }
         }
     }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::archive::{Archive, Presence};
 use super::blocks::read_directly;
+use super::extent::Extent;
 use crate::limits::{
     CHECKPOINT_RATE_BYTES, IDLE_CHECKPOINT_MS, LOG_BYTES_PER_CHECKPOINT_BYTE, UNPAID_RATE_BYTES,
     VERIFIED_PER_STEP_BYTES,
@@ -85,8 +86,9 @@ impl Upkeep {
     fn verify(&mut self) {
         let (checkpoint, mut left) = (self.archive.checkpoint(), VERIFIED_PER_STEP_BYTES);
         let (mut bytes, mut open) = (Vec::new(), None);
+        let is_given_up = |it: &Extent| checkpoint.is_of_cluster() && it.file.is_hollow();
         while let Some(places) = checkpoint.places.get(self.verified.0) {
-            for (key, extent) in places.after(self.verified.1) {
+            for (key, extent) in places.after(self.verified.1).filter(|it| !is_given_up(it.1)) {
                 if left == 0 {
                     return;
                 }
@@ -157,7 +159,15 @@ impl Archive {
         // The estimate of the gain can be too low, so a checkpoint is due in the end anyway.
         let paid = self.gain_bytes().saturating_add(since_ms * UNPAID_RATE_BYTES / 1_000);
         let pays = self.is_full() || paid >= checkpoint.bytes();
-        since_ms >= pause_ms && (is_old || self.may_free() && pays && has_room_to_gain())
+        (since_ms >= pause_ms || self.is_stuck())
+            && (is_old || self.may_free() && pays && has_room_to_gain())
+    }
+
+    /// Returns true if a checkpoint is worth writing for another host, which has no room for
+    /// messages that may have ended since the last one.
+    pub fn is_shorter_checkpoint_due(&self, since_ms: u64) -> bool {
+        let own_ms = self.checkpoint().bytes() * 1_000 / CHECKPOINT_RATE_BYTES;
+        self.may_free() && since_ms >= own_ms.max(IDLE_CHECKPOINT_MS)
     }
 
     /// Returns how many bytes of payloads a checkpoint may copy.

@@ -46,6 +46,8 @@ struct Partition {
     places: Places,
     /// Those of them that it needs only in part, by their keys and ends.
     partial: BTreeMap<(Key, u64), Runs>,
+    /// The bytes of these runs if they are records. All other positions are single bytes.
+    record_bytes: BTreeMap<(Key, u64), u32>,
 }
 
 /// The state of a partition while a checkpoint is made. It keeps no payloads.
@@ -343,7 +345,7 @@ impl CheckpointWriter {
             sparse_bytes += if 100 * live < SPARSE_PERCENT * used { used - live } else { 0 };
         }
         self.archive.note_sparse(sparse_bytes);
-        files.retain(|_, (file, _)| is_settled(&file.stored.header));
+        files.retain(|_, (file, _)| is_settled(&file.stored.header) && !file.is_hollow());
         let size = |file: &DataFile| share(file).max(log_bytes / SMALL_FILE_DIVISOR);
         let live: u64 = files.values().map(|(_, live)| live).sum();
         let mut wasted: u64 =
@@ -361,7 +363,7 @@ impl CheckpointWriter {
         sparse.sort_by_key(|(file, live)| (!is_given_up(file)).then(|| 1_000 * live / size(file)));
         let (mut chosen, mut bytes, mut has_more) = (Vec::new(), 0, false);
         for (file, live) in sparse {
-            if wasted <= allowed {
+            if wasted <= allowed || !self.archive.may_copy() {
                 break;
             }
             if bytes > 0 && bytes + live > bytes_max {
@@ -458,7 +460,7 @@ impl Partition {
     /// Finds the extents that the state of a store needs.
     fn of(archive: &Archive, partition: u16, store: &Store) -> io::Result<Self> {
         let (levels, pinned) = archive.frozen(partition);
-        let find = |key, at| levels.iter().find_map(|level| level.find(key, at));
+        let find = |key, at| places::find(levels.iter().map(|level| &**level), key, at);
         let mut runs = Vec::new();
         store.visit_payloads(|run| runs.push(run));
         for key in pinned.into_iter().map(Key::Blob) {
@@ -491,6 +493,7 @@ impl Partition {
             done = Some((key, at));
         }
         needed.into_iter().for_each(|last| of_partition.add(last));
+        of_partition.weigh(store);
         of_partition.payloads = Payloads::after(&store.queue_ids());
         Ok(of_partition)
     }
@@ -509,11 +512,30 @@ impl Partition {
         partial.map_or_else(|| vec![(extent.first, extent.count)], Vec::clone)
     }
 
-    /// Estimates the needed bytes of an extent.
+    /// Returns the needed bytes of an extent.
     fn bytes(&self, key: Key, extent: &Extent) -> u64 {
         let Some(runs) = self.partial.get(&(key, extent.end())) else { return extent.bytes.into() };
-        let needed: u64 = runs.iter().map(|(_, count)| u64::from(*count)).sum();
-        needed * u64::from(extent.bytes) / u64::from(extent.count)
+        let positions = || runs.iter().map(|(_, count)| *count).sum();
+        let records = self.record_bytes.get(&(key, extent.end())).copied();
+        records.unwrap_or_else(positions).min(extent.bytes).into()
+    }
+
+    /// Adds up the lengths of the needed records in each extent that is needed only in part.
+    fn weigh(&mut self, store: &Store) {
+        if self.partial.is_empty() {
+            return;
+        }
+        store.visit_records(|StoredRun { key, first, count }, bytes_of| {
+            let end = first + u64::from(count);
+            // The extents between these two are needed as a whole.
+            let [front, back] = [first, end - 1].map(|at| self.places.find(key, at));
+            for extent in front.into_iter().chain(back.filter(|it| it.first > first)) {
+                if self.partial.contains_key(&(key, extent.end())) {
+                    let bytes = bytes_of(first.max(extent.first)..end.min(extent.end()));
+                    *self.record_bytes.entry((key, extent.end())).or_default() += bytes;
+                }
+            }
+        });
     }
 }
 

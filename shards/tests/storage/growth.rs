@@ -69,3 +69,24 @@ fn a_quiet_log_gives_its_room_back() {
     drop(plane);
     assert!(restored(folder.path(), 2) == state);
 }
+
+#[test]
+fn short_messages_do_not_keep_the_room_of_long_ones() {
+    let folder = fast_folder();
+    let mut plane = TestPlane::start_with(folder.path(), 1, 1, 1 << 20);
+    let now = plane.shards[0].now;
+    for _ in 0..80 {
+        store(&mut plane, |stores| {
+            for length in [100, 100, 100, 100, 60_000] {
+                put_in(stores, 0, &vec![7; length], now);
+                let queue = stores.at(0).open(&name_in(0)).expect("it was declared");
+                take(stores.at(0), queue, length > 100, now.ns);
+            }
+        });
+    }
+    pass_a_minute(&mut plane);
+    assert!(plane.archive.bytes() < 5 << 19, "{:?}", plane.archive.usage());
+    let state = plane.state();
+    drop(plane);
+    assert!(restored(folder.path(), 1) == state);
+}

@@ -158,9 +158,11 @@ fn a_disk_that_fills_up_until_nothing_is_answered() {
     fs::write(other, vec![0; 5 << 20]).expect_err("it takes all room");
     let full = Scrape::when(&[&server.address], |it| it.sum("disk_full") == 1.0);
     Recording::of(&full).with(FREE).fires(&["RingwayDiskFull"]);
-    let more = format!("/proc/{}/root{disk}/more", server.pid());
-    fs::write(more, vec![0; 5 << 20]).expect_err("it takes the room that the server has freed");
-    // These queues use up the reserves. Replies then wait as for a disk that stalls.
+
+    let server = on_disk_of("24m");
+    let third = format!("/proc/{}/root{disk}/data/log-0000000003-0.ringway.new", server.pid());
+    fs::create_dir(third).expect("it keeps the server from creating that file");
+    // These queues fill two log files. Replies then wait as for a disk that stalls.
     for number in 0..32 {
         let client = Client::new(&server.address, &Options::default());
         let declare =

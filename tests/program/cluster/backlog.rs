@@ -225,6 +225,36 @@ fn a_disk_that_fills_up_by_a_split_is_named_before_it_begins() {
     assert!(why.contains(&cluster.ip(2)) && why.contains("MiB free, and needs"), "{why}");
 }
 
+#[ignore = "needs namespaces"]
+#[test]
+fn a_disk_that_fills_up_exchanges_consumed_messages_for_newer_ones() {
+    let mut cluster = Cluster::of(2, &[]);
+    start_on_small_disk(&mut cluster, 2);
+    cluster.ask(2, &format!("join {}", cluster.ip(0))).well();
+    let (client, batch) = (cluster.client(), vec![vec![7; 32 << 10]; 16]);
+    let [old, new] = [("old", 56), ("new", 16)].map(|(name, puts)| {
+        let queue = client.declare(name, None).expect("declared");
+        (0..puts).for_each(|_| until("it is put", || client.put(queue, &batch).is_ok()));
+        queue
+    });
+    let disk_is = |state: &str| {
+        let status = serde_json::from_str::<Value>(&cluster.ask(0, "ls --json").stdout);
+        status.is_ok_and(|it| it["members"][2]["disk"] == state)
+    };
+    until("it is shown as full", || disk_is("full"));
+    client.purge(old).expect("purged");
+    until("it has room", || disk_is("ok"));
+    until("it leads", || cluster.ask(0, &format!("lead {}", cluster.ip(2))).code == Some(0));
+    let (mut left, all) =
+        (16 * batch.len(), TakeOptions { messages_max: 64, ..Default::default() });
+    until("it has the newer messages", || {
+        let Ok(taken) = client.take(new, &all) else { return false };
+        assert!(taken.messages().all(|message| message.record.payload == batch[0]));
+        left = left.saturating_sub(taken.messages().count());
+        left == 0
+    });
+}
+
 fn start_on_small_disk(cluster: &mut Cluster, host: usize) {
     let line = r#"mkdir "$0" && mount -t tmpfs -o size=24m tmpfs "$0" && exec "$@""#;
     let mut small = without_settings(Command::new("unshare"));

@@ -199,6 +199,35 @@ fn errors_and_results_leave_room_for_a_checkpoint() {
     }
 }
 
+/// Starts a server with short jobs, on a disk that they or another program have filled.
+fn full_of_jobs(data: &Data, has_filler: bool) -> (Server, QueueId) {
+    let server = Server::start_as(on_volume(data, "size=8m"), &["--shards=1", "--spin=0s"]);
+    let client = server.client();
+    let (jobs, batch) = (client.declare("jobs", None).expect("declared"), vec![[b'x'; 40]; 2_000]);
+    while client.put(jobs, &batch).is_ok() {}
+    if has_filler {
+        let filler = format!("/proc/{}/root{}/filler", server.pid(), data.path().display());
+        fs::write(filler, vec![0; 8 << 20]).expect_err("the disk fills up");
+    }
+    (server, jobs)
+}
+
+#[ignore = "needs namespaces"]
+#[test]
+fn a_disk_that_fills_up_with_queues_keeps_room_for_consumers() {
+    let data = Data::new();
+    let (server, jobs) = full_of_jobs(&data, true);
+    let client = server.client();
+    let refused = (0..).find_map(|number| client.declare(&format!("{number:x>200}"), None).err());
+    assert!(matches!(refused, Some(Error::Refused { code: Code::ResourceExhausted, .. })));
+    assert_eq!(client.declare("jobs", None).expect("it exists"), jobs);
+    within("all jobs are consumed", PATIENCE, || {
+        drain(&client, jobs, Duration::ZERO);
+        client.stat_queue(jobs).expect("it exists").get(0, "ready") == 0
+    });
+    within("a queue has room", PATIENCE, || client.declare("other", None).is_ok());
+}
+
 #[ignore = "needs namespaces"]
 #[test]
 fn a_disk_that_fills_up_lets_a_step_end() {

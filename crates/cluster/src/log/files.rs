@@ -96,6 +96,12 @@ impl Files {
         UNWRITTEN_BYTES_MAX.saturating_sub(self.queued_bytes)
     }
 
+    /// Returns the bytes of the entries that are queued or being written.
+    pub fn unwritten_bytes(&self) -> u64 {
+        let under_way = self.under_way.iter().flatten().map(|(header, ..)| header.bytes());
+        (self.queued_bytes + under_way.sum::<usize>()) as u64
+    }
+
     pub fn is_stalled(&self) -> bool {
         self.waited_ticks >= STALLED_TICKS
     }

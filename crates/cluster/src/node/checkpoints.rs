@@ -80,13 +80,14 @@ impl Node {
     }
 
     pub(super) fn is_disk_full(&self) -> bool {
-        self.log().files.has_failed || self.config.archive.is_full()
+        self.log().files.has_failed || self.config.archive.is_full() || self.declines()
     }
 
     pub(super) fn may_free_files(&self) -> bool {
         let Checkpoints { written_at, skipped_ticks, .. } = self.checkpoints;
         let since_ms = (self.now + skipped_ticks - written_at) * TICK.as_millis() as u64;
         self.config.archive.is_idle_checkpoint_due(since_ms, self.log().files.full(0).1)
+            || self.has_stuck_follower() && self.config.archive.is_shorter_checkpoint_due(since_ms)
     }
 
     /// Returns true if another checkpoint would free files, but the last one has all entries.

@@ -41,8 +41,11 @@ impl Node {
     /// Gives the core a message of another host.
     pub(super) fn step(&mut self, from: u64, message: Raft) {
         let dozes = message.dozes;
-        let Some(message) = message.into_message(from, self.id()) else { return };
+        let Some(mut message) = message.into_message(from, self.id()) else { return };
         self.hear_of_doze(&message, dozes);
+        if message.msg_type == MessageType::MsgAppend && message.term >= self.core.raft.term {
+            self.fit_to_disk(&mut message);
+        }
         let raft = &self.core.raft;
         let leads = matches!(message.msg_type, MessageType::MsgHeartbeat | MessageType::MsgAppend);
         if leads && message.term >= raft.term {

@@ -78,7 +78,10 @@ impl Node {
         let has_room = self.roster.has_majority(|id| self.is_reachable(id) && !is_full(id));
         let is_any_full = self.roster.voters().any(|voter| is_full(voter.id));
         let refuses = is_full(self.id()) || (is_any_full && !has_room);
-        self.known.layout.iter_mut().for_each(|layout| layout.is_full = refuses);
+        let room = refuses.then(|| self.checkpoint_room_of_majority()).flatten();
+        if let Some(layout) = &mut self.known.layout {
+            (layout.is_full, layout.checkpoint_room_bytes) = (refuses, room);
+        }
     }
 
     pub(super) fn hand_over(&mut self) {

@@ -145,7 +145,7 @@ impl Node {
     /// Returns true if a host that is behind says that it has no room to catch up.
     pub(super) fn is_stuck(&self, id: u64) -> bool {
         let report = self.peers.get(&id).map(|peer| &peer.report);
-        report.is_some_and(|report| report.is_full && report.last_index < self.log().base())
+        report.is_some_and(|it| it.declines || it.is_full && it.last_index < self.log().base())
     }
 
     /// Returns the last known state of a host.
@@ -162,6 +162,8 @@ impl Node {
             last_term: self.core.raft.raft_log.last_term(),
             last_index: self.core.raft.raft_log.last_index(),
             is_full: self.lacks_room(),
+            declines: self.declines(),
+            checkpoint_room_bytes: Some(self.checkpoint_room()),
             lacks_files: self.lacks_files(),
             is_stalled: self.is_stalled(),
             disk_bytes: groups().fold(self.config.archive.bytes(), |sum, it| sum + it.disk_bytes),

@@ -119,7 +119,8 @@ impl Node {
                 self.send(to, Body::Piece(Piece { leader_term: self.core.raft.term, ..piece }));
             }
             other => {
-                other.err().into_iter().for_each(|error| self.config.archive.report(&error));
+                let error = other.err().filter(|_| !self.replace_hollow_checkpoint());
+                error.into_iter().for_each(|error| self.config.archive.report(&error));
                 self.transfers.sending.remove(&to);
                 self.core.report_snapshot(to, SnapshotStatus::Failure);
             }

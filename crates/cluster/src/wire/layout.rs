@@ -39,6 +39,9 @@ pub struct Layout {
     /// Whether one of the hosts has been silent for a moment.
     #[prost(bool, tag = 10)]
     pub is_doubted: bool,
+    /// While puts are refused: by how much the state may grow on the disks of a majority.
+    #[prost(uint64, optional, tag = 11)]
+    pub checkpoint_room_bytes: Option<u64>,
 }
 
 /// A Raft group without which a [`Layout`] has begun.

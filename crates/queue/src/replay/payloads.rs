@@ -10,6 +10,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 
 use ringway_protocol::bytes::Reader;
 use ringway_protocol::record::RECORD_HEADER_BYTES;
@@ -408,17 +409,27 @@ impl Store {
         self.catalog.iter().map(|queue| queue.id).collect()
     }
 
+    /// Calls `visit` for the runs of records among [`Store::visit_payloads`], with a function that
+    /// returns the bytes of some positions of the run.
+    pub fn visit_records(&self, mut visit: impl FnMut(StoredRun, &dyn Fn(Range<u64>) -> u32)) {
+        for Queue { id, logs, .. } in self.catalog.iter() {
+            let slots = logs.iter().flat_map(|log| log.slots(&self.segments));
+            for segment in slots.map(|slot| &self.segments[slot]) {
+                for (index, count, first) in segment.stored_runs(0..segment.messages) {
+                    let bytes_of = |Range { start, end }: Range<u64>| {
+                        let sequence = segment.first_sequence + u64::from(index) + (start - first);
+                        segment.span(segment.offset_of(sequence), (end - start) as u32)
+                    };
+                    visit(StoredRun { key: Key::of_record(*id, first), first, count }, &bytes_of);
+                }
+            }
+        }
+    }
+
     /// Calls `visit` for all stored bytes that the state of the store needs, in any order.
     pub fn visit_payloads(&self, mut visit: impl FnMut(StoredRun)) {
-        for queue in self.catalog.iter() {
-            let Queue { id, logs, .. } = queue;
-            let slots = logs.iter().flat_map(|log| log.slots(&self.segments));
-            let segments = slots.map(|slot| &self.segments[slot]);
-            for (_, count, first) in segments.flat_map(|it| it.stored_runs(0..it.messages)) {
-                visit(StoredRun { key: Key::of_record(*id, first), first, count });
-            }
-            self.visit_parts(*id, &mut visit);
-        }
+        self.visit_records(|run, _| visit(run));
+        self.catalog.iter().for_each(|queue| self.visit_parts(queue.id, &mut visit));
         self.segments.blobs.visit_payloads(&mut visit);
     }
 }

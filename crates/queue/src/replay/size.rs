@@ -28,6 +28,11 @@ impl Store {
         bytes * step as u64 + self.catalog.len() as u64 * QUEUE_BYTES
     }
 
+    /// Returns the bytes of the state in a checkpoint.
+    pub fn checkpoint_bytes(&self) -> u64 {
+        self.state_bytes()
+    }
+
     fn state_bytes_of(&self, queue: &Queue) -> u64 {
         let messages: u64 = queue.logs.iter().map(|log| log.live * self.message_bytes(log)).sum();
         let timers = queue.logs.get(SCHEDULED).map_or(0, |log| log.live * TIMER_BYTES);

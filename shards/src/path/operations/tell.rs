@@ -15,6 +15,7 @@ use super::holds::Held;
 use super::runner::{Begun, Runner};
 use super::{Operation, ShardReply};
 use crate::origin::Origin;
+use crate::storage::archive::Shortage;
 
 /// An id that no connection has, because its generation is higher than that of any connection.
 const NO_PEER: u64 = 1 << 62;
@@ -43,6 +44,10 @@ impl Runner<'_> {
         self.performer.stores.get(queue).stat(queue, self.performer.now)?;
         let (number, made) = self.performer.bindings.bind(queue, pattern)?;
         if made {
+            if let Err(why) = self.performer.check_disk(Shortage::Growth) {
+                self.performer.bindings.remove(queue, pattern);
+                return Err(why);
+            }
             self.performer.stores.of(queue).note_binding(queue, pattern, Some(number));
         }
         let change = Change::Bind { number, queue, pattern };

@@ -14,6 +14,7 @@ use super::{Asker, Performed, Performer};
 use crate::origin::UserId;
 use crate::queue::journal::OWNERS_FORMAT;
 use crate::queue::{NOT_SPREAD, Store};
+use crate::storage::archive::Shortage;
 
 pub(super) const OLD_HOSTS: Rejection = Rejection::new(
     Code::Unsupported,
@@ -171,6 +172,9 @@ impl Performer {
                 self.may_add_to(queue)
             }
             Ask::Retry(_) | Ask::RunSchedule(_) => self.may_add_to(queue),
+            Ask::Alter(_) | Ask::Configure(_) | Ask::Queue(OfQueue::Define(_)) => {
+                self.check_disk(Shortage::Changes)
+            }
             _ => Ok(()),
         }
     }

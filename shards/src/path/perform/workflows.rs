@@ -13,6 +13,7 @@ use super::{Asker, Performed, Performer};
 use crate::origin::{Origin, UserId};
 use crate::queue::journal::OWNERS_FORMAT;
 use crate::queue::{Answer, Asked, Posting, StepQuestion};
+use crate::storage::archive::Shortage;
 use crate::world::Outgoing;
 
 /// The peer id of a shard's workflows. No connection has this id, because its generation is higher
@@ -104,6 +105,13 @@ impl Performer {
     /// user who defines a workflow must be allowed to put messages into the queues of its steps.
     fn may_ask_workflow(&self, user: UserId, queue: QueueId, ask: &Ask) -> Result<(), Rejection> {
         let knows_origins = self.stores.journal().allows(OWNERS_FORMAT);
+        if matches!(ask, Ask::Signal(_) | Ask::Complete(_))
+            && self.stores.get(queue).is_recorded(queue)
+            && !self.stores.journal().claim_room(0)
+        {
+            // Like the result of a step, these may use the room that dead letters leave.
+            self.check_disk(Shortage::Growth)?;
+        }
         match ask {
             Ask::Start(start)
                 if !knows_origins && (start.tenant.is_some() || start.priority > 0) =>

@@ -1,4 +1,4 @@
-//! Lets log files grow and shrink with the load, and decides when the disk is full.
+//! Lets log files grow and shrink with the load.
 //!
 //! A log file begins small, and grows in place up to its whole size. So a backlog has few files,
 //! however it was written. A log *claims* the bytes of each write first, and waits if the file does
@@ -12,6 +12,8 @@
 //! No checkpoint can free a current file. If it holds much room, it is *retired*: the log continues
 //! in the next one early.
 
+mod reserves;
+
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::PathBuf;
@@ -21,15 +23,16 @@ use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
+pub use self::reserves::Loan;
+pub(crate) use self::reserves::Shortage;
 use super::{Archive, lock};
 use crate::limits::{LOG_BEHIND_BYTES_MAX, LOG_START_BYTES, SYNC_STEP_BYTES};
 use crate::machine::doorbell::Doorbell;
 use crate::storage::StorageError;
 use crate::storage::extent::DataFile;
-use crate::storage::files::{Fill, Need, Prepared, bytes_reserved_in, extend, reserve_in};
-use crate::storage::folder::{CHECKPOINT_COPY, LOG_RESERVE};
+use crate::storage::files::{Fill, Need, Prepared, extend};
+use crate::storage::folder::LOG_RESERVE;
 use crate::storage::format::FileKind;
-use crate::storage::replicated::CLUSTER;
 use crate::storage::room::Room;
 use crate::storage::upkeep::STEP;
 
@@ -41,6 +44,9 @@ const AHEAD_PER_LOAD: u64 = 4;
 const RESIZED_BYTES: u64 = 8 << 20;
 /// Bytes for which no file is shortened or retired, unless the disk is full.
 const SLACK_BYTES: u64 = 4 * LOG_START_BYTES;
+/// Steps for which a log waits for a checkpoint before it takes room from it. The write may be the
+/// deletion that lets the checkpoint fit.
+const STUCK_STEPS: u64 = 3;
 /// The pause of a writing thread while another thread changes files.
 const TURN_PAUSE: Duration = Duration::from_micros(200);
 
@@ -55,8 +61,13 @@ pub(super) struct Growth {
     steps: AtomicU64,
     behind_bytes_max: AtomicUsize,
     moved_bytes_max: [AtomicUsize; 2],
-    /// On a full disk: the bytes that the outcomes of jobs may have in a checkpoint, and have.
-    outcome_bytes_max: AtomicU64,
+    log_room_bytes: [AtomicU64; 2],
+    /// The sum of the states of all partitions up to which checkpoints fit.
+    state_bytes_max: AtomicU64,
+    lacks_checkpoint_room: AtomicBool,
+    may_copy: AtomicBool,
+    is_stuck: AtomicBool,
+    /// On a full disk: the bytes that the outcomes of jobs have in a checkpoint.
     outcome_bytes: AtomicU64,
     /// Whether all logs are quiet, and the bytes in the current files of those that are.
     is_quiet: AtomicBool,
@@ -75,7 +86,11 @@ impl Default for Growth {
             steps: AtomicU64::new(0),
             behind_bytes_max: AtomicUsize::new(LOG_BEHIND_BYTES_MAX),
             moved_bytes_max: [LOG_BEHIND_BYTES_MAX; 2].map(AtomicUsize::new),
-            outcome_bytes_max: AtomicU64::new(u64::MAX),
+            log_room_bytes: [Room::UNLIMITED.bytes; 2].map(AtomicU64::new),
+            state_bytes_max: AtomicU64::new(Room::UNLIMITED.bytes),
+            lacks_checkpoint_room: AtomicBool::new(false),
+            may_copy: AtomicBool::new(true),
+            is_stuck: AtomicBool::new(false),
             outcome_bytes: AtomicU64::new(0),
             is_quiet: AtomicBool::new(true),
             quiet_bytes: AtomicU64::new(0),
@@ -92,6 +107,10 @@ struct State {
     period: u64,
     /// Why a file could not grow, and the step of the last attempt.
     failure: Option<(String, u64)>,
+    /// Whether that has happened although the disk has room.
+    has_quota: bool,
+    /// The size of the reserve, while a checkpoint is written into it.
+    lent_bytes: Option<u64>,
     /// Whether freed room has not become available. ext4 first refills the blocks that it reserves
     /// for root. No file is shortened then, and the reserve is handed over as a whole file.
     loses_freed_room: bool,
@@ -108,10 +127,12 @@ struct LogRoom {
     loads: [(u64, u64); 2],
     /// The offset up to which it gets room. It can be beyond the current file.
     goal: u64,
-    /// Why its next file could not be created.
-    missing: Option<String>,
-    /// Whether it waits for room that its current file cannot get.
-    is_stuck: bool,
+    /// Why its next file could not be created, and the step of the first attempt.
+    missing: Option<(String, u64)>,
+    /// The step since which it waits for room that its current file cannot get.
+    stuck_at: Option<u64>,
+    /// The bytes that it has written to a full disk since they were last recycled.
+    recent_bytes: u64,
 }
 
 impl LogRoom {
@@ -174,8 +195,7 @@ impl Archive {
 
     /// Returns up to how many waiting bytes a log accepts dead letters, and short answers to
     /// callers. They may use the room that puts have left, since a checkpoint frees their
-    /// originals. Letters leave half of the reserve, and answers a quarter, to takes,
-    /// acknowledgements and purges.
+    /// originals.
     #[inline]
     pub(crate) fn moved_bytes_max(&self) -> [usize; 2] {
         self.growth.moved_bytes_max.each_ref().map(|bytes| bytes.load(Relaxed))
@@ -186,8 +206,8 @@ impl Archive {
     pub(crate) fn count_outcomes(&self, counted: &mut u64, bytes: u64) -> Option<f64> {
         let more = bytes.wrapping_sub(std::mem::replace(counted, bytes));
         let all = self.growth.outcome_bytes.fetch_add(more, Relaxed).wrapping_add(more);
-        let most = self.growth.outcome_bytes_max.load(Relaxed);
-        (all > most).then(|| most as f64 / all as f64)
+        (all > LOG_START_BYTES && self.moved_bytes_max()[1] < LOG_START_BYTES as usize)
+            .then_some(0.5)
     }
 
     /// Names the doorbells of the shards, which are rung when their logs can continue.
@@ -226,6 +246,7 @@ impl Archive {
         if pairs.is_empty() {
             return false;
         }
+        self.review_failure(state);
         self.keep_reserves(state);
         self.retire(state, &mut pairs);
         let has_resized = self.resize_one(state, &mut pairs);
@@ -242,36 +263,76 @@ impl Archive {
         }
         let logs = state.logs.iter_mut();
         let pairs: Vec<_> = logs.filter_map(|(owner, log)| self.follow(*owner, log)).collect();
-        let mut have_room = true;
-        for Pair { owner, current, claimed, .. } in &pairs {
-            let needed = length_for(current, *claimed);
-            state.logs.entry(*owner).or_default().is_stuck = false;
-            if needed <= current.length() {
-                continue;
+        for pair in &pairs {
+            let is_short = length_for(&pair.current, pair.claimed) > pair.current.length();
+            if !is_short || self.serve(state, pair) {
+                state.logs.entry(pair.owner).or_default().stuck_at = None;
             }
-            let log = &state.logs[owner];
-            // The log must not wait for zeros, but short writes should reach them soon.
-            let most = if log.fill() == Fill::Zeros { SLACK_BYTES } else { RESIZED_BYTES };
-            let ample = claimed + self.ahead_bytes(log, busy(state)).min(most);
-            let ample = length_for(current, ample.min(current.stored.bytes)).max(needed);
-            let grow = |length| resize(log, current, length, Fill::Allocated);
-            if self.is_full() || grow(ample).is_err() {
-                let missing = needed - current.length();
-                let loses = &mut state.loses_freed_room;
-                if let Err(error) = self.with_log_reserve(missing, loses, || grow(needed)) {
-                    self.note_failure(state, &error);
-                    state.logs.entry(*owner).or_default().is_stuck = true;
-                    // The next file may have enough room.
-                    current.retire();
-                    have_room = false;
-                }
+            if is_short {
+                // The shard has to know of a full disk before it accepts the next put.
+                self.judge(state);
+                self.wake(pair.owner);
             }
-            // The shard has to know of a full disk before it accepts the next put.
-            self.judge(state);
-            self.wake(*owner);
         }
+        let is_stuck = state.logs.values().any(|log| log.stuck_at.is_some());
+        self.growth.is_stuck.store(is_stuck, Relaxed);
         self.judge(state);
-        (pairs, have_room)
+        self.recycle(state, &pairs);
+        (pairs, !is_stuck)
+    }
+
+    /// Gives the current file of a log the room that it has claimed. Returns false if it must wait.
+    fn serve(&self, state: &mut State, Pair { owner, current, claimed, .. }: &Pair) -> bool {
+        let (log, needed) = (&state.logs[owner], length_for(current, *claimed));
+        // The log must not wait for zeros, but short writes should reach them soon.
+        let most = if log.fill() == Fill::Zeros { SLACK_BYTES } else { RESIZED_BYTES };
+        let ample = claimed + self.ahead_bytes(log, busy(state)).min(most);
+        let ample = length_for(current, ample.min(current.stored.bytes)).max(needed);
+        let is_roomy = !self.is_full() && ample - current.length() <= self.log_room_bytes(false);
+        if is_roomy && resize(log, current, ample, Fill::Allocated).is_ok() {
+            return true;
+        }
+        let is_overdue = self.is_overdue(log.stuck_at);
+        self.keep_reserves(state);
+        let grow = |state: &State| resize(&state.logs[owner], current, needed, Fill::Allocated);
+        let grown = self.with_reserves(state, needed - current.length(), is_overdue, grow);
+        let Err(error) = grown else { return true };
+        self.note_failure(state, &error);
+        state.logs.entry(*owner).or_default().stuck_at.get_or_insert_with(|| {
+            self.set_may_free(true);
+            self.growth.steps.load(Relaxed)
+        });
+        // The next file may have enough room, and a checkpoint can then free this one.
+        current.retire();
+        false
+    }
+
+    /// Returns true if no checkpoint has brought the room for which a log waits since a step.
+    fn is_overdue(&self, since: Option<u64>) -> bool {
+        since.is_some_and(|at| self.growth.steps.load(Relaxed) >= at + STUCK_STEPS)
+    }
+
+    /// On a full disk, lets a checkpoint free the entries of consumers as soon as they have as many
+    /// bytes as are left. So deliveries and returns use the same room again and again.
+    fn recycle(&self, state: &mut State, pairs: &[Pair]) {
+        let is_full = self.is_full();
+        let logged: u64 = state.logs.values().map(|log| log.recent_bytes).sum();
+        if is_full && logged < self.log_room_bytes(true).max(LOG_START_BYTES) {
+            return;
+        }
+        state.logs.values_mut().for_each(|log| log.recent_bytes = 0);
+        for Pair { current, claimed, .. } in pairs.iter().filter(|_| is_full) {
+            // Room ahead of the entries would be freed, and another program could take it.
+            if *claimed > LOG_START_BYTES && current.length() <= claimed + LOG_START_BYTES {
+                current.retire();
+            }
+            self.set_may_free(true);
+        }
+    }
+
+    /// Returns true if a log waits for room that only a checkpoint can bring.
+    pub(in crate::storage) fn is_stuck(&self) -> bool {
+        self.growth.is_stuck.load(Relaxed)
     }
 
     /// Notes what a log has written, and frees the end of each file that it has left.
@@ -284,6 +345,7 @@ impl Archive {
         for file in &files {
             let (bytes, syncs) = std::mem::take(&mut file.usage().load);
             log.loads[0] = (log.loads[0].0 + bytes, log.loads[0].1 + syncs);
+            log.recent_bytes += bytes;
         }
         let left = files.iter().rposition(|file| file.usage().claimed > 0).unwrap_or(0);
         for file in files.drain(..left) {
@@ -411,21 +473,26 @@ impl Archive {
         mut create: impl FnMut(Option<(PathBuf, u64)>) -> Result<Prepared, StorageError>,
     ) -> Result<Prepared, StorageError> {
         let (mut outcome, state) = (create(None), &mut *lock(&self.growth.state));
+        let log = state.logs.get(&owner);
+        let is_awaited = need != Need::Later || log.is_some_and(|it| it.stuck_at.is_some());
+        let missing_since = log.and_then(|it| it.missing.as_ref().map(|(_, step)| *step));
         if outcome.as_ref().is_err_and(StorageError::is_full) {
-            let loses = &mut state.loses_freed_room;
-            outcome = self.with_log_reserve(LOG_START_BYTES, loses, || create(None));
+            // Without a next file, the current one is never freed.
+            let is_last_resort = need != Need::Later || self.is_overdue(missing_since);
+            outcome = self.with_reserves(state, LOG_START_BYTES, is_last_resort, |_| create(None));
         }
-        let is_awaited =
-            need != Need::Later || state.logs.get(&owner).is_some_and(|it| it.is_stuck);
         if is_awaited
             && outcome.as_ref().is_err_and(StorageError::is_full)
-            && let reserved @ LOG_START_BYTES.. = self.log_reserve_bytes()
+            && let reserved @ LOG_START_BYTES.. =
+                self.reserved_in(LOG_RESERVE) / LOG_START_BYTES * LOG_START_BYTES
         {
             outcome = create(Some((self.folder.path().join(LOG_RESERVE), reserved)));
         }
         outcome.as_ref().err().into_iter().for_each(StorageError::end_if_disk_failed);
         let log = state.logs.entry(owner).or_default();
-        log.missing = outcome.as_ref().err().map(|it| format!("no log file can be created: {it}"));
+        let since = missing_since.unwrap_or_else(|| self.growth.steps.load(Relaxed));
+        log.missing =
+            outcome.as_ref().err().map(|it| (format!("no log file can be created: {it}"), since));
         if let Ok(Prepared { file, data, .. }) = &outcome {
             self.register(data.clone());
             log.files.insert(data.stored.header.number, Arc::downgrade(file));
@@ -438,201 +505,6 @@ impl Archive {
     /// Returns true if this run has created a log file.
     pub(super) fn has_begun(&self) -> bool {
         lock(&self.growth.state).logs.values().any(|log| !log.files.is_empty())
-    }
-}
-
-/// Deals with a full disk.
-impl Archive {
-    /// Returns the room of the directory as it was last measured.
-    pub(in crate::storage) fn room(&self) -> Room {
-        *lock(&self.growth.room)
-    }
-
-    /// Returns this directory's share of that room, if several Raft groups have it together.
-    pub(in crate::storage) fn own_room(&self) -> Room {
-        let (Room { bytes, free_bytes }, groups) = (self.room(), u64::from(self.volume.groups));
-        Room { bytes: bytes / groups, free_bytes: free_bytes / groups }
-    }
-
-    pub(super) fn measure(&self) -> Room {
-        let spare: u64 = lock(&self.files).spare.iter().map(|(_, bytes)| bytes).sum();
-        let copy = bytes_reserved_in(&self.folder.path().join(CHECKPOINT_COPY));
-        let used = self.bytes() + spare + copy + self.reserved_bytes() + self.log_reserve_bytes();
-        let room = Room::of_folder(
-            self.folder.path(),
-            self.volume.note_used(used),
-            self.volume.bytes_max(),
-        );
-        *lock(&self.growth.room) = room;
-        room
-    }
-
-    /// Decides whether puts are refused.
-    fn judge(&self, state: &mut State) {
-        // The room that a checkpoint has borrowed from its reserve does not count. It can borrow or
-        // return it during the measurement.
-        let borrowed = || self.whole_reserve().saturating_sub(self.reserved_bytes());
-        let (borrowed_before, mut room) = (self.is_full().then(borrowed), self.measure());
-        let margin = room.margin_bytes(state.logs.contains_key(&CLUSTER));
-        if room.free_bytes < 2 * margin {
-            self.delete_spare(0);
-            room = self.measure();
-        }
-        state.loses_freed_room &= room.free_bytes == 0;
-        let behind_bytes_max = room.behind_bytes_max(busy(state), self.budget());
-        self.growth.behind_bytes_max.store(behind_bytes_max, Relaxed);
-        let (wanted, reserve) = (self.wanted_log_reserve(), self.log_reserve_bytes());
-        let owed = borrowed_before.map_or(0, |it| it.max(borrowed()));
-        let left = |kept| (room.free_bytes + reserve).saturating_sub(kept + owed);
-        let for_checkpoint = room.free_bytes + self.reserved_bytes();
-        // Letters can be longer than their originals, so a checkpoint must not depend on them.
-        let is_tight = for_checkpoint < self.least_reserve() && self.is_full();
-        let letters = if is_tight || state.failure.is_some() { 0 } else { left(wanted / 2) };
-        // A quota does not show in the free bytes.
-        let is_known = state.failure.is_none() || room.free_bytes < margin;
-        let spare = for_checkpoint.saturating_sub(self.bare_reserve()).min(room.free_bytes);
-        let answers = (reserve + if is_known { spare } else { 0 }).saturating_sub(wanted / 4);
-        for (most, left) in self.growth.moved_bytes_max.iter().zip([letters, answers]) {
-            let share = left / 2 / busy(state).max(1) as u64;
-            most.store(share.min(behind_bytes_max as u64) as usize, Relaxed);
-        }
-        if !self.is_checkpointing() {
-            let last = self.checkpoint_bytes.load(Relaxed);
-            let most = (for_checkpoint / 2).min(for_checkpoint.saturating_sub(last));
-            // A start can use up the reserve, which must not cost all outcomes.
-            self.growth.outcome_bytes_max.store(most.max(last / 8).max(LOG_START_BYTES), Relaxed);
-        }
-        let to_resume = borrowed_before.map_or(0, |before| margin / 8 + before.max(borrowed()));
-        let is_short = room.free_bytes < margin + to_resume;
-        let missing = state.logs.values().find_map(|log| log.missing.as_ref());
-        let failure =
-            state.lost.as_ref().or(missing).or(state.failure.as_ref().map(|(why, _)| why));
-        let is_full = is_short || failure.is_some();
-        if self.is_full.swap(is_full, Relaxed) == is_full {
-            return;
-        }
-        state.logs.keys().for_each(|owner| self.wake(*owner));
-        if is_full {
-            self.set_may_free(true);
-        }
-        let (path, memory) = (self.folder.path().display(), self.volume.bytes_max());
-        match failure {
-            // Group 0 reports the room of the volume.
-            None if self.volume.group > 0 => {}
-            _ if !is_full => log::warn!("the data directory has room again: puts are accepted"),
-            Some(why) => log::error!("puts are refused, because {why}"),
-            None if room.bytes >= memory => log::error!(
-                "puts are refused, because {path} is nearly full: this file system is memory, and \
-                {} MiB are left for it: use a disk, or lower --memory",
-                memory >> 20
-            ),
-            None => log::error!("puts are refused, because {path} is nearly full"),
-        }
-    }
-
-    /// Refuses puts while a file that a start needs is missing.
-    pub(super) fn note_lost(&self, file: Option<PathBuf>) {
-        if self.lacks_files.swap(file.is_some(), Relaxed) != file.is_some() {
-            let state = &mut *lock(&self.growth.state);
-            state.lost = file.map(|it| format!("{} is missing", it.display()));
-            self.judge(state);
-        }
-    }
-
-    fn note_failure(&self, state: &mut State, error: &StorageError) {
-        let why = format!("a log file cannot grow: {error}");
-        state.failure = Some((why, self.growth.steps.load(Relaxed)));
-        self.delete_spare(0);
-    }
-
-    /// Fits the reserves to the size of the directory. That of the logs is for takes and
-    /// acknowledgements on a disk that another program has filled.
-    fn keep_reserves(&self, state: &mut State) {
-        self.keep_reserve(!state.loses_freed_room);
-        let (path, reserved) = (self.folder.path().join(LOG_RESERVE), self.log_reserve_bytes());
-        let (room, step) = (self.measure(), self.growth.steps.load(Relaxed));
-        let margin = room.margin_bytes(false);
-        // A checkpoint also frees the changes of messages that stay, such as their deliveries.
-        if self.is_full() && busy(state) > 0 && reserved < self.wanted_log_reserve() / 2 {
-            self.set_may_free(true);
-        }
-        if let Some((_, tried_at)) = &mut state.failure {
-            // A quota does not show in the free bytes, so only an attempt can tell.
-            if std::mem::replace(tried_at, step) != step
-                && room.free_bytes >= margin
-                && reserve_in(&path, reserved + margin / 4).is_ok()
-                && reserve_in(&path, reserved).is_ok()
-            {
-                state.failure = None;
-            }
-            return;
-        }
-        let wanted = self.wanted_log_reserve().min(reserved + room.free_bytes / 2) / SLACK_BYTES
-            * SLACK_BYTES;
-        // Log files become smaller while another program fills the disk. The reserve must not.
-        let is_too_large = reserved > self.bytes() / 2 + SLACK_BYTES;
-        if reserved < wanted - wanted / 4 || is_too_large {
-            // The next attempt follows with the next step.
-            let _ = reserve_in(&path, wanted.min(reserved + RESIZED_BYTES));
-        }
-    }
-
-    /// Frees half of the logs' reserve for a checkpoint that has found no room. No room would
-    /// return without it.
-    pub(super) fn halve_log_reserve(&self) {
-        let (state, reserved) = (lock(&self.growth.state), self.log_reserve_bytes());
-        if !state.loses_freed_room && reserved > self.wanted_log_reserve() / 2 {
-            let half = (reserved / 2).next_multiple_of(LOG_START_BYTES);
-            // If this fails, so will the checkpoint.
-            let _ = reserve_in(&self.folder.path().join(LOG_RESERVE), half);
-        }
-    }
-
-    /// Returns the bytes that would refill half of the logs' reserve, if little of it is left.
-    pub(super) fn bytes_that_logs_lack(&self) -> u64 {
-        let (wanted, reserved) = (self.wanted_log_reserve(), self.log_reserve_bytes());
-        if reserved <= wanted / 4 {
-            (wanted / 2).max(SLACK_BYTES).saturating_sub(reserved)
-        } else {
-            0
-        }
-    }
-
-    fn wanted_log_reserve(&self) -> u64 {
-        (self.bytes() / 4).min(self.sizes().log_bytes)
-    }
-
-    pub(super) fn log_reserve_bytes(&self) -> u64 {
-        bytes_reserved_in(&self.folder.path().join(LOG_RESERVE))
-    }
-
-    /// Calls `attempt`, which needs so many bytes. While the disk is full, gives it more and more
-    /// of the reserve: a file system can need room for its own tables too. Sets `loses_freed_room`
-    /// if half of the reserve has made no room available.
-    fn with_log_reserve<T>(
-        &self,
-        mut bytes: u64,
-        loses_freed_room: &mut bool,
-        mut attempt: impl FnMut() -> Result<T, StorageError>,
-    ) -> Result<T, StorageError> {
-        let (path, whole) = (self.folder.path().join(LOG_RESERVE), self.log_reserve_bytes());
-        let half = (whole / 2).next_multiple_of(LOG_START_BYTES);
-        loop {
-            let (outcome, reserved) = (attempt(), self.log_reserve_bytes());
-            if reserved == 0 || !outcome.as_ref().is_err_and(StorageError::is_full) {
-                return outcome;
-            }
-            let has_room = self.measure().free_bytes > 0;
-            *loses_freed_room |= !has_room && reserved < whole && reserved <= half;
-            if *loses_freed_room {
-                return outcome;
-            }
-            let least = if has_room || reserved <= half { 0 } else { half };
-            // Some file systems use freed blocks again only after a sync.
-            let freed = reserve_in(&path, reserved.saturating_sub(bytes).max(least));
-            freed.and_then(|()| File::open(&path)?.sync_all()).map_err(StorageError::at(&path))?;
-            bytes *= 2;
-        }
     }
 }
 

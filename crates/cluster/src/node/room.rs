@@ -1,0 +1,80 @@
+//! How a follower with a full disk stays able to catch up.
+//!
+//! A write that waits for room would block its log for good, since only later entries end the
+//! messages that fill the disk. So it *declines* entries that do not fit, as if they were lost on
+//! the way, and reports that. The leader then keeps no log for it, and sends it checkpoints, which
+//! lack the messages that were consumed meanwhile.
+
+use super::Node;
+use raft::eraftpb::{Entry, Message};
+
+impl Node {
+    /// Removes the entries from an append for which the disk has no room.
+    pub(super) fn fit_to_disk(&mut self, append: &mut Message) {
+        let (archive, log) = (&self.config.archive, &self.core.raft.raft_log);
+        let bytes = |all: &[Entry]| all.iter().map(|it| it.data.len() as u64).sum::<u64>();
+        let unwritten = self.log().files.unwritten_bytes() + bytes(log.unstable_entries());
+        if unwritten + bytes(&append.entries) <= archive.log_room_bytes(false) {
+            return;
+        }
+        let stores = |id| id != self.id() && self.is_reachable(id) && self.has_good_disk(id);
+        let votes = self.roster.voters().any(|voter| voter.id == self.id());
+        let is_needed = votes && !self.roster.has_majority(stores);
+        // A checkpoint that frees sparse files needs an entry too.
+        let room = archive.log_room_bytes(is_needed || self.log().base() == log.last_index());
+        let mut room = Some(room.saturating_sub(unwritten));
+        let fits = |entry: &&Entry| {
+            room = room.and_then(|room| room.checked_sub(entry.data.len() as u64));
+            // Puts are refused then, and consumers wait for this entry.
+            room.is_some() || is_needed && entry.index > append.commit
+        };
+        let (count, last) = (append.entries.iter().take_while(fits).count(), log.last_index());
+        let is_next = append.entries.get(count).is_some_and(|entry| entry.index <= last + 1);
+        append.entries.truncate(count);
+        if is_next && unwritten == 0 && self.declined_at.replace(last) != Some(last) {
+            self.config.archive.set_may_free(true);
+            self.report_now();
+        }
+    }
+
+    /// Returns true if the next entry has not fitted.
+    pub(super) fn declines(&self) -> bool {
+        self.declined_at == Some(self.log().last())
+    }
+
+    /// Returns by how many bytes the state may grow on this disk. Only a full one sets a limit.
+    pub(super) fn checkpoint_room(&self) -> u64 {
+        let archive = &self.config.archive;
+        if archive.is_full() && !self.is_split() {
+            archive.checkpoint_room_bytes()
+        } else {
+            u64::MAX
+        }
+    }
+
+    /// Returns by how many bytes the state may grow on the disks of a majority, if that is known.
+    pub(super) fn checkpoint_room_of_majority(&self) -> Option<u64> {
+        let voters = self.roster.voters().filter(|voter| self.is_reachable(voter.id));
+        let rooms = voters.map(|voter| self.report_of(voter.id).checkpoint_room_bytes);
+        let mut rooms: Vec<u64> = rooms.collect::<Option<_>>()?;
+        rooms.sort_unstable();
+        rooms.into_iter().nth_back(self.roster.voters().count() / 2)
+    }
+
+    /// Returns true if a follower waits for a checkpoint with fewer messages.
+    pub(super) fn has_stuck_follower(&self) -> bool {
+        let mut members = self.roster.members.iter().map(|member| member.id);
+        self.is_leader() && members.any(|id| self.is_stuck(id) && self.is_reachable(id))
+    }
+
+    /// Replaces a checkpoint that cannot be sent, because this host gave up its ended payloads
+    /// when it followed. Returns false if it has all of them.
+    pub(super) fn replace_hollow_checkpoint(&mut self) -> bool {
+        let index = self.core.raft.raft_log.applied.min(self.log().noted());
+        let is_hollow = self.config.archive.has_hollow_files();
+        if is_hollow && index > self.log().base() && self.checkpoints.is_idle(self.now) {
+            self.write_checkpoint_at(index);
+        }
+        is_hollow
+    }
+}
