@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, SystemTime};
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use ringway_cluster::backup::{self, check_groups, groups_in, split_of};
 use ringway_cluster::checkpoint::roster_in;
 use ringway_shards::machine::probe;
@@ -14,7 +14,7 @@ use ringway_shards::storage::StorageError;
 use ringway_shards::storage::format::{ALL, FileKind};
 use ringway_shards::storage::groups::path_of;
 use ringway_shards::storage::inspect::{Damage, OpenFile, Report, Snapshot};
-use ringway_shards::storage::repair::{Repaired, repair};
+use ringway_shards::storage::repair::{Repair, Repaired, Trust};
 use ringway_shards::storage::repartition::repartition;
 use ringway_shards::storage::replicated::CLUSTER;
 use ringway_shell::moment::Moment;
@@ -84,7 +84,7 @@ enum Verb {
         #[arg(value_name = "OTHER", required = true)]
         others: Vec<PathBuf>,
     },
-    /// Write all that is intact to a new directory, and list what is lost
+    /// Correct small damage, write all that is intact to a new directory, and list what is lost
     Repair {
         /// The damaged directory of a stopped server; it is not changed
         #[arg(value_name = "DIR")]
@@ -92,6 +92,9 @@ enum Verb {
         /// Where the new one goes: an empty directory, or one that does not exist
         #[arg(long, value_name = "NEW")]
         to: PathBuf,
+        /// The largest damage that is corrected with no other evidence than a checksum
+        #[arg(long, value_name = "SIZE", default_value = "bit")]
+        trust: Trusted,
     },
     /// Change the number of partitions of a stopped server's directory
     Repartition {
@@ -104,6 +107,13 @@ enum Verb {
     },
 }
 
+#[derive(Clone, Copy, ValueEnum)]
+enum Trusted {
+    Nothing,
+    Bit,
+    Byte,
+}
+
 /// Carries out one verb.
 pub fn run(arguments: &DataArguments) -> Outcome {
     // All files are open at the same time. If the limit cannot be raised, it may still suffice.
@@ -114,7 +124,7 @@ pub fn run(arguments: &DataArguments) -> Outcome {
         Verb::Check { directory } => check(directory, json),
         Verb::Backup { directory, target } => back_up(directory, target, json),
         Verb::Merge { directory, others } => merge(directory, others, json),
-        Verb::Repair { directory, to } => recover(directory, to, json),
+        Verb::Repair { directory, to, trust } => recover(directory, to, *trust, json),
         Verb::Repartition { directory, partitions } => convert(directory, *partitions, json),
     };
     outcome.unwrap_or_else(|failure| {
@@ -366,35 +376,56 @@ fn merge(directory: &Path, others: &[PathBuf], json: bool) -> Printed {
         .map_or(Ok(()), |_| Err(Failure::failed(why, "add the directory of another host"))))
 }
 
-fn recover(directory: &Path, target: &Path, json: bool) -> Printed {
-    if split_of(directory).is_some() {
+fn recover(directory: &Path, target: &Path, trust: Trusted, json: bool) -> Printed {
+    let failed = |error| match error {
+        StorageError::InUse(_) => Failure::failed(error, "stop the server first"),
+        _ if is_of_kind(&error, ErrorKind::DirectoryNotEmpty) => {
+            Failure::usage(error, "name an empty one, or one that does not exist")
+        }
+        _ if !directory.join("settings").exists() => {
+            Failure::usage(error, "name the directory of `ringway serve --data`")
+        }
+        StorageError::Damaged { ref path, .. } if path.ends_with("settings") => {
+            failure(error, "this file never changes, so copy it from any backup")
+        }
+        _ => failure(error, "the old directory was not changed"),
+    };
+    let trust = match trust {
+        Trusted::Nothing => Trust::Nothing,
+        Trusted::Bit => Trust::Bit,
+        Trusted::Byte => Trust::Byte,
+    };
+    let repair = Repair::begin(directory, target, trust).map_err(failed)?;
+    let corrected = repair.corrected();
+    let Some(split) = split_of(corrected) else {
+        let roster = roster_in(corrected).ok().flatten();
+        let cluster = roster.map(|roster| (roster.partitions as usize, roster.seed));
+        let repaired = repair.salvage(cluster).map_err(failed)?;
+        return print_repair(&repaired, target, &several(repaired.queues, "queue"), json);
+    };
+    let files = repair.has_corrected().then(|| Snapshot::open(corrected).ok()).flatten();
+    let report = files.map(|files| check_groups(corrected, &split, files.check()));
+    let Some(report) = report.filter(|report| report.damages.is_empty()) else {
         let remedy = "if other hosts have the queues, join them with an empty directory; otherwise \
             repair each subdirectory group-N, which gives a single server with its queues";
         return Err(Failure::usage("this is a host of a split cluster", remedy));
-    }
-    let roster = roster_in(directory).ok().flatten();
-    let cluster = roster.map(|roster| (roster.partitions as usize, roster.seed));
-    let Repaired { damages, losses, incomplete, is_of_cluster, queues, messages, .. } =
-        repair(directory, target, cluster).map_err(|error| match error {
-            StorageError::InUse(_) => Failure::failed(error, "stop the server first"),
-            _ if is_of_kind(&error, ErrorKind::DirectoryNotEmpty) => {
-                Failure::usage(error, "name an empty one, or one that does not exist")
-            }
-            _ if !directory.join("settings").exists() => {
-                Failure::usage(error, "name the directory of `ringway serve --data`")
-            }
-            StorageError::Damaged { ref path, .. } if path.ends_with("settings") => {
-                failure(error, "this file never changes, so copy it from any backup")
-            }
-            _ => failure(error, "the old directory was not changed"),
-        })?;
+    };
+    let mut repaired = repair.copy().map_err(failed)?;
+    repaired.messages = report.partitions.iter().map(|it| it.messages).sum();
+    print_repair(&repaired, target, "the whole host of a split cluster", json)
+}
+
+/// Prints the result of a repair. `content` says what the target has besides its messages.
+fn print_repair(repaired: &Repaired, target: &Path, content: &str, json: bool) -> Printed {
+    let Repaired { damages, corrected, losses, incomplete, queues, messages, .. } = repaired;
     let (sentences, lost): (Vec<_>, Vec<_>) = losses.iter().map(describe).unzip();
     if json {
         print_document(&json!({
-            "damaged": damage_documents(&damages),
+            "damaged": damage_documents(damages),
+            "corrected": damage_documents(corrected),
             "lost": lost,
             "incomplete_partitions": incomplete,
-            "queues": queues,
+            "queues": split_of(target).is_none().then_some(queues),
             "messages": messages,
         }))?;
         return Ok(Ok(()));
@@ -407,15 +438,15 @@ fn recover(directory: &Path, target: &Path, json: bool) -> Printed {
             several(incomplete.len() as u64, "partition")
         ));
     }
-    if is_of_cluster {
+    if repaired.is_of_cluster {
         lines.push(
             "this was a host of a cluster, and the result is a single server: if other hosts have \
              the queues, join them with an empty directory instead"
                 .to_owned(),
         );
     }
-    let (queues, messages) = (several(queues, "queue"), several(messages, "message"));
-    lines.push(format!("{} has {queues} with {messages}\n", target.display()));
+    let messages = several(*messages, "message");
+    lines.push(format!("{} has {content} with {messages}\n", target.display()));
     print(lines.join("\n").as_bytes())?;
     Ok(Ok(()))
 }

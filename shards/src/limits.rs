@@ -97,6 +97,8 @@ pub const BLOB_BLOCK_BYTES: usize = 64 << 10;
 pub const COPIED_CHECKPOINT_BYTES: u64 = 4 << 20;
 /// A larger one gets a copy if it has at most this fraction of the bytes of the directory.
 pub const COPIED_CHECKPOINT_DIVISOR: u64 = 16;
+/// Bytes of the parity of a file without a copy. It restores 64 KiB of consecutive bytes.
+pub const PARITY_BYTES: usize = 68 << 10;
 /// Bytes of old payloads that are verified each half second.
 pub const VERIFIED_PER_STEP_BYTES: u64 = 4 << 20;
 /// While memory is short, the outcomes, results and errors of jobs may use this fraction of it.

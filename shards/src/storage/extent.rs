@@ -265,6 +265,11 @@ impl Extent {
         Err(self.damage())
     }
 
+    /// Returns the bits in which the checksum of all fragments differs from the stored one.
+    pub(super) fn syndrome(&self, bytes: &[u8]) -> u32 {
+        crc32c_append(self.seed, bytes) ^ self.checksum
+    }
+
     /// Returns the blocks whose checksums do not match. `bytes` are all fragments, or fewer.
     pub fn damaged_blocks(&self, mut bytes: &[u8]) -> Vec<Self> {
         let mut next = |length: u32| bytes.split_off(..bytes.len().min(length as usize));

@@ -30,7 +30,7 @@ pub(super) const RESERVE: &str = "reserve.new";
 /// The file whose room the logs can use then, also at a start.
 pub(super) const LOG_RESERVE: &str = "reserve-logs.new";
 
-/// The copy of the checkpoint. Only a repair reads it.
+/// The copy of the checkpoint, or parity in its place. Only a repair reads it.
 pub const CHECKPOINT_COPY: &str = "copy-of-checkpoint";
 
 /// An open data directory.

@@ -244,6 +244,16 @@ impl EntryHeader {
         u64::from(self.synced) * ALIGNMENT as u64 > offset
     }
 
+    /// Returns false if no log or checkpoint has such a header. Few other bytes pass this test.
+    pub(super) fn is_plausible(&self) -> bool {
+        let is_known = match usize::from(self.partition) {
+            ..PARTITIONS_MAX => self.term > 0 && self.durable < self.index,
+            // All other kinds follow a multiple of `ALL`.
+            kind => kind % usize::from(ALL) < PARTITIONS_MAX,
+        };
+        is_known && self.index > 0 && usize::from(self.more) <= PARTITIONS_MAX
+    }
+
     /// Returns the bytes that the entry has in its file.
     pub fn bytes(&self) -> usize {
         (ENTRY_HEADER_BYTES + self.length as usize).next_multiple_of(ALIGNMENT)

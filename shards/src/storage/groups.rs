@@ -30,7 +30,7 @@ pub const FIRST_TERM: u32 = 1;
 
 /// The file that lists the replicas which a host has created: after a heading, a line with the
 /// group and the hexadecimal id of each. In format 10 it is empty, and stands for all groups.
-const GROUPS: &str = "groups";
+pub(super) const GROUPS: &str = "groups";
 const HEADING: &str = "group replica";
 
 /// The id of a host's replica of each group.
@@ -125,8 +125,12 @@ pub fn listed(host: &Path, groups: u8) -> Result<Replicas, StorageError> {
 
 /// Replaces that list.
 pub fn list(host: &Path, replicas: &Replicas) -> Result<(), StorageError> {
+    create(host, GROUPS, text_of(replicas).as_bytes())
+}
+
+pub(super) fn text_of(replicas: &Replicas) -> String {
     let lines = replicas.iter().map(|(group, id)| format!("{group} {id:016x}\n"));
-    create(host, GROUPS, format!("{HEADING}\n{}", String::from_iter(lines)).as_bytes())
+    format!("{HEADING}\n{}", String::from_iter(lines))
 }
 
 /// Returns the id of the replica whose directory a host has for a group.

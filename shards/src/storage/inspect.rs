@@ -34,6 +34,7 @@ use super::format::{
     ALL, ENTRY_HEADER_BYTES, EntryHeader, FILE_HEADER_BYTES, FileHeader, FileKind, PARTITIONS_MAX,
 };
 use super::manifest::{ENDS_EARLY, Manifest};
+use super::parity::Parity;
 use super::places::Places;
 use super::private;
 use super::reading::has_lost_entry;
@@ -356,6 +357,10 @@ impl Snapshot {
         }
         let copied = self.files.iter().filter(is_needed);
         let named = copied.filter(|file| file.is_read || file.is(FileKind::Checkpoint));
+        let parities = named.clone().map(|it| Parity::of(&it.file, it.stored.header, it.end));
+        let parities = parities.collect::<io::Result<Vec<_>>>();
+        let written = parities.and_then(|all| Parity::write(target, &all)?.sync_all());
+        written.map_err(StorageError::at(target))?;
         let manifest = Manifest::from_iter(named.map(|file| (file.stored.header.name(), file.end)));
         manifest.write(target, &self.settings).map_err(StorageError::at(target))?;
         sync_folder(target)?;

@@ -26,6 +26,7 @@ pub mod inspect;
 pub mod loader;
 pub mod log;
 pub mod manifest;
+mod parity;
 pub mod places;
 pub mod private;
 pub mod reading;

@@ -19,8 +19,10 @@ use super::format::{
 };
 use super::manifest::ENDS_EARLY;
 
-/// The search for lost entries checksums at most this multiple of the bytes that it searches.
+/// The search for lost entries checksums at most this multiple of its bytes in vain.
 const CHECKED_TIMES_MAX: u64 = 4;
+/// A repair may checksum so many bytes more, since it loses each entry that it does not find.
+const REPAIR_CHECKED_BYTES: u64 = 4 << 30;
 /// Bytes that this search reads at once.
 const SEARCHED_BYTES: u64 = 1 << 20;
 
@@ -135,7 +137,7 @@ pub fn has_lost_entry(
     seed: u32,
     last: impl Fn(u16) -> Option<u64>,
 ) -> io::Result<bool> {
-    search_entries((file, end), seed, |_, header| {
+    search((file, end), seed, 0, |_, header| {
         let is_missing = last(header.partition).is_some_and(|last| header.durable > last);
         is_missing || header.says_synced(end)
     })
@@ -144,15 +146,26 @@ pub fn has_lost_entry(
 /// Calls `is_wanted` with the offset and the header of each valid entry from an offset on, whatever
 /// lies between them. Stops and returns true if it does.
 pub(super) fn search_entries(
+    from: (&File, u64),
+    seed: u32,
+    is_wanted: impl FnMut(u64, EntryHeader) -> bool,
+) -> io::Result<bool> {
+    search(from, seed, REPAIR_CHECKED_BYTES, is_wanted)
+}
+
+fn search(
     (file, from): (&File, u64),
     seed: u32,
+    extra_bytes: u64,
     mut is_wanted: impl FnMut(u64, EntryHeader) -> bool,
 ) -> io::Result<bool> {
     let file_bytes = file.metadata()?.len();
     // Limit the work: the content of messages can look like many long entries, whose checksums
     // would take hours.
-    let mut left = CHECKED_TIMES_MAX * file_bytes.saturating_sub(from);
+    let mut left = CHECKED_TIMES_MAX * file_bytes.saturating_sub(from) + extra_bytes;
     let (mut at, mut read, mut long) = (from, Vec::new(), Vec::new());
+    // The entry that follows another one is checked even beyond that limit.
+    let mut next = from;
     while at + ENTRY_HEADER_BYTES as u64 <= file_bytes {
         read_part(file, (at, SEARCHED_BYTES), &mut read)?;
         let (mut rest, before) = (&read[..], at);
@@ -162,15 +175,16 @@ pub(super) fn search_entries(
             if start[8..16] != [0; 8] && start[15] == 0 {
                 let header = EntryHeader::decode(start);
                 let bytes = ENTRY_HEADER_BYTES as u64 + u64::from(header.length);
-                if bytes <= left.min(file_bytes - at) && !header.says_synced(file_bytes) {
-                    left -= bytes;
+                let is_checked = at == next || bytes <= left && header.is_plausible();
+                if is_checked && bytes <= file_bytes - at && !header.says_synced(file_bytes) {
                     if bytes > rest.len() as u64 {
                         read_part(file, (at, bytes), &mut long)?;
                     }
                     match first_entry(if bytes > rest.len() as u64 { &long } else { rest }, seed) {
                         Some(_) if is_wanted(at, header) => return Ok(true),
-                        Some(_) => step = header.bytes(),
-                        None => {}
+                        Some(_) => (step, next) = (header.bytes(), at + header.bytes() as u64),
+                        None if at == next => next += header.bytes() as u64,
+                        None => left -= bytes,
                     }
                 }
             }
@@ -191,7 +205,7 @@ mod tests {
     #[test]
     fn content_that_looks_like_entries_is_read_in_time() {
         // Checksumming all of these apparent entries would cover terabytes.
-        let entry = [&[1; 4], &(1_u32 << 20).to_le_bytes()[..], &[1], &[0; 31]].concat();
+        let entry = [1_u64 << 52, 1, 0, 1, 0].map(u64::to_le_bytes).concat();
         let mut file = tempfile::tempfile().expect("a temporary file");
         file.write_all(&entry.repeat((8 << 20) / entry.len())).expect("there is room");
         assert!(!has_lost_entry((&file, 0), 7, |_| Some(0)).expect("it is readable"));

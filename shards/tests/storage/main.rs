@@ -5,6 +5,7 @@
 //! | `stage` | shards without sockets, and a disk whose operations can fail |
 //! | `image` | a log file whose bytes a test can change |
 //! | `damage` | changed, lost and misplaced bytes of log files and checkpoints |
+//! | `correction` | damaged bytes that a repair restores |
 //! | `payloads` | payloads that stay in the log files, are copied forward, or are damaged |
 //! | `directory` | directories that must not be opened, and other numbers of shards |
 //! | `checkpoints` | a crash between any two steps of a checkpoint |
@@ -18,6 +19,7 @@
 mod binding_memory;
 mod blobs;
 mod checkpoints;
+mod correction;
 mod damage;
 mod directory;
 mod growth;

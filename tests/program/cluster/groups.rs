@@ -117,7 +117,8 @@ fn a_backup_has_each_message_that_goes_round_the_groups() {
         run(&["data", "backup", &cluster.data(1), &again]).one_line(1).contains("running host")
     );
     cluster.erase(1);
-    fs::rename(&copy, cluster.data(1)).expect("the test's own folder");
+    crate::data::flip(format!("{copy}/group-01").as_ref(), b"ringway\n", 1);
+    run(&["data", "repair", &copy, "--to", &cluster.data(1)]).well();
     cluster.start(1);
     cluster.ask(1, "recover --accept-data-loss").well();
     let (client, mut found) = (cluster.client(), BTreeSet::new());

@@ -145,14 +145,20 @@ fn drain(client: &Client, queue: QueueId, wait: Duration) -> Vec<String> {
     }
 }
 
-/// Changes one bit in the first place of a directory's files that has these bytes.
+/// Changes two bits in the first place of a directory's files that has these bytes.
 pub fn damage(folder: &Path, bytes: &[u8]) {
+    // A repair would correct one bit.
+    flip(folder, bytes, 0b11);
+}
+
+/// Like [`damage`], and changes these bits.
+pub fn flip(folder: &Path, bytes: &[u8], bits: u8) {
     let paths = fs::read_dir(folder).expect("the test's own folder").flatten().map(|it| it.path());
     for path in paths.filter(|path| path.extension().is_some_and(|it| it == "ringway")) {
         let stored = fs::read(&path).unwrap_or_default();
         if let Some(at) = stored.windows(bytes.len()).position(|window| window == bytes) {
             let file = File::options().write(true).open(&path).expect("the test's own file");
-            return file.write_all_at(&[bytes[0] ^ 1], at as u64).expect("it has this byte");
+            return file.write_all_at(&[bytes[0] ^ bits], at as u64).expect("it has this byte");
         }
     }
     panic!("no file has these bytes");

@@ -9,7 +9,7 @@ use std::time::Duration;
 use ringway_client::{GroupFlags, NewMessage, Retry, Start, TakeOptions};
 use serde_json::Value;
 
-use super::{Data, batch_of, damage, drain, write_checkpoints};
+use super::{Data, batch_of, damage, drain, flip, write_checkpoints};
 use crate::command::{run, setting};
 
 const FLAGS: [&str; 2] = ["--shards=2", "--spin=0s"];
@@ -66,6 +66,28 @@ fn the_messages_around_a_damaged_one_are_recovered() {
 }
 
 #[test]
+fn a_bit_in_a_large_batch_or_a_long_message_costs_nothing() {
+    for has_checkpoint in [false, true] {
+        let data = Data::new();
+        let server = data.serve(&FLAGS);
+        let client = server.client();
+        let queue = client.declare("jobs", None).expect("declared");
+        let batch = Vec::from_iter((0..500).map(payload));
+        client.put(queue, &batch).expect("put");
+        let long = String::from_iter((500..800).map(payload));
+        client.put_long(queue, &NewMessage::new(""), long.as_bytes()).expect("put");
+        data.kill(server);
+        if has_checkpoint {
+            write_checkpoints(data.path());
+        }
+        [250, 600].into_iter().for_each(|it| flip(data.path(), payload(it).as_bytes(), 4));
+        let (report, new) = repair(&data);
+        assert!(report["corrected"][1].is_object() && report["messages"] == 501, "{report}");
+        assert_eq!(emptied(&new)[..500], batch);
+    }
+}
+
+#[test]
 fn messages_survive_the_damage_of_their_queue_in_the_checkpoint() {
     let data = Data::new();
     let server = data.serve(&FLAGS);
@@ -87,7 +109,7 @@ fn messages_survive_the_damage_of_their_queue_in_the_checkpoint() {
     let mut bytes = fs::read(&path).expect("it was written");
     let at = bytes.windows(8).position(|it| it == b"invoices").expect("it has the queue");
     // A byte of its options.
-    bytes[at - 96] ^= 1;
+    bytes[at - 96] ^= 3;
     fs::write(path, bytes).expect("the test's own file");
     let (report, new) = repair(&data);
     let lost = report["lost"].as_array().expect("a list");
@@ -110,7 +132,7 @@ fn refusal(data: &Data) -> String {
 fn harm(path: &Path, at: usize, check: impl Fn(&str)) {
     let whole = fs::read(path).expect("the test's own file");
     let (mut changed, mut zeroed) = (whole.clone(), whole.clone());
-    changed[at] ^= 1;
+    changed[at] ^= 3;
     zeroed[at..].fill(0);
     for (how, bytes) in [("changed", &changed[..]), ("zeroed", &zeroed), ("cut", &whole[..at])] {
         fs::write(path, bytes).expect("the test's own file");
@@ -246,14 +268,20 @@ fn any_damage_leaves_a_valid_directory_and_is_reported() {
         }
         files.sort();
         let (path, bytes) = &files[random.usize(..files.len())];
-        let (at, noise) = (random.u64(..*bytes), vec![random.u8(..); 1 << random.u8(..10)]);
+        let (at, mut noise) = (random.u64(..*bytes), vec![random.u8(..); 1 << random.u8(..10)]);
+        let is_bit = round % 4 == 3;
+        if is_bit {
+            noise = vec![fs::read(path).unwrap()[at as usize] ^ (1 << (noise[0] % 8))];
+        }
         File::options().write(true).open(path).unwrap().write_all_at(&noise, at).unwrap();
         let (report, new) = repair(&data);
         let found = BTreeSet::from_iter(emptied(&new));
         let context = format!("round {round}: {} at {at} of {path:?}: {report}", noise.len());
         assert!(found.is_subset(&put), "{context}");
         assert!(found == left || report["damaged"][0].is_object(), "{context}");
-        let most = if text(path).contains("checkpoint-") { 0 } else { 30 };
+        // The last write before a kill may look incomplete.
+        let most = if is_bit { 1 } else { 30 };
+        let most = if text(path).contains("checkpoint-") { 0 } else { most };
         assert!(left.difference(&found).count() <= most, "{context}");
     }
 }

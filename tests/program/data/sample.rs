@@ -457,3 +457,43 @@ fn job_control_continues_with_other_partitions_and_in_a_cluster() {
     cluster.kill(0);
     check_control(&cluster.client());
 }
+
+/// Changes one bit in each file of a directory and its groups. No copy is left to help.
+fn flip_all(folder: &Path) {
+    for path in fs::read_dir(folder).expect("the test's own folder").flatten().map(|it| it.path()) {
+        if path.is_dir() {
+            flip_all(&path);
+        } else if path.ends_with("copy-of-checkpoint") {
+            fs::remove_file(path).expect("the test's own file");
+        } else if !path.ends_with("manifest") && !path.ends_with("outdated") {
+            let mut bytes = fs::read(&path).expect("the test's own file");
+            // The first entry of a cluster's checkpoint has the members.
+            let at = if bytes.len() > 110 { 110 } else { 20 };
+            bytes.iter_mut().skip(at).take(1).for_each(|byte| *byte ^= 2);
+            fs::write(path, bytes).expect("the test's own file");
+        }
+    }
+}
+
+#[test]
+fn a_bit_in_each_file_of_any_format_costs_nothing() {
+    let report = |words: &[&str]| -> serde_json::Value {
+        let printed = crate::command::run(&[&["data", "--json"], words].concat()).well();
+        serde_json::from_str(&printed).expect("one document")
+    };
+    let messages = |path: &str| {
+        let partitions = report(&["check", path])["partitions"].take();
+        Vec::from_iter(partitions.as_array().unwrap().iter().map(|it| it["messages"].as_u64()))
+    };
+    for version in 1..=12 {
+        let folders = [Data::new(), Data::new()];
+        let [old, new] = folders.each_ref().map(|it| it.path().to_str().expect("a plain path"));
+        copy(&sample(version), old.as_ref());
+        let before = messages(old);
+        flip_all(old.as_ref());
+        let repaired = report(&["repair", old, "--to", new]);
+        assert_eq!(repaired["damaged"], repaired["corrected"], "format {version}");
+        fs::remove_dir_all(old).expect("the test's own folder");
+        assert_eq!(messages(new), before, "format {version}: {repaired}");
+    }
+}

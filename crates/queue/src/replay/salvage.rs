@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use ringway_protocol::bytes::Reader;
-use ringway_protocol::{QueueId, QueueName, QueueOptions};
+use ringway_protocol::{QueueId, QueueName, QueueOptions, Records};
 
 use self::messages::Leased;
 use super::payloads::{Payload, Payloads};
@@ -104,6 +104,19 @@ impl Salvage {
             schedules: BTreeSet::new(),
             losses: Vec::new(),
         }
+    }
+
+    /// Returns true if bytes consist of whole changes with whole records.
+    pub fn is_well_formed(changes: &[u8]) -> bool {
+        let mut reader = Reader::new(changes);
+        let mut all =
+            std::iter::from_fn(|| (!reader.is_empty()).then(|| Change::decode(&mut reader)));
+        all.all(|change| match change {
+            Ok(Change::Stored { records, count, .. } | Change::Held { records, count, .. }) => {
+                Records::parse(records, count).is_ok()
+            }
+            other => other.is_ok(),
+        })
     }
 
     /// Applies the next intact changes. Calls `place` for their payloads.

@@ -1,16 +1,19 @@
 //! Keeps the two files that reveal and outlast the loss of others: the
-//! [manifest](crate::storage::manifest), and a copy of the checkpoint.
+//! [manifest](crate::storage::manifest), and a copy or the parity of the checkpoint.
 
 use std::fs;
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 
 use super::{Archive, lock};
-use crate::limits::{COPIED_CHECKPOINT_BYTES, COPIED_CHECKPOINT_DIVISOR, SYNC_STEP_BYTES};
+use crate::limits::{
+    COPIED_CHECKPOINT_BYTES, COPIED_CHECKPOINT_DIVISOR, PARITY_BYTES, SYNC_STEP_BYTES,
+};
 use crate::storage::checkpoint::Checkpoint;
 use crate::storage::extent::DataFile;
 use crate::storage::folder::CHECKPOINT_COPY;
 use crate::storage::manifest::Manifest;
+use crate::storage::parity::Parity;
 use crate::storage::private;
 
 impl Archive {
@@ -27,18 +30,26 @@ impl Archive {
         }
     }
 
-    /// Replaces the copy of the checkpoint. There is none if it would take much of the room.
+    /// Replaces the copy of the checkpoint. If it would take much of the room, writes the parity.
     pub(in crate::storage) fn copy_checkpoint(&self, checkpoint: &Checkpoint) {
         let path = self.folder.path().join(CHECKPOINT_COPY);
         // There may be none.
         let _ = fs::remove_file(&path);
         let (bytes, room) = (checkpoint.bytes(), self.measure());
         let bytes_max = COPIED_CHECKPOINT_BYTES.max(self.bytes() / COPIED_CHECKPOINT_DIVISOR);
-        let fits = bytes <= bytes_max
-            && bytes + 2 * room.margin_bytes(checkpoint.is_of_cluster()) <= room.free_bytes;
-        if let Some(file) = checkpoint.file().filter(|_| fits)
-            && private::open_data(&path).and_then(|mut to| copy(file, &mut to)).is_err()
-        {
+        let margin = 2 * room.margin_bytes(checkpoint.is_of_cluster());
+        let fits = |bytes: u64| bytes + margin <= room.free_bytes;
+        let Some(file) = checkpoint.file() else { return };
+        let written = if bytes <= bytes_max && fits(bytes) {
+            private::open_data(&path).and_then(|mut to| copy(file, &mut to))
+        } else if fits(PARITY_BYTES as u64) {
+            let open = file.open().map_err(io::Error::other);
+            let parity = open.and_then(|it| Parity::of(&it, file.stored.header, file.length()));
+            parity.and_then(|it| Parity::write(self.folder.path(), &[it])).map(drop)
+        } else {
+            Ok(())
+        };
+        if written.is_err() {
             let _ = fs::remove_file(&path);
         }
     }

@@ -11,15 +11,17 @@ use std::sync::Arc;
 use ringway_protocol::QueueId;
 
 use super::raft_log::RaftLog;
+use super::restoring::{CHECKSUM_BYTES, length_of};
+use super::syndrome;
 use crate::storage::StorageError;
 use crate::storage::checkpoint::Contents;
-use crate::storage::checksum::crc32c;
+use crate::storage::checksum::{crc32c, crc32c_append};
 use crate::storage::entries::read_part;
 use crate::storage::extent::DataFile;
 use crate::storage::folder::{CHECKPOINT_COPY, Folder, SUFFIX, file_name, names, read_header};
 use crate::storage::format::{
-    ALL, CONTENTS, ENTRY_HEADER_BYTES, EntryHeader, FILE_HEADER_BYTES, FileHeader, FileKind,
-    PARTITIONS_MAX, PLACES, StoredFile,
+    ALIGNMENT, ALL, CONTENTS, ENTRY_HEADER_BYTES, EntryHeader, FILE_HEADER_BYTES, FileHeader,
+    FileKind, PARTITIONS_MAX, PLACES, StoredFile,
 };
 use crate::storage::inspect::Damage;
 use crate::storage::manifest::{ENDS_EARLY, Manifest, missing_file};
@@ -28,6 +30,9 @@ use crate::storage::reading::search_entries;
 use crate::storage::replicated::CLUSTER;
 
 const START: u64 = FILE_HEADER_BYTES as u64;
+/// Bytes in which the last entry of a file without a header is sought, and the candidates for it.
+const LAST_ENTRY_BYTES_MAX: u64 = 64 << 20;
+const LAST_ENTRIES_MAX: usize = 4;
 
 /// An entry of a log file or a checkpoint.
 #[derive(Clone, Debug)]
@@ -85,6 +90,7 @@ impl Remains {
     /// checkpoint.
     pub fn find(folder: &Folder) -> Result<Self, StorageError> {
         let (mut remains, mut files) = (Self::default(), BTreeMap::new());
+        remains.manifest = Manifest::read(folder.path(), folder.settings());
         for name in names(folder.path())? {
             let Some(named) = header_by_name(folder, &name) else { continue };
             files.insert(named.name(), remains.open(&folder.path().join(name), named)?);
@@ -104,7 +110,6 @@ impl Remains {
         let mut newest = BTreeMap::from_iter(newest);
         remains.places = vec![Places::default(); folder.partitions()];
         remains.is_checkpoint_whole = true;
-        remains.manifest = Manifest::read(folder.path(), folder.settings());
         let owner = if remains.is_of_cluster { CLUSTER } else { ALL };
         let original = newest.remove(&owner);
         newest.retain(|_, _| !remains.is_of_cluster);
@@ -222,7 +227,9 @@ impl Remains {
                 let fits = |seed: &u32| {
                     search_entries((&file, START), *seed, |_, _| true).unwrap_or(false)
                 };
-                (named, Some(u32::from_le_bytes(*stored)).filter(fits).unwrap_or(crc32c(covered)))
+                let seed = [u32::from_le_bytes(*stored), crc32c(covered)].into_iter().find(fits);
+                let seed = seed.or_else(|| seed_of_entries(&file, self.manifest.synced(&named)));
+                (named, seed.unwrap_or(crc32c(covered)))
             }
         };
         Ok((DataFile::new(StoredFile { path: path.to_owned(), header, bytes }, None), seed))
@@ -283,7 +290,9 @@ impl Remains {
             for (at, entry) in own.into_iter().enumerate().rev() {
                 let (partition, index) = (usize::from(entry.header.partition), entry.header.index);
                 let Some(next) = before.get(partition) else { continue };
-                if at < complete || next.is_some_and(|next| index < next) {
+                // A start may have dropped a last write that is corrected now.
+                let is_replaced = entry.is_valid && next.is_some_and(|next| index >= next);
+                if at < complete && !is_replaced || next.is_some_and(|next| index < next) {
                     if entry.is_valid {
                         later[partition] = Some(index);
                     } else {
@@ -381,6 +390,26 @@ fn header_by_name(folder: &Folder, name: &str) -> Option<FileHeader> {
         _ => return None,
     };
     Some(folder.header(kind, owner, number.parse().ok()?))
+}
+
+/// Computes the seed of a file without a header from the entry that ends at an offset. Another
+/// entry has to confirm it. The real entry begins before any that its payloads imitate.
+fn seed_of_entries(file: &File, end: u64) -> Option<u32> {
+    let (from, mut bytes) = (end.saturating_sub(LAST_ENTRY_BYTES_MAX), Vec::new());
+    read_part(file, (from, end - from), &mut bytes).ok()?;
+    let seeds = (0..bytes.len()).step_by(ALIGNMENT).filter_map(|at| {
+        let (rest, offset) = (&bytes[at..], from + at as u64);
+        let header = EntryHeader::decode(rest.first_chunk()?);
+        (offset + header.bytes() as u64 == end && header.is_plausible()).then_some(())?;
+        let (stored, covered) =
+            rest.get(..length_of(rest)?)?.split_first_chunk::<CHECKSUM_BYTES>()?;
+        let syndrome = crc32c_append(0, covered) ^ u32::from_le_bytes(*stored);
+        Some((offset, syndrome::seed(syndrome, covered.len())))
+    });
+    let is_confirmed = |(offset, seed): &(u64, u32)| {
+        search_entries((file, START), *seed, |other, _| other != *offset).unwrap_or(false)
+    };
+    seeds.take(LAST_ENTRIES_MAX).find(is_confirmed).map(|(_, seed)| seed)
 }
 
 fn valid_entries(file: &Arc<DataFile>, seed: u32) -> Result<Vec<Entry>, StorageError> {
