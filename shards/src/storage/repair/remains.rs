@@ -21,7 +21,7 @@ use crate::storage::extent::DataFile;
 use crate::storage::folder::{CHECKPOINT_COPY, Folder, SUFFIX, file_name, names, read_header};
 use crate::storage::format::{
     ALIGNMENT, ALL, CONTENTS, ENTRY_HEADER_BYTES, EntryHeader, FILE_HEADER_BYTES, FileHeader,
-    FileKind, PARTITIONS_MAX, PLACES, StoredFile,
+    FileKind, OUTLINED_VERSION, PARTITIONS_MAX, PLACES, StoredFile,
 };
 use crate::storage::inspect::Damage;
 use crate::storage::manifest::{ENDS_EARLY, Manifest, missing_file};
@@ -122,6 +122,10 @@ impl Remains {
                 })
             };
             remains.read_places(checkpoint.version, file)?;
+            if checkpoint.version < OUTLINED_VERSION {
+                let partitions = vec![(checkpoint.number, Vec::new()); folder.partitions()];
+                remains.contents = Some(Contents { partitions, ..Contents::default() });
+            }
         } else {
             let last = |owner| newest.get(&owner).map_or(0, |it| it.0.stored.header.number);
             let partitions = (0..folder.partitions() as u16).map(|it| (last(it), Vec::new()));
